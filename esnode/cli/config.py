@@ -85,7 +85,8 @@ def show(ctx: click.Context, as_json: bool, show_all: bool) -> None:
         [
             entry["key"],
             _shown(entry["value"]),
-            f"{entry['source']} {entry['where']}".strip()
+            (f"{entry['via']}, " if "via" in entry else "")
+            + f"{entry['source']} {entry['where']}".strip()
             + ("" if entry["has_effect"] else "  (no effect in this version)"),
         ]
         for entry in entries
@@ -107,6 +108,7 @@ def _entries(loaded: LoadedConfig, *, show_all: bool) -> list[dict[str, Any]]:
                 "source": origin.source,
                 "where": origin.where,
                 "has_effect": not key.is_dormant,
+                **({"via": origin.via} if origin.via else {}),
             }
         )
     return entries

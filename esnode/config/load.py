@@ -53,6 +53,8 @@ class Origin:
     """``flag``, ``environment``, ``file`` or ``default``."""
     where: str
     """The flag, the variable, or the file's path; empty for a default."""
+    via: str = ""
+    """The key that the value was inherited from, such as ``control_mode``; else empty."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -117,6 +119,7 @@ def load(
         else:
             origins[name] = origin
     problems = [*in_file, *given, *_hear_the_predecessor(parsed, origins)]
+    _apply_control_mode(parsed, origins)
     loaded = LoadedConfig(config=Config(**parsed), origins=origins, file=file)
     problems = problems or _problems_together(loaded.config)
     if problems:
@@ -143,7 +146,28 @@ def _hear_the_predecessor(parsed: dict[str, Any], origins: dict[str, Origin]) ->
             continue
         parsed[name] = "enforce"
         if origins[name].source == "default":
-            origins[name] = origins[older]
+            origins[name] = _inherited(origins, older)
+
+
+CONTROLLER_MODES = (
+    "control_thermal",
+    "control_preemption",
+    "control_sharing",
+    "control_migration",
+    "power_control",
+)
+"""The keys whose default is `control_mode`."""
+
+
+def _apply_control_mode(parsed: dict[str, Any], origins: dict[str, Origin]) -> None:
+    for name in CONTROLLER_MODES:
+        if "control_mode" in parsed and name not in parsed:
+            parsed[name] = parsed["control_mode"]
+            origins[name] = _inherited(origins, "control_mode")
+
+
+def _inherited(origins: Mapping[str, Origin], name: str) -> Origin:
+    return Origin(source=origins[name].source, where=origins[name].where, via=name)
 
 
 def _candidates(

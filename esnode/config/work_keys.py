@@ -43,6 +43,14 @@ class WorkKeys(HostKeys):
     )
 
     # -- what the agent may do by itself ---------------------------------------------------------
+    control_mode: str | None = key(
+        None,
+        MODE,
+        "Default mode of all controllers: control_thermal, control_preemption, control_sharing, "
+        "control_migration and power_control. A mode that is set explicitly wins. Note that "
+        "observe and off also stop enforcing the rack power budget. Unset: power_control "
+        "enforces, the others observe.",
+    )
     control_thermal: str = key(
         "observe",
         MODE,
