@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.compat.release import Release, install
+
 SHARED_FIXTURES = Path(__file__).resolve().parents[2] / "shared" / "fixtures"
 """Recorded `/proc`, `/sys` and GPU captures. They lie beside the checkout, not in it."""
 
@@ -62,3 +64,9 @@ def linux_host_tree(tmp_path_factory: pytest.TempPathFactory) -> Path:
 def power_meters_tree(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """hwmon power and powercap trees (Apache-2.0, kepler)."""
     return _unpack("power-meters.tar.gz", tmp_path_factory.mktemp("power-meters"))
+
+
+@pytest.fixture(scope="session")
+def release(tmp_path_factory: pytest.TempPathFactory) -> Release:
+    """The released version, installed from git history."""
+    return install(tmp_path_factory.mktemp("release"))

@@ -1,0 +1,195 @@
+"""Generate `interfaces.txt`, the public interfaces of the released version.
+
+    python -m tests.compat.interfaces > tests/compat/interfaces.txt
+
+The list always comes from the released commit, never from the working tree. It has one
+`[section]` per command, Python module or other kind of interface, and one entry per line.
+In a signature, `name=` is a parameter with a default.
+"""
+
+import ast
+import enum
+import importlib
+import inspect
+import pkgutil
+import sys
+import tempfile
+from pathlib import Path
+
+import click
+
+FROZEN = Path(__file__).with_suffix(".txt")
+PACKAGES = ("cluster", "esnode", "simulations")
+
+
+def read_frozen():
+    sections = {}
+    for line in FROZEN.read_text().splitlines():
+        if line.startswith("["):
+            entries = sections[line[1:-1]] = []
+        else:
+            entries.append(line)
+    return sections
+
+
+def command_entries(command):
+    """Flags (`--name=` takes a value), their choices, positional arguments, and requirements."""
+    position = 0
+    for parameter in command.params:
+        if isinstance(parameter, click.Option):
+            suffix = "" if parameter.is_flag or parameter.count else "="
+            names = [name + suffix for name in (*parameter.opts, *parameter.secondary_opts)]
+        else:
+            position += 1
+            names = [f"${position}="]
+        yield from names
+        yield from (f"{names[0]}{choice}" for choice in getattr(parameter.type, "choices", ()))
+        if parameter.multiple or parameter.nargs == -1:
+            yield f"{names[0]} repeatable"
+        if parameter.required:
+            yield f"{names[0]} required"
+
+
+def config_entries():
+    from esnode.config import KEYS
+
+    for key in KEYS.values():
+        yield from (key.name, *(name for name, _ in key.file_aliases))
+        yield from (key.environment, *key.environment_aliases)
+
+
+def metric_entries():
+    from esnode.metrics import ALIASES, served_metrics
+
+    return [metric.name for metric in served_metrics(tuple(ALIASES), is_kubernetes=True)]
+
+
+def signature_of(value):
+    """The signature of a function or class; None for constants, enums and built-in constructors."""
+    is_function = inspect.isroutine(value) or hasattr(value, "__wrapped__")
+    if isinstance(value, enum.EnumType) or not (is_function or inspect.isclass(value)):
+        return None
+    if getattr(value, "_is_protocol", False):
+        return None
+    try:
+        return inspect.signature(value)
+    except ValueError:
+        return None
+    except NameError:  # msgspec evaluates annotations, and some are only imported for mypy
+        fields = value.__struct_fields__
+        defaults = dict(zip(fields[::-1], value.__struct_defaults__[::-1], strict=False))
+        return inspect.Signature([_struct_parameter(value, name, defaults) for name in fields])
+
+
+def _struct_parameter(struct, name, defaults):
+    from msgspec import NODEFAULT
+
+    parameter = inspect.Parameter(name, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+    if name not in struct.__match_args__:
+        parameter = parameter.replace(kind=parameter.KEYWORD_ONLY)
+    is_required = defaults.get(name, NODEFAULT) is NODEFAULT
+    return parameter if is_required else parameter.replace(default=None)
+
+
+def describe(name, value):
+    """One line of the list: `name`, `name(a,*,b=)` or `name(a) async`."""
+    signature = signature_of(value)
+    if signature is None:
+        return name
+    bare = inspect.Signature(
+        inspect.Parameter(p.name, p.kind, default=p.empty if p.default is p.empty else None)
+        for p in signature.parameters.values()
+    )
+    suffix = " async" if inspect.iscoroutinefunction(value) else ""
+    return name + str(bare).replace("=None", "=").replace(" ", "") + suffix
+
+
+# The rest runs against the released tree only, and may use its internals.
+
+
+def _defined_names(node):
+    for child in ast.iter_child_nodes(node):
+        if isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
+            yield child.name
+        elif isinstance(child, ast.Name) and isinstance(child.ctx, ast.Store):
+            yield child.id
+        else:
+            yield from _defined_names(child)
+
+
+def _python_entries(module):
+    defined = _defined_names(ast.parse(inspect.getsource(module)))
+    for name in {*defined, *getattr(module, "__all__", ())} & vars(module).keys():
+        if name.startswith("_"):
+            continue
+        value = getattr(module, name)
+        if not (getattr(value, "__module__", None) or "").startswith(PACKAGES):
+            yield name  # a constant, or a library's class whose signature is not ours
+            continue
+        yield describe(name, value)
+        if inspect.isclass(value) and value.__module__ == module.__name__:
+            signature = signature_of(value)
+            for member, stored in vars(value).items():
+                is_field = signature is not None and member in signature.parameters
+                if member.startswith("_") or (is_field and inspect.ismemberdescriptor(stored)):
+                    continue
+                is_method = callable(stored) or isinstance(stored, classmethod)
+                yield describe(f"{name}.{member}", getattr(value, member) if is_method else None)
+
+
+def _commands(command, path):
+    yield f"command {path}", command_entries(command)
+    for name in getattr(command, "_places", None) or getattr(command, "commands", ()):
+        yield from _commands(command.get_command(click.Context(command), name), f"{path} {name}")
+
+
+def _routes():
+    """Build both HTTP applications and record the routes that they register."""
+    from types import SimpleNamespace
+
+    import trio
+
+    from esnode.api.server import Server
+    from esnode.api.web import App
+    from esnode.config import Config
+    from esnode.node import Node
+
+    routes = ["GET /metrics"]  # served in front of the router
+    App.add_route = lambda app, path, route, methods: routes.append(f"{methods[0]} {path}")
+    Server.run = lambda server, sockets: trio.sleep(0)  # noqa: ASYNC105, ASYNC115
+    with tempfile.TemporaryDirectory() as folder:
+        config = Config(state_dir=folder, orchestrator_enabled=True, orchestrator_token="x" * 32)
+        doors = Node(SimpleNamespace(config=config), reload=None, environment={})._doors
+        doors.make_server(config)
+        yield "routes tcp", routes.copy()
+        routes.clear()
+        trio.run(doors.serve_control, SimpleNamespace(path=Path(folder)))
+        yield "routes socket", routes
+
+
+def _print_list():
+    from esnode.cli import cli
+
+    sections = {"config": config_entries(), "metrics": metric_entries()}
+    sections.update(_commands(cli, "esnode"))
+    for package in PACKAGES:
+        found = pkgutil.walk_packages(importlib.import_module(package).__path__, f"{package}.")
+        for name in (package, *(module.name for module in found)):
+            sections[f"python {name}"] = list(_python_entries(importlib.import_module(name)))
+    sections.update(_routes())
+    for title, entries in sorted(sections.items()):
+        print(f"[{title}]", *sorted(set(entries)), sep="\n")
+
+
+def generate(release):
+    return release.python("-P", __file__, "--in-release")
+
+
+if __name__ == "__main__":
+    if "--in-release" in sys.argv:
+        _print_list()
+    else:
+        from tests.compat.release import install
+
+        with tempfile.TemporaryDirectory() as scratch:
+            print(generate(install(Path(scratch))), end="")

@@ -1,0 +1,61 @@
+"""Install the released version from git history, and run agents and commands with it.
+
+Tests get an installation from the session fixture `release`:
+
+    rack.start("gpu-02", **release.environment)           # an agent of the release
+    assert release.is_running(rack.agents["gpu-02"])
+    run_esnode(folder, "status", **release.environment)   # a command of the release
+"""
+
+import shutil
+import subprocess
+import sys
+import zipfile
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from tests.agents import REPOSITORY, clean_environment
+
+COMMIT = "40c4344"
+MARKER = f"+g{COMMIT}"
+"""Appended to the installed copy's version, so that an agent reports which code it runs."""
+
+
+@dataclass(frozen=True)
+class Release:
+    """The released source tree. It uses the dependencies of the current environment."""
+
+    path: Path
+
+    @property
+    def environment(self):
+        return {"PYTHONPATH": str(self.path)}
+
+    def is_running(self, agent):
+        """Whether this agent process runs the released code."""
+        return agent.events("agent_started")[0]["version"].endswith(MARKER)
+
+    def python(self, *arguments):
+        """Run Python with the released packages and return its output."""
+        environment = clean_environment(self.path, **self.environment)
+        command = [sys.executable, *arguments]
+        return subprocess.check_output(command, cwd=self.path, env=environment, text=True)
+
+
+def install(folder):
+    """Unpack the release into `folder`; skip the test if git history does not contain it."""
+    if shutil.which("git") is None:
+        pytest.skip(f"git is needed to install commit {COMMIT}")
+    git = ("git", "-C", str(REPOSITORY))
+    if subprocess.run([*git, "cat-file", "-e", COMMIT], capture_output=True).returncode:
+        pytest.skip(f"commit {COMMIT} is not in this checkout; run `git fetch --unshallow`")
+    archive = folder / "release.zip"
+    subprocess.run([*git, "archive", "-0", "-o", str(archive), COMMIT], check=True)
+    with zipfile.ZipFile(archive) as files:
+        files.extractall(folder)
+    archive.unlink()
+    with (folder / "esnode" / "__init__.py").open("a") as file:
+        file.write(f'__version__ += "{MARKER}"\n')
+    return Release(folder)
