@@ -19,9 +19,9 @@ from esnode.user_directory import DirectorySilent, ask_directory, name_of
 from esnode.workloads.document import describe_job, describe_jobs
 from esnode.workloads.driver import Workloads
 from esnode.workloads.ids import BadJobId, JobId, is_job_id, make_job_id, parse_job_id
-from esnode.workloads.job import Owner
+from esnode.workloads.job import Job, Owner
 from esnode.workloads.means import JobRefused
-from esnode.workloads.output import PIECE_BYTES_MAX, read_output
+from esnode.workloads.output import PIECE_BYTES_MAX, last_epoch, read_output
 from esnode.workloads.records import Purpose
 from esnode.workloads.spec import JobSpec
 from esnode.workloads.spec_reading import SpecRefused, read_spec, spec_of
@@ -30,6 +30,8 @@ READY_SCHEMA = "esnode.job_ready/1"
 LOGS_SCHEMA = "esnode.job_logs/1"
 REFUSED = "job-refused"
 """The code of an order that cannot be followed as things are: nobody used it wrongly."""
+AUTHORIZED_AS = "esnode.authorized_as"
+"""ASGI scope key: the caller of a forwarded request, already authorized for the job in its path."""
 IDEMPOTENCY_KEY = "Idempotency-Key"
 _DIGITS_MAX = 18
 """Python reads no number of thousands of digits, and no file is so long."""
@@ -104,6 +106,16 @@ def add_job_orders(app: App, workloads: Workloads) -> None:
         await workloads.stop(found.id, purpose, by=by, reason=reason)
         return answer(describe_job(workloads.view(found.id)))
 
+    @app.post("/v1/jobs/{job}/resume")
+    async def resume(request: Request) -> Response:
+        may_restart = (await order_of(request)).get("restart", False)
+        if not isinstance(may_restart, bool):
+            raise BadOrder("restart: must be true or false")
+        found = workloads.find(id_of(request.path_params["job"]))
+        by = await may_order(request, found.owner)
+        await workloads.resume(found.id, by=by, may_restart=may_restart)
+        return answer(describe_job(workloads.view(found.id)))
+
     _add_logs(app, workloads)
 
 
@@ -129,6 +141,7 @@ def _add_logs(app: App, workloads: Workloads) -> None:
                 "schema": LOGS_SCHEMA,
                 "job": found.id,
                 "text": output.text,
+                "epoch": await trio.to_thread.run_sync(last_epoch, folder),
                 "cursor": output.cursor,
                 "is_more": output.is_more,
                 "has_gap": output.has_gap,
@@ -149,7 +162,18 @@ def _add_explaining(app: App, workloads: Workloads) -> None:
         if not found.is_held:
             raise JobRefused(f"job {found.id} is {found.phase}: it has no place here any more")
         now = means.unix_clock()
-        return answer(means.placer.explain(found, workloads.book, workloads.snapshot, now))
+        document = means.placer.explain(found, workloads.book, workloads.snapshot, now)
+        return answer(document | {"power_cap": describe_power_cap(workloads, found)})
+
+
+def describe_power_cap(workloads: Workloads, job: Job) -> dict[str, int] | None:
+    """Describe the node's power shortfall, if it affects this job."""
+    uses_gpus = job.is_held and job.spec is not None and job.spec.gpu_count
+    shortfall = workloads.means.power_shortfall() if uses_gpus else None
+    if shortfall is None:
+        return None
+    demand, cap = shortfall
+    return {"demand_watts": demand, "cap_watts": cap, "missing_watts": demand - cap}
 
 
 def _add_error_handlers(app: App) -> None:
@@ -238,6 +262,8 @@ async def may_order(request: Request, owner: Owner) -> str:
     Raises:
         NotAllowed: it is somebody else's.
     """
+    if authorized := request.scope.get(AUTHORIZED_AS):
+        return str(authorized)
     caller = caller_at_hand(request)
     if caller.uid in (0, os.geteuid(), owner.uid):
         return await name_of(caller.uid)

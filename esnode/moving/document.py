@@ -19,6 +19,7 @@ from esnode.moving.standing import Sighting
 from esnode.moving.tracing import Trace
 from esnode.moving.trip import Trip
 from esnode.status.times import utc_text
+from esnode.workloads.folding import FAILED_SAVES
 from esnode.workloads.job import Job
 
 MOVES_SCHEMA = "esnode.migrations/1"
@@ -33,6 +34,7 @@ def describe_trip(trip: Trip, name: str) -> dict[str, Any]:
     departure = trip.departure
     plan, checkpoint = departure.plan, departure.checkpoint
     outcome = departure.outcome
+    tender = None if outcome else trip.means.work.tenders.get(trip.job)
     return {
         "job": plan.job,
         "name": name,
@@ -47,6 +49,8 @@ def describe_trip(trip: Trip, name: str) -> dict[str, Any]:
         "may_be_given_up": departure.may_be_given_up,
         "detail": departure.reason or trip.last_trouble,
         "loss": trip.loss or None,
+        "is_save_failed": trip.loss in FAILED_SAVES,
+        "waiting_for": None if tender is None else tender.waiting_for or None,
         "began_at": _time(trip.began_unix_seconds or None),
         "ended_at": _time(trip.ended_unix_seconds),
         "down_since": _time(trip.down_since_unix_seconds),

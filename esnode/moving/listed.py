@@ -91,7 +91,9 @@ def listed(view: JobView) -> ListedJob:
         submitted_unix_seconds=_whole(job.submitted_unix_seconds or None),
         started_unix_seconds=_whole(job.started_unix_seconds),
         ended_unix_seconds=_whole(job.ended_unix_seconds),
-        why=_text(view.trouble or "".join(view.waits[:1]) or job.reason, REASON_CHARACTERS_MAX),
+        why=_text(
+            view.trouble or "".join(view.waits[:1]) or job.public_reason, REASON_CHARACTERS_MAX
+        ),
     )
 
 

@@ -319,7 +319,9 @@ class Luggage:
             if at > oldest or (digest in self._coming and not self._coming[digest].trouble)
         }
         self._coming = {key: one for key, one in self._coming.items() if key in self._spoken_of}
-        held = [job for job in self.work.book if job.is_held and _has_brought(job)]
+        held = [
+            job for job in self.work.book if (job.is_held or job.is_resumable) and _has_brought(job)
+        ]
         unlaid = (one.data_digest for one in held if (laid.get(one.id) or inf) > oldest_unix)
         needed = {*self._spoken_of, *map(bytes.fromhex, unlaid)}
         self._needed |= needed

@@ -285,6 +285,8 @@ class Mover:
             Step.ABORTED: ("not moved", f"to {name}: {line}"),
         }
         kind, text = words[outcome] if outcome else ("moving", line)
+        if outcome and trip.loss:
+            text += f"; {trip.loss}"
         log.info("job_" + kind.replace(" ", "_"), job=trip.job, detail=text)
         self.tell(kind, trip.job, text)
         self.work.wake()

@@ -166,7 +166,9 @@ class Standing:
         """Whether this node's rights are known to be worth what its disk says."""
         boot_id = self.work.means.read_boot_id()
         path = self.work.means.journal.folder / BOOT
-        jobs = [job for job in self.work.book if job.phase in (*HELD, Phase.HANDED)]
+        jobs = [
+            job for job in self.work.book if job.phase in (*HELD, Phase.HANDED) or job.is_resumable
+        ]
         is_new_boot = await trio.to_thread.run_sync(_kept_boot, path) != boot_id
         if jobs and is_new_boot and not await self._have_asked(jobs):
             return False
@@ -258,7 +260,7 @@ def _fate(job: Job | None, is_reason_told: bool) -> tuple[str, str, str]:
     """Where it went, how it ended, and why: 200 reasons would not fit in one answer."""
     if job is None:
         return "", "", ""
-    reason = printable(job.reason[:REASON_CHARACTERS_MAX]) if is_reason_told else ""
+    reason = printable(job.public_reason[:REASON_CHARACTERS_MAX]) if is_reason_told else ""
     return job.to_node, "" if job.result is None else str(job.result), reason
 
 

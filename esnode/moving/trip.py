@@ -41,7 +41,6 @@ from cluster.structs import dataclass
 from esnode.moving.neighbours import AskFailed, Neighbours
 from esnode.moving.rights import end_record, handed_record, right_of
 from esnode.workloads.driver import Workloads
-from esnode.workloads.folding import NOT_SAVED
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Contradicted, Job, Phase
 from esnode.workloads.means import JobRefused
@@ -53,6 +52,10 @@ LOOK_SECONDS = 0.5
 """How often a job that is to stop is looked at, if nobody tells of its end."""
 CANCEL_SECONDS = 3.0
 BY = "esnode"
+SAVE_TIMED_OUT = (
+    "the job neither wrote its ready file (checkpoint_ready by default) nor exited within "
+    "checkpoint.timeout, and keeps running"
+)
 
 
 class NoCheckpoint(Exception):
@@ -231,9 +234,10 @@ class Trip:
     async def _stop(self, reason: str) -> None:
         """Beside the trip, which keeps its place meanwhile."""
         plan = self.departure.plan
+        before = self.means.work.book.get(self.job)
         if not await self._has_saved():
             self.is_unsaved = True
-            self._come(Dropped(reason="it did not save its state in time, and goes on here"))
+            self._come(Dropped(reason=SAVE_TIMED_OUT))
             return
         try:
             await self.means.work.stop(
@@ -252,6 +256,7 @@ class Trip:
             if not is_queued and not is_stopping:
                 self._come(Dropped(reason=str(refused)))
                 return
+            self.has_stopped = before is not None and before.is_live  # it saved and exited
         self._stopping = True
 
     async def _has_saved(self) -> bool:
@@ -291,7 +296,8 @@ class Trip:
             self._come(Dropped(reason="it has ended"))
             return
         self.down_since_unix_seconds = job.ended_unix_seconds if self.has_stopped else None
-        self.loss = NOT_SAVED if NOT_SAVED in job.reason else ""
+        if self.has_stopped and job.progress_lost_unix_seconds == job.ended_unix_seconds:
+            self.loss = job.progress_lost
         assert self._nursery is not None
         self._nursery.start_soon(self._describe)
 

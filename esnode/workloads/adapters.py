@@ -35,6 +35,19 @@ class Given:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class CheckpointOutcome:
+    """How an ended attempt responded to a checkpoint request."""
+
+    caused_exit: bool
+    """The job may have exited because of the checkpoint signal, so exit code 0 is no success."""
+    is_saved: bool
+    is_incomplete: bool = False
+    """The job began to save, then failed or was killed."""
+    unsaved_seconds: float | None = None
+    """Time from the attempt's last save to its end; None if it never saved."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class Seen:
     """One look at a job."""
 
@@ -58,6 +71,8 @@ class Seen:
     output_bytes: int | None = None
     output_lost_bytes: int | None = None
     trouble: str = ""
+    checkpoint: CheckpointOutcome | None = None
+    """Set once the attempt has ended, if a checkpoint was requested."""
 
 
 class Adapter(Protocol):
@@ -97,7 +112,7 @@ class Adapter(Protocol):
         ...
 
     def is_saved(self, job: Job) -> bool:
-        """Whether it has saved its state since it was asked."""
+        """Return whether the requested save is over, or there is none to wait for."""
         ...
 
     def saved_at_unix_seconds(self, job: Job) -> float | None:

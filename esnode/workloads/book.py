@@ -26,6 +26,7 @@ from esnode.workloads.records import (
     Released,
     Reowned,
     Result,
+    Resumed,
     Settled,
     Starting,
     StopAsked,
@@ -102,7 +103,9 @@ def _after(job: Job | None, record: AnyRecord) -> Job | None:
             return job_of(record.state)
         case Submitted():
             _check_new(job, record)
-            return _submitted(record)
+            if job is None:
+                return _submitted(record)
+            return _with_loss(_submitted(record), job.progress_lost, job.progress_lost_unix_seconds)
         case Declined():
             _check_new(job, record)
             return Job(
@@ -137,8 +140,31 @@ def _after(job: Job | None, record: AnyRecord) -> Job | None:
         case Forgotten():
             _check_phase(job, "is forgotten", Phase.ENDED, Phase.GONE, Phase.DECLINED)
             return None
+        case Resumed():
+            if not job.is_resumable:
+                raise Contradicted(f"job {job.id} cannot be resumed")
+            return replace(
+                job,
+                phase=Phase.QUEUED,
+                gpus=(),
+                stop=None,
+                result=None,
+                exit_code=None,
+                exit_signal=None,
+                reason=record.reason,
+                requeued_unix_seconds=record.at_unix_seconds,
+                promised_by_unix_seconds=0.0,
+            )
+        case Stopped() | Ended():
+            return _with_loss(_lived(job, record), record.progress_lost, record.at_unix_seconds)
         case _:
             return _lived(job, record)
+
+
+def _with_loss(job: Job, loss: str, at_unix_seconds: float | None) -> Job:
+    if not loss:
+        return job
+    return replace(job, progress_lost=loss, progress_lost_unix_seconds=at_unix_seconds)
 
 
 def _lived(job: Job, record: Starting | StopAsked | Stopped | Ended) -> Job:
@@ -159,7 +185,7 @@ def _lived(job: Job, record: Starting | StopAsked | Stopped | Ended) -> Job:
             )
         case StopAsked():
             _check_phase(job, "is stopped", *LIVE)
-            if job.stop is not None and job.stop.purpose is Purpose.CANCEL:
+            if job.is_cancelled:
                 raise Contradicted(f"job {job.id} is cancelled already")
             return replace(job, phase=Phase.STOPPING, stop=record, reason=record.reason)
         case Stopped():
@@ -184,6 +210,7 @@ def _lived(job: Job, record: Starting | StopAsked | Stopped | Ended) -> Job:
                 job,
                 phase=Phase.ENDED,
                 result=record.result,
+                is_final=record.is_final,
                 reason=record.reason,
                 exit_code=record.exit_code,
                 exit_signal=record.exit_signal,
@@ -227,7 +254,8 @@ def _reassigned(job: Job, record: Reclaimed | Overtaken) -> Job:
     if record.epoch <= job.epoch:
         raise Contradicted(f"job {job.id} is of epoch {job.epoch} here already")
     if isinstance(record, Overtaken):
-        _check_phase(job, "can be another's", *HELD, Phase.HANDED)
+        if not job.is_resumable:  # resuming a reclaimed job would start a second copy
+            _check_phase(job, "can be another's", *HELD, Phase.HANDED)
         return replace(
             job,
             epoch=record.epoch,

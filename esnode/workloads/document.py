@@ -63,7 +63,10 @@ def summarize(view: JobView) -> dict[str, Any]:
         "state": state_word(view),
         "phase": str(job.phase),
         "result": None if job.result is None else str(job.result),
-        "reason": job.reason,
+        "reason": job.public_reason,
+        "progress_lost": job.progress_lost or None,
+        "progress_lost_at": _time(job.progress_lost_unix_seconds),
+        "is_resumable": job.is_resumable,
         "waits": list(view.waits),
         "trouble": view.trouble,
         "user": job.owner.user or str(job.owner.uid),
@@ -103,6 +106,7 @@ def describe_job(view: JobView) -> dict[str, Any]:
     return {
         "schema": JOB_SCHEMA,
         **summarize(view),
+        "reason": view.job.reason,
         "spec": None if spec is None else document_of(spec),
     }
 

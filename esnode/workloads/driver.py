@@ -30,7 +30,7 @@ from esnode.workloads.means import JobRefused, WorkMeans
 from esnode.workloads.others import Others
 from esnode.workloads.records import Purpose, Starting, Submitted
 from esnode.workloads.spec import JobSpec
-from esnode.workloads.stopping import StopOrder, stop_record
+from esnode.workloads.stopping import StopOrder, resume_record, stop_record
 from esnode.workloads.tasks import Tasks
 from esnode.workloads.tending import Tender, TendMeans
 from esnode.workloads.use_files import keep_use, read_use
@@ -39,6 +39,9 @@ log = structlog.get_logger("esnode.jobs")
 
 DECIDE_SECONDS = 1.0
 READ_AGAIN_SECONDS = 10.0
+LONG_QUEUE_COUNT = 100
+"""Each multiple of this many waiting jobs adds `DECIDE_SECONDS` between idle scheduling passes."""
+IDLE_BEATS_MAX = 10
 
 T = TypeVar("T")
 
@@ -64,6 +67,7 @@ class Workloads:
         self._nursery: trio.Nursery | None = None
         self._woken = trio.Event()
         self._passed = trio.Event()
+        self._has_new_jobs = False
 
     @property
     def book(self) -> Book:
@@ -101,8 +105,16 @@ class Workloads:
                     await trio.sleep(READ_AGAIN_SECONDS)
                 passed, self._passed = self._passed, trio.Event()
                 passed.set()
-                with trio.move_on_at(next_beat(DECIDE_SECONDS)):
-                    await self._woken.wait()
+                await self._wait_for_change()
+
+    async def _wait_for_change(self) -> None:
+        """Sleep until the next scheduling pass; the cost of a pass grows with the queue."""
+        for _ in range(min(IDLE_BEATS_MAX, 1 + len(self.waits) // LONG_QUEUE_COUNT)):
+            with trio.move_on_at(next_beat(DECIDE_SECONDS)):
+                await self._woken.wait()
+            if self._woken.is_set() or self._has_new_jobs:
+                break
+        self._has_new_jobs = False
 
     async def _begin(self) -> None:
         """Read the journal, and end what has no right."""
@@ -153,12 +165,13 @@ class Workloads:
     def _view(self, job: Job) -> JobView:
         tender, meter = self.tenders.get(job.id), self.means.meter
         use = meter.use_of(job)
+        saving = (tender.waiting_for,) if tender is not None and tender.waiting_for else ()
         return JobView(
             job=job,
             seen=None if tender is None else tender.seen,
             stage="" if tender is None else tender.stage,
             trouble="" if tender is None else tender.trouble,
-            waits=self.waits.get(job.id, ()),
+            waits=saving or self.waits.get(job.id, ()),
             power_watts=meter.power_watts_of(job),
             run_energy_joules=use.energy_joules,
             run_tokens=use.tokens,
@@ -205,7 +218,9 @@ class Workloads:
             return _same(self.find(job_id), spec, owner)  # the same, asked twice at once
         job = self.find(job_id)
         self._tell("submitted", job, f"by {owner.user or owner.uid}")
-        self.wake()
+        self._has_new_jobs = True
+        if len(self.waits) < LONG_QUEUE_COUNT:  # otherwise submissions are scheduled in batches
+            self.wake()
         return job
 
     async def settle(self, job_id: JobId) -> None:
@@ -265,6 +280,25 @@ class Workloads:
         self._tell("stopping" if job.is_live else "ended", job, job.reason)
         if job.id in self.tenders:
             self.tenders[job.id].wake()
+        self.wake()
+        return job
+
+    async def resume(self, job_id: JobId, *, by: str, may_restart: bool = False) -> Job:
+        """Queue a stopped or failed job again; persisted when this returns.
+
+        Raises:
+            JobRefused: the job cannot be resumed.
+        """
+        await self._check_usable()
+        now = self.means.unix_clock()
+        try:
+            await self.means.journal.add_made(
+                lambda: [resume_record(self.find(job_id), by, now, may_restart=may_restart)]
+            )
+        except DurableFailed as failed:
+            raise JobRefused(f"Job {job_id} was not resumed: {failed}") from None
+        job = self.find(job_id)
+        self._tell("queued again", job, job.reason)
         self.wake()
         return job
 
@@ -377,7 +411,8 @@ class Workloads:
         self.means.placer.freed(tender.gpus, self.means.unix_clock())
         self.others.left(tender.gpus)
         if job.phase is not Phase.GONE:  # who gave it to another node has told
-            self._tell("ended" if job.phase is Phase.ENDED else "queued again", job, job.reason)
+            kind = "ended" if job.phase is Phase.ENDED else "queued again"
+            self._tell(kind, job, job.public_reason)
         self.wake()
 
     def _tell(self, kind: str, job: Job, line: str) -> None:

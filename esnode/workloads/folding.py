@@ -5,12 +5,16 @@ for the journal before it is proved that nothing of it runs. It must not know pr
 """
 
 from cluster.structs import dataclass
+from esnode.workloads.adapters import CheckpointOutcome
 from esnode.workloads.job import Job
 from esnode.workloads.records import AnyRecord, Ended, Purpose, Result, Stopped
 
 MACHINE_RESTARTED = "its machine started anew"
 SUPERVISOR_GONE = "its supervisor was killed"
-NOT_SAVED = "it did not save its state in time, so its work since the last save is lost"
+NOT_SAVED = "progress lost: the job wrote no checkpoint before it stopped"
+INCOMPLETE = "progress may be lost: the job failed or was killed while writing its checkpoint"
+FAILED_SAVES = (NOT_SAVED, INCOMPLETE)
+"""The losses that a job with `checkpoint.class: app` does not expect."""
 NOT_STARTED = "nothing of it had been started yet"
 AGAIN_SECONDS = 10.0
 """Before another try to start what the machine refused to."""
@@ -36,17 +40,20 @@ class End:
     exit_signal: int | None = None
     energy_joules: float | None = None
     tokens: float | None = None
+    checkpoint: CheckpointOutcome | None = None
 
 
 def fold_end(job: Job, end: End, *, now_unix_seconds: float) -> AnyRecord:
     """The record of an end."""
     result = _result(job, end)
+    loss = _progress_lost(job, end, result)
     if result is None:
         return Stopped(
             job=job.id,
             epoch=job.epoch,
             at_unix_seconds=now_unix_seconds,
-            reason=_why_again(job, end),
+            reason=_joined(end.reason if job.stop is None else job.stop.reason, loss),
+            progress_lost=loss,
             not_before_unix_seconds=now_unix_seconds + (0.0 if end.has_run else AGAIN_SECONDS),
             promised_by_unix_seconds=0.0 if job.stop is None else job.stop.promised_by_unix_seconds,
             energy_joules=end.energy_joules,
@@ -57,7 +64,9 @@ def fold_end(job: Job, end: End, *, now_unix_seconds: float) -> AnyRecord:
         epoch=job.epoch,
         at_unix_seconds=now_unix_seconds,
         result=result,
-        reason=_why_over(job, end),
+        reason=_joined(_why_over(job, end), loss),
+        progress_lost=loss,
+        is_final=end.is_fenced,
         exit_code=end.exit_code,
         exit_signal=end.exit_signal,
         energy_joules=end.energy_joules,
@@ -97,18 +106,36 @@ def may_go_on(job: Job) -> bool:
     return job.spec.may_run_again or job.spec.restart_policy != "never"
 
 
-def _why_again(job: Job, end: End) -> str:
-    if job.stop is None:
-        return end.reason
-    return job.stop.reason + _loss(end)
-
-
 def _why_over(job: Job, end: End) -> str:
     if job.stop is None or (end.is_own and end.exit_code == 0):
         return end.reason
     by = f" ({job.stop.by})" if job.stop.by else ""
-    return f"{job.stop.reason}{by}{_loss(end)}"
+    return f"{job.stop.reason}{by}"
 
 
-def _loss(end: End) -> str:
-    return "" if end.has_saved else f"; {NOT_SAVED}"
+def _progress_lost(job: Job, end: End, result: Result | None) -> str:
+    """Describe the work that the next attempt must repeat; empty if there is none."""
+    assert job.spec is not None
+    is_finished = result in (Result.SUCCEEDED, Result.FAILED) or job.is_cancelled or end.is_fenced
+    if is_finished or not end.has_run:
+        return ""
+    outcome = end.checkpoint
+    if outcome is None and not end.has_saved:
+        return NOT_SAVED
+    if job.spec.checkpoint != "app":
+        restarts = result is None and job.spec.adapter != "engine"
+        return "progress lost: the job has no checkpoint and starts over" if restarts else ""
+    if outcome is None:
+        was_killed = job.stop is None or end.reason in (MACHINE_RESTARTED, SUPERVISOR_GONE)
+        return "progress lost: all work since the last checkpoint" if was_killed else ""
+    if outcome.is_saved:
+        return ""
+    if outcome.is_incomplete:
+        return INCOMPLETE
+    if outcome.unsaved_seconds is None:
+        return NOT_SAVED
+    return f"progress lost: {outcome.unsaved_seconds:,.1f} s of work since the last checkpoint"
+
+
+def _joined(reason: str, loss: str) -> str:
+    return f"{reason}; {loss}" if loss else reason

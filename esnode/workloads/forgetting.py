@@ -72,8 +72,14 @@ def old_ends(book: Book, seen: Seen) -> tuple[Forgotten, ...]:
         Forgotten(job=job.id, epoch=job.epoch, at_unix_seconds=seen.last_unix_seconds)
         for number, job in enumerate(over)
         if (age_seconds := seen.age_seconds(job)) > ENDED_KEPT_SECONDS
-        or (number < excess and not job.from_node and age_seconds > RECENT_SECONDS)
+        or (number < excess and not _is_kept_in_full(job) and age_seconds > RECENT_SECONDS)
     )
+
+
+def _is_kept_in_full(job: Job) -> bool:
+    """Return whether a job is kept for the whole retention time, however many jobs have ended."""
+    has_checkpoint = job.spec is not None and job.spec.checkpoint == "app"
+    return bool(job.from_node) or (job.is_resumable and has_checkpoint)
 
 
 async def forget_for_ever(

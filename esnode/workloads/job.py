@@ -4,12 +4,14 @@ Its own file because everything about jobs speaks of it, and the book alone chan
 know how it came to be as it is.
 """
 
+import errno
+import os
 from dataclasses import field
 from enum import StrEnum
 
 from cluster.structs import dataclass
 from esnode.workloads.ids import JobId
-from esnode.workloads.records import Result, StopAsked
+from esnode.workloads.records import Purpose, Result, StopAsked
 from esnode.workloads.spec import JobSpec
 
 
@@ -38,6 +40,7 @@ HELD = (Phase.QUEUED, Phase.RUNNING, Phase.STOPPING)
 """This node has the run right."""
 LIVE = (Phase.RUNNING, Phase.STOPPING)
 """Something of it may run here."""
+_CANNOT_START = "cannot start: "
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -99,6 +102,31 @@ class Job:
     moved_unix_seconds: tuple[float, ...] = ()
     replaces: str = ""
     """The job of this node in whose place it is to serve, at another; empty for none."""
+    is_final: bool = False
+    """The job has ended and must not be resumed."""
+    progress_lost: str = ""
+    """The most recent loss of progress on this node; kept across attempts."""
+    progress_lost_unix_seconds: float | None = None
+
+    @property
+    def is_cancelled(self) -> bool:
+        """Whether the current or last attempt was cancelled."""
+        return self.stop is not None and self.stop.purpose is Purpose.CANCEL
+
+    @property
+    def is_resumable(self) -> bool:
+        """Whether the job has ended unfinished and may be queued again."""
+        is_unfinished = self.phase is Phase.ENDED and self.result is not Result.SUCCEEDED
+        return is_unfinished and not self.is_final and not self.is_cancelled
+
+    @property
+    def public_reason(self) -> str:
+        """The reason without the command or path that failed to start, which may be secret."""
+        if not self.reason.startswith(_CANNOT_START):
+            return self.reason
+        error = self.reason.rpartition(": ")[2]
+        is_system_error = error in map(os.strerror, errno.errorcode)
+        return _CANNOT_START + (error if is_system_error else "see `esnode job show`")
 
     @property
     def is_held(self) -> bool:

@@ -62,6 +62,7 @@ class State:
     output_lost_bytes: int | None
     is_proved_empty: bool
     trouble: str = ""
+    ended_unix_seconds: float | None = None
 
 
 class StateUnreadable(Exception):
@@ -210,6 +211,7 @@ def _state_of(document: dict[str, Any]) -> State:
         output_lost_bytes=document.get("output_lost_bytes_total"),
         is_proved_empty=bool(document["is_proved_empty"]),
         trouble=str(document.get("trouble", "")),
+        ended_unix_seconds=float(document.get("ended_at") or 0) or None,
     )
 
 

@@ -19,9 +19,10 @@ from cluster.identity.files import IdentityUnusable, replace_file
 from esnode.clock import monotonic_seconds
 from esnode.workloads import cgroups, launch, processes
 from esnode.workloads.adapters import AdapterFailed, Given, Seen, StartRefused
+from esnode.workloads.checkpointing import Checkpointer
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job
-from esnode.workloads.output import output_size
+from esnode.workloads.output import mark_epoch, output_size
 from esnode.workloads.remains import Remains, Runs, group_of, is_locked, read_state
 
 SUPERVISOR = Path(__file__).with_name("supervisor") / "main.py"
@@ -47,8 +48,7 @@ class LocalProcesses:
         self._folder = folder
         self._use(groups or cgroups.Cgroups(kind="none", reason="not looked for yet"))
         self._is_given = groups is not None
-        self._unsaved: dict[JobId, tuple[int, int, int] | None] = {}
-        """Of jobs that were asked to save: their `checkpoint.ready` as it was before."""
+        self._checkpointers: dict[tuple[JobId, int], Checkpointer] = {}
 
     def _use(self, groups: cgroups.Cgroups) -> None:
         self.groups = groups
@@ -110,6 +110,7 @@ class LocalProcesses:
         if os.geteuid() == 0:
             os.chown(work, uid, gid, follow_symlinks=False)
         (folder / launch.STATE).unlink(missing_ok=True)
+        mark_epoch(folder, job.epoch)
         replace_file(folder / launch.FENCE, f"{job.epoch}\n".encode())
 
     def _run_supervisor(self, path: Path, environment: Mapping[str, str]) -> bool:
@@ -174,6 +175,8 @@ class LocalProcesses:
                 may_have_run=is_supervised or launch.was_told(folder, job),
             )
         main = state.main
+        saves = job.spec is not None and job.spec.checkpoint == "app"
+        has_outcome = saves and state.phase == "ended"
         return Seen(
             is_supervised=is_supervised,
             is_running=is_supervised and state.phase in ("running", "stopping"),
@@ -189,6 +192,7 @@ class LocalProcesses:
             output_bytes=max(state.output_bytes or 0, output_size(folder)),
             output_lost_bytes=state.output_lost_bytes,
             trouble=state.trouble or _why_not_kept(folder, state),
+            checkpoint=self._checkpointer(job).outcome(state) if has_outcome else None,
         )
 
     def groups_of(self, job: Job) -> tuple[Path, ...]:
@@ -204,42 +208,31 @@ class LocalProcesses:
         return self.groups.reason
 
     def checkpoint(self, job: Job) -> None:
-        """Send the spec's signal to the main process; what it saved before does not count."""
-        spec = job.spec
-        assert spec is not None
-        self._unsaved[job.id] = _mark_of(self._ready_path(job))
-        state = read_state(self._folder / job.id)
-        if state is not None and _is_of_run(state, job) and state.main is not None:
-            number = signal.Signals[f"SIG{spec.checkpoint_signal}"]
-            processes.signal_all([(state.main.pid, state.main.start_ticks)], number)
+        """Send the checkpoint signal to the job's processes that handle it."""
+        checkpointer = self._checkpointers[job.id, job.attempt] = self._checkpointer(job)
+        checkpointer.request(self._state(job))
 
     def is_saved(self, job: Job) -> bool:
-        """Whether the file that it writes last is there anew; also true once it has ended.
-
-        It is looked at, and never removed: a job may name any file, and the agent may be root.
-        """
-        mark = _mark_of(self._ready_path(job))
-        is_new = mark is not None and mark != self._unsaved.get(job.id)
-        return is_new or self.look(job).is_ended
+        """Return whether the requested save is over, or there is none to wait for."""
+        return self._checkpointer(job).may_stop(self._state(job))
 
     def saved_at_unix_seconds(self, job: Job) -> float | None:
-        """When it wrote the file that it writes last; not what an earlier run of it has saved."""
-        mark = _mark_of(self._ready_path(job))
-        at = None if mark is None else mark[1] / 1e9
-        return at if at is not None and at >= (job.started_unix_seconds or 0.0) else None
+        """Return when this attempt last wrote its ready file."""
+        return self._checkpointer(job).ready_at()
 
-    def _ready_path(self, job: Job) -> Path:
-        spec = job.spec
-        assert spec is not None
-        workdir = self._folder / job.id / launch.WORK
-        return Path(spec.workdir or workdir) / spec.checkpoint_ready
+    def _checkpointer(self, job: Job) -> Checkpointer:
+        requested = self._checkpointers.get((job.id, job.attempt))
+        return requested or Checkpointer(job, self._folder / job.id)
+
+    def _state(self, job: Job) -> launch.State | None:
+        state = read_state(self._folder / job.id)
+        return state if state is not None and _is_of_run(state, job) else None
 
     # -- ending -----------------------------------------------------------------------------------
 
     def stop(self, job: Job) -> None:
         """Ask the supervisor to end the job with its own grace."""
-        state = read_state(self._folder / job.id)
-        if state is not None and _is_of_run(state, job):
+        if (state := self._state(job)) is not None:
             one = state.supervisor
             processes.signal_all([(one.pid, one.start_ticks)], signal.SIGTERM)
 
@@ -257,6 +250,7 @@ class LocalProcesses:
 
     def clean(self, job: Job) -> None:
         """Take its groups away; its output and its working folder stay."""
+        self._checkpointers.pop((job.id, job.attempt), None)
         self._remains.clean(_runs(job))
 
 
@@ -272,15 +266,6 @@ def _why_not_kept(folder: Path, state: launch.State) -> str:
     free_blocks = disk.f_bfree if os.geteuid() == 0 else disk.f_bavail
     is_full = free_blocks * disk.f_frsize < STATE_BYTES
     return f"it is over, and that cannot be kept: the disk of {folder} is full" if is_full else ""
-
-
-def _mark_of(path: Path) -> tuple[int, int, int] | None:
-    """Tells one writing of a file from another; None while there is none."""
-    try:
-        found = path.stat()
-    except OSError:
-        return None
-    return found.st_ino, found.st_mtime_ns, found.st_size
 
 
 def _runs(job: Job) -> Runs:

@@ -52,3 +52,5 @@ class WorkMeans:
     health: EngineHealth = field(default_factory=lambda: EngineHealth(clock=monotonic_seconds))
     tell: Callable[[str, Job, str], None] = lambda kind, job, line: None
     """Told of every turn of a job: a word, the job, a line."""
+    power_shortfall: Callable[[], tuple[int, int] | None] = lambda: None
+    """The node's demand and its cap in watts, while the rack budget keeps the cap below demand."""

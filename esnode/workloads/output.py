@@ -19,6 +19,7 @@ PIECE_BYTES_MAX = 256 * 1024
 TURNS_MAX = 3
 """So often the files may go round while they are opened."""
 _CURSOR = re.compile(r"(\d{1,20}):(\d{1,20})", re.ASCII)
+_EPOCH_MARK = re.compile(r"--- esnode: end of epoch (\d{1,18}), start of epoch (\d{1,18}) ---\n")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,6 +79,32 @@ def read_output(
         is_more=is_more,
         has_gap=bool(cursor) and known is None,
     )
+
+
+def last_epoch(folder: Path) -> int:
+    """Return the epoch in which the job last started on this node; 0 if it never did."""
+    try:
+        return int((folder / "fence").read_text())
+    except (OSError, ValueError):
+        return 0
+
+
+def mark_epoch(folder: Path, epoch: int) -> None:
+    """Append a separator to the log of a job that returns after running on other nodes."""
+    previous = last_epoch(folder)
+    if 0 < previous < epoch:
+        flags = os.O_WRONLY | os.O_APPEND | os.O_NOFOLLOW | os.O_NONBLOCK
+        with contextlib.suppress(OSError), open(os.open(folder / NAME, flags), "w") as file:
+            file.write(f"--- esnode: end of epoch {previous}, start of epoch {epoch} ---\n")
+
+
+def split_epochs(text: str, latest: int) -> list[tuple[int, str]]:
+    """Split the end of a node's log at its separators into (epoch, text) pairs."""
+    sections, start = [], 0
+    for mark in _EPOCH_MARK.finditer(text):
+        sections.append((int(mark[1]), text[start : mark.start()]))
+        start, latest = mark.end(), int(mark[2])
+    return [*sections, (latest, text[start:])]
 
 
 def output_size(folder: Path) -> int:

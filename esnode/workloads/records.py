@@ -116,6 +116,7 @@ class Stopped(Record):
     """Until then it is started again if anything can be; 0: no promise."""
     energy_joules: float | None = None
     tokens: float | None = None
+    progress_lost: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -129,6 +130,17 @@ class Ended(Record):
     exit_signal: int | None = None
     energy_joules: float | None = None
     tokens: float | None = None
+    progress_lost: str = ""
+    is_final: bool = False
+    """The job must not be resumed: it was cancelled while queued, or fenced."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Resumed(Record):
+    """A stopped or failed job is queued again at a user's request."""
+
+    kind: ClassVar[str] = "resumed"
+    reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -216,6 +228,7 @@ AnyRecord: TypeAlias = (
     | StopAsked
     | Stopped
     | Ended
+    | Resumed
     | Handed
     | Released
     | Reowned
@@ -234,6 +247,7 @@ _KINDS: dict[str, type[Any]] = {
         StopAsked,
         Stopped,
         Ended,
+        Resumed,
         Handed,
         Released,
         Reowned,

@@ -8,7 +8,7 @@ how anything is stopped.
 from cluster.structs import dataclass
 from esnode.workloads.job import Job, Phase
 from esnode.workloads.means import JobRefused
-from esnode.workloads.records import Ended, Purpose, Result, StopAsked
+from esnode.workloads.records import Ended, Purpose, Result, Resumed, StopAsked
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,7 +47,10 @@ def stop_record(job: Job, order: StopOrder, now_unix_seconds: float) -> Ended | 
             at_unix_seconds=now_unix_seconds,
             result=Result.STOPPED,
             reason=f"{order.reason} ({order.by})",
+            is_final=order.purpose is Purpose.CANCEL,
         )
+    if order.purpose is Purpose.MOVE and job.stop is not None and job.stop.purpose is Purpose.END:
+        raise JobRefused(f"job {job.id} is being stopped by {job.stop.by}")
     if order.purpose is Purpose.MOVE and job.spec is not None and not job.spec.may_run_again:
         # It waited when somebody decided to move it, and was started since.
         raise JobRefused(f"job {job.id} runs by now, and would lose its work: it may not run again")
@@ -61,4 +64,27 @@ def stop_record(job: Job, order: StopOrder, now_unix_seconds: float) -> Ended | 
         promised_by_unix_seconds=order.promised_by_unix_seconds,
         to_node=order.to_node,
         decision=order.decision,
+    )
+
+
+def resume_record(job: Job, by: str, now_unix_seconds: float, *, may_restart: bool) -> Resumed:
+    """Return the record that queues an ended job again.
+
+    Raises:
+        JobRefused: the job cannot be resumed, or would start over without `may_restart`.
+    """
+    name = f"Job {job.name} ({job.id})"
+    if job.phase is not Phase.ENDED:
+        raise JobRefused(f"{name} is {job.phase}. Only a stopped or failed job can be resumed.")
+    if not job.is_resumable:
+        how = "has succeeded" if job.result is Result.SUCCEEDED else "was cancelled"
+        raise JobRefused(f"{name} {how} and cannot be resumed. Submit it again.")
+    assert job.spec is not None
+    if job.attempt and not job.spec.may_run_again and not may_restart:
+        raise JobRefused(
+            f"{name} has no checkpoint and is not idempotent. To run its command again, use "
+            "`esnode job resume --restart`."
+        )
+    return Resumed(
+        job=job.id, epoch=job.epoch, at_unix_seconds=now_unix_seconds, reason=f"resumed by {by}"
     )

@@ -6,6 +6,7 @@ It must not know why a job is to end, nor what else runs.
 """
 
 from collections.abc import Awaitable, Callable, Collection
+from pathlib import PurePath
 from typing import TypeVar
 
 import structlog
@@ -17,7 +18,6 @@ from esnode.gate import WorkloadGate
 from esnode.workloads.adapters import Adapter, AdapterFailed, Given, Seen, StartRefused
 from esnode.workloads.folding import (
     MACHINE_RESTARTED,
-    NOT_SAVED,
     NOT_STARTED,
     SUPERVISOR_GONE,
     End,
@@ -94,6 +94,8 @@ class Tender:
         """When it last saved because it was asked to, by the event loop's clock."""
         self.saved_unix_seconds: float | None = None
         """When it last saved, asked or not; None where that was not seen."""
+        self.waiting_for = ""
+        """Describes the save that is awaited; empty if there is none."""
         self.stage = ""
         """What is done to end it: ``draining``, ``saving``, ``stopping``."""
 
@@ -205,7 +207,7 @@ class Tender:
         if seen.is_ended:
             return await self._proved(_end_of(seen))
         if seen.is_supervised:
-            unsaved = "" if self._has_saved else NOT_SAVED
+            unsaved = "" if self._has_saved else "no checkpoint within checkpoint.timeout"
             self.trouble = seen.trouble or self._why_unkept or unsaved
             return None
         is_new_boot = self._means.read_boot_id() != job.boot_id
@@ -251,15 +253,22 @@ class Tender:
 
     async def _saved(self, job: Job, timeout_seconds: float) -> bool:
         adapter = self._means.adapter
-        with trio.move_on_after(timeout_seconds):
-            await self._ask(lambda: adapter.checkpoint(job))
-            while True:
-                if await self._ask(lambda: adapter.is_saved(job)):
-                    self._saved_at_seconds = trio.current_time()
-                    return True
-                if not self.job.is_live:
-                    break
-                await trio.sleep(SAVED_LOOK_SECONDS)
+        assert job.spec is not None
+        try:
+            with trio.move_on_after(timeout_seconds):
+                await self._ask(lambda: adapter.checkpoint(job))
+                while not await self._ask(lambda: adapter.is_saved(job)):
+                    if not self.job.is_live:
+                        return False
+                    self.waiting_for = (
+                        f"waiting up to {timeout_seconds:g} s for the job to write "
+                        f"{PurePath(job.spec.checkpoint_ready).name} or exit"
+                    )
+                    await trio.sleep(SAVED_LOOK_SECONDS)
+                self._saved_at_seconds = trio.current_time()
+                return True
+        finally:
+            self.waiting_for = ""
         return False
 
     async def _follow_saves(self) -> None:
@@ -317,9 +326,11 @@ def _end_of(seen: Seen) -> End:
         reason = f"ended with code {seen.exit_code}"
     else:
         reason = seen.end or "ended"
+    was_signalled = seen.checkpoint is not None and seen.checkpoint.caused_exit
     return End(
-        reason=reason,
-        is_own=seen.end == "exited",
+        reason=f"{reason} after the checkpoint signal" if was_signalled else reason,
+        is_own=seen.end == "exited" and not was_signalled,
+        checkpoint=seen.checkpoint,
         is_fenced=seen.end == "fenced",
         exit_code=seen.exit_code,
         exit_signal=seen.exit_signal,

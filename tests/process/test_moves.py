@@ -59,7 +59,7 @@ def test_a_job_that_does_not_save_in_time_goes_on_where_it_is(rack: MovingRack) 
     done = run_esnode(rack.folder, *words)
 
     assert done.returncode != 0
-    assert "it did not save its state in time, and goes on here" in done.stdout + done.stderr
+    assert "nor exited within checkpoint.timeout, and keeps running" in done.stdout + done.stderr
     assert rack.job(ONE, job)["state"] == "running"
     lines = rack.output.read_text().splitlines()
     assert len({line.split()[2] for line in lines}) == 1  # one process from the beginning

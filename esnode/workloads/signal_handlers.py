@@ -1,0 +1,82 @@
+"""Finds the processes of a job that handle a signal, from the masks in /proc/PID/status.
+
+An unhandled checkpoint signal kills the process, so it is only sent to processes found here.
+"""
+
+import contextlib
+import signal
+from collections.abc import Iterator, Sequence
+
+from cluster.structs import dataclass
+from esnode.workloads.processes import PROC, start_ticks
+
+_NEVER_HANDLED_ON_PURPOSE = signal.SIGVTALRM
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobProcess:
+    """One process of a job, with its descendants."""
+
+    pid: int
+    start_ticks: int
+    handled: frozenset[int]
+    children: tuple["JobProcess", ...]
+
+
+def process_tree(supervisor_pid: int) -> tuple[JobProcess, ...]:
+    """Return the supervisor's children: the main process and any orphans it has adopted."""
+    by_parent: dict[int, list[tuple[int, dict[str, str]]]] = {}
+    for folder in PROC.iterdir():
+        if folder.name.isdecimal():
+            with contextlib.suppress(OSError, KeyError):  # the process has exited
+                lines = (folder / "status").read_text(errors="replace").split("\n")
+                status = dict(line.split(":", 1) for line in lines if ":" in line)
+                by_parent.setdefault(int(status["PPid"]), []).append((int(folder.name), status))
+
+    def children(parent: int) -> tuple[JobProcess, ...]:
+        return tuple(
+            JobProcess(
+                pid=pid, start_ticks=ticks, handled=_handled(pid, status), children=children(pid)
+            )
+            for pid, status in by_parent.pop(parent, ())
+            if (ticks := start_ticks(pid)) is not None
+        )
+
+    return children(supervisor_pid)
+
+
+def flatten(tree: Sequence[JobProcess]) -> Iterator[JobProcess]:
+    """Yield every process of a tree."""
+    for process in tree:
+        yield process
+        yield from flatten(process.children)
+
+
+def recipients(tree: Sequence[JobProcess], number: int) -> list[JobProcess]:
+    """Return the topmost process of each branch that handles the signal.
+
+    This skips launchers without a handler, and forked helpers that merely inherited one. A process
+    that catches every signal (bash with an EXIT trap, a Go program) may not mean to handle this
+    one, so a descendant with a handler takes precedence.
+    """
+    found: list[JobProcess] = []
+    for process in tree:
+        below = recipients(process.children, number)
+        defers = below and _NEVER_HANDLED_ON_PURPOSE in process.handled
+        found += [process] if number in process.handled and not defers else below
+    return found
+
+
+def _handled(pid: int, status: dict[str, str]) -> frozenset[int]:
+    with contextlib.suppress(OSError):
+        # sigwait(3) unblocks the awaited signals, so the masks do not show them.
+        if "sigtimedwait" in (PROC / str(pid) / "wchan").read_text():
+            return frozenset(signal.Signals)
+    caught, blocked = _signals(status["SigCgt"]), _signals(status["SigBlk"])
+    # Blocked signals are read with signalfd(2). But libc briefly blocks all of them to fork.
+    return caught if _NEVER_HANDLED_ON_PURPOSE in blocked else caught | blocked
+
+
+def _signals(mask: str) -> frozenset[int]:
+    bits = int(mask, 16)
+    return frozenset(number for number in range(1, signal.NSIG) if bits >> (number - 1) & 1)
