@@ -83,13 +83,15 @@ class Writing:
 
     async def run(self) -> None:
         """Write as it comes, until cancelled."""
+        # Power changes wait for the operator log, so it must not depend on the default pool.
+        limiter = trio.CapacityLimiter(1)
         while True:
             await self._has_work.wait()
             with trio.move_on_after(GATHER_SECONDS):
                 await self._is_urgent.wait()
             self._has_work, self._is_urgent = trio.Event(), trio.Event()
             try:
-                await trio.to_thread.run_sync(self._write, abandon_on_cancel=True)
+                await trio.to_thread.run_sync(self._write, abandon_on_cancel=True, limiter=limiter)
                 self.trouble = None
             except DurableFailed as error:
                 if self.trouble is None:

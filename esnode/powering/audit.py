@@ -48,12 +48,15 @@ class PowerAudit:
 
     async def run(self) -> None:
         """Write what waits, until cancelled."""
+        limiter = trio.CapacityLimiter(1)
         while True:
             await self._has_work.wait()
             self._has_work = trio.Event()
             lines = list(self._waiting)
             self._waiting.clear()
-            if not await trio.to_thread.run_sync(self._write, lines, abandon_on_cancel=True):
+            if not await trio.to_thread.run_sync(
+                self._write, lines, abandon_on_cancel=True, limiter=limiter
+            ):
                 self.lost_total += len(lines)
 
     def _write(self, lines: list[bytes]) -> bool:
@@ -75,10 +78,11 @@ class PowerAudit:
 
 async def keep_gate_file(gate: Gate, folder: Path, read_boot_id: Callable[[], str]) -> None:
     """Write the gate's file whenever it changes, and until it says so; ends when cancelled."""
+    limiter = trio.CapacityLimiter(1)
     while True:
         text = gate_document(gate, boot_id=read_boot_id())
         is_written = await trio.to_thread.run_sync(
-            _write_gate, folder, text, abandon_on_cancel=True
+            _write_gate, folder, text, abandon_on_cancel=True, limiter=limiter
         )
         if not is_written:
             await trio.sleep(GATE_RETRY_SECONDS)

@@ -32,6 +32,8 @@ from esnode.setter.remote import Setter
 log = structlog.get_logger("esnode.power")
 
 POLL_SECONDS = 0.1
+THREADS_MAX = 8
+"""More than one, because a cancelled call keeps its thread until the setter answers."""
 TOLD_MAX = 200
 """Lines that are not told again: whoever fights over a limit finds new figures for months."""
 OBEY_SECONDS_MIN = 2.0
@@ -59,6 +61,8 @@ class PowerHardware:
     ) -> None:
         self.devices = devices
         self._setter = setter
+        self._limiter = trio.CapacityLimiter(THREADS_MAX)
+        """Cap writes must not wait for trio's default pool, which hung look-ups can exhaust."""
         self._clock = clock
         self._tell = tell
         self._told: deque[str] = deque(maxlen=TOLD_MAX)
@@ -153,7 +157,9 @@ class PowerHardware:
 
     async def _ask(self, request: Request) -> Reply | None:
         try:
-            reply = await trio.to_thread.run_sync(self._setter.ask, request, abandon_on_cancel=True)
+            reply = await trio.to_thread.run_sync(
+                self._setter.ask, request, abandon_on_cancel=True, limiter=self._limiter
+            )
         except SetterGone as error:
             self._note_trouble(str(error))
             return None

@@ -17,6 +17,7 @@ from dataclasses import field
 from functools import partial
 from itertools import count
 from pathlib import Path
+from typing import TypeVar, TypeVarTuple
 from urllib.parse import quote, unquote
 
 import trio
@@ -41,6 +42,8 @@ COMPACT_RUNNING_ENTRIES = 20_000
 """The same while the agent runs: some hours of busy trading."""
 RETRY_SECONDS = 0.5
 RETRY_SECONDS_MAX = 10.0
+THREADS_MAX = 8
+"""More than one, because a cancelled call keeps its thread until the disk answers."""
 _SUFFIX = ".log"
 _PREFIX = "ledger-"
 _ADVICE = (
@@ -49,6 +52,8 @@ _ADVICE = (
 )
 
 Kept = Callable[[CurrencyId, int], None]
+_Result = TypeVar("_Result")
+_Arguments = TypeVarTuple("_Arguments")
 
 
 class LedgerUnusable(Exception):
@@ -98,6 +103,15 @@ class PowerLogs:
         self._rack_currency = CurrencyId("")
         self._cuts: list[str] = []
         """Told by the next `begin`: whoever reads a log first cuts it."""
+        self._limiter = trio.CapacityLimiter(THREADS_MAX)
+
+    async def in_thread(
+        self, call: Callable[[*_Arguments], _Result], *arguments: *_Arguments
+    ) -> _Result:
+        """Run ledger I/O outside trio's default thread pool, which hung look-ups can exhaust."""
+        return await trio.to_thread.run_sync(
+            call, *arguments, abandon_on_cancel=True, limiter=self._limiter
+        )
 
     # -- reading ----------------------------------------------------------------------------------
 
@@ -246,7 +260,7 @@ class PowerLogs:
         entries = [entry for _, entry in batch]
         write = partial(self._write, self._life_number, own, currency, entries)
         try:
-            is_ours = await trio.to_thread.run_sync(write, abandon_on_cancel=True)
+            is_ours = await self.in_thread(write)
         except (DurableFailed, Malformed) as error:
             return str(error)
         if not is_ours:
