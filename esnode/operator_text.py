@@ -18,11 +18,14 @@ from cluster.keyring import read_certificate
 from cluster.rack.ledger.decrees import (
     KINDS,
     BudgetSet,
+    ChangeFinished,
+    ChangePrepared,
     Founded,
     Joined,
     Retired,
     decode_decree,
 )
+from cluster.rack.ledger.layout import change_text
 from cluster.rack.migration.decrees import KINDS as WORK_KINDS
 from cluster.rack.migration.decrees import Drain, Reclaim
 from cluster.rack.migration.decrees import decode_decree as decode_work_decree
@@ -81,6 +84,10 @@ def _decreed(kind: str, body: bytes, call: Naming) -> str:
         case Retired(currency=currency, out=out, rank=rank, evidence=evidence):
             gone = ", ".join(call(node_id) for node_id in out)
             return f"{gone} retired from {currency} as off, rank {rank}{_noted(evidence)}"
+        case ChangePrepared(currency=currency):
+            return f"change to {currency} prepared: {change_text(decree)}"
+        case ChangeFinished(currency=currency, is_committed=is_committed):
+            return f"change to {currency} {'committed' if is_committed else 'cancelled'}"
 
 
 def _said_of_work(kind: str, body: bytes, call: Naming) -> str:

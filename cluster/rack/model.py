@@ -92,6 +92,10 @@ class NodeState:
     """What it can draw at most."""
     is_power_unset: bool = False
     """Nothing bounds its draw, by its own word: it takes no cap, whatever its account says."""
+    supports_layout_changes: bool = False
+    """Whether the agent understands changes to a rack's slots and margin."""
+    acknowledged_changes: tuple[str, ...] = ()
+    """IDs of the pending layout changes for which the node has lowered its cap."""
 
     def gpu_mean(self, values: "tuple[float | None, ...]") -> float | None:
         """The mean of one value over the GPUs that have it."""

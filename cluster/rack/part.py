@@ -4,13 +4,21 @@ Its own file because a node is fed by several constraints, each with its own led
 and emergency. It must not know hardware, nor the other constraints.
 """
 
+import math
 import random
 from collections import Counter
 from collections.abc import Iterable
 
 from cluster.ids import NodeId
 from cluster.rack.adding import Sum
-from cluster.rack.emergency import CutChanged, Disputed, Emergency, EmergencyMessage, Proclaim
+from cluster.rack.emergency import (
+    MEASURED_RATIO_MAX,
+    CutChanged,
+    Disputed,
+    Emergency,
+    EmergencyMessage,
+    Proclaim,
+)
 from cluster.rack.emergency import Effect as EmergencyEffect
 from cluster.rack.ledger.account import Effect as LedgerEffect
 from cluster.rack.ledger.account import Keep, LedgerAlarm, Say
@@ -40,6 +48,11 @@ GROWING_RATIO = 0.2
 keep the taker waiting for longer than a second gift does."""
 COVER_WATTS_MIN = 5
 """Giving back less is not worth a write; whatever is lacking is lowered."""
+PLANNED_CUT_SECONDS = 15.0
+"""Time, beyond the settle time, for a planned cut to reach every node and show in its meter.
+Node meters lag by up to 10 s."""
+COVER_SETTLE_SECONDS = 1.0
+"""The settle time that the market's grace period allows for; slower hardware gets the rest too."""
 
 
 class Part:
@@ -53,6 +66,7 @@ class Part:
         effects: list[Effect],
         rng: random.Random,
         now: float,
+        settle_seconds: float = 0.0,
     ) -> None:
         """Begin; what is to be done is added to `effects`, in order."""
         self.currency = currency
@@ -71,6 +85,9 @@ class Part:
         self._announce_due_seconds: float | None = None
         self._alarmed: dict[str, None] = {}
         self._sum = Sum()
+        self._settle_seconds = settle_seconds
+        self._superseded: list[tuple[float, float]] = []
+        """For each recent planned cut: until when meters may lag, and the shared watts before."""
         self._begun_seconds: dict[NodeId, float] = {}
         """When a gift was begun, by whom it is for."""
 
@@ -135,12 +152,32 @@ class Part:
         """What operators have decreed."""
         if self.charter is None or charter.version != self.charter.version:
             self._version_seconds = now
+            self._note_planned_cut(charter, now)
         self.charter = charter
         self.take(self.ledger.hear_charter(charter, now, is_kept=is_kept))
         for line in charter.alarms:
             if line not in self._alarmed:
                 self._alarmed[line] = None
                 self._effects.append(PowerAlarm(line=f"{self.currency}: {line}"))
+
+    def _note_planned_cut(self, charter: Charter, now: float) -> None:
+        book = self.ledger.book
+        before: float = math.inf  # the first budget cuts from uncapped
+        if self.charter is not None:
+            before = self.charter.version.watts
+        elif book.is_open:
+            before = book.complied.watts
+        self._superseded = [one for one in self._superseded if now < one[0]]
+        if before > charter.version.watts:
+            self._superseded.append((now + self._settle_seconds + PLANNED_CUT_SECONDS, before))
+
+    def _is_planned_excess(self, charter: Charter, watts: float | None, now: float) -> bool:
+        """Whether a reading was within the budget before a cut that is still taking effect."""
+        limit_watts = MEASURED_RATIO_MAX * charter.budget_watts
+        return watts is not None and any(
+            now < until and watts <= limit_watts + before - charter.version.watts
+            for until, before in self._superseded
+        )
 
     def hear_row(self, row: Row, now: float) -> bool:
         """A member's account; whether it was newer than what is known of it."""
@@ -176,7 +213,7 @@ class Part:
 
     def measured(self, watts: float | None, age_seconds: float, now: float) -> None:
         """The rack's own meter says so much."""
-        if self.charter is not None:
+        if self.charter is not None and not self._is_planned_excess(self.charter, watts, now):
             self._take_emergency(
                 self.emergency.measured(
                     watts,
@@ -270,7 +307,7 @@ class Part:
             row,
             book.members,
             self.charter.budgets,
-            now - self._version_seconds,
+            now - self._version_seconds - max(0.0, self._settle_seconds - COVER_SETTLE_SECONDS),
             now,
             last_in=book.last_in,
         )

@@ -150,6 +150,11 @@ class RackPower:
         """Whether somebody in the rack lacks watts that it would use."""
         return any(part.is_short for part in self._parts.values())
 
+    @property
+    def acknowledged(self) -> tuple[str, ...]:
+        """IDs of the pending layout changes for which this node has lowered its cap."""
+        return tuple(one for part in self._parts.values() for one in part.ledger.acknowledged)
+
     def row_of(self, currency: CurrencyId, node_id: NodeId) -> Row | None:
         """The newest that is known of a member's account, however old."""
         part = self._parts.get(currency)
@@ -339,7 +344,14 @@ class RackPower:
         book = self._books.get(currency, Book(node_id=self._own, currency=currency))
         ledger = self._open_ledger(book)
         ledger.want(self._wants)
-        part = Part(currency, ledger, effects=self._effects, rng=self._rng, now=now)
+        part = Part(
+            currency,
+            ledger,
+            effects=self._effects,
+            rng=self._rng,
+            now=now,
+            settle_seconds=self._actuator.settle_seconds,
+        )
         self._parts[currency] = part
         part.take(ledger.start(now))
 

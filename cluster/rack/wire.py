@@ -37,6 +37,7 @@ _THOUSANDTHS = 1000
 _NUMBER_MAX = 2**53
 _COUNTS_MAX = 16
 _ROWS_MAX = 8
+_CHANGES_MAX = 8
 _WAITING_AT = 25
 """Where a node's state says how many jobs do not run: it came long after those that do."""
 _Value = TypeVar("_Value")
@@ -77,6 +78,8 @@ def encode_node_state(state: NodeState) -> bytes:
         _scale(state.power_highest_watts, _TENTHS),
         state.is_power_unset,
         _encode_waiting(state.jobs),
+        state.supports_layout_changes,
+        state.acknowledged_changes[:_CHANGES_MAX],
     )
     return encode_document((*fields, *_cut_silence(later)))
 
@@ -87,7 +90,8 @@ def decode_node_state(data: bytes) -> NodeState:
     Raises:
         Malformed: it is no state that this version reads.
     """
-    fields = _Fields(_document(data), start=1)
+    document = _document(data)
+    fields, later = _Fields(document, start=1), _Fields(document, start=_WAITING_AT + 1)
     return NodeState(
         agent_version=fields.text(),
         power_draw_watts=fields.scaled(_TENTHS),
@@ -113,6 +117,8 @@ def decode_node_state(data: bytes) -> NodeState:
         power_lowest_watts=fields.scaled_or_none(_TENTHS),
         power_highest_watts=fields.scaled_or_none(_TENTHS),
         is_power_unset=fields.truth(),
+        supports_layout_changes=later.truth(),
+        acknowledged_changes=later.array(_read_text, _CHANGES_MAX),
     )
 
 

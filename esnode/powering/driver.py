@@ -158,11 +158,17 @@ class Powering:
     def dress(self, state: NodeState) -> NodeState:
         """The state of this node with its cap and its accounts."""
         governed, host, now = self.governed, self.host, self.means.clock()
-        state = replace(self._with_bounds(state), is_power_unset=bool(self.unset_reason))
+        state = replace(
+            self._with_bounds(state),
+            is_power_unset=bool(self.unset_reason),
+            supports_layout_changes=True,
+        )
         if governed is not None:
             in_force = governed.actuator.view(now).in_force_watts
             cap = None if in_force is None else float(governed.floor_watts + in_force)
-            state = replace(state, power_cap_watts=cap)
+            state = replace(
+                state, power_cap_watts=cap, acknowledged_changes=governed.power.acknowledged
+            )
             state = fit_state(state, governed.power.rows(now))
         if host is not None:
             identity = host.keys.identity
@@ -246,7 +252,7 @@ class Powering:
     async def _begin_alone(self) -> None:
         """Without a host a machine that may hold watts keeps the cap that its books say."""
         means = self.means
-        holds_any = await trio.to_thread.run_sync(means.logs.holds_any, abandon_on_cancel=True)
+        holds_any = await means.logs.in_thread(means.logs.holds_any)
         if self.host is not None:
             return
         if not holds_any:
@@ -261,9 +267,7 @@ class Powering:
         with trio.move_on_after(ALONE_SECONDS):
             await self._host_changed.wait()
             return
-        alone = await trio.to_thread.run_sync(
-            open_alone, means.logs.state_folder, abandon_on_cancel=True
-        )
+        alone = await means.logs.in_thread(open_alone, means.logs.state_folder)
         if self._host_changed.is_set():
             return
         with trio.CancelScope() as self._life:
@@ -275,7 +279,7 @@ class Powering:
     async def _take_part(self, host: Host | Alone) -> None:
         means, currency = self.means, rack_currency(host)
         if self.static_reason or isinstance(self.hardware, Hardwareless):
-            if await trio.to_thread.run_sync(means.logs.holds_any, abandon_on_cancel=True):
+            if await means.logs.in_thread(means.logs.holds_any):
                 self._say_not_kept()
             elif not means.gate.is_governed:
                 means.gate.open()
@@ -299,9 +303,7 @@ class Powering:
         self, host: Host | Alone, currency: CurrencyId
     ) -> tuple[Mapping[CurrencyId, Book], bool]:
         own = host.keys.identity.node_id
-        ledgers = await trio.to_thread.run_sync(
-            self.means.logs.begin, own, currency, self._named, abandon_on_cancel=True
-        )
+        ledgers = await self.means.logs.in_thread(self.means.logs.begin, own, currency, self._named)
         self.trouble = ""
         for note in ledgers.notes:
             self.means.alarm(note)
@@ -320,9 +322,7 @@ class Powering:
         """Hold a machine that may hold watts at its lowest, until cancelled."""
         means, own = self.means, None if self.host is None else self.host.keys.identity.node_id
         charters = means.heard.charters.values()
-        may_hold = bool(charters) or await trio.to_thread.run_sync(
-            means.logs.holds_any, abandon_on_cancel=True
-        )
+        may_hold = bool(charters) or await means.logs.in_thread(means.logs.holds_any)
         if may_hold and not isinstance(self.hardware, Hardwareless):
             floor = None if own is None else floor_of(charters, own)
             await hold_lowest(self.hardware, floor, reason)

@@ -92,6 +92,8 @@ class Heard:
                 cap_watts=state.power_cap_watts,
                 age_seconds=max(0.0, now - at),
                 is_unset=state.is_power_unset,
+                supports_layout_changes=state.supports_layout_changes,
+                acknowledged_changes=state.acknowledged_changes,
             )
             for node_id, (name, state, at) in self._mates.items()
         }

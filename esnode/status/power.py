@@ -49,6 +49,8 @@ class MateFact:
     """Since it told; None where it never did."""
     is_unset: bool = False
     """It says that nothing bounds its draw."""
+    supports_layout_changes: bool = False
+    acknowledged_changes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

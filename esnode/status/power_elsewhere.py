@@ -55,6 +55,8 @@ def describe_power_elsewhere(
                 cap_watts=node.state.power_cap_watts,
                 age_seconds=node.age_seconds,
                 is_unset=node.state.is_power_unset,
+                supports_layout_changes=node.state.supports_layout_changes,
+                acknowledged_changes=node.state.acknowledged_changes,
             )
             for node_id, node in nodes.items()
         },

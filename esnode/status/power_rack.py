@@ -4,11 +4,14 @@ Its own file because here the operators' word, the members' accounts and what th
 themselves meet. Pure. It must not know how any of them came.
 """
 
+from typing import Any
+
 from cluster.ids import NodeId
 from cluster.rack.activation import SILENT_SECONDS, Activation, SlotFact, activation
 from cluster.rack.ledger.book import NO_VERSION
 from cluster.rack.ledger.charter import Charter
-from cluster.rack.ledger.decrees import MILLION, Slot, is_below_floors
+from cluster.rack.ledger.decrees import MILLION, Slot
+from cluster.rack.ledger.layout import change_text
 from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.trading import ROW_ALIVE_SECONDS
 from cluster.rack.units import SHARES_TOTAL, CurrencyId, watts_of
@@ -61,6 +64,12 @@ def describe_currency(known: PowerKnown, currency: CurrencyId) -> Document:
         if node_id not in standing and _is_fresh(mate)
     ]
     epoch = None if ledger is None else ledger.epoch
+    pending = _pending_changes(known, charter)
+    alarms = (
+        *charter.alarms,
+        *(() if ledger is None else ledger.alarms),
+        *(_pending_line(currency, change) for change in pending),
+    )
     return {
         "currency": currency,
         "grade": graded.grade,
@@ -68,8 +77,8 @@ def describe_currency(known: PowerKnown, currency: CurrencyId) -> Document:
         "missing_slots": list(graded.missing),
         "outside_nodes": list(graded.outside),
         "budget_watts": charter.budget_watts,
-        "margin_ratio": charter.founded.margin_ppm / MILLION,
-        "floors_watts": sum(slot.floor_watts for slot in charter.slots),
+        "margin_ratio": charter.layout.charged_margin_ppm / MILLION,
+        "floors_watts": charter.layout.charged_watts,
         "shared_watts": charter.version.watts,
         "version": charter.version.sequence,
         "is_unanimous": charter.version.is_unanimous,
@@ -79,11 +88,44 @@ def describe_currency(known: PowerKnown, currency: CurrencyId) -> Document:
         "draw_watts": _total([*draws, *draws_beside]) if draws else None,
         "draw_known_count": len(draws),
         "stranded_watts": stranded_watts(known, charter),
-        "alarms": list(
-            dict.fromkeys((*charter.alarms, *(() if ledger is None else ledger.alarms)))
-        ),
+        "alarms": list(dict.fromkeys(alarms)),
         "slots": slots,
+        "pending_changes": pending,
+        "layout_support": {
+            node_id.hex(): mate.supports_layout_changes
+            for node_id, mate in known.mates.items()
+            if _is_fresh(mate)
+        },
     }
+
+
+def _pending_changes(known: PowerKnown, charter: Charter) -> list[dict[str, Any]]:
+    acknowledged = {node_id: mate.acknowledged_changes for node_id, mate in known.mates.items()}
+    return [
+        {
+            "id": change_id,
+            "description": change_text(change),
+            "waiting_for": [
+                known.mates[one].name if one in known.mates else one.short
+                for one in charter.waiting_for(change_id, acknowledged)
+            ],
+        }
+        for change_id, change in charter.layout.pending.items()
+    ]
+
+
+def _pending_line(currency: CurrencyId, change: dict[str, Any]) -> str:
+    names = ", ".join(change["waiting_for"])
+    waiting = f", waiting for {names}" if names else ""
+    return (
+        f"change pending ({change['description']}){waiting}. If its command has exited, run it "
+        f"again or run `esnode power cancel {currency.removeprefix('rack:')}`"
+    )
+
+
+def _is_outdated(charter: Charter, mate: MateFact) -> bool:
+    """Whether an agent computes its cap from slots and a margin that no longer apply."""
+    return charter.changed_layout is not None and not mate.supports_layout_changes
 
 
 def slots_of(charter: Charter) -> Slots:
@@ -104,7 +146,7 @@ def grade(known: PowerKnown, charter: Charter) -> Activation:
         charter.version,
         # One that came back under a new key is told once.
         outside=tuple(dict.fromkeys(mate.name for mate in _outside(known, charter).values())),
-        is_below_floors=is_below_floors(charter.founded, charter.budget_watts),
+        is_below_floors=charter.layout.spare_watts(charter.budget_watts) < 0,
     )
 
 
@@ -190,7 +232,7 @@ def _fact(known: PowerKnown, charter: Charter, slot: Slot) -> SlotFact:
         complied=complied,
         row_age_seconds=None if fact is None else fact.age_seconds,
         is_metered=mate is not None and mate.draw_watts is not None and not mate.is_draw_estimated,
-        is_unset=mate is not None and mate.is_unset,
+        is_unset=mate is not None and (mate.is_unset or _is_outdated(charter, mate)),
         is_unread=mate is not None and mate.cap_watts is None and _is_fresh(mate),
     )
 
@@ -242,6 +284,8 @@ def _state(known: PowerKnown, charter: Charter, slot: Slot, graded: Activation) 
             return "missing", known.detail
         return "missing", "it has told nothing of its power"
     mate = _mate(known, slot.node_id)
+    if mate is not None and _is_outdated(charter, mate):
+        return "missing", f"the agent ignores changes to slots and margin; upgrade {mate.name}"
     if mate is not None and mate.is_unset:
         if slot.node_id == known.node_id and known.unset_reason:
             return "missing", known.unset_reason

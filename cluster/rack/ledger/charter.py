@@ -14,11 +14,13 @@ alone, so nodes with the same records agree. The rules:
 4. Of several that are to stand in one slot the first in the log's order does; the others stand in
    none and may draw nothing above a floor, with an alarm. They stay members all the same: whoever
    has let them in counts them, and an epoch ends by the words of all.
+5. Changes to slots and margin (see `layout`) apply in log order, on whichever branch they are. A
+   commit overrides a concurrent cancellation. A slot that holds a member is never removed.
 
 It must not know signatures (they were judged before), files or peers.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from dataclasses import field
 
 from cluster.errors import Malformed
@@ -26,19 +28,21 @@ from cluster.identity.operator_log import OperatorLog
 from cluster.identity.operator_records import Other, SignedRecord
 from cluster.ids import NodeId
 from cluster.rack.ledger.decrees import (
+    CHANGE_ID_CHARACTERS,
     KINDS,
     BudgetSet,
+    ChangeFinished,
+    ChangePrepared,
     Decree,
     Founded,
     Joined,
     Retired,
     Slot,
     decode_decree,
-    dynamic_watts,
-    is_below_floors,
 )
+from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import FIRST_EPOCH, BudgetVersion, CurrencyId, Epoch
-from cluster.structs import dataclass
+from cluster.structs import dataclass, replace
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,6 +64,29 @@ class Charter:
     """Whether branches of the log begin with different geneses: no account is opened."""
     placed: Mapping[str, NodeId] = field(default_factory=dict)
     """By slot: who came into it after genesis."""
+    changed_layout: Layout | None = None
+    """None until the first change to slots or margin is prepared."""
+
+    @property
+    def layout(self) -> Layout:
+        """The current slots and margin, with pending changes."""
+        return self.changed_layout or _first_layout(self.founded)
+
+    @property
+    def holders(self) -> tuple[NodeId, ...]:
+        """The nodes that occupy a slot, trade shares and are not retired."""
+        retired = {node_id for record in self.retired for node_id in record.out}
+        return tuple(
+            slot.node_id
+            for slot in self.slots
+            if slot.node_id is not None and not slot.is_static and slot.node_id not in retired
+        )
+
+    def waiting_for(
+        self, change_id: str, acknowledged: Mapping[NodeId, Container[str]]
+    ) -> tuple[NodeId, ...]:
+        """The nodes that must still acknowledge a change before it may be committed."""
+        return tuple(one for one in self.holders if change_id not in acknowledged.get(one, ()))
 
     @property
     def currency(self) -> CurrencyId:
@@ -88,11 +115,11 @@ class Charter:
 
     @property
     def slots(self) -> tuple[Slot, ...]:
-        """As founded, with those who came later in their slots."""
+        """The committed slots, each with its current node and the floor that the node may use."""
         placed = self.placed
         return tuple(
             slot.filled_by(placed[slot.name]) if slot.name in placed else slot
-            for slot in self.founded.slots
+            for slot in self.layout.usable_slots
         )
 
     def has_slot(self, node_id: NodeId) -> bool:
@@ -152,17 +179,20 @@ def _read_charter(
             "opened until `esnode power budget set` settles it; who began by another one than the "
             "first holds nothing"
         )
-    budgets = _Budgets(founding, founded, decreed, branches)
+    places = _Places(founded, alarms)
+    layouts: dict[bytes, Layout] = {}
+    for signed, one in decreed:
+        places.read(signed, one)
+        layouts[signed.hash] = places.layout
+    budgets = _Budgets(founding, founded, decreed, branches, layouts)
     if budgets.contradiction:
         alarms.append(budgets.contradiction)
-    if is_below_floors(founded, budgets.budget_watts):
+    if places.layout.spare_watts(budgets.budget_watts) < 0:
         alarms.append(
             f"the budget of {budgets.budget_watts} W, less its margin, is below the floors of the "
             "slots: nothing can be shared out, and the machines may draw more than the budget"
         )
-    places = _Places(founded, alarms)
-    for signed, one in decreed:
-        places.read(signed.record.sequence, one)
+    is_changed = any(isinstance(one, ChangePrepared) for _, one in decreed)
     return Charter(
         founded=founded,
         version=budgets.in_force,
@@ -173,7 +203,12 @@ def _read_charter(
         alarms=tuple(alarms),
         is_contested=len(founders) > 1,
         placed=places.placed,
+        changed_layout=places.layout if is_changed else None,
     )
+
+
+def _first_layout(founded: Founded) -> Layout:
+    return Layout(margin_ppm=founded.margin_ppm, slots=founded.slots)
 
 
 def _founders(genesis: list[bytes], standing: list[bytes], branches: "_Branches") -> list[bytes]:
@@ -186,19 +221,33 @@ def _founders(genesis: list[bytes], standing: list[bytes], branches: "_Branches"
 
 
 class _Places:
-    """Who stands in which slot, record by record."""
+    """Replays the log to find the slots and the node in each."""
 
     def __init__(self, founded: Founded, alarms: list[str]) -> None:
-        self._slots = {slot.name: slot for slot in founded.slots}
+        self.layout = _first_layout(founded)
+        self._uncommitted: dict[str, ChangePrepared] = {}
+        self._names = {slot.name for slot in founded.slots}
+        """Includes removed slots: a node that joined one concurrently may already hold shares."""
         self._alarms = alarms
         self._free = {slot.name: None for slot in founded.slots if slot.node_id is None}
         self.placed: dict[str, NodeId] = {}
         self.joined: list[Joined] = []
         self.retired: list[Retired] = []
 
-    def read(self, sequence: int, decree: Decree) -> None:
-        """The next record of the log."""
+    def read(self, signed: SignedRecord, decree: Decree) -> None:
+        """Apply the next record of the log."""
+        sequence = signed.record.sequence
         match decree:
+            case ChangePrepared():
+                change_id = signed.hash.hex()[:CHANGE_ID_CHARACTERS]
+                self._uncommitted[change_id] = decree
+                pending = {**self.layout.pending, change_id: decree}
+                self.layout = replace(self.layout, pending=pending)
+            case ChangeFinished(change_id=change_id):
+                pending = {key: one for key, one in self.layout.pending.items() if key != change_id}
+                self.layout = replace(self.layout, pending=pending)
+                if decree.is_committed and change_id in self._uncommitted:
+                    self._commit(self._uncommitted.pop(change_id))
             case Joined():
                 self._join(sequence, decree)
             case Retired():
@@ -206,9 +255,24 @@ class _Places:
             case _:
                 pass
 
+    def _commit(self, change: ChangePrepared) -> None:
+        removed = tuple(
+            slot.name
+            for slot in self.layout.slots
+            if slot.name in change.removed and (slot.is_static or slot.name in self._free)
+        )
+        for name in removed:
+            self._free.pop(name, None)
+            self.placed.pop(name, None)
+        for slot in change.slots:
+            if self.layout.slot(slot.name) is None:
+                self._names.add(slot.name)
+                self._free[slot.name] = None
+        self.layout = self.layout.applying(replace(change, removed=removed))
+
     def _join(self, sequence: int, one: Joined) -> None:
         where = f"operator record {sequence}"
-        if one.slot not in self._slots:
+        if one.slot not in self._names:
             self._alarms.append(f"{where}: this rack has no slot {one.slot}")
         elif any(closing.epoch == one.epoch for closing in self.retired):
             self._alarms.append(f"{where}: a join into an epoch that was closed")
@@ -225,16 +289,16 @@ class _Places:
             for node_id, _ in lower.added
             if node_id not in coming
         ]
-        for name, slot in self._slots.items():
-            if self.placed.get(name, slot.node_id) in (*one.out, *replaced):
-                self._free[name] = None
+        for slot in self.layout.slots:
+            if self.placed.get(slot.name, slot.node_id) in (*one.out, *replaced):
+                self._free[slot.name] = None
         for node_id, name in one.added:
             if node_id not in one.out:
                 self._place(sequence, name, node_id)
         self.retired.append(one)
 
     def _place(self, sequence: int, name: str, node_id: NodeId) -> None:
-        slot = self._slots.get(name)
+        slot = self.layout.slot(name)
         holder = None if slot is None else self.placed.get(name, slot.node_id)
         if holder == node_id:
             self._free.pop(name, None)
@@ -257,7 +321,9 @@ class _Budgets:
         founded: Founded,
         decreed: list[tuple[SignedRecord, Decree]],
         branches: "_Branches",
+        layouts: Mapping[bytes, Layout],
     ) -> None:
+        """`layouts` has the layout after each record, by the hash of the record."""
         self._watts = {founding.hash: founded.budget_watts}
         self._settles: dict[bytes, tuple[bytes, ...]] = {founding.hash: ()}
         for signed, one in decreed:
@@ -267,14 +333,23 @@ class _Budgets:
         self._branches = branches
         deciding = self._deciding() or [founding.hash]
         self.budget_watts = min(self._watts[hash_] for hash_ in deciding)
+        sequence = max(self._sequence(hash_) for hash_ in deciding)
+        self.all_ever: list[BudgetVersion] = []
+        watts = founded.budget_watts
+        for signed, one in decreed:
+            if signed.hash in self._watts:
+                at, watts = self._sequence(signed.hash), self._watts[signed.hash]
+            elif isinstance(one, ChangePrepared | ChangeFinished):
+                at = signed.record.sequence
+                sequence = max(sequence, at)
+            else:
+                continue
+            shared = layouts[signed.hash].shared_watts(watts)
+            self.all_ever.append(BudgetVersion(sequence=at, watts=shared))
         self.in_force = BudgetVersion(
-            sequence=max(self._sequence(hash_) for hash_ in deciding),
-            watts=dynamic_watts(founded, self.budget_watts),
+            sequence=sequence,
+            watts=layouts[decreed[-1][0].hash].shared_watts(self.budget_watts),
             is_unanimous=len(deciding) == 1,
-        )
-        self.all_ever = tuple(
-            BudgetVersion(sequence=self._sequence(hash_), watts=dynamic_watts(founded, watts))
-            for hash_, watts in self._watts.items()
         )
         self.contradiction = ""
         if len(deciding) > 1:

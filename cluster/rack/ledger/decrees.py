@@ -19,7 +19,9 @@ GENESIS = "power-genesis"
 BUDGET = "power-budget"
 JOIN = "power-join"
 RETIRE = "power-retire"
-KINDS = (GENESIS, BUDGET, JOIN, RETIRE)
+PREPARE = "power-prepare"
+FINISH = "power-finish"
+KINDS = (GENESIS, BUDGET, JOIN, RETIRE, PREPARE, FINISH)
 MILLION = 1_000_000
 MARGIN_PPM_MAX = 500_000
 SLOTS_MAX = 200
@@ -27,6 +29,7 @@ TEXT_CHARACTERS_MAX = 200
 NAME_CHARACTERS_MAX = 40
 HASH_BYTES = 32
 DIGEST_BYTES = 16
+CHANGE_ID_CHARACTERS = 16
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -119,7 +122,29 @@ class Retired:
         return tuple(one for one in self.members if one not in self.out)
 
 
-Decree: TypeAlias = Founded | BudgetSet | Joined | Retired
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ChangePrepared:
+    """First phase of a change to slots or margin: nodes lower their caps (see `layout`)."""
+
+    currency: CurrencyId
+    slots: tuple[Slot, ...] = ()
+    """Slots to add, and existing slots with a new floor."""
+    removed: tuple[str, ...] = ()
+    margin_ppm: int | None = None
+    """None leaves the margin as it is."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ChangeFinished:
+    """Second phase: a prepared change is committed or cancelled."""
+
+    currency: CurrencyId
+    change_id: str
+    """The first hexadecimal digits of the hash of the record that prepared the change."""
+    is_committed: bool
+
+
+Decree: TypeAlias = Founded | BudgetSet | Joined | Retired | ChangePrepared | ChangeFinished
 
 
 @functools.lru_cache(maxsize=256)
@@ -158,6 +183,28 @@ def check_decree(decree: Decree) -> None:
             _check_epoch(epoch)
         case Retired():
             _check_retired(decree)
+        case ChangePrepared():
+            _check_change(decree)
+        case ChangeFinished(change_id=change_id):
+            if len(change_id) != CHANGE_ID_CHARACTERS or not change_id.isalnum():
+                raise Malformed(f"a change ID has {CHANGE_ID_CHARACTERS} hexadecimal digits")
+
+
+def _check_change(change: ChangePrepared) -> None:
+    if not 0 <= (change.margin_ppm or 0) <= MARGIN_PPM_MAX:
+        raise Malformed("the margin must be between 0 and 50 % of the budget")
+    names = [*(slot.name for slot in change.slots), *change.removed]
+    if len(set(names)) != len(names) or len(names) > SLOTS_MAX:
+        raise Malformed(f"a change lists at most {SLOTS_MAX} slots, each of them once")
+    for name in names:
+        if not name.strip() or len(name) > NAME_CHARACTERS_MAX or not name.isprintable():
+            raise Malformed(
+                f"a slot name must have 1 to {NAME_CHARACTERS_MAX} printable characters, e.g. u07"
+            )
+    for slot in change.slots:
+        _check_watts(slot.floor_watts, f"the floor of slot {slot.name}")
+        if slot.node_id is not None and not slot.is_static:
+            raise Malformed(f"slot {slot.name}: only a join can assign a node to the slot")
 
 
 def _check_founded(decree: Founded) -> None:
@@ -222,9 +269,7 @@ def encode_decree(decree: Decree) -> tuple[str, bytes]:
     check_decree(decree)
     match decree:
         case Founded():
-            slots = tuple(
-                (slot.name, slot.floor_watts, slot.node_id, slot.is_static) for slot in decree.slots
-            )
+            slots = _encode_slots(decree.slots)
             body: Document = (decree.currency, decree.budget_watts, decree.margin_ppm, slots)
             return GENESIS, encode_document((*body, decree.shares))
         case BudgetSet():
@@ -235,6 +280,15 @@ def encode_decree(decree: Decree) -> tuple[str, bytes]:
         case Retired():
             body = (decree.currency, decree.epoch, decree.rank, decree.members, decree.out)
             return RETIRE, encode_document((*body, decree.added, decree.evidence))
+        case ChangePrepared():
+            body = (decree.currency, _encode_slots(decree.slots), decree.removed, decree.margin_ppm)
+            return PREPARE, encode_document(body)
+        case ChangeFinished():
+            return FINISH, encode_document((decree.currency, decree.change_id, decree.is_committed))
+
+
+def _encode_slots(slots: tuple[Slot, ...]) -> Document:
+    return tuple((slot.name, slot.floor_watts, slot.node_id, slot.is_static) for slot in slots)
 
 
 def decode_decree(kind: str, body: bytes) -> Decree:
@@ -277,6 +331,17 @@ def _decode(kind: str, document: Document) -> Decree:
                 out=tuple(NodeId.from_wire(one) for one in _tuple(out)),
                 added=tuple(_read_added(one) for one in _tuple(added)),
                 evidence=_read_text(evidence, TEXT_CHARACTERS_MAX),
+            )
+        case "power-prepare", (str() as name, slots, removed, int() | None as new_margin):
+            return ChangePrepared(
+                currency=read_currency(name),
+                slots=tuple(_read_slot(one) for one in _tuple(slots)),
+                removed=tuple(_read_text(one, NAME_CHARACTERS_MAX) for one in _tuple(removed)),
+                margin_ppm=new_margin,
+            )
+        case "power-finish", (str() as name, str() as change_id, bool() as is_committed):
+            return ChangeFinished(
+                currency=read_currency(name), change_id=change_id, is_committed=is_committed
             )
         case _:
             raise Malformed(f"an operator's record of kind {kind} that this version cannot read")

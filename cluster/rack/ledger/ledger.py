@@ -17,6 +17,8 @@ exceeds its budget. Why it holds (`power-safety` has the long form):
   that this node last complied with.
 * I3, the sum. By I1 and I2 the sum of what the hardware of all can draw is at most the largest
   budget that some powered node may not have left yet.
+* I5, layout changes. A prepared change is acknowledged only when its record and its lower budget
+  are on disk and the hardware has settled under them, so no restart brings the higher cap back.
 * A node that is silent keeps what it owns, for ever, until operators prove it off (`closing`).
 * A disk that was set back breaks what I1 rests on, and cannot tell. Others can: a life with a book
   of a life before raises nothing and gives nothing until those that are alive have said what they
@@ -126,6 +128,8 @@ class Ledger:
         is sent again: a reboot may have lost the cap that it was given under."""
         self._wants: Wants = NOTHING_WANTED
         self._count = 0
+        self.acknowledged: tuple[str, ...] = ()
+        """IDs of the pending layout changes for which this node has lowered its cap."""
 
     # -- the five verbs ---------------------------------------------------------------------------
 
@@ -317,10 +321,20 @@ class Ledger:
             version = account.book.version
             if account.ahead.complied != version and account.decreed == version:
                 account.keep(Complied(version=version))
+            self._acknowledge_changes()
         self._is_known_low = self._is_known_low or is_low
         if self._is_known_low and account.book.epoch is not None:
             self._transfers.send_due(partial(self._row, now), now)
         return account.drain()
+
+    def _acknowledge_changes(self) -> None:
+        """Acknowledge pending layout changes. Called only while the hardware is low enough."""
+        charter, book = self._charter, self._account.book
+        if charter is None or charter.changed_layout is None or not self._is_charter_kept:
+            return
+        is_persisted = book.complied == book.version == self._account.decreed
+        if is_persisted and book.version.watts <= charter.version.watts:
+            self.acknowledged = tuple(charter.layout.pending)
 
     def _obey(self) -> None:
         """Take over what operators decree: membership, budget, the end of the epoch."""
