@@ -5,14 +5,13 @@ Its own file because every route that changes something begins with it.
 
 import base64
 import binascii
-import json
 from collections.abc import Mapping
 
 from esnode.api.web import HTTPException, Request
-from esnode.config.values import BadValue, each_key_once
+from esnode.inputs.documents import BadSyntax, decode_text, parse_json
+from esnode.inputs.errors import BadDocument
 
 BODY_BYTES_MAX = 256 * 1024
-_DIGITS_MAX = 18
 
 
 class BadOrder(Exception):
@@ -32,19 +31,14 @@ async def order_of(request: Request) -> dict[str, object]:
         if len(body) > BODY_BYTES_MAX:
             raise HTTPException(413)
     try:
-        document = json.loads(body, parse_int=_read_whole, object_pairs_hook=each_key_once)
-    except BadValue as bad:
-        raise BadOrder(f"the body: {bad}") from None
-    except (ValueError, RecursionError):
-        raise BadOrder("the body is not JSON") from None
+        document = parse_json(decode_text(body))
+    except BadSyntax as error:
+        raise BadOrder(f"the body {error.reason}, line {error.line}") from None
+    except BadDocument as error:
+        raise BadOrder(f"the body: {error}") from None
     if not isinstance(document, dict):
         raise BadOrder("the body is not a JSON object")
     return document
-
-
-def _read_whole(text: str) -> int | float:
-    """No more digits than any number here has: a longer one would be too large to reckon with."""
-    return int(text) if len(text) <= _DIGITS_MAX else float(text)
 
 
 def text_of(order: Mapping[str, object], name: str) -> str:

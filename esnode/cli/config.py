@@ -72,6 +72,8 @@ def show(ctx: click.Context, as_json: bool, show_all: bool) -> None:
     ESNODE_SCRAPE_INTERVAL=1s esnode config show --json
     """
     loaded = config_or_exit(ctx)
+    for warning in loaded.warnings:
+        say(f"esnode: warning: {warning}", err=True)
     entries = _entries(loaded, show_all=show_all)
     if as_json:
         document = {
@@ -175,7 +177,8 @@ def set_(ctx: click.Context, assignment: tuple[str, ...]) -> None:
         key, equals, value = text.partition("=")
         if not equals:
             fail(f"{text!r} is not KEY=VALUE, e.g. scrape_interval=1s", code=EXIT_USAGE)
-        changes[key.strip()] = value
+        if changes.setdefault(key.strip(), value) != value:
+            fail(f"{key.strip()} is given twice with different values; keep one", code=EXIT_USAGE)
     file = _write(ctx, changes)
     say(f"{file}: {', '.join(changes)} set; a running agent takes it at SIGHUP")
     _tell_dormant(changes)
@@ -187,7 +190,7 @@ def _write(ctx: click.Context, changes: dict[str, str]) -> Path:
     kept: dict[str, Any] = ctx.find_root().obj or {}
     try:
         named = kept.get("config_file") or os.environ.get("ESNODE_CONFIG")
-        file = Path(named) if named else find_file(None, {}, Path.cwd())
+        file = Path(os.path.expanduser(named)) if named else find_file(None, {}, Path.cwd())
         if file is None:
             is_system = os.geteuid() == 0 and SYSTEM_FILE.parent.is_dir()
             file = SYSTEM_FILE if is_system else Path.cwd() / FILE_NAME

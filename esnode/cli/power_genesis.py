@@ -4,10 +4,6 @@ Its own file because the genesis is signed once and says everything. It must not
 counted out.
 """
 
-import importlib
-import json
-import sys
-import tomllib
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -34,14 +30,16 @@ from esnode.cli.power_speaker import (
 )
 from esnode.cli.power_text import ENFORCED
 from esnode.cli.text import say
-from esnode.config.values import BadValue, each_key_once
+from esnode.inputs import limits
+from esnode.inputs.errors import BadDocument
+from esnode.inputs.files import load_document
 
 if TYPE_CHECKING:
     from cluster.rack.units import CurrencyId
     from esnode.cli.cluster_operator import Speaker
     from esnode.power_orders.genesis_file import Wish
 
-FILE_BYTES_MAX = 1 << 20
+FILE_BYTES_MAX = limits.FILE_BYTES_MAX
 
 
 @click.command()
@@ -146,45 +144,15 @@ def enforcement(power: dict[str, Any], currency: "CurrencyId") -> tuple[bool, st
 
 
 def load_mapping(path: Path) -> dict[str, object]:
-    """The mapping that a file holds, by the end of its name."""
+    """Load a rack file, or exit with a usage error."""
+    from esnode.power_orders.genesis_file import NAME_PATHS
+
     try:
-        raw = sys.stdin.buffer.read(FILE_BYTES_MAX) if str(path) == "-" else _read(path)
-        text = raw.decode("utf-8")
-    except OSError as error:
-        fail(f"{path}: {error.strerror}", code=EXIT_USAGE)
-    except UnicodeDecodeError:
-        fail(f"{path}: is no text in UTF-8", code=EXIT_USAGE)
-    if path.suffix in (".yaml", ".yml"):
-        found = _yaml(path, text)
-    else:
-        try:
-            found = (
-                json.loads(text, object_pairs_hook=each_key_once)
-                if path.suffix == ".json"
-                else tomllib.loads(text)
-            )
-        except (BadValue, ValueError, RecursionError) as error:
-            fail(f"{path}: {' '.join(str(error).split())}", code=EXIT_USAGE)
+        found = load_document(path, verbatim=NAME_PATHS)
+    except BadDocument as error:
+        fail(f"{path}: {error}", code=EXIT_USAGE)
     if not isinstance(found, dict):
-        fail(f"{path}: holds no rack, budget and slots", code=EXIT_USAGE)
-    return found
-
-
-def _read(path: Path) -> bytes:
-    with path.open("rb") as file:
-        return file.read(FILE_BYTES_MAX)
-
-
-def _yaml(path: Path, text: str) -> object:
-    """YAML where its library is installed; nothing else of esnode needs it."""
-    try:
-        yaml = importlib.import_module("yaml")
-    except ImportError:
-        fail(f"{path}: YAML needs `pip install pyyaml` here; or write TOML", code=EXIT_USAGE)
-    try:
-        found: object = yaml.safe_load(text)
-    except (yaml.YAMLError, RecursionError, ValueError) as error:
-        fail(f"{path}: {' '.join(str(error).split())}", code=EXIT_USAGE)
+        fail(f"{path}: expected a mapping with rack, budget and slots", code=EXIT_USAGE)
     return found
 
 

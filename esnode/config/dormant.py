@@ -8,7 +8,7 @@ from collections.abc import Mapping
 
 from cluster.structs import base_dataclass
 from esnode.config import values
-from esnode.config.schema import BOOLEAN, INTERVAL, PATH, POSITIVE, TEXT, key
+from esnode.config.schema import BOOLEAN, INTERVAL, OPTIONAL_TEXT, POSITIVE, key
 
 
 @base_dataclass(frozen=True, slots=True, kw_only=True)
@@ -19,14 +19,18 @@ class DormantKeys:
     enable_rack_thermals: bool = key(False, BOOLEAN, "Collect rack sensors.", is_dormant=True)
     enable_mcp: bool = key(False, BOOLEAN, "The predecessor's console toggle.", is_dormant=True)
     enable_local_tsdb: bool = key(False, BOOLEAN, "Keep a local history.", is_dormant=True)
-    local_tsdb_path: str | None = key(None, PATH, "Where the history lies.", is_dormant=True)
+    local_tsdb_path: str | None = key(
+        None, ("PATH", values.parse_optional_text), "Where the history lies.", is_dormant=True
+    )
     local_tsdb_retention_hours: float = key(
         48.0, POSITIVE, "How long the history is kept.", is_dormant=True
     )
     local_tsdb_max_disk_mb: float = key(
         2048.0, POSITIVE, "How large the history may grow.", is_dormant=True
     )
-    efficiency_profile_path: str | None = key(None, PATH, "A profile file.", is_dormant=True)
+    efficiency_profile_path: str | None = key(
+        None, ("PATH", values.parse_optional_text), "A profile file.", is_dormant=True
+    )
     enforcement_mode: str = key(
         "monitor",
         ("monitor|enforce", values.one_of("monitor", "enforce")),
@@ -46,11 +50,13 @@ class DormantKeys:
         is_dormant=True,
         is_secret=True,  # their parameters hold passwords and communities
     )
-    managed_server: str | None = key(None, TEXT, "The predecessor's server.", is_dormant=True)
-    managed_cluster_id: str | None = key(None, TEXT, "Its cluster id.", is_dormant=True)
-    managed_node_id: str | None = key(None, TEXT, "Its node id.", is_dormant=True)
+    managed_server: str | None = key(
+        None, OPTIONAL_TEXT, "The predecessor's server.", is_dormant=True
+    )
+    managed_cluster_id: str | None = key(None, OPTIONAL_TEXT, "Its cluster id.", is_dormant=True)
+    managed_node_id: str | None = key(None, OPTIONAL_TEXT, "Its node id.", is_dormant=True)
     managed_join_token: str | None = key(
-        None, TEXT, "Its join token.", is_dormant=True, is_secret=True
+        None, OPTIONAL_TEXT, "Its join token.", is_dormant=True, is_secret=True
     )
     managed_last_contact_unix_ms: float | None = key(
         None, POSITIVE, "Its last contact.", is_dormant=True

@@ -17,6 +17,8 @@ from esnode.config.keys import KEYS
 from esnode.config.load import ConfigError, load, unknown_key
 from esnode.config.schema import Key
 from esnode.config.values import Address, BadValue, without_credentials
+from esnode.inputs.documents import parse_toml
+from esnode.inputs.files import read_file
 
 
 def set_keys(file: Path, changes: dict[str, str]) -> None:
@@ -29,7 +31,9 @@ def set_keys(file: Path, changes: dict[str, str]) -> None:
         ConfigError: unknown key, bad value, a file that is not TOML, or that cannot be written.
     """
     try:
-        document = tomlkit.parse(_read(file))
+        text = _read(file)
+        parse_toml(text)  # applies the limits
+        document = tomlkit.parse(text)
     except OSError as error:
         raise ConfigError([f"{file}: cannot be edited: {error.strerror}"]) from None
     except (ValueError, TOMLKitError, RecursionError) as error:
@@ -40,19 +44,14 @@ def set_keys(file: Path, changes: dict[str, str]) -> None:
 
 
 def _read(file: Path) -> str:
-    """The text of a regular file, empty when there is none; a pipe would keep us for ever.
-
-    Raises:
-        ConfigError: it is no regular file.
-        OSError, UnicodeDecodeError: it cannot be read.
-    """
+    """Return the file's text; empty if the file does not exist."""
     try:
         mode = os.stat(file).st_mode
     except FileNotFoundError:
         return ""
     if not stat.S_ISREG(mode):
         raise ConfigError([f"{file}: cannot be edited: it is not a regular file"])
-    return file.read_text(encoding="utf-8-sig")  # with or without a byte order mark
+    return read_file(file, streams=False)
 
 
 def _set(document: tomlkit.TOMLDocument, name: str, text: str) -> None:
@@ -82,12 +81,14 @@ def _set(document: tomlkit.TOMLDocument, name: str, text: str) -> None:
 def _as_toml(key: Key, text: str) -> object:
     """What the file should hold: numbers and booleans as such, the rest as it was written."""
     match value := key.parse(text):
+        case None:
+            return ""
         case bool() | int():
             return value
         case float():
             try:
                 number = float(text)
-            except ValueError:  # a duration: keep its unit
+            except ValueError:  # keep the unit
                 return text.strip()
             return int(number) if number.is_integer() else number
         case str():

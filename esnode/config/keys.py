@@ -16,7 +16,9 @@ from esnode.config.schema import (
     ALIAS_SETS,
     BOOLEAN,
     COUNT,
+    GPU_LIST,
     INTERVAL,
+    OPTIONAL_TEXT,
     PATH,
     POSITIVE,
     RATIO,
@@ -102,7 +104,7 @@ class Config(WorkKeys):
     )
     cluster_advertise: str | None = key(
         None,
-        ("HOST[:PORT]", values.parse_text),
+        ("HOST[:PORT]", values.parse_optional_text),
         "Where peers find this node, when that is not where it is bound: behind NAT, in a "
         "container. A name is looked up again and again.",
     )
@@ -188,8 +190,8 @@ class Config(WorkKeys):
     )
     gpu_visible_devices: str | None = key(
         None,
-        ("LIST", values.parse_text),
-        "Which GPUs to watch: all, none, indices or UUIDs with commas.",
+        GPU_LIST,
+        "Which GPUs to watch: all, none, or a list of indices, ranges (0-3) and UUIDs.",
         is_reloadable=True,
         environment_aliases=("NVIDIA_VISIBLE_DEVICES",),
     )
@@ -205,7 +207,7 @@ class Config(WorkKeys):
     )
     mig_config_devices: str | None = key(
         None,
-        ("LIST", values.parse_text),
+        GPU_LIST,
         "Which of the watched GPUs are asked for MIG instances: all, none, indices or UUIDs.",
         is_reloadable=True,
         environment_aliases=("NVIDIA_MIG_CONFIG_DEVICES",),
@@ -287,14 +289,14 @@ class Config(WorkKeys):
     )
     orchestrator_token: str | None = key(
         None,
-        TEXT,
-        "Whoever sends it as `Authorization: Bearer TOKEN` may give orders over TCP. Unset: "
-        "orders are taken on the control socket alone.",
+        OPTIONAL_TEXT,
+        "Bearer token for control requests over TCP. Unset or empty: control requests are "
+        "accepted on the control socket only.",
         is_secret=True,
     )
     orchestrator_user: str | None = key(
         None,
-        TEXT,
+        OPTIONAL_TEXT,
         "As whom jobs run that come with the token. Needed where the agent runs as root.",
     )
 

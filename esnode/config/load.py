@@ -8,7 +8,6 @@ environment and the files are arguments, so tests hand in their own.
 import difflib
 import os
 import re
-import tomllib
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
@@ -17,6 +16,9 @@ from cluster.structs import dataclass
 from esnode.config.keys import KEYS, TABLES, Config
 from esnode.config.schema import Key, Parser
 from esnode.config.values import BadValue, without_credentials
+from esnode.inputs.documents import BadSyntax, parse_toml
+from esnode.inputs.errors import ERRORS_MAX, BadDocument, first_errors, shortened
+from esnode.inputs.files import read_file
 
 FILE_NAME = "esnode.toml"
 SYSTEM_FILE = Path("/etc/esnode/esnode.toml")
@@ -30,8 +32,8 @@ _SERVICE_LINK = re.compile(
 """What Kubernetes sets in every container beside a Service called ``esnode`` or ``esnode-...``.
 Source: Kubernetes documentation, "Service", environment variables (enableServiceLinks)."""
 
-
-_TOML_PLACE = re.compile(r" \(at (?:line (\d+), column \d+|end of document)\)$")
+_TYPO_SIMILARITY = 0.8
+"""An unknown variable this similar to a setting is an error; others only cause a warning."""
 
 
 class ConfigError(Exception):
@@ -64,6 +66,8 @@ class LoadedConfig:
     config: Config
     origins: Mapping[str, Origin]
     file: Path | None
+    warnings: tuple[str, ...] = ()
+    """One line for each ``ESNODE_*`` variable that was ignored."""
 
     def dormant_keys_in_use(self) -> tuple[str, ...]:
         """Keys that somebody set and that nothing reads yet."""
@@ -85,7 +89,9 @@ def find_file(flag: str | None, environment: Mapping[str, str], directory: Path)
     """
     for named, how in ((flag, "--config"), (environment.get("ESNODE_CONFIG"), "ESNODE_CONFIG")):
         if named:
-            path = Path(named)
+            path = Path(os.path.expanduser(named))
+            if os.path.exists(path) and not os.path.isfile(path):
+                raise ConfigError([f"{how}: {path} is not a regular file"])
             if not os.path.isfile(path):
                 raise ConfigError([f"{how}: no file {path}; create it or name another"])
             return path
@@ -109,10 +115,13 @@ def load(
     parsed: dict[str, Any] = {}
     origins: dict[str, Origin] = dict.fromkeys(KEYS, _DEFAULT)
     in_file: list[str] = []
-    given: list[str] = []
-    for name, parse, raw, origin, label in _candidates(flags, environment, file, in_file, given):
+    given, warnings = _unknown_variables(environment)
+    for name, parse, raw, origin, label in _candidates(flags, environment, file, in_file):
         try:
-            parsed[KEYS[name].attribute] = parse(raw)
+            value = parse(raw)
+            if isinstance(value, str) and KEYS[name].metavar.startswith("PATH"):
+                value = _expand_home(value, environment)
+            parsed[KEYS[name].attribute] = value
         except BadValue as bad:
             problems = in_file if origin.source == "file" else given
             problems.append(f"{label}: {_shown(KEYS[name], raw)} {bad}")
@@ -120,11 +129,24 @@ def load(
             origins[name] = origin
     problems = [*in_file, *given, *_hear_the_predecessor(parsed, origins)]
     _apply_control_mode(parsed, origins)
-    loaded = LoadedConfig(config=Config(**parsed), origins=origins, file=file)
+    loaded = LoadedConfig(
+        config=Config(**parsed), origins=origins, file=file, warnings=tuple(warnings)
+    )
     problems = problems or _problems_together(loaded.config)
     if problems:
-        raise ConfigError(problems, None if given else loaded)
+        raise ConfigError(first_errors(problems), None if given else loaded)
     return loaded
+
+
+def _expand_home(path: str, environment: Mapping[str, str]) -> str:
+    """Expand a leading ``~``, ``~user`` or ``$HOME``; no shell does so for a file or a unit."""
+    first, slash, rest = path.partition("/")
+    if first in ("~", "$HOME", "${HOME}"):
+        first = environment.get("HOME") or "~"
+    first = os.path.expanduser(first)
+    if first.startswith(("~", "$")):
+        raise BadValue("starts with an unknown user or a variable; write the full path")
+    return first + slash + rest
 
 
 PREDECESSORS_MODES = (
@@ -175,17 +197,20 @@ def _candidates(
     environment: Mapping[str, str],
     file: Path | None,
     in_file: list[str],
-    given: list[str],
 ) -> Iterator[tuple[str, Parser, object, Origin, str]]:
     if file is not None:
         origin = Origin(source="file", where=str(file))
         try:
-            text = _read(file)
-            for written, name, parse, raw in _file_entries(text, file, in_file):
-                yield name, parse, raw, origin, f"{file}{_line_of(text, written)}: {written}"
-        except ConfigError as error:
-            in_file += error.problems
-    yield from _environment_entries(environment, given)
+            text = read_file(file, streams=False)
+            lines = _key_lines(text)
+            for written, name, parse, raw in _file_entries(parse_toml(text), lines, file, in_file):
+                yield name, parse, raw, origin, f"{file}{lines.get(written, '')}: {written}"
+        except BadSyntax as error:
+            in_file.append(f"{file}:{error.line}: {error.reason}")
+        except BadDocument as error:
+            prefix = "cannot be read: " if isinstance(error.__cause__, OSError) else ""
+            in_file.append(f"{file}: {prefix}{error}")
+    yield from _environment_entries(environment)
     known = _file_names()
     for written, raw in flags.items():
         name, parse = known[written]
@@ -193,42 +218,29 @@ def _candidates(
         yield name, parse, raw, Origin(source="flag", where=flag), flag
 
 
-def _read(file: Path) -> str:
-    try:
-        return file.read_text(encoding="utf-8-sig")  # with or without a byte order mark
-    except UnicodeDecodeError:
-        raise ConfigError([f"{file}: is not UTF-8 text; TOML files are"]) from None
-    except OSError as error:
-        raise ConfigError([f"{file}: cannot be read: {error.strerror}"]) from None
-
-
 def _file_entries(
-    text: str, file: Path, problems: list[str]
+    document: Mapping[str, object], lines: Mapping[str, str], file: Path, problems: list[str]
 ) -> Iterator[tuple[str, str, Parser, object]]:
-    try:
-        document = tomllib.loads(text)
-    except (ValueError, RecursionError) as error:
-        # Besides TOMLDecodeError: an integer of thousands of digits, brackets nested as deeply.
-        raise ConfigError([_not_toml(text, file, str(error))]) from None
-    flat: dict[str, object] = {}
+    flat: list[tuple[str, object]] = []
     for name, value in document.items():
         if name not in TABLES:
-            flat[name] = value
+            flat.append((name, value))
         elif isinstance(value, dict):
-            flat.update({f"{name}.{inner}": inner_value for inner, inner_value in value.items()})
+            flat += [(f"{name}.{inner}", inner_value) for inner, inner_value in value.items()]
         else:
-            line = _line_of(text, name)
+            line = lines.get(name, "")
             problems.append(f"{file}{line}: {name}: is not a table; write [{name}]")
     known = _file_names()
     seen: dict[str, str] = {}
-    for written, value in flat.items():
+    for written, value in flat:
         if written not in known:
-            line = _line_of(text, written)
+            if len(problems) > ERRORS_MAX:
+                continue
+            line = lines.get(written, "")
             what = unknown_key(written, known)
             if isinstance(value, dict) and not line:
-                header = re.search(rf"^\s*\[{re.escape(written)}[\].]", text, re.MULTILINE)
-                line = f":{text.count(chr(10), 0, header.end()) + 1}" if header else ""
-                what = f"there is no section [{written}]; write its keys above all [...]"
+                line = lines.get(f"[{written}]", "")
+                what = f"there is no section [{shortened(written)}]; write its keys above all [...]"
             problems.append(f"{file}{line}: {what}")
             continue
         name, parse = known[written]
@@ -251,14 +263,13 @@ def _file_names() -> dict[str, tuple[str, Parser]]:
 
 def unknown_key(name: str, known: Collection[str]) -> str:
     """The line about a key that does not exist, with the nearest one that does."""
+    name = shortened(name)
     near = difflib.get_close_matches(name, known, n=1, cutoff=0.6)
     hint = f"did you mean {near[0]}?" if near else "`esnode config show` lists the keys"
     return f"unknown key {name!r}; {hint}"
 
 
-def _environment_entries(
-    environment: Mapping[str, str], problems: list[str]
-) -> Iterator[tuple[str, Parser, object, Origin, str]]:
+def _environment_names() -> dict[str, tuple[Key, Parser]]:
     known: dict[str, tuple[Key, Parser]] = {}
     for key in KEYS.values():
         plain_seconds = dict(key.file_aliases)
@@ -267,17 +278,35 @@ def _environment_entries(
             file_alias = alias.removeprefix("ESNODE_").lower()
             known[alias] = (key, plain_seconds.get(file_alias, key.parse))
         known[key.environment] = (key, key.parse)
-    for variable, (key, parse) in known.items():
+    return known
+
+
+def _environment_entries(
+    environment: Mapping[str, str],
+) -> Iterator[tuple[str, Parser, object, Origin, str]]:
+    for variable, (key, parse) in _environment_names().items():
         raw = environment.get(variable)
         if raw is not None and raw.strip():
             yield key.name, parse, raw, Origin(source="environment", where=variable), variable
-    for variable in sorted(environment):
-        if variable not in known and _may_mean_a_key(variable, environment[variable]):
-            # Without the common beginning, which would make all of them near.
-            ours = [name.removeprefix("ESNODE_") for name in known if name.startswith("ESNODE_")]
-            near = difflib.get_close_matches(variable.removeprefix("ESNODE_"), ours, n=1)
-            hint = f"; did you mean ESNODE_{near[0]}?" if near else ""
-            problems.append(f"{variable}: no such setting{hint}")
+
+
+def _unknown_variables(environment: Mapping[str, str]) -> tuple[list[str], list[str]]:
+    """Return errors for mistyped settings, and warnings for other ``ESNODE_*`` variables."""
+    known = _environment_names()
+    # Compared without the common prefix, which would make all names similar.
+    ours = [name.removeprefix("ESNODE_") for name in known if name.startswith("ESNODE_")]
+    errors, warnings = [], []
+    for variable, value in sorted(environment.items()):
+        if variable in known or not _may_mean_a_key(variable, value):
+            continue
+        name = variable.removeprefix("ESNODE_").upper()
+        near = difflib.get_close_matches(name, ours, n=1)
+        hint = f"; did you mean ESNODE_{near[0]}?" if near else ""
+        if difflib.get_close_matches(name, near, cutoff=_TYPO_SIMILARITY):
+            errors.append(f"{variable}: no such setting{hint}")
+        else:
+            warnings.append(f"{variable} is not a setting and is ignored{hint}")
+    return errors, warnings
 
 
 def _may_mean_a_key(variable: str, value: str) -> bool:
@@ -290,39 +319,19 @@ def _may_mean_a_key(variable: str, value: str) -> bool:
     )
 
 
-def _not_toml(text: str, file: Path, error: str) -> str:
-    """The parser's complaint, behind the line that it is about, with what is usually meant."""
-    lines = text.splitlines()
-    found = _TOML_PLACE.search(error)
-    if found is None:
-        return f"{file}: is not valid TOML: {error}"
-    written = [number for number, line in enumerate(lines, start=1) if line.strip()]
-    number = int(found[1]) if found[1] else max(written, default=1)
-    line = lines[number - 1].strip() if number <= len(lines) else ""
-    what = error[: found.start()].rstrip()
-    if what == "Cannot overwrite a value":
-        hint = f"; {line.partition('=')[0].strip()} stands there twice: keep one"
-    elif re.match(r"[\w.-]+\s*:", line):
-        hint = "; write KEY = VALUE, not KEY: VALUE"
-    elif re.match(r"[\w.-]+\s*=\s*(True|False)\b", line):
-        hint = "; write true or false, in small letters"
-    elif re.match(r"[\w.-]+\s*=\s*(?!true|false)[^\s\"'\[{]", line):
-        hint = '; a text stands in quotes, e.g. "5s"'
-    else:
-        hint = ""
-    return f"{file}:{number}: is not valid TOML: {what}{hint}"
-
-
-def _line_of(text: str, written: str) -> str:
-    """``:LINE`` of a key in the file, or nothing where it cannot be told."""
-    table, _, name = written.rpartition(".")
+def _key_lines(text: str) -> dict[str, str]:
+    """Map each dotted key, and each ``[section]``, to its ``:LINE`` for error messages."""
+    lines: dict[str, str] = {}
     section = ""
-    for number, line in enumerate(text.splitlines(), start=1):
-        if header := re.match(r"\s*\[\[?([^\[\]]+)\]", line):
-            section = header.group(1).strip()
-        elif section == table and re.match(rf'\s*"?{re.escape(name)}"?\s*=', line):
-            return f":{number}"
-    return ""
+    statement = re.compile(r'\s*(?:\[\[?([^\[\]]{1,100})\]|"?([\w.-]+)"?\s*=)')
+    for number, line in enumerate(text.split("\n"), start=1):
+        found = statement.match(line)
+        if found and found[1]:
+            section = f"{found[1].strip()}."
+            lines.setdefault(f"[{section.partition('.')[0]}]", f":{number}")
+        elif found:
+            lines.setdefault(section + found[2], f":{number}")
+    return lines
 
 
 def _shown(key: Key, raw: object) -> str:
@@ -330,7 +339,7 @@ def _shown(key: Key, raw: object) -> str:
     if key.is_secret:
         return "the value"
     text = without_credentials(repr(raw) if isinstance(raw, str) else str(raw))
-    return text if len(text) <= 60 else text[:57] + "..."
+    return shortened(text)
 
 
 def _problems_together(config: Config) -> list[str]:

@@ -12,14 +12,17 @@ from decimal import Decimal
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
+from esnode.inputs import quantities
+from esnode.inputs.documents import unique_keys
+from esnode.inputs.errors import BadDocument, shortened
+from esnode.inputs.errors import BadValue as BadValue
+
 MINIMUM_INTERVAL_SECONDS = 0.1
 """Shorter intervals are mistakes more often than wishes (an exporter read ``3`` as 3 ms and used
 131 % of a core: NVIDIA/dcgm-exporter#311)."""
 MAXIMUM_INTERVAL_SECONDS = 3600.0
 """Rarer reads leave out what happened between them, and most counters wrap before."""
 
-_DURATION = re.compile(r"\s*(\d+(?:\.\d+)?)\s*(ms|s|m|h|d)\s*", re.ASCII)
-_UNIT_SECONDS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0, "d": 86400.0}
 MASK = "********"
 """Shown in place of a secret."""
 
@@ -27,22 +30,12 @@ _TRUE = frozenset({"true", "yes", "on", "1"})
 _FALSE = frozenset({"false", "no", "off", "0"})
 
 
-class BadValue(Exception):
-    """The value is not of the key's kind; the text completes "KEY: 'VALUE' ..."."""
-
-
 def each_key_once(pairs: Sequence[tuple[str, object]]) -> dict[str, object]:
-    """A JSON object in which no key stands twice, as TOML has it; else the last would hold alone.
-
-    Raises:
-        BadValue: one does.
-    """
-    found: dict[str, object] = {}
-    for key, value in pairs:
-        if key in found:
-            raise BadValue(f"{key[:40]!r} stands twice")
-        found[key] = value
-    return found
+    """Build a mapping; raise `BadValue` for a duplicate key."""
+    try:
+        return unique_keys(pairs)
+    except BadDocument as error:
+        raise BadValue(f"has a {error}") from None
 
 
 class Address(NamedTuple):
@@ -67,6 +60,31 @@ def parse_text(value: object) -> str:
     return value.strip()
 
 
+def parse_optional_text(value: object) -> str | None:
+    """Text; an empty value means that the key is unset."""
+    return None if isinstance(value, str) and not value.strip() else parse_text(value)
+
+
+def parse_gpu_list(value: object) -> str:
+    """A GPU selection as comma-separated text, with ranges such as ``0-3`` expanded."""
+    items = value if isinstance(value, list) else [value]
+    text = ",".join(str(item) if type(item) is int else parse_text(item) for item in items)
+    text = re.sub(r" ?[-\u2013] ?", "-", " ".join(text.split()))
+    entries: list[str] = []
+    for entry in re.findall(r"""[^ ,;"'\[\]]+""", text):
+        if span := re.fullmatch(r"([0-9]{1,3})-([0-9]{1,3})", entry):
+            if int(span[1]) > int(span[2]):
+                raise BadValue(f"has a descending range; write {span[2]}-{span[1]}")
+            entries += map(str, range(int(span[1]), int(span[2]) + 1))
+        else:
+            entries.append(entry)
+        if len(entries) > 1000:
+            raise BadValue("selects more than 1000 GPUs")
+    if not entries:
+        raise BadValue("selects no GPU; write all, none, 0,1 or 0-3")
+    return ",".join(entries)
+
+
 def parse_boolean(value: object) -> bool:
     """true/false, and the usual spellings in flags and the environment."""
     if isinstance(value, bool):
@@ -81,17 +99,25 @@ def parse_boolean(value: object) -> bool:
 
 def parse_duration_seconds(value: object) -> float:
     """A time span with its unit; a bare number is refused because 3 means 3 ms to some tools."""
-    if isinstance(value, bool) or not isinstance(value, str):
+    if not isinstance(value, str) and value != 0:
         raise BadValue('has no unit; write it as text with one, e.g. "5s", "250ms", "2m"')
-    match = _DURATION.fullmatch(value)
-    if match is None:
-        if re.fullmatch(r"\s*\d+(\.\d+)?\s*", value):
-            raise BadValue("has no unit; write e.g. 5s, 250ms, 2m, 1h")
-        raise BadValue("is not a duration; write e.g. 5s, 250ms, 2m, 1h")
-    seconds = float(match.group(1)) * _UNIT_SECONDS[match.group(2)]
-    if not math.isfinite(seconds):
-        raise BadValue("is longer than any clock runs")
-    return seconds
+    return quantities.parse_seconds(value)
+
+
+def parse_watts(value: object) -> float:
+    """Power above zero, in watts."""
+    return parse_positive(float(quantities.parse_watts(value)))
+
+
+def size_in(unit_bytes: int, suffix: str = "") -> Callable[[object], int]:
+    """Parser for a key that names its unit. Other units are converted and rounded up."""
+
+    def parse(value: object) -> int:
+        size = value.strip().removesuffix(suffix) if isinstance(value, str) else value
+        size_bytes = quantities.parse_bytes(size, bare_unit_bytes=unit_bytes)
+        return parse_count(-(-size_bytes // unit_bytes))
+
+    return parse
 
 
 def word_duration(seconds: float) -> str:
@@ -114,9 +140,7 @@ def _within_limits(seconds: float) -> float:
 
 def parse_plain_seconds(value: object) -> float:
     """The predecessor's ``scrape_interval_seconds``: a number of seconds, or a duration."""
-    if isinstance(value, str) and _DURATION.fullmatch(value):
-        return parse_interval_seconds(value)
-    return _within_limits(parse_number(value))
+    return _within_limits(quantities.parse_seconds(value, bare_unit="s"))
 
 
 def parse_number(value: object) -> float:
@@ -126,7 +150,8 @@ def parse_number(value: object) -> float:
     try:
         number = float(value)
     except ValueError:
-        raise BadValue("is not a number") from None
+        hint = "; use a decimal point and no commas" if "," in str(value) else ""
+        raise BadValue(f"is not a number{hint}") from None
     except OverflowError:  # an integer of more than 308 digits
         raise BadValue("is not a finite number") from None
     if not math.isfinite(number):
@@ -152,7 +177,7 @@ def parse_not_negative(value: object) -> float:
 
 def parse_ratio(value: object) -> float:
     """A share from 0 to 1."""
-    number = parse_number(value)
+    number = float(quantities.parse_ratio(value))
     if not 0 <= number <= 1:
         raise BadValue("must lie between 0 and 1 (0.8 is 80 %)")
     return number
@@ -160,10 +185,10 @@ def parse_ratio(value: object) -> float:
 
 def parse_count(value: object) -> int:
     """A whole number of zero or more."""
-    number = parse_not_negative(value)
-    if number != int(number):
-        raise BadValue("must be a whole number")
-    return int(number)
+    count = quantities.parse_count(value)
+    if count >= 2**63:
+        raise BadValue("is too large")
+    return count
 
 
 def parse_address(value: object) -> Address:
@@ -219,7 +244,7 @@ def _parse_one_of_many(parse_item: Callable[[object], str], item: object, count:
         if count == 1 and isinstance(item, str):
             raise
         shown = without_credentials(item) if isinstance(item, str) else item
-        raise BadValue(f"holds {shown!r}, which {bad}") from None
+        raise BadValue(f"holds {shortened(repr(shown))}, which {bad}") from None
 
 
 def without_credentials(text: str) -> str:
@@ -254,14 +279,14 @@ def whole_number_to(highest: int) -> Callable[[object], int]:
 def parse_pairs(value: object) -> tuple[tuple[str, str], ...]:
     """A TOML table of texts, or ``key=value,key=value``, in the order of the names."""
     if isinstance(value, str):
-        pairs = {}
+        pairs = []
         for item in value.split(","):
             name, equals, text = item.partition("=")
             if item.strip() and (not equals or not name.strip()):
                 raise BadValue("is not a list of pairs; write e.g. env=prod,row=7")
             if item.strip():
-                pairs[name.strip()] = text.strip()
-        return tuple(sorted(pairs.items()))
+                pairs.append((name.strip(), text.strip()))
+        value = each_key_once(pairs)
     if not isinstance(value, Mapping):
         raise BadValue(f'is {_kind_of(value)}, not a table; write e.g. {{ env = "prod" }}')
     for name, text in value.items():

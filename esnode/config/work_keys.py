@@ -7,7 +7,7 @@ because `esnode --help` reads it.
 from cluster.structs import base_dataclass
 from esnode.config import values
 from esnode.config.host_keys import HostKeys
-from esnode.config.schema import BOOLEAN, COUNT, INTERVAL, MODE, key
+from esnode.config.schema import BOOLEAN, COUNT, GIBIBYTES, INTERVAL, MODE, key
 
 
 @base_dataclass(frozen=True, slots=True, kw_only=True)
@@ -29,15 +29,17 @@ class WorkKeys(HostKeys):
     )
     checkpoint_budget_gib: int = key(
         200,
-        COUNT,
+        GIBIBYTES,
         "GiB that checkpoints of jobs from other nodes may take in the state folder, all together.",
     )
     checkpoint_free_gib: int = key(
-        10, COUNT, "GiB of that disk that stay free; a checkpoint that would take them is refused."
+        10,
+        GIBIBYTES,
+        "GiB of that disk that stay free; a checkpoint that would take them is refused.",
     )
     checkpoint_rate_mib_per_second: int = key(
         0,
-        COUNT,
+        ("SIZE", values.size_in(1024**2, "/s")),
         "How fast checkpoints are fetched at most, so that they do not fight with the jobs' own "
         "traffic; 0: as fast as it goes.",
     )

@@ -6,16 +6,21 @@ same mapping before they come here. It must not know which nodes exist.
 """
 
 import difflib
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from fractions import Fraction
 
+from cluster.ids import parse_node_name, parse_rack
 from cluster.rack.ledger.decrees import MILLION, NAME_CHARACTERS_MAX
 from cluster.structs import dataclass
+from esnode.inputs.errors import ERRORS_MAX, BadValue, first_errors, shortened
+from esnode.inputs.names import fold_name, parse_name
 from esnode.power_orders.quantities import BadQuantity, read_part, read_watts, read_weight
 from esnode.power_orders.refusals import check_none
 
 RACK_KEYS = ("rack", "currency", "budget", "margin", "slots")
 SLOT_KEYS = ("slot", "node", "floor", "static", "watts", "weight", "share")
+NAME_PATHS = ("rack", "currency", "slots.slot", "slots.node")
+"""Fields that are text even if they look like a number or a boolean in YAML."""
 MARGIN_PPM_DEFAULT = 30_000
 """Source: the error that node meters commonly have, 3 %."""
 
@@ -55,7 +60,7 @@ def read_wish(document: Mapping[str, object]) -> Wish:
     budget = reading.watts("budget", document.get("budget"))
     margin = reading.margin(document.get("margin"))
     slots = reading.slots(document.get("slots"))
-    check_none(reading.lines, is_usage=True)
+    check_none(first_errors(reading.lines), is_usage=True)
     return Wish(currency=currency, budget_watts=budget, margin_ppm=margin, slots=slots)
 
 
@@ -68,22 +73,30 @@ class _Reading:
     def check_keys(self, where: str, found: Mapping[str, object], known: tuple[str, ...]) -> None:
         """A misspelt key would else be a missing one."""
         for key in found:
-            if key not in known:
-                near = difflib.get_close_matches(str(key), known, n=1)
+            if key not in known and len(self.lines) <= ERRORS_MAX:
+                near = difflib.get_close_matches(str(key).lower(), known, n=1)
                 hint = f"did you mean {near[0]}?" if near else f"known are {', '.join(known)}"
-                self.lines.append(f"{where}: unknown key {str(key)!r}; {hint}")
+                self.lines.append(f"{where}: unknown key {shortened(str(key))!r}; {hint}")
 
     def currency(self, document: Mapping[str, object]) -> str:
         rack, currency = document.get("rack"), document.get("currency")
         if isinstance(currency, str) and currency.partition(":")[2]:
-            return currency
+            folded = fold_name(currency)
+            return folded if folded.startswith("rack:") else currency
         if currency is not None:
             self.lines.append('currency: write what and where, e.g. "feed-a:r01"')
-        elif isinstance(rack, str) and rack:
-            return f"rack:{rack}"
+        elif rack not in (None, ""):
+            return f"rack:{self.name('rack', rack, parse_rack)}"
         else:
             self.lines.append('rack: which one? e.g. rack = "r01"')
         return ""
+
+    def name(self, where: str, value: object, validate: Callable[[str], str]) -> str:
+        try:
+            return parse_name(value, validate)
+        except BadValue as bad:
+            self.lines.append(f"{where} {bad}")
+            return ""
 
     def watts(self, where: str, value: object) -> int:
         if value is None:
@@ -122,20 +135,20 @@ class _Reading:
     def slot(self, number: int, one: Mapping[str, object]) -> WishedSlot:
         name = one.get("slot")
         is_named = isinstance(name, str | int) and not isinstance(name, bool)
-        where = f"slot {name}" if is_named else f"slot number {number}"
-        if not is_named or not 0 < len(str(name)) <= NAME_CHARACTERS_MAX:
+        name = str(name).strip()
+        is_named = is_named and name.isprintable()
+        where = f"slot {shortened(name)}" if is_named else f"slot number {number}"
+        if not is_named or not 0 < len(name) <= NAME_CHARACTERS_MAX:
             wanted = f"of at most {NAME_CHARACTERS_MAX} characters"
             self.lines.append(f'{where}: it needs a name {wanted}, e.g. slot = "u07"')
         self.check_keys(where, one, SLOT_KEYS)
         node = one.get("node")
-        if node is not None and not isinstance(node, str):
-            self.lines.append(f"{where}: node is no text; write the name of a node")
         is_static = one.get("static", False)
         if not isinstance(is_static, bool):
             self.lines.append(f"{where}: static is true or false")
         return WishedSlot(
-            name=str(name),
-            node=node if isinstance(node, str) and node else None,
+            name=name,
+            node=None if node in (None, "") else self.name(f"{where}: node", node, parse_node_name),
             floor_watts=self.charge(where, one, is_static=is_static is True),
             is_static=is_static is True,
             weight=self.weight(where, one),

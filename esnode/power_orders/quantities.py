@@ -1,82 +1,61 @@
-"""Watts, parts and weights as people write them.
+"""Quantities of a rack power budget: the shared parsers, with the ledger's ranges."""
 
-Its own file because a file, an option and a question take the same spellings. Whole watts only: a
-budget is not a measurement. It must not know what a quantity is of.
-"""
-
-import re
-from decimal import Decimal, InvalidOperation
+from collections.abc import Iterator
+from contextlib import contextmanager
 from fractions import Fraction
 
 from cluster.rack.units import WATTS_MAX
+from esnode.inputs.errors import BadValue, shortened
+from esnode.inputs.quantities import parse_count, parse_ratio, parse_watts
+from esnode.inputs.scalars import scalar_text
 
-_WATTS = re.compile(r"([0-9][0-9_,]*(?:\.[0-9]+)?)\s*(w|kw|mw)?", re.IGNORECASE | re.ASCII)
-_TIMES = {"": 1, "w": 1, "kw": 1000, "mw": 1_000_000}
-_NUMBER = re.compile(r"[0-9]+(?:\.[0-9]+)?", re.ASCII)
 WEIGHT_MAX = 1000
 
 
 class BadQuantity(ValueError):
-    """It cannot be read; the text completes "THING ..."."""
+    """A quantity is invalid. The message completes the sentence "FIELD ..."."""
 
 
 def read_watts(value: object) -> int:
-    """Whole watts: 52000, "52 kW", "52kW", "1,200 W".
-
-    Raises:
-        BadQuantity: it is none.
-    """
-    text = _plain(value)
-    match = _WATTS.fullmatch(text)
-    if match is None:
-        raise BadQuantity(f"is {text!r}; write watts, e.g. 52000 or 52kW")
-    amount = Decimal(re.sub("[_,]", "", match.group(1))) * _TIMES[(match.group(2) or "").lower()]
-    if amount != int(amount):
-        raise BadQuantity(f"is {text!r}; only whole watts count")
-    if amount > WATTS_MAX:
-        raise BadQuantity(f"is {text!r}; at most {WATTS_MAX:,} W can be")
-    return int(amount)
+    """Parse whole watts: 52000, "52 kW", "1,200 W". Raises `BadQuantity`."""
+    with _reporting(value):
+        watts = parse_watts(value)
+        if watts != int(watts):
+            raise BadValue("has a fraction of a watt; only whole watts are allowed (missing kW?)")
+        if watts > WATTS_MAX:
+            raise BadValue(f"is too large; at most {WATTS_MAX:,} W")
+        return int(watts)
 
 
 def read_part(value: object) -> Fraction:
-    """A part of the whole, exactly: "3 %", 0.03.
-
-    Raises:
-        BadQuantity: it is none, or more than all.
-    """
-    text = _plain(value)
-    number, is_percent = text.removesuffix("%").strip(), text.endswith("%")
-    if not _NUMBER.fullmatch(number):
-        raise BadQuantity(f'is {text!r}; write a part of the whole, e.g. "3 %" or 0.03')
-    part = Fraction(number) / (100 if is_percent else 1)
-    if part > 1:
-        what = "is more than all" if is_percent else f'is more than all; did you mean "{number} %"?'
-        raise BadQuantity(f"{what} ({text})")
-    return part
+    """Parse a ratio from 0 to 1: "3 %", 0.03. Raises `BadQuantity`."""
+    with _reporting(value):
+        ratio = parse_ratio(value)
+        if ratio > 1:
+            hint = "" if "%" in str(value) else f'; did you mean "{ratio} %"?'
+            raise BadValue(f"is more than 100 %{hint}")
+        return Fraction(ratio)
 
 
 def read_weight(value: object) -> int:
-    """How much one counts beside others: a whole number from 1.
-
-    Raises:
-        BadQuantity: it is none.
-    """
-    text = _plain(value)
-    if not text.isascii() or not text.isdigit() or not 1 <= int(text[:9]) <= WEIGHT_MAX:
-        raise BadQuantity(f"is {text!r}; a weight is a whole number from 1 to {WEIGHT_MAX}")
-    return int(text)
+    """Parse a slot's relative weight. Raises `BadQuantity`."""
+    with _reporting(value):
+        weight = parse_count(value)
+        if not 1 <= weight <= WEIGHT_MAX:
+            raise BadValue(f"is out of range; a weight is a whole number from 1 to {WEIGHT_MAX}")
+        return weight
 
 
-def _plain(value: object) -> str:
-    """A number or a text as one text."""
-    if isinstance(value, bool) or not isinstance(value, int | float | str):
+@contextmanager
+def _reporting(value: object) -> Iterator[None]:
+    """Convert `BadValue` to a `BadQuantity` that quotes the value."""
+    text = scalar_text(value)
+    if text is None or isinstance(value, bool):
         raise BadQuantity(f"is {type(value).__name__}, not a quantity")
-    if isinstance(value, float):
-        try:
-            return format(Decimal(repr(value)), "f")
-        except InvalidOperation:  # infinite, or no number
-            raise BadQuantity(f"is {value}, not a quantity") from None
-    return str(value).strip()[:40]
+    try:
+        yield
+    except BadValue as error:
+        raise BadQuantity(f"{shortened(text)!r} {error}") from None
 
 
 def watts_text(watts: int) -> str:

@@ -7,15 +7,44 @@ table's default. It must not know where the text comes from.
 
 import difflib
 import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
+from cluster.ids import parse_node_name, parse_rack
+from cluster.structs import replace
 from esnode.config.values import BadValue, word_duration
+from esnode.inputs.documents import decode_text, parse_yaml
+from esnode.inputs.errors import ERRORS_MAX, BadDocument, first_errors, shortened
+from esnode.inputs.limits import check_size
+from esnode.inputs.names import parse_name
 from esnode.workloads.spec import ENGINES, KEYS, JobSpec, SpecKey
 
 TEXT_BYTES_MAX = 128 * 1024
-_DEPTH_MAX = 2
-_SHOWN_CHARACTERS_MAX = 60
+_VERBATIM = (
+    "name",
+    "command",
+    "environment",
+    "workdir",
+    "devices.gpu_model",
+    "checkpoint.ready",
+    "checkpoint.path",
+    "placement.nodes",
+    "placement.racks",
+)
+"""Fields that are text even if they look like a number or a boolean in YAML."""
+_PLAUSIBLE_MEMORY_BYTES = 4 * 1024**2
+"""A smaller memory request is probably a number of megabytes or gigabytes without its unit."""
+_FOREIGN_FIELDS = {
+    **dict.fromkeys(("gpu", "gpus", "ngpus", "num_gpus", "gpu_count", "gres"), "devices: {gpu: N}"),
+    **dict.fromkeys(("env", "envs"), "environment: {NAME: VALUE}"),
+    **dict.fromkeys(("cmd", "args", "run", "script"), "command: [PROGRAM, ARGUMENT...]"),
+    **dict.fromkeys(("cwd", "chdir"), "workdir: PATH"),
+    **dict.fromkeys(("node", "nodes", "nodelist"), "placement: {nodes: [NAME...]}"),
+    **dict.fromkeys(("rack", "racks"), "placement: {racks: [NAME...]}"),
+    **dict.fromkeys(("mem", "ram"), "memory: SIZE"),
+    **dict.fromkeys(("gpu_memory", "gpu_mem", "vram"), "devices: {gpu_memory: SIZE}"),
+}
+"""Field names known from other schedulers, and what to write instead."""
 
 
 class SpecRefused(Exception):
@@ -32,15 +61,32 @@ def read_spec(text: str | bytes) -> JobSpec:
     Raises:
         SpecRefused: with one line for each mistake.
     """
-    if len(text) > TEXT_BYTES_MAX:
-        raise SpecRefused((f"is longer than {TEXT_BYTES_MAX // 1024} KiB",))
-    from esnode.workloads.plain_yaml import BadYaml, read_yaml  # 1 MiB that few agents need
-
     try:
-        document = read_yaml(text)
-    except BadYaml as error:
+        check_size(len(text), TEXT_BYTES_MAX)
+        document = parse_yaml(decode_text(text), verbatim=_VERBATIM)
+    except BadDocument as error:
         raise SpecRefused((str(error),)) from None
-    return spec_of(document)
+    return submitted_spec(document)
+
+
+def submitted_spec(document: object) -> JobSpec:
+    """Parse a new submission: `spec_of`, with placement names folded and validated.
+
+    Stored and migrated jobs use `spec_of` alone, because older agents accepted any name.
+    """
+    spec = spec_of(document)
+    return replace(
+        spec,
+        nodes=_names("placement.nodes", spec.nodes, parse_node_name),
+        racks=_names("placement.racks", spec.racks, parse_rack),
+    )
+
+
+def _names(path: str, texts: tuple[str, ...], validate: Callable[[str], str]) -> tuple[str, ...]:
+    try:
+        return tuple(parse_name(name, validate) for text in texts for name in text.split(","))
+    except BadValue as bad:
+        raise SpecRefused((f"{path} {bad}",)) from None
 
 
 def spec_of(document: object) -> JobSpec:
@@ -55,10 +101,12 @@ def spec_of(document: object) -> JobSpec:
     found: dict[str, Any] = {}
     for path, value in _flat(document, "", lines):
         if path in found:  # `devices.gpu: 1` beside `devices: {gpu: 2}`
-            lines.append(f"{path}: stands twice")
+            lines.append(f"{path}: duplicate key; keep one")
         found[path] = value
     read: dict[str, Any] = {}
     for path, value in found.items():
+        if len(lines) > ERRORS_MAX:
+            break
         spec_key = KEYS.get(path)
         if spec_key is None:
             lines.append(_unknown_line(path))
@@ -66,12 +114,13 @@ def spec_of(document: object) -> JobSpec:
         try:
             read[spec_key.attribute] = spec_key.parse(value)
         except BadValue as bad:
-            lines.append(f"{path}: {_shown(value)} {bad}")
+            shown = "" if path == "environment" else f"{_shown(value)} "  # may contain secrets
+            lines.append(f"{path}: {shown}{bad}")
     lines += [
         f"{one.path}: is missing; {one.metavar}" for one in _needed() if one.path not in found
     ]
     if lines:
-        raise SpecRefused(tuple(lines))
+        raise SpecRefused(tuple(first_errors(lines)))
     spec = JobSpec(**read)
     if contradictions := tuple(_contradictions(spec)):
         raise SpecRefused(contradictions)
@@ -109,6 +158,15 @@ def spec_notes(spec: JobSpec) -> tuple[str, ...]:
         )
     if spec.workdir is not None and not spec.workdir.startswith("/"):
         notes.append(f"workdir: {spec.workdir!r} does not begin at /, so it cannot be started")
+    for path, size in (
+        ("memory", spec.memory_bytes),
+        ("devices.gpu_memory", spec.gpu_memory_bytes),
+    ):
+        if 0 < size < _PLAUSIBLE_MEMORY_BYTES:
+            notes.append(
+                f"{path}: only {size:,} bytes; is a unit missing? "
+                f"Write e.g. {size}{'GB' if size < 500 else 'MB'}"
+            )
     return tuple(notes)
 
 
@@ -140,9 +198,12 @@ def _needed() -> Iterator[SpecKey]:
 
 
 def _unknown_line(path: str) -> str:
-    near = difflib.get_close_matches(path, KEYS, n=1, cutoff=0.5)
+    path = repr(shortened(path))[1:-1]
+    if instead := _FOREIGN_FIELDS.get(path.lower()):
+        return f"{path}: unknown field; use `{instead}`"
+    near = difflib.get_close_matches(path.lower(), KEYS, n=1, cutoff=0.5)
     hint = f"did you mean {near[0]}?" if near else "`esnode job lint --explain` shows all"
-    return f"{path}: is no key of a job; {hint}"
+    return f"{path}: unknown field; {hint}"
 
 
 def _contradictions(spec: JobSpec) -> Iterator[str]:
@@ -171,9 +232,10 @@ def _contradictions(spec: JobSpec) -> Iterator[str]:
 
 
 def _shown(value: object) -> str:
+    if isinstance(value, float):
+        return shortened(str(value))
     try:
         text = repr(value) if isinstance(value, str) else json.dumps(value, default=str)
     except TypeError:  # a mapping whose keys are dates, which JSON has not
         text = str(value)
-    kept = text[: _SHOWN_CHARACTERS_MAX - 3]
-    return text if len(text) <= _SHOWN_CHARACTERS_MAX else f"{kept}..."
+    return shortened(text)

@@ -8,17 +8,14 @@ have been right. It must not know which key it is parsing for.
 import re
 from collections.abc import Callable, Mapping, Sequence
 
-from esnode.config.values import BadValue, parse_text, parse_url
+from esnode.config.values import BadValue, parse_boolean, parse_text, parse_url
+from esnode.inputs import quantities
+from esnode.inputs.errors import shortened
+from esnode.inputs.names import fold_name
+from esnode.inputs.scalars import scalar_text
 
 _NAME = re.compile(r"[a-z0-9]([a-z0-9._-]{0,61}[a-z0-9])?", re.ASCII)
-_SIZE = re.compile(r"\s*(\d+(?:\.\d+)?)\s*([KMGT]i?B|B)\s*", re.ASCII)
-_WATTS = re.compile(r"\d{1,9}", re.ASCII)
 _VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*", re.ASCII)
-_UNIT_BYTES = {
-    "B": 1,
-    **{f"{letter}B": 1000**power for power, letter in enumerate("KMGT", start=1)},
-    **{f"{letter}iB": 1024**power for power, letter in enumerate("KMGT", start=1)},
-}
 SIGNALS = ("TERM", "INT", "HUP", "QUIT", "USR1", "USR2", "KILL")
 RESERVED_PREFIX = "ESNODE_"
 RESERVED = ("CUDA_VISIBLE_DEVICES", "NVIDIA_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES")
@@ -29,11 +26,11 @@ WORD_CHARACTERS_MAX = 32_000
 
 def parse_name(value: object) -> str:
     """A short name for people; several jobs may have one."""
-    if not isinstance(value, str) or not _NAME.fullmatch(value):
+    if not isinstance(value, str) or not _NAME.fullmatch(fold_name(value)):
         raise BadValue(
             "is not a name: 1 to 63 of a-z, 0-9, '.', '_' and '-', a letter or digit at both ends"
         )
-    return value
+    return fold_name(value)
 
 
 def parse_below(value: object) -> str:
@@ -50,28 +47,21 @@ SIZE_BYTES_MAX = 2**60
 
 def parse_size_bytes(value: object) -> int:
     """A number of bytes, with its unit: ``40GiB``, ``500MB``; a bare number is bytes."""
-    size: float | None = None
-    if isinstance(value, int) and not isinstance(value, bool) and value >= 0:
-        size = value
-    match = _SIZE.fullmatch(value) if isinstance(value, str) else None
-    if match is not None:
-        size = float(match[1]) * _UNIT_BYTES[match[2]]
-    if size is None:
-        raise BadValue("is not a size; write 40GiB, 500MB or a number of bytes")
+    size = quantities.parse_bytes(value)
     if size > SIZE_BYTES_MAX:
         raise BadValue("is more than any machine has")
-    return int(size)
+    return size
 
 
 def parse_word(value: object) -> str:
-    """One text of a command line."""
-    if isinstance(value, bool) or not isinstance(value, str | int | float):
-        raise BadValue(f"holds {value!r}, which is no text")
-    word = str(value)
+    """A command argument or an environment value, exactly as written."""
+    word = scalar_text(value)
+    if word is None:
+        raise BadValue(f"contains {shortened(repr(value))}, which is not text; put it in quotes")
     if "\0" in word:
         raise BadValue("holds a NUL character")
     if not _is_of_bytes(word):
-        raise BadValue(f"holds {word!r}, which is no text")
+        raise BadValue(f"holds {shortened(word)!r}, which is no text")
     if len(word) > WORD_CHARACTERS_MAX:
         raise BadValue(f"holds a text of {len(word)} characters; at most {WORD_CHARACTERS_MAX}")
     return word
@@ -90,7 +80,7 @@ def parse_path(value: object) -> str:
     """The name of a file or folder, as people can read it."""
     text = parse_text(value)
     if not text.isprintable():
-        raise BadValue(f"holds {text!r}, with characters that cannot be shown")
+        raise BadValue(f"holds {shortened(text)!r}, with characters that cannot be shown")
     return text
 
 
@@ -98,7 +88,7 @@ def parse_site(value: object) -> str:
     """An http or https URL without blanks and control characters."""
     url = parse_url(value)
     if not url.isprintable() or " " in url:
-        raise BadValue(f"is {url!r}, with characters that no URL has")
+        raise BadValue(f"is {shortened(url)!r}, with characters that no URL has")
     return url
 
 
@@ -136,7 +126,7 @@ def parse_environment(value: object) -> tuple[tuple[str, str], ...]:
     pairs = []
     for name, text in value.items():
         if not isinstance(name, str) or not _VARIABLE.fullmatch(name):
-            raise BadValue(f"names {name!r}, which is no variable")
+            raise BadValue(f"names {shortened(repr(name))}, which is no variable")
         if name.startswith(RESERVED_PREFIX) or name in RESERVED:
             raise BadValue(f"sets {name}, which the agent sets")
         pairs.append((name, "" if text is None else parse_word(text)))
@@ -155,30 +145,25 @@ def whole_between(lowest: int, highest: int) -> Callable[[object], int]:
     """A parser of whole numbers in a range."""
 
     def parse(value: object) -> int:
-        if isinstance(value, bool) or not isinstance(value, int):
-            raise BadValue("is not a whole number")
-        if not lowest <= value <= highest:
+        number = value if type(value) is int else quantities.parse_count(value)
+        if not lowest <= number <= highest:
             raise BadValue(f"is outside {lowest} to {highest}")
-        return value
+        return number
 
     return parse
 
 
 def truth(value: object) -> bool:
-    """A truth as YAML and JSON write them; a text is none."""
-    if not isinstance(value, bool):
-        raise BadValue("is neither true nor false")
-    return value
+    """A boolean, spelled as in the configuration."""
+    return parse_boolean(value)
 
 
 def watts(value: object) -> int:
-    """Whole watts: ``350`` or ``350W``."""
-    word = value.strip().removesuffix("W").strip() if isinstance(value, str) else value
-    if isinstance(word, str) and _WATTS.fullmatch(word):
-        word = int(word)
-    if isinstance(word, bool) or not isinstance(word, int) or not 1 <= word <= 100_000:
-        raise BadValue("is not a number of watts; write 350 or 350W")
-    return word
+    """Whole watts for one GPU: ``350``, ``350W``, ``0.35kW``."""
+    amount = quantities.parse_watts(value)
+    if amount != int(amount) or not 1 <= amount <= 100_000:
+        raise BadValue("must be a whole number of watts from 1 to 100,000, e.g. 350W")
+    return int(amount)
 
 
 def not_none(parse: Callable[[object], object]) -> Callable[[object], object]:

@@ -36,4 +36,4 @@ async def test_an_order_in_which_a_key_stands_twice_is_refused_as_in_yaml() -> N
 
     answer = await client_of(app).post("/order", content=b'{"spec": {"name": "a", "name": "b"}}')
 
-    assert (answer.status_code, answer.text) == (400, "the body: 'name' stands twice")
+    assert (answer.status_code, answer.text) == (400, "the body: duplicate key 'name'; keep one")

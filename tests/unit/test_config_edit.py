@@ -180,7 +180,10 @@ def test_a_link_stays_a_link_and_its_file_is_changed(tmp_path: Path) -> None:
             id="bad-value",
         ),
         pytest.param(
-            "orchestrator.token", " ", "orchestrator.token: the value is empty", id="secret"
+            "orchestrator.token",
+            "a\0b",
+            "orchestrator.token: the value holds a NUL character, which no name may",
+            id="secret",
         ),
         pytest.param(
             "app_metrics_url",

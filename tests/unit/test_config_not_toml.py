@@ -6,7 +6,7 @@ import pytest
 
 from tests.config_files import problems_of
 
-QUOTES = '; a text stands in quotes, e.g. "5s"'
+QUOTES = '; put text in quotes, e.g. "5s"'
 
 
 @pytest.mark.parametrize(
@@ -15,15 +15,13 @@ QUOTES = '; a text stands in quotes, e.g. "5s"'
         pytest.param(
             "# ours\nscrape_interval: 5s", 2, "; write KEY = VALUE, not KEY: VALUE", id="yaml"
         ),
-        pytest.param(
-            "enable_gpu = True", 1, "; write true or false, in small letters", id="python"
-        ),
+        pytest.param("enable_gpu = True", 1, "; write true or false in lower case", id="python"),
         pytest.param("scrape_interval = 5s", 1, QUOTES, id="shell"),
         pytest.param("log_level = debug\nenable_cpu = true", 1, QUOTES, id="ini"),
         pytest.param(
             "log_level = 'info'\nlog_level = 'debug'\n\n",
             2,
-            "; log_level stands there twice: keep one",
+            "duplicate key 'log_level'; keep one",
             id="twice",
         ),
         pytest.param('log_level = "info', 1, "Unterminated string", id="open-quotes"),

@@ -49,7 +49,7 @@ FILE_MISTAKES = [
     ),
     pytest.param(
         "scrape_interval = '-5s'",
-        "esnode.toml:1: scrape_interval: '-5s' is not a duration; write e.g. 5s, 250ms, 2m, 1h",
+        "esnode.toml:1: scrape_interval: '-5s' must not be negative",
         id="negative-duration",
     ),
     pytest.param(
@@ -59,12 +59,12 @@ FILE_MISTAKES = [
     ),
     pytest.param(
         "scrape_interval_seconds = 0.00001",
-        "esnode.toml:1: scrape_interval_seconds: 1e-05 is below the floor of 100ms",
+        "esnode.toml:1: scrape_interval_seconds: 0.00001 is below the floor of 100ms",
         id="old-spelling-below-the-floor",
     ),
     pytest.param(
         "scrape_interval_seconds = -1",
-        "esnode.toml:1: scrape_interval_seconds: -1 is below the floor of 100ms",
+        "esnode.toml:1: scrape_interval_seconds: -1 must not be negative",
         id="old-spelling-negative",
     ),
     pytest.param(
@@ -74,7 +74,7 @@ FILE_MISTAKES = [
     ),
     pytest.param(
         f"degradation_disk_latency = '{'9' * 400}s'",
-        f"esnode.toml:1: degradation_disk_latency: '{'9' * 56}... is longer than any clock runs",
+        f"esnode.toml:1: degradation_disk_latency: '{'9' * 56}... is longer than 400 characters",
         id="a-duration-beyond-floating-point",
     ),
     pytest.param(
@@ -88,8 +88,9 @@ FILE_MISTAKES = [
         id="list-for-a-boolean",
     ),
     pytest.param(
-        "node_power_envelope_watts = '7kW'",
-        "esnode.toml:1: node_power_envelope_watts: '7kW' is not a number",
+        "node_power_envelope_watts = '7kWh'",
+        "esnode.toml:1: node_power_envelope_watts: '7kWh' "
+        "is not a power value; write watts, e.g. 350W or 5.2kW",
         id="not-a-number",
     ),
     pytest.param(
@@ -99,12 +100,14 @@ FILE_MISTAKES = [
     ),
     pytest.param(
         "node_power_envelope_watts = inf",
-        "esnode.toml:1: node_power_envelope_watts: inf is not a finite number",
+        "esnode.toml:1: node_power_envelope_watts: inf "
+        "is not a power value; write watts, e.g. 350W or 5.2kW",
         id="infinite",
     ),
     pytest.param(
         "node_power_envelope_watts = nan",
-        "esnode.toml:1: node_power_envelope_watts: nan is not a finite number",
+        "esnode.toml:1: node_power_envelope_watts: nan "
+        "is not a power value; write watts, e.g. 350W or 5.2kW",
         id="not-any-number",
     ),
     pytest.param(
@@ -114,7 +117,8 @@ FILE_MISTAKES = [
     ),
     pytest.param(
         "node_power_envelope_watts = true",
-        "esnode.toml:1: node_power_envelope_watts: True is a boolean, not a number",
+        "esnode.toml:1: node_power_envelope_watts: True "
+        "is not a power value; write watts, e.g. 350W or 5.2kW",
         id="boolean-for-a-number",
     ),
     pytest.param(
@@ -124,7 +128,7 @@ FILE_MISTAKES = [
     ),
     pytest.param(
         "gpu_process_count = 1.5",
-        "esnode.toml:1: gpu_process_count: 1.5 must be a whole number",
+        "esnode.toml:1: gpu_process_count: 1.5 is not a whole number",
         id="half-a-process",
     ),
     pytest.param(
@@ -237,7 +241,7 @@ FILE_MISTAKES = [
     ),
     pytest.param(
         b"tags = { a = '\xff' }",
-        "esnode.toml: is not UTF-8 text; TOML files are",
+        "esnode.toml: is not UTF-8 text (line 1); save it as UTF-8",
         id="not-utf-8",
     ),
     pytest.param(
@@ -285,7 +289,7 @@ def test_an_integer_that_python_refuses_to_read_is_a_mistake_too(tmp_path: Path)
 def test_brackets_nested_beyond_reason_are_a_mistake_too(tmp_path: Path) -> None:
     (problem,) = problems_of(tmp_path, file="tags = " + "[" * 20_000)
 
-    assert problem.startswith("esnode.toml: is not valid TOML: ")
+    assert problem.startswith("esnode.toml: is nested too deeply")
 
 
 @pytest.mark.parametrize(
@@ -296,8 +300,6 @@ def test_brackets_nested_beyond_reason_are_a_mistake_too(tmp_path: Path) -> None
             "ESNODE_ENABLE_CPUS: no such setting; did you mean ESNODE_ENABLE_CPU?",
             id="typo",
         ),
-        pytest.param({"ESNODE_QQQ": "1"}, "ESNODE_QQQ: no such setting", id="like-no-other"),
-        pytest.param({"ESNODE_PORT": "9100"}, "ESNODE_PORT: no such setting", id="a-mere-port"),
         pytest.param(
             {"ESNODE_SCRAPE_INTERVAL": "1"},
             "ESNODE_SCRAPE_INTERVAL: '1' has no unit; write e.g. 5s, 250ms, 2m, 1h",
@@ -305,7 +307,8 @@ def test_brackets_nested_beyond_reason_are_a_mistake_too(tmp_path: Path) -> None
         ),
         pytest.param(
             {"ESNODE_NODE_POWER_ENVELOPE_WATTS": "inf"},
-            "ESNODE_NODE_POWER_ENVELOPE_WATTS: 'inf' is not a finite number",
+            "ESNODE_NODE_POWER_ENVELOPE_WATTS: 'inf' "
+            "is not a power value; write watts, e.g. 350W or 5.2kW",
             id="infinite",
         ),
     ],

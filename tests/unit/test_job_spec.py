@@ -56,7 +56,7 @@ def test_a_time_span_is_kept_to_its_last_digit(grace):
     [
         pytest.param(f"priority: 0x{'f' * 5000}", id="hexadecimal"),
         pytest.param(f"priority: 1{':59' * 4000}", id="sexagesimal"),
-        pytest.param(f"environment: {{A: 0b{'1' * 20_000}}}", id="in a mapping"),
+        pytest.param(f"devices: {{gpu: 0b{'1' * 20_000}}}", id="in a mapping"),
         pytest.param(f'power: {{minimum: "{"9" * 5000}W"}}', id="as text"),
     ],
 )
@@ -85,7 +85,7 @@ def test_a_number_that_nobody_can_show_is_a_mistake_like_any_other(more):
         pytest.param("name: a\ncommand: [x]\nmemory: 3 potatoes", "not a size", id="size"),
         pytest.param("name: a\ncommand: [x]\nmemory: .nan", "not a size", id="nan"),
         pytest.param("name: a\ncommand: [x]\npriority:", "has no value", id="empty value"),
-        pytest.param("name: a\nname: b\ncommand: [x]", "stands twice", id="twice"),
+        pytest.param("name: a\nname: b\ncommand: [x]", "duplicate key", id="twice"),
         pytest.param("a: &x [1]\nb: *x", "an alias", id="alias"),
         pytest.param("name: [", "is not YAML", id="broken"),
         pytest.param("name: a\x00", "is not YAML", id="nul"),
@@ -136,23 +136,29 @@ def test_a_number_that_nobody_can_show_is_a_mistake_like_any_other(more):
             "is above power.expected",
             id="watts",
         ),
-        pytest.param("name: a\ncommand: [x]\n? [1, 2]\n: 3\n", "is not YAML", id="list as key"),
-        pytest.param("!!python/object/apply:os.system [id]", "is not YAML", id="python tag"),
-        pytest.param("a: !!bool maybe", "does not fit the tag", id="no truth"),
-        pytest.param("a: !!int ''", "does not fit the tag", id="no number"),
-        pytest.param("a: !!timestamp soon", "does not fit the tag", id="no time"),
-        pytest.param("a: !!map [1]", "does not fit the tag", id="no mapping"),
+        pytest.param(
+            "name: a\ncommand: [x]\n? [1, 2]\n: 3\n", "a key must be text", id="list as key"
+        ),
+        pytest.param(
+            "!!python/object/apply:os.system [id]", "unsupported YAML tag", id="python tag"
+        ),
+        pytest.param("idempotent: !!bool maybe", "is not a boolean", id="no truth"),
+        pytest.param("cpus: !!int ''", "not a whole number", id="no number"),
+        pytest.param("cpus: !!timestamp soon", "not a whole number", id="no time"),
+        pytest.param("a: !!map [1]", "unsupported YAML tag", id="no mapping"),
         pytest.param(
             "name: a\ncommand: [x]\ncpus: {2026-01-01: 1}", "not a whole number", id="date as key"
         ),
-        pytest.param("name: a\ncommand: !!binary aGk=", "is not a list", id="binary command"),
+        pytest.param(
+            "name: a\ncommand: !!binary aGk=", "unsupported YAML tag", id="binary command"
+        ),
         pytest.param(
             "name: a\ncommand: [x]\ndevices.gpu: 1\ndevices: {gpu: 2}",
-            "devices.gpu: stands twice",
+            "devices.gpu: duplicate key",
             id="twice in two ways",
         ),
-        pytest.param("a: " + "[" * 2000, "is not YAML", id="deep"),
-        pytest.param("x" * 200_000, "is longer than", id="large"),
+        pytest.param("a: " + "[" * 2000, "nested too deeply", id="deep"),
+        pytest.param("x" * 200_000, "is too long", id="large"),
     ],
 )
 def test_a_mistake_is_one_line_that_says_what_and_where(text, line):

@@ -100,13 +100,15 @@ def test_files_of_other_kinds_say_the_same(
     ("name", "text", "says"),
     [
         pytest.param("no.toml", None, "no.toml: No such file", id="none"),
-        pytest.param("bad.toml", "rack = ", "bad.toml: Invalid value", id="no-toml"),
-        pytest.param("bad.json", "[", "bad.json: Expecting value", id="no-json"),
+        pytest.param("bad.toml", "rack = ", "bad.toml: line 1: is not valid TOML", id="no-toml"),
+        pytest.param("bad.json", "[", "bad.json: line 1: is not JSON", id="no-json"),
         pytest.param(
-            "twice.json", '{"budget": 1, "budget": 2}', "'budget' stands twice", id="twice"
+            "twice.json", '{"budget": 1, "budget": 2}', "duplicate key 'budget'", id="twice"
         ),
-        pytest.param("list.json", "[]", "holds no rack, budget and slots", id="a-list"),
-        pytest.param("bytes.toml", "\udcff", "is no text in UTF-8", id="bytes"),
+        pytest.param(
+            "list.json", "[]", "expected a mapping with rack, budget and slots", id="a-list"
+        ),
+        pytest.param("bytes.toml", "\udcff", "is not UTF-8 text", id="bytes"),
     ],
 )
 def test_a_file_that_cannot_be_read_is_wrong_usage(
@@ -208,7 +210,7 @@ def test_a_budget_is_shown_and_set(machine: Machine, agent: PretendedAgent) -> N
     [
         pytest.param(("r01", "4kW"), 1, "4,000 W are too few: floors", id="below-the-floors"),
         pytest.param(("r07", "9kW"), 2, "unknown rack r07; known are r01", id="unknown-rack"),
-        pytest.param(("r01", "much"), 2, "WATTS is 'much'; write watts", id="no-watts"),
+        pytest.param(("r01", "much"), 2, "'much' is not a power value", id="no-watts"),
     ],
 )
 def test_a_budget_that_cannot_be_is_not_signed(

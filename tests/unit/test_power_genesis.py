@@ -68,7 +68,7 @@ def test_watts_are_read_as_people_write_them(written: object, watts: int) -> Non
     ("written", "says"),
     [
         pytest.param("much", "write watts", id="a word"),
-        pytest.param("-5", "write watts", id="less than none"),
+        pytest.param("-5", "must not be negative", id="less than none"),
         pytest.param("1.5 W", "only whole watts", id="half a watt"),
         pytest.param("500 MW", "at most", id="more than a hall"),
         pytest.param(True, "is bool", id="a truth"),

@@ -1,0 +1,73 @@
+"""Size-limited reading of the files that users name. Every failure raises `BadDocument`."""
+
+import os
+import re
+import select
+import stat
+import sys
+from collections.abc import Collection
+from pathlib import Path
+from typing import IO
+
+from esnode.inputs.documents import decode_text, parse_json, parse_toml, parse_yaml
+from esnode.inputs.errors import BadDocument
+from esnode.inputs.limits import FILE_BYTES_MAX, check_size
+
+PIPE_WRITER_SECONDS = 2
+
+
+def read_stream(stream: IO[bytes], bytes_max: int, *, errors: str = "strict") -> str:
+    """Read and decode a whole stream."""
+    data = stream.read(bytes_max + 1)
+    check_size(len(data), bytes_max)
+    return decode_text(data, errors=errors)
+
+
+def read_file(
+    path: str | Path,
+    bytes_max: int = FILE_BYTES_MAX,
+    *,
+    streams: bool = True,
+    errors: str = "strict",
+) -> str:
+    """Read and decode a file. With `streams`, also a pipe, or standard input as ``-``."""
+    try:
+        if streams and str(path) == "-":
+            return read_stream(sys.stdin.buffer, bytes_max, errors=errors)
+        with open(os.path.expanduser(path), "rb", opener=_open_nonblocking) as file:
+            mode = os.fstat(file.fileno()).st_mode
+            if not streams and not stat.S_ISREG(mode):
+                raise BadDocument("is not a regular file")
+            if stat.S_ISFIFO(mode):
+                # After this wait, a read blocks if a writer is connected and ends if none is.
+                poller = select.poll()
+                poller.register(file, select.POLLIN)
+                poller.poll(PIPE_WRITER_SECONDS * 1000)
+            os.set_blocking(file.fileno(), True)
+            text = read_stream(file, bytes_max, errors=errors)
+    except OSError as error:
+        raise BadDocument(error.strerror or "cannot be read") from error
+    if not text and stat.S_ISFIFO(mode):
+        raise BadDocument("is a pipe that no process wrote to")
+    return text
+
+
+def load_document(path: str | Path, *, verbatim: Collection[str] = ()) -> object:
+    """Load TOML, YAML or JSON, chosen by the file's extension or else by its first statement."""
+    text = read_file(path)
+    suffix = Path(path).suffix.lower()
+    if suffix == ".json":
+        return parse_json(text)
+    if suffix in (".yaml", ".yml") or (suffix != ".toml" and _looks_like_yaml(text)):
+        return parse_yaml(text, verbatim=verbatim, aliases=True)
+    return parse_toml(text)
+
+
+def _looks_like_yaml(text: str) -> bool:
+    first = re.search(r"(?m)^[ \t]*([^#\s].*)", text)
+    return bool(first and re.match(r"""---|\{|[\w"'.-]+ *:""", first[1]))
+
+
+def _open_nonblocking(path: str, flags: int) -> int:
+    """A blocking open of a named pipe would wait for a writer forever."""
+    return os.open(path, flags | os.O_NONBLOCK)

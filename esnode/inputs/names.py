@@ -1,0 +1,28 @@
+"""Names as users type them.
+
+`cluster.ids` defines the canonical, lower-case form that certificates and gossip must use. User
+input is folded to that form first.
+"""
+
+from collections.abc import Callable
+
+from cluster.errors import Malformed
+from esnode.inputs.errors import BadValue
+from esnode.inputs.scalars import scalar_text
+
+
+def fold_name(text: str) -> str:
+    """Trim and lower-case a name. Non-ASCII text is not folded, so validation still rejects it."""
+    name = text.strip()
+    return name.lower() if name.isascii() else name
+
+
+def parse_name(value: object, validate: Callable[[str], str]) -> str:
+    """Fold a name and check it with a parser from `cluster.ids`, such as `parse_rack`."""
+    text = None if isinstance(value, bool) else scalar_text(value)
+    if text is None:
+        raise BadValue("is not a name")
+    try:
+        return validate(fold_name(text))
+    except Malformed as error:
+        raise BadValue(f"is invalid: {error}") from None

@@ -1,0 +1,126 @@
+"""YAML without the implicit conversions of YAML 1.1 that change what a user wrote.
+
+PyYAML parses the syntax; this module builds the values. Keys, dates, ``0755`` (octal) and ``12:30``
+(base 60) stay text.
+"""
+
+import re
+from collections.abc import Collection
+from typing import Any
+
+import yaml
+
+from esnode.inputs.errors import BadDocument, shortened
+from esnode.inputs.limits import ShapeLimit
+from esnode.inputs.scalars import WrittenFloat
+
+_TAG = "tag:yaml.org,2002:"
+_SCALAR_TAGS = ("str", "null", "bool", "int", "float", "timestamp", "value", "merge")
+_INTEGER = re.compile(r"[+-]?(0|[1-9](_?[0-9]){0,19}|0x[0-9a-fA-F]{1,16}|0b[01]{1,64})")
+_FLOAT = re.compile(r"[+-]?([0-9]+(\.[0-9]*)?|\.[0-9]+)([eE][+-]?[0-9]+)?")
+
+
+def load_yaml(text: str, *, verbatim: Collection[str], aliases: bool) -> object:
+    """Implement `documents.parse_yaml`."""
+    try:
+        composer = _Composer(text, aliases=aliases)
+        roots = []
+        while composer.check_node():
+            root = composer.get_node()
+            if root is not None and root.value != "":  # a trailing --- starts an empty document
+                roots.append(root)
+    except BadDocument:
+        raise
+    except yaml.YAMLError as error:
+        raise BadDocument(_describe(error)) from None
+    except (ValueError, OverflowError):  # PyYAML calls chr() and int() unchecked
+        raise BadDocument("is not YAML: invalid escape sequence or directive") from None
+    if len(roots) > 1:
+        raise _error(roots[1], "a second YAML document; put each in its own file")
+    return _Builder(verbatim).build(roots[0], "", 0, is_text=False) if roots else None
+
+
+class _Composer(yaml.SafeLoader):
+    """Stops parsing as soon as a limit is exceeded."""
+
+    def __init__(self, text: str, *, aliases: bool) -> None:
+        super().__init__(text)
+        self._allows_aliases = aliases
+        self._limit = ShapeLimit()
+        self._depth = 0
+
+    def compose_node(self, parent: Any, index: Any) -> Any:
+        if not self._allows_aliases and self.check_event(yaml.AliasEvent):
+            event = self.peek_event()  # type: ignore[no-untyped-call]  # untyped in the stubs
+            raise _error(event, "an alias (*NAME) is not supported here; write the value out")
+        self._limit.add(self._depth)
+        self._depth += 1
+        node = super().compose_node(parent, index)
+        self._depth -= 1
+        return node
+
+
+class _Builder:
+    """Converts nodes to values. Counts them again, because aliases are expanded here."""
+
+    def __init__(self, verbatim: Collection[str]) -> None:
+        self._verbatim = verbatim
+        self._limit = ShapeLimit()
+
+    def build(self, node: yaml.Node, path: str, depth: int, *, is_text: bool) -> object:
+        self._limit.add(depth)
+        tag = node.tag.removeprefix(_TAG)
+        if isinstance(node, yaml.ScalarNode) and tag == "null" and not is_text:
+            return None
+        is_text = is_text or path in self._verbatim
+        if isinstance(node, yaml.ScalarNode) and tag in _SCALAR_TAGS:
+            self._limit.add(depth, len(node.value) // 100)  # bounds repeats of a long string
+            return node.value if is_text else _scalar(tag, node.value)
+        if isinstance(node, yaml.SequenceNode) and tag == "seq":
+            return [self.build(item, path, depth + 1, is_text=is_text) for item in node.value]
+        if isinstance(node, yaml.MappingNode) and tag == "map":
+            return self._mapping(node, path, depth + 1, is_text=is_text)
+        raise _error(node, f"unsupported YAML tag {shortened(tag)!r}; remove it or quote the value")
+
+    def _mapping(self, node: yaml.Node, path: str, depth: int, *, is_text: bool) -> object:
+        own: dict[str, object] = {}
+        merged: dict[str, object] = {}
+        for key, value in node.value:
+            if not isinstance(key, yaml.ScalarNode):
+                raise _error(key, "a key must be text; quote values that contain { or [")
+            self._limit.add(depth, len(key.value) // 100)
+            if key.value in own:
+                raise _error(key, f"duplicate key {shortened(key.value)!r}; keep one")
+            if key.tag == f"{_TAG}merge":
+                sources = self.build(value, path, depth, is_text=is_text)
+                for source in sources if isinstance(sources, list) else [sources]:
+                    if not isinstance(source, dict):
+                        raise _error(key, "<< needs a mapping or a list of mappings")
+                    for name, item in source.items():
+                        merged.setdefault(name, item)
+            else:
+                inner = f"{path}.{key.value}" if path else key.value
+                own[key.value] = self.build(value, inner, depth, is_text=is_text)
+        return merged | own
+
+
+def _scalar(tag: str, text: str) -> object:
+    if tag == "bool":
+        return yaml.SafeLoader.bool_values.get(text.lower(), text)
+    if tag == "int" and _INTEGER.fullmatch(text):
+        return int(text, 0)
+    if tag == "float" and _FLOAT.fullmatch(text):
+        return WrittenFloat(text)
+    return text
+
+
+def _error(node: yaml.Node, reason: str) -> BadDocument:
+    return BadDocument(f"line {node.start_mark.line + 1}: {reason}")
+
+
+def _describe(error: yaml.YAMLError) -> str:
+    mark = getattr(error, "problem_mark", None)
+    problem = getattr(error, "problem", None) or getattr(error, "reason", None) or "syntax error"
+    where = "" if mark is None else f"line {mark.line + 1}, column {mark.column + 1}: "
+    hint = "; use spaces, not tabs" if r"'\t'" in problem else ""
+    return f"{where}is not YAML: {shortened(problem, 120)}{hint}"
