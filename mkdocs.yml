@@ -7,6 +7,7 @@ exclude_docs: |
 nav:
   - Running: operating/running.md
   - Configuration: configuration.md
+  - Input formats and limits: input.md
   - Metrics: metrics.md
   - Faults and events: operating/events.md
   - Clusters: operating/cluster.md

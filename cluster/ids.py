@@ -126,7 +126,7 @@ def parse_node_name(text: str) -> NodeName:
     """
     _check_length(text, "node name", NODE_NAME_CHARACTERS_MAX)
     if not all(_LABEL.fullmatch(label) for label in text.split(".")):
-        raise Malformed(f"node name {_shown(text)} {_label_rule(text)}, joined by dots")
+        raise Malformed(f"node name {_shown(text)} {_label_rule(text, dots=True)}")
     return NodeName(text)
 
 
@@ -194,10 +194,14 @@ def _check_length(text: str, what: str, characters_max: int) -> None:
         raise Malformed(f"{what} {_shown(text)} is longer than {characters_max} characters")
 
 
-def _label_rule(text: str) -> str:
-    if text != text.lower():
-        return f"must be lower case: {_shown(text.lower())}"
-    return "must be letters a-z, digits and inner hyphens"
+def _label_rule(text: str, *, dots: bool = False) -> str:
+    """State the rule, and suggest a valid name if there is a similar one."""
+    parts = text.lower().split(".") if dots else [text.lower()]
+    labels = (re.sub(r"[^a-z0-9-]+", "-", part).strip("-") for part in parts)
+    valid = ".".join(filter(None, labels))
+    rule = "must be letters a-z, digits and inner hyphens" + (", joined by dots" if dots else "")
+    is_similar = text.isascii() and re.fullmatch(r"[\w .-]+", text)
+    return f"{rule}; try {valid!r}" if valid and is_similar else rule
 
 
 def _noun(kind: type[KeyId]) -> str:

@@ -39,7 +39,8 @@ Mistakes are found before anything starts: an unknown key, a number without its 
 that is none stops the command with one line for each. SIGHUP loads the configuration again; a bad
 one is refused as a whole and the running one stays. A key that needs a restart says so in the log.
 
-Durations are written with their unit: `250ms`, `5s`, `2m`, `1h`. Lists are TOML lists, or text with
+[Input formats and limits](input.md) lists the spellings of watts, durations and sizes.
+Lists are TOML lists, or text with
 commas. Booleans are `true` or `false`; flags take them as a value: `--enable-cpu false`.
 
 Options that are no keys: `--config FILE` (or `ESNODE_CONFIG`) names the file, `--agent URL` (or

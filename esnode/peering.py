@@ -40,6 +40,7 @@ from esnode.cluster_events import ClusterEvents
 from esnode.cluster_reports import own_summary, rack_reports, view_reports
 from esnode.config import Config
 from esnode.guarding import guarded
+from esnode.inputs.names import fold_name
 from esnode.operator_text import record_line
 from esnode.powering.driver import Powering
 from esnode.powering.known import rack_power_of
@@ -316,7 +317,7 @@ class Peering:
             IdentityUnusable: the disk refuses.
         """
         invite = open_invite(parse_token(token))
-        chosen = parse_node_name(name or socket.gethostname().lower())
+        chosen = parse_node_name(fold_name(name or socket.gethostname()))
         async with self.changing:
             self._make_room(invite)
             keys = enter(

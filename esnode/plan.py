@@ -190,8 +190,16 @@ def _plan_host(plan: Callable[..., None], config: Config, root: HostRoot) -> Non
     plan("cpu", config.enable_cpu, lambda: CpuCollector(root))
     plan("memory", config.enable_memory, lambda: MemoryCollector(root))
     plan("disk", config.enable_disk, lambda: DiskCollector(root))
-    plan("filesystem", config.enable_disk, lambda: FilesystemCollector(root))
-    plan("network", config.enable_network, lambda: NetworkCollector(root))
+    plan(
+        "filesystem",
+        config.enable_disk,
+        lambda: FilesystemCollector(root, exclude=config.filesystem_exclude),
+    )
+    plan(
+        "network",
+        config.enable_network,
+        lambda: NetworkCollector(root, exclude=config.network_exclude),
+    )
     plan("numa", config.enable_numa, lambda: NumaCollector(root))
     plan("rdma", config.enable_rdma, lambda: RdmaCollector(root))
     plan("clock", config.enable_clock, ClockCollector)
@@ -206,7 +214,11 @@ def _plan_host(plan: Callable[..., None], config: Config, root: HostRoot) -> Non
     folder = config.textfile_dir
     if folder is not None:
         plan("textfile", True, lambda: TextfileCollector(folder))
-    slowly("network_detail", config.enable_network, lambda: NetworkDetailCollector(root))
+    slowly(
+        "network_detail",
+        config.enable_network,
+        lambda: NetworkDetailCollector(root, exclude=config.network_exclude),
+    )
 
 
 def _plan_units(plan: Callable[..., None], config: Config, hardware: Hardware) -> None:

@@ -65,14 +65,14 @@ def print_token(token: InviteToken) -> str:
 
 
 def parse_token(text: str) -> InviteToken:
-    """What a token holds. Spaces and line breaks, which mail puts in, are passed over.
+    """Decode a token, ignoring what copying adds: whitespace, a byte order mark, quotes.
 
     Raises:
         Malformed: it is no token, or not all of one, or not as it was printed.
     """
     if len(text) > TOKEN_CHARACTERS_MAX:
         raise Malformed(f"this is longer than any invite token ({len(text)} characters)")
-    written = "".join(text.split())
+    written = re.sub(r"[\s\ufeff\u200b]", "", text).strip("\"'`\u201c\u201d")
     if not written.startswith(PREFIX):
         raise Malformed(_not_ours(written))
     encoded = written.removeprefix(PREFIX)

@@ -10,6 +10,7 @@ from esnode.api.answers import answer, problem
 from esnode.api.web import App, Request, Response, event_stream
 from esnode.cluster_events import ClusterEvents
 from esnode.cluster_view import ClusterView
+from esnode.inputs.names import fold_name
 from esnode.operator_text import record_line
 from esnode.peering import NotInCluster, Peering
 from esnode.status.gpu import Document
@@ -30,7 +31,7 @@ def add_cluster_routes(app: App, peering: Peering, view: ClusterView) -> None:
 
     @app.get("/v1/racks/{rack}")
     async def one_rack(request: Request) -> Response:
-        rack: str = request.path_params["rack"]
+        rack = fold_name(request.path_params["rack"])
         document = await view.rack_document(rack)
         if document is None:
             return problem(f"no rack {rack[:40]!r} is known here", 404, "no-rack")
@@ -38,7 +39,7 @@ def add_cluster_routes(app: App, peering: Peering, view: ClusterView) -> None:
 
     @app.get("/v1/racks/{rack}/power")
     async def rack_power(request: Request) -> Response:
-        rack: str = request.path_params["rack"]
+        rack = fold_name(request.path_params["rack"])
         document = await view.power_document(rack)
         if document is None:
             return problem(f"no rack {rack[:40]!r} is known here", 404, "no-rack")

@@ -35,7 +35,7 @@ class Door:
 
     def refusal(self, request: Request) -> Response | None:
         """Why a request may give no order; None where it may."""
-        if self.token is None:
+        if not self.token:
             return problem(
                 "no orders over TCP: set orchestrator.token, or use the control socket",
                 403,
@@ -82,7 +82,7 @@ class Door:
 
 def door_of(config: Config) -> Door | None:
     """The door that a configuration opens; None where it opens none."""
-    if not config.orchestrator_enabled or config.orchestrator_token is None:
+    if not config.orchestrator_enabled or not config.orchestrator_token:
         return None
     return Door(
         token=config.orchestrator_token,
@@ -129,5 +129,5 @@ class Guarded:
 def _is_guarded(method: str, path: str) -> bool:
     """What a job is and writes may hold secrets; whether it is ready, a balancer has to see."""
     is_order = method not in ("GET", "HEAD", "OPTIONS")
-    is_of_job = path.startswith("/v1/jobs/") and not path.endswith("/ready")
+    is_of_job = path.startswith("/v1/jobs/") and path.split("/")[4:] != ["ready"]
     return is_order or is_of_job or path.startswith("/orchestrator/")

@@ -24,7 +24,7 @@ from esnode.workloads.means import JobRefused
 from esnode.workloads.output import PIECE_BYTES_MAX, last_epoch, read_output
 from esnode.workloads.records import Purpose
 from esnode.workloads.spec import JobSpec
-from esnode.workloads.spec_reading import SpecRefused, read_spec, spec_of
+from esnode.workloads.spec_reading import SpecRefused, read_spec, submitted_spec
 
 READY_SCHEMA = "esnode.job_ready/1"
 LOGS_SCHEMA = "esnode.job_logs/1"
@@ -201,7 +201,7 @@ class NotAllowed(Exception):
 
 
 def _spec_of(value: object) -> JobSpec:
-    return read_spec(value) if isinstance(value, str) else spec_of(value)
+    return read_spec(value) if isinstance(value, str) else submitted_spec(value)
 
 
 def id_of(text: str) -> JobId:

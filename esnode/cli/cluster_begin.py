@@ -36,6 +36,7 @@ from esnode.cli.cluster_places import (
     with_operator_folder,
 )
 from esnode.cli.context import EXIT_DEGRADED, EXIT_USAGE, fail, options_again
+from esnode.cli.params import folded
 from esnode.cli.text import say
 
 if TYPE_CHECKING:
@@ -55,7 +56,7 @@ _LOOPBACK = ("127.", "[::1]:", "localhost:", "0.0.0.0:", "[::]:")
 
 
 @click.command()
-@click.argument("name")
+@click.argument("name", callback=folded)
 @click.option("--rack", default="r01", show_default=True, help="Rack of this machine.")
 @click.option("--name", "node", metavar="NODE", help="Name of this machine; else its host name.")
 @click.option("--keys-only", is_flag=True, help="Only make the keys; the first node is elsewhere.")

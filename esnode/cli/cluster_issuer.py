@@ -6,7 +6,6 @@ key, and the chosen member's.
 
 import json
 import sys
-from typing import Any
 
 import click
 
@@ -22,6 +21,8 @@ from esnode.cli.cluster_places import (
 from esnode.cli.cluster_text import utc_time
 from esnode.cli.context import EXIT_USAGE, fail
 from esnode.cli.text import say
+from esnode.inputs.errors import BadDocument
+from esnode.inputs.files import read_file
 
 _TEXT_BYTES_MAX = 16_384
 
@@ -75,11 +76,11 @@ def make(
 
 
 @issuer.command()
-@click.argument("file", type=click.File("rb"), default="-")
+@click.argument("file", metavar="[FILE]", default="-")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_issuer/1).")
 @click.pass_context
 @tells_errors_in_one_line
-def install(ctx: click.Context, file: Any, as_json: bool) -> None:
+def install(ctx: click.Context, file: str, as_json: bool) -> None:
     """Have this machine's agent renew others, with what `make` printed.
 
     \b
@@ -87,11 +88,15 @@ def install(ctx: click.Context, file: Any, as_json: bool) -> None:
     """
     from esnode.client import ask
 
-    if file.name == "<stdin>" and sys.stdin.isatty():
+    if file == "-" and sys.stdin.isatty():
         fail("give the FILE that `esnode cluster issuer make` printed", code=EXIT_USAGE)
-    text = file.read(_TEXT_BYTES_MAX).decode(errors="replace")
+    source = "<stdin>" if file == "-" else file
+    try:
+        text = read_file(file, _TEXT_BYTES_MAX)
+    except BadDocument as error:
+        fail(f"{source}: {error}", code=EXIT_USAGE)
     if not text.strip():
-        fail(f"{file.name}: is empty", code=EXIT_USAGE)
+        fail(f"{source}: is empty", code=EXIT_USAGE)
     installed = ask(
         control_door(ctx),
         "/v1/control/cluster/issuer",

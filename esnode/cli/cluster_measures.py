@@ -5,9 +5,12 @@ in a third. It must not know which column measures what.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from typing import SupportsFloat
 
 from cluster.structs import dataclass
+from esnode.inputs.errors import BadValue
+from esnode.inputs.quantities import parse_seconds, parse_watts
 
 _FIGURE = re.compile(r"(-?(?:\d+(?:\.\d+)?|\.\d+))\s*([a-z%°]*)", re.IGNORECASE)
 
@@ -22,10 +25,17 @@ class Measure:
     """How much each is, in small letters; a figure may also stand without one."""
     is_of_total: bool = False
     """The table prints ``7/8``."""
+    parse: Callable[[str], SupportsFloat] | None = None
+    """The shared parser for this quantity; `units` then only adds table abbreviations."""
 
     def read(self, text: str) -> float | None:
         """The figure that somebody wrote; None where it is none of this kind."""
         match = _FIGURE.fullmatch(text)
+        if self.parse and not (match and match[2].lower() in self.units):
+            try:
+                return float(self.parse(text.removeprefix("-"))) * (-1 if text[0] == "-" else 1)
+            except BadValue:
+                return None
         if match is None:
             return None
         size = self.units.get(match[2].lower(), None if match[2] else 1.0)
@@ -38,9 +48,11 @@ PERCENT = Measure(examples="90 or 90%", units={"%": 1.0})
 CELSIUS = Measure(examples="80", units={"c": 1.0, "°c": 1.0})
 WATTS = Measure(
     examples="900, 3k or 1.5kW",
-    units={"w": 1.0, "k": 1e3, "kw": 1e3, "m": 1e6, "mw": 1e6, "g": 1e9, "gw": 1e9},
+    units={"m": 1e6, "g": 1e9, "gw": 1e9},
+    parse=parse_watts,
 )
 SECONDS = Measure(
     examples="40s, 5m, 2h or 1d",
-    units={"ms": 1e-3, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86400.0},
+    units={},
+    parse=lambda text: parse_seconds(text.lower(), bare_unit="s"),
 )

@@ -35,6 +35,8 @@ from esnode.cli.cluster_places import (
 from esnode.cli.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.power_newcomer import ask_for_place
 from esnode.cli.text import say
+from esnode.inputs.errors import BadDocument
+from esnode.inputs.files import read_file
 
 if TYPE_CHECKING:
     from cluster.identity.tokens import InviteToken
@@ -140,25 +142,21 @@ def _read_token(token: str | None, token_file: str | None) -> str | None:
 
     if token is not None and token_file is not None:
         fail("a TOKEN and --token-file: give one of them", code=EXIT_USAGE)
-    if token_file is not None:
-        try:
-            with open(token_file, encoding="utf-8", errors="replace") as file:
-                text = file.read(TOKEN_CHARACTERS_MAX + 1)
-        except OSError as error:
-            fail(f"{token_file}: {error.strerror}", code=EXIT_USAGE)
-        if not text.strip():
-            fail(f"{token_file}: is empty", code=EXIT_USAGE)
-        return text
     if token not in (None, "-"):
         return token
-    if token is None and sys.stdin.isatty():
+    is_optional = token is None and token_file is None
+    if is_optional and sys.stdin.isatty():
         return None
-    text = sys.stdin.read(TOKEN_CHARACTERS_MAX + 1)
-    if not text.strip():
-        if token == "-":
-            fail("standard input holds no token", code=EXIT_USAGE)
-        return None
-    return text
+    try:
+        text = read_file("-" if token_file is None else token_file, 2 * TOKEN_CHARACTERS_MAX)
+    except BadDocument as error:
+        fail(f"{token_file or 'standard input'}: {error}", code=EXIT_USAGE)
+    if not text.strip() and not is_optional:
+        fail(
+            f"{token_file}: is empty" if token_file else "standard input holds no token",
+            code=EXIT_USAGE,
+        )
+    return text.strip() or None
 
 
 @click.command()

@@ -26,6 +26,7 @@ from esnode.cli.cluster_places import (
 )
 from esnode.cli.cluster_text import printable, utc_time
 from esnode.cli.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.params import folded
 from esnode.cli.text import say, table
 
 if TYPE_CHECKING:
@@ -49,7 +50,7 @@ def operator() -> None:
 
 
 @operator.command()
-@click.argument("name")
+@click.argument("name", callback=folded)
 @click.option("--to", "folder", metavar="DIR", help="Where to put the keys; else ./CLUSTER-NAME.")
 @with_orders
 @click.pass_context
@@ -136,7 +137,7 @@ def _save(path: Path, authority: "TrustedAuthority", keys: "OperatorKeys") -> No
 
 
 @operator.command("remove")
-@click.argument("name")
+@click.argument("name", callback=folded)
 @click.option("--note", "reason", default="", metavar="TEXT", help="Why; kept in the log.")
 @with_orders
 @with_yes

@@ -25,6 +25,8 @@ from esnode.cli.cluster_text import Units, colored, plain
 from esnode.cli.context import EXIT_USAGE, fail, wants_color
 from esnode.cli.text import say, say_painted, terminal_width
 from esnode.clock import monotonic_seconds
+from esnode.inputs.errors import BadValue
+from esnode.inputs.quantities import parse_seconds
 
 if TYPE_CHECKING:
     from esnode.client import Door
@@ -37,10 +39,8 @@ _PARTS = {"nodes": ("nodes",), "racks": ("racks",), "summary": ("summary",)}
 
 def seconds_of(option: str, text: str) -> float:
     """A time span as people write it; a bare number is seconds."""
-    from esnode.config.values import BadValue, parse_duration_seconds
-
     try:
-        return parse_duration_seconds(f"{text}s" if text.replace(".", "", 1).isdigit() else text)
+        return parse_seconds(text, bare_unit="s")
     except BadValue as error:
         fail(f"{option}: {text!r} {error}", code=EXIT_USAGE)
 

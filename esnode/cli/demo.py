@@ -20,6 +20,7 @@ from cluster.structs import dataclass
 from esnode.cli.context import EXIT_DEGRADED, EXIT_USAGE, fail, wants_color
 from esnode.cli.demo_load import SCENES, play
 from esnode.cli.live import Screen
+from esnode.cli.params import SECONDS
 from esnode.cli.status import render
 from esnode.cli.text import say, say_painted
 from esnode.clock import monotonic_seconds
@@ -35,7 +36,7 @@ SCENE_SECONDS = 8
 @click.option("--hardware", default="h100x8", metavar="SPEC", help="GPUs, e.g. h100x8, l40sx2.")
 @click.option("--once", is_flag=True, help="Print the settled state once and exit.")
 @click.option("--json", "as_json", is_flag=True, help="With --once: the status document.")
-@click.option("--seconds", type=float, default=None, help="End after this long.")
+@click.option("--seconds", type=SECONDS, metavar="TIME", default=None, help="End after this long.")
 @click.option(
     "--nodes", type=click.IntRange(1, 32), default=1, help="How many agents; they form a cluster."
 )

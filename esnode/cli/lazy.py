@@ -10,6 +10,8 @@ from typing import Any
 
 import click
 
+from esnode.cli.params import fold_name_parameters
+
 
 class LazyCommands(click.Group):
     """A group that knows where each command lives, and what it is for, without importing it."""
@@ -38,6 +40,7 @@ class LazyCommands(click.Group):
             return None
         module, _, attribute = where.partition(":")
         command: click.Command = getattr(importlib.import_module(module), attribute)
+        fold_name_parameters(command)
         if ctx.resilient_parsing:  # a shell asks what may come
             from esnode.cli.completion import offer_names
 

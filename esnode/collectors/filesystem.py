@@ -9,6 +9,7 @@ import re
 from collections.abc import Callable
 
 from esnode.collectors.base import CollectFailed, Discovery
+from esnode.collectors.exclusions import is_excluded
 from esnode.collectors.root import HostRoot
 from esnode.drivers.files import Unreadable, explain_error, read_text
 from esnode.readings.host import FilesystemReading, Mount
@@ -104,8 +105,11 @@ class FilesystemCollector:
 
     name = "filesystem"
 
-    def __init__(self, root: HostRoot, *, statfs: StatFilesystem = os.statvfs) -> None:
+    def __init__(
+        self, root: HostRoot, *, statfs: StatFilesystem = os.statvfs, exclude: tuple[str, ...] = ()
+    ) -> None:
         self._root = root
+        self._exclude = exclude
         self._statfs = statfs
 
     def discover(self) -> Discovery[tuple[Mount, ...], Mount]:
@@ -122,6 +126,9 @@ class FilesystemCollector:
             mounts = self._as_host_sees(parse_mountinfo(own))
         else:
             mounts = parse_mountinfo(text)
+        mounts = tuple(
+            mount for mount in mounts if not is_excluded(mount.mountpoint, self._exclude)
+        )
         return Discovery(part=mounts, targets={mount.mountpoint: mount for mount in mounts})
 
     def _as_host_sees(self, mounts: tuple[Mount, ...]) -> tuple[Mount, ...]:

@@ -8,6 +8,7 @@ from functools import lru_cache, partial
 
 from cluster.structs import dataclass, replace
 from esnode.collectors.base import CollectFailed
+from esnode.collectors.exclusions import is_excluded
 from esnode.collectors.root import HostRoot, note_missing, read_section
 from esnode.collectors.sockets import read_sockets, read_tracking
 from esnode.drivers.files import (
@@ -140,8 +141,9 @@ class NetworkCollector:
 
     name = "network"
 
-    def __init__(self, root: HostRoot) -> None:
+    def __init__(self, root: HostRoot, *, exclude: tuple[str, ...] = ()) -> None:
         self._root = root
+        self._exclude = exclude
         self._read_link_file = KeptFiles()
         self._parse_protocols = partial(parse_protocols, kept={})
         self._net = ""
@@ -208,10 +210,13 @@ class NetworkCollector:
         if isinstance(listed, Unreadable):
             absent.append(Absence(what="links", reason=listed.reason))
             listed = ()
+        in_sysfs = frozenset(listed)
         self._read_link_file.begin_round()
         readings: list[InterfaceReading] = []
         for name, counts in sorted(interfaces.counters.items()):
-            link = self._read_link(name) if name in listed else Link()
+            if is_excluded(name, self._exclude):
+                continue
+            link = self._read_link(name) if name in in_sysfs else Link()
             readings.append(
                 InterfaceReading(
                     interface=name,

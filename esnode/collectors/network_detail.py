@@ -11,6 +11,7 @@ import socket
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 
+from esnode.collectors.exclusions import is_excluded
 from esnode.collectors.root import HostRoot, require_sysfs
 from esnode.collectors.sockets import parse_hexadecimal, parse_protocols_6
 from esnode.drivers.ethtool import QueueDrop, read_queue_drops
@@ -99,8 +100,15 @@ class NetworkDetailCollector:
 
     name = "network_detail"
 
-    def __init__(self, root: HostRoot, *, read_drops: ReadDrops = read_queue_drops) -> None:
+    def __init__(
+        self,
+        root: HostRoot,
+        *,
+        read_drops: ReadDrops = read_queue_drops,
+        exclude: tuple[str, ...] = (),
+    ) -> None:
         self._root = root
+        self._exclude = exclude
         self._read_drops = read_drops
 
     def read(self) -> NetworkDetail:
@@ -116,6 +124,8 @@ class NetworkDetailCollector:
         if isinstance(names, Unreadable):
             absent.append(Absence(what="links", reason=names.reason))
             names = ()
+        names = tuple(filter(self._is_wanted, names))
+        bonds = filter(self._is_wanted, self._text(f"{base}/bonding_masters").split())
         neighbours = self._read_net("arp")
         if neighbours is None:
             reason = "the kernel lists no neighbours: /proc/net/arp cannot be read"
@@ -124,14 +134,19 @@ class NetworkDetailCollector:
             links=tuple(
                 link for name in names if (link := self._read_link(f"{base}/{name}", name))
             ),
-            bonds=tuple(map(self._read_bond, self._text(f"{base}/bonding_masters").split())),
-            neighbours=parse_neighbours(neighbours or ""),
+            bonds=tuple(map(self._read_bond, bonds)),
+            neighbours=tuple(
+                row for row in parse_neighbours(neighbours or "") if self._is_wanted(row[0])
+            ),
             udp_queues_bytes=tuple(self._read_queues()),
             queue_drops=tuple(self._read_queue_drops(names, absent)),
             protocols_6=tuple(parse_protocols_6(self._read_net("snmp6") or "").items()),
             nfs=parse_nfs(self._read_net("rpc/nfs") or ""),  # missing where nothing is mounted
             absent=tuple(absent),
         )
+
+    def _is_wanted(self, interface: str) -> bool:
+        return not is_excluded(interface, self._exclude)
 
     def _read_net(self, name: str) -> str | None:
         """A file of the host's network namespace, which process 1 is in."""

@@ -39,6 +39,18 @@ class HostKeys(DormantKeys):
         "board, clocks of CPUs and their throttling, software RAID, file handles, watchdogs.",
         is_reloadable=True,
     )
+    network_exclude: tuple[str, ...] = key(
+        (),
+        ("GLOB[,GLOB]", values.list_of(values.parse_glob)),
+        "Network interfaces to skip, as shell patterns: `veth*,cali*`.",
+        is_reloadable=True,
+    )
+    filesystem_exclude: tuple[str, ...] = key(
+        (),
+        ("GLOB[,GLOB]", values.list_of(values.parse_glob)),
+        "Mount points to skip, as shell patterns: `/var/lib/kubelet/*`.",
+        is_reloadable=True,
+    )
     textfile_dir: str | None = key(
         None,
         PATH,

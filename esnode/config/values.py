@@ -85,6 +85,17 @@ def parse_gpu_list(value: object) -> str:
     return ",".join(entries)
 
 
+def parse_glob(value: object) -> str:
+    """A shell pattern. Regular expressions, which would silently match nothing, are refused."""
+    text = parse_text(value)
+    if re.search(r"^\^|\$$|[|()]|\.[*+]", text):
+        raise BadValue(
+            "looks like a regular expression; write shell patterns such as veth*,cali* "
+            "(and [.] for a dot before *)"
+        )
+    return text.rstrip("/") or "/"
+
+
 def parse_boolean(value: object) -> bool:
     """true/false, and the usual spellings in flags and the environment."""
     if isinstance(value, bool):

@@ -10,6 +10,8 @@ import re
 from collections.abc import Callable, Sequence
 
 from cluster.structs import dataclass
+from esnode.inputs.documents import decode_text
+from esnode.inputs.errors import BadDocument
 
 MAX_FILE_BYTES = 16 << 20
 """No kernel file that we read is longer; `/proc/1/mountinfo` of a crowded node is about 2 MB."""
@@ -74,15 +76,22 @@ def explain_error(path: str, error: OSError) -> Unreadable:
 
 def read_text(path: str) -> str | Unreadable:
     """Read a whole kernel file; bytes that are not UTF-8 come out as escapes, as in `repr`."""
-    return _read_text(path, os.O_RDONLY)
+    data = _read_bytes(path, os.O_RDONLY)
+    return data if isinstance(data, Unreadable) else data.decode("utf-8", "backslashreplace")
 
 
 def read_written_text(path: str) -> str | Unreadable:
-    """The same in a folder that others write into: a pipe there must not hold the thread."""
-    return _read_text(path, os.O_RDONLY | os.O_NONBLOCK)
+    """Read a file that a script wrote, decoded like other user input; never block on a pipe."""
+    data = _read_bytes(path, os.O_RDONLY | os.O_NONBLOCK)
+    if isinstance(data, Unreadable):
+        return data
+    try:
+        return decode_text(data, errors="backslashreplace")
+    except BadDocument as error:
+        return Unreadable(reason=f"{path} {error}")
 
 
-def _read_text(path: str, flags: int) -> str | Unreadable:
+def _read_bytes(path: str, flags: int) -> bytes | Unreadable:
     try:
         descriptor = os.open(path, flags)
     except OSError as error:
@@ -102,7 +111,7 @@ def _read_text(path: str, flags: int) -> str | Unreadable:
         return explain_error(path, error)
     finally:
         os.close(descriptor)
-    return b"".join(chunks).decode("utf-8", "backslashreplace")
+    return b"".join(chunks)
 
 
 def list_folder(path: str) -> tuple[str, ...] | Unreadable:

@@ -52,7 +52,7 @@ def decode_text(data: bytes | str, *, errors: str = "strict") -> str:
         except UnicodeDecodeError as error:
             line = error.object.count(b"\n", 0, error.start) + 1
             raise BadDocument(f"is not {encoding} text (line {line}); save it as UTF-8") from None
-    return data.lstrip("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
+    return data.lstrip("\ufeff").replace("\r\n" if "\n" in data else "\r", "\n")
 
 
 def parse_toml(text: str) -> dict[str, Any]:

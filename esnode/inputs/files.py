@@ -16,24 +16,18 @@ from esnode.inputs.limits import FILE_BYTES_MAX, check_size
 PIPE_WRITER_SECONDS = 2
 
 
-def read_stream(stream: IO[bytes], bytes_max: int, *, errors: str = "strict") -> str:
+def _read_stream(stream: IO[bytes], bytes_max: int) -> str:
     """Read and decode a whole stream."""
     data = stream.read(bytes_max + 1)
     check_size(len(data), bytes_max)
-    return decode_text(data, errors=errors)
+    return decode_text(data)
 
 
-def read_file(
-    path: str | Path,
-    bytes_max: int = FILE_BYTES_MAX,
-    *,
-    streams: bool = True,
-    errors: str = "strict",
-) -> str:
+def read_file(path: str | Path, bytes_max: int = FILE_BYTES_MAX, *, streams: bool = True) -> str:
     """Read and decode a file. With `streams`, also a pipe, or standard input as ``-``."""
     try:
         if streams and str(path) == "-":
-            return read_stream(sys.stdin.buffer, bytes_max, errors=errors)
+            return _read_stream(sys.stdin.buffer, bytes_max)
         with open(os.path.expanduser(path), "rb", opener=_open_nonblocking) as file:
             mode = os.fstat(file.fileno()).st_mode
             if not streams and not stat.S_ISREG(mode):
@@ -44,7 +38,7 @@ def read_file(
                 poller.register(file, select.POLLIN)
                 poller.poll(PIPE_WRITER_SECONDS * 1000)
             os.set_blocking(file.fileno(), True)
-            text = read_stream(file, bytes_max, errors=errors)
+            text = _read_stream(file, bytes_max)
     except OSError as error:
         raise BadDocument(error.strerror or "cannot be read") from error
     if not text and stat.S_ISFIFO(mode):

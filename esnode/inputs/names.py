@@ -17,6 +17,11 @@ def fold_name(text: str) -> str:
     return name.lower() if name.isascii() else name
 
 
+def fold_currency(text: str) -> str:
+    """Fold ``rack:NAME``. Other power domains are free text and keep their case."""
+    return fold_name(text) if fold_name(text).startswith("rack:") else text
+
+
 def parse_name(value: object, validate: Callable[[str], str]) -> str:
     """Fold a name and check it with a parser from `cluster.ids`, such as `parse_rack`."""
     text = None if isinstance(value, bool) else scalar_text(value)

@@ -13,7 +13,7 @@ from cluster.ids import parse_node_name, parse_rack
 from cluster.rack.ledger.decrees import MILLION, NAME_CHARACTERS_MAX
 from cluster.structs import dataclass
 from esnode.inputs.errors import ERRORS_MAX, BadValue, first_errors, shortened
-from esnode.inputs.names import fold_name, parse_name
+from esnode.inputs.names import fold_currency, parse_name
 from esnode.power_orders.quantities import BadQuantity, read_part, read_watts, read_weight
 from esnode.power_orders.refusals import check_none
 
@@ -81,8 +81,7 @@ class _Reading:
     def currency(self, document: Mapping[str, object]) -> str:
         rack, currency = document.get("rack"), document.get("currency")
         if isinstance(currency, str) and currency.partition(":")[2]:
-            folded = fold_name(currency)
-            return folded if folded.startswith("rack:") else currency
+            return fold_currency(currency)
         if currency is not None:
             self.lines.append('currency: write what and where, e.g. "feed-a:r01"')
         elif rack not in (None, ""):

@@ -8,6 +8,7 @@ import re
 from collections.abc import Sequence
 
 from cluster.rack.units import CurrencyId
+from esnode.inputs.names import fold_name
 from esnode.power_orders.known import RETURNING, Machine
 from esnode.power_orders.refusals import CannotOrder
 
@@ -20,7 +21,7 @@ def find_machine(machines: Sequence[Machine], text: str) -> Machine:
     Raises:
         CannotOrder: none is, or several are.
     """
-    written = text.strip()
+    written = fold_name(text)
     named = [one for one in machines if one.name == written]
     # Of a machine that was reimaged, the key that was removed is not meant.
     found = [one for one in named if one.state in RETURNING] or named

@@ -162,7 +162,7 @@ def test_keys_alone_are_made_for_a_first_node_elsewhere(machine: Machine) -> Non
 @pytest.mark.parametrize(
     ("words", "line"),
     [
-        pytest.param(("init", "Lab"), "must be lower case: 'lab'", id="cluster"),
+        pytest.param(("init", "My_Lab"), "try 'my-lab'", id="cluster"),
         pytest.param(("init", "lab", "--rack", "r_1"), "rack 'r_1' must be letters", id="rack"),
         pytest.param(("init", "lab", "--name", "a..b"), "node name 'a..b' must be", id="node"),
         pytest.param(

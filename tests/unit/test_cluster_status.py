@@ -122,7 +122,7 @@ def test_every_member_is_asked_for_its_view_when_that_is_wanted(
         pytest.param(("status", "--fail-on", "sometimes"), "no condition 'sometimes'", id="fail"),
         pytest.param(("status", "--timeout", "soon"), "'soon' is not a duration", id="timeout"),
         pytest.param(("status", "--watch", "often"), "'often' is not a duration", id="watch"),
-        pytest.param(("rack", "R 1"), "must be lower case", id="rack"),
+        pytest.param(("rack", "R 1"), "try 'r-1'", id="rack"),
     ],
 )
 def test_wrong_usage_is_one_line_and_exit_code_2(

@@ -81,17 +81,20 @@ def test_a_node_name_is_labels_as_in_dns(name: str) -> None:
         pytest.param("", "node name is empty", id="empty"),
         pytest.param(
             "GPU-17",
-            "node name 'GPU-17' must be lower case: 'gpu-17', joined by dots",
+            "node name 'GPU-17' must be letters a-z, digits and inner hyphens, joined by dots; "
+            "try 'gpu-17'",
             id="upper",
         ),
         pytest.param(
             "gpu_17",
-            "node name 'gpu_17' must be letters a-z, digits and inner hyphens, joined by dots",
+            "node name 'gpu_17' must be letters a-z, digits and inner hyphens, joined by dots; "
+            "try 'gpu-17'",
             id="underscore",
         ),
         pytest.param(
             "gpu..17",
-            "node name 'gpu..17' must be letters a-z, digits and inner hyphens, joined by dots",
+            "node name 'gpu..17' must be letters a-z, digits and inner hyphens, joined by dots; "
+            "try 'gpu.17'",
             id="two-dots",
         ),
         pytest.param(

@@ -1,0 +1,52 @@
+"""Click adapters for the parsers in `esnode.inputs`."""
+
+from collections.abc import Callable
+from typing import Any
+
+import click
+
+from esnode.inputs.errors import BadValue, shortened
+from esnode.inputs.names import fold_currency, fold_name
+from esnode.inputs.quantities import parse_bytes, parse_seconds
+
+_NAME_PARAMETERS = frozenset(
+    {"node", "nodes", "rack", "racks", "rack_id", "currency", "cluster_name", "name_prefix"}
+    | {"job", "jobs"}
+)
+
+
+def fold_name_parameters(command: click.Command) -> None:
+    """Make every node, rack, cluster and job parameter of a command case-insensitive.
+
+    Parameters are recognized by name or metavar, so new commands are covered automatically.
+    """
+    for param in command.params:
+        is_name = param.name in _NAME_PARAMETERS or param.metavar in ("NODE", "RACK")
+        if is_name and param.callback is None:
+            param.callback = folded
+    if isinstance(command, click.Group):
+        for subcommand in command.commands.values():
+            fold_name_parameters(subcommand)
+
+
+def folded(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
+    """Click callback that folds one name or several."""
+    if isinstance(value, tuple):
+        return tuple(folded(ctx, param, item) for item in value)
+    if not isinstance(value, str):
+        return value
+    return fold_currency(value) if ":" in value else fold_name(value)
+
+
+def _click_type(parse: Callable[[object], float]) -> Callable[[object], float]:
+    def convert(value: object) -> float:
+        try:
+            return parse(value)
+        except BadValue as error:
+            raise click.BadParameter(f"{shortened(str(value))!r} {error}") from None
+
+    return convert
+
+
+SIZE = _click_type(parse_bytes)
+SECONDS = _click_type(lambda value: parse_seconds(value, bare_unit="s"))
