@@ -206,8 +206,25 @@ def remove(
     statement = NodeRemoved(node_id=node_id_of(found), serial=serial_of(found))
     works = ", and it works: leave on it would be the way," if _works(found) else ""
     question = f"{_shown(found)} is {found['state']}{works} remove it for good?"
+    _note_reserved_power(speaks, found)
     ask_first(question, is_sure=is_sure)
     tell(speaks.say(statement), as_json=as_json)
+
+
+def _note_reserved_power(speaks: Speaker, node: dict[str, Any]) -> None:
+    """Warn that leaving the cluster does not release a node's part of a power budget."""
+    from cluster.rack.ledger.charter import charters_of
+    from esnode.cli.cluster_records import fetch_log, read_said
+
+    said = read_said(fetch_log(speaks.door), speaks.folder.authority)
+    for currency, charter in charters_of(said.log).items():
+        if node_id_of(node) in charter.holders:
+            option = "" if currency == f"rack:{node['rack']}" else f" --currency {currency}"
+            note(
+                f"note: the watts of {node['name']} stay reserved in the power budget of "
+                f"{currency}. To release them, power the node off and run "
+                f"`esnode power retire {node['name']} --powered-off{option}`"
+            )
 
 
 @click.command()
@@ -304,6 +321,7 @@ def revoke(
     if node is not None:
         found = find_node(status, node)
         statement = NodeRevoked(node_id=node_id_of(found), note=reason)
+        _note_reserved_power(speaks, found)
         question = f"Never believe the key of {_shown(found)} again?"
     else:
         serial = parse_serial(certificate or "")

@@ -10,6 +10,9 @@ COMMANDS = {
     "budget": "esnode.cli.power_budget:budget",
     "join": "esnode.cli.power_members:join",
     "retire": "esnode.cli.power_members:retire",
+    "slot": "esnode.cli.power_layout:slot",
+    "margin": "esnode.cli.power_layout:margin",
+    "cancel": "esnode.cli.power_layout:cancel",
     "explain": "esnode.cli.power_explain:explain",
     "gate": "esnode.cli.power_gate:gate",
 }
@@ -18,9 +21,12 @@ COMMANDS = {
 SUMMARIES = {
     "status": "Show budget, caps, draw and slots of this agent's rack.",
     "genesis": "Put a rack under a budget: slots, floors, who begins with what.",
-    "budget": "Change the budget of a rack.",
-    "join": "Let a node into a slot of a rack that has a budget.",
+    "budget": "Create or change the power budget of a rack.",
+    "join": "Add a node to its rack's budget, creating the slot if needed.",
     "retire": "Give the watts of a machine that is off to the others.",
+    "slot": "Add, change or remove slots and static loads on a live rack.",
+    "margin": "Change the safety margin of a rack's budget.",
+    "cancel": "Cancel a pending slot or margin change and restore the caps.",
     "explain": "Say why the cap of a node is what it is.",
     "gate": "Wait until this machine may start work: for units and prologs.",
 }
@@ -30,17 +36,16 @@ SUMMARIES = {
 def power() -> None:
     """Keep a rack below its power budget; see and change how.
 
-    There is no controller. An operator signs once what a rack may draw and who stands where. From
-    then on each node holds a part of it, keeps its hardware below that part, and trades with the
-    others as their work changes. What fails keeps its cap.
+    There is no controller. An operator signs the budget. Each node holds a share of it, caps its
+    hardware to that share, and trades with its peers as load changes. A failed node keeps its cap.
 
     \b
-    In an esnode cluster, with the operator's keys at hand:
-      esnode power genesis --propose > r01.toml    what the nodes suggest; edit it
-      esnode power genesis --file r01.toml         shows what will happen, asks, signs
-      esnode power status --watch                  until grade A or B: then the rack is protected
-    Later:
-      esnode power budget set r01 48kW
+    On a cluster node that has the operator's key:
+      esnode power budget set r01 48kW    preview, then create or change the budget
+      esnode power status --watch         the budget is enforced at grade A or B
+    When the rack changes:
+      esnode power join gpu-17 --slot u17
+      esnode power slot add r01 switch --static 400W
       esnode power retire gpu-07 --powered-off --replace-with gpu-17
     At each start of a machine, before any work:
       esnode power gate

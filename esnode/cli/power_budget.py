@@ -1,23 +1,28 @@
-"""`esnode power budget set`: another budget for a rack.
-
-Its own file because a cut stops work, so it is shown and asked about first. It must not know how
-the nodes obey.
-"""
+"""`esnode power budget set`: create or change the power budget of a rack."""
 
 from typing import Any
 
 import click
 
-from esnode.cli.cluster_operator import speaker, tell, with_orders
+from esnode.cli.cluster_operator import Speaker, speaker, tell, with_orders
 from esnode.cli.cluster_places import ask_first, note, tells_errors_in_one_line, with_yes
-from esnode.cli.context import EXIT_USAGE, fail
-from esnode.cli.power_speaker import follow, look_around, sign, tells_refusals, with_wait
+from esnode.cli.context import EXIT_DEGRADED, fail
+from esnode.cli.power_speaker import (
+    Look,
+    follow,
+    look_around,
+    look_until,
+    sign,
+    tells_refusals,
+    watts_option,
+    with_wait,
+)
 from esnode.cli.text import say
 
 
 @click.group()
 def budget() -> None:
-    """Change the budget of a rack.
+    """Create or change the power budget of a rack.
 
     \b
     esnode power budget set r01 48kW
@@ -47,11 +52,11 @@ def set_(
 ) -> None:
     """Set what RACK may draw: WATTS as 52000 or 52kW.
 
-    Shows each node's cap before and after. A budget below the floors is refused. One below what
-    running work needs is not, but says whose work would be parked. Where the operators' log has
-    forked, the lowest budget of its branches holds until this order settles it.
+    Previews the cap of each node and asks for confirmation. If the rack has no budget yet, creates
+    one with a slot for each node. A budget below the floors is refused. If the operator log has
+    forked, the lowest budget of its branches applies until this command is run.
 
-    RACK is a rack, or a currency by its whole name, e.g. feed-a:r01.
+    RACK is a rack, or the full name of another power domain, e.g. feed-a:r01.
 
     \b
     esnode power budget set r01 48kW
@@ -60,14 +65,16 @@ def set_(
     from esnode.cli.power_previews import preview_budget
     from esnode.power_orders.budgets import find_charter, plan_budget
     from esnode.power_orders.known import currency_of
-    from esnode.power_orders.quantities import BadQuantity, read_watts
 
-    try:
-        wanted = read_watts(watts)
-    except BadQuantity as bad:
-        fail(f"WATTS {bad}", code=EXIT_USAGE)
+    wanted = watts_option("WATTS", watts)
     speaks = speaker(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
     look = look_around(speaks)
+    name = rack.removeprefix("rack:")
+    if name in look.racks and f"rack:{name}" not in look.charters:
+        _create(
+            speaks, look, name, wanted, dry_run=dry_run, is_sure=is_sure, as_json=as_json, wait=wait
+        )
+        return
     charter = find_charter(rack, look.charters, look.racks)
     plan = plan_budget(
         charter,
@@ -76,8 +83,7 @@ def set_(
         machines=look.machines,
         settles=look.other_ends,
     )
-    names = {one.node_id: one.name for one in look.machines}
-    say(preview_budget(plan, names), err=as_json or not dry_run)
+    say(preview_budget(plan, look.names), err=as_json or not dry_run)
     if dry_run:
         return
     parks = f", which parks {len(plan.parked)} nodes" if plan.parked else ""
@@ -90,6 +96,53 @@ def set_(
     currency, version = charter.currency, charter.version.sequence
     if not follow(speaks.door, wait, lambda power: obedience(power, currency, version)):
         note("note: not every node keeps the new budget yet; `esnode power status` shows which")
+
+
+def _create(
+    speaks: Speaker,
+    look: Look,
+    rack: str,
+    watts: int,
+    *,
+    dry_run: bool,
+    is_sure: bool,
+    as_json: bool,
+    wait: str,
+) -> None:
+    """Create the first budget of a rack from the figures that its nodes report."""
+    from cluster.structs import replace
+    from esnode.cli.power_genesis import enforcement
+    from esnode.cli.power_previews import preview_genesis
+    from esnode.power_orders.founding import plan_genesis
+    from esnode.power_orders.proposal import propose, read_own
+
+    look = look_until(
+        speaks,
+        look,
+        lambda now: all(
+            one.lowest_watts for one in now.machines if one.rack == rack and one.is_heard
+        ),
+    )
+    proposal = propose(rack, look.machines, read_own(look.power), budget_watts=watts)
+    guessed = [one for one in proposal.slots if one.machine.lowest_watts is None]
+    if unknown := [one.machine.name for one in guessed if one.machine.gpu_limit_watts is None]:
+        fail(
+            f"cannot propose a floor for {', '.join(unknown)}: no GPU power limits reported. Check "
+            f"`esnode cluster status`, or edit the output of `esnode power genesis --propose "
+            f"--rack {rack} --budget {watts}` and pass it to `esnode power genesis --file`",
+            code=EXIT_DEGRADED,
+        )
+    plan = plan_genesis(proposal.wish, look.machines, look.charters)
+    notes = [f"the floor of {one.machine.name} is an estimate: {one.reason}" for one in guessed]
+    say(preview_genesis(replace(plan, notes=(*plan.notes, *notes))), err=as_json or not dry_run)
+    note(f"note: add switches and other loads with `esnode power slot add {rack} NAME --static W`")
+    if dry_run:
+        return
+    ask_first(f"Create a budget of {watts:,} W for rack {rack}?", is_sure=is_sure)
+    tell(sign(speaks, look, plan.founded), as_json=as_json)
+    currency, is_local = plan.founded.currency, look.power["rack"] == rack
+    if not (is_local and follow(speaks.door, wait, lambda power: enforcement(power, currency))):
+        note(f"note: enforcement is not confirmed yet; see `esnode power status --rack {rack}`")
 
 
 def obedience(power: dict[str, Any], currency: str, before: int) -> tuple[bool, str]:

@@ -11,17 +11,31 @@ import click
 from esnode.cli.cluster_operator import speaker, tell, with_orders
 from esnode.cli.cluster_places import ask_first, note, tells_errors_in_one_line, with_yes
 from esnode.cli.context import EXIT_USAGE, fail
-from esnode.cli.power_speaker import Look, follow, look_around, sign, tells_refusals, with_wait
+from esnode.cli.power_changes import TIMEOUT, apply_change, with_change_options
+from esnode.cli.power_speaker import (
+    Look,
+    follow,
+    look_around,
+    look_until,
+    sign,
+    tells_refusals,
+    watts_option,
+    with_wait,
+)
+from esnode.cli.text import say
 
 if TYPE_CHECKING:
     from cluster.rack.ledger.charter import Charter
+    from cluster.rack.ledger.decrees import ChangePrepared, Joined
     from esnode.power_orders.known import Machine
     from esnode.power_orders.memberships import Newcomer
 
 
 @click.command()
 @click.argument("node")
-@click.option("--slot", required=True, metavar="SLOT", help="Where it stands, e.g. u07.")
+@click.option("--slot", required=True, metavar="SLOT", help="Its position in the rack, e.g. u07.")
+@click.option("--floor", metavar="WATTS", help="Floor of the slot [new slot: the lowest cap].")
+@with_change_options
 @click.option("--currency", metavar="NAME", help="Another constraint than the rack's own.")
 @with_orders
 @with_yes
@@ -38,38 +52,97 @@ def join(
     is_sure: bool,
     as_json: bool,
     wait: str,
+    floor: str | None = None,
+    dry_run: bool = False,
+    timeout: str = TIMEOUT,
     **keys: str | None,
 ) -> None:
-    """Let NODE into a slot of a rack that has a budget.
+    """Add NODE to its rack's power budget, creating the slot if needed.
 
-    It begins with no shares: the floor of its slot is paid for already, and the others give it
-    watts within seconds. Until then, and without a slot, a node of the rack is parked at its lowest
-    cap.
+    For a new slot, the other nodes first lower their caps to make room for its floor. If the budget
+    is too small, nothing changes and the error names the missing watts. The node starts at its
+    floor and receives more power from its peers within seconds.
 
     \b
     esnode power join gpu-17 --slot u07
     """
-    from esnode.cli.power_previews import preview_join
+    from esnode.cli.power_previews import preview_change, preview_join
     from esnode.power_orders.budgets import find_charter
+    from esnode.power_orders.layout_changes import plan_change, slot_name
     from esnode.power_orders.machines import find_machine
-    from esnode.power_orders.memberships import Newcomer, plan_join
 
+    floor_watts = None if floor is None else watts_option("--floor", floor)
     speaks = speaker(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
     look = look_around(speaks)
     machine = find_machine(look.machines, node)
     charter = find_charter(currency or machine.rack, look.charters, look.racks)
-    decree = plan_join(
-        charter,
-        Newcomer(machine=machine, slot=slot),
-        known=look.known_of(charter.currency),
-        machines=look.machines,
-    )
-    note(preview_join(decree, machine.name))
-    ask_first(f"Let {machine.name} into slot {slot}?", is_sure=is_sure)
+    slot = slot_name(charter, slot)
+    if charter.layout.slot(slot) is None or charter.changed_layout is not None:
+        look = look_until(speaks, look, lambda now: _has_reported(now, charter, node))
+        machine, charter = find_machine(look.machines, node), look.charters[charter.currency]
+    decree = _plan_join(look, charter, machine, slot, creates_slot=True)
+    change = _slot_change(charter, machine, slot, floor_watts)
+    if change is not None:
+        known = look.known_of(charter.currency)
+        plan = plan_change(charter, change, known=known, machines=look.machines)
+        say(preview_change(plan, look.names), err=as_json or not dry_run)
+    say(preview_join(decree, machine.name), err=as_json or not dry_run)
+    if dry_run:
+        return
+    ask_first(f"Add {machine.name} to slot {slot}?", is_sure=is_sure)
+    if change is not None:
+        for line in apply_change(speaks, look, change, timeout):
+            note(line)
+        look = look_around(speaks)
+        decree = _plan_join(look, look.charters[charter.currency], machine, slot)
     tell(sign(speaks, look, decree), as_json=as_json)
     wanted, name = str(machine.node_id), machine.name
     if not follow(speaks.door, wait, lambda power: entry(power, charter.currency, wanted, name)):
         note(f"note: {name} does not enforce a cap yet; `esnode power explain {name}` says why")
+
+
+def _has_reported(look: Look, charter: "Charter", node: str) -> bool:
+    """Whether the agent has the node's first report, or waiting for it would be pointless."""
+    from esnode.power_orders.machines import find_machine
+
+    machine = find_machine(look.machines, node)
+    support = look.known_of(charter.currency).layout_support
+    if support is None or not machine.is_heard:
+        return True
+    return machine.node_id in support and machine.lowest_watts is not None
+
+
+def _plan_join(
+    look: Look, charter: "Charter", machine: "Machine", slot: str, *, creates_slot: bool = False
+) -> "Joined":
+    from esnode.power_orders.memberships import Newcomer, plan_join
+
+    return plan_join(
+        charter,
+        Newcomer(machine=machine, slot=slot),
+        known=look.known_of(charter.currency),
+        machines=look.machines,
+        creates_slot=creates_slot,
+    )
+
+
+def _slot_change(
+    charter: "Charter", machine: "Machine", name: str, floor_watts: int | None
+) -> "ChangePrepared | None":
+    """The change that creates or resizes the slot; None if the slot is used as it is."""
+    from cluster.rack.ledger.decrees import ChangePrepared, Slot
+    from esnode.power_orders.layout_changes import floor_for
+
+    existing = charter.layout.slot(name)
+    if existing is not None and floor_watts in (None, existing.floor_watts):
+        if (machine.lowest_watts or 0) > existing.floor_watts:
+            note(
+                f"! {machine.name} can exceed the {existing.floor_watts:,} W floor of slot {name} "
+                f"even at its lowest cap; pass --floor {floor_for(machine, None)}"
+            )
+        return None
+    slot = Slot(name=name, floor_watts=floor_for(machine, floor_watts))
+    return ChangePrepared(currency=charter.currency, slots=(slot,))
 
 
 def entry(power: dict[str, Any], currency: str, node_id: str, name: str) -> tuple[bool, str]:

@@ -6,6 +6,7 @@ is said.
 """
 
 from collections.abc import Mapping
+from itertools import count
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -34,15 +35,11 @@ def place_line(power: Mapping[str, Any], node: Mapping[str, Any]) -> str:
             continue
         if any(slot["node_id"] == node["id"] for slot in one["slots"]):
             return ""
-        head = f"rack {node['rack']} has a power budget"
         free = [str(slot["slot"]) for slot in one["slots"] if slot["state"] in FREE]
-        if free:
-            return (
-                f"{head}, and {name} takes no work before an operator gives it a slot: `esnode "
-                f"power join {name} --slot {free[0]}`"
-            )
+        taken = {slot["slot"] for slot in one["slots"]}
+        unused = (f"u{number:02}" for number in count(1) if f"u{number:02}" not in taken)
         return (
-            f"{head} and no free slot: {name} takes no work before an operator gives it that of a "
-            f"machine which is gone: `esnode power retire NODE --powered-off --replace-with {name}`"
+            f"rack {node['rack']} has a power budget, and {name} runs no jobs until it is added: "
+            f"`esnode power join {name} --slot {free[0] if free else next(unused)}`"
         )
     return ""

@@ -9,15 +9,19 @@ from fractions import Fraction
 from typing import TYPE_CHECKING
 
 from cluster.rack.ledger.decrees import MILLION, Joined
+from cluster.rack.ledger.layout import change_text
 from esnode.cli.power_text import change_of, figures, name_or, sentence_list, whole_watts
 from esnode.cli.text import UNKNOWN, table
 from esnode.power_orders.quantities import percent_text, watts_text
 
 if TYPE_CHECKING:
     from cluster.ids import NodeId
-    from esnode.power_orders.budgets import BudgetPlan
+    from esnode.power_orders.budgets import BudgetPlan, CapChange
     from esnode.power_orders.founding import FoundedSlot, Founding
+    from esnode.power_orders.layout_changes import ChangePlan
     from esnode.power_orders.memberships import RetirePlan
+
+_CAPS_LEGEND = "CAP THEN assumes the current shares; nodes keep trading them as load changes."
 
 
 def preview_genesis(plan: "Founding") -> str:
@@ -43,7 +47,7 @@ def preview_genesis(plan: "Founding") -> str:
         [
             ("budget", watts_text(founded.budget_watts), ""),
             ("floors", watts_text(plan.floors_watts), "charged for every slot, full or empty"),
-            ("margin", watts_text(plan.margin_watts), f"{margin}: nobody's, the meters' error"),
+            ("margin", watts_text(plan.margin_watts), f"{margin}, reserved for meter error"),
             ("shared", watts_text(plan.shared_watts), "held by nodes, and traded"),
         ]
     )
@@ -63,6 +67,49 @@ def _emptiness(slot: "FoundedSlot") -> str:
 
 def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]") -> str:
     """Each node's cap before and after, and who would have to stop."""
+    old, new = plan.old_watts, plan.new_watts
+    sums = figures(
+        [
+            ("budget", watts_text(new), f"was {watts_text(old)} ({change_of(old, new)} W)"),
+            ("floors", watts_text(plan.floors_watts), "charged for every slot"),
+            ("shared", watts_text(plan.new_shared_watts), f"was {plan.old_shared_watts:,} W"),
+        ]
+    )
+    return _page(
+        f"BUDGET of {plan.decree.currency}",
+        _caps_table(plan.changes, plan.parked, names),
+        sums,
+        _CAPS_LEGEND,
+        _notes((*_parked_notes(plan.parked), *plan.notes)),
+    )
+
+
+def preview_change(plan: "ChangePlan", names: "Mapping[NodeId, str]") -> str:
+    """Caps and totals before and after a change to slots or margin."""
+    before, after = (
+        {
+            "budget": watts_text(plan.budget_watts),
+            "floors": watts_text(layout.charged_watts),
+            "margin": percent_text(Fraction(layout.margin_ppm, MILLION)),
+            "shared": watts_text(layout.shared_watts(plan.budget_watts)),
+        }
+        for layout in (plan.before, plan.after)
+    )
+    sums = [
+        (key, new, "" if new == before[key] else f"was {before[key]}") for key, new in after.items()
+    ]
+    return _page(
+        f"CHANGE to {plan.change.currency}: {change_text(plan.change)}",
+        _caps_table(plan.caps, plan.parked, names),
+        figures(sums),
+        _CAPS_LEGEND,
+        _notes((*_parked_notes(plan.parked), *plan.notes)),
+    )
+
+
+def _caps_table(
+    caps: "tuple[CapChange, ...]", parked: tuple[str, ...], names: "Mapping[NodeId, str]"
+) -> str:
     rows = [
         [
             one.slot,
@@ -72,30 +119,17 @@ def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]") -> str:
             whole_watts(one.after_watts),
             change_of(one.before_watts, one.after_watts),
             whole_watts(one.minimum_watts),
-            "parked" if one.slot in plan.parked else "",
+            "parked" if one.slot in parked else "",
         ]
-        for one in plan.changes
+        for one in caps
     ]
     head = ["SLOT", "NODE", "FLOOR", "CAP NOW", "CAP THEN", "CHANGE", "NEEDS", ""]
-    old, new = plan.old_watts, plan.new_watts
-    sums = figures(
-        [
-            ("budget", watts_text(new), f"was {watts_text(old)} ({change_of(old, new)} W)"),
-            ("floors", watts_text(plan.floors_watts), "charged for every slot"),
-            ("shared", watts_text(plan.new_shared_watts), f"was {plan.old_shared_watts:,} W"),
-        ]
-    )
-    notes = list(plan.notes)
-    if plan.parked:
-        slots = sentence_list(plan.parked)
-        notes.insert(0, f"too little for all: {slots} would be parked, its work drained first")
-    return _page(
-        f"BUDGET of {plan.decree.currency}",
-        table(head, rows, right=(2, 3, 4, 5, 6)),
-        sums,
-        "CAP THEN is by the shares held now; trading moves them to who needs them.",
-        _notes(tuple(notes)),
-    )
+    return table(head, rows, right=(2, 3, 4, 5, 6))
+
+
+def _parked_notes(parked: tuple[str, ...]) -> tuple[str, ...]:
+    line = f"not enough power: {sentence_list(parked)} would be parked, its work drained first"
+    return (line,) if parked else ()
 
 
 def preview_retire(plan: "RetirePlan", newcomers: Mapping[str, str]) -> str:

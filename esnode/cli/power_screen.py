@@ -46,7 +46,7 @@ def render(document: Mapping[str, Any], look: Look, *, has_gpus: bool = False) -
     if not document["currencies"] and document["state"] not in UNSURE_STATES:
         blocks.append(
             f"rack {printable(document['rack'])} has no power budget: nothing is written to the "
-            "hardware.\n`esnode power genesis --propose > FILE` begins one."
+            "hardware.\nCreate one with `esnode power budget set RACK WATTS`."
         )
     blocks.append(_alarms(document, look))
     return at_width("\n\n".join(block for block in blocks if block), look.width)

@@ -22,6 +22,7 @@ from esnode.cli.text import say, say_over
 from esnode.clock import monotonic_seconds
 
 if TYPE_CHECKING:
+    from cluster.ids import NodeId
     from cluster.rack.ledger.charter import Charter
     from cluster.rack.ledger.decrees import Decree
     from cluster.rack.units import CurrencyId
@@ -32,6 +33,8 @@ if TYPE_CHECKING:
 SCHEMA = "esnode.power/"
 PATH = "/v1/power"
 FOLLOW_SECONDS = 0.5
+REPORT_SECONDS = 5.0
+"""How long to wait for the first report of a node that has just joined the cluster."""
 TOLD_SECONDS = 1.0
 """What takes no longer needs no progress."""
 Command = TypeVar("Command", bound=Callable[..., Any])
@@ -59,10 +62,27 @@ def with_wait(command: Command) -> Command:
     return click.option(
         "--wait",
         default="20s",
+        callback=_check_wait,
         show_default=True,
         metavar="TIME",
         help="Watch until it is in force, at most so long; 0s: do not.",
     )(command)
+
+
+def _check_wait(ctx: click.Context, parameter: click.Parameter, text: str) -> str:
+    """Reject a bad duration before anything is signed."""
+    seconds_of("--wait", text)
+    return text
+
+
+def watts_option(name: str, text: str) -> int:
+    """Parse a command-line value in watts, or exit with a usage error."""
+    from esnode.power_orders.quantities import BadQuantity, read_watts
+
+    try:
+        return read_watts(text)
+    except BadQuantity as bad:
+        fail(f"{name} {bad}", code=EXIT_USAGE)
 
 
 def read_power(door: "Door") -> dict[str, Any]:
@@ -98,6 +118,11 @@ class Look:
     def racks(self) -> tuple[str, ...]:
         """The racks in which nodes are."""
         return tuple(dict.fromkeys(one.rack for one in self.machines))
+
+    @property
+    def names(self) -> "dict[NodeId, str]":
+        """Node names by ID."""
+        return {one.node_id: one.name for one in self.machines}
 
     @property
     def other_ends(self) -> tuple[bytes, ...]:
@@ -141,6 +166,17 @@ def look_around(speaks: Speaker) -> Look:
     for fork in said.log.forks:
         note(f"note: {fork.line}")
     return Look(said=said, charters=charters, machines=machines, currencies=currencies, power=power)
+
+
+def look_until(speaks: Speaker, look: Look, is_ready: Callable[[Look], bool]) -> Look:
+    """Poll the agent for a few seconds until `is_ready`; returns the latest state either way."""
+    deadline = monotonic_seconds() + REPORT_SECONDS
+    if not is_ready(look):
+        note("waiting for nodes to report their power range")
+    while not is_ready(look) and monotonic_seconds() < deadline:
+        time.sleep(FOLLOW_SECONDS)
+        look = look_around(speaks)
+    return look
 
 
 def sign(speaks: Speaker, look: Look, decree: "Decree") -> list[str]:

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 
 from cluster.ids import NodeId
 from cluster.rack.ledger.charter import Charter
-from cluster.rack.ledger.decrees import MILLION, BudgetSet, dynamic_watts
+from cluster.rack.ledger.decrees import MILLION, BudgetSet, Slot
 from cluster.rack.rows import Wants
 from cluster.rack.share import parked
 from cluster.rack.units import SHARES_TOTAL, WATTS_MAX, CurrencyId
@@ -17,6 +17,9 @@ from esnode.power_orders.known import CurrencyKnown, Machine
 from esnode.power_orders.machines import rack_of
 from esnode.power_orders.quantities import percent_text, watts_text
 from esnode.power_orders.refusals import CannotOrder
+
+OVERSIZED_RATIO = 1.5
+"""A budget above this multiple of the rack's maximum draw is probably a typing error."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,15 +69,34 @@ def find_charter(
         known = ", ".join(sorted(racks)) or "none"
         raise CannotOrder(f"unknown rack {rack}; known are {known}", is_usage=True)
     raise CannotOrder(
-        f"{currency} has no budget yet; `esnode power genesis --propose > {rack}.toml` begins one"
+        f"{currency} has no budget yet. Create one with `esnode power budget set {rack} WATTS` "
+        "or `esnode power genesis --propose`"
     )
 
 
 def lowest_budget_watts(charter: Charter) -> int:
     """The lowest that still pays for every floor."""
-    floors = sum(slot.floor_watts for slot in charter.founded.slots)
-    kept = MILLION - charter.founded.margin_ppm
-    return -(-floors * MILLION // kept)
+    return charter.layout.lowest_budget_watts
+
+
+def oversized_notes(watts: int, slots: Sequence[Slot], machines: Sequence[Machine]) -> list[str]:
+    """A warning if a budget is far above the most that the rack can draw.
+
+    An empty slot, or a node that reports no maximum, is assumed to match the largest node.
+    """
+    highest = {one.node_id: one.highest_watts or 0.0 for one in machines}
+    known = {slot.name: highest.get(slot.node_id, 0.0) for slot in slots if slot.node_id}
+    largest = max(known.values(), default=0.0)
+    most = sum(
+        max(slot.floor_watts, 0 if slot.is_static else known.get(slot.name) or largest)
+        for slot in slots
+    )
+    if not largest or watts <= OVERSIZED_RATIO * most:
+        return []
+    return [
+        f"{watts_text(watts)} is {watts / most:.1f} times the rack's maximum draw of "
+        f"{watts_text(round(most))}, so no node would ever be capped. Check the number and the unit"
+    ]
 
 
 def plan_budget(
@@ -91,17 +113,28 @@ def plan_budget(
         CannotOrder: it does not even pay for the floors.
     """
     lowest = lowest_budget_watts(charter)
-    floors = sum(slot.floor_watts for slot in charter.founded.slots)
+    floors = charter.layout.charged_watts
     if watts < lowest:
-        margin = percent_text(charter.founded.margin_ppm / MILLION)
+        margin = percent_text(charter.layout.charged_margin_ppm / MILLION)
         raise CannotOrder(
             f"{watts_text(watts)} are too few: floors and static loads of {charter.currency} are "
             f"{watts_text(floors)}, with {margin} margin at least {watts_text(lowest)}"
         )
+    support = {} if known is None else known.layout_support or {}
+    outdated = [
+        one.name
+        for one in machines
+        if support.get(one.node_id) is False and one.node_id in charter.holders
+    ]
+    if outdated and charter.changed_layout is not None:
+        raise CannotOrder(
+            f"upgrade {', '.join(outdated)} first: an older esnode agent would compute its cap "
+            "from the rack's original slots and margin"
+        )
     if watts > WATTS_MAX:
         raise CannotOrder(f"at most {watts_text(WATTS_MAX)} can be a budget", is_usage=True)
-    shared = dynamic_watts(charter.founded, watts)
-    changes = _changes(charter, shared, known)
+    shared = charter.layout.shared_watts(watts)
+    changes = cap_changes(charter, shared, known)
     return BudgetPlan(
         decree=BudgetSet(currency=charter.currency, budget_watts=watts, settles=settles),
         old_watts=charter.budget_watts,
@@ -110,14 +143,15 @@ def plan_budget(
         old_shared_watts=charter.version.watts,
         new_shared_watts=shared,
         changes=changes,
-        parked=_parked(changes, shared, known),
+        parked=parked_slots(changes, shared, known),
         notes=tuple(_notes(charter, watts, changes, machines, settles)),
     )
 
 
-def _changes(
+def cap_changes(
     charter: Charter, shared_watts: int, known: CurrencyKnown | None
 ) -> tuple[CapChange, ...]:
+    """The cap of each node now, and with another amount of shared watts."""
     gone = {node_id for record in charter.retired for node_id in record.out}
     changes = []
     for slot in charter.slots:
@@ -147,7 +181,7 @@ def _scaled(before: int | None, floor: int, old_shared: int, new_shared: int) ->
     return floor + max(0, before - floor) * new_shared // old_shared
 
 
-def _parked(
+def parked_slots(
     changes: Sequence[CapChange], shared_watts: int, known: CurrencyKnown | None
 ) -> tuple[str, ...]:
     """By the rule of the nodes themselves: the lowest class first, then by id."""
@@ -174,7 +208,7 @@ def _notes(
     machines: Sequence[Machine],
     settles: Sequence[bytes],
 ) -> list[str]:
-    notes = []
+    notes = oversized_notes(watts, charter.slots, machines)
     if not charter.version.is_unanimous and settles:
         notes.append(
             f"the log of operators forks; until now the lowest of its budgets holds, "

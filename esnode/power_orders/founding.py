@@ -23,6 +23,7 @@ from cluster.rack.ledger.decrees import (
 from cluster.rack.share import split
 from cluster.rack.units import SHARES_TOTAL, CurrencyId, watts_of
 from cluster.structs import dataclass
+from esnode.power_orders.budgets import oversized_notes
 from esnode.power_orders.genesis_file import Wish, WishedSlot
 from esnode.power_orders.known import RETURNING, Machine
 from esnode.power_orders.machines import check_rack, find_machine, rack_of
@@ -111,6 +112,7 @@ def plan_genesis(
     _check_decree(founded)
     slots = _slots(founded, standing)
     notes = _notes(founded, slots, [one for one in machines if one.rack == rack_of(currency)])
+    notes = [*oversized_notes(founded.budget_watts, founded.slots, machines), *notes]
     return Founding(founded=founded, slots=slots, notes=tuple(notes))
 
 
@@ -125,8 +127,8 @@ def check_new(
     if currency in charters:
         budget = watts_text(charters[currency].budget_watts)
         raise CannotOrder(
-            f"{currency} has had its genesis, and a second one would be ignored (budget {budget}); "
-            "see `esnode power budget set`, `join` and `retire`"
+            f"{currency} already has a power budget ({budget}). Change it with "
+            "`esnode power budget set`, `slot`, `margin`, `join` or `retire`"
         )
     if currency.startswith("rack:") and rack_of(currency) not in racks:
         known = ", ".join(sorted(racks)) or "none"
@@ -280,9 +282,4 @@ def _notes(founded: Founded, slots: Sequence[FoundedSlot], of_rack: Sequence[Mac
     empty = [slot.slot for slot in slots if slot.machine is None and not slot.is_static]
     if empty:
         notes.append(f"empty, and charged all the same: {', '.join(empty)}")
-    else:
-        notes.append(
-            "no slot is empty, and none can be added later: a new machine will have to take the "
-            "place of one that is gone"
-        )
     return notes

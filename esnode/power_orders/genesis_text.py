@@ -12,7 +12,7 @@ from esnode.power_orders.quantities import percent_text
 
 HEAD = """\
 # The power of one rack: edit this, then `esnode power genesis --file THIS_FILE`.
-# It is signed once. Budgets change later with `esnode power budget set`; no slot is added later.
+# Change the rack later with `esnode power budget set`, `slot`, `margin` and `join`.
 """
 TAIL = """\
 # A load without an agent (switches, pumps, a machine that cannot be capped) is charged in full:
@@ -26,7 +26,7 @@ TAIL = """\
 
 
 SPARE = """\
-# Is a machine to come later? It needs an empty slot, which costs its floor from now on:
+# An empty slot reserves power for a future node. Its floor is charged from now on:
 # [[slots]]
 # slot = "{name}"
 # floor = {floor_watts}

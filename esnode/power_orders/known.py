@@ -75,6 +75,9 @@ class CurrencyKnown:
     slots: tuple[SlotKnown, ...]
     absent: tuple[str, ...] = ()
     """Whose last word an open retirement waits for."""
+    layout_support: Mapping[NodeId, bool] | None = None
+    """For each reporting node: whether its agent supports changes to slots and margin. None if
+    the queried agent is itself too old."""
 
     def slot_of(self, node_id: NodeId) -> SlotKnown | None:
         """Where a node stands."""
@@ -120,6 +123,7 @@ def read_currencies(power: Document) -> tuple[CurrencyKnown, ...]:
             version=whole_of(one, "version"),
             slots=tuple(_slot(slot) for slot in one["slots"]),
             absent=tuple(str(name) for name in find(one, "closing", "absent") or ()),
+            layout_support=_layout_support(one.get("layout_support")),
         )
         for one in power["currencies"]
     )
@@ -135,6 +139,10 @@ def is_outside(power: Document) -> bool:
     return power["state"] == "parked" and not any(
         slot.get("node") == power["node"] for one in power["currencies"] for slot in one["slots"]
     )
+
+
+def _layout_support(value: Document | None) -> dict[NodeId, bool] | None:
+    return None if value is None else {NodeId.parse(key): one is True for key, one in value.items()}
 
 
 def _slot(one: Document) -> SlotKnown:

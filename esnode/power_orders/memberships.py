@@ -15,6 +15,7 @@ from cluster.rack.ledger.decrees import TEXT_CHARACTERS_MAX, Joined, Retired, ch
 from cluster.rack.units import Epoch
 from cluster.structs import dataclass
 from esnode.power_orders.known import CurrencyKnown, Machine
+from esnode.power_orders.layout_changes import check_no_pending_change, support_problems
 from esnode.power_orders.machines import check_rack
 from esnode.power_orders.refusals import CannotOrder, check_none
 
@@ -45,7 +46,12 @@ class RetirePlan:
 
 
 def plan_join(
-    charter: Charter, newcomer: Newcomer, *, known: CurrencyKnown, machines: Sequence[Machine]
+    charter: Charter,
+    newcomer: Newcomer,
+    *,
+    known: CurrencyKnown,
+    machines: Sequence[Machine],
+    creates_slot: bool = False,
 ) -> Joined:
     """The record that lets one more node in.
 
@@ -53,7 +59,12 @@ def plan_join(
         CannotOrder: it would be ignored, or takes a place that somebody has.
     """
     epoch = _epoch_of(charter, known)
-    check_none(_newcomer_problems(charter, newcomer, epoch, machines, leaving=()))
+    check_none(
+        _newcomer_problems(
+            charter, newcomer, epoch, machines, leaving=(), creates_slot=creates_slot
+        )
+    )
+    _check_layout(charter, newcomer, known)
     if charter.closings_of(epoch):
         absent = ", ".join(known.absent) or "nobody that is known here"
         raise CannotOrder(
@@ -94,6 +105,7 @@ def plan_retire(
             charter, newcomer, epoch, machines, leaving=(machine.node_id,)
         )
         check_none(problems)
+        _check_layout(charter, newcomer, known)
     decree = _next_retirement(charter, epoch, machine.node_id, newcomer, evidence)
     names = {one.node_id: one.name for one in machines}
     absent = _absent(decree, known, machines)
@@ -121,6 +133,14 @@ def is_member(charter: Charter, node_id: NodeId, known: CurrencyKnown | None) ->
     """Whether a node holds shares in the present epoch, as far as that is known here."""
     epoch = known.epoch if known is not None else None
     return epoch is not None and node_id in charter.members_of(epoch)
+
+
+def _check_layout(charter: Charter, newcomer: Newcomer, known: CurrencyKnown) -> None:
+    """Refuse an agent that would ignore earlier changes, and a slot that is being removed."""
+    if charter.changed_layout is not None:
+        check_none(support_problems(newcomer.machine, known))
+    if any(newcomer.slot in change.removed for change in charter.layout.pending.values()):
+        check_no_pending_change(charter)
 
 
 def _epoch_of(charter: Charter, known: CurrencyKnown) -> Epoch:
@@ -228,6 +248,7 @@ def _newcomer_problems(
     epoch: Epoch,
     machines: Sequence[Machine],
     leaving: tuple[NodeId, ...],
+    creates_slot: bool = False,
 ) -> list[str]:
     """Why a node may not come into a slot."""
     machine, node_id = newcomer.machine, newcomer.machine.node_id
@@ -242,16 +263,19 @@ def _newcomer_problems(
             f"{machine.name} was retired under this identity; it needs a new one: `esnode cluster "
             "leave`, move its identity folder away, and join anew"
         )
+    elif any(one.is_static and one.node_id == node_id for one in charter.slots):
+        lines.append(f"{machine.name} is counted as a static load; remove that slot first")
     if not machine.is_heard:
         lines.append(f"{machine.name} does not answer ({machine.state}); start its agent first")
     slots = {slot.name: slot for slot in charter.slots}
     slot = slots.get(newcomer.slot)
+    if slot is None and creates_slot:
+        return lines
     if slot is None:
         free = [one.name for one in slots.values() if one.node_id is None and not one.is_static]
         rest = f"free are {', '.join(free)}"
         if not free:
-            rest = "none is free: `esnode power retire NODE --powered-off --replace-with "
-            rest += f"{machine.name}` gives it the place of a node that is gone"
+            rest = "add it with `esnode power slot add`"
         lines.append(f"{charter.currency} has no slot {newcomer.slot}; {rest}")
     elif slot.is_static:
         lines.append(f"slot {slot.name} is a static load: whoever stands in it never trades")

@@ -14,8 +14,8 @@ from esnode.power_orders.refusals import CannotOrder
 PREFIX_DIGITS_MIN = 6
 CLASS_WORDS = ("first", "second", "third", "last")
 UNGOVERNED = (
-    "{rack} has no power budget: nothing caps {node}. `esnode power genesis --propose > FILE` "
-    "begins one."
+    "{rack} has no power budget: nothing caps {node}. `esnode power budget set {rack} WATTS` "
+    "creates one."
 )
 OUT_OF_SLOTS = (
     "{node} stands in no slot of its rack's budget. Until it does, it is parked at its lowest cap "

@@ -58,11 +58,13 @@ def describe_currency(known: PowerKnown, currency: CurrencyId) -> Document:
     draws = [slot["draw_watts"] for slot in slots if slot["draw_watts"] is not None]
     # The breaker carries these as well.
     standing = {slot.node_id for slot in charter.slots}
-    draws_beside = [
-        whole(mate.draw_watts) or 0
+    unslotted = [
+        mate
         for node_id, mate in _outside(known, charter).items()
         if node_id not in standing and _is_fresh(mate)
     ]
+    draws_beside = [whole(mate.draw_watts) or 0 for mate in unslotted]
+    caps += [whole(mate.cap_watts) for mate in unslotted]
     epoch = None if ledger is None else ledger.epoch
     pending = _pending_changes(known, charter)
     alarms = (

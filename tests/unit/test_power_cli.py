@@ -157,7 +157,7 @@ def test_a_second_genesis_is_refused(machine: Machine, agent: PretendedAgent) ->
     result = machine.power("genesis", "--file", "r01.toml", "--yes")
 
     assert result.exit_code == 1
-    assert "rack:r01 has had its genesis" in result.stderr
+    assert "rack:r01 already has a power budget" in result.stderr
     assert len(agent.log().records) == 2
 
 
@@ -232,7 +232,7 @@ def test_who_would_be_parked_is_told_before_anything_is_signed(
 
     result = machine.power("budget", "set", "r01", "6500", "--dry-run")
 
-    assert "too little for all: u01 would be parked" in result.stdout
+    assert "not enough power: u01 would be parked" in result.stdout
 
 
 def test_a_fork_is_settled_by_the_next_budget_and_stays_settled(
@@ -254,13 +254,23 @@ def test_a_fork_is_settled_by_the_next_budget_and_stays_settled(
     assert (charter(agent).budget_watts, charter(agent).version.is_unanimous) == (14_000, True)
 
 
-def test_a_budget_for_a_rack_that_was_never_founded_says_how_to_begin(
-    machine: Machine, agent: PretendedAgent
-) -> None:
-    result = machine.power("budget", "set", "r01", "20kW", "--yes")
+def test_budget_set_previews_and_creates_the_first_budget(machine, agent):
+    for node in agent.answers["/v1/cluster"][1]["nodes"]:
+        node["power"] |= {"lowest_watts": {"value": 2400}, "highest_watts": {"value": 7100}}
 
-    assert result.exit_code == 1
-    assert "`esnode power genesis --propose > r01.toml` begins one" in result.stderr
+    preview = machine.power("budget", "set", "r01", "200kW", "--dry-run")
+    assert "! 200,000 W is 7.0 times the rack's maximum draw of 28,400 W" in preview.stdout
+    assert machine.power("budget", "set", "r01", "9kW", "--yes").exit_code == 1
+    assert machine.power("budget", "set", "r01", "20kW", "--yes", "--wait", "soon").exit_code == 2
+    assert agent.orders == []
+
+    result = machine.power("budget", "set", "r01", "20kW", *UNDER_BUDGET)
+
+    assert result.exit_code == 0, result.output
+    assert "maximum draw" not in result.output
+    assert charter(agent).budget_watts == 20_000
+    assert [slot.floor_watts for slot in charter(agent).slots] == [2400] * 4
+    assert "! 200,000 W is" in machine.power("budget", "set", "r01", "200kW", "--dry-run").stdout
 
 
 def test_the_new_budget_is_watched_until_all_keep_it(

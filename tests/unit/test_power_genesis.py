@@ -230,7 +230,7 @@ def test_a_node_of_another_rack_is_refused_in_a_rack_but_not_in_a_row() -> None:
 def test_a_second_genesis_is_refused() -> None:
     wish = read_wish(tomllib.loads(FILE))
 
-    with pytest.raises(CannotOrder, match="rack:r01 has had its genesis"):
+    with pytest.raises(CannotOrder, match="rack:r01 already has a power budget"):
         plan_genesis(wish, MACHINES, {RACK: charter_of(founded())})
 
 
@@ -291,20 +291,13 @@ def test_a_proposed_file_can_be_read_and_founded() -> None:
 
 def test_a_proposal_offers_a_slot_for_a_later_machine() -> None:
     text = write_proposal(propose("r01", MACHINES, OWN))
-    _, _, offered = text.partition("# Is a machine to come later?")
+    _, _, offered = text.partition("# An empty slot reserves")
     spare = "\n".join(line.removeprefix("# ") for line in offered.split("\n")[1:4])
 
     slots = read_wish(tomllib.loads(f"{text}\n{spare}")).slots
 
     assert (slots[-1].name, slots[-1].node) == ("u04", None)
     assert slots[-1].floor_watts == max(one.floor_watts for one in slots[:-1])
-
-
-def test_a_rack_without_an_empty_slot_is_told_what_that_means() -> None:
-    full = FILE.rpartition("[[slots]]")[0]
-
-    assert any("none can be added later" in note for note in plan(full).notes)
-    assert not any("none can be added later" in note for note in plan(FILE).notes)
 
 
 def test_a_rack_without_nodes_cannot_be_proposed() -> None:

@@ -33,11 +33,8 @@ def test_a_free_slot_is_named_with_the_order_that_gives_it(state: str) -> None:
     assert line.endswith("`esnode power join gpu-04 --slot u07`")
 
 
-def test_a_full_rack_says_whose_place_can_be_had() -> None:
-    line = place_line(power(), node())
-
-    assert "has a power budget and no free slot" in line
-    assert line.endswith("`esnode power retire NODE --powered-off --replace-with gpu-04`")
+def test_a_full_rack_suggests_a_new_slot() -> None:
+    assert place_line(power(), node()).endswith("`esnode power join gpu-04 --slot u02`")
 
 
 def test_nothing_is_said_to_who_has_a_slot_or_needs_none() -> None:
@@ -57,4 +54,4 @@ def test_join_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         result = second.run("join", "--name", "gpu-04", typed=token)
 
     assert result.exit_code == 0, result.output
-    assert "rack r01 has a power budget and no free slot: gpu-04 takes no work" in result.stdout
+    assert "rack r01 has a power budget, and gpu-04 runs no jobs" in result.stdout

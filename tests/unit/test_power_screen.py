@@ -57,7 +57,7 @@ def test_without_a_budget_it_says_how_to_begin() -> None:
 
     assert shown.startswith("NODE gpu-01  ungoverned\n")
     assert "rack r01 has no power budget" in shown
-    assert "esnode power genesis --propose" in shown
+    assert "esnode power budget set" in shown
 
 
 def test_a_draw_of_which_a_part_is_unknown_is_no_headroom() -> None:
