@@ -33,7 +33,7 @@ async def order_of(request: Request) -> dict[str, object]:
     try:
         document = parse_json(decode_text(body))
     except BadSyntax as error:
-        raise BadOrder(f"the body {error.reason}, line {error.line}") from None
+        raise BadOrder(f"the body {error.reason} (line {error.line})") from None
     except BadDocument as error:
         raise BadOrder(f"the body: {error}") from None
     if not isinstance(document, dict):

@@ -35,6 +35,7 @@ from esnode.cli.cluster_places import (
 )
 from esnode.cli.cluster_text import find
 from esnode.cli.context import EXIT_USAGE, fail
+from esnode.cli.params import folded
 from esnode.cli.text import say
 
 if TYPE_CHECKING:
@@ -228,7 +229,7 @@ def _note_reserved_power(speaks: Speaker, node: dict[str, Any]) -> None:
 
 
 @click.command()
-@click.argument("name")
+@click.argument("name", callback=folded)
 @click.option("--id", "old_id", metavar="ID", help="Whose name it was, when several keys have it.")
 @with_orders
 @with_yes

@@ -172,7 +172,7 @@ def set_(ctx: click.Context, assignment: tuple[str, ...]) -> None:
     The file is the one that would be read, else esnode.toml here. A running agent takes the change
     at SIGHUP; keys that need a restart say so in its log.
     """
-    changes = {}
+    changes: dict[str, str] = {}
     for text in assignment:
         key, equals, value = text.partition("=")
         if not equals:

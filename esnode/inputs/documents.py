@@ -10,7 +10,7 @@ import tomllib
 from collections.abc import Collection, Sequence
 from typing import Any
 
-from esnode.inputs.errors import BadDocument, shortened
+from esnode.inputs.errors import BadDocument, paste_hint, shortened
 from esnode.inputs.limits import DEPTH_MAX, TOO_DEEP, ShapeLimit
 from esnode.inputs.scalars import WrittenFloat
 
@@ -24,8 +24,6 @@ _KEY_PART = r"""[ \t]*(?:[\w-]+|"(?:[^"\\\n]|\\.)*"|'[^'\n]*')[ \t]*\."""
 _DOTTED_KEY = rf"(?m)(?:^|[\[{{,])((?:{_KEY_PART}){{1,{DEPTH_MAX + 1}}})"
 _TOML_HINTS = (
     (r"[\w.-]+\s*:", "write KEY = VALUE, not KEY: VALUE"),
-    (r".*[\u201c\u201d\u2018\u2019]", 'replace typographic quotes with "'),
-    (r".*\xa0", "replace the non-breaking space with a plain space"),
     (r"[\w.-]+\s*=\s*(True|False|TRUE|FALSE)\b", "write true or false in lower case"),
     (r"[\w.-]+\s*=\s*[\d.]+,\d", "write numbers without commas, e.g. 4200 or 0.03"),
     (r"[\w.-]+\s*=\s*(?!true|false)[^\s\"'\[{]", 'put text in quotes, e.g. "5s"'),
@@ -83,7 +81,11 @@ def parse_json(text: str) -> object:
     except RecursionError:
         raise BadDocument(TOO_DEEP) from None
     except json.JSONDecodeError as error:
-        raise BadSyntax(error.lineno, f"is not JSON: {error.msg} (column {error.colno})") from None
+        hint = paste_hint(text)
+        if text[: error.pos].rstrip()[-1:] + text[error.pos : error.pos + 1] in (",}", ",]"):
+            hint = "; remove the trailing comma"
+        reason = f"is not JSON: {error.msg} (column {error.colno}){hint}"
+        raise BadSyntax(error.lineno, reason) from None
     _check_shape(document, ShapeLimit())
     return document
 
@@ -138,5 +140,7 @@ def _toml_error(text: str, message: str) -> BadSyntax:
     if reason == "Cannot overwrite a value":
         reason = f"duplicate key {shortened(line.partition('=')[0].strip())!r}; keep one"
     else:
-        reason += next((f"; {hint}" for form, hint in _TOML_HINTS if re.match(form, line)), "")
+        reason += paste_hint(line) or next(
+            (f"; {hint}" for form, hint in _TOML_HINTS if re.match(form, line)), ""
+        )
     return BadSyntax(number, f"is not valid TOML: {reason}")

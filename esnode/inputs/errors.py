@@ -1,9 +1,17 @@
 """Input errors, and helpers that keep their messages short."""
 
+import re
 from collections.abc import Iterable
 from itertools import islice
 
 ERRORS_MAX = 20
+_PASTE_HINTS = (
+    (r"\A\s*\Z", "it is empty"),
+    (r"(?m)^```", "remove the Markdown code fence (```)"),
+    (r"(?m)^[ \t]*(//|/\*)", "remove // and /* comments"),
+    (r"(?m)^[^#\n]*\xa0", "replace non-breaking spaces with plain spaces"),
+    (r"[=:\[{,] ?[\u201c\u201d\u2018\u2019]", 'replace typographic quotes with "'),
+)
 
 
 class BadValue(Exception):
@@ -17,6 +25,11 @@ class BadDocument(ValueError):
 def shortened(text: str, characters_max: int = 60) -> str:
     """Truncate user text for an error message."""
     return text if len(text) <= characters_max else text[: characters_max - 3] + "..."
+
+
+def paste_hint(text: str) -> str:
+    """Return a suffix for a syntax error if the text has a common copy-and-paste artifact."""
+    return next((f"; {hint}" for form, hint in _PASTE_HINTS if re.search(form, text)), "")
 
 
 def first_errors(errors: Iterable[str]) -> list[str]:

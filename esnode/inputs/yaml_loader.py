@@ -10,7 +10,7 @@ from typing import Any
 
 import yaml
 
-from esnode.inputs.errors import BadDocument, shortened
+from esnode.inputs.errors import BadDocument, paste_hint, shortened
 from esnode.inputs.limits import ShapeLimit
 from esnode.inputs.scalars import WrittenFloat
 
@@ -32,7 +32,7 @@ def load_yaml(text: str, *, verbatim: Collection[str], aliases: bool) -> object:
     except BadDocument:
         raise
     except yaml.YAMLError as error:
-        raise BadDocument(_describe(error)) from None
+        raise BadDocument(_describe(error) + paste_hint(text)) from None
     except (ValueError, OverflowError):  # PyYAML calls chr() and int() unchecked
         raise BadDocument("is not YAML: invalid escape sequence or directive") from None
     if len(roots) > 1:

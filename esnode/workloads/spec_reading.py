@@ -117,7 +117,9 @@ def spec_of(document: object) -> JobSpec:
             shown = "" if path == "environment" else f"{_shown(value)} "  # may contain secrets
             lines.append(f"{path}: {shown}{bad}")
     lines += [
-        f"{one.path}: is missing; {one.metavar}" for one in _needed() if one.path not in found
+        f"{one.path}: is missing; add `{one.path}: {one.metavar}`"
+        for one in _needed()
+        if one.path not in found
     ]
     if lines:
         raise SpecRefused(tuple(first_errors(lines)))
@@ -147,12 +149,12 @@ def spec_notes(spec: JobSpec) -> tuple[str, ...]:
     notes = []
     if spec.is_preemptible and not spec.may_run_again:
         notes.append(
-            "preemptible: it would be stopped for good, since it neither saves its state "
-            "(checkpoint.class: app) nor may run again (idempotent: true)"
+            "preemptible has no effect: the job would lose its work, so it is never preempted. "
+            "Set checkpoint.class: app, or idempotent: true to let it start over."
         )
     if spec.restart_policy != "never" and not spec.may_run_again:
         notes.append("restart.policy: it is run again from its beginning, see idempotent")
-    if spec.command[0] in ("bash", "sh") and len(spec.command) == 2:
+    if _lacks_dash_c(spec.command):
         notes.append(
             'command: a shell with one argument runs a file of that name; "-c" is missing?'
         )
@@ -168,6 +170,14 @@ def spec_notes(spec: JobSpec) -> tuple[str, ...]:
                 f"Write e.g. {size}{'GB' if size < 500 else 'MB'}"
             )
     return tuple(notes)
+
+
+def _lacks_dash_c(command: tuple[str, ...]) -> bool:
+    """Whether a shell's only argument looks like a command line rather than a script's path."""
+    if command[0] not in ("bash", "sh") or len(command) != 2:
+        return False
+    words = command[1].split()
+    return len(words) > 1 and "/" not in words[0] and not words[-1].endswith(".sh")
 
 
 def plain_value(one: SpecKey, value: Any) -> Any:

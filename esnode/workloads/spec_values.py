@@ -171,7 +171,7 @@ def not_none(parse: Callable[[object], object]) -> Callable[[object], object]:
 
     def check(value: object) -> object:
         if value is None:
-            raise BadValue("has no value; leave the key out for its default")
+            raise BadValue("has no value; set one, or remove the key if it is optional")
         return parse(value)
 
     return check

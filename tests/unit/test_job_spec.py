@@ -179,9 +179,9 @@ def test_all_mistakes_are_told_at_once():
 @pytest.mark.parametrize(
     ("more", "note"),
     [
-        pytest.param("preemptible: true", "stopped for good", id="preemptible"),
+        pytest.param("preemptible: true", "never preempted", id="preemptible"),
         pytest.param("restart: {policy: always}", "from its beginning", id="restart"),
-        pytest.param("command: [bash, train]", "-c", id="shell"),
+        pytest.param("command: [bash, python train.py]", "-c", id="shell"),
         pytest.param("workdir: runs/a", "does not begin at /", id="relative workdir"),
     ],
 )
@@ -189,6 +189,11 @@ def test_what_may_not_be_meant_is_noted(more, note):
     text = f"name: a\n{more}\n" + ("" if more.startswith("command") else "command: [x]\n")
 
     assert any(note in one for one in spec_notes(read_spec(text)))
+
+
+@pytest.mark.parametrize("script", ["train", "run.sh", "my run.sh", "/data/my runs/start"])
+def test_a_shell_script_gets_no_note(script):
+    assert spec_notes(read_spec(f"name: a\ncommand: [bash, {script}]")) == ()
 
 
 def test_every_key_says_why_one_would_change_it():
