@@ -9,6 +9,7 @@ import math
 from collections import Counter, deque
 from collections.abc import Mapping, Sequence
 from dataclasses import field
+from typing import Any
 
 import trio
 
@@ -102,19 +103,10 @@ class ClusterView:
         """
         known = await self._know()
         host = self._peering.running()
-        members = {one.node_id: one for one in known.view.gossip.members if one.rack == rack}
-        if not members and known.own.rack != rack:
+        nodes = _reports_by_rack(known).get(RackId(rack))
+        if nodes is None:
             return None
-        nodes = {
-            node_id: ToldNode(name=member.name, state=told.state, age_seconds=told.age_seconds)
-            for node_id, member in members.items()
-            if (told := known.told.get(node_id)) is not None and told.age_seconds is not None
-        }
-        if known.own.rack == rack:
-            own = ToldNode(name=known.own.name, state=known.own_state, age_seconds=0.0)
-            nodes[known.own.node_id] = own
-        charters = charters_of(host.peer.roster.log)
-        return describe_power_elsewhere(RackId(rack), charters, nodes)
+        return describe_power_elsewhere(RackId(rack), charters_of(host.peer.roster.log), nodes)
 
     async def _know(self) -> ClusterKnown:
         host = self._peering.running()
@@ -124,7 +116,8 @@ class ClusterView:
         view = host.view()
         gossip = view.gossip
         now = unix_seconds()
-        return ClusterKnown(
+        charters = charters_of(host.peer.roster.log)
+        known = ClusterKnown(
             view=view,
             own=host.keys.identity,
             cluster_name=host.keys.authority.name,
@@ -150,10 +143,16 @@ class ClusterView:
             power=self._peering.rack_power,
             slots={
                 RackId(currency.removeprefix("rack:")): slots_of(charter)
-                for currency, charter in charters_of(host.peer.roster.log).items()
+                for currency, charter in charters.items()
                 if currency.startswith("rack:")
             },
         )
+        caps_watts = {}
+        for rack, nodes in _reports_by_rack(known).items():
+            budgets: Any = describe_power_elsewhere(rack, charters, nodes)["currencies"]
+            if budgets and budgets[0]["caps_watts"] is not None:
+                caps_watts[rack] = budgets[0]["caps_watts"]
+        return replace(known, caps_watts=caps_watts)
 
     def _told(self, host: Host, gossip: GossipView) -> Mapping[NodeId, Told]:
         told: dict[NodeId, Told] = {}
@@ -264,6 +263,20 @@ class ClusterView:
             async with trio.open_nursery() as nursery:
                 for _ in range(AT_ONCE):
                     nursery.start_soon(ask_some)
+
+
+def _reports_by_rack(known: ClusterKnown) -> dict[RackId, dict[NodeId, ToldNode]]:
+    """The latest state of every node that has reported one, by rack."""
+    own = ToldNode(name=known.own.name, state=known.own_state, age_seconds=0.0)
+    racks = {known.own.rack: {known.own.node_id: own}}
+    for member in known.view.gossip.members:
+        nodes = racks.setdefault(member.rack, {})
+        told = known.told.get(member.node_id)
+        if told is not None and told.age_seconds is not None:
+            nodes[member.node_id] = ToldNode(
+                name=member.name, state=told.state, age_seconds=told.age_seconds
+            )
+    return racks
 
 
 async def _ask(

@@ -87,7 +87,7 @@ def _gpu_flags(gpus: tuple[GpuState, ...]) -> list[Flag]:
         if gpu.reading is None:
             continue
         harmful = [r for r in gpu.reading.throttle_reasons or () if r in HARMFUL_THROTTLE_REASONS]
-        if harmful:
+        if harmful and harmful != ["sw_power_cap"]:  # running at the power cap is intended
             detail = "clocks held back by " + ", ".join(harmful)
             flags.append(Flag(kind="gpu_throttle", subject=gpu.uuid, detail=detail))
         ecc = []

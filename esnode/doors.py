@@ -46,6 +46,8 @@ log = structlog.get_logger("esnode")
 
 AGAIN_SECONDS = 5.0
 """After the state folder has refused something."""
+SOCKET_WAIT_SECONDS = 5.0
+"""How long a hung group look-up for the control socket may delay metrics at start-up."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -74,9 +76,27 @@ class Doors:
         add_event_views(app, self.events)
         return Server(with_metrics(self.board, app), certificate=_certificate(config))
 
-    async def serve_control(self, state: StateFolder) -> None:
-        """Take orders on the socket in the state folder."""
-        opened = await _control_socket(state)
+    async def serve_control(
+        self,
+        state: StateFolder,
+        ready: trio.Event | None = None,
+        *,
+        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+    ) -> None:
+        """Serve the control socket. Connections wait in its backlog until `ready` is set.
+
+        Reports started once the socket listens, or when the first attempt fails or stalls.
+        """
+        attempted = trio.Event()
+
+        async def report_started() -> None:
+            with trio.move_on_after(SOCKET_WAIT_SECONDS):
+                await attempted.wait()
+            task_status.started()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(report_started)
+            opened = await _control_socket(state, attempted)
         app = make_control_app(self.peering, ClusterView(self.peering), self.power, self.work)
         add_rules_view(app, self.acting)
         add_rules_orders(app, self.acting)
@@ -86,12 +106,14 @@ class Doors:
         add_event_orders(app, self.events)
         server = Server(app, places=CONTROL_PLACES_MAX, is_allowed=is_allowed, caller_of=caller_of)
         try:
+            if ready is not None:
+                await ready.wait()
             await server.run([opened])
         finally:
             close_control_socket(opened, state.path)
 
 
-async def _control_socket(state: StateFolder) -> socket.socket:
+async def _control_socket(state: StateFolder, attempted: trio.Event) -> socket.socket:
     """Once it can be had: a disk that is full now has room later."""
     told = ""
     while True:
@@ -103,6 +125,8 @@ async def _control_socket(state: StateFolder) -> socket.socket:
             if str(error) != told:
                 log.warning("control_socket_unusable", detail=str(error))
             told = str(error)
+        finally:
+            attempted.set()
         await trio.sleep(AGAIN_SECONDS)
 
 

@@ -36,6 +36,8 @@ class HeatWatch:
         self.now: float | None = None
         """When the cares were worked out; None before anything was."""
         self._kept: tuple[Kept, ...] = ()
+        self._evacuated: set[str] = set()
+        """GPUs that became hot enough to evacuate and have not recovered since."""
 
     def begin(self, kept: Iterable[Kept] | None) -> None:
         """Go on where the agent before this one was; None where that cannot be known any more."""
@@ -43,6 +45,7 @@ class HeatWatch:
             self._care.distrust()
         else:
             self._kept = tuple(kept)
+            self._evacuated = {state.gpu for state in self._kept}
 
     def tick(self, snapshot: Snapshot, now: float) -> None:
         """What the machine's sensors say now."""
@@ -56,6 +59,11 @@ class HeatWatch:
             if gpu.is_up and gpu.reading is not None
         ]
         self.cares = self._care.take(looks, now)
+        self._evacuated = {
+            care.gpu
+            for care in self.cares
+            if care.must_drain or (care.gpu in self._evacuated and not care.is_taking_work)
+        }
         why_not = self._rules_line("thermal")
         for one in self.cares:
             before = self._words.get(one.gpu, "ok")
@@ -74,10 +82,22 @@ class HeatWatch:
         """What the next agent has to know."""
         return self._kept if self._kept or self.now is None else self._care.keep(self.now)
 
+    def exclude(self, gpus: Iterable[str]) -> None:
+        """A job is migrating off these GPUs: keep new jobs off the overheated ones for a while."""
+        for gpu in self._evacuated.intersection(gpus):
+            self._care.exclude(gpu, self.now or 0.0)
+
     def refusals(self) -> Mapping[str, str]:
-        """GPUs that get no new work now, with why; none while nothing may be done."""
-        if self._rules_line("thermal"):
-            return {}
-        return {one.gpu: f"it is hot from before: {one.level}" for one in self._kept} | {
-            one.gpu: one.away_line for one in self.cares if not one.is_taking_work
+        """GPUs that get no new jobs, with the reason.
+
+        The thermal controller excludes every warm GPU. The migration controller alone excludes
+        only the GPUs that it evacuates.
+        """
+        reasons = {state.gpu: f"it is hot from before: {state.level}" for state in self._kept} | {
+            care.gpu: care.away_line for care in self.cares if not care.is_taking_work
         }
+        if not self._rules_line("thermal"):
+            return reasons
+        if not self._rules_line("migration"):
+            return {gpu: reason for gpu, reason in reasons.items() if gpu in self._evacuated}
+        return {}

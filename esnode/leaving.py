@@ -4,6 +4,8 @@ Its own file because here a policy's proposal becomes an order with evidence. An
 an order already: it is written down, and asks nobody. It must not know how a job is handed over.
 """
 
+from collections.abc import Callable, Iterable
+
 from cluster.rack.migration.decide import Cause
 from cluster.rack.migration.decide import Proposal as Wish
 from cluster.rack.migration.orders import Step
@@ -17,7 +19,14 @@ from esnode.workloads.job import Job
 class Leaving:
     """Asks for leave, and says what became of it."""
 
-    def __init__(self, acting: Acting, *, interval_seconds: float) -> None:
+    def __init__(
+        self,
+        acting: Acting,
+        *,
+        interval_seconds: float,
+        on_heat_evacuation: Callable[[Iterable[str]], None] = lambda gpus: None,
+    ) -> None:
+        self._on_heat_evacuation = on_heat_evacuation
         self._acting = acting
         self._interval_seconds = interval_seconds
         self._tickets: dict[str, Ticket] = {}
@@ -31,6 +40,8 @@ class Leaving:
         verdict = await self._acting.judge(self._proposal(wish, job, to))
         if isinstance(verdict, Do):
             self._tickets[verdict.ticket.id] = verdict.ticket
+            if wish.cause is Cause.HOT:
+                self._on_heat_evacuation(job.gpus)
             return Leave(ticket=verdict.ticket.id)
         return Leave(why_not=self._acting.rules_line(MIGRATION.name) or verdict.line)
 

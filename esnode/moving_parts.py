@@ -25,6 +25,7 @@ from esnode.clock import boottime_seconds, unix_seconds
 from esnode.config import Config
 from esnode.heat_watch import HeatWatch
 from esnode.leaving import Leaving
+from esnode.moving import drain_plan
 from esnode.moving.answering import Answering
 from esnode.moving.evacuating import Evacuator
 from esnode.moving.judging import Account, MachineJudge
@@ -80,7 +81,9 @@ def make_moves(
     answering = _answering(config, work, placer, neighbours, luggage, tell)
     standing = Standing(work=work, neighbours=neighbours, unix_clock=unix_seconds, tell=tell)
     replacer = _replacer(mover, tell)
-    rules = Leaving(acting, interval_seconds=config.scrape_interval)
+    rules = Leaving(
+        acting, interval_seconds=config.scrape_interval, on_heat_evacuation=heat.exclude
+    )
     evacuator = _evacuator(seeker, mover, plight, rules)
     staying = Staying(
         work=work,
@@ -101,12 +104,20 @@ def make_moves(
         neighbours=neighbours,
         is_sending=config.jobs_to_peers,
     )
+    placer.refusals = partial(_excluded_gpus, plight, acting)
     placer.why_held_back = moves.why_held_back
     placer.pace_elsewhere = seeker.pace_elsewhere
     work.means.lay_out = luggage.lay_out
     peering.more_answers |= _answers(answering, standing, replacer, staying, listing)
     peering.more_answers |= {QUESTION: serving.answer}
+    peering.more_answers[drain_plan.REQUEST] = partial(drain_plan.answer_peer, seeker)
     return moves
+
+
+def _excluded_gpus(plight: Plight, acting: Acting) -> dict[str, str]:
+    """GPUs that get no new jobs, with the reason: a job placed there would have to move."""
+    failing = {} if acting.rules_line("migration") else plight.look().failing
+    return {**failing, **plight.heat.refusals()}
 
 
 def _evacuator(seeker: Seeker, mover: Mover, plight: Plight, rules: Leaving) -> Evacuator:

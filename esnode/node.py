@@ -42,6 +42,7 @@ from esnode.serving import Counts, Serving
 from esnode.signals import run_outlasting_signals
 from esnode.snapshot import Snapshot
 from esnode.state import StateFolder, StateUnusable
+from esnode.status.conditions import NodeCondition, controller_conditions, gpu_conditions
 from esnode.work_parts import make_own_acts, make_workloads
 from esnode.worker import Clock
 from esnode.workloads.ids import JobId
@@ -125,6 +126,8 @@ class Node:
             loaded.config, self.work, self.peering, self.acting, self.heat, self.power,
             self._state_path, self._tell_move,
         )  # fmt: skip
+        self._conditions: tuple[NodeCondition, ...] = ()
+        self.acting.more["conditions"] = lambda: [found.describe() for found in self._conditions]
         self._doors = self._make_doors()
         self._serving = self._make_serving()
 
@@ -192,18 +195,20 @@ class Node:
             nursery.start_soon(self._collect)
             nursery.start_soon(self._tick_for_ever)
             nursery.start_soon(self.events.run, state is not None)
-            await nursery.start(server.run, sockets)
             signal.signal(signal.SIGUSR2, signal.SIG_IGN)
+            self.addresses = [url_of(one, self.config) for one in sockets]
+            ready = trio.Event()
+            if state is not None:  # commands must find the agent as soon as /healthz answers
+                await nursery.start(self._doors.serve_control, state, ready)
+                await nursery.start(announce, state, self.addresses)
+            await nursery.start(server.run, sockets)
             if state is not None:
                 await nursery.start(self.own_acts.run)
                 nursery.start_soon(self.power.run)
                 nursery.start_soon(self.peering.run)
                 nursery.start_soon(self.work.run)
                 nursery.start_soon(self.moves.run)
-                nursery.start_soon(self._doors.serve_control, state)
-            self.addresses = [url_of(one, self.config) for one in sockets]
-            if state is not None:
-                await nursery.start(announce, state, self.addresses)
+            ready.set()
             log.info("agent_started", version=__version__, addresses=self.addresses)
             task_status.started()
             await self._stop.wait()
@@ -276,13 +281,25 @@ class Node:
         if newest > self._last_read_at or tick.changes:
             self._last_read_at = newest
             self._event_number += 1
-        self._serving.post(tick.snapshot, number=self._event_number)
+        self.heat.tick(tick.snapshot, self._clock())
+        self._conditions = self._find_conditions(tick.snapshot)
+        self._serving.post(tick.snapshot, number=self._event_number, conditions=self._conditions)
         self.events.tick(tick.snapshot)
         self._tell_rack(tick.snapshot)
 
+    def _find_conditions(self, snapshot: Snapshot) -> tuple[NodeCondition, ...]:
+        is_observed = (
+            self.config.power_control == "observe"
+            and self.peering.rack_power.budget_watts is not None
+        )
+        rules, now = self.acting.rules, self.acting.now
+        return (
+            *gpu_conditions(snapshot, self.heat.cares, self.moves.seeker.placer.refusals()),
+            *controller_conditions(rules, now, is_budget_observed=is_observed),
+        )
+
     def _tell_rack(self, snapshot: Snapshot) -> None:
         self.power.tick(snapshot)
-        self.heat.tick(snapshot, self._clock())
         self.work.tick(snapshot)
         self._pace()
         self.peering.publish(partial(self._own_state, snapshot))
@@ -290,10 +307,12 @@ class Node:
     def _own_state(self, snapshot: Snapshot) -> NodeState:
         lag_seconds = self._counts.tick_lateness_seconds
         state = digest(snapshot, agent_version=__version__, loop_lag_seconds=lag_seconds)
+        conditions = dict.fromkeys(condition.flag for condition in self._conditions)
         return replace(
             state,
             jobs=count_for_rack(self.work, self.moves),
-            flags=(*state.flags, *self.moves.flags()),
+            # Gossip truncates the list, so the flags that peers act on come first.
+            flags=(*self.moves.flags(), *conditions, *state.flags),
         )
 
     def _pace(self) -> None:

@@ -7,7 +7,7 @@ loops do not. It knows nothing of HTTP.
 import os
 import platform
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from cluster.structs import dataclass
 from esnode import __version__
@@ -29,6 +29,7 @@ from esnode.metrics import (
 )
 from esnode.snapshot import Snapshot
 from esnode.status import describe
+from esnode.status.conditions import NodeCondition
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
@@ -77,7 +78,9 @@ class Serving:
         self._config = config
         self._renderer = self._make_renderer()
 
-    def post(self, snapshot: Snapshot, *, number: int) -> None:
+    def post(
+        self, snapshot: Snapshot, *, number: int, conditions: Sequence[NodeCondition] = ()
+    ) -> None:
         """Put one tick on the board; bodies are made when somebody asks for them."""
         wall = unix_seconds()
         self._board.post(
@@ -86,12 +89,15 @@ class Serving:
                 snapshot=snapshot,
                 unix_seconds=wall,
                 expose=lambda: self._expose(snapshot),
-                describe=lambda: describe(
-                    snapshot,
-                    hostname=self._hostname,
-                    unix_seconds=wall,
-                    uptime_seconds=wall - self._started_at,
-                    dropped_series=self._dropped.now,
+                describe=lambda: (
+                    describe(
+                        snapshot,
+                        hostname=self._hostname,
+                        unix_seconds=wall,
+                        uptime_seconds=wall - self._started_at,
+                        dropped_series=self._dropped.now,
+                    )
+                    | {"conditions": [condition.describe() for condition in conditions]}
                 ),
             )
         )

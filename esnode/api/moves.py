@@ -3,6 +3,8 @@
 Everybody may see which are on their way; sending one away is an order for the control socket.
 """
 
+from dataclasses import asdict
+
 from cluster.errors import Malformed
 from cluster.ids import NodeId
 from esnode.api.answers import answer, problem
@@ -20,6 +22,7 @@ from esnode.moving.document import (
     describe_trip,
     describe_whereabouts,
 )
+from esnode.moving.drain_plan import plan_drain
 from esnode.moving.moves import Moves, NotMoved
 from esnode.moving.neighbours import AskFailed
 from esnode.moving.tracing import trace
@@ -27,6 +30,7 @@ from esnode.moving.trip import Trip
 from esnode.workloads.driver import Workloads
 
 STAYING_SCHEMA = "esnode.jobs_that_stay/1"
+DRAIN_PLAN_SCHEMA = "esnode.drain_plan/1"
 
 
 def add_move_views(app: App, moves: Moves, workloads: Workloads) -> None:
@@ -111,6 +115,15 @@ def _add_questions(app: App, moves: Moves, workloads: Workloads) -> None:
             return problem(str(failed), 502, "no-answer")
         rows = [{"job": one.job, "name": one.name, "reason": one.reason} for one in found]
         return answer({"schema": STAYING_SCHEMA, "node": node.hex(), "jobs": rows})
+
+    @app.get("/v1/cluster/drain-plan/{node}")
+    async def drain_plan(request: Request) -> Response:
+        node = _node_of(request.path_params["node"])
+        try:
+            steps = [asdict(step) for step in await plan_drain(moves.seeker, node)]
+        except AskFailed as failed:
+            return problem(str(failed), 502, "no-answer")
+        return answer({"schema": DRAIN_PLAN_SCHEMA, "node": node.hex(), "jobs": steps})
 
     @app.get("/v1/jobs/{job}/whereabouts")
     async def whereabouts(request: Request) -> Response:

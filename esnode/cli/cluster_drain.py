@@ -12,7 +12,7 @@ import click
 
 from esnode.cli.cluster_nodes import find_node, node_id_of
 from esnode.cli.cluster_operator import Speaker, speaker, tell, with_orders
-from esnode.cli.cluster_places import note, tells_errors_in_one_line
+from esnode.cli.cluster_places import control_door, note, tells_errors_in_one_line
 from esnode.cli.cluster_status import seconds_of
 from esnode.cli.context import EXIT_DEGRADED
 from esnode.cli.interrupts import saying_what_goes_on
@@ -34,31 +34,50 @@ DRAINING, DRAINED = "draining", "drained"
 
 
 @click.command()
-@click.argument("node")
-@click.option("--reason", default="", metavar="TEXT", help="For the log, and for whoever asks why.")
+@click.argument("node", required=False)
+@click.option("--dry-run", is_flag=True, help="Show where jobs would go and what blocks the drain.")
+@click.option("--reason", default="", metavar="TEXT", help="Recorded in the operator log.")
 @click.option(
     "--wait",
     default="60s",
     show_default=True,
     metavar="TIME",
-    help="Watch until no job is on it, at most so long; 0s: do not.",
+    help="How long to wait for the node to empty; 0s returns at once.",
 )
 @with_orders
 @click.pass_context
 @tells_errors_in_one_line
 def drain(
-    ctx: click.Context, /, node: str, reason: str, wait: str, as_json: bool, **keys: str | None
+    ctx: click.Context,
+    /,
+    node: str | None,
+    reason: str,
+    wait: str,
+    as_json: bool,
+    dry_run: bool = False,
+    **keys: str | None,
 ) -> None:
-    """Have all jobs leave NODE, and keep new ones away from it, until `undrain`.
+    """Migrate all jobs off NODE and keep new jobs away until `undrain`.
 
-    Jobs that can save their state or be run again go to other nodes, one after another; the rest
-    stays until it ends, and why is said. Nothing is killed.
+    Jobs that can checkpoint or restart move to other nodes, one at a time. Other jobs stay until
+    they finish, and the reason is printed. No job is killed.
+
+    --dry-run changes nothing and needs no operator key. Without NODE it checks every node.
 
     \b
+      esnode cluster drain --dry-run           which nodes can be unplugged?
       esnode cluster drain gpu-07 --reason "new power supply"
 
-    Exit codes: 0 no job is on it any more (or --wait 0s), 1 some still are, 2 wrong usage.
+    Exit codes: 0 the node is empty (or would be, or --wait 0s), 1 jobs remain, 2 usage error.
     """
+    if dry_run:
+        from esnode.cli.cluster_drain_plan import preview_drain
+
+        can_empty = preview_drain(control_door(ctx, keys["socket_path"]), node, as_json=as_json)
+        ctx.exit(0 if can_empty else EXIT_DEGRADED)
+    if node is None:
+        raise click.UsageError("Name the NODE to drain, or use --dry-run to check every node.")
+    seconds_of("--wait", wait)  # reject a bad value before the drain is signed
     speaks = speaker(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
     found = find_node(speaks.status(), node)
     tell(_say(speaks, found, is_on=True, reason=reason), as_json=as_json)

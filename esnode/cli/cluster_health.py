@@ -76,8 +76,14 @@ def _holds(document: dict[str, Any], condition: str) -> bool:
 
 def _is_over(rack: dict[str, Any]) -> bool:
     draw = figure(find(rack, "power", "draw_watts", "value"))
-    limits = [whole_figure(find(rack, "power", name)) for name in ("cap_watts", "budget_watts")]
-    return draw is not None and any(limit is not None and draw > limit for limit in limits)
+    caps, budget = find(rack, "power", "cap_watts"), find(rack, "power", "budget_watts")
+    # A partial sum can prove that the budget is exceeded, but cannot serve as a limit.
+    pairs = (
+        (draw, whole_figure(caps)),
+        (draw, whole_figure(budget)),
+        (figure(find(caps, "value")), whole_figure(budget)),
+    )
+    return any(value is not None and limit is not None and value > limit for value, limit in pairs)
 
 
 def _is_stale(node: dict[str, Any]) -> bool:

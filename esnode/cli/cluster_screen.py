@@ -4,6 +4,7 @@ Its own file because it only makes text out of a document, and is the same for o
 `--watch` and for a rack. It must not know where the document came from.
 """
 
+import re
 from collections.abc import Sequence
 from dataclasses import field
 from typing import Any
@@ -137,9 +138,13 @@ def _power(document: dict[str, Any], look: Look) -> str:
 
     draw, cap = figure(find(power, "draw_watts", "value")), whole_figure(power.get("cap_watts"))
     parts = [shown("draw_watts")]
-    if is_known("cap_watts"):
+    if cap is not None:
         share = f" ({percent(draw / cap)} %)" if draw is not None and cap else ""
         parts[0] += f" of {shown('cap_watts')} in caps{share}"
+    elif is_known("cap_watts"):
+        parts.append(
+            _capped_racks(document, look) or f"caps {shown('cap_watts')} (some nodes only)"
+        )
     if is_known("budget_watts"):
         left = f" ({shown('headroom_watts')} left)" if is_known("headroom_watts") else ""
         parts.append(f"budget {shown('budget_watts')}{left}")
@@ -154,6 +159,24 @@ def _power(document: dict[str, Any], look: Look) -> str:
     if ages:
         parts.append(f"oldest reading {short_duration(max(ages))}")
     return _folded(parts, look.width)
+
+
+def _capped_racks(document: dict[str, Any], look: Look) -> str:
+    """Draw against caps over the racks in which every cap is known; empty if there are none."""
+    racks = [
+        (draw, cap, find(rack, "power", "draw_watts", "estimated"))
+        for rack in document["racks"]
+        if (draw := figure(find(rack, "power", "draw_watts", "value"))) is not None
+        and (cap := whole_figure(find(rack, "power", "cap_watts")))
+    ]
+    if not 0 < len(racks) < len(document["racks"]):
+        return ""
+    draws, caps, estimated = zip(*racks, strict=True)
+    return (
+        f"capped racks ({len(racks)}/{len(document['racks'])}): {'~' if any(estimated) else ''}"
+        f"{long_watts(sum(draws), look.units)} of {long_watts(sum(caps), look.units)} in caps "
+        f"({percent(sum(draws) / sum(caps))} %)"
+    )
 
 
 def _folded(parts: Sequence[str], width: int | None) -> str:
@@ -199,7 +222,8 @@ def warnings(given: Sequence[dict[str, Any]], look: Look) -> str:
         mark = "-" if severity == "info" else "!"
         subject = printable(warning.get("subject"))
         text = printable(warning.get("text"))
-        named = "" if subject in (UNKNOWN, "cluster") or subject in text else f"{subject}: "
+        is_named = re.search(rf"(?<![\w-]){re.escape(subject)}(?![\w-])", text)
+        named = "" if subject in (UNKNOWN, "cluster") or is_named else f"{subject}: "
         lines.append(look.paint(f"{mark} {severity}: {named}{text}{age}", severity))
     return at_width("\n".join(lines), look.width)
 

@@ -16,7 +16,7 @@ from esnode.cli.cluster_places import control_door, state_folder, tells_errors_i
 from esnode.cli.cluster_places import with_socket as with_socket_option
 from esnode.cli.context import EXIT_DEGRADED, EXIT_NOT_ALLOWED, EXIT_USAGE, fail
 from esnode.cli.gpu_names import named_gpus
-from esnode.cli.text import fitted, say
+from esnode.cli.text import fitted, readable, say
 from esnode.clock import unix_seconds
 
 PATH = "/v1/control/rules"
@@ -26,11 +26,11 @@ FEATURES = ("thermal", "preemption", "sharing", "migration")
 
 @click.group()
 def control() -> None:
-    """See, pause and undo what this node does by itself.
+    """Inspect, pause and undo this node's automatic actions.
 
-    Each feature is off, observes (says what it would do), or enforces, by the configuration:
-    control_thermal, control_preemption, control_sharing, control_migration. A pause holds until
-    somebody resumes, over restarts too. Pausing never raises a power cap.
+    Each controller is off, observes (reports what it would do) or enforces. control_mode sets all
+    of them; control_thermal, control_preemption, control_sharing and control_migration override
+    it. A pause survives restarts and never raises a power cap.
 
     \b
       esnode control status
@@ -87,7 +87,7 @@ def plan(
     ]
     if as_json:
         say(json.dumps({"schema": "esnode.control_plan/1", "decisions": wanted}))
-    for one in () if as_json else wanted:
+    for one in () if as_json else readable(wanted):
         lines = (
             f"{one['feature']}: {one['action']}: {one['target']}",
             f"  {word_line(one)}",
@@ -157,7 +157,7 @@ def word_line(decision: dict[str, Any]) -> str:
     """What the rules say to it; the deed itself stands beside it already."""
     match decision["word"]:
         case "would":
-            return "would be done: only observed"
+            return f"dry run, no action taken (control_{decision['feature']} is in observe mode)"
         case "do":
             return f"is done ({decision['ticket']})"
         case word:
@@ -224,7 +224,8 @@ def _user() -> str:
 
 
 def status_lines(document: dict[str, Any]) -> list[str]:
-    """The document for people."""
+    """The text of `esnode control status`."""
+    document = readable(document)
     lines = []
     if document["trouble"]:
         lines.append(f"nothing is done: {document['trouble']}")
@@ -242,6 +243,10 @@ def status_lines(document: dict[str, Any]) -> list[str]:
         f"cannot {one['name']} (wanted by {', '.join(one['needed_by'])}): {one['reason']}"
         for one in document.get("abilities", ())
         if not one["is_able"]
+    ]
+    lines += [
+        f"{'-' if condition['severity'] == 'info' else '!'} {condition['text']}"
+        for condition in document.get("conditions", ())
     ]
     lines += map(_held_line, document.get("held_limits", ()))
     lines += [

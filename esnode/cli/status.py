@@ -51,8 +51,12 @@ def status(ctx: click.Context, as_json: bool) -> None:
         say(json.dumps(document, indent=2))
     else:
         say_painted(fitted(render(document, is_colored=wants_color(ctx))))
-    if not document["healthy"] or document["degradation_score"]:
+    if not document["healthy"] or document["degradation_score"] or _has_warning(document):
         sys.exit(EXIT_DEGRADED)
+
+
+def _has_warning(document: dict[str, Any]) -> bool:
+    return any(found["severity"] != "info" for found in document.get("conditions", ()))
 
 
 def render(document: dict[str, Any], *, is_colored: bool) -> str:
@@ -76,6 +80,8 @@ def _summary(document: dict[str, Any], paint: Any) -> str:
         word, color = "NOT HEALTHY", "red"
     elif score:
         word, color = f"DEGRADED ({score})", "yellow"
+    elif _has_warning(document):
+        word, color = "DEGRADED", "yellow"
     else:
         word, color = "healthy", "green"
     up = duration(document["uptime_seconds"])
@@ -139,10 +145,11 @@ def _gpus(document: dict[str, Any], paint: Any) -> str:
         ])  # fmt: skip
     header = ["GPU", "Name", "Util", "Memory", "Temp", "Draw", "Cap", "Throttle"]
     lines = table(header, rows, right=(2, 3, 4, 5, 6)).splitlines()
+    flagged = {flag["subject"] for flag in document["degradation_flags"]}
     for i, gpu in enumerate(document["gpus"], start=1):
         if gpu["up"] is False:
             lines[i] = paint(lines[i], "red")
-        elif gpu["up"] and (gpu["thermal_throttle"] or gpu["power_throttle"]):
+        elif gpu["up"] and gpu["uuid"] in flagged:
             lines[i] = paint(lines[i], "yellow")
     return "\n".join(lines)
 
@@ -203,6 +210,9 @@ def _troubles(document: dict[str, Any], paint: Any) -> list[str]:
         lines.append(
             paint(f"! {flag['kind']} {whose}: {flag['detail']}".replace(" :", ":"), "yellow")
         )
+    for condition in document.get("conditions", ()):
+        text = condition["text"]
+        lines.append(f"- {text}" if condition["severity"] == "info" else paint(f"! {text}", "red"))
     lines += [paint(line, "yellow") for line in _links(document)]
     down = {gpu["uuid"]: gpu for gpu in document["gpus"] if gpu["up"] is False}
     lines += [

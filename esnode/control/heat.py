@@ -126,7 +126,8 @@ class Warmth:
     def line(self) -> str:
         """The evidence, in one line."""
         if self.sensor == "margin":
-            return f"{-self.celsius:g} C below its highest operating temperature"
+            side = "above" if self.celsius > 0 else "below"
+            return f"{abs(self.celsius):g} C {side} its maximum operating temperature"
         return f"{self.sensor} at {self.celsius:g} C (warm from {self.scale.warm_celsius:g} C)"
 
 

@@ -59,6 +59,8 @@ class Settings:
     flaps_forgotten_seconds: float = 7200.0
     leave_seconds: float = 60.0
     """Severe for so long although its power was cut: its work has to go."""
+    evacuated_seconds: float = 900.0
+    """Minimum exclusion after a migration for heat: an idle GPU looks cool even with a bad fan."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -174,6 +176,11 @@ class ThermalCare:
         """What was kept is lost: no GPU gets new work before it has said how hot it is."""
         self._is_distrusting = True
 
+    def exclude(self, gpu: str, now: float) -> None:
+        """Keep new jobs off an evacuated GPU, even if it cools down."""
+        known, until = self._gpus[gpu], now + self._settings.evacuated_seconds
+        known.penalty_until_seconds = max(known.penalty_until_seconds, until)
+
     def settle(self, gpu: str, ceiling_watts: int | None) -> None:
         """What is in force, where what was wished for is not carried out now."""
         known = self._gpus.get(gpu)
@@ -266,7 +273,8 @@ class ThermalCare:
             gpu.severe_since = None
         if lowest is Level.OK:
             gpu.is_degraded = False
-            gpu.penalty_until_seconds = at + self._penalty_seconds(gpu.flap_count)
+            until = at + self._penalty_seconds(gpu.flap_count)
+            gpu.penalty_until_seconds = max(gpu.penalty_until_seconds, until)
 
     def _penalty_seconds(self, flap_count: int) -> float:
         doublings = min(max(0, flap_count - 1), 16)

@@ -32,7 +32,7 @@ from esnode.metrics.model import (
     one,
     source,
 )
-from esnode.readings.gpu import THROTTLE_REASONS, GpuReading
+from esnode.readings.gpu import HARMFUL_THROTTLE_REASONS, THROTTLE_REASONS, GpuReading
 from esnode.readings.gpu_detail import GpuDetail, GpuInstance
 from esnode.readings.host import CPU_MODES
 from esnode.snapshot import GpuState, Snapshot
@@ -148,10 +148,11 @@ def _interfaces(snapshot: Snapshot) -> Iterator[str]:
     return (usage.interface for usage in snapshot.rates.interfaces)
 
 
-def _telling_throttle(snapshot: Snapshot) -> Iterator[str]:
+def _throttled(snapshot: Snapshot) -> Iterator[Sample]:
+    """The predecessor counts power capping as throttling; our `gpu_throttle` flag does not."""
     for state in snapshot.gpus:
-        if state.reading is not None and state.reading.throttle_reasons is not None:
-            yield state.uuid
+        if state.reading is not None and (reasons := state.reading.throttle_reasons) is not None:
+            yield (state.uuid,), not HARMFUL_THROTTLE_REASONS.isdisjoint(reasons)
 
 
 def _telling_errors(snapshot: Snapshot) -> Iterator[str]:
@@ -245,7 +246,7 @@ ESNODE_CORE = (
     _old_gpu("pcie_link_width", gpu(lambda r: r.pcie_link_width), "esnode_gpu_pcie_link_width"),
     _old_gpu("pcie_link_gen", gpu(lambda r: r.pcie_link_generation), "esnode_gpu_pcie_link_generation"),
     _old_gpu("gpu_throttle_reason", _throttle, "esnode_gpu_clocks_event_reason", labels=("reason",)),
-    _old_gpu("gpu_degradation_throttle", _flag("gpu_throttle", _telling_throttle), "esnode_degradation_flag"),
+    _old_gpu("gpu_degradation_throttle", each(_throttled), "esnode_degradation_flag"),
     _old_gpu("gpu_degradation_ecc", _flag("gpu_ecc", _telling_errors), "esnode_degradation_flag"),
     *map(with_index, ESNODE_DETAIL),
     *ESNODE_MIG,

@@ -170,6 +170,10 @@ class Seeker:
         asked = await self._ask_about(job)
         return rank(need_of(job), asked.own, asked.others, self.unix_clock())
 
+    async def destinations(self, job: Job) -> tuple[MachinePlace, ...]:
+        """The current capacity of the other nodes that are candidates for a job."""
+        return (await self._ask_about(job)).others
+
     async def _ask_about(
         self, job: Job, *, are_full_asked: bool = False, known: str = ""
     ) -> _Asked:

@@ -69,6 +69,8 @@ class ClusterKnown:
     """Of the rack of this node."""
     slots: Mapping[RackId, Slots] = field(repr=False, default_factory=dict)
     """Of racks that have a power budget."""
+    caps_watts: Mapping[RackId, int] = field(repr=False, default_factory=dict)
+    """Each rack's total as `esnode power status` shows it, static loads included, where known."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -250,10 +252,22 @@ def rack_rows(known: ClusterKnown, rows: Sequence[NodeRow]) -> list[RackRow]:
             is_own=is_own,
             power=known.power if is_own else None,
         )
+        if rack in known.caps_watts:
+            caps = Total(
+                value=float(known.caps_watts[rack]),
+                known_count=len(here),
+                age_seconds=known_rack.age_seconds,
+            )
+            known_rack = replace(known_rack, state=replace(known_rack.state, power_cap_watts=caps))
         slots = known.slots.get(rack, Slots())
         away = [one for one in inside if one.status in GONE and one.node_id in slots.holders]
         racks.append(
-            replace(known_rack, away_count=len(away), unmetered_watts=slots.unmetered_watts)
+            replace(
+                known_rack,
+                away_count=len(away),
+                unmetered_watts=slots.unmetered_watts,
+                is_overheating=any(row.is_overheating for row in here),
+            )
         )
     return racks
 

@@ -16,6 +16,8 @@ from cluster.ids import NodeId, RackId
 from cluster.rack.model import JobCounts, NodeState, RackPower, RackState, Total, count_of
 from cluster.rack.summary import Heard, summarise
 from cluster.structs import dataclass, replace
+from esnode.control.heat import FIXED, Level
+from esnode.status.conditions import OVERHEATING, THERMAL_SLOWDOWN
 from esnode.status.gpu import Document
 from esnode.status.times import utc_text
 
@@ -49,6 +51,19 @@ class NodeRow:
     is_quarantined: bool = False
     identity: NodeIdentity | None = field(repr=False, default=None)
 
+    @property
+    def is_overheating(self) -> bool:
+        """Whether the node is reachable and has an overheating GPU."""
+        if self.state is None or self.status not in HERE:
+            return False
+        flags = self.state.flags
+        if OVERHEATING in flags or THERMAL_SLOWDOWN in flags:
+            return True
+        # Older agents send neither flag.
+        celsius = self.state.temperature_max_celsius
+        is_severe = celsius is not None and FIXED.level(celsius) >= Level.SEVERE
+        return is_severe and "gpu_throttle" in flags
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RackRow:
@@ -63,6 +78,7 @@ class RackRow:
     away_count: int = 0
     """Nodes that have gone from the cluster, and may draw on the budget all the same."""
     unmetered_watts: int = 0
+    is_overheating: bool = False
 
 
 def quantity(
@@ -232,7 +248,7 @@ def describe_rack(row: RackRow) -> Document:
     state = row.state
     return {
         "id": row.rack,
-        "state": rack_state(state),
+        "state": "degraded" if row.is_overheating else rack_state(state),
         "speaker": row.speaker,
         "source": row.source,
         "age_seconds": _rounded(row.age_seconds),
@@ -260,7 +276,9 @@ def rack_state(state: RackState) -> str:
         return "dark" if count_of(state.counts, "failed") else "unknown"
     troubled = ("degraded", "suspect", "failed")
     is_troubled = any(count_of(state.counts, name) for name in troubled)
-    return "degraded" if is_troubled or state.power.grade == "C" else "ok"
+    budget, totals = state.power.budget_watts, (state.power_draw_watts, state.power_cap_watts)
+    is_over = budget is not None and any((total.value or 0.0) > budget for total in totals)
+    return "degraded" if is_troubled or is_over or state.power.grade == "C" else "ok"
 
 
 def describe_counts(counts: tuple[tuple[str, int], ...]) -> Document:

@@ -10,7 +10,8 @@ from cluster.identity.chains import NodeIdentity
 from cluster.identity.standing import Validity, judge_standing
 from cluster.ids import NodeId, NodeName
 from cluster.structs import dataclass
-from esnode.status.cluster_rows import STALE_SECONDS, NodeRow, RackRow, rack_state
+from esnode.status.cluster_rows import HERE, STALE_SECONDS, NodeRow, RackRow, rack_state
+from esnode.status.conditions import THERMAL_SLOWDOWN, controller_advice
 from esnode.status.gpu import Document
 
 RESTART_SECONDS = 60.0
@@ -47,6 +48,8 @@ def find_warnings(
         *_of_this_node(troubles, own),
         *_of_racks(racks),
         *_of_nodes(rows),
+        *_of_heat(rows),
+        *_of_controllers(rows),
         *_of_names(rows, troubles),
         *_of_certificates(rows, troubles),
         *_of_versions(rows),
@@ -105,9 +108,15 @@ def _of_racks(racks: Sequence[RackRow]) -> Iterator[Document]:
         if power.budget_watts is not None and (draw_watts or 0.0) > power.budget_watts:
             text = f"draws {draw_watts:,.0f} W of a budget of {power.budget_watts:,.0f} W"
             yield _warning("rack-over-budget", "critical", rack.rack, text)
+        caps_watts = rack.state.power_cap_watts.value
+        if power.budget_watts is not None and (caps_watts or 0.0) > power.budget_watts:
+            text = (
+                f"caps total {caps_watts:,.0f} W, above the budget of {power.budget_watts:,.0f} W"
+            )
+            yield _warning("rack-caps-over-budget", "critical", rack.rack, text)
         if power.grade == "C":
             where = f"`esnode power status --rack {rack.rack}`"
-            text = f"its power budget is not held everywhere: {where}"
+            text = f"power budget NOT enforced on every node; see {where}"
             yield _warning("rack-unprotected", "warning", rack.rack, text)
 
 
@@ -132,6 +141,27 @@ def _of_nodes(rows: Sequence[NodeRow]) -> Iterator[Document]:
                 yield _warning("node-stale", "warning", row.name, text, row.state_age_seconds)
             case _:
                 pass
+
+
+def _of_heat(rows: Sequence[NodeRow]) -> Iterator[Document]:
+    for row in rows:
+        if row.state is not None and row.is_overheating:
+            text = "overheating"
+            hottest = max(
+                row.state.gpus, key=lambda gpu: gpu.temperature_celsius or 0, default=None
+            )
+            if hottest is not None and hottest.temperature_celsius is not None:
+                text += f" (GPU {hottest.index} at {hottest.temperature_celsius:.0f} C)"
+            if THERMAL_SLOWDOWN in row.state.flags:
+                text += ", thermal slowdown active"
+            yield _warning("gpu-overheating", "warning", row.name, f"{text}. Check the cooling.")
+
+
+def _of_controllers(rows: Sequence[NodeRow]) -> Iterator[Document]:
+    for row in rows:
+        if row.state is not None and row.status in HERE:
+            for advice in filter(None, map(controller_advice, row.state.flags)):
+                yield _warning("controller-observing", "info", row.name, advice)
 
 
 def _why_failed(row: NodeRow, is_long: bool) -> str:

@@ -119,7 +119,7 @@ def test_a_flag_is_told_when_it_is_raised_and_when_its_cause_ends() -> None:
     told = [
         changes(agent, reading(now, *reasons), now)
         for now, reasons in (
-            (5.0, ("sw_power_cap",)),
+            (5.0, ("hw_slowdown",)),
             (10.0, ("sw_power_cap", "hw_slowdown")),
             (15.0, ()),
         )

@@ -144,7 +144,7 @@ def test_caps_of_a_part_of_the_nodes_are_no_measure_of_what_all_draw() -> None:
     document["cluster"]["power"] |= {"draw_watts": known(5720.0), "cap_watts": part}
     row = rack("r01", power={"draw_watts": known(5720.0), "cap_watts": part})
 
-    assert " power  5.72 kW of ~2.85 kW in caps  oldest" in summary(document, Look())
+    assert " power  5.72 kW  caps ~2.85 kW (some nodes only)  oldest" in summary(document, Look())
     assert lay_out([row], RACK_COLUMNS[2:5], Look(has_header=False)).text.split() == [
         "5.72k", "~2.85k", "-",
     ]  # fmt: skip

@@ -36,3 +36,31 @@ def test_cool_gpus_are_not_talked_about():
     watch, told = watched("", margin=40.0)
 
     assert (watch.refusals(), told) == ({}, [])
+
+
+def migration_only():
+    return HeatWatch(lambda feature: "" if feature == "migration" else "observe", lambda line: None)
+
+
+def run(watch, seconds, margin):
+    """GPU 0 has the given margin; GPU 1 is warm, which is no reason to evacuate it."""
+    gpus = gpu(0, temperature_margin_celsius=margin), gpu(1, temperature_margin_celsius=6.0)
+    for _ in range(seconds):
+        watch.tick(machine(*gpus), (watch.now or 0.0) + 1)
+
+
+def test_an_evacuated_gpu_stays_excluded_after_it_cools_and_across_a_restart():
+    watch = migration_only()
+    run(watch, 5, margin=-2.0)
+    assert list(watch.refusals()) == ["GPU-0"]
+
+    watch.exclude(["GPU-0", "GPU-1"])
+    run(watch, 400, margin=40.0)
+    assert list(watch.refusals()) == ["GPU-0"]
+
+    restarted = migration_only()
+    restarted.begin(watch.keep())
+    run(restarted, 490, margin=40.0)
+    assert "GPU-0" in restarted.refusals()
+    run(restarted, 20, margin=40.0)
+    assert "GPU-0" not in restarted.refusals()

@@ -84,7 +84,8 @@ def test_a_job_that_runs_on_a_hot_gpu_does_not_need_one(agent: PretendedAgent) -
         "  queued now, it would wait: needs 1 GPU, and 0 of 2 are free",
         "    GPU 0 has this job, 2 C above its limit",
         "    GPU 1 is free, 5 C below its limit",
-        "  rules: thermal: lower its power limit: GPU 0  would be done: only observed",
+        "  rules: thermal: lower its power limit: GPU 0  "
+        "dry run, no action taken (control_thermal is in observe mode)",
     ]
 
 

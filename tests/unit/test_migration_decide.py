@@ -101,12 +101,21 @@ def test_a_job_is_not_sent_to_and_fro_and_a_drain_is_an_order(
     moved: tuple[float, ...], moves: tuple[float, ...], words: str
 ) -> None:
     job = Mover(job="a", gpus=("g0",), moved_at_seconds=moved)
-    hot = replace(STEADY, hot={"g0": "hot"})
+    short = replace(STEADY, short_since_seconds=0.0, short_line="short")
 
-    assert leaving(hot, job, moves=moves) == ""
-    assert words in why_held(hot, job, moves=moves)
-    assert leaving(replace(hot, drain_reason="fans"), job, moves=moves) == "a"
-    assert leaving(hot, replace(job, moved_at_seconds=(NOW - COOL_DOWN_SECONDS,))) == "a"
+    assert leaving(short, job, moves=moves) == ""
+    assert words in why_held(short, job, moves=moves)
+    assert leaving(replace(short, drain_reason="fans"), job, moves=moves) == "a"
+    assert leaving(short, replace(job, moved_at_seconds=(NOW - COOL_DOWN_SECONDS,))) == "a"
+
+
+@pytest.mark.parametrize("cause", ["hot", "failing"])
+def test_a_hot_or_failing_gpu_overrides_the_cooldown_but_not_the_daily_limit(cause):
+    condition = replace(STEADY, **{cause: {"g0": cause}})
+    job = Mover(job="a", gpus=("g0",), moved_at_seconds=(NOW - 60.0,))
+
+    assert leaving(condition, job, moves=(NOW - 30.0,)) == "a"
+    assert leaving(condition, replace(job, moved_at_seconds=(NOW - 60.0,) * DAY_MAX)) == ""
 
 
 def test_a_job_that_cannot_be_moved_says_why() -> None:

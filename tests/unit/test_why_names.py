@@ -72,7 +72,8 @@ def test_why_says_each_deed_and_its_gpu_once(
 
     assert known.exit_code == 0, known.output
     assert known.stdout.splitlines() == [
-        "now  cooling: lower its power limit to 205 W: GPU 0  would be done: only observed"
+        "now  cooling: lower its power limit to 205 W: GPU 0  "
+        "dry run, no action taken (control_cooling is in observe mode)"
         "  because margin to limit 3 C (1 s ago)  by rule less-power",
         "2027-01-15T08:00:00Z  would  cooling: lower its power limit to 493 W: GPU 0"
         "  so that it cools  because margin to limit 3.0 C  by rule less-power",
@@ -107,7 +108,7 @@ def test_a_plan_has_one_figure_the_latest(agent: PretendedAgent) -> None:
     assert planned.exit_code == 1
     assert planned.stdout.splitlines() == [
         "cooling: lower its power limit to 205 W: GPU 0",
-        "  would be done: only observed",
+        "  dry run, no action taken (control_cooling is in observe mode)",
         "  so that it cools",
         "  because margin to limit 3 C (1 s ago)",
     ]

@@ -199,15 +199,21 @@ def _why_not_now(condition: Condition, cause: Cause) -> str:
 def _why_damped(
     job: Mover, cause: Cause, moves_at_seconds: Sequence[float], jobs_count: int, now: float
 ) -> str:
-    """Moves that an operator ordered are not damped."""
+    """Which rate limit holds a migration back; empty if none does.
+
+    A drain has no limit. Leaving a hot or failing GPU has only the daily limit, which stops a job
+    that overheats every GPU from touring the cluster.
+    """
     if cause is Cause.DRAIN:
+        return ""
+    today = sum(1 for at in job.moved_at_seconds if now - at < DAY_SECONDS)
+    if today >= DAY_MAX:
+        return f"it was moved {today} times within a day"
+    if cause in (Cause.HOT, Cause.FAILING):
         return ""
     last = max(job.moved_at_seconds, default=None)
     if last is not None and now - last < COOL_DOWN_SECONDS:
         return f"it was moved {now - last:.0f} s ago; not again within {COOL_DOWN_SECONDS:.0f} s"
-    today = sum(1 for at in job.moved_at_seconds if now - at < DAY_SECONDS)
-    if today >= DAY_MAX:
-        return f"it was moved {today} times within a day"
     within_hour = sum(1 for at in moves_at_seconds if now - at < HOUR_SECONDS)
     most = max(1, int(HOUR_RATIO * jobs_count))
     if within_hour >= most:
