@@ -49,7 +49,7 @@ SUMMARIES = {
     "xid": "Say what an NVIDIA error number means, and what to do.",
     "metrics": "Print the metrics that the agent serves.",
     "diagnostics": "Say what this machine offers, what is missing, and how to get it.",
-    "demo": "See it work: an agent with simulated GPUs, and a live table.",
+    "demo": "Run a local cluster on simulated GPUs and watch a job migrate.",
     "config": "Show the configuration and where each value comes from; change it.",
     "enable-metric-set": "Turn a set of collectors on in the configuration file.",
     "disable-metric-set": "Turn a set of collectors off in the configuration file.",

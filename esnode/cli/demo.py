@@ -1,4 +1,4 @@
-"""`esnode demo`: a real agent with simulated GPUs, put under changing load, in a live table."""
+"""`esnode demo`: real agents on simulated GPUs, as a guided tour or as a live view."""
 
 import json
 import os
@@ -33,19 +33,18 @@ SCENE_SECONDS = 8
 
 
 @click.command()
+@click.option("--keep-running", is_flag=True, help="Keep the cluster up after the default demo.")
 @click.option("--hardware", default="h100x8", metavar="SPEC", help="GPUs, e.g. h100x8, l40sx2.")
 @click.option("--once", is_flag=True, help="Print the settled state once and exit.")
 @click.option("--json", "as_json", is_flag=True, help="With --once: the status document.")
 @click.option("--seconds", type=SECONDS, metavar="TIME", default=None, help="End after this long.")
+@click.option("--nodes", type=click.IntRange(1, 32), default=1, help="Number of agents.")
+@click.option("--racks", type=click.IntRange(1, 32), default=1, help="Number of racks.")
+@click.option("--chaos", is_flag=True, help="Randomly kill or freeze agents, then restore them.")
 @click.option(
-    "--nodes", type=click.IntRange(1, 32), default=1, help="How many agents; they form a cluster."
+    "--budget", metavar="WATTS", help="Per rack, e.g. 9kW. Default: midway between idle and peak."
 )
-@click.option("--racks", type=click.IntRange(1, 32), default=1, help="In how many racks.")
-@click.option("--chaos", is_flag=True, help="Kill or stop an agent now and then; it comes back.")
-@click.option(
-    "--budget", metavar="WATTS", help="Of each rack, e.g. 9kW; else half of what it wants."
-)
-@click.option("--no-budget", is_flag=True, help="A cluster without rack power.")
+@click.option("--no-budget", is_flag=True, help="Run the cluster without a power budget.")
 @click.pass_context
 def demo(
     ctx: click.Context,
@@ -58,25 +57,31 @@ def demo(
     chaos: bool,
     budget: str | None,
     no_budget: bool,
+    keep_running: bool = False,
 ) -> None:
-    """See it work: an agent with simulated GPUs, and a live table; or a whole cluster of them.
+    """Run a local cluster on simulated GPUs and watch a job migrate.
 
-    Starts a real agent on a free port of 127.0.0.1, with simulated GPUs and this machine's real
-    processors, memory, disks and network. Nothing is installed and nothing remains. Ctrl-C ends it.
+    Without options, three agents share a rack power budget and run two jobs. A GPU overheats, and
+    its job migrates. The demo ends after about a minute, with exit code 0 only if the job resumed
+    from its checkpoint and the budget held. It listens on 127.0.0.1 and leaves nothing behind.
 
-    With --nodes, so many agents form a cluster by real invites, over real UDP and TLS, and each
-    rack comes under a power budget. Work moves from node to node, and watts follow it. Beside what
-    the agents say stands what the limits in the machines' own files come to; with one instant over
-    the budget less its margin the demo ends with 1, also under --chaos.
+    The other options start a live view of one agent, or of a cluster with --nodes, until Ctrl-C.
+    A cluster exits with 1 if its power limits ever exceeded the budget less its margin.
 
     \b
     esnode demo
+    esnode demo --keep-running
     esnode demo --hardware h100x4+l40sx2
-    esnode demo --once
     esnode demo --nodes 6 --racks 2 --chaos
     """
     from esnode.drivers.simulated.parts import parse_spec
 
+    view_options = "hardware once as_json seconds nodes racks chaos budget no_budget"
+    is_tour = all(
+        ctx.get_parameter_source(name) is ParameterSource.DEFAULT for name in view_options.split()
+    )
+    if keep_running and not is_tour:
+        fail("--keep-running applies to the default demo; omit the other options", code=EXIT_USAGE)
     spec = hardware.removeprefix("simulated:")
     try:
         parse_spec(spec)
@@ -93,6 +98,11 @@ def demo(
     for number in (signal.SIGTERM, signal.SIGHUP):  # a closed terminal must not leave the agent
         signal.signal(number, _end)
     folder = Path(tempfile.mkdtemp(prefix="esnode-demo-"))
+    if is_tour:
+        from esnode.cli.demo_tour import run_tour
+
+        run_tour(folder, keep_running=keep_running)
+        return
     if is_cluster:
         from esnode.cli.demo_screen import ClusterWish, show_cluster
 

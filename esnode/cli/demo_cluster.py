@@ -87,7 +87,7 @@ class Machine:
             "--enable-ipmi", "false", "--enable-app", "false",
             "--power-rest-watts", str(self.rest_watts), "--jobs-from-peers", "all",
             "--control-thermal", "enforce", "--control-migration", "enforce",
-            "--control-settle", "5s",
+            "--control-settle", "5s", "--checkpoint-free-gib", "0",
         ]  # fmt: skip
         kept = {name: text for name, text in os.environ.items() if not name.startswith("ESNODE_")}
         with (self.folder / "agent.log").open("ab") as output:
@@ -182,12 +182,12 @@ class Demo:
             machine.folder.mkdir(parents=True)
         _enrol(keys, first, seeds=(), may_found=True)
         first.start()
-        tell(f"{first.name} founds cluster demo")
+        tell(f"{first.name} created cluster demo")
         address = self._address_of(first)
         for machine in others:
             _enrol(keys, machine, seeds=(address,), may_found=False)
             machine.start()
-            tell(f"{machine.name} comes to rack {machine.rack} by an invite, to {address}")
+            tell(f"{machine.name} is joining rack {machine.rack} through {address}")
         for number, machine in enumerate(self.machines):
             self._address_of(machine)
             play(machine.folder, SCENES[1 + number % 3][1])

@@ -68,7 +68,7 @@ class Traveller:
         lasts = now - self._since_seconds
         if self._hot is not None and self._hot is not at and lasts >= COOL_SECONDS:
             _cool(self._hot, 1.0)
-            self.events.append(f"the fans of {self._hot.name} turn again")
+            self.events.append(f"the fans of {self._hot.name} are repaired")
             self._hot = None
         elif self._hot is None and lasts >= HEAT_AFTER_SECONDS:
             _cool(at, BAD_COOLING_RATIO)
@@ -78,11 +78,11 @@ class Traveller:
     def _arrive(self, at: Machine, document: dict[str, Any], now: float) -> None:
         epoch = document["epoch"]
         if self._at is None:
-            self.events.append(f"job counter runs at {at.name}")
+            self.events.append(f"job counter is running on {at.name}")
         else:
             first = _first_step(at, self._job)
             self.events.append(
-                f"job counter has left {self._at.name} for {at.name}, and goes on there from step "
+                f"job counter migrated from {self._at.name} to {at.name} and resumed at step "
                 f"{first} as epoch {epoch}"
             )
         self._at, self._since_seconds = at, now

@@ -66,7 +66,7 @@ class Racks:
             wish = _wish(rack, machines, (lowest, highest), self._wanted_watts)
             _sign_genesis(speaks, wish)
             self._budgets_watts[rack] = wish.budget_watts
-            tell(f"rack {rack} is founded with {wish.budget_watts:,} W")
+            tell(f"rack {rack} has a budget of {wish.budget_watts:,} W")
         for rack, machines in self._demo.racks().items():
             for machine in machines:
                 self._wait_protected(rack, machine)
@@ -103,7 +103,7 @@ class Racks:
                 is_busy = (place - self._turn) % len(machines) < (len(machines) + 1) // 2
                 _let_work(machine, is_busy=is_busy)
                 working += [machine.name] if is_busy else []
-        return f"work moves to {', '.join(working)}"
+        return f"load moves to {', '.join(working)}"
 
     def look(self) -> list[RackNow]:
         """Every rack now."""

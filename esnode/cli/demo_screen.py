@@ -133,7 +133,7 @@ def _draw(demo: Demo, racks: Racks | None, screen: Screen, look: Look, events: l
         return
     name, document = seen
     head = (
-        f"esnode demo  {len(demo.machines)} agents on this machine; {name} is asked  "
+        f"esnode demo  {len(demo.machines)} agents on this machine; view from {name}  "
         "(Ctrl-C ends it)"
     )
     looked = [] if racks is None else racks.look()
@@ -166,8 +166,8 @@ def _verdict_text(one: RackNow, look: Look) -> str:
     now = "-" if verdict.now_watts is None else f"{verdict.now_watts:,.0f} W"
     over = look.paint(f"{verdict.over} over", "critical" if verdict.over else "ok")
     return (
-        f"by the machines' own files, limits in force: {now} of {one.budget_watts:,} W; "
-        f"{verdict.instants:,} instants, {over}"
+        f"hardware power limits: {now} of {one.budget_watts:,} W; "
+        f"{verdict.instants:,} checks, {over}"
     )
 
 

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -9,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.agents import REPOSITORY, clean_environment, wait_until
+from tests.agents import REPOSITORY, clean_environment, run_esnode, wait_until
 from tests.programs import dies
 
 pytestmark = pytest.mark.process
@@ -72,3 +73,13 @@ def test_an_agent_that_is_killed_ends_it_in_one_line(tmp_path: Path) -> None:
     assert len(errors.splitlines()) == 1
     assert errors.startswith("esnode: the demo ends early: no agent answers at http://127.0.0.1:")
     assert list(tmp_path.iterdir()) == []
+
+
+def test_the_default_demo_migrates_a_job_off_a_hot_gpu_within_the_budget(tmp_path_factory):
+    folder = tmp_path_factory.mktemp("demo")
+    done = run_esnode(folder, "demo", timeout_seconds=400, TMPDIR=str(folder))
+
+    assert (done.returncode, done.stderr) == (0, ""), done.stdout
+    assert "overheating" in done.stdout
+    assert re.search(r"resumed on n\d at step [1-9]\d+", done.stdout)
+    assert list(folder.iterdir()) == []

@@ -72,14 +72,16 @@ def test_all_views_show_overheating_and_name_the_setting(tmp_path, stack):
 
 
 def test_both_views_count_static_loads_and_a_node_outside_the_budget(tmp_path, stack):
-    rack = PowerRack(tmp_path, stack, (ONE, TWO))
+    rack = PowerRack(tmp_path, stack, (ONE,))
     rack.form()
     file = tmp_path / "rack.toml"
     file.write_text(
         f'rack = "r01"\nbudget = 2000\n[[slots]]\nslot = "u01"\nnode = "{ONE}"\nfloor = 1200\n'
-        '[[slots]]\nslot = "switch"\nfloor = 300\nstatic = true\n'
+        '[[slots]]\nslot = "switch"\nwatts = 300\nstatic = true\n'
     )
     rack.run("power", "genesis", "--file", str(file), "--yes")
+    rack.start(TWO)
+    rack.run("cluster", "join", "--name", TWO, "--token-file", str(tmp_path / "token"), on=TWO)
     wait_for_warnings(rack, "rack-caps-over-budget")
 
     def totals_agree():
