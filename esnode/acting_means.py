@@ -101,7 +101,7 @@ class Acting:
         """Why a feature is not to act now, in one line; empty where it is."""
         if self.trouble:
             return self.trouble
-        mode = self.rules.mode(feature)
+        mode = self.rules.mode(feature) if feature in self.rules.features else Mode.OFF
         if mode is not Mode.ENFORCE:
             return f"control_{feature} is {mode.value}"
         pause = self.rules.pause_of(feature)
