@@ -36,15 +36,39 @@ STANDARD_INPUT = "-"
 @click.command()
 @click.argument("file", required=False, metavar="[FILE]")
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]", type=click.UNPROCESSED)
-@click.option("--name", metavar="NAME", help="Another name than the file's.")
-@click.option("--gpus", type=click.IntRange(0, 16), metavar="N", help="Whole GPUs.")
+@click.option("--name", metavar="NAME", help="Job name; default: the file's, or the program's.")
+@click.option("--gpus", type=click.IntRange(0, 16), metavar="N", help="Number of whole GPUs.")
 @click.option("--priority", type=click.IntRange(0, 9), metavar="0..9", help="9 goes first.")
-@click.option("--preemptible", is_flag=True, help="A job of higher priority may have its place.")
+@click.option(
+    "--preemptible",
+    is_flag=True,
+    help="Allow higher-priority jobs to preempt this job. Without a checkpoint it starts over.",
+)
+@click.option(
+    "--workdir",
+    "--chdir",
+    "workdir",
+    metavar="DIR",
+    help="Run in DIR, with your PATH. Default: the current directory if COMMAND runs a script "
+    "from it, else a private directory.",
+)
+@click.option(
+    "--env",
+    "-e",
+    multiple=True,
+    metavar="NAME[=VALUE]",
+    help="Set an environment variable, or pass on your own. Repeatable.",
+)
+@click.option(
+    "--checkpoint",
+    metavar="DIR",
+    help="The job saves to, and resumes from, this directory below its working directory.",
+)
 @click.option(
     "--wait",
     "is_waiting",
     is_flag=True,
-    help="Until it ends, on whatever node; 0 only if it succeeded.",
+    help="Wait until the job ends; exit 0 only if it succeeded.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print the job's document.")
 @with_socket
@@ -61,11 +85,12 @@ def submit(
     as_json: bool,
     **given: Any,
 ) -> None:
-    """Hand in the job in FILE (YAML or JSON; - is standard input), or a COMMAND after --.
+    """Submit the job in FILE (YAML or JSON; - is standard input), or a COMMAND after --.
 
     \b
       esnode job submit train.yaml
       esnode job submit --gpus 2 --name sweep -- python sweep.py --fast
+      esnode job submit --gpus 1 --checkpoint ckpt --env SEED=7 -- python train.py
     """
     from esnode.workloads.spec_reading import spec_notes
 
@@ -147,8 +172,9 @@ def _after_dashes(file: str | None, command: tuple[str, ...]) -> tuple[str, ...]
 
 
 def _spec_of_command(words: tuple[str, ...], given: dict[str, Any]) -> "JobSpec":
-    name = given["name"] or Path(words[0]).name.lower()
-    return _built({"name": name, "command": list(words)}, {**given, "name": None}, "command line")
+    from esnode.cli.job_options import command_document
+
+    return _built(command_document(words, given), given, "command line")
 
 
 def _spec_of_file(file: str | None, given: dict[str, Any]) -> "JobSpec":
@@ -164,16 +190,10 @@ def _spec_of_file(file: str | None, given: dict[str, Any]) -> "JobSpec":
 
 
 def _built(document: dict[str, Any], given: dict[str, Any], where: str) -> "JobSpec":
+    from esnode.cli.job_options import apply_options
     from esnode.workloads.spec_reading import SpecRefused, spec_of
 
-    if given["name"]:
-        document["name"] = given["name"]
-    if given["gpus"] is not None:
-        document.setdefault("devices", {})["gpu"] = given["gpus"]
-    if given["priority"] is not None:
-        document["priority"] = given["priority"]
-    if given["preemptible"]:
-        document["preemptible"] = True
+    apply_options(document, given)
     try:
         return spec_of(document)
     except SpecRefused as refused:

@@ -33,7 +33,7 @@ from esnode.workloads.machine import (
     need_of,
     oldest_age_seconds,
 )
-from esnode.workloads.room_making import room_of, with_yields
+from esnode.workloads.room_making import room_of, why_not_preempted, with_yields
 
 PREEMPTIONS_KEPT = 200
 
@@ -97,6 +97,8 @@ class LocalPlacer:
         rooms: list[RoomMaking | None] = []
         self._latest = ready, decisions
         age_seconds = oldest_age_seconds(snapshot)
+        priorities = {need.job: need.priority for need in ready}
+        why_off = why_not if why_not.endswith("off") else ""
         for decision in decisions:
             job_id = JobId(decision.job)
             match decision:
@@ -104,11 +106,13 @@ class LocalPlacer:
                     self._room_for.pop(job_id, None)
                     starts.append(self._chosen(decision, machine, snapshot))
                 case NoPlace():
-                    waits[job_id] = decision.lines
+                    waits[job_id] = decision.lines + why_not_preempted(
+                        priorities[job_id], machine, book, history, self.policy, now, why_off
+                    )
                 case Preempt():
                     rooms.append(room_of(decision, book, age_seconds=age_seconds))
                     waits[job_id] = decision.lines
-        if not may_ask and not why_not.endswith("off"):
+        if not may_ask and not why_off:
             rooms += [
                 room_of(one, book, age_seconds=age_seconds)
                 for one in decide(ready, [machine], history, now, policy=self.policy)

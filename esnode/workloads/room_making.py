@@ -61,6 +61,34 @@ def shown(job: Job | None, job_id: str = "") -> str:
     return job_id if job is None else f"{job.name} ({job.id[-8:]})"
 
 
+def why_not_preempted(
+    priority: int,
+    machine: MachinePlace,
+    book: Book,
+    history: History,
+    policy: Policy,
+    now: float,
+    why_off: str,
+) -> tuple[str, ...]:
+    """Explain why preemptible jobs of lower priority keep running while a job waits."""
+    lines = []
+    for running in machine.running:
+        if not running.is_preemptible or running.is_stopping or running.priority >= priority:
+            continue
+        if history.is_immune(running, policy, now):
+            why = "it was preempted recently"
+        elif not may_make_room(running, history, policy, now):
+            why = "it has neither `checkpoint.class: app` nor `idempotent: true`"
+        elif not history.remaining_count(machine.node, policy, now):
+            why = f"the limit of {policy.preemptions_per_hour} preemptions per hour is reached"
+        elif why_off:
+            why = why_off
+        else:
+            continue
+        lines.append(f"{shown(book.get(JobId(running.job)), running.job)} is not preempted: {why}")
+    return tuple(lines[:3])
+
+
 def with_yields(
     machine: MachinePlace, history: History, policy: Policy, now: float
 ) -> MachinePlace:

@@ -5,18 +5,59 @@ looked for are the files that its command names and that are there at its presen
 must not know who asks, nor how an answer travels.
 """
 
+import contextlib
 import os
+import re
+import shlex
 import shutil
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
 
 from esnode.workloads.launch import PATH
 from esnode.workloads.spec import JobSpec
 
 PATHS_MAX = 32
+_SHELLS = ("sh", "bash", "dash", "zsh")
+_BEFORE_A_SCRIPT = (*_SHELLS, "python", "python3", "source", "exec", "&&", ";")
+_SCRIPT_SUFFIXES = (".py", ".sh", ".bash", ".sbatch", ".slurm", ".R", ".jl", ".js", ".pl", ".ipynb")
+_OWN_FILES = ("cd", "pushd", "cp", "ln", "git", "tar", "unzip", "curl", "wget", "rsync", "tee", ">")
+"""After one of these words, a shell command finds or fetches its scripts by itself."""
+
+
+def local_scripts(command: Sequence[str], folder: str) -> list[str]:
+    """Return the scripts in a folder that a command runs by a relative name."""
+    names = (name for name in _script_names(command) if not name.startswith("/"))
+    paths = (os.path.join(folder, name) for name in names)
+    return [os.path.normpath(path) for path in paths if os.path.isfile(path)]
+
+
+def _script_names(command: Sequence[str]) -> Iterator[str]:
+    if command and "/" in command[0]:
+        yield command[0]
+    for before, word in pairwise(command):
+        if before in _OWN_FILES:
+            return
+        if before == "-m":
+            module = word.replace(".", "/")
+            yield from (f"{module}.py", f"{module}/__main__.py")
+        elif re.fullmatch("-[a-z]*c", before) and os.path.basename(command[0]) in _SHELLS:
+            lexer = shlex.shlex(word, posix=True, punctuation_chars=True)
+            lexer.whitespace_split = True
+            with contextlib.suppress(ValueError):  # unbalanced quotes: the shell will report them
+                yield from _script_names(list(lexer))
+        elif word.endswith(_SCRIPT_SUFFIXES) or os.path.basename(before) in _BEFORE_A_SCRIPT:
+            yield word
 
 
 def named_paths(spec: JobSpec) -> tuple[str, ...]:
     """Files and folders from the root on that the command names, and that this machine has."""
-    named = [spec.workdir] if spec.workdir else []
+    named = []
+    if spec.workdir:
+        named = [spec.workdir, *local_scripts(spec.command, spec.workdir)]
+        # Without the caller's virtual environment, another node would run another Python.
+        program = shutil.which(spec.command[0], path=dict(spec.environment).get("PATH", PATH))
+        if program and program.startswith("/") and os.path.dirname(program) not in PATH.split(":"):
+            named.append(program)
     for word in spec.command:
         path = word.partition("=")[2] if word.startswith("--") else word
         if path.startswith("/"):
@@ -33,5 +74,5 @@ def why_not_runnable(spec: JobSpec, paths: tuple[str, ...]) -> str:
     program = spec.command[0]
     where = dict(spec.environment).get("PATH", PATH)
     if "/" not in program and shutil.which(program, path=where) is None:
-        return f"there is no program {program} there"
+        return "the job's program is not on its PATH there"  # public: must not quote the command
     return ""

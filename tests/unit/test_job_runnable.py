@@ -29,6 +29,6 @@ def test_a_machine_without_the_program_or_a_file_says_what_is_missing(tmp_path: 
     assert why_not_runnable(spec("sh", missing), ()) == ""
     assert why_not_runnable(spec("sh", missing), (missing,)) == f"there is no {missing} there"
     assert why_not_runnable(spec("no-such-program"), ()) == (
-        "there is no program no-such-program there"
+        "the job's program is not on its PATH there"
     )
     assert why_not_runnable(spec("mine", environment={"PATH": str(tmp_path)}), ()) != ""
