@@ -13,6 +13,7 @@ nav:
   - Clusters: operating/cluster.md
   - Rack power: operating/power.md
   - Jobs: operating/jobs.md
+  - Checkpoints: operating/checkpoints.md
   - Jobs that move: operating/moving.md
   - What a node does by itself: operating/control.md
   - Simulated machines: operating/simulated.md

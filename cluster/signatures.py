@@ -39,6 +39,7 @@ class Purpose(Enum):
     STATEMENT = b"esnode statement 1\x00"
     POWER_STATEMENT = b"esnode power-statement 1\x00"
     RUN_RIGHT = b"esnode run-right 1\x00"
+    JOB_REQUEST = b"esnode job-request 1\x00"
 
     def wrap(self, payload: bytes) -> bytes:
         """What is really signed."""

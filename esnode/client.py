@@ -23,6 +23,8 @@ from esnode.collectors.app_deadline import DeadlineTransport
 from esnode.config.values import BadValue, parse_url, without_credentials
 
 TIMEOUT_SECONDS = 5.0
+FORWARD_PATH = "/v1/control/jobs/forward"
+FORWARD_SECONDS = 65.0
 STREAM_SILENT_SECONDS = 40.0
 """An agent's streams say something at least every 15 s."""
 _SOCKET_PATH_BYTES_MAX = 107
@@ -62,6 +64,8 @@ class Door:
     """The unix socket to go through; the URL's host is then only a word in a header."""
     start: str = "esnode agent"
     """What to type so that an agent answers there."""
+    wrap: Callable[[str, Mapping[str, object] | None], Mapping[str, object]] | None = None
+    """Set to reach another node through this agent: builds the forwarded request."""
 
     @property
     def shown(self) -> str:
@@ -127,7 +131,10 @@ def ask(
         AgentForbids: the caller may not.
         AgentRefused: an answer other than 200, or of another program.
     """
-    with _one_line_errors(door, timeout_seconds, is_order=order is not None):
+    is_order = order is not None
+    if door.wrap is not None:
+        path, order, timeout_seconds = FORWARD_PATH, door.wrap(path, order), FORWARD_SECONDS
+    with _one_line_errors(door, timeout_seconds, is_order=is_order):
         response = _send(
             door, "GET" if order is None else "POST", path,
             order=order, timeout_seconds=timeout_seconds,
@@ -295,6 +302,8 @@ def _check_answer(door: Door, path: str, response: httpx.Response) -> None:
         line = "".join(c if c.isprintable() else " " for c in line)[:_LINE_CHARACTERS_MAX]
         if not code:  # as the routes of the agent alone answer
             line = f"{door.shown}{path} answered {status}: {line}"
+    if code == "node-unreachable":
+        raise AgentUnreachable(line)
     kind = AgentForbids if status in (401, 403) else AgentRefused
     raise kind(line, status=status, code=code)
 

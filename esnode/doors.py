@@ -6,23 +6,25 @@ collected, nor when.
 
 import socket
 from collections.abc import Sequence
+from dataclasses import dataclass, field
 
 import structlog
 import trio
 
-from cluster.structs import dataclass
 from esnode import __version__
 from esnode.acting_means import Acting
 from esnode.api.certificate import Certificate, TlsUnusable
 from esnode.api.control import make_control_app
 from esnode.api.door import door_of
 from esnode.api.events import add_event_orders, add_event_views
+from esnode.api.forwarding import add_forwarding_routes, serve_peers
 from esnode.api.front import with_metrics
 from esnode.api.gpus import add_gpu_orders
 from esnode.api.moves import add_move_orders, add_move_views
 from esnode.api.read import make_app
 from esnode.api.rules import add_rules_orders, add_rules_view
 from esnode.api.server import CONTROL_PLACES_MAX, Server
+from esnode.api.web import App
 from esnode.board import Board
 from esnode.cluster_view import ClusterView
 from esnode.config import Config
@@ -35,6 +37,7 @@ from esnode.control_socket import (
 )
 from esnode.event_watch import EventWatch
 from esnode.listener import ListenError
+from esnode.moving.forwarding import ForwardedRequests
 from esnode.moving.moves import Moves
 from esnode.peering import Peering
 from esnode.powering.driver import Powering
@@ -62,6 +65,20 @@ class Doors:
     moves: Moves
     events: EventWatch
     releasing: Releasing
+    _control_app: App = field(init=False)
+    _forwarded: ForwardedRequests = field(init=False)
+
+    def __post_init__(self) -> None:
+        app = make_control_app(self.peering, ClusterView(self.peering), self.power, self.work)
+        add_rules_view(app, self.acting)
+        add_rules_orders(app, self.acting)
+        add_move_views(app, self.moves, self.work)
+        add_move_orders(app, self.moves, self.work)
+        add_gpu_orders(app, self.releasing)
+        add_event_orders(app, self.events)
+        add_forwarding_routes(app, self.moves, self.acting.folder)
+        self._control_app = app
+        self._forwarded = serve_peers(app, self.moves, self.peering)
 
     def make_server(self, config: Config) -> Server:
         """The server for everybody.
@@ -97,18 +114,15 @@ class Doors:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(report_started)
             opened = await _control_socket(state, attempted)
-        app = make_control_app(self.peering, ClusterView(self.peering), self.power, self.work)
-        add_rules_view(app, self.acting)
-        add_rules_orders(app, self.acting)
-        add_move_views(app, self.moves, self.work)
-        add_move_orders(app, self.moves, self.work)
-        add_gpu_orders(app, self.releasing)
-        add_event_orders(app, self.events)
-        server = Server(app, places=CONTROL_PLACES_MAX, is_allowed=is_allowed, caller_of=caller_of)
+        server = Server(
+            self._control_app, places=CONTROL_PLACES_MAX, is_allowed=is_allowed, caller_of=caller_of
+        )
         try:
             if ready is not None:
                 await ready.wait()
-            await server.run([opened])
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._forwarded.run)
+                await server.run([opened])
         finally:
             close_control_socket(opened, state.path)
 

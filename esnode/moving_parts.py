@@ -107,6 +107,7 @@ def make_moves(
     placer.refusals = partial(_excluded_gpus, plight, acting)
     placer.why_held_back = moves.why_held_back
     placer.pace_elsewhere = seeker.pace_elsewhere
+    work.means.power_shortfall = plight.power_shortfall
     work.means.lay_out = luggage.lay_out
     peering.more_answers |= _answers(answering, standing, replacer, staying, listing)
     peering.more_answers |= {QUESTION: serving.answer}

@@ -56,18 +56,20 @@ class Plight:
 
     def _short_line(self) -> str:
         """What its work wants and it may not draw; empty where it has enough, or nobody knows."""
+        shortfall = self.power_shortfall()
+        return "" if shortfall is None else "power-capped: demand {} W, cap {} W".format(*shortfall)
+
+    def power_shortfall(self) -> tuple[int, int] | None:
+        """Return the node's demand and cap in watts, if the cap is well below the demand."""
         governed = self.power.governed
         if governed is None:
-            return ""
+            return None
         view = governed.power.view(self.power.means.clock())
-        wanted, had = view.wants.demand_watts, view.actuator.in_force_watts
-        if had is None or governed.floor_watts + wanted <= 0:
-            return ""
-        missing = wanted - had
-        if missing <= SHORT_RATIO * (governed.floor_watts + wanted):
-            return ""
-        floor = governed.floor_watts
-        return f"its work wants {floor + wanted} W, and the node may draw {floor + had} W"
+        if view.actuator.in_force_watts is None:
+            return None
+        demand = governed.floor_watts + view.wants.demand_watts
+        cap = governed.floor_watts + view.actuator.in_force_watts
+        return (demand, cap) if demand - cap > SHORT_RATIO * demand > 0 else None
 
     def _failing(self) -> dict[str, str]:
         """GPUs that need a reset, a reboot or a repair: by their readings, or as was reported."""

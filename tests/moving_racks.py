@@ -51,7 +51,7 @@ class MovingRack(PowerRack):
             stack.callback(end_all, self.state_dir(name))
 
     def flags_of(self, name: str) -> tuple[str, ...]:
-        return (*super().flags_of(name), f"--cluster-bind=127.0.0.1:{self._ports[name]}")
+        return (*super().flags_of(name), f"--cluster-bind=127.0.0.1:{self._ports.get(name, 0)}")
 
     def start(self, name: str, **more: object) -> AgentProcess:
         return super().start(name, **{"within": FAULTY} | more)

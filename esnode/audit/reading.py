@@ -3,7 +3,8 @@
 Its own file because it works on the files alone, with the agent down. It must not write.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from cluster.structs import dataclass
@@ -55,6 +56,24 @@ def read_entries(folder: Path) -> Iterator[Entry]:
             fields = read_line(line)
             if fields is not None:
                 yield Entry(file=path.name, line_number=line_number, fields=fields)
+
+
+def entries_about(folder: Path, subjects: Sequence[str], count: int) -> list[Entry]:
+    """Return the latest entries about any of the subjects, with the results of those actions.
+
+    Raises:
+        OSError: a file cannot be read.
+    """
+
+    def matches(entry: Entry) -> bool:
+        return any(is_about(entry, subject) for subject in subjects)
+
+    # Two passes, so that the whole log is never in memory.
+    actions = {entry.text("id") for entry in read_entries(folder) if matches(entry)} - {""}
+    found = (
+        entry for entry in read_entries(folder) if matches(entry) or entry.text("id") in actions
+    )
+    return list(deque(found, maxlen=count))
 
 
 def verify(folder: Path) -> Verified:

@@ -14,6 +14,7 @@ COMMANDS = {
     "logs": "esnode.cli.job_logs:logs",
     "stop": "esnode.cli.job_stop:stop",
     "cancel": "esnode.cli.job_stop:cancel",
+    "resume": "esnode.cli.job_stop:resume",
     "output": "esnode.cli.job_output:output",
     "where": "esnode.cli.job_reclaim:where",
     "reclaim": "esnode.cli.job_reclaim:reclaim",
@@ -21,28 +22,28 @@ COMMANDS = {
 """Where each command lives."""
 
 SUMMARIES = {
-    "submit": "Hand in a job; it is kept from the moment of the answer on.",
-    "lint": "Check a job's file, and say what it leaves to defaults.",
+    "submit": "Submit a job. It is persisted before the command returns.",
+    "lint": "Validate job files and show their defaults.",
     "list": "List the jobs of this node.",
-    "show": "Show one job with everything that is known of it.",
-    "explain": "Say why a job waits, or why it is where it is.",
-    "top": "Watch the jobs that run: processor, memory, watts, tokens.",
-    "logs": "Print what a job has written.",
-    "stop": "Have a job end in good order: drained, saved, then stopped.",
-    "cancel": "Have a job end for good, without saving.",
-    "output": "Within a job: write results that an old copy of it cannot touch.",
-    "where": "Ask every node of the cluster what it knows of a job.",
-    "reclaim": "Take back a job whose node is off for good.",
+    "show": "Show a job's state, resource use and spec.",
+    "explain": "Explain a job's placement, or why it is waiting.",
+    "top": "Watch CPU, memory, power and tokens of running jobs.",
+    "logs": "Print a job's output from all attempts.",
+    "stop": "Drain, checkpoint and stop jobs.",
+    "cancel": "End jobs permanently, without a checkpoint.",
+    "resume": "Queue stopped or failed jobs again.",
+    "output": "Inside a job: write results, fenced against stale copies.",
+    "where": "Show a job's state on every node.",
+    "reclaim": "Recover a job from a node that is powered off.",
 }
 
 
 @click.group(cls=LazyCommands, places=COMMANDS, summaries=SUMMARIES)
 def job() -> None:
-    """Run work on this machine's GPUs, and follow it.
+    """Submit and operate jobs.
 
-    A job is a file of a few lines. It waits until its GPUs and their least power can be had, runs
-    as whoever handed it in, in a group of processes of its own, and outlives a restart of the
-    agent. It is never run twice at once.
+    A job waits until its GPUs and their minimum power are available, runs as the submitting user,
+    and survives restarts of the agent. Commands that take a JOB work from any node.
 
     \b
     The smallest file:

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli.cluster_places import control_door, tells_errors_in_one_line, with_socket
+from esnode.cli.cluster_places import tells_errors_in_one_line
 from esnode.cli.gpu_names import named_gpus
 from esnode.cli.job_places import places_table, term_value
-from esnode.cli.job_speaker import PATH, fetch_job, find_job
+from esnode.cli.job_routing import locate_job, with_routing
+from esnode.cli.job_speaker import PATH, fetch_job
 from esnode.cli.job_trace import fetch_trace
 from esnode.cli.text import duration, say, table
 
@@ -35,7 +36,7 @@ LIVE = ("running", "stopping")
 @click.command()
 @click.argument("job")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
-@with_socket
+@with_routing
 @click.pass_context
 @tells_errors_in_one_line
 def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool) -> None:
@@ -46,12 +47,16 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
     \b
       esnode job explain ticker
     """
-    door = control_door(ctx, socket_path)
-    document = fetch_job(door, find_job(door, job))
+    located = locate_job(ctx, socket_path, job)
+    door = located.owner.door
+    document = {**fetch_job(door, located.id), "node_name": located.owner.name or None}
     if document["phase"] == "gone" and document["to_node"]:
         document["to_node"] = fetch_trace(door, document["id"])["node_name"]
     explained = _explained(door, document)
     places = _places(door, document)
+    for node in located.nodes[:-1]:
+        if not node.is_remote:  # the node that placed the job knows why
+            places = places or _places(node.door, document)
     decisions, indices = _decisions(door, document["id"])
     if as_json:
         say(json.dumps({**explained, "job": document, "places": places, "decisions": decisions}))
@@ -60,8 +65,17 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
     meant = [one for one in decisions if one["ticket"] or document["phase"] in HELD]
     told = dict.fromkeys(named_gpus(_decided(one, document["id"]), indices) for one in meant)
     found = _found(places)
-    for line in (*_story(document), *_placing(document, explained), *found, *told):
+    power = [f"  {power_cap_line(explained['power_cap'])}"] if explained.get("power_cap") else []
+    for line in (*_story(document), *power, *_placing(document, explained), *found, *told):
         say(line)
+
+
+def power_cap_line(cap: dict[str, int]) -> str:
+    """Describe the power shortfall of a job's node."""
+    return (
+        f"Power-capped by the rack budget: the node's cap is {cap['cap_watts']:,} W, its demand "
+        f"{cap['demand_watts']:,} W ({cap['missing_watts']:,} W short). See `esnode power status`."
+    )
 
 
 def _explained(door: "Door", document: dict[str, Any]) -> dict[str, Any]:
@@ -112,7 +126,8 @@ def _story(document: dict[str, Any]) -> list[str]:
     elif document["phase"] == "ended":
         lines = [f"{name} has ended: {document['state']}."]
     else:
-        lines = [f"{name} is {document['state']}."]
+        on = f" on {document['node_name']}" if document.get("node_name") else ""
+        lines = [f"{name} is {document['state']}{on}."]
     if document["phase"] == "queued" and not document["waits"]:
         lines.append("It is looked at within a second.")
     lines += [f"  waits: {line}" for line in document["waits"]]

@@ -1,29 +1,42 @@
-"""``esnode job logs``."""
+"""``esnode job logs``: the output of all attempts of a job, merged from the nodes that ran it."""
 
 import sys
 import time
-from typing import TYPE_CHECKING, Any
+from collections.abc import Sequence
+from typing import Any
 from urllib.parse import quote
 
 import click
 
-from esnode.cli.cluster_places import control_door, note, tells_errors_in_one_line, with_socket
+from esnode.cli.cluster_places import note, tells_errors_in_one_line
 from esnode.cli.interrupts import until_interrupted
-from esnode.cli.job_speaker import PATH, find_job
+from esnode.cli.job_routing import JobNode, locate_job, with_routing
+from esnode.cli.job_speaker import PATH
 from esnode.cli.job_trace import fetch_trace, there
-from esnode.cli.text import say
-
-if TYPE_CHECKING:
-    from esnode.client import Door
+from esnode.workloads.output import split_epochs
 
 SCHEMA = "esnode.job_logs/"
 FOLLOW_SECONDS = 0.3
 TAIL_BYTES = 64 * 1024
+_EVERYTHING = 10**17
+
+
+def _line_count(ctx: click.Context, option: click.Parameter, text: str | None) -> int | None:
+    if text is None:
+        return None
+    if text.lower() == "all":
+        return _EVERYTHING
+    if not text.isdecimal() or len(text) > 17:
+        raise click.BadParameter(f"{text!r} is neither a number of lines nor 'all'")
+    return int(text)
 
 
 @click.command()
 @click.argument("job")
-@click.option("-f", "--follow", "is_following", is_flag=True, help="Go on until the job ends.")
+@click.option("-f", "--follow", "is_following", is_flag=True, help="Follow until the job ends.")
+@click.option(
+    "--tail", "tail_lines", metavar="N|all", callback=_line_count, help="Print the last N lines."
+)
 @click.option(
     "-n",
     "--bytes",
@@ -31,51 +44,109 @@ TAIL_BYTES = 64 * 1024
     type=click.IntRange(0),
     default=TAIL_BYTES,
     show_default=True,
-    help="How much of its end.",
+    help="Print the last N bytes, unless --tail is given.",
 )
-@with_socket
+@with_routing
 @click.pass_context
 @tells_errors_in_one_line
 def logs(
-    ctx: click.Context, job: str, tail_bytes: int, socket_path: str | None, *, is_following: bool
+    ctx: click.Context,
+    job: str,
+    tail_bytes: int,
+    socket_path: str | None,
+    *,
+    is_following: bool,
+    tail_lines: int | None = None,
 ) -> None:
-    """Print what JOB has written, standard output and standard error together.
+    """Print the stdout and stderr of JOB, from all attempts on all nodes.
 
     \b
-      esnode job logs ticker --follow
+      esnode job logs train --tail 20 --follow
+      esnode job logs train --tail all > train.log
 
-    Output is kept in files of limited size; what has been rotated away is gone, and said to be.
+    Each node keeps `logs.files` files of `logs.size`; older output is deleted.
     """
-    door = control_door(ctx, socket_path)
-    job_id = find_job(door, job)
+    found = locate_job(ctx, socket_path, job, with_history=True)
+    reader = _Reader(found.id)
     with until_interrupted():
-        _follow(door, job_id, tail_bytes, is_following=is_following)
-
-
-def _follow(door: "Door", job_id: str, tail_bytes: int, *, is_following: bool) -> None:
-    piece = _fetch(door, job_id, f"tail={tail_bytes}")
-    _print(piece)
-    while piece["is_more"] or (is_following and piece["is_live"]):
-        if not piece["is_more"]:
+        if tail_lines is None:
+            data = reader.read(found.nodes, tail_bytes).encode()
+            if len(data) >= tail_bytes == TAIL_BYTES:
+                note("note: showing the last 64 KiB; `--tail all` prints everything")
+            _print(data[max(0, len(data) - tail_bytes) :].decode(errors="replace"))
+        else:
+            _print(reader.last_lines(found.nodes, tail_lines))
+        if found.unreachable and found.owner.record["epoch"] > 1:
+            note(f"note: output may be missing from {found.unreachable}")
+        while is_following and reader.last.get("phase") != "ended":
             time.sleep(FOLLOW_SECONDS)
-        query = f"cursor={quote(piece['cursor'])}" if piece["cursor"] else f"tail={tail_bytes}"
-        piece = _fetch(door, job_id, query)
-        _print(piece)
-    if piece.get("phase") == "gone" and piece["to_node"]:
-        command = f"esnode job logs {'-f ' * is_following}{job_id}"
-        note(f"it {there(fetch_trace(door, job_id), command)}; each node has what it wrote there")
-    elif piece.get("phase") == "queued" and not piece["cursor"]:
-        note("it waits, and has written nothing yet")
+            if reader.last["is_live"]:
+                _print(reader.read([found.owner]))
+                continue
+            before, found = found, locate_job(ctx, socket_path, found.id, with_history=True)
+            _print(reader.read(found.nodes))
+            if found.owner.record == before.owner.record and found.owner.record["phase"] == "gone":
+                break  # no other node knows the job
+        if reader.last.get("phase") == "gone" and reader.last["to_node"]:
+            where = there(fetch_trace(found.owner.door, found.id), f"esnode job logs {found.id}")
+            note(f"it {where}; each node has what it wrote there")
+        elif reader.last.get("phase") == "queued" and not any(reader.cursors.values()):
+            note("The job is queued and has no output yet.")
 
 
-def _fetch(door: "Door", job_id: str, query: str) -> dict[str, Any]:
-    from esnode.client import ask
+class _Reader:
+    """Reads a job's log from several nodes, and remembers how far it has read on each."""
 
-    return ask(door, f"{PATH}/{job_id}/logs?{query}", schema=SCHEMA)
+    def __init__(self, job_id: str) -> None:
+        self._path = f"{PATH}/{job_id}/logs"
+        self.cursors: dict[str, str] = {}
+        self.last: dict[str, Any] = {}
+        """The latest response, which is the owner's."""
+
+    def read(self, nodes: Sequence[JobNode], tail_bytes: int = _EVERYTHING) -> str:
+        """Return unread output in the order written. Only the owner (last node) must respond."""
+        from esnode.client import AgentRefused, AgentUnreachable
+
+        sections = []
+        for node in nodes:
+            try:
+                sections += self._read_node(node, tail_bytes)
+            except (AgentRefused, AgentUnreachable) as error:
+                if node is nodes[-1]:
+                    raise
+                note(f"note: output from {node.name} is missing: {error}")
+        return "".join(text for _, text in sorted(sections, key=lambda section: section[0]))
+
+    def last_lines(self, nodes: Sequence[JobNode], count: int) -> str:
+        """Return the last lines, reading a larger window until it holds enough of them."""
+        window = min(_EVERYTHING, TAIL_BYTES + 100 * count)
+        while True:
+            self.cursors.clear()
+            data = self.read(nodes, window).encode()
+            # Further back, one node's window may end before another node's begins.
+            reliable = data[-(window // 2) :]
+            lines = reliable.splitlines(keepends=True)
+            if len(lines) > count or reliable == data:
+                return b"".join(lines[max(0, len(lines) - count) :]).decode()
+            window *= 8
+
+    def _read_node(self, node: JobNode, tail_bytes: int) -> list[tuple[int, str]]:
+        from esnode.client import ask
+
+        key = node.record["node"] if node.is_remote else "local"
+        texts = []
+        while True:
+            cursor = self.cursors.get(key)
+            query = f"cursor={quote(cursor)}" if cursor else f"tail={tail_bytes}"
+            self.last = ask(node.door, f"{self._path}?{query}", schema=SCHEMA)
+            self.cursors[key] = self.last["cursor"]
+            texts.append(self.last["text"])
+            if self.last["has_gap"]:  # the job writes faster than its log is read
+                note("--- some output is gone: it was rotated away ---")
+            if self.last["has_gap"] or not self.last["is_more"]:
+                return split_epochs("".join(texts), self.last.get("epoch", 0))
 
 
-def _print(piece: dict[str, Any]) -> None:
-    if piece["has_gap"]:
-        say("--- some output is gone: it was rotated away ---", err=True)
-    sys.stdout.write(piece["text"])
+def _print(text: str) -> None:
+    sys.stdout.write(text)
     sys.stdout.flush()

@@ -14,13 +14,12 @@ import click
 from esnode.cli.cluster_operator import speaker, tell, with_orders
 from esnode.cli.cluster_places import (
     ask_first,
-    control_door,
     note,
     tells_errors_in_one_line,
-    with_socket,
     with_yes,
 )
 from esnode.cli.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.job_routing import locate_job, with_routing
 from esnode.cli.job_speaker import PATH, fetch_job, find_job
 from esnode.cli.job_trace import TIMEOUT_SECONDS
 from esnode.cli.text import UNKNOWN, say, table
@@ -36,26 +35,28 @@ HAVING = ("queued", "running", "stopping", "handed")
 @click.command()
 @click.argument("job")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
-@with_socket
+@with_routing
 @click.pass_context
 @tells_errors_in_one_line
 def where(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool) -> None:
-    """Ask every node of the cluster what it knows of JOB, which this node has or had.
+    """Show the state of JOB on every node of the cluster.
 
     \b
       esnode job where ticker
     """
     from esnode.client import ask
 
-    door = control_door(ctx, socket_path)
-    job_id = find_job(door, job)
-    document = ask(
-        door, f"{PATH}/{job_id}/whereabouts", schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS
-    )
+    found = locate_job(ctx, socket_path, job)
+    # Any node that knows the job can query the others, also while the owner is down.
+    reachable = [node for node in found.nodes if not node.record.get("is_unreachable")]
+    node = next((node for node in reachable if not node.is_remote), reachable[-1])
+    path = f"{PATH}/{found.id}/whereabouts"
+    document = ask(node.door, path, schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS)
     if as_json:
         say(json.dumps(document))
         return
-    own = ("this node", document["phase"], str(document["epoch"]), document["to_name"] or "")
+    moved = f"migrated to {document['to_name']}" if document["to_name"] else ""
+    own = (node.name or "this node", document["phase"], str(document["epoch"]), moved)
     rows = [own, *map(_row, document["others"])]
     say(table(("NODE", "STATE", "EPOCH", "WHY"), rows, right=(2,)))
 

@@ -3,7 +3,7 @@
 Its own file because people name jobs by few letters. It must not know what is done with them.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from esnode.cli.context import EXIT_DEGRADED, EXIT_UNREACHABLE, EXIT_USAGE, fail
@@ -50,27 +50,30 @@ def fetch_jobs(door: "Door") -> dict[str, Any]:
         raise
 
 
+def matching_jobs(jobs: Sequence[dict[str, Any]], text: str) -> list[dict[str, Any]]:
+    """Return the jobs that a name, an id or part of an id most likely refers to."""
+    text = text.lower()
+    for matches in _MEANINGS:
+        if found := [job for job in jobs if matches(job, text, text)]:
+            # Ids begin with their time: of ended jobs with one name, the latest is meant.
+            return [max(found, key=lambda job: job["id"])] if matches is _is_over else found
+    return []
+
+
+def only_job(text: str, ids: Sequence[str]) -> str:
+    """Return the single id that matched; exit with an error if several did."""
+    if len(ids) > 1:
+        shown = ", ".join(ids[:5])
+        fail(f"{text!r} names {len(ids)} jobs: {shown}; give more of the id", code=EXIT_USAGE)
+    return ids[0]
+
+
 def find_job(door: "Door", word: str) -> str:
-    """The id of the job that a word means; ends where it means none, or several."""
-    wanted = word.lower()
-    jobs = fetch_jobs(door)["jobs"]
-    found: list[str] = []
-    for is_it in _MEANINGS:
-        found = [str(one["id"]) for one in jobs if is_it(one, word, wanted)]
-        if found:
-            if is_it is _is_over:
-                found = [max(found)]  # ids begin with their time: the latest run of that name
-            break
+    """Return the id of a job that this node has or had; exit unless exactly one matches."""
+    found = matching_jobs(fetch_jobs(door)["jobs"], word)
     if not found:
-        lost = (
-            f"no job {word!r} on this node; `esnode job list --all` shows all, `esnode cluster "
-            "jobs` those of other nodes"
-        )
-        fail(lost, code=EXIT_DEGRADED)
-    if len(found) > 1:
-        shown = ", ".join(found[:5])
-        fail(f"{word!r} names {len(found)} jobs: {shown}; give more of the id", code=EXIT_USAGE)
-    return found[0]
+        fail(f"no job {word!r} on this node; see `esnode job list --all`", code=EXIT_DEGRADED)
+    return only_job(word, [job["id"] for job in found])
 
 
 def fetch_job(door: "Door", job_id: str) -> dict[str, Any]:

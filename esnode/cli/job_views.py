@@ -13,9 +13,10 @@ import click
 from esnode.cli.cluster_places import control_door, note, tells_errors_in_one_line, with_socket
 from esnode.cli.cluster_text import cut
 from esnode.cli.interrupts import until_interrupted
-from esnode.cli.job_speaker import LIVE_STATES, fetch_job, fetch_jobs, find_job
+from esnode.cli.job_routing import locate_job, with_routing
+from esnode.cli.job_speaker import LIVE_STATES, fetch_job, fetch_jobs
 from esnode.cli.job_trace import fetch_trace, there
-from esnode.cli.text import UNKNOWN, duration, number, say, say_afresh, size, table
+from esnode.cli.text import UNKNOWN, duration, number, one_line, say, say_afresh, size, table
 from esnode.clock import unix_seconds
 
 if TYPE_CHECKING:
@@ -67,22 +68,27 @@ def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_j
 @click.command()
 @click.argument("job")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
-@with_socket
+@with_routing
 @click.pass_context
 @tells_errors_in_one_line
 def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool) -> None:
-    """Show everything that is known of JOB.
+    """Show the state, resource use and spec of JOB, on any node.
 
     \b
       esnode job show ticker
     """
-    door = control_door(ctx, socket_path)
-    document = fetch_job(door, find_job(door, job))
+    found = locate_job(ctx, socket_path, job, with_history=True)
+    door = found.owner.door
+    document = {**fetch_job(door, found.id), "node_name": found.owner.name or None}
+    # Each node records the losses of its own attempts.
+    records = [*(node.record for node in found.nodes), document]
+    latest = max(records, key=lambda record: record.get("progress_lost_at") or "")
+    document |= {key: latest.get(key) for key in ("progress_lost", "progress_lost_at")}
     if as_json:
         say(json.dumps(document))
         return
     for name, value in _facts(document):
-        say(f"{name:<12}{value}")
+        say(f"{name:<12}{one_line(value)}")
     if document["phase"] == "gone" and document["to_node"]:
         command = f"esnode job show {document['id']}"
         note(f"it {there(fetch_trace(door, document['id']), command)}")
@@ -206,7 +212,8 @@ def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:
         ("job", job["id"]),
         ("name", job["name"]),
         ("state", job["state"] + (f" ({job['reason']})" if job["reason"] else "")),
-        ("run right", f"epoch {job['epoch']}, start {job['attempt']}"),
+        ("node", job.get("node_name") or "this node"),
+        ("attempt", f"{job['attempt']} (epoch {job['epoch']})"),
         ("user", job["user"]),
         ("priority", UNKNOWN if job["priority"] is None else str(job["priority"])),
         ("submitted", job["submitted_at"] or UNKNOWN),
@@ -222,6 +229,8 @@ def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:
         ("restarts", UNKNOWN if job["restarts"] is None else str(job["restarts"])),
         ("output", size(job["output_bytes"])),
     ]
+    if job.get("progress_lost"):
+        facts.append(("checkpoint", f"{job['progress_lost']} ({job['progress_lost_at']})"))
     if job.get("models"):
         facts.append(("serves", f"{', '.join(job['models'])} ({job['engine']})"))
     if job.get("replaces"):

@@ -13,6 +13,7 @@ from esnode.cli.cluster_places import control_door, tells_errors_in_one_line, wi
 from esnode.cli.context import EXIT_DEGRADED, fail
 from esnode.cli.interrupts import saying_what_goes_on
 from esnode.cli.job_places import options_text
+from esnode.cli.job_routing import locate_job, with_routing
 from esnode.cli.job_speaker import PATH, find_job
 from esnode.cli.job_trace import saying_where
 from esnode.cli.text import UNKNOWN, duration, say, size, table
@@ -44,7 +45,7 @@ COPY_OVER = ("replaced", "given up")
 @click.option("--dry-run", is_flag=True, help="Only show which nodes could take it, and why not.")
 @click.option("--no-wait", is_flag=True, help="Do not wait until the other node has it.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
-@with_socket
+@with_routing
 @click.pass_context
 @tells_errors_in_one_line
 def migrate(
@@ -57,26 +58,25 @@ def migrate(
     no_wait: bool,
     as_json: bool,
 ) -> None:
-    """Send JOB, which this node has, to another node.
+    """Migrate JOB from its current node to another node.
 
-    The other node keeps a place first; then the job saves its state, is stopped, and its run right
-    is handed over: it never runs twice at once. Up to the hand-over itself anything that goes wrong
-    leaves it here.
+    The destination reserves resources first. The job then checkpoints and stops, its checkpoint is
+    copied, and ownership is transferred, so it never runs twice. If a step before the transfer
+    fails, the job stays on its node.
 
-    A model server with `engine.replicated: true` goes on here until a second copy of it answers at
-    the other node.
+    A model server with `engine.replicated: true` keeps serving until its replacement is healthy.
 
     \b
       esnode migrate ticker --dry-run
       esnode migrate ticker --to n2
 
-    Exit codes: 0 the other node has it (or --no-wait), 1 it stays here, 2 wrong usage,
-    3 agent not reachable, 4 not allowed.
+    Exit codes: 0 migrated (or --no-wait), 1 not migrated or the job failed to write a checkpoint,
+    2 usage, 3 agent unreachable, 4 not allowed.
     """
     from esnode.client import ask
 
-    door = control_door(ctx, socket_path)
-    job_id = find_job(door, job)
+    found = locate_job(ctx, socket_path, job)
+    door, job_id = found.owner.door, found.id
     order = {"dry_run": dry_run, **({"to": to} if to else {})}
     send = partial(ask, door, f"{PATH}/{job_id}/move", order=order, timeout_seconds=PLACE_SECONDS)
     if dry_run:
@@ -100,7 +100,7 @@ def migrate(
         say(json.dumps({"schema": document["schema"], "migrations": [trip]}))
     else:
         say(_ending(trip))
-    if trip["outcome"] not in ("released", None):
+    if trip["outcome"] not in ("released", None) or trip.get("is_save_failed"):
         ctx.exit(EXIT_DEGRADED)
 
 
@@ -206,7 +206,7 @@ def _end_of_copy(
         document = {"schema": document["schema"], "migrations": [trip], "replacements": found}
         say(json.dumps(document))
     else:
-        say(line if is_given else f"{trip['name']} stays here: {trip['detail']}")
+        say(line if is_given else f"{trip['name']} was not migrated: {trip['detail']}")
     if not is_given or (is_over and found[0]["stage"] != COPY_OVER[0]):
         ctx.exit(EXIT_DEGRADED)
 
@@ -234,6 +234,8 @@ def _progress(trip: dict[str, Any]) -> str:
     if trip["step"] == "staging" and total:
         share = "" if verified is None else f" {100 * verified / total:.0f} %"
         line += f"{share} of {size(total)}"
+    if trip.get("waiting_for"):
+        line += f": {trip['waiting_for']}"
     if trip["detail"] and trip["step"] in HELD_UP:
         line += f": {trip['to_name']} {HELD_UP[trip['step']]}: {trip['detail']}"
     return line
@@ -251,11 +253,11 @@ def _ending(trip: dict[str, Any]) -> str:
     job, to = f"job {trip['job']} ({trip['name']})", trip["to_name"]
     match trip["outcome"]:
         case "released":
-            return f"{job} is {to}'s now, as epoch {trip['epoch'] + 1}{_loss(trip)}"
+            return f"{job} migrated to {to}{_loss(trip)}"
         case "reowned":
-            return f"{job} stays here: {to} declined it: {trip['detail']}{_loss(trip)}"
+            return f"{job} was not migrated: {to} declined it: {trip['detail']}{_loss(trip)}"
         case "aborted":
-            return f"{job} stays here: {trip['detail']}{_loss(trip)}"
+            return f"{job} was not migrated: {trip['detail']}{_loss(trip)}"
         case _:
             pass
     return f"{job} is on its way to {to}; `esnode migrations` shows how far"

@@ -5,19 +5,20 @@ before. With the agent down the files alone answer, and it says so. It must not 
 """
 
 import json
-from collections import deque
 from collections.abc import Mapping
 from dataclasses import field
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from cluster.structs import dataclass
+from cluster.structs import dataclass, replace
 from esnode.cli.audit import audit_folder, shown, telling_unreadable
-from esnode.cli.cluster_places import control_door, note, with_socket
+from esnode.cli.cluster_places import control_door, note, tells_errors_in_one_line
 from esnode.cli.context import EXIT_DEGRADED
 from esnode.cli.control import PATH, SCHEMA, evidence_text, word_line
 from esnode.cli.gpu_names import named_gpus
+from esnode.cli.job_explain import power_cap_line
+from esnode.cli.job_routing import search_jobs, with_routing
 from esnode.cli.job_speaker import fetch_jobs
 from esnode.cli.text import fitted, say
 
@@ -36,18 +37,22 @@ class _Now:
     """What was asked about, with the ids of the jobs and the GPU that are called so."""
     is_job: bool = False
     gpu_indices: Mapping[str, int | None] = field(default_factory=dict)
+    power_cap: dict[str, int] | None = None
+    remote_entries: "tuple[Entry, ...]" = ()
+    """The job's audit entries on other nodes; `file` is the node's name."""
 
 
 @click.command()
 @click.argument("what")
 @click.option("-n", "count", type=click.IntRange(1), default=10, show_default=True, help="Lines.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.why/1).")
-@with_socket
+@with_routing
 @click.pass_context
+@tells_errors_in_one_line
 def why(
     ctx: click.Context, what: str, count: int, socket_path: str | None, *, as_json: bool
 ) -> None:
-    """Say what this node decided about WHAT: a job, a GPU, a pid, a unit or a ticket.
+    """Show the automatic decisions about WHAT: a job on any node, or a local GPU, pid or unit.
 
     \b
       esnode why GPU-1a2b
@@ -55,35 +60,38 @@ def why(
       esnode why train
       esnode why act-12
 
-    Exit codes: 0 something is known, 1 nothing is, 2 wrong usage, 4 not allowed.
+    Exit codes: 0 something is known, 1 nothing is, 2 usage, 3 node unreachable, 4 not allowed.
     """
-    from esnode.audit import read_entries
+    from esnode.audit.reading import entries_about
 
     now = _now(ctx, what, socket_path)
     if now.trouble:
         note(f"{now.trouble}; what follows is from the files alone")
+    else:
+        now = _with_job(ctx, socket_path, what, now)
     folder = audit_folder(ctx)
     with telling_unreadable(folder):
-        # Read twice: all of it may be more than one likes to have in memory.
-        told = {one.text("id"): None for one in read_entries(folder) if _is_meant(one, now)}
-        told.pop("", None)
-        # What became of an order is about whatever the order was about.
-        about = (
-            one for one in read_entries(folder) if _is_meant(one, now) or one.text("id") in told
-        )
-        before = deque(about, maxlen=count)
+        before = entries_about(folder, now.meanings, count)
+    if now.remote_entries:
+        before = sorted([*before, *now.remote_entries], key=lambda entry: entry.text("at"))[-count:]
     if as_json:
         say(json.dumps(_document(what, now, before), indent=2))
     else:
-        for line in (*map(_line, now.decisions), *map(shown, before)):
+        if now.power_cap:
+            say(power_cap_line(now.power_cap))
+        past = (
+            f"{entry.file}: {shown(entry)}" if entry in now.remote_entries else shown(entry)
+            for entry in before
+        )
+        for line in (*map(_line, now.decisions), *past):
             say(fitted(named_gpus(line, now.gpu_indices)))
-    if not now.decisions and not before:
+    if not now.decisions and not before and not now.power_cap:
         hint = f"; `esnode job explain {what}` says why it is where it is" if now.is_job else ""
         note(f"nothing was decided about {what}: not in {folder}, and not now{hint}")
         ctx.exit(EXIT_DEGRADED)
 
 
-def _document(what: str, now: _Now, before: "deque[Entry]") -> dict[str, Any]:
+def _document(what: str, now: _Now, before: "list[Entry]") -> dict[str, Any]:
     """What is known, the audit's lines as they are; `now` is null where no agent says."""
     return {
         "schema": "esnode.why/1",
@@ -91,6 +99,7 @@ def _document(what: str, now: _Now, before: "deque[Entry]") -> dict[str, Any]:
         "means": list(now.meanings),
         "trouble": now.trouble,
         "now": None if now.trouble else list(now.decisions),
+        "power_cap": now.power_cap,
         "before": [dict(one.fields) for one in before],
     }
 
@@ -103,10 +112,41 @@ def _line(one: dict[str, Any]) -> str:
     )
 
 
-def _is_meant(entry: "Entry", now: _Now) -> bool:
-    from esnode.audit import is_about
+def _with_job(ctx: click.Context, socket_path: str | None, what: str, now: _Now) -> _Now:
+    """If the subject is a job, add its power cap and what other nodes decided about it."""
+    from esnode.audit import Entry
+    from esnode.client import AgentRefused, AgentUnreachable, ask
 
-    return any(is_about(entry, one) for one in now.meanings)
+    jobs, _ = search_jobs(ctx, socket_path, what, with_history=True)
+    for job in jobs:
+        now = replace(now, is_job=True, meanings=tuple(dict.fromkeys((*now.meanings, job.id))))
+        for node in job.nodes:
+            try:
+                audit = ask(node.door, f"/v1/jobs/{job.id}/audit", schema="esnode.job_audit/")
+            except (AgentRefused, AgentUnreachable) as error:
+                if node.is_remote and node is job.owner:
+                    raise
+                if node.is_remote:
+                    note(f"note: decisions of {node.name} are missing: {error}")
+                continue
+            now = replace(now, power_cap=audit["power_cap"] or now.power_cap)
+            if node.is_remote:
+                rules = ask(node.door, PATH, schema=SCHEMA)
+                current = [
+                    rule
+                    for rule in rules["decisions"]
+                    if job.id in (*rule["about"], *rule["target"].split())
+                ]
+                past = [
+                    Entry(file=node.name, line_number=0, fields=row) for row in audit["entries"]
+                ]
+                now = replace(
+                    now,
+                    decisions=(*now.decisions, *current),
+                    remote_entries=(*now.remote_entries, *past),
+                    gpu_indices={**rules.get("gpu_indices", {}), **now.gpu_indices},
+                )
+    return now
 
 
 def _now(ctx: click.Context, what: str, socket_path: str | None) -> _Now:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Protocol
 
 from cluster.structs import dataclass
+from esnode.workloads.folding import CheckpointOutcome
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job
 
@@ -32,19 +33,6 @@ class Given:
     """Near its GPUs; empty: all."""
     environment: tuple[tuple[str, str], ...] = ()
     boot_id: str
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class CheckpointOutcome:
-    """How an ended attempt responded to a checkpoint request."""
-
-    caused_exit: bool
-    """The job may have exited because of the checkpoint signal, so exit code 0 is no success."""
-    is_saved: bool
-    is_incomplete: bool = False
-    """The job began to save, then failed or was killed."""
-    unsaved_seconds: float | None = None
-    """Time from the attempt's last save to its end; None if it never saved."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

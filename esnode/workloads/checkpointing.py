@@ -20,7 +20,7 @@ import msgspec
 from cluster.identity.files import IdentityUnusable, replace_file
 from esnode.clock import unix_seconds
 from esnode.workloads import launch, processes
-from esnode.workloads.adapters import CheckpointOutcome
+from esnode.workloads.folding import CheckpointOutcome
 from esnode.workloads.job import Job
 from esnode.workloads.signal_handlers import JobProcess, flatten, process_tree, recipients
 

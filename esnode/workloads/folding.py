@@ -5,7 +5,6 @@ for the journal before it is proved that nothing of it runs. It must not know pr
 """
 
 from cluster.structs import dataclass
-from esnode.workloads.adapters import CheckpointOutcome
 from esnode.workloads.job import Job
 from esnode.workloads.records import AnyRecord, Ended, Purpose, Result, Stopped
 
@@ -18,6 +17,19 @@ FAILED_SAVES = (NOT_SAVED, INCOMPLETE)
 NOT_STARTED = "nothing of it had been started yet"
 AGAIN_SECONDS = 10.0
 """Before another try to start what the machine refused to."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CheckpointOutcome:
+    """How an ended attempt responded to a checkpoint request."""
+
+    caused_exit: bool
+    """The job may have exited because of the checkpoint signal, so exit code 0 is no success."""
+    is_saved: bool
+    is_incomplete: bool = False
+    """The job began to save, then failed or was killed."""
+    unsaved_seconds: float | None = None
+    """Time from the attempt's last save to its end; None if it never saved."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -4,8 +4,7 @@ Its own file because everything about jobs speaks of it, and the book alone chan
 know how it came to be as it is.
 """
 
-import errno
-import os
+import re
 from dataclasses import field
 from enum import StrEnum
 
@@ -125,7 +124,7 @@ class Job:
         if not self.reason.startswith(_CANNOT_START):
             return self.reason
         error = self.reason.rpartition(": ")[2]
-        is_system_error = error in map(os.strerror, errno.errorcode)
+        is_system_error = re.fullmatch(r"[A-Z][a-z/ ]+", error)  # as worded by strerror(3)
         return _CANNOT_START + (error if is_system_error else "see `esnode job show`")
 
     @property

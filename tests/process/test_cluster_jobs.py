@@ -38,9 +38,7 @@ def test_jobs_of_all_nodes_are_listed_once_each_where_they_are(tmp_path: Path) -
                 (moved, TWO),
                 (stays, THREE),
             ]
-        assert f"runs at {TWO}: `esnode job show {moved}` there" in rack.run(
-            "job", "show", moved, is_told=True
-        )
+        assert json.loads(rack.run("job", "show", moved, "--json"))["node_name"] == TWO
 
         rack.agents[THREE].process.send_signal(signal.SIGSTOP)
         stack.callback(rack.agents[THREE].process.send_signal, signal.SIGCONT)

@@ -80,9 +80,9 @@ def test_a_job_for_which_there_is_no_room_goes_where_there_is(rack: MovingRack) 
             for verb in ("explain", "stop")
         ]
         explained = told[0].stdout
-        assert f"has gone to {name}; `esnode job explain {job}` there says more" in explained
+        assert f"is running on {name}" in explained
         assert "has a place: work per watt" in explained
-        assert f"runs at {name}: `esnode job stop {job}` there" in told[1].stderr
+        assert f"is stopped on {name}" in told[1].stdout
 
 
 def test_a_job_whose_state_has_no_room_there_is_not_stopped_for_nothing(rack: MovingRack) -> None:

@@ -179,7 +179,7 @@ def test_why_keeps_no_more_lines_than_it_prints(
             yield Entry(file="audit.log", line_number=number, fields=fields)
             del fields
 
-    monkeypatch.setattr(audit, "read_entries", many)
+    monkeypatch.setattr(audit.reading, "read_entries", many)
 
     known = run(tmp_path, "why", "GPU-a", "-n", "3")
 

@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from esnode import client
-from esnode.cli import cli, job_stop
+from esnode.cli import cli
 from esnode.client import AgentRefused, Door
 
 
@@ -16,6 +16,8 @@ def test_a_job_that_has_just_ended_keeps_no_other_one_running(
     command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def ask(door: Door, path: str, *, schema: str, order: object = None) -> dict[str, Any]:
+        if path == "/v1/jobs":
+            return {"jobs": [{"id": job, "phase": "running"} for job in ("a", "over", "b")]}
         if order is None:
             return {"phase": "ended"}
         job = path.split("/")[-2]
@@ -24,14 +26,13 @@ def test_a_job_that_has_just_ended_keeps_no_other_one_running(
         return {"name": job, "state": "stopping"}
 
     monkeypatch.setattr(client, "ask", ask)
-    monkeypatch.setattr(job_stop, "find_job", lambda _, word: word)
 
     order = ["job", command, "--state-dir", str(tmp_path), "a", "over", "b"]
     result = CliRunner().invoke(cli, order)
 
     assert result.output.splitlines() == [
-        "job a (a) is stopping",
         "esnode: job over has ended",
+        "job a (a) is stopping",
         "job b (b) is stopping",
     ]
     assert result.exit_code == 1

@@ -51,7 +51,7 @@ def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pretended
     judged.judge(less_power(493), 100.0)
     judged.judge(less_power(205), 101.0)
     document = describe_control(judged, (), trouble="", now=102.0) | {"gpu_indices": {HOT: 0}}
-    jobs = {"schema": "esnode.jobs/1", "jobs": [{"id": JOB, "name": "counter"}]}
+    jobs = {"schema": "esnode.jobs/1", "jobs": [{"id": JOB, "name": "counter", "phase": "ended"}]}
     answers = {"/v1/control/rules": (200, document), "/v1/jobs": (200, jobs)}
     with pretended_agent(tmp_path / "state", answers=answers) as agent:
         yield agent
@@ -93,7 +93,7 @@ def test_why_is_a_document_for_programs(agent: PretendedAgent, tmp_path: Path) -
 def test_a_job_about_which_nothing_was_decided_is_explained_elsewhere(
     agent: PretendedAgent,
 ) -> None:
-    quiet = {"id": JOB[:-1] + "9", "name": "quiet"}
+    quiet = {"id": JOB[:-1] + "9", "name": "quiet", "phase": "ended"}
     agent.answers["/v1/jobs"] = (200, {"schema": "esnode.jobs/1", "jobs": [quiet]})
 
     told = run("why", "quiet")

@@ -1,0 +1,120 @@
+"""Control-socket routes that reach jobs on other nodes, and the peer RPCs behind them."""
+
+import json
+from collections.abc import Iterable
+from functools import partial
+from pathlib import Path
+
+import msgspec
+import trio
+
+from cluster.identity.chains import NodeIdentity
+from cluster.ids import NodeId
+from esnode.api.answers import answer, problem
+from esnode.api.jobs import AUTHORIZED_AS, caller_at_hand, describe_power_cap, id_of, may_order
+from esnode.api.orders import order_of
+from esnode.api.web import App, Receive, Request, Response, Scope, Send
+from esnode.audit.reading import entries_about
+from esnode.clock import unix_seconds
+from esnode.moving.forwarded import Envelope, JobRequest, Reply, unseal, verify_operator
+from esnode.moving.forwarding import FORWARD, ForwardedRequests, forward
+from esnode.moving.locating import LOCATE, locate, matching
+from esnode.moving.moves import Moves
+from esnode.moving.neighbours import AskFailed
+from esnode.peering import Peering
+from esnode.user_directory import name_of
+
+AUDIT_ENTRIES_MAX = 200
+_SEARCH_CHARACTERS_MAX = 256
+
+
+def add_forwarding_routes(app: App, moves: Moves, audit_folder: Path) -> None:
+    """Add the routes that locate a job, forward a request and read a job's audit entries."""
+    neighbours, work = moves.neighbours, moves.mover.work
+
+    @app.get("/v1/control/jobs/locate")
+    async def locate_job(request: Request) -> Response:
+        own = neighbours.own()
+        if own is None:
+            return problem(neighbours.why_not_now(), 409, "no-cluster")
+        text = request.query_params.get("job", "")[:_SEARCH_CHARACTERS_MAX]
+        return answer(await locate(work.book, own, neighbours, text))
+
+    @app.post("/v1/control/jobs/forward")
+    async def forward_request(request: Request) -> Response:
+        envelope, inner = unseal(json.dumps(await order_of(request)).encode())
+        uid, to = caller_at_hand(request).uid, NodeId.parse(inner.to)
+        envelope = msgspec.structs.replace(envelope, uid=uid, user=await name_of(uid))
+        try:
+            reply = await forward(neighbours, to, envelope)
+        except AskFailed as failed:
+            message = _unreachable(neighbours.name_of(to), failed, is_write=inner.body is not None)
+            return problem(message, 502, "node-unreachable")
+        return Response(reply.body, reply.status, media_type="application/json")
+
+    @app.get("/v1/jobs/{job}/audit")
+    async def audit(request: Request) -> Response:
+        job = work.find(id_of(request.path_params["job"]))
+        await may_order(request, job.owner)
+        try:
+            entries = await trio.to_thread.run_sync(
+                entries_about, audit_folder, (job.id,), AUDIT_ENTRIES_MAX, abandon_on_cancel=True
+            )
+        except OSError as error:
+            return problem(f"Cannot read the audit log: {error.strerror}", 500, "unreadable")
+        return answer(
+            {
+                "schema": "esnode.job_audit/1",
+                "entries": [dict(entry.fields) for entry in entries],
+                "power_cap": describe_power_cap(work, job),
+            }
+        )
+
+
+def serve_peers(app: App, moves: Moves, peering: Peering) -> ForwardedRequests:
+    """Register the peer RPCs, before `peering` runs. `app` executes the authorized requests."""
+    work = moves.mover.work
+
+    def operator_of(envelope: Envelope, request: JobRequest) -> str:
+        host = peering.running()
+        revoked = host.peer.roster.log.revocations.serials
+        return verify_operator(envelope, request, host.keys.authority, revoked, unix_seconds())
+
+    async def search(peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+        return [msgspec.json.encode(matching(work.book, request.decode(errors="replace")))]
+
+    requests = ForwardedRequests(
+        work=work,
+        neighbours=moves.neighbours,
+        judge=moves.answering.judge,
+        verify_operator=operator_of,
+        execute=partial(_execute, app),
+    )
+    peering.more_answers |= {FORWARD: requests.answer, LOCATE: search}
+    return requests
+
+
+async def _execute(app: App, request: JobRequest, caller: str) -> Reply:
+    import httpx  # imported late: most agents never need it
+
+    async def as_caller(scope: Scope, receive: Receive, send: Send) -> None:
+        await app({**scope, AUTHORIZED_AS: caller}, receive, send)
+
+    method = "GET" if request.body is None else "POST"
+    response = await httpx.ASGITransport(as_caller).handle_async_request(
+        httpx.Request(method, f"http://localhost{request.path}", content=request.body)
+    )
+    return Reply(status=response.status_code, body=await response.aread())
+
+
+def _unreachable(node: str, failed: AskFailed, *, is_write: bool) -> str:
+    if failed.is_refused:
+        return (
+            f"The job is on {node}, which refused the request ({failed}). Run the command on "
+            f"{node}, or upgrade its agent if it is older than this one."
+        )
+    unknown = " The request may not have been applied." if is_write else ""
+    return (
+        f"The job is on {node}, which is unreachable ({failed}).{unknown} Retry when its agent is "
+        "back; if the machine is off for good, see `esnode job reclaim --help`."
+    )
