@@ -401,6 +401,8 @@ def run_agent(
     log_setup.configure(loaded.config.log_level, is_json=loaded.config.log_format == "json")
     for name in loaded.dormant_keys_in_use():
         log.warning("key_has_no_effect", key=name)
+    for warning in loaded.warnings:
+        log.warning("variable_ignored", detail=warning)
     node = Node(loaded, reload=reload, environment=environment, show=show)
     # What start-up made stays, so that collections need not walk it again. Half a MiB of it is
     # garbage, which is less than a look for it costs.

@@ -16,7 +16,7 @@ import click
 from esnode.cli.cluster_places import folder_of_agent
 from esnode.cli.context import EXIT_DEGRADED, EXIT_NOT_ALLOWED, fail
 from esnode.cli.interrupts import until_interrupted
-from esnode.cli.text import say
+from esnode.cli.text import one_line, say
 
 if TYPE_CHECKING:
     from esnode.audit import Entry
@@ -152,7 +152,7 @@ def shown(entry: "Entry", *, as_json: bool = False) -> str:
             words += [entry.text("read_back"), entry.text("effect")]
         case _:
             words.append(entry.text("line"))
-    return "  ".join(word for word in words if word)
+    return one_line("  ".join(word for word in words if word))
 
 
 def evidence_line(entry: "Entry") -> str:

@@ -15,7 +15,7 @@ from esnode.cli.job_places import places_table, term_value
 from esnode.cli.job_routing import locate_job, with_routing
 from esnode.cli.job_speaker import PATH, fetch_job
 from esnode.cli.job_trace import fetch_trace
-from esnode.cli.text import duration, say, table
+from esnode.cli.text import duration, readable, say, table
 
 if TYPE_CHECKING:
     from esnode.client import Door
@@ -119,6 +119,7 @@ def _decisions(door: "Door", job: str) -> tuple[list[dict[str, Any]], dict[str, 
 
 
 def _story(document: dict[str, Any]) -> list[str]:
+    document = readable(document)
     name = f"{document['name']} ({document['id']})"
     if document["phase"] == "gone" and document["to_node"]:
         command = f"`esnode job explain {document['id']}`"

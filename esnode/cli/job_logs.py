@@ -13,6 +13,7 @@ from esnode.cli.interrupts import until_interrupted
 from esnode.cli.job_routing import JobNode, locate_job, with_routing
 from esnode.cli.job_speaker import PATH
 from esnode.cli.job_trace import fetch_trace, there
+from esnode.cli.params import SIZE
 from esnode.workloads.output import split_epochs
 
 SCHEMA = "esnode.job_logs/"
@@ -41,7 +42,8 @@ def _line_count(ctx: click.Context, option: click.Parameter, text: str | None) -
     "-n",
     "--bytes",
     "tail_bytes",
-    type=click.IntRange(0),
+    type=SIZE,
+    metavar="SIZE",
     default=TAIL_BYTES,
     show_default=True,
     help="Print the last N bytes, unless --tail is given.",

@@ -14,7 +14,7 @@ from esnode.cli.interrupts import saying_what_goes_on
 from esnode.cli.job_routing import LocatedJob, locate_job, with_routing
 from esnode.cli.job_speaker import JOB_SCHEMA, PATH, fetch_job
 from esnode.cli.job_trace import saying_where
-from esnode.cli.text import say
+from esnode.cli.text import one_line, say
 
 POLL_SECONDS = 0.3
 
@@ -155,7 +155,7 @@ def _for_each(
             line += f": {last['trouble']}"
         if last.get("progress_lost_at") != first.get("progress_lost_at"):
             line += f"; {last['progress_lost']}"
-        say(json.dumps(last) if as_json else line)
+        say(json.dumps(last) if as_json else one_line(line))
     ctx.exit(code)
 
 

@@ -9,7 +9,6 @@ import random
 import secrets
 import sys
 import time
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -19,8 +18,10 @@ from esnode.cli.context import EXIT_DEGRADED, EXIT_USAGE, fail, options_again
 from esnode.cli.interrupts import saying_what_goes_on
 from esnode.cli.job_speaker import JOB_SCHEMA, PATH, fetch_job
 from esnode.cli.job_trace import OVER, fetch_trace, trace_line
-from esnode.cli.text import say, table
+from esnode.cli.text import one_line, say, table
 from esnode.clock import unix_seconds
+from esnode.inputs.errors import BadDocument
+from esnode.inputs.files import read_file
 
 if TYPE_CHECKING:
     from esnode.client import Door
@@ -111,7 +112,8 @@ def submit(
     if as_json:
         say(json.dumps(document))
     elif is_waiting:
-        say(f"{document['name']} ({job_id}): {document['state']}, {document['reason']}")
+        outcome = one_line(f"{document['state']}, {document['reason']}")
+        say(f"{document['name']} ({job_id}): {outcome}")
     else:
         say(f"job {job_id} ({document['name']}) is {document['state']}")
     if is_waiting and document["result"] != "succeeded":
@@ -200,13 +202,15 @@ def _built(document: dict[str, Any], given: dict[str, Any], where: str) -> "JobS
         fail(*(f"{where}: {line}" for line in refused.lines), code=EXIT_USAGE)
 
 
-def _text_of(file: str) -> bytes:
+def _text_of(file: str) -> str:
+    from esnode.workloads.spec_reading import TEXT_BYTES_MAX, SpecRefused
+
     try:
-        if file == STANDARD_INPUT:
-            return sys.stdin.buffer.read()
-        return Path(file).read_bytes()
-    except OSError as error:
-        fail(f"{file}: {error.strerror}", code=EXIT_USAGE)
+        return read_file(file, TEXT_BYTES_MAX)
+    except BadDocument as error:
+        if isinstance(error.__cause__, OSError):
+            fail(f"{file}: {error}", code=EXIT_USAGE)
+        raise SpecRefused((str(error),)) from None
 
 
 def _hand_in(door: "Door", spec: "JobSpec") -> dict[str, Any]:

@@ -226,6 +226,11 @@ def _troubles(document: dict[str, Any], paint: Any) -> list[str]:
         for lost in driver.get("lost", ())
         if lost["what"] not in told
     ]
+    lines += [
+        paint(f"! gpu_{entry['what'].replace(':', ' entry ', 1)}: {entry['reason']}", "yellow")
+        for entry in driver.get("absent", ())
+        if entry["what"].startswith("visible_devices:")
+    ]
     for source in document["sources"]:
         if source["state"] in ("failed", "stalled") and source["target"] not in down:
             name = f"{source['collector']} {source['target']}".rstrip()

@@ -115,7 +115,7 @@ def load(
     parsed: dict[str, Any] = {}
     origins: dict[str, Origin] = dict.fromkeys(KEYS, _DEFAULT)
     in_file: list[str] = []
-    given, warnings = _unknown_variables(environment)
+    errors: dict[str, list[str]] = {"file": in_file, "environment": [], "flag": []}
     for name, parse, raw, origin, label in _candidates(flags, environment, file, in_file):
         try:
             value = parse(raw)
@@ -123,10 +123,11 @@ def load(
                 value = _expand_home(value, environment)
             parsed[KEYS[name].attribute] = value
         except BadValue as bad:
-            problems = in_file if origin.source == "file" else given
-            problems.append(f"{label}: {_shown(KEYS[name], raw)} {bad}")
+            errors[origin.source].append(f"{label}: {_shown(KEYS[name], raw)} {bad}")
         else:
             origins[name] = origin
+    typos, warnings = _unknown_variables(environment)
+    given = [*errors["environment"], *typos, *errors["flag"]]
     problems = [*in_file, *given, *_hear_the_predecessor(parsed, origins)]
     _apply_control_mode(parsed, origins)
     loaded = LoadedConfig(

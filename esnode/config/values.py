@@ -260,7 +260,11 @@ def _parse_one_of_many(parse_item: Callable[[object], str], item: object, count:
 
 def without_credentials(text: str) -> str:
     """The text with the user and password of every URL in it masked."""
-    return re.sub(r"(://)[^\s,'\"]*@", rf"\1{MASK}@", text)
+
+    def mask(url: re.Match[str]) -> str:
+        return f"://{MASK}@{url[0].rpartition('@')[2]}" if "@" in url[0] else url[0]
+
+    return re.sub(r"://[^\s,'\"]*", mask, text)
 
 
 def one_of(*words: str) -> Callable[[object], str]:

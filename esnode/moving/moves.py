@@ -11,6 +11,7 @@ import trio
 from cluster.ids import NodeId
 from cluster.rack.migration.arrivals import Place
 from cluster.structs import dataclass
+from esnode.inputs.names import fold_name
 from esnode.moving.answering import Answering
 from esnode.moving.choosing import Option
 from esnode.moving.evacuating import Evacuator
@@ -123,7 +124,7 @@ class Moves:
         """
         others = self.neighbours.others()
         # A name like `c1` is the beginning of many an id.
-        found = [one for one in others if one.name == text] or [
+        found = [one for one in others if one.name == fold_name(text)] or [
             one for one in others if one.node_id.hex().startswith(text.lower())
         ]
         own = self.neighbours.own()

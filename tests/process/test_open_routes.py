@@ -2,6 +2,7 @@
 
 import re
 from dataclasses import fields
+from types import SimpleNamespace
 
 import httpx
 import pytest
@@ -18,7 +19,8 @@ def tcp_routes(monkeypatch, config):
     """Every (method, path) that the agent registers on its TCP port."""
     apps = []
     monkeypatch.setattr(doors, "with_metrics", lambda board, app: apps.append(app))
-    doors.Doors(**{field.name: object() for field in fields(doors.Doors)}).make_server(config)
+    components = SimpleNamespace(**{field.name: object() for field in fields(doors.Doors)})
+    doors.Doors.make_server(components, config)
     routes = {(method, route.path) for route in apps[0].routes for method in route.methods}
     return {route for route in routes if route[0] != "HEAD"} | {("GET", "/metrics")}
 

@@ -172,6 +172,7 @@ def test_home_is_expanded(tmp_path, home):
         ('state_dir = "$SCRATCH/x"', "write the full path"),
         ('gpu_visible_devices = "3-0"', "write 0-3"),
         ('network_exclude = "veth.*"', "regular expression"),
+        pytest.param(f'app_metrics_url = "{"://" * 300_000}"', "not an http", id="long-url"),
         ('tags = "a=1,a=2"', "duplicate key"),
         ("metrics_series_max = 10.000", "ambiguous"),
     ],
