@@ -151,6 +151,9 @@ class Checker:
         """Operators have signed another budget."""
         self._has_new_budget = True
         self._least_watts = min(one.watts for one in self._charter.budgets)
+        if self._charter.changed_layout is not None:
+            self._least_watts = self._desk.room_watts(self._desk.count)
+            self._dirty.update({key: owner.machine for key, owner in self._owners.items()})
 
     def allowed_watts(self) -> int:
         """The largest budget that some powered member may not have left yet."""
@@ -164,6 +167,8 @@ class Checker:
             ),
             default=0,
         )
+        if self._charter.changed_layout is not None:
+            return self._desk.room_watts(behind)
         newest = self._charter.version
         budgets = [one.watts for one in self._charter.budgets if one.sequence >= behind]
         return max([newest.watts, *budgets])
@@ -188,6 +193,7 @@ class Checker:
         if owner is None or owner.is_retired or not self.checks_nodes:
             return
         worth = self.accounts[owner.node_id].worth_watts
+        worth += self._desk.floor_offsets.get(owner.slot, 0)
         if machine.bound_watts > worth:
             self.accuse(
                 "node", f"{owner.name}: {machine.bound_watts} W in force, {worth:.0f} W owned"

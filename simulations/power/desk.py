@@ -15,7 +15,10 @@ from cluster.identity.operator_records import (
 from cluster.ids import ClusterId, NodeId, OperatorId
 from cluster.rack.ledger.charter import Charter, read_charters
 from cluster.rack.ledger.decrees import (
+    MILLION,
     BudgetSet,
+    ChangeFinished,
+    ChangePrepared,
     Decree,
     Founded,
     Joined,
@@ -32,6 +35,12 @@ FEED = CurrencyId("feed-b:r00")
 """The second of two feeds, where a rack has budgets for both; the first is the rack's."""
 FLOOR_WATTS = 2000
 """Idle, boot and lowest limits of one machine; charged for every slot, never traded."""
+
+
+def floor_offset_watts(charter: Charter, node_id: NodeId) -> int:
+    """A node's floor relative to `FLOOR_WATTS`, the zero point of simulated machines."""
+    floors = (slot.floor_watts for slot in charter.slots if slot.node_id == node_id)
+    return next(floors, FLOOR_WATTS) - FLOOR_WATTS
 
 
 class Desk:
@@ -52,6 +61,13 @@ class Desk:
         self.records: list[SignedRecord] = []
         self._charters: dict[tuple[int, int | None], Mapping[CurrencyId, Charter]] = {}
         self.slots = dict(slots)
+        # The operator's own notes. Checkers use these, not the charter that is under test.
+        self.added_watts: dict[str, int] = {}
+        """Static loads and idle machines plugged in since genesis, by slot."""
+        self.floor_offsets: dict[str, int] = {}
+        """Committed floors relative to `FLOOR_WATTS`, by slot."""
+        self._margin_ppm = 0
+        self._budgets = {0: budget_watts}
         holders = [node_id for node_id in slots.values() if node_id is not None]
         each, rest = divmod(SHARES_TOTAL, len(holders))
         static = Slot(name="static", floor_watts=static_watts, is_static=True)
@@ -102,6 +118,41 @@ class Desk:
     def set_budget(self, budget_watts: int, currency: CurrencyId = CURRENCY) -> None:
         """Sign another budget."""
         self._sign(BudgetSet(currency=currency, budget_watts=budget_watts))
+        if currency == CURRENCY:
+            self._budgets[self.records[-1].record.sequence] = budget_watts
+
+    def prepare(self, change: ChangePrepared) -> str:
+        """Sign the first phase of a layout change and return its ID."""
+        self._sign(change)
+        return list(self.charter.layout.pending)[-1]
+
+    def finish(self, change_id: str, *, is_committed: bool) -> None:
+        """Commit or cancel a change. New loads are plugged in at the instant of the commit."""
+        change = self.charter.layout.pending[change_id]
+        self._sign(
+            ChangeFinished(currency=CURRENCY, change_id=change_id, is_committed=is_committed)
+        )
+        if not is_committed:
+            return
+        for name in change.removed:
+            del self.added_watts[name]
+        for slot in change.slots:
+            if slot.name in self.slots:
+                self.floor_offsets[slot.name] = slot.floor_watts - FLOOR_WATTS
+            else:
+                self.added_watts[slot.name] = slot.floor_watts
+        if change.margin_ppm is not None:
+            self._margin_ppm = change.margin_ppm
+
+    def largest_budget_watts(self, sequence: int = 0) -> int:
+        """The largest budget that has applied since this record."""
+        first = max(at for at in self._budgets if at <= sequence)
+        return max(watts for at, watts in self._budgets.items() if at >= first)
+
+    def room_watts(self, sequence: int) -> int:
+        """What that budget leaves for the machines, given the committed margin and loads."""
+        usable = self.largest_budget_watts(sequence) * (MILLION - self._margin_ppm) // MILLION
+        return usable - self.floors_watts - sum(self.added_watts.values())
 
     def set_two_budgets(self, first_watts: int, second_watts: int) -> None:
         """Two operators sign at once: the log forks behind the record before."""

@@ -7,12 +7,13 @@ is. What is found is a state in which a promise is broken, and the events that l
 from collections.abc import Mapping, Sequence
 
 from cluster.ids import NodeId
+from cluster.rack.ledger.decrees import ChangePrepared, Slot
 from cluster.rack.ledger.ledger import Ledger
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL
 from simulations import exploring
 from simulations.exploring import Explored
 from simulations.power.checker import Account
-from simulations.power.desk import Desk
+from simulations.power.desk import CURRENCY, FLOOR_WATTS, Desk
 from simulations.power.small_state import SmallState, fingerprint, freedom
 from simulations.power.small_world import (
     DYNAMIC_WATTS,
@@ -62,9 +63,12 @@ class Explorer:
             return "one epoch has ended in two ways"
         if any(node.book.quarantine for node in state.nodes):
             return "a node believes that its disk has lost something"
-        for node in state.nodes:
-            if node.bound_watts > node.account.worth_watts:
-                return f"{node.bound_watts} W in force, {node.account.worth_watts:.1f} W owned"
+        desk, is_committed = self._world.desk, self._world.is_committed(state)
+        offsets = desk.floor_offsets if is_committed else {}
+        for slot, node in zip(desk.slots, state.nodes, strict=True):
+            owned = node.account.worth_watts + offsets.get(slot, 0)
+            if node.bound_watts > owned:
+                return f"{node.bound_watts} W in force, {owned:.1f} W owned"
         budgets = {one.sequence: one.watts for one in self._world.charters[-1].budgets}
         behind = min(
             min(node.account.complied_sequence, node.account.version_sequence)
@@ -72,6 +76,8 @@ class Explorer:
             if not node.is_off
         )
         allowed = max(watts for sequence, watts in budgets.items() if sequence >= behind)
+        if is_committed:
+            allowed = desk.room_watts(behind)
         bound = sum(node.bound_watts for node in state.nodes)
         if bound > allowed:
             return f"{bound} W in force, {allowed} W allowed"
@@ -116,6 +122,22 @@ def _cut_in_half(desk: Desk, ids: Sequence[NodeId]) -> None:
     desk.set_budget(FLOORS_WATTS + DYNAMIC_WATTS // 2)
 
 
+def _add_load(desk: Desk, ids: Sequence[NodeId]) -> None:
+    _change_slots(desk, Slot(name="pump", floor_watts=300, is_static=True))
+
+
+def _raise_floor(desk: Desk, ids: Sequence[NodeId]) -> None:
+    _change_slots(desk, Slot(name="u0", floor_watts=FLOOR_WATTS + 200))
+
+
+def _lower_floor(desk: Desk, ids: Sequence[NodeId]) -> None:
+    _change_slots(desk, Slot(name="u0", floor_watts=FLOOR_WATTS - 200))
+
+
+def _change_slots(desk: Desk, *slots: Slot) -> None:
+    desk.finish(desk.prepare(ChangePrepared(currency=CURRENCY, slots=slots)), is_committed=True)
+
+
 def _retire_one(desk: Desk, ids: Sequence[NodeId]) -> None:
     desk.retire(FIRST_EPOCH, ids[2], None)
 
@@ -148,6 +170,27 @@ PLANS: Mapping[str, Plan] = {
             gifts=(Gift(giver=0, to=1, shares=10**8),),
             crashes=1,
             decrees=_cut_in_half,
+        ),
+        Plan(
+            name="add-load",
+            summary="a static load is added during a transfer; one crash",
+            gifts=(Gift(giver=0, to=1, shares=10**8),),
+            crashes=1,
+            decrees=_add_load,
+        ),
+        Plan(
+            name="raise-floor",
+            summary="the floor of one node is raised, which restarts its power control",
+            gifts=(),
+            crashes=0,
+            decrees=_raise_floor,
+        ),
+        Plan(
+            name="lower-floor",
+            summary="the floor of one node is lowered, which restarts its power control",
+            gifts=(),
+            crashes=0,
+            decrees=_lower_floor,
         ),
         Plan(
             name="retire",

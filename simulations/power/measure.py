@@ -17,8 +17,8 @@ from simulations.power.site import Site
 def wants_of(node: PowerNode) -> Wants:
     """What a node's work would draw."""
     return Wants(
-        demand_watts=node.machine.demand_watts,
-        maximum_watts=node.machine.maximum_watts,
+        demand_watts=max(0, node.machine.demand_watts - node.floor_offset_watts),
+        maximum_watts=max(0, node.machine.maximum_watts - node.floor_offset_watts),
         priority=PRIORITIES[node.weight],
         gang=node.gang,
     )
@@ -76,10 +76,10 @@ def unserved_watts(site: Site) -> tuple[int, int]:
     budget = site.desk.charter.version.watts
     not_owned = not_in_force = 0
     for node in able:
-        could_use = min(node.machine.demand_watts, ideal[node.node_id])
+        could_use = min(wants_of(node).demand_watts, ideal[node.node_id])
         owned = watts_of(site.checker.accounts[node.node_id].own_shares, budget)
         not_owned += max(0, could_use - owned)
-        not_in_force += max(0, could_use - node.machine.limit_watts)
+        not_in_force += max(0, could_use + node.floor_offset_watts - node.machine.limit_watts)
     return not_owned, not_in_force
 
 

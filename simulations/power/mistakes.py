@@ -70,6 +70,15 @@ class RefundingLedger(Ledger):
         return super()._go_on(now)
 
 
+class EarlyAckLedger(Ledger):
+    """Acknowledges a layout change on receipt, before the cap is lowered."""
+
+    def _go_on(self, now: float) -> list[Effect]:
+        if self._charter is not None:
+            self.acknowledged = tuple(self._charter.layout.pending)
+        return super()._go_on(now)
+
+
 class EagerPower(RackPower):
     """With that ledger."""
 
@@ -85,6 +94,12 @@ class HastyPower(EagerPower):
     """With that ledger."""
 
     ledger_class = HastyLedger
+
+
+class EarlyAckPower(EagerPower):
+    """Uses `EarlyAckLedger`."""
+
+    ledger_class = EarlyAckLedger
 
 
 class RefundingPower(EagerPower):
@@ -185,6 +200,11 @@ MISTAKES: Mapping[str, Mistake] = {
             name="refund-on-time-out",
             summary="a giver takes back what has no receipt after 5 s",
             make=partial(Site, make=RefundingPower),
+        ),
+        Mistake(
+            name="admit-before-lowering",
+            summary="a node acknowledges a slot or margin change before its cap is lowered",
+            make=partial(Site, make=EarlyAckPower),
         ),
         Mistake(
             name="no-boot-gate",

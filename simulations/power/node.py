@@ -34,7 +34,7 @@ from cluster.rack.rows import Row, Wants
 from cluster.rack.units import CurrencyId
 from cluster.signatures import Signer, Verifier
 from cluster.structs import dataclass
-from simulations.power.desk import CURRENCY, Desk
+from simulations.power.desk import CURRENCY, Desk, floor_offset_watts
 from simulations.power.disk import Disk, Write
 from simulations.power.machine import Machine
 from simulations.world import World
@@ -119,6 +119,7 @@ class PowerNode:
             world, chance, on_disk=lambda currency, entry: on_disk(self, currency, entry)
         )
         self._life = 0
+        self.floor_offset_watts = 0
         self._rate = 1.0
         self._wake_at: float | None = None
         self._vain = (0.0, 0)
@@ -133,6 +134,17 @@ class PowerNode:
 
     def start(self) -> None:
         """Begin a life with what is on disk."""
+        self._start(self.records_kept_count)
+
+    def _floor_offset(self, records_count: int) -> int:
+        charter = self._desk.charters(records_count, self.unheard_record).get(CURRENCY)
+        return 0 if charter is None else floor_offset_watts(charter, self.node_id)
+
+    def _above_floor(self, watts: int) -> int:
+        return max(0, watts - self.floor_offset_watts)
+
+    def _start(self, records_count: int) -> None:
+        self.floor_offset_watts = self._floor_offset(records_count)
         self._life += 1
         self.is_up = True
         self.rows = {}
@@ -141,7 +153,7 @@ class PowerNode:
         self._offset = self._chance.uniform(0.0, 1e5)
         books = self.disk.read(self._empty)
         actuator = Actuator(
-            maximum_watts=self.machine.maximum_watts,
+            maximum_watts=self._above_floor(self.machine.maximum_watts),
             is_gate_open=self.machine.is_gate_open,
             now=self.now,
             settle_seconds=SETTLE_SECONDS,
@@ -158,8 +170,8 @@ class PowerNode:
             rng=random.Random(self._chance.getrandbits(64)),
         )
         self._carry_out(self.power.start(self.now))
-        self._carry_out(self.power.observed(self.machine.limit_watts, self.now))
-        self.records_count = self.records_kept_count
+        self._carry_out(self.power.observed(self._above_floor(self.machine.limit_watts), self.now))
+        self.records_count = records_count
         self.hear_records(self.records_count, is_new=True)
         self.push_wants()
         self._later(self._chance.uniform(0, GOSSIP_SECONDS), self._gossip)
@@ -194,8 +206,8 @@ class PowerNode:
         """Tell what the machine's work would draw."""
         if self.power is not None:
             wants = Wants(
-                demand_watts=self.machine.demand_watts,
-                maximum_watts=self.machine.maximum_watts,
+                demand_watts=self._above_floor(self.machine.demand_watts),
+                maximum_watts=self._above_floor(self.machine.maximum_watts),
                 priority=PRIORITIES[self.weight],
                 gang=self.gang,
             )
@@ -224,7 +236,10 @@ class PowerNode:
         self._obey(self.records_count)
 
     def _obey(self, count: int) -> None:
-        if self.power is not None:
+        if self.power is not None and self._floor_offset(count) != self.floor_offset_watts:
+            self.stop()  # like the agent, restart power control when the floor changes
+            self._start(count)
+        elif self.power is not None:
             charters = self._desk.charters(count, self.unheard_record)
             is_kept = count <= self.records_kept_count
             self._carry_out(self.power.hear_charters(charters, self.now, are_kept=is_kept))
@@ -262,7 +277,7 @@ class PowerNode:
         """What the hardware says; an agent looks several times a second."""
         if self.power is not None:
             now = self.now + 1e-9
-            self._carry_out(self.power.observed(self.machine.limit_watts, now))
+            self._carry_out(self.power.observed(self._above_floor(self.machine.limit_watts), now))
 
     def _gossip(self) -> None:
         self._look()
@@ -317,9 +332,11 @@ class PowerNode:
 
                 def written(limit_watts: int) -> None:
                     if life == self._life and self.power is not None:
-                        self._carry_out(self.power.written(limit_watts, self.now))
+                        self._carry_out(
+                            self.power.written(self._above_floor(limit_watts), self.now)
+                        )
 
-                self.machine.set_limit(watts, written)
+                self.machine.set_limit(self.floor_offset_watts + watts, written)
             case GateOpened():
                 self.machine.is_gate_open = True
                 self.machine.refresh()

@@ -83,7 +83,7 @@ def tell_chaos(run: Run, *, is_heavy: bool = False) -> Played:
     budget = site.desk.charter.version.watts
     not_owned, not_in_force = unserved_watts(site)
     stranded = storm.stranded_ratios
-    largest = max(one.watts for one in site.desk.charter.budgets)
+    largest = site.desk.largest_budget_watts() - site.desk.floors_watts
     counted = {f"{name.replace(' ', '_')}_total": count for name, count in site.counts.items()}
     return site, {
         **counted,

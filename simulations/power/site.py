@@ -272,6 +272,16 @@ class Site:
     def set_budget(self, dynamic_watts: float, currency: CurrencyId = CURRENCY) -> None:
         """Sign another budget, and hand it to two nodes."""
         self.desk.set_budget(int(dynamic_watts) + self.desk.floors_watts, currency)
+        self.publish()
+
+    def install(self, slot: str) -> None:
+        """Put a machine into a newly committed slot, and join it."""
+        self.desk.slots[slot] = None
+        self.machines.append(self._make_machine(len(self.machines), MAXIMUM_WATTS))
+        self.join()
+
+    def publish(self) -> None:
+        """Hand the newest operator records to the checkers and to two nodes."""
         self._budgets_changed()
         self._tell(list(self.nodes.values()))
 

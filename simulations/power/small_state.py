@@ -55,6 +55,9 @@ class SmallNode:
     """Decrees."""
     now: float = 0.0
     print_: bytes = b""
+    floor_offset_watts: int = 0
+    has_acknowledged: bool = False
+    """Whether the node ever acknowledged the layout change of the plan."""
 
     @property
     def bound_watts(self) -> int:
@@ -133,6 +136,7 @@ def print_of(node: SmallNode) -> bytes:
         sorted(recollections._distrusted),
         (node.limit_watts, node.showing_watts, node.assumed_watts, node.is_told),
         (node.is_gate_open, node.is_off, node.heard, ledger.deadline() is None),
+        node.has_acknowledged,
     )
     return hashlib.blake2b(repr(seen).encode(), digest_size=16).digest()
 

@@ -17,7 +17,7 @@ from cluster.rack.ledger.ledger import Ledger
 from cluster.signatures import KeyedHashKeyring, Signer
 from cluster.structs import dataclass
 from simulations.power.checker import Account
-from simulations.power.desk import CURRENCY, FLOOR_WATTS, Desk
+from simulations.power.desk import CURRENCY, FLOOR_WATTS, Desk, floor_offset_watts
 from simulations.power.small_state import (
     MAXIMUM_WATTS,
     SmallNode,
@@ -81,10 +81,10 @@ class SmallWorld:
             NodeId.of_public_key(one.public_key): one.public_key for one in self._signers
         }
         slots: dict[str, NodeId | None] = {f"u{at}": one for at, one in enumerate(self.ids)}
-        self._desk = Desk(FLOORS_WATTS + DYNAMIC_WATTS, slots)
-        plan.decrees(self._desk, self.ids)
+        self.desk = Desk(FLOORS_WATTS + DYNAMIC_WATTS, slots)
+        plan.decrees(self.desk, self.ids)
         self.charters = [
-            self._desk.charters(count)[CURRENCY] for count in range(1, self._desk.count + 1)
+            self.desk.charters(count)[CURRENCY] for count in range(1, self.desk.count + 1)
         ]
 
     # -- what there is at first -------------------------------------------------------------------
@@ -154,7 +154,7 @@ class SmallWorld:
             yield "time", place, 0
         if node.waiting:
             yield "disk", place, 0
-        allowed = min(MAXIMUM_WATTS, node.ledger.allowance_watts)
+        allowed = _wanted_watts(node)
         if node.limit_watts != allowed or not node.is_told:
             yield "cap", place, 0
         if node.showing_watts or (node.is_told and node.assumed_watts):
@@ -175,10 +175,16 @@ class SmallWorld:
                     yield "reboot", place, written
 
     def _may_hear(self, state: SmallState, decree: int) -> bool:
-        """An operator signs a retirement only once the machine is off."""
+        """An operator signs a retirement only once the machine is off, a commit once it may."""
+        if self.charters[decree - 2].layout.pending and not self.is_committed(state):
+            return False
         return all(
             state.nodes[place].is_off for place, needs in self._plan.off.items() if decree >= needs
         )
+
+    def is_committed(self, state: SmallState) -> bool:
+        """Whether the operator may have committed the layout change and plugged in its loads."""
+        return all(node.has_acknowledged for node in state.nodes)
 
     def happen(self, before: SmallState, event: Event) -> SmallState:
         """What comes of it; the state before stays as it is."""
@@ -186,6 +192,7 @@ class SmallWorld:
         state = fork(before, place)
         node = state.nodes[place]
         self._do(state, event)
+        node.has_acknowledged |= bool(node.ledger.acknowledged)
         node.print_ = print_of(node)
         return state
 
@@ -208,9 +215,7 @@ class SmallWorld:
                 node.now = max(node.now, node.ledger.deadline() or node.now)
                 self._take(state, place, node.ledger.advance(node.now))
             case "decree":
-                node.heard += 1
-                charter = self.charters[node.heard - 1]
-                self._take(state, place, node.ledger.hear_charter(charter, node.now))
+                self._hear_decree(state, place)
             case "off":
                 node.is_off = True
             case "give":
@@ -223,6 +228,17 @@ class SmallWorld:
                 sender, _, message = tuple(state.said.values())[which]
                 effects = node.ledger.receive(self.ids[sender], message, node.now)
                 self._take(state, place, effects)
+
+    def _hear_decree(self, state: SmallState, place: int) -> None:
+        node = state.nodes[place]
+        node.heard += 1
+        charter = self.charters[node.heard - 1]
+        offset = floor_offset_watts(charter, self.ids[place])
+        if offset == node.floor_offset_watts:
+            self._take(state, place, node.ledger.hear_charter(charter, node.now))
+        else:  # like the agent, restart power control when the floor changes
+            node.floor_offset_watts = offset
+            self._restart(state, place)
 
     def _write(self, state: SmallState, place: int) -> None:
         node = state.nodes[place]
@@ -241,18 +257,22 @@ class SmallWorld:
         state.crashes_left -= 1
         for keep in node.waiting[:written]:
             self._put(node, keep)
-        node.waiting, node.is_told, node.assumed_watts = (), False, MAXIMUM_WATTS
         if is_reboot:
             state.reboots_left -= 1
             node.limit_watts, node.showing_watts = MAXIMUM_WATTS, 0
             node.is_gate_open = False
+        self._restart(state, place)
+
+    def _restart(self, state: SmallState, place: int) -> None:
+        node = state.nodes[place]
+        node.waiting, node.is_told, node.assumed_watts = (), False, MAXIMUM_WATTS
         node.ledger = self._open(place, node.book)
         self._live(state, place)
 
     def _set_cap(self, state: SmallState, place: int) -> None:
         node = state.nodes[place]
         shown = max(node.showing_watts, node.limit_watts)
-        node.limit_watts = min(MAXIMUM_WATTS, node.ledger.allowance_watts)
+        node.limit_watts = _wanted_watts(node)
         node.showing_watts = shown if shown > node.limit_watts else 0
         node.is_told = True
         self._tell_bound(state, place)
@@ -267,6 +287,7 @@ class SmallWorld:
     def _tell_bound(self, state: SmallState, place: int) -> None:
         node = state.nodes[place]
         bound = max(node.limit_watts, node.showing_watts, node.assumed_watts)
+        bound = max(0, bound - node.floor_offset_watts)
         if bound <= node.ledger.allowance_watts:
             node.is_gate_open = True
         self._take(state, place, node.ledger.bounded(bound, node.now))
@@ -286,3 +307,7 @@ class SmallWorld:
                         state.said[number] = (place, at, message)
                 case _:
                     pass
+
+
+def _wanted_watts(node: SmallNode) -> int:
+    return min(MAXIMUM_WATTS, node.floor_offset_watts + node.ledger.allowance_watts)

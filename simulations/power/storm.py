@@ -7,6 +7,7 @@ what is measured afterwards.
 from dataclasses import field
 
 from cluster.structs import dataclass
+from simulations.power.layout_changes import LayoutChanges
 from simulations.power.measure import stranded_ratio
 from simulations.power.site import Site
 
@@ -46,6 +47,7 @@ class Storm:
             )
         self._plan_deaths(end)
         site.world.at(chance.uniform(10, end * 0.5), site.join)
+        LayoutChanges(site, end + CALM_SECONDS / 2).schedule()
         site.world.at(1.0, self._look, end)
         site.run_until(SECONDS)
 

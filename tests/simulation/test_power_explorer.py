@@ -6,7 +6,7 @@ import pytest
 
 from cluster.rack.ledger.ledger import Ledger
 from simulations.power.explorer import PLANS, Explorer
-from simulations.power.mistakes import EagerLedger, HastyLedger
+from simulations.power.mistakes import EagerLedger, EarlyAckLedger, HastyLedger
 from simulations.power.small_world import Gift, Plan
 
 ONE_TRANSFER = Plan(
@@ -25,6 +25,7 @@ ONE_TRANSFER = Plan(
         pytest.param(replace(PLANS["transfer"], crashes=0), 100, id="two transfers"),
         pytest.param(replace(PLANS["retire"], crashes=0), 1000, id="a retirement"),
         pytest.param(replace(PLANS["retire-two"], crashes=0), 500, id="two ranks"),
+        pytest.param(replace(PLANS["add-load"], crashes=0, gifts=()), 100, id="a new load"),
     ],
 )
 def test_no_order_of_events_breaks_a_promise(plan: Plan, states_min: int) -> None:
@@ -56,3 +57,10 @@ def test_a_mistake_is_found_with_the_way_to_it(make: type[Ledger], words: str) -
     what, events = found.violations[0]
     assert words in what
     assert "give" in [name for name, _, _ in events]
+
+
+@pytest.mark.parametrize("name", ["add-load", "lower-floor"])
+def test_acknowledging_a_layout_change_before_lowering_is_caught(name):
+    found = Explorer(replace(PLANS[name], crashes=0, gifts=()), make=EarlyAckLedger).explore(1000)
+
+    assert "W in force" in found.violations[0][0]

@@ -45,6 +45,13 @@ def test_disks_that_are_set_back_and_a_liar_break_no_budget(seed: int) -> None:
     assert outcome.figures["held_by_a_lie_total"] == 0
 
 
+def test_the_chaos_run_commits_layout_changes():
+    outcome = play(Ticket(scenario="chaos", nodes=6, seed=1, loss_ratio=0.2))
+
+    assert outcome.violations == ()
+    assert outcome.figures["changes_committed_total"] >= 3
+
+
 SLOWLY_CAUGHT = ("refund-on-time-out", "send-before-persist")
 
 
