@@ -20,10 +20,11 @@ from math import ceil
 from random import Random
 
 from cluster.ids import NodeId
+from cluster.rack.units import EMERGENCY_RATIO
 from cluster.structs import dataclass
 
 MILLION = 1_000_000
-MEASURED_RATIO_MAX = 0.995
+MEASURED_RATIO_MAX = EMERGENCY_RATIO
 """Of the budget: above it is too much."""
 EXCESS_FACTOR = 1.15
 MEASUREMENT_AGE_SECONDS_MAX = 5.0

@@ -16,6 +16,8 @@ SHARES_TOTAL = 10**9
 """Of every currency: one share of a 1 MW rack is a milliwatt."""
 WATTS_MAX = 10**8
 """No constraint of one currency is larger: 100 MW."""
+EMERGENCY_RATIO = 0.995
+"""A measured draw above this part of the budget triggers emergency throttling."""
 
 
 class Epoch(NamedTuple):

@@ -4,10 +4,10 @@ import math
 from collections.abc import Sequence
 
 from cluster.errors import Malformed
-from cluster.rack.emergency import MEASURED_RATIO_MAX
 from cluster.rack.ledger.charter import Charter
 from cluster.rack.ledger.decrees import MILLION, SLOTS_MAX, ChangePrepared, Slot, check_decree
 from cluster.rack.ledger.layout import Layout, change_text
+from cluster.rack.units import EMERGENCY_RATIO
 from cluster.structs import dataclass, replace
 from esnode.power_orders.budgets import CapChange, cap_changes, parked_slots
 from esnode.power_orders.known import CurrencyKnown, Machine
@@ -54,9 +54,9 @@ def plan_change(
     floors = {slot.name: slot.floor_watts for slot in after.slots}
     caps = tuple(_with_floor(cap, floors[cap.slot]) for cap in cap_changes(charter, shared, known))
     notes = []
-    if change.margin_ppm is not None and change.margin_ppm <= (1 - MEASURED_RATIO_MAX) * MILLION:
+    if change.margin_ppm is not None and change.margin_ppm <= (1 - EMERGENCY_RATIO) * MILLION:
         notes.append(
-            f"emergency throttling starts at {MEASURED_RATIO_MAX:.1%} of the budget; "
+            f"emergency throttling starts at {EMERGENCY_RATIO:.1%} of the budget; "
             "with this margin a fully loaded rack can trigger it"
         )
     return ChangePlan(

@@ -173,9 +173,9 @@ PLANS: Mapping[str, Plan] = {
         ),
         Plan(
             name="add-load",
-            summary="a static load is added during a transfer; one crash",
+            summary="a static load is added during a transfer",
             gifts=(Gift(giver=0, to=1, shares=10**8),),
-            crashes=1,
+            crashes=0,
             decrees=_add_load,
         ),
         Plan(

@@ -123,3 +123,21 @@ def test_the_cover_for_the_silent_lags_by_no_watt_and_is_given_back_by_degrees()
     ]
 
     assert covers == [50, 52, 52, 20]
+
+
+@pytest.mark.parametrize(
+    ("ratio", "seconds", "is_emergency"),
+    [
+        pytest.param(0.97, 2, False, id="the meter lags behind the cut"),
+        pytest.param(1.05, 2, True, id="above the old budget too"),
+        pytest.param(0.97, 30, True, id="the cut never took effect"),
+    ],
+)
+def test_a_planned_cut_has_time_to_take_effect(ratio, seconds, is_emergency):
+    bench = Bench(FIRST)
+    before = bench.part.charter.budget_watts
+    bench.cut_to(bench.part.charter.version.watts // 2, NOW)
+
+    bench.part.measured(ratio * before, 0.0, NOW + seconds)
+
+    assert any(isinstance(one, EmergencyChanged) for one in bench.effects) == is_emergency
