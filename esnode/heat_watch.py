@@ -93,9 +93,9 @@ class HeatWatch:
         The thermal controller excludes every warm GPU. The migration controller alone excludes
         only the GPUs that it evacuates.
         """
-        reasons = {state.gpu: f"it is hot from before: {state.level}" for state in self._kept} | {
-            care.gpu: care.away_line for care in self.cares if not care.is_taking_work
-        }
+        reasons = {
+            state.gpu: f"heat level was {state.level} before the restart" for state in self._kept
+        } | {care.gpu: care.away_line for care in self.cares if not care.is_taking_work}
         if not self._rules_line("thermal"):
             return reasons
         if not self._rules_line("migration"):

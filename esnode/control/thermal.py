@@ -378,12 +378,14 @@ class ThermalCare:
         if look is not None and look.is_slowed_by_heat:
             lines.append("slowed down by its own thermal protection")
         if gpu.ceiling_watts is not None:
-            lines.append(f"held at {gpu.ceiling_watts} W or less")
+            lines.append(f"thermal power target {gpu.ceiling_watts} W")
         elif gpu.level >= Level.HOT and (look is None or look.minimum_watts is None):
             lines.append("its power cannot be limited")
         left = gpu.penalty_until_seconds - now
         if left > 0:
-            lines.append(f"has been too hot {_times(gpu.flap_count)}: on trial for {left:.0f} s")
+            lines.append(
+                f"has been too hot {_times(gpu.flap_count)}: on probation for {left:.0f} s"
+            )
         return lines
 
 
@@ -392,9 +394,9 @@ def _away_line(gpu: _Gpu, now: float, *, is_known: bool) -> str:
     if not is_known:
         return "its temperature is not known"
     if gpu.level is Level.OK:
-        return f"it was hot, and is on trial for {gpu.penalty_until_seconds - now:.0f} s"
+        return f"recently overheated, excluded for another {gpu.penalty_until_seconds - now:.0f} s"
     if gpu.newest < gpu.level:
-        return f"it cools down, was {gpu.level.word}"
+        return f"cooling down, was {gpu.level.word}"
     return f"it is {gpu.level.word}"
 
 

@@ -310,6 +310,6 @@ def test_why_a_gpu_takes_no_work_is_said_in_a_few_words() -> None:
         for margin, seconds in ((20.0, 5.0), (0.0, 5.0), (20.0, 5.0), (20.0, 125.0))
     ]
 
-    assert said[:3] == ["", "it is critical", "it cools down, was critical"]
-    assert said[3].startswith("it was hot, and is on trial for ")
+    assert said[:3] == ["", "it is critical", "cooling down, was critical"]
+    assert said[3].startswith("recently overheated, excluded for another ")
     assert life.wait(20.0).away_line == "its temperature is not known"
