@@ -77,15 +77,20 @@ def drain(
         ctx.exit(0 if can_empty else EXIT_DEGRADED)
     if node is None:
         raise click.UsageError("Name the NODE to drain, or use --dry-run to check every node.")
-    seconds_of("--wait", wait)  # reject a bad value before the drain is signed
+    wait_seconds = seconds_of("--wait", wait)  # reject a bad value before the drain is signed
     speaks = speaker(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    found = find_node(speaks.status(), node)
+    cluster = speaks.status()
+    found = find_node(cluster, node)
     tell(_say(speaks, found, is_on=True, reason=reason), as_json=as_json)
     with saying_what_goes_on(
         f"{found['name']} goes on being drained: `esnode migrations` there shows how far, "
         f"`esnode cluster undrain {found['name']}` ends it"
     ):
         is_empty = _follow(speaks, found, wait)
+    if wait_seconds:
+        from esnode.cli.job_routing import door_to
+
+        _report_lost_progress(door_to(ctx, speaks.door, via=cluster["asked"]["id"], to=found["id"]))
     if not is_empty:
         ctx.exit(EXIT_DEGRADED)
 
@@ -142,6 +147,20 @@ def _follow(speaks: Speaker, node: dict[str, Any], wait: str) -> bool:
             note(f"{name} is not empty yet; `esnode migrations` there shows how it goes on")
             return False
         time.sleep(FOLLOW_SECONDS)
+
+
+def _report_lost_progress(door: "Door") -> None:
+    """Name the jobs that lost progress in recent drains of a node."""
+    from esnode.client import AgentRefused, AgentUnreachable, ask
+
+    try:
+        migrations = ask(door, "/v1/migrations", schema="esnode.migrations/")["migrations"]
+    except (AgentRefused, AgentUnreachable) as error:
+        note(f"Could not check whether jobs lost progress: {error}")
+        return
+    for move in migrations:
+        if move.get("loss") and move["reason"].startswith("drain"):
+            note(f"  {move['name']} ({move['job'][-8:]}), {move['began_at']}: {move['loss']}")
 
 
 def _counted(node: dict[str, Any]) -> str:

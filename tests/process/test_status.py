@@ -65,7 +65,6 @@ def test_all_views_show_overheating_and_name_the_setting(tmp_path, stack):
         rack.run("status", on=TWO, code=1),
         rack.run("control", "status", on=TWO),
     ):
-        print(text)
         assert "overheating" in text
         assert 'control_thermal = "enforce"' in text
         assert 'control_mode = "enforce"' in text
@@ -118,10 +117,21 @@ def test_drain_dry_run_counts_capacity_once_and_changes_nothing(tmp_path, stack)
 
     rack.agents[THREE].end(signal.SIGKILL)
     text = rack.run("cluster", "drain", "--dry-run", code=1)
-    print(text)
     assert f"{THREE}: unknown" in text
     assert [rack.running_at(job) for job in jobs] == [[TWO], [TWO]]
     assert "draining" not in rack.agents[TWO].get("/v1/cluster").text
+
+
+def test_a_drain_predicts_and_reports_lost_progress(tmp_path, stack):
+    rack = MovingRack(tmp_path, stack, ("--jobs-to-peers=false",))
+    rack.form()
+    job = rack.submit(TWO, "idempotent: true\ncheckpoint: {class: none}\n")
+    rack.wait_for_runs(1)
+
+    assert "progress is lost" in rack.run("cluster", "drain", TWO, "--dry-run")
+    last_line = rack.run("cluster", "drain", TWO, is_told=True).splitlines()[-1]
+    assert job[-8:] in last_line
+    assert "lost" in last_line
 
 
 def test_heat_overrides_the_cooldown_and_the_evacuated_gpu_gets_no_jobs(tmp_path, stack):

@@ -27,7 +27,7 @@ def test_what_keeps_a_job_is_told_at_once_and_once(
     flags = iter([[], [], ["draining"], ["draining"], ["draining"], ["drained"]])
 
     def status() -> Answer:
-        drained = node("n3", id=ID) | {"flags": next(flags), "jobs": ONE_RUNS}
+        drained = node("n3", id=ID) | {"flags": next(flags, ["drained"]), "jobs": ONE_RUNS}
         return 200, of_cluster(keys, status_document(drained))
 
     stays = {"job": "01jd00000000000000009f10d7", "name": "fixed", "reason": WHY}
@@ -40,7 +40,8 @@ def test_what_keeps_a_job_is_told_at_once_and_once(
         result = machine.run("drain", "n3")
 
     assert result.exit_code == 0, result.output
-    assert result.stderr.splitlines()[-4:] == [
+    assert "Could not check whether jobs lost progress" in result.stderr  # an older agent
+    assert result.stderr.splitlines()[-5:-1] == [
         "n3 has not heard of it yet",
         "n3 has jobs: 1 running",
         f"  fixed (009f10d7) is still there: {WHY}",
