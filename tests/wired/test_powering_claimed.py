@@ -36,6 +36,7 @@ async def test_an_agent_that_goes_on_holding_a_hot_gpu_never_raises_it_above_the
     async with rack.first.running() as node:
         rack.sign(rack.genesis(150, node))
         await until(lambda: node.state == "enforcing")
+        await until(lambda: node.device.requested_watts == 350)
         assert node.host is not None
         assert await node.host.kept() is None
     assert device.requested_watts == 350

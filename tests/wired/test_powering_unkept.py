@@ -53,6 +53,7 @@ async def govern(rack: Rack, node: Node, shared_watts: int = 150) -> None:
     async with node.running():
         rack.sign(rack.genesis(shared_watts, node))
         await until(lambda: node.state == "enforcing")
+        await until(lambda: node.device.requested_watts > node.device.minimum_watts)
         assert node.host is not None
         assert await node.host.kept() is None
     node.device.enforced_watts = node.device.requested_watts = 700
