@@ -1,3 +1,9 @@
 """esnode: one agent per node of a GPU rack, and no controller."""
 
+from cluster import _compat
+from esnode import _aliases
+
 __version__ = "0.1.0"
+
+
+_compat.register(_aliases.MODULES, _aliases.NAMES)

@@ -17,10 +17,10 @@ from typing import Any
 
 import httpx
 
-from cluster.structs import dataclass
-from esnode.clock import monotonic_seconds
-from esnode.collectors.app_deadline import DeadlineTransport
+from cluster.base.structs import dataclass
 from esnode.config.values import BadValue, parse_url, without_credentials
+from esnode.runtime.clock import monotonic_seconds
+from esnode.runtime.http_deadline import DeadlineTransport
 
 TIMEOUT_SECONDS = 5.0
 FORWARD_PATH = "/v1/control/jobs/forward"

@@ -6,7 +6,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import NoReturn
 
-from esnode.clock import monotonic_seconds
+from esnode.runtime.clock import monotonic_seconds
 from simulations.report import Report
 from simulations.runner import play
 from simulations.scenarios import NODES_MAX, NODES_MIN, SCENARIOS, Scenario

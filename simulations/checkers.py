@@ -17,17 +17,17 @@ budget allows. Checkers change nothing, and ask the core only what everybody may
 
 from collections import Counter
 
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
 from cluster.gossip.effects import MemberChanged, Status
 from cluster.gossip.fields import DecodeError
 from cluster.gossip.messages import Address, Version
 from cluster.gossip.settings import DATAGRAM_BYTES_MAX
 from cluster.gossip.statements import read_member, read_state
 from cluster.gossip.view import MemberView
-from cluster.ids import NodeId
-from cluster.structs import dataclass
 from simulations.fleet import Fleet
 from simulations.node import Node
-from simulations.sightings import view_of
+from simulations.observations import view_of
 
 _SMALL_COUNT = 64
 _MEMBERS_PER_SECOND = 5_000

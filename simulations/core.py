@@ -1,23 +1,23 @@
 """What a simulated node runs: the one place where a core is made.
 
 Its own file so that the rest drives a whole peer and gossip alone by the same verbs, and has not to
-know which it is. The parts are put together as `cluster.assembly` does it for an agent.
+know which it is. The parts are put together as `cluster.node.factory` does it for an agent.
 """
 
 import random
 from collections.abc import Sequence
 from typing import TypeAlias
 
-from cluster.gossip.ground import Ground
-from cluster.gossip.own import Identity
+from cluster.base.signatures import Verifier
+from cluster.gossip.local_node import Identity
 from cluster.gossip.settings import GossipSettings
+from cluster.gossip.shared_baseline import Ground
 from cluster.gossip.swim import Swim
-from cluster.keyring import read_certificate
-from cluster.peer import Peer
-from cluster.roster import Roster
-from cluster.signatures import Verifier
+from cluster.identity.keyring import read_certificate
+from cluster.membership.peer import Peer
+from cluster.membership.roster import Roster
+from simulations.authority import CLUSTER, Office
 from simulations.node import Node
-from simulations.office import CLUSTER, Office
 
 Core: TypeAlias = Swim | Peer
 

@@ -11,6 +11,9 @@ import math
 import random
 from collections.abc import Callable, Iterable, Sequence
 
+from cluster.base.ids import NodeId
+from cluster.base.signatures import Verifier
+from cluster.base.structs import replace
 from cluster.gossip.effects import (
     ChainsWanted,
     Deliver,
@@ -24,15 +27,13 @@ from cluster.gossip.effects import (
     Rejected,
     Send,
 )
-from cluster.gossip.ground import BARE, Ground, lay_ground
 from cluster.gossip.inputs import Datagram, Input, Refused
 from cluster.gossip.messages import Address, Version
 from cluster.gossip.settings import GossipSettings
+from cluster.gossip.shared_baseline import BARE, Ground, lay_ground
 from cluster.identity import operator_records
 from cluster.identity.chains import IssuingRights
-from cluster.ids import NodeId
-from cluster.papers import encode_paper
-from cluster.peer import (
+from cluster.membership.peer import (
     Alarm,
     Effect,
     Exchange,
@@ -41,8 +42,8 @@ from cluster.peer import (
     PersistPapers,
     Withdrawn,
 )
-from cluster.signatures import Verifier
-from cluster.structs import replace
+from cluster.membership.records import encode_paper
+from simulations.authority import UNIX_BEGIN_SECONDS, Office
 from simulations.core import Core, enrol_all, make_core
 from simulations.forgery import member_record
 from simulations.hardware import make_nodes
@@ -50,9 +51,8 @@ from simulations.hooks import Hooks
 from simulations.keys import Keys
 from simulations.network import Network
 from simulations.node import SOCKET_BUFFER_COUNT, Node
-from simulations.office import UNIX_BEGIN_SECONDS, Office
+from simulations.signature_log import Witness
 from simulations.streams import Streams
-from simulations.witness import Witness
 from simulations.world import World
 
 

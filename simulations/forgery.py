@@ -6,23 +6,15 @@ with one stolen key can do, and nothing more. It must not know what a core makes
 
 from collections.abc import Sequence
 
-from cluster.codec import Value
+from cluster.base.codec import Value
+from cluster.base.ids import ClusterId, NodeId, RackId
+from cluster.base.signatures import Signer
 from cluster.gossip.envelope import seal
-from cluster.gossip.messages import (
-    Address,
-    Claim,
-    Kind,
-    MemberRecord,
-    Message,
-    Statement,
-    Version,
-)
+from cluster.gossip.messages import Address, Claim, Kind, MemberRecord, Message, Statement, Version
 from cluster.gossip.statements import claim_body, member_body, sign_statement
 from cluster.gossip.wire import encode_message, join_messages
-from cluster.ids import ClusterId, NodeId, RackId
-from cluster.signatures import Signer
+from simulations.authority import CLUSTER
 from simulations.node import Node
-from simulations.office import CLUSTER
 
 FAR = Version(epoch=1, sequence=10**6)
 """Ahead of whatever an honest life of that epoch has reached."""

@@ -6,10 +6,10 @@ Its own file because it is done once, and by chance of its own. It must not know
 import random
 from collections.abc import Callable
 
-from cluster.gossip.introduction import Introduction
+from cluster.base.ids import NodeId, NodeName, RackId
+from cluster.base.signatures import Signer
+from cluster.gossip.member_identity import Introduction
 from cluster.gossip.messages import Address
-from cluster.ids import NodeId, NodeName, RackId
-from cluster.signatures import Signer
 from simulations.node import Clock, Node
 
 _MILLION = 1_000_000

@@ -7,10 +7,10 @@ of them. Whoever is told must change nothing.
 from collections.abc import Callable
 from dataclasses import field
 
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
 from cluster.gossip.effects import MemberChanged
 from cluster.gossip.messages import Address
-from cluster.ids import NodeId
-from cluster.structs import dataclass
 from simulations.node import Node
 
 

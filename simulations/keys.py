@@ -4,8 +4,8 @@ Its own file because one verifier has to know both kinds: operators' records are
 cluster, datagrams with what costs least. It must not know who holds which key.
 """
 
-from cluster.keyring import Ed25519Signer, Ed25519Verifier
-from cluster.signatures import KeyedHashKeyring, RandomBytes, Signer
+from cluster.base.signatures import KeyedHashKeyring, RandomBytes, Signer
+from cluster.identity.keyring import Ed25519Signer, Ed25519Verifier
 
 
 class Keys:

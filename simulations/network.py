@@ -7,8 +7,8 @@ default. Ways have a direction. It must not know what the datagrams say.
 
 import random
 
+from cluster.base.structs import dataclass, replace
 from cluster.gossip.messages import Address
-from cluster.structs import dataclass, replace
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

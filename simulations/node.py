@@ -10,19 +10,19 @@ from collections import Counter, deque
 from collections.abc import Mapping
 from dataclasses import field
 
+from cluster.base.ids import NodeId
+from cluster.base.signatures import Signer
+from cluster.base.structs import dataclass
 from cluster.gossip.effects import Deliver, Equivocated, Head, LeaveEnded, MemberChanged, Status
 from cluster.gossip.envelope import Reason
 from cluster.gossip.inputs import Backlog, Input
-from cluster.gossip.introduction import Introduction
+from cluster.gossip.member_identity import Introduction
 from cluster.gossip.messages import Address
 from cluster.gossip.swim import Swim
 from cluster.identity.chains import NodeIdentity
-from cluster.ids import NodeId
-from cluster.papers import Chain, Paper
-from cluster.peer import Peer
-from cluster.signatures import Signer
-from cluster.structs import dataclass
-from cluster.udp import FRESH_SECONDS, STALE_SECONDS
+from cluster.membership.peer import Peer
+from cluster.membership.records import Chain, Paper
+from cluster.transport.udp import FRESH_SECONDS, STALE_SECONDS
 from simulations.processor import Processor
 
 SOCKET_BUFFER_COUNT = 500

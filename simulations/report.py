@@ -5,9 +5,9 @@ Its own file because the document is a contract. It must not know stories.
 
 from dataclasses import field
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from simulations.checkers import Violation
-from simulations.stage import Figure
+from simulations.harness import Figure
 
 SCHEMA = "esnode.simulation/1"
 _SHOWN_MAX = 10

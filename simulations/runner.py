@@ -7,9 +7,9 @@ reported, nothing depends on it.
 import traceback
 from collections.abc import Callable
 
+from simulations.harness import Stage
 from simulations.report import Report
 from simulations.scenarios import Scenario
-from simulations.stage import Stage
 
 
 def play(

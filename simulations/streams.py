@@ -1,6 +1,6 @@
 """Streams between nodes: who asks whom for papers, when, and what comes of it.
 
-Its own file because it stands for what `cluster.host`, `cluster.exchanges` and a TLS connection are
+Its own file because it stands for what `cluster.node.host`, `cluster.node.sync` and a TLS connection are
 to an agent. Requests and papers go through their real encodings; how long it takes and whether
 there is a way is simulated. Wishes for one address are joined, those of one node begin no faster
 than an agent's, and newcomers that come together are answered together. A node of gossip alone
@@ -13,21 +13,14 @@ from dataclasses import field
 from functools import partial
 from typing import Protocol
 
-from cluster.exchanges import (
-    BURST_COUNT,
-    GATHER_SECONDS,
-    PACE_SECONDS,
-    RUNNING_MAX,
-    WANTED_MAX,
-)
-from cluster.gossip.introduction import Introduction
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass, replace
+from cluster.gossip.member_identity import Introduction
 from cluster.gossip.messages import Address
 from cluster.identity.refusals import Rule
-from cluster.ids import NodeId
-from cluster.papers import PapersRequest, decode_request, encode_paper, encode_request
-from cluster.peer import Caller, Effect, Exchange, Peer
-from cluster.structs import dataclass, replace
-from cluster.wishes import (
+from cluster.membership.peer import Caller, Effect, Exchange, Peer
+from cluster.membership.records import PapersRequest, decode_request, encode_paper, encode_request
+from cluster.membership.sync_scheduler import (
     PATIENCE_SECONDS,
     Crowd,
     asks_for_all,
@@ -37,6 +30,7 @@ from cluster.wishes import (
     narrow_wish,
     take_wish,
 )
+from cluster.node.sync import BURST_COUNT, GATHER_SECONDS, PACE_SECONDS, RUNNING_MAX, WANTED_MAX
 from simulations.network import Network
 from simulations.node import Node
 from simulations.world import World
@@ -44,10 +38,10 @@ from simulations.world import World
 _SHORTEST_SECONDS = 0.005
 _SPAN_SECONDS = 0.02
 _SILENCE_SECONDS = 5.0
-"""Until a caller gives up where nobody answers. Source: `cluster.stream.StreamLimits`."""
+"""Until a caller gives up where nobody answers. Source: `cluster.transport.stream.StreamLimits`."""
 _ROUNDING_SECONDS = 1e-6
 _KEPT_SECONDS = 10.0
-"""So long a connection stays open. Source: `cluster.stream.StreamLimits`."""
+"""So long a connection stays open. Source: `cluster.transport.stream.StreamLimits`."""
 _MEETING_WORK = 10.0
 """Of whoever is called, in datagrams: to shake hands, judge a chain and countersign it."""
 _PAPER_WORK = 0.6

@@ -25,7 +25,7 @@ def pytest_configure(config: pytest.Config) -> None:
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
 
-OF_PROGRAMS = ("process", "peers")
+OF_PROGRAMS = ("process", "interop")
 """Tiers that start programs. A file of them stays with one worker, and long files come first."""
 
 

@@ -9,14 +9,14 @@ import math
 import random
 from collections.abc import Iterable
 
-from cluster.gossip.detector import Detector
+from cluster.base.ids import NodeId
 from cluster.gossip.effects import ChainsWanted
+from cluster.gossip.failure_detector import Detector
+from cluster.gossip.local_node import Own
 from cluster.gossip.members import Members
 from cluster.gossip.messages import Address
 from cluster.gossip.outbox import Outbox
-from cluster.gossip.own import Own
 from cluster.gossip.settings import GossipSettings
-from cluster.ids import NodeId
 
 _STRANGERS_PER_SECOND = 20.0
 _STRANGERS_MAX = 100.0

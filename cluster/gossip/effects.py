@@ -8,10 +8,10 @@ from dataclasses import field
 from enum import StrEnum
 from typing import TypeAlias
 
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
 from cluster.gossip.envelope import Reason
 from cluster.gossip.messages import NEVER, Address, Application, Statement, Version
-from cluster.ids import NodeId
-from cluster.structs import dataclass
 
 
 class Status(StrEnum):

@@ -20,11 +20,11 @@ from collections.abc import Callable
 from dataclasses import field
 from enum import StrEnum
 
+from cluster.base.ids import ClusterId, NodeId
+from cluster.base.signatures import SIGNATURE_BYTES, Purpose, Signer, Verifier
+from cluster.base.structs import dataclass
 from cluster.gossip.messages import Address, Version
 from cluster.gossip.settings import DATAGRAM_BYTES_MAX, GossipSettings
-from cluster.ids import ClusterId, NodeId
-from cluster.signatures import SIGNATURE_BYTES, Purpose, Signer, Verifier
-from cluster.structs import dataclass
 
 _SIGNED = 0xE1
 _BARE = 0xE2

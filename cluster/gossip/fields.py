@@ -6,10 +6,10 @@ of the right kind or `DecodeError`. It must not know any message.
 
 from collections.abc import Sequence
 
-from cluster.codec import Value, decode_document
-from cluster.errors import Malformed
+from cluster.base.codec import Value, decode_document
+from cluster.base.errors import Malformed
+from cluster.base.ids import KEY_ID_BYTES, NodeId
 from cluster.gossip.messages import Address, Version
-from cluster.ids import KEY_ID_BYTES, NodeId
 
 U64_MAX = 2**64 - 1
 ADDRESS_CHARACTERS_MAX = 262

@@ -6,8 +6,8 @@ Its own file because drivers and simulations make these. It must not know what b
 from dataclasses import field
 from typing import TypeAlias
 
+from cluster.base.structs import dataclass
 from cluster.gossip.messages import Address
-from cluster.structs import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

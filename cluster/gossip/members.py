@@ -20,15 +20,15 @@ import random
 from collections.abc import Iterable, Iterator
 from dataclasses import field
 
+from cluster.base.ids import NodeId, RackId
+from cluster.base.structs import dataclass
 from cluster.gossip.effects import Head, MemberChanged, Status
-from cluster.gossip.ground import BARE, Ground
-from cluster.gossip.introduction import Introduction as Introduction
+from cluster.gossip.member_identity import Introduction
 from cluster.gossip.messages import NEVER, Address, MemberRecord, Statement, Version
-from cluster.gossip.roll import Roll
+from cluster.gossip.sampling import Roll
 from cluster.gossip.settings import GossipSettings
-from cluster.gossip.suspicion import Suspicion
-from cluster.ids import NodeId, RackId
-from cluster.structs import dataclass
+from cluster.gossip.shared_baseline import BARE, Ground
+from cluster.gossip.suspicion_timer import Suspicion
 
 _MISSES_DEGRADED = 2
 _WEIGHT = 0.125

@@ -10,8 +10,8 @@ from dataclasses import field
 from enum import IntEnum
 from typing import NewType, TypeAlias
 
-from cluster.ids import NodeId, NodeName, RackId
-from cluster.structs import dataclass
+from cluster.base.ids import NodeId, NodeName, RackId
+from cluster.base.structs import dataclass
 
 Address = NewType("Address", str)
 """HOST:PORT. Where a node is to be found; never who it is."""

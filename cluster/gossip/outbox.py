@@ -7,16 +7,16 @@ anything is sent.
 
 from collections.abc import Iterable, Sequence
 
-from cluster.errors import Misuse
+from cluster.base.errors import Misuse
+from cluster.base.ids import NodeId
+from cluster.gossip.broadcast_queue import News, Urgency, copies
 from cluster.gossip.effects import Effect, Rejected, Send
 from cluster.gossip.envelope import PAYLOAD_BYTES_MAX, Reason
+from cluster.gossip.local_node import Own
 from cluster.gossip.members import Members
 from cluster.gossip.messages import Address, Kind, Message, OperatorNews, Statement
-from cluster.gossip.own import Own
-from cluster.gossip.rumors import News, Urgency, copies
 from cluster.gossip.settings import GossipSettings
 from cluster.gossip.wire import encode_message, join_messages
-from cluster.ids import NodeId
 
 OPAQUE_BYTES_MAX = 1200
 """Of a message or record that gossip does not look into; with its frame it fits a datagram."""

@@ -6,9 +6,9 @@ what came back. It decides nothing. It must not know members or messages.
 
 from dataclasses import field
 
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
 from cluster.gossip.messages import Address, Version
-from cluster.ids import NodeId
-from cluster.structs import dataclass
 
 
 @dataclass(slots=True, kw_only=True)

@@ -19,13 +19,13 @@ ping. It must not know probing.
 import random
 from collections.abc import Iterable
 
-from cluster.gossip.doubts import Doubts
-from cluster.gossip.held import Held, Slot, bucket_of
+from cluster.base.ids import KEY_ID_BYTES, NodeId
+from cluster.gossip.entry import Held, Slot, bucket_of
 from cluster.gossip.messages import NEVER, Address, Entry, Page, Statement, Summary
 from cluster.gossip.outbox import Outbox
 from cluster.gossip.records import Records
+from cluster.gossip.suspicions import Doubts
 from cluster.gossip.wire import BUCKETS
-from cluster.ids import KEY_ID_BYTES, NodeId
 
 _DATAGRAMS_MAX = 16
 _ENTRIES_MAX = 25

@@ -9,11 +9,11 @@ comes in was verified.
 from collections.abc import Iterator
 from enum import Enum
 
-from cluster.gossip.ground import BARE, Ground
-from cluster.gossip.held import Held, Slot, bucket_of, entry_hash, hold, merge, slot_of
+from cluster.base.ids import NodeId
+from cluster.gossip.entry import Held, Slot, bucket_of, entry_hash, hold, merge, slot_of
 from cluster.gossip.messages import NEVER, Statement
+from cluster.gossip.shared_baseline import BARE, Ground
 from cluster.gossip.wire import BUCKETS
-from cluster.ids import NodeId
 
 
 class Outcome(Enum):

@@ -4,7 +4,7 @@ Its own file so that a figure stands beside its reason, and stories can vary one
 `docs/decisions/0009-gossip-core.md`. It must not know what uses a figure.
 """
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 
 DATAGRAM_BYTES_MAX = 1400
 """Passes every Ethernet and most tunnels in one piece; a lost fragment loses the whole."""

@@ -7,8 +7,10 @@ what a statement leads to.
 
 import struct
 
-from cluster.codec import encode_document
-from cluster.errors import Malformed, Misuse
+from cluster.base.codec import encode_document
+from cluster.base.errors import Malformed, Misuse
+from cluster.base.ids import ClusterId, NodeId, parse_node_name, parse_rack
+from cluster.base.signatures import SIGNATURE_BYTES, Purpose, Signer, Verifier
 from cluster.gossip.fields import (
     DecodeError,
     Fields,
@@ -29,8 +31,6 @@ from cluster.gossip.messages import (
     Statement,
     Version,
 )
-from cluster.ids import ClusterId, NodeId, parse_node_name, parse_rack
-from cluster.signatures import SIGNATURE_BYTES, Purpose, Signer, Verifier
 
 ADDRESSES_MAX = 8
 _HEAD = struct.Struct(">B16sQQ")

@@ -8,10 +8,10 @@ says.
 import math
 import random
 
+from cluster.gossip.local_node import Own
 from cluster.gossip.members import Member, Members
 from cluster.gossip.messages import Entry, Kind, StateDigest
 from cluster.gossip.outbox import Outbox
-from cluster.gossip.own import Own
 from cluster.gossip.records import Records
 from cluster.gossip.settings import GossipSettings
 

@@ -22,34 +22,34 @@ import math
 import random
 from collections.abc import Iterable, Mapping, Sequence
 
-from cluster.gossip.answers import Answers
-from cluster.gossip.beliefs import Beliefs
+from cluster.base.ids import NodeId
+from cluster.base.signatures import Signer, Verifier
+from cluster.gossip.broadcast_queue import Urgency
 from cluster.gossip.contacts import Contacts
-from cluster.gossip.defence import Defence
-from cluster.gossip.detector import Detector
-from cluster.gossip.doubts import Doubts
 from cluster.gossip.effects import Effect, Head, Paused
 from cluster.gossip.envelope import Reason, claimed_sender
-from cluster.gossip.farewell import Farewell
+from cluster.gossip.failure_detector import Detector
 from cluster.gossip.fields import DecodeError
-from cluster.gossip.ground import BARE, Ground
-from cluster.gossip.heads import HeadsKept
+from cluster.gossip.graceful_leave import Farewell
+from cluster.gossip.handlers import Answers
+from cluster.gossip.high_water_marks import HeadsKept
 from cluster.gossip.inputs import Backlog, Datagram, Input, Refused
-from cluster.gossip.introduction import Introduction
+from cluster.gossip.local_node import Identity, Own
+from cluster.gossip.member_identity import Introduction
 from cluster.gossip.members import Members
 from cluster.gossip.messages import Address, Application, Kind, OperatorNews, RackSummary, Statement
 from cluster.gossip.outbox import Outbox, check_opaque
-from cluster.gossip.outlook import Outlook
-from cluster.gossip.own import Identity, Own
+from cluster.gossip.queries import Outlook
 from cluster.gossip.reconcile import Reconciler
-from cluster.gossip.rumors import Urgency
+from cluster.gossip.refutation import Defence
 from cluster.gossip.settings import GossipSettings
+from cluster.gossip.shared_baseline import BARE, Ground
+from cluster.gossip.state_merge import Beliefs
 from cluster.gossip.statements import summary_body
 from cluster.gossip.states import States
+from cluster.gossip.suspicions import Doubts
 from cluster.gossip.view import GossipView
 from cluster.gossip.wire import decode_payload
-from cluster.ids import NodeId
-from cluster.signatures import Signer, Verifier
 
 _URGENT_FEW = 16
 """Claims; about two datagrams of them."""

@@ -7,16 +7,16 @@ known.
 from collections.abc import Iterable, Mapping
 from dataclasses import field
 
+from cluster.base.ids import NodeId, NodeName, RackId
+from cluster.base.structs import base_dataclass, dataclass
 from cluster.gossip.effects import Status
 from cluster.gossip.fields import DecodeError
+from cluster.gossip.local_node import Own
 from cluster.gossip.members import Member, Members
 from cluster.gossip.messages import Address, RackSummary, Version
-from cluster.gossip.own import Own
 from cluster.gossip.records import Records
 from cluster.gossip.settings import GossipSettings
 from cluster.gossip.statements import read_summary
-from cluster.ids import NodeId, NodeName, RackId
-from cluster.structs import base_dataclass, dataclass
 
 _ISOLATED_SECONDS = 6.5
 """More than lies between two looks at a member that is given up, whose machine may refuse us."""

@@ -8,8 +8,8 @@ or `DecodeError`. It must not know keys, nor what a message leads to. Layout: `d
 import struct
 from collections.abc import Callable, Iterable
 
-from cluster.codec import Value, decode_document, encode_document
-from cluster.errors import Malformed
+from cluster.base.codec import Value, decode_document, encode_document
+from cluster.base.errors import Malformed
 from cluster.gossip.fields import (
     DecodeError,
     Fields,

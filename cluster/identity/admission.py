@@ -12,11 +12,9 @@ from dataclasses import field
 from functools import lru_cache
 from typing import TypeAlias
 
-from cluster.codec import decode_document, encode_document
-from cluster.errors import Malformed
-from cluster.identity import merkle
-from cluster.identity.refusals import Refused, Rule
-from cluster.ids import (
+from cluster.base.codec import decode_document, encode_document
+from cluster.base.errors import Malformed
+from cluster.base.ids import (
     ClusterId,
     NodeId,
     NodeName,
@@ -26,8 +24,10 @@ from cluster.ids import (
     parse_rack,
     parse_roles,
 )
-from cluster.signatures import SIGNATURE_BYTES, Purpose, Signer, Verifier
-from cluster.structs import dataclass
+from cluster.base.signatures import SIGNATURE_BYTES, Purpose, Signer, Verifier
+from cluster.base.structs import dataclass
+from cluster.identity import merkle
+from cluster.identity.refusals import Refused, Rule
 
 _FORMAT = 1
 _KIND = "admission"

@@ -1,6 +1,6 @@
 """What a certificate says, and what one shall say: the nouns between the rules and the keyring.
 
-Its own file because both sides need the words: `cluster.keyring` makes facts out of DER and
+Its own file because both sides need the words: `cluster.identity.keyring` makes facts out of DER and
 certificates out of plans, the rules judge facts and make plans. It must not know cryptography.
 """
 
@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from dataclasses import field
 from types import MappingProxyType
 
-from cluster.ids import KeyId
-from cluster.structs import dataclass
+from cluster.base.ids import KeyId
+from cluster.base.structs import dataclass
 
 ED25519_OID = "1.3.101.112"
 """Source: RFC 8410, section 3; key and signature share it."""

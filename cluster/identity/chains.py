@@ -8,21 +8,8 @@ there is nothing to interpret. It must not know time (see `standing`) or who was
 from collections.abc import Mapping, Sequence
 from dataclasses import field
 
-from cluster.errors import Malformed
-from cluster.identity.certificates import (
-    CLIENT_AUTH_OID,
-    DIGITAL_SIGNATURE,
-    DNS,
-    KEY_CERT_SIGN,
-    SERVER_AUTH_OID,
-    CertificateFacts,
-    Window,
-)
-from cluster.identity.extensions import OPERATOR_USAGE_OID, Kind, Terms, read_terms
-from cluster.identity.names import parse_node_domain, parse_rack_domain
-from cluster.identity.path import check_path, shown_subject
-from cluster.identity.refusals import Refused, Rule
-from cluster.ids import (
+from cluster.base.errors import Malformed
+from cluster.base.ids import (
     ClusterId,
     ClusterName,
     KeyId,
@@ -34,8 +21,21 @@ from cluster.ids import (
     parse_cluster_name,
     parse_node_name,
 )
-from cluster.signatures import Verifier
-from cluster.structs import dataclass
+from cluster.base.signatures import Verifier
+from cluster.base.structs import dataclass
+from cluster.identity.certificates import (
+    CLIENT_AUTH_OID,
+    DIGITAL_SIGNATURE,
+    DNS,
+    KEY_CERT_SIGN,
+    SERVER_AUTH_OID,
+    CertificateFacts,
+    Window,
+)
+from cluster.identity.extensions import OPERATOR_USAGE_OID, Kind, Terms, read_terms
+from cluster.identity.names import parse_node_domain, parse_rack_domain
+from cluster.identity.path_validation import check_path, shown_subject
+from cluster.identity.refusals import Refused, Rule
 
 _KNOWN_MAX = 256
 _SERIAL_BITS_MAX = 159

@@ -4,7 +4,7 @@ Its own file so that `extensions` speaks of meanings only. One value, definite l
 form: the rules of DER. It must not know certificates. Source: ITU-T X.690, sections 8 and 10.
 """
 
-from cluster.errors import Malformed, Misuse
+from cluster.base.errors import Malformed, Misuse
 
 BOOLEAN = 0x01
 INTEGER = 0x02

@@ -10,11 +10,11 @@ from enum import StrEnum
 from functools import lru_cache
 from typing import TypeVar
 
-from cluster.errors import Malformed
+from cluster.base.errors import Malformed
+from cluster.base.ids import ANY_NAME, NamePrefix, Role, parse_name_prefix, parse_roles
+from cluster.base.structs import dataclass
 from cluster.identity import der
 from cluster.identity.certificates import PrivateExtension
-from cluster.ids import ANY_NAME, NamePrefix, Role, parse_name_prefix, parse_roles
-from cluster.structs import dataclass
 
 ARC = "1.2.840.113556.1.8000.2554.58382.35840.33803.18861.44226.6735114.1664308"
 """Ours alone: the GUID e40e8c00-840b-49ad-acc2-66c50a196534 under the arc that Microsoft keeps for

@@ -5,8 +5,8 @@ Its own file because a rack is a name constraint: the invite permits the DNS nam
 names are never looked up: ``.invalid`` resolves nowhere (RFC 2606). It must not know certificates.
 """
 
-from cluster.errors import Malformed
-from cluster.ids import NodeName, RackId, parse_node_name, parse_rack
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeName, RackId, parse_node_name, parse_rack
 
 SUFFIX = "esnode.invalid"
 _RACK_LABEL = "rack-"

@@ -20,7 +20,10 @@ by a reader that is handed in.
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import field
 
-from cluster.errors import Malformed
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId, NodeName, OperatorId
+from cluster.base.signatures import Verifier
+from cluster.base.structs import dataclass
 from cluster.identity.certificates import CertificateFacts, Window
 from cluster.identity.chains import OperatorIdentity, TrustedAuthority, judge_operator
 from cluster.identity.operator_records import (
@@ -35,10 +38,7 @@ from cluster.identity.operator_records import (
     log_root,
 )
 from cluster.identity.refusals import Refused, Rule
-from cluster.identity.standing import IN_FORCE, Revocations, judge_validity
-from cluster.ids import NodeId, NodeName, OperatorId
-from cluster.signatures import Verifier
-from cluster.structs import dataclass
+from cluster.identity.validity import IN_FORCE, Revocations, judge_validity
 
 CertificateReader = Callable[[bytes], CertificateFacts]
 """Facts out of DER; raises `Malformed`. The keyring's `read_certificate`."""

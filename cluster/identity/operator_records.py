@@ -12,13 +12,13 @@ import hashlib
 from dataclasses import field
 from typing import TypeAlias
 
-from cluster.codec import Value, decode_document, encode_document
-from cluster.errors import Malformed
+from cluster.base.codec import Value, decode_document, encode_document
+from cluster.base.errors import Malformed
+from cluster.base.ids import ClusterId, NodeId, NodeName, OperatorId, parse_node_name
+from cluster.base.signatures import SIGNATURE_BYTES, Purpose, Signer, Verifier
+from cluster.base.structs import dataclass
 from cluster.identity.admission import decode_serial, encode_serial
 from cluster.identity.refusals import Refused, Rule
-from cluster.ids import ClusterId, NodeId, NodeName, OperatorId, parse_node_name
-from cluster.signatures import SIGNATURE_BYTES, Purpose, Signer, Verifier
-from cluster.structs import dataclass
 
 _FORMAT = 1
 _DOCUMENT = "operator-record"

@@ -6,7 +6,7 @@ and therefore a value; the caller counts it under `rule` and shows `line`.
 
 from enum import StrEnum
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 
 
 class Rule(StrEnum):

@@ -16,10 +16,10 @@ import hmac
 import re
 from dataclasses import field
 
-from cluster.codec import Value, decode_document, encode_document
-from cluster.errors import Malformed
-from cluster.ids import KEY_BYTES
-from cluster.structs import dataclass
+from cluster.base.codec import Value, decode_document, encode_document
+from cluster.base.errors import Malformed
+from cluster.base.ids import KEY_BYTES
+from cluster.base.structs import dataclass
 
 PREFIX = "esnode-invite-1."
 _FAMILY = "esnode-invite-"

@@ -11,7 +11,7 @@ its slot.
 
 from typing import TypeAlias
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 
 SETTLE_SECONDS = 2.0
 """From a successful write to the moment when the hardware keeps it, until it was measured here."""

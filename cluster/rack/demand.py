@@ -12,7 +12,7 @@ them, and the cap was not raised just now: a draw follows a cap, and is read lat
 
 from math import ceil, exp
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 
 HEAD_ROOM_RATIO = 0.05
 AT_CAP_RATIO = 0.95

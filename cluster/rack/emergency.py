@@ -19,9 +19,9 @@ from collections.abc import Sequence
 from math import ceil
 from random import Random
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
 from cluster.rack.units import EMERGENCY_RATIO
-from cluster.structs import dataclass
 
 MILLION = 1_000_000
 MEASURED_RATIO_MAX = EMERGENCY_RATIO

@@ -11,7 +11,7 @@ Source: G. B. Dantzig, Linear Programming and Extensions, chapter 14.
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
 
 
 class Transfer(NamedTuple):

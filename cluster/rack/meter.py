@@ -9,12 +9,12 @@ is asked.
 from collections.abc import Iterable
 from typing import Protocol
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 
 METERED_ACCURACY_RATIO = 0.03
 """Of rack power strips. Source: makers' sheets, +-3 % and one digit."""
 ESTIMATED_ACCURACY_RATIO = 0.15
-"""Of a node's own model of its power (`esnode.fold.power`)."""
+"""Of a node's own model of its power (`esnode.telemetry.derive.power`)."""
 AGE_SECONDS_MAX = 5.0
 """An older reading says nothing of now."""
 PLAUSIBLE_RATIO_MAX = 1.5

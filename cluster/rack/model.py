@@ -6,10 +6,10 @@ that is not known is None, never 0. It must not know how they travel (`wire`).
 
 from dataclasses import field
 
-from cluster.ids import RackId
+from cluster.base.ids import RackId
+from cluster.base.structs import dataclass
 from cluster.rack.rows import Row
 from cluster.rack.units import CurrencyId
-from cluster.structs import dataclass
 
 GPUS_MAX = 16
 FLAGS_MAX = 12

@@ -9,20 +9,20 @@ verbs, without a clock, a disk, a device or a socket: agents and simulations dri
 import random
 from collections.abc import Iterable, Mapping
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
+from cluster.base.signatures import Signer, Verifier
 from cluster.rack import actuator as hardware
 from cluster.rack.actuator import Actuator
-from cluster.rack.ledger.book import Book, BudgetTaken, Credited, Opened, Switched
-from cluster.rack.ledger.charter import Charter
+from cluster.rack.ledger.closing_statements import PublicKeyOf
+from cluster.rack.ledger.domain_config import Charter
 from cluster.rack.ledger.ledger import Ledger
 from cluster.rack.ledger.messages import Excess, Message, Told
-from cluster.rack.ledger.words import PublicKeyOf
-from cluster.rack.part import Part, row_of
+from cluster.rack.ledger.state import Book, BudgetTaken, Credited, Opened, Switched
+from cluster.rack.power_domain import Part, row_of
 from cluster.rack.power_effects import Constraint, Effect, EntryKept, PowerView, SetCap
+from cluster.rack.rebalancing import deadband_watts
 from cluster.rack.rows import NOTHING_WANTED, Row, Wants
-from cluster.rack.trading import deadband_watts
 from cluster.rack.units import CurrencyId
-from cluster.signatures import Signer, Verifier
 
 TICK_SECONDS = 1.0
 DECIDE_SECONDS = 0.03

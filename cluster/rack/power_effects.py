@@ -6,14 +6,14 @@ know how any of it is done.
 
 from typing import TypeAlias
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
 from cluster.rack.actuator import ActuatorView, GateClosed, GateOpened, HardwareRefused
-from cluster.rack.ledger.book import Entry
 from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.ledger.messages import Message
+from cluster.rack.ledger.state import Entry
 from cluster.rack.rows import Wants
 from cluster.rack.units import CurrencyId
-from cluster.structs import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

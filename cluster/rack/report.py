@@ -7,10 +7,10 @@ It must not know streams.
 
 from dataclasses import field
 
-from cluster.codec import Value, decode_document, encode_document
-from cluster.errors import Malformed
-from cluster.ids import NodeId
-from cluster.structs import dataclass
+from cluster.base.codec import Value, decode_document, encode_document
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
 
 RACK = "rack"
 """The kind of question that is answered with a report on each node of the answerer's rack."""

@@ -5,9 +5,9 @@ without harm: a wrong view makes the split unfair for a second, never unsafe. It
 rows travel.
 """
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
 from cluster.rack.units import BudgetVersion, Epoch
-from cluster.structs import dataclass
 
 PRIORITY_WEIGHTS = (8, 4, 2, 1)
 """By priority class: 0 is served first."""

@@ -8,9 +8,9 @@ it is. It must not know who asks.
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
-from cluster.ids import RackId
+from cluster.base.ids import RackId
+from cluster.base.structs import dataclass
 from cluster.rack.model import JobCounts, NodeState, RackPower, RackState, Total
-from cluster.structs import dataclass
 
 UNDECREED = RackPower()
 

@@ -13,9 +13,9 @@ Source: S. Boyd and L. Vandenberghe, Convex Optimization, section 5.5.3 (the KKT
 
 from collections.abc import Mapping, Sequence
 
-from cluster.ids import NodeId
-from cluster.rack.rows import Wants
-from cluster.rack.share import (
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
+from cluster.rack.fair_share import (
     Claim,
     Claimant,
     add_what_is_left,
@@ -24,7 +24,7 @@ from cluster.rack.share import (
     parked_of,
     water_fill,
 )
-from cluster.structs import dataclass
+from cluster.rack.rows import Wants
 
 BISECTIONS = 96
 """Halvings of the multiplier's logarithm: enough to tell two shares of 10**9 apart."""

@@ -11,10 +11,11 @@ import math
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-from cluster.codec import Value, decode_document, encode_document
-from cluster.errors import Malformed
-from cluster.ids import parse_rack
-from cluster.rack.ledger.decrees import read_currency
+from cluster.base.codec import Value, decode_document, encode_document
+from cluster.base.errors import Malformed
+from cluster.base.ids import parse_rack
+from cluster.base.structs import replace
+from cluster.rack.ledger.commands import read_currency
 from cluster.rack.ledger.row_wire import decode_row, encode_row
 from cluster.rack.model import (
     FLAGS_MAX,
@@ -29,7 +30,6 @@ from cluster.rack.model import (
 )
 from cluster.rack.rows import Row
 from cluster.rack.units import CurrencyId
-from cluster.structs import replace
 
 _FORMAT = 1
 _TENTHS = 10

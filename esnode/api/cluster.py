@@ -6,14 +6,14 @@ from collections.abc import AsyncGenerator, Sequence
 
 import trio
 
-from esnode.api.answers import answer, problem
+from esnode.api.responses import answer, problem
 from esnode.api.web import App, Request, Response, event_stream
-from esnode.cluster_events import ClusterEvents
-from esnode.cluster_view import ClusterView
+from esnode.federation.events import ClusterEvents
+from esnode.federation.operator_text import record_line
+from esnode.federation.service import NotInCluster, Peering
+from esnode.federation.view import ClusterView
 from esnode.inputs.names import fold_name
-from esnode.operator_text import record_line
-from esnode.peering import NotInCluster, Peering
-from esnode.status.gpu import Document
+from esnode.runtime.documents import Document
 
 EVENTS_SCHEMA = "esnode.cluster_events/1"
 LOG_SCHEMA = "esnode.operator_log/1"

@@ -1,27 +1,27 @@
 """The routes that change something. They are served on the control socket alone.
 
-Whoever can open that socket, and is who may (see `esnode.control_socket`), may give any of these
+Whoever can open that socket, and is who may (see `esnode.api.control_socket`), may give any of these
 orders. Each is done when it is answered, or the answer says that it is not.
 """
 
 import structlog
 
-from cluster.enrolment import NodeKeys
-from cluster.errors import PeerFault
-from cluster.identity.files import IdentityUnusable
-from esnode.api.answers import answer, problem
+from cluster.base.errors import PeerFault
+from cluster.base.files import IdentityUnusable
+from cluster.identity.enrolment import NodeKeys
 from esnode.api.cluster import add_cluster_routes
 from esnode.api.jobs import add_job_orders, add_job_views
 from esnode.api.orchestrator import add_orchestrator_routes
-from esnode.api.orders import BadOrder, bytes_of, optional_of, order_of, text_of
 from esnode.api.power import add_power_routes
+from esnode.api.request_body import BadOrder, bytes_of, optional_of, order_of, text_of
+from esnode.api.responses import answer, problem
 from esnode.api.web import App, HTTPException, Request, Response
-from esnode.cluster_view import ClusterView
-from esnode.peering import Peering
-from esnode.powering.driver import Powering
-from esnode.status.gpu import Document
-from esnode.status.times import utc_text
-from esnode.workloads.driver import Workloads
+from esnode.federation.service import Peering
+from esnode.federation.view import ClusterView
+from esnode.power.controller import Powering
+from esnode.runtime.documents import Document
+from esnode.runtime.times import utc_text
+from esnode.workloads.manager import Workloads
 
 log = structlog.get_logger("esnode.control")
 

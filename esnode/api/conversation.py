@@ -12,7 +12,7 @@ from urllib.parse import unquote
 import h11
 import trio
 
-from esnode.clock import unix_seconds
+from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING
 
 import trio
 
-from esnode.api.answers import answer, problem
-from esnode.api.orders import BadOrder, order_of, text_of
+from esnode.api.request_body import BadOrder, order_of, text_of
+from esnode.api.responses import answer, problem
+from esnode.api.status.events import SCHEMA, describe_event
 from esnode.api.web import App, Request, Response, event_stream
-from esnode.event_watch import AmbiguousGpu, EventWatch
-from esnode.status.events import SCHEMA, describe_event
+from esnode.telemetry.event_watch import AmbiguousGpu, EventWatch
 
 if TYPE_CHECKING:
-    from esnode.events.book import Event
+    from esnode.telemetry.events.state import Event
 
 KEEP_ALIVE_SECONDS = 15.0
 

@@ -8,21 +8,21 @@ from pathlib import Path
 import msgspec
 import trio
 
+from cluster.base.ids import NodeId
 from cluster.identity.chains import NodeIdentity
-from cluster.ids import NodeId
-from esnode.api.answers import answer, problem
 from esnode.api.jobs import AUTHORIZED_AS, caller_at_hand, describe_power_cap, id_of, may_order
-from esnode.api.orders import order_of
+from esnode.api.request_body import order_of
+from esnode.api.responses import answer, problem
 from esnode.api.web import App, Receive, Request, Response, Scope, Send
-from esnode.audit.reading import entries_about
-from esnode.clock import unix_seconds
-from esnode.moving.forwarded import Envelope, JobRequest, Reply, unseal, verify_operator
-from esnode.moving.forwarding import FORWARD, ForwardedRequests, forward
-from esnode.moving.locating import LOCATE, locate, matching
-from esnode.moving.moves import Moves
-from esnode.moving.neighbours import AskFailed
-from esnode.peering import Peering
-from esnode.user_directory import name_of
+from esnode.control.audit.reader import entries_about
+from esnode.federation.service import Peering
+from esnode.migration.forwarding import FORWARD, ForwardedRequests, forward
+from esnode.migration.forwarding_wire import Envelope, JobRequest, Reply, unseal, verify_operator
+from esnode.migration.locating import LOCATE, locate, matching
+from esnode.migration.peers import AskFailed
+from esnode.migration.service import Moves
+from esnode.runtime.clock import unix_seconds
+from esnode.runtime.user_directory import name_of
 
 AUDIT_ENTRIES_MAX = 200
 _SEARCH_CHARACTERS_MAX = 256

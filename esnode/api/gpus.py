@@ -6,10 +6,10 @@ Its own file because it is the one order about hardware that is neither power no
 import math
 import os
 
-from esnode.api.answers import answer
-from esnode.api.orders import BadOrder, order_of
+from esnode.api.request_body import BadOrder, order_of
+from esnode.api.responses import answer
 from esnode.api.web import App, Request, Response
-from esnode.releasing import Held, Releasing
+from esnode.drivers.release import Held, Releasing
 
 PATH = "/v1/control/gpus"
 

@@ -11,20 +11,20 @@ from functools import partial
 
 import trio
 
-from esnode.api.answers import answer, problem
-from esnode.api.orders import BadOrder, order_of, text_of
+from esnode.api.control_socket import Caller
+from esnode.api.request_body import BadOrder, order_of, text_of
+from esnode.api.responses import answer, problem
 from esnode.api.web import App, Request, Response
-from esnode.control_socket import Caller
-from esnode.user_directory import DirectorySilent, ask_directory, name_of
+from esnode.runtime.user_directory import DirectorySilent, ask_directory, name_of
+from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.document import describe_job, describe_jobs
-from esnode.workloads.driver import Workloads
 from esnode.workloads.ids import BadJobId, JobId, is_job_id, make_job_id, parse_job_id
 from esnode.workloads.job import Job, Owner
-from esnode.workloads.means import JobRefused
+from esnode.workloads.manager import Workloads
 from esnode.workloads.output import PIECE_BYTES_MAX, last_epoch, read_output
 from esnode.workloads.records import Purpose
 from esnode.workloads.spec import JobSpec
-from esnode.workloads.spec_reading import SpecRefused, read_spec, submitted_spec
+from esnode.workloads.spec_parser import SpecRefused, read_spec, submitted_spec
 
 READY_SCHEMA = "esnode.job_ready/1"
 LOGS_SCHEMA = "esnode.job_logs/1"

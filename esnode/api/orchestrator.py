@@ -5,19 +5,19 @@ a job of this node, and is answered once it is on disk; one that names none is p
 as it always was.
 """
 
-from esnode.api.answers import answer, problem
 from esnode.api.jobs import caller_at_hand, job_id_of_key, owner_of
-from esnode.api.orders import BadOrder, order_of
+from esnode.api.request_body import BadOrder, order_of
+from esnode.api.responses import answer, problem
 from esnode.api.web import App, Request, Response
-from esnode.workloads.driver import Workloads
 from esnode.workloads.job import Phase
-from esnode.workloads.tasks import (
+from esnode.workloads.legacy_tasks import (
     TaskRefused,
     document_of_device,
     job_spec_of,
     read_task,
     with_tasks,
 )
+from esnode.workloads.manager import Workloads
 
 
 def add_orchestrator_routes(app: App, workloads: Workloads) -> None:

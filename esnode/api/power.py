@@ -1,10 +1,10 @@
 """The route that shows rack power: everybody may read it, at either door."""
 
-from esnode.api.answers import answer
+from esnode.api.responses import answer
 from esnode.api.web import App, Request, Response
-from esnode.powering.driver import Powering
-from esnode.powering.known import known_of
-from esnode.status.power_rack import describe_power
+from esnode.power.controller import Powering
+from esnode.power.status_rack import describe_power
+from esnode.power.view import known_of
 
 
 def add_power_routes(app: App, powering: Powering) -> None:

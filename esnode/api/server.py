@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 import structlog
 import trio
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.api.certificate import Certificate
 from esnode.api.conversation import HEAD_BYTES_MAX, Client, Connection, Conversation, client_of
 

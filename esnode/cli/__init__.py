@@ -10,9 +10,9 @@ from typing import Any
 import click
 
 from esnode import __version__
-from esnode.cli.context import EXIT_DEGRADED, add_config_options, remember_options
-from esnode.cli.lazy import LazyCommands
-from esnode.cli.text import say
+from esnode.cli.shared.context import EXIT_DEGRADED, add_config_options, remember_options
+from esnode.cli.shared.lazy import LazyCommands
+from esnode.cli.shared.text import say
 
 COMMANDS = {
     "agent": "esnode.cli.agent:agent",
@@ -30,14 +30,14 @@ COMMANDS = {
     "cluster": "esnode.cli.cluster:cluster",
     "power": "esnode.cli.power:power",
     "job": "esnode.cli.job:job",
-    "migrate": "esnode.cli.migrate:migrate",
-    "migrations": "esnode.cli.migrate:migrations",
+    "migrate": "esnode.cli.job.migrate:migrate",
+    "migrations": "esnode.cli.job.migrate:migrations",
     "control": "esnode.cli.control:control",
     "release": "esnode.cli.release:release",
     "why": "esnode.cli.why:why",
     "audit": "esnode.cli.audit:audit",
     "simulated": "esnode.cli.simulated:simulated",
-    "completion": "esnode.cli.completion:completion",
+    "completion": "esnode.cli.shared.completion:completion",
 }
 """Where each command lives."""
 

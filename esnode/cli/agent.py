@@ -6,8 +6,8 @@ from typing import Any
 
 import click
 
-from cluster.structs import replace
-from esnode.cli.context import (
+from cluster.base.structs import replace
+from esnode.cli.shared.context import (
     EXIT_DEGRADED,
     add_config_options,
     config_or_exit,
@@ -40,9 +40,9 @@ def agent(ctx: click.Context, /, live: bool, **options: Any) -> None:
     # Until it runs: nearly all that is made by then stays, and to look for garbage in it, again and
     # again, took a sixth of the start.
     gc.disable()
-    from esnode.listener import ListenError
-    from esnode.node import run_agent
-    from esnode.state import StateInUse
+    from esnode.api.listener import ListenError
+    from esnode.daemon.node import run_agent
+    from esnode.runtime.state_dir import StateInUse
 
     show = None
     if live:

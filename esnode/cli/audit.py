@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from esnode.cli.cluster_places import folder_of_agent
-from esnode.cli.context import EXIT_DEGRADED, EXIT_NOT_ALLOWED, fail
-from esnode.cli.interrupts import until_interrupted
-from esnode.cli.text import one_line, say
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_NOT_ALLOWED, fail
+from esnode.cli.shared.interrupts import until_interrupted
+from esnode.cli.shared.options import folder_of_agent
+from esnode.cli.shared.text import one_line, say
 
 if TYPE_CHECKING:
-    from esnode.audit import Entry
+    from esnode.control.audit import Entry
 
 FOLLOW_SECONDS = 0.5
 
@@ -88,7 +88,7 @@ def verify(ctx: click.Context, *, as_json: bool) -> None:
     \b
       esnode audit verify --json
     """
-    from esnode.audit import verify as verify_files
+    from esnode.control.audit import verify as verify_files
 
     folder = audit_folder(ctx)
     with telling_unreadable(folder):
@@ -120,7 +120,7 @@ def verify(ctx: click.Context, *, as_json: bool) -> None:
 
 def audit_folder(ctx: click.Context) -> Path:
     """Where the audit of this machine's agent lies."""
-    from esnode.audit.files import FOLDER
+    from esnode.control.audit.files import FOLDER
 
     return folder_of_agent(ctx) / FOLDER
 
@@ -170,7 +170,7 @@ def evidence_line(entry: "Entry") -> str:
 
 
 def _entries(folder: Path, what: str | None) -> "Iterator[Entry]":
-    from esnode.audit import is_about, read_entries
+    from esnode.control.audit import is_about, read_entries
 
     for entry in read_entries(folder):
         if what is None or is_about(entry, what):

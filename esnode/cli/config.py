@@ -8,8 +8,8 @@ from typing import Any
 
 import click
 
-from esnode.cli.context import EXIT_USAGE, config_or_exit, fail
-from esnode.cli.text import fitted, say, table
+from esnode.cli.shared.context import EXIT_USAGE, config_or_exit, fail
+from esnode.cli.shared.text import fitted, say, table
 from esnode.config.keys import KEYS
 from esnode.config.load import (
     FILE_NAME,

@@ -12,12 +12,12 @@ from typing import Any
 
 import click
 
-from esnode.cli.cluster_places import control_door, state_folder, tells_errors_in_one_line
-from esnode.cli.cluster_places import with_socket as with_socket_option
-from esnode.cli.context import EXIT_DEGRADED, EXIT_NOT_ALLOWED, EXIT_USAGE, fail
-from esnode.cli.gpu_names import named_gpus
-from esnode.cli.text import fitted, readable, say
-from esnode.clock import unix_seconds
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_NOT_ALLOWED, EXIT_USAGE, fail
+from esnode.cli.shared.gpu_names import named_gpus
+from esnode.cli.shared.options import control_door, state_folder, tells_errors_in_one_line
+from esnode.cli.shared.options import with_socket as with_socket_option
+from esnode.cli.shared.text import fitted, readable, say
+from esnode.runtime.clock import unix_seconds
 
 PATH = "/v1/control/rules"
 SCHEMA = "esnode.control/"
@@ -195,9 +195,9 @@ def _order(
 
 def _by_file(state: Path, verb: str, feature: str, reason: str) -> None:
     """The same, where no agent answers."""
-    from esnode.acting.rules import Pause
-    from esnode.audit.files import FOLDER
-    from esnode.pauses import end_pause, make_pause
+    from esnode.control.audit.files import FOLDER
+    from esnode.control.guardrails.rules import Pause
+    from esnode.control.kill_switch import end_pause, make_pause
 
     if feature and feature not in FEATURES:
         fail(f"no feature {feature!r}; there are {', '.join(FEATURES)}", code=EXIT_USAGE)

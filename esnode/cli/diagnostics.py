@@ -10,19 +10,19 @@ import click
 import trio
 
 from esnode import __version__
-from esnode.checks import Check, system_checks
-from esnode.cli.context import (
+from esnode.cli.checks import Check, system_checks
+from esnode.cli.shared.context import (
     EXIT_DEGRADED,
     NoAgentThere,
     config_or_exit,
     find_agent,
     wants_color,
 )
-from esnode.cli.text import fitted, one_line, say, say_painted, table
-from esnode.clock import monotonic_seconds
-from esnode.collect import Collection
+from esnode.cli.shared.text import fitted, one_line, say, say_painted, table
 from esnode.config import Config, state_directory
 from esnode.readings.sample import Reading
+from esnode.runtime.clock import monotonic_seconds
+from esnode.telemetry.scheduler import Collection
 
 COLORS = {"ok": "green", "note": "cyan", "missing": "yellow", "broken": "red"}
 ADVICE_COLUMN = 9
@@ -116,7 +116,7 @@ def check_agent(url: str) -> Iterator[Check]:
 
 def read_once(config: Config) -> Reading:
     """One round of every source, as the agent would make it."""
-    from esnode.plan import Hardware, make_plan
+    from esnode.telemetry.registry import Hardware, make_plan
 
     hardware = Hardware(config, os.environ)
     collection = Collection(clock=monotonic_seconds)

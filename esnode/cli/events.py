@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli.cluster_places import (
+from esnode.cli.shared.context import EXIT_USAGE, fail, wants_color
+from esnode.cli.shared.options import (
     control_door,
     note,
     reading_door,
@@ -19,8 +20,7 @@ from esnode.cli.cluster_places import (
     tells_errors_in_one_line,
     with_socket,
 )
-from esnode.cli.context import EXIT_USAGE, fail, wants_color
-from esnode.cli.text import UNKNOWN, fitted, number, printable, say, say_painted, size, table
+from esnode.cli.shared.text import UNKNOWN, fitted, number, printable, say, say_painted, size, table
 
 if TYPE_CHECKING:
     from esnode.client import Door

@@ -6,9 +6,9 @@ import signal
 import sys
 from collections.abc import Sequence
 
+from esnode.cli.shared.text import wrapped
 from esnode.cli.status import render
-from esnode.cli.text import wrapped
-from esnode.log import LossyStream
+from esnode.runtime.log import LossyStream
 
 
 class Screen:

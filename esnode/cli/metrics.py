@@ -4,8 +4,8 @@ import json
 
 import click
 
-from esnode.cli.context import EXIT_UNREACHABLE, agent_url, fail
-from esnode.cli.text import pass_on, say
+from esnode.cli.shared.context import EXIT_UNREACHABLE, agent_url, fail
+from esnode.cli.shared.text import pass_on, say
 
 PROFILES = {
     "full": "every family that the agent serves",

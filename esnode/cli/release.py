@@ -8,10 +8,10 @@ from typing import Any
 
 import click
 
-from esnode.cli.cluster_places import control_door, tells_errors_in_one_line, with_socket
-from esnode.cli.cluster_status import seconds_of
-from esnode.cli.context import EXIT_DEGRADED, EXIT_USAGE, fail
-from esnode.cli.text import say
+from esnode.cli.cluster.status import seconds_of
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.shared.options import control_door, tells_errors_in_one_line, with_socket
+from esnode.cli.shared.text import say
 
 PATH = "/v1/control/gpus"
 SCHEMA = "esnode.gpus_held/1"

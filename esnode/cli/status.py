@@ -6,14 +6,8 @@ from typing import Any
 
 import click
 
-from esnode.cli.context import (
-    EXIT_DEGRADED,
-    EXIT_UNREACHABLE,
-    agent_url,
-    fail,
-    wants_color,
-)
-from esnode.cli.text import (
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, agent_url, fail, wants_color
+from esnode.cli.shared.text import (
     UNKNOWN,
     duration,
     fitted,

@@ -11,19 +11,19 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from cluster.structs import dataclass, replace
+from cluster.base.structs import dataclass, replace
 from esnode.cli.audit import audit_folder, shown, telling_unreadable
-from esnode.cli.cluster_places import control_door, note, tells_errors_in_one_line
-from esnode.cli.context import EXIT_DEGRADED
 from esnode.cli.control import PATH, SCHEMA, evidence_text, word_line
-from esnode.cli.gpu_names import named_gpus
-from esnode.cli.job_explain import power_cap_line
-from esnode.cli.job_routing import search_jobs, with_routing
-from esnode.cli.job_speaker import fetch_jobs
-from esnode.cli.text import fitted, say
+from esnode.cli.job.client import fetch_jobs
+from esnode.cli.job.explain import power_cap_line
+from esnode.cli.job.routing import search_jobs, with_routing
+from esnode.cli.shared.context import EXIT_DEGRADED
+from esnode.cli.shared.gpu_names import named_gpus
+from esnode.cli.shared.options import control_door, note, tells_errors_in_one_line
+from esnode.cli.shared.text import fitted, say
 
 if TYPE_CHECKING:
-    from esnode.audit import Entry
+    from esnode.control.audit import Entry
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -62,7 +62,7 @@ def why(
 
     Exit codes: 0 something is known, 1 nothing is, 2 usage, 3 node unreachable, 4 not allowed.
     """
-    from esnode.audit.reading import entries_about
+    from esnode.control.audit.reader import entries_about
 
     now = _now(ctx, what, socket_path)
     if now.trouble:
@@ -114,8 +114,8 @@ def _line(one: dict[str, Any]) -> str:
 
 def _with_job(ctx: click.Context, socket_path: str | None, what: str, now: _Now) -> _Now:
     """If the subject is a job, add its power cap and what other nodes decided about it."""
-    from esnode.audit import Entry
     from esnode.client import AgentRefused, AgentUnreachable, ask
+    from esnode.control.audit import Entry
 
     jobs, _ = search_jobs(ctx, socket_path, what, with_history=True)
     for job in jobs:
@@ -151,8 +151,8 @@ def _with_job(ctx: click.Context, socket_path: str | None, what: str, now: _Now)
 
 def _now(ctx: click.Context, what: str, socket_path: str | None) -> _Now:
     """What the rules say of it now."""
-    from esnode.audit import Entry, is_about
     from esnode.client import AgentRefused, AgentUnreachable, ask
+    from esnode.control.audit import Entry, is_about
 
     try:
         door = control_door(ctx, socket_path)

@@ -6,12 +6,12 @@ import re
 
 import click
 
-from esnode.cli.text import fitted, say, table
-from esnode.events.nvlink import CODES, explain_link
-from esnode.events.remedies import Meaning
-from esnode.events.sxids import explain_sxid
-from esnode.events.xids import XIDS, explain_xid
-from esnode.status.events import XID_SCHEMA, describe_meaning
+from esnode.api.status.events import XID_SCHEMA, describe_meaning
+from esnode.cli.shared.text import fitted, say, table
+from esnode.telemetry.events.nvlink import CODES, explain_link
+from esnode.telemetry.events.remedies import Meaning
+from esnode.telemetry.events.sxids import explain_sxid
+from esnode.telemetry.events.xids import XIDS, explain_xid
 
 SXIDS_FROM = 10_000
 """Switches number from here on, GPUs do not come near."""

@@ -6,7 +6,7 @@ They are accepted, checked and kept, so that its files work unchanged; `esnode c
 
 from collections.abc import Mapping
 
-from cluster.structs import base_dataclass
+from cluster.base.structs import base_dataclass
 from esnode.config import values
 from esnode.config.schema import BOOLEAN, INTERVAL, OPTIONAL_TEXT, POSITIVE, key
 

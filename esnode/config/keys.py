@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from dataclasses import Field, fields
 from typing import Any, cast
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.config import values
 from esnode.config.schema import (
     ADDRESS,

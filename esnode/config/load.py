@@ -12,7 +12,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.config.keys import KEYS, TABLES, Config
 from esnode.config.schema import Key, Parser
 from esnode.config.values import BadValue, without_credentials

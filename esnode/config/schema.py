@@ -7,7 +7,7 @@ from collections.abc import Callable
 from dataclasses import field
 from typing import Any
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.config import values
 
 Parser = Callable[[object], object]

@@ -4,7 +4,7 @@ Its own file because the table of keys is long, and these belong together. It im
 because `esnode --help` reads it.
 """
 
-from cluster.structs import base_dataclass
+from cluster.base.structs import base_dataclass
 from esnode.config import values
 from esnode.config.host_keys import HostKeys
 from esnode.config.schema import BOOLEAN, COUNT, GIBIBYTES, INTERVAL, MODE, key

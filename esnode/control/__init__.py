@@ -1,1 +1,1 @@
-"""What this node does about its power, as pure rules: no clock, no file, no driver."""
+"""The local control plane: cooling, preemption and eviction, behind guardrails and an audit log."""

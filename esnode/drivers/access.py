@@ -11,12 +11,12 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from esnode.clock import monotonic_seconds
 from esnode.drivers.base import DriverUnavailable, GpuDriver, PowerLimitRefused
 from esnode.readings.events import GpuEvent
 from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.limits import EnforcedLimit
+from esnode.runtime.clock import monotonic_seconds
 
 RELEASED = "the GPUs were let go by an operator; `esnode release --resume` takes them up again"
 OFF = "enable_gpu is off: no GPU is opened"

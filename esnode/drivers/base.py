@@ -1,6 +1,6 @@
 """What every GPU back end can do, in our units, and how it fails.
 
-A driver is blocking and is called from one worker thread per device (`esnode.collect`), so it
+A driver is blocking and is called from one worker thread per device (`esnode.telemetry.scheduler`), so it
 must be safe to call for different devices at the same time. It keeps one session open and
 re-opens it by itself after `release` or a driver reload.
 """

@@ -2,7 +2,7 @@
 
 Its own file because a hung device must not keep the others from being lowered. A call in the kernel
 cannot be cancelled, only left behind: its thread stays, and its device gets no second call until it
-comes back. It must not know limits. `esnode.worker` does the same for the event loop's collectors;
+comes back. It must not know limits. `esnode.telemetry.worker` does the same for the event loop's collectors;
 this one runs without a loop, since the setter may be a process of its own.
 """
 
@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable, Mapping
 from typing import Generic, TypeVar
 
-from esnode.clock import monotonic_seconds
+from esnode.runtime.clock import monotonic_seconds
 
 _Answer = TypeVar("_Answer")
 

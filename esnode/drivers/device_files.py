@@ -7,7 +7,7 @@ that is closed and still mapped counts as open: the kernel thinks so too.
 import os
 from pathlib import Path
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 
 PREFIX = "/dev/nvidia"
 

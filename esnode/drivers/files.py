@@ -9,7 +9,7 @@ import os
 import re
 from collections.abc import Callable, Sequence
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.inputs.documents import decode_text
 from esnode.inputs.errors import BadDocument
 

@@ -10,7 +10,7 @@ import re
 from collections import Counter
 from collections.abc import Iterable
 
-from cluster.structs import dataclass, replace
+from cluster.base.structs import dataclass, replace
 from esnode.drivers.files import (
     ReadFile,
     Unreadable,

@@ -17,7 +17,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Self
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.drivers.hwmon import MAX_POWER_WATTS
 from esnode.readings.host import Absence
 from esnode.readings.power import BmcSensorReading, DcmiPowerReading, PowerSensorReading

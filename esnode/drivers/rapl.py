@@ -9,7 +9,7 @@ Source: kernel documentation, power/powercap/powercap.
 import errno
 import re
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.drivers.files import (
     ReadFile,
     Unreadable,

@@ -1,12 +1,12 @@
 """Names as users type them.
 
-`cluster.ids` defines the canonical, lower-case form that certificates and gossip must use. User
+`cluster.base.ids` defines the canonical, lower-case form that certificates and gossip must use. User
 input is folded to that form first.
 """
 
 from collections.abc import Callable
 
-from cluster.errors import Malformed
+from cluster.base.errors import Malformed
 from esnode.inputs.errors import BadValue
 from esnode.inputs.scalars import scalar_text
 
@@ -23,7 +23,7 @@ def fold_currency(text: str) -> str:
 
 
 def parse_name(value: object, validate: Callable[[str], str]) -> str:
-    """Fold a name and check it with a parser from `cluster.ids`, such as `parse_rack`."""
+    """Fold a name and check it with a parser from `cluster.base.ids`, such as `parse_rack`."""
     text = None if isinstance(value, bool) else scalar_text(value)
     if text is None:
         raise BadValue("is not a name")

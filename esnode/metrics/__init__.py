@@ -19,7 +19,6 @@ from esnode.metrics.model import (
     ClusterStats,
     ControlStats,
     Dropped,
-    EventStats,
     JobStats,
     Metric,
     RackPowerStats,
@@ -39,6 +38,7 @@ from esnode.metrics.render import (
 from esnode.metrics.system import HUGE, NETWORK_DETAIL, SYSTEM, UNITS
 from esnode.metrics.work import GPU_JOBS, WORK
 from esnode.metrics.written import WRITTEN
+from esnode.telemetry.events.counters import EventStats
 
 METRICS: tuple[Metric, ...] = (
     *HOST,

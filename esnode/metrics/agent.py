@@ -17,7 +17,7 @@ from esnode.metrics.model import (
     source,
 )
 from esnode.readings.sample import SourceStatus
-from esnode.snapshot import Snapshot
+from esnode.readings.snapshot import Snapshot
 
 _BASIC = frozenset({"degradation_score", "agent_collector_success", "agent_build_info"})
 

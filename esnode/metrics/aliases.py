@@ -8,7 +8,7 @@ and never set, and whose subject we do not read, are not served at all: a consta
 
 from collections.abc import Callable, Iterable, Iterator
 
-from cluster.structs import replace
+from cluster.base.structs import replace
 from esnode.metrics.aliases_detail import (
     DCGM_ACTIVITY,
     DCGM_DETAIL,
@@ -35,7 +35,7 @@ from esnode.metrics.model import (
 from esnode.readings.gpu import HARMFUL_THROTTLE_REASONS, THROTTLE_REASONS, GpuReading
 from esnode.readings.gpu_detail import GpuDetail, GpuInstance
 from esnode.readings.host import CPU_MODES
-from esnode.snapshot import GpuState, Snapshot
+from esnode.readings.snapshot import GpuState, Snapshot
 
 MEBIBYTE = 1 << 20
 

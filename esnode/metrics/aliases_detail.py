@@ -2,11 +2,11 @@
 
 from collections.abc import Callable, Iterable, Iterator
 
-from cluster.structs import replace
+from cluster.base.structs import replace
 from esnode.metrics.gpu_detail import detail, pcie_utilization_ratio
 from esnode.metrics.model import Kind, Labels, Metric, Sample, Value, View, as_text, gpu_state
 from esnode.readings.gpu_detail import SWITCH, ComputeInstance, GpuDetail, GpuInstance
-from esnode.snapshot import GpuState
+from esnode.readings.snapshot import GpuState
 
 Expand = Callable[[GpuInstance, ComputeInstance], Iterable[tuple[Labels, Value]]]
 

@@ -2,11 +2,11 @@
 
 from collections.abc import Callable, Iterable, Iterator
 
-from esnode.events.reports import NODE_EVENT_KINDS
-from esnode.events.tally import Count, sxid_counts
 from esnode.metrics.model import Kind, Labels, Metric, Sample, Value, View, as_text, gpu_each
 from esnode.readings.events import XID
 from esnode.readings.gpu import GpuReading
+from esnode.telemetry.events.counters import Count, sxid_counts
+from esnode.telemetry.events.reports import NODE_EVENT_KINDS
 
 
 def _ecc(error: str) -> Callable[[View], Iterable[Sample]]:

@@ -2,7 +2,7 @@
 
 Its own file because there are so many. Values are the kernel's own, as there; what we do not know
 is absent where node_exporter would say 0 (a link in state "unknown" is neither up nor down).
-Source: node_exporter 1.5 to 1.9, checked against a running one by tests/peers.
+Source: node_exporter 1.5 to 1.9, checked against a running one by tests/e2e/interop.
 """
 
 from collections import Counter
@@ -13,7 +13,7 @@ from esnode.metrics.alias_rows import node_row as _row
 from esnode.metrics.model import Metric, Sample, Value, each, one
 from esnode.readings.hardware import ClockReading, MemoryErrorsReading, RdmaPortReading
 from esnode.readings.host import CPU_MODES, BlockDeviceReading, CpuReading, FilesystemReading
-from esnode.snapshot import Snapshot
+from esnode.readings.snapshot import Snapshot
 
 MEMORY_SIZES = (
     "MemTotal", "MemFree", "MemAvailable", "Buffers", "Cached", "SwapCached", "Active", "Inactive",

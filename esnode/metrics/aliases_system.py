@@ -24,8 +24,8 @@ from esnode.metrics.system import (
     package_throttles,
 )
 from esnode.metrics.written import has_error, of_files
+from esnode.readings.snapshot import Snapshot
 from esnode.readings.system import NetworkDetail, ProcessorReading, RunQueueReading, SystemReading
-from esnode.snapshot import Snapshot
 
 SOCKET_COUNTS = (
     "sockets_used", "TCP_inuse", "TCP_orphan", "TCP_tw", "TCP_alloc", "TCP_mem", "TCP_mem_bytes",

@@ -3,8 +3,14 @@
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
-from esnode.events.tally import Count, event_counts, sxid_counts, xid_counts
-from esnode.metrics.model import EventStats, Sample, Value, View, families
+from esnode.metrics.model import Sample, Value, View, families
+from esnode.telemetry.events.counters import (
+    Count,
+    EventStats,
+    event_counts,
+    sxid_counts,
+    xid_counts,
+)
 
 Pick = Callable[[tuple[Count, ...]], Iterable[Count]]
 

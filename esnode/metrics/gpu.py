@@ -17,7 +17,7 @@ from esnode.metrics.model import (
     one,
 )
 from esnode.readings.gpu import THROTTLE_REASONS, GpuReading
-from esnode.snapshot import Snapshot
+from esnode.readings.snapshot import Snapshot
 
 _BASIC = frozenset({
     "gpu_up", "gpu_utilization_ratio", "gpu_memory_used_bytes", "gpu_memory_total_bytes",

@@ -14,7 +14,7 @@ from esnode.readings.host import (
     NetworkReading,
     NumaNodeReading,
 )
-from esnode.snapshot import Snapshot
+from esnode.readings.snapshot import Snapshot
 
 
 def _cpu(get: Callable[[CpuReading], Value]) -> Callable[[View], Iterable[Sample]]:

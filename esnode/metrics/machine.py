@@ -11,7 +11,7 @@ from esnode.readings.hardware import (
     RdmaPortReading,
     RdmaReading,
 )
-from esnode.snapshot import Snapshot
+from esnode.readings.snapshot import Snapshot
 
 _BASIC = frozenset({"edac_errors_total", "rdma_up", "clock_synchronized"})
 

@@ -9,12 +9,12 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import field
 from typing import Literal, NamedTuple
 
-from cluster.structs import dataclass
-from esnode.events.tally import Count
+from cluster.base.structs import dataclass
 from esnode.readings.gpu import GpuReading
 from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.sample import SourceStatus
-from esnode.snapshot import GpuState, Snapshot
+from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.telemetry.events.counters import EventStats
 
 Value = float | int | bool | None
 Labels = tuple[str, ...]
@@ -146,17 +146,6 @@ class ControlStats:
     """By feature and reason."""
     budgets_remaining: tuple[Sample, ...] = ()
     """By feature."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class EventStats:
-    """What GPUs and the kernel have reported, counted over restarts of the agent."""
-
-    counts: tuple[Count, ...] = ()
-    is_listening: bool = False
-    """Whether any source of events works, so that none reported means none."""
-    kernel_log_gaps_total: int | None = None
-    kernel_log_lost_messages_total: int | None = None
 
 
 @dataclass(slots=True, kw_only=True)

@@ -6,7 +6,7 @@ from functools import partial
 from esnode.metrics.model import Sample, Value, View, each, families, one
 from esnode.readings.app import AppReading
 from esnode.readings.power import DcmiPowerReading
-from esnode.snapshot import Snapshot
+from esnode.readings.snapshot import Snapshot
 
 _BASIC = frozenset({
     "node_power_watts", "node_energy_joules_total", "app_tokens_total", "ai_tokens_per_joule",

@@ -12,7 +12,7 @@ import sys
 from collections.abc import Iterable, Sequence
 from typing import cast
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.metrics.model import Labels, Metric, Value, View
 from esnode.metrics.watched import Watched, changed_names
 from esnode.metrics.written import written_blocks

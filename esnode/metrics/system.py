@@ -6,6 +6,7 @@ from functools import partial
 
 from esnode.metrics.model import Metric, Sample, Value, View, each, families, one
 from esnode.readings.host import NetworkReading
+from esnode.readings.snapshot import Snapshot
 from esnode.readings.system import (
     ArrayReading,
     LinkReading,
@@ -15,7 +16,6 @@ from esnode.readings.system import (
     UnitsReading,
     WatchdogReading,
 )
-from esnode.snapshot import Snapshot
 
 _BASIC = frozenset({"raid_disks", "systemd_failed_unit", "network_carrier_losses_total"})
 _family = partial(families, basic=_BASIC)

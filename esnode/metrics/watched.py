@@ -9,7 +9,7 @@ nothing. It must not know what a family makes of it.
 from dataclasses import fields
 
 from esnode.metrics.model import View
-from esnode.snapshot import Snapshot
+from esnode.readings.snapshot import Snapshot
 
 _OF_SNAPSHOT = frozenset(field.name for field in fields(Snapshot))
 _OF_VIEW = frozenset(field.name for field in fields(View)) - {"snapshot", "dropped"} | {

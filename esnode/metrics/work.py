@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
 from esnode.metrics.model import Sample, Value, View, each, families, one
-from esnode.snapshot import GroupUse, ProcessUse, Snapshot
+from esnode.readings.snapshot import GroupUse, ProcessUse, Snapshot
 
 _BASIC = frozenset({"gpu_job_info"})
 _family = partial(families, basic=_BASIC)

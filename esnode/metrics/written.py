@@ -5,10 +5,10 @@ Its own file because these are text already: there is no table of them, and no v
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 
-from cluster.structs import replace
+from cluster.base.structs import replace
 from esnode.metrics.model import Metric, Sample, Value, View, each, families
+from esnode.readings.snapshot import Snapshot
 from esnode.readings.textfile import TextfileReading, WrittenFamily, WrittenFile
-from esnode.snapshot import Snapshot
 
 GROUP = "textfile"
 Block = tuple[Metric, tuple[str, str], str]

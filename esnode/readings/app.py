@@ -2,7 +2,7 @@
 
 from urllib.parse import urlsplit
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.readings.host import Absence
 
 

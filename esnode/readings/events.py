@@ -1,10 +1,10 @@
 """What a GPU's driver reports by itself, and what such reports have left to be done.
 
 Its own file because drivers make the first and snapshots carry the second; what a code means is in
-`esnode.events`.
+`esnode.telemetry.events`.
 """
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 
 XID = "xid"
 RECOVERY_ACTION = "recovery_action"

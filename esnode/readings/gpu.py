@@ -4,7 +4,7 @@
 field, with the driver's own return code.
 """
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.readings.host import Absence
 
 EVERYTHING = "everything"

@@ -4,7 +4,7 @@ Values as in `readings.gpu`: base units, ``None`` or an absent entry for what th
 give, and `GpuDetail.absent` for the reason.
 """
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.readings.gpu import EccCount
 from esnode.readings.host import Absence
 

@@ -4,7 +4,7 @@ Kernel values in base units, nothing derived. A value that could not be read is 
 zero, and the reading's `absent` says why.
 """
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.readings.host import Absence, TemperatureReading
 
 Counters = tuple[tuple[str, int], ...]

@@ -1,13 +1,13 @@
 """What the host collectors read: kernel values in base units, nothing derived.
 
 Counters are the kernel's own absolute values since boot; rates and ratios are made in
-`esnode.fold`. A value that could not be read is ``None``, never zero, and the reading's
+`esnode.telemetry.derive`. A value that could not be read is ``None``, never zero, and the reading's
 `absent` says why.
 """
 
 from dataclasses import field
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 
 CPU_MODES = (
     "user",

@@ -8,7 +8,7 @@ since a bound that is rounded down is none. It must not know watts of a node or 
 import math
 from typing import Literal
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 
 Kind = Literal["gpu", "cpu"]
 

@@ -1,9 +1,9 @@
 """What the power collectors read: meters as they are, nothing chosen and nothing summed.
 
-Which of them becomes the node's power is decided in `esnode.fold.power`.
+Which of them becomes the node's power is decided in `esnode.telemetry.derive.power`.
 """
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.readings.host import Absence
 
 

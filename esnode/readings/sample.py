@@ -1,13 +1,13 @@
 """One round of all sources: the latest value of each, when it was taken, how the source is doing.
 
-Made by `esnode.collect` and by simulations; folded by `esnode.agent`.
+Made by `esnode.telemetry.scheduler` and by simulations; folded by `esnode.telemetry.pipeline`.
 """
 
 from collections.abc import Mapping
 from dataclasses import field
 from typing import Generic, Literal, TypeVar
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.readings.app import AppReading
 from esnode.readings.events import GpuTrouble
 from esnode.readings.gpu import GpuInventory, GpuReading

@@ -2,7 +2,7 @@
 
 from typing import Literal
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.readings.host import Absence
 
 

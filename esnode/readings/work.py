@@ -1,6 +1,6 @@
 """Whose work is on this machine: control groups and processes, and which job has which GPU."""
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.readings.host import Absence
 
 

@@ -9,10 +9,10 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Protocol
 
-from cluster.structs import dataclass
-from esnode.workloads.folding import CheckpointOutcome
+from cluster.base.structs import dataclass
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job
+from esnode.workloads.outcome import CheckpointOutcome
 
 
 class StartRefused(Exception):

@@ -12,7 +12,7 @@ import os
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 
 ROOT = Path("/sys/fs/cgroup")
 PARENT = "esnode-jobs"

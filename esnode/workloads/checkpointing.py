@@ -17,11 +17,11 @@ from pathlib import Path
 
 import msgspec
 
-from cluster.identity.files import IdentityUnusable, replace_file
-from esnode.clock import unix_seconds
+from cluster.base.files import IdentityUnusable, replace_file
+from esnode.runtime.clock import unix_seconds
 from esnode.workloads import launch, processes
-from esnode.workloads.folding import CheckpointOutcome
 from esnode.workloads.job import Job
+from esnode.workloads.outcome import CheckpointOutcome
 from esnode.workloads.signal_handlers import JobProcess, flatten, process_tree, recipients
 
 REQUEST_FILE = "checkpoint-request.json"

@@ -8,13 +8,13 @@ in a job's own document alone, which only those who may give orders can read.
 from collections.abc import Sequence
 from typing import Any
 
-from cluster.structs import dataclass
-from esnode.status.times import utc_text
+from cluster.base.structs import dataclass
+from esnode.runtime.times import utc_text
 from esnode.workloads.adapters import Seen
+from esnode.workloads.external import OtherWork
 from esnode.workloads.job import Job, Phase
 from esnode.workloads.metering import Served
-from esnode.workloads.others import OtherWork
-from esnode.workloads.spec_reading import document_of
+from esnode.workloads.spec_parser import document_of
 
 JOB_SCHEMA = "esnode.job/1"
 JOBS_SCHEMA = "esnode.jobs/1"

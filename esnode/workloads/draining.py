@@ -10,9 +10,9 @@ from functools import partial
 
 import trio
 
-from esnode.clock import monotonic_seconds
-from esnode.collectors.app import AppCollector
-from esnode.collectors.base import CollectFailed
+from esnode.runtime.clock import monotonic_seconds
+from esnode.telemetry.collectors.app import AppCollector
+from esnode.telemetry.collectors.base import CollectFailed
 from esnode.workloads.job import Job
 from esnode.workloads.metering import metrics_url_of
 

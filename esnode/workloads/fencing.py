@@ -14,8 +14,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
-from cluster.identity.files import sync_folder
-from cluster.structs import dataclass
+from cluster.base.files import sync_folder
+from cluster.base.structs import dataclass
 
 BLOCK_BYTES = 1024 * 1024
 _FENCE = re.compile(r"(\S+) (\d{1,19})\s*", re.ASCII)

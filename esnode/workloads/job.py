@@ -8,7 +8,7 @@ import re
 from dataclasses import field
 from enum import StrEnum
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.workloads.ids import JobId
 from esnode.workloads.records import Purpose, Result, StopAsked
 from esnode.workloads.spec import JobSpec

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import trio
 
-from cluster.durable import DurableFailed, RecordLog
-from esnode.workloads.book import Book
+from cluster.base.durable import DurableFailed, RecordLog
 from esnode.workloads.job import Contradicted
 from esnode.workloads.records import AnyRecord, BadRecord, decode_record, encode_record
+from esnode.workloads.state import Book
 
 FOLDER = "jobs"
 """In the state folder."""

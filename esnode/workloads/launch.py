@@ -13,7 +13,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.workloads.adapters import Given, StartRefused
 from esnode.workloads.job import Job
 from esnode.workloads.spec import JobSpec

@@ -15,15 +15,15 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
-from cluster.identity.files import IdentityUnusable, replace_file
-from esnode.clock import monotonic_seconds
+from cluster.base.files import IdentityUnusable, replace_file
+from esnode.runtime.clock import monotonic_seconds
 from esnode.workloads import cgroups, launch, processes
 from esnode.workloads.adapters import AdapterFailed, Given, Seen, StartRefused
 from esnode.workloads.checkpointing import Checkpointer
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job
+from esnode.workloads.leftovers import Remains, Runs, group_of, is_locked, read_state
 from esnode.workloads.output import mark_epoch, output_size
-from esnode.workloads.remains import Remains, Runs, group_of, is_locked, read_state
 
 SUPERVISOR = Path(__file__).with_name("supervisor") / "main.py"
 START_SECONDS = 10.0

@@ -7,13 +7,13 @@ who wants a place.
 
 from collections.abc import Mapping, Sequence
 
-from cluster.structs import dataclass, replace
-from esnode.placing.machine import GpuPlace, MachinePlace, PowerPlace, Running
-from esnode.placing.need import Need
-from esnode.placing.queueing import effective_priority
-from esnode.snapshot import GpuState, Snapshot
-from esnode.workloads.book import Book
+from cluster.base.structs import dataclass, replace
+from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.workloads.job import HELD, Job, Phase
+from esnode.workloads.scheduler.machine import GpuPlace, MachinePlace, PowerPlace, Running
+from esnode.workloads.scheduler.queueing import effective_priority
+from esnode.workloads.scheduler.request import Need
+from esnode.workloads.state import Book
 from esnode.workloads.topology import groups_of
 
 GPU_OLD_SECONDS = 15.0

@@ -9,9 +9,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import asdict, field
 from typing import Any
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.readings.app import AppReading, word_endpoint
-from esnode.snapshot import GpuState, Snapshot
+from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.workloads.job import Job
 from esnode.workloads.spec import JobSpec
 

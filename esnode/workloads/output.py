@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack
 from pathlib import Path
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 
 NAME = "output.log"
 PIECE_BYTES_MAX = 256 * 1024

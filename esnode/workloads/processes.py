@@ -12,7 +12,7 @@ import signal
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.workloads.ids import JobId, is_job_id
 from esnode.workloads.supervisor.processes import Environments, epoch_of
 

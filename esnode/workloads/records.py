@@ -11,7 +11,7 @@ from dataclasses import asdict, fields
 from enum import StrEnum
 from typing import Any, ClassVar, TypeAlias
 
-from cluster.structs import base_dataclass, dataclass
+from cluster.base.structs import base_dataclass, dataclass
 from esnode.workloads.ids import BadJobId, JobId, parse_job_id
 
 

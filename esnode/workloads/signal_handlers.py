@@ -7,7 +7,7 @@ import contextlib
 import signal
 from collections.abc import Iterator, Sequence
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.workloads.processes import PROC, start_ticks
 
 _NEVER_HANDLED_ON_PURPOSE = signal.SIGVTALRM

@@ -9,11 +9,8 @@ from collections.abc import Callable
 from dataclasses import MISSING, field, fields
 from typing import Any, cast
 
-from cluster.structs import dataclass
-from esnode.config.values import (
-    one_of,
-    parse_duration_seconds,
-)
+from cluster.base.structs import dataclass
+from esnode.config.values import one_of, parse_duration_seconds
 from esnode.workloads import spec_values as values
 
 GPUS_MAX = 16

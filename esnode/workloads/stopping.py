@@ -5,9 +5,9 @@ from what was there when the order came: meanwhile the job may have been started
 how anything is stopped.
 """
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
+from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.job import Job, Phase
-from esnode.workloads.means import JobRefused
 from esnode.workloads.records import Ended, Purpose, Result, Resumed, StopAsked
 
 

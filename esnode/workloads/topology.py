@@ -6,9 +6,9 @@ gets a GPU.
 
 from collections.abc import Callable, Mapping, Sequence
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.readings.gpu_detail import GpuNeighbour
-from esnode.snapshot import GpuState
+from esnode.readings.snapshot import GpuState
 
 ONE_SWITCH = "PIX"
 """At most one PCIe bridge is between them. Source: ``nvidia-smi topo``."""

@@ -11,7 +11,7 @@ import os
 from collections.abc import Iterable
 from pathlib import Path
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 
 SETTINGS = (("cpu.weight", 1), ("cpu.shares", 2))
 """(file, lowest value)."""

@@ -8,15 +8,15 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import NoReturn
 
-from esnode.clock import monotonic_seconds
+from esnode.runtime.clock import monotonic_seconds
 from simulations.checkers import Violation
-from simulations.exploring import Explorer
-from simulations.migration.mistakes import MISTAKES
+from simulations.migration.bounded_model import PLANS, SmallWorld
+from simulations.migration.chaos import Hall
+from simulations.migration.mutants import MISTAKES
 from simulations.migration.node import MovingNode
 from simulations.migration.powered import PoweredHall
 from simulations.migration.shortage import compare
-from simulations.migration.small_world import PLANS, SmallWorld
-from simulations.migration.storm import Hall
+from simulations.model_checker import Explorer
 from simulations.report import SCHEMA, Report
 
 OK, VIOLATED, USAGE = 0, 1, 2

@@ -9,11 +9,10 @@ the network does, nor what has to hold.
 import copy
 from dataclasses import dataclass, field, replace
 
-from cluster.ids import NodeId
-from cluster.rack.migration.arrivals import Answer, Arrivals, Known, Progress
-from cluster.rack.migration.departure import Departure
-from cluster.rack.migration.messages import Question, Reply, Superseded
-from cluster.rack.migration.orders import (
+from cluster.base.ids import NodeId
+from cluster.base.signatures import Signer
+from cluster.rack.migration.destination import Answer, Arrivals, Known, Progress
+from cluster.rack.migration.effects import (
     Dead,
     Dropped,
     Effect,
@@ -27,15 +26,15 @@ from cluster.rack.migration.orders import (
     Say,
     Stop,
 )
-from cluster.rack.migration.right import sign_right
-from cluster.signatures import Signer
-from esnode.moving.rights import departure_of, end_record, handed_record, known_of, record_of
-from esnode.moving.rights import right_of as make_right
-from esnode.moving.work import encode_work
-from esnode.workloads.book import Book, kept_spec
-from esnode.workloads.folding import End, fold_end
+from cluster.rack.migration.messages import Question, Reply, Superseded
+from cluster.rack.migration.ownership import sign_right
+from cluster.rack.migration.source import Departure
+from esnode.migration.job_wire import encode_work
+from esnode.migration.ownership import departure_of, end_record, handed_record, known_of, record_of
+from esnode.migration.ownership import right_of as make_right
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Contradicted, Job, Phase
+from esnode.workloads.outcome import End, fold_end
 from esnode.workloads.records import (
     AnyRecord,
     Handed,
@@ -46,16 +45,9 @@ from esnode.workloads.records import (
     Submitted,
 )
 from esnode.workloads.spec import JobSpec
+from esnode.workloads.state import Book, kept_spec
 from esnode.workloads.stopping import StopOrder, stop_record
-from simulations.migration.words import (
-    Answering,
-    Folder,
-    Judgement,
-    Process,
-    Sent,
-    Trip,
-    saved_by,
-)
+from simulations.migration.types import Answering, Folder, Judgement, Process, Sent, Trip, saved_by
 
 
 @dataclass(slots=True, kw_only=True, eq=False)

@@ -6,13 +6,13 @@ Who leaves, beside those that chance sends away, is decided by the real policy: 
 short machines. It must not know how either promise is kept.
 """
 
-from cluster.ids import NodeId
-from cluster.rack.migration.decide import Condition, Mover, decide
-from cluster.structs import dataclass
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
+from cluster.rack.migration.policy import Condition, Mover, decide
 from esnode.workloads.job import Phase
 from simulations.checkers import Violation
+from simulations.migration.chaos import TICK_SECONDS, Hall, Place
 from simulations.migration.node import MovingNode
-from simulations.migration.storm import TICK_SECONDS, Hall, Place
 from simulations.power.node import PowerNode
 from simulations.power.site import Site
 

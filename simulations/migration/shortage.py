@@ -8,14 +8,14 @@ that moves does no work meanwhile. It must not know how a job is handed over.
 from collections.abc import Sequence
 from dataclasses import field
 
-from cluster.ids import NodeId
-from cluster.rack.migration.decide import Condition, Mover, decide, why_not_worth
-from cluster.structs import dataclass
-from esnode.moving.choosing import rank
-from esnode.moving.speeds import speed_there
-from esnode.placing.curves import CURVES
-from esnode.placing.machine import GpuPlace, MachinePlace, PowerPlace, Running
-from esnode.placing.need import Need
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
+from cluster.rack.migration.policy import Condition, Mover, decide, why_not_worth
+from esnode.migration.node_selection import rank
+from esnode.migration.speeds import speed_there
+from esnode.workloads.scheduler.curves import CURVES
+from esnode.workloads.scheduler.machine import GpuPlace, MachinePlace, PowerPlace, Running
+from esnode.workloads.scheduler.request import Need
 
 MODEL = "NVIDIA H100 80GB HBM3"
 LOWEST_WATTS, HIGHEST_WATTS, IDLE_WATTS = 200.0, 700.0, 70.0

@@ -7,9 +7,9 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import NoReturn
 
-from esnode.clock import monotonic_seconds
+from esnode.runtime.clock import monotonic_seconds
 from simulations.power.explorer import PLANS, STATES_MAX, Explorer
-from simulations.power.mistakes import MISTAKES
+from simulations.power.mutants import MISTAKES
 from simulations.power.outcome import SCHEMA, Outcome, Summary
 from simulations.power.runner import Ticket, play_all
 from simulations.power.scenarios import SCENARIOS

@@ -8,8 +8,10 @@ after every event, shares after every durable write.
 from collections.abc import Callable, Iterable
 from dataclasses import field
 
-from cluster.ids import NodeId
-from cluster.rack.ledger.book import (
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
+from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.state import (
     BudgetTaken,
     Complied,
     Credited,
@@ -20,12 +22,10 @@ from cluster.rack.ledger.book import (
     Summed,
     Switched,
 )
-from cluster.rack.ledger.charter import Charter
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, CurrencyId, Epoch
-from cluster.structs import dataclass
-from simulations.power.desk import CURRENCY, Desk
 from simulations.power.machine import Machine
 from simulations.power.node import PowerNode
+from simulations.power.operator import CURRENCY, Desk
 
 KEPT_VIOLATIONS_MAX = 20
 

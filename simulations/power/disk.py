@@ -7,10 +7,10 @@ bytes, so every restart reads the log as an agent would. It must not know what e
 import random
 from collections.abc import Callable
 
-from cluster.rack.ledger.book import Book, Entry, Started, Summed, replay
-from cluster.rack.ledger.book_wire import decode_entry, encode_entry
+from cluster.base.structs import dataclass
+from cluster.rack.ledger.state import Book, Entry, Started, Summed, replay
+from cluster.rack.ledger.state_wire import decode_entry, encode_entry
 from cluster.rack.units import CurrencyId
-from cluster.structs import dataclass
 from simulations.world import World
 
 WRITE_SECONDS = (0.0005, 0.008)

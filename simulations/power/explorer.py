@@ -6,16 +6,13 @@ is. What is found is a state in which a promise is broken, and the events that l
 
 from collections.abc import Mapping, Sequence
 
-from cluster.ids import NodeId
-from cluster.rack.ledger.decrees import ChangePrepared, Slot
+from cluster.base.ids import NodeId
+from cluster.rack.ledger.commands import ChangePrepared, Slot
 from cluster.rack.ledger.ledger import Ledger
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL
-from simulations import exploring
-from simulations.exploring import Explored
-from simulations.power.checker import Account
-from simulations.power.desk import CURRENCY, FLOOR_WATTS, Desk
-from simulations.power.small_state import SmallState, fingerprint, freedom
-from simulations.power.small_world import (
+from simulations import model_checker
+from simulations.model_checker import Explored
+from simulations.power.bounded_model import (
     DYNAMIC_WATTS,
     FLOORS_WATTS,
     Gift,
@@ -23,6 +20,9 @@ from simulations.power.small_world import (
     Plan,
     SmallWorld,
 )
+from simulations.power.bounded_state import SmallState, fingerprint, freedom
+from simulations.power.checker import Account
+from simulations.power.operator import CURRENCY, FLOOR_WATTS, Desk
 
 STATES_MAX = 600_000
 
@@ -39,7 +39,7 @@ class Explorer:
 
     def explore(self, states_max: int = STATES_MAX) -> Explored:
         """All states that can be reached, or as many as are allowed."""
-        return exploring.Explorer(self._plan.name, self).explore(states_max)
+        return model_checker.Explorer(self._plan.name, self).explore(states_max)
 
     def fingerprint(self, state: SmallState) -> bytes:
         """Equal for states that differ in their `freedom` alone."""

@@ -2,12 +2,12 @@
 
 from typing import TYPE_CHECKING
 
-from cluster.rack.ledger.decrees import ChangePrepared, Slot
-from simulations.power.desk import CURRENCY, FLOOR_WATTS
+from cluster.rack.ledger.commands import ChangePrepared, Slot
+from simulations.power.operator import CURRENCY, FLOOR_WATTS
 from simulations.power.site import Site
 
 if TYPE_CHECKING:
-    from cluster.ids import NodeId
+    from cluster.base.ids import NodeId
 
 POLL_SECONDS = 0.1
 TIMEOUT_SECONDS = 30.0

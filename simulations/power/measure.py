@@ -6,9 +6,9 @@ that knows everything would do with the watts that can be moved at all.
 
 from collections.abc import Iterable
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
+from cluster.rack.fair_share import target
 from cluster.rack.rows import Wants
-from cluster.rack.share import target
 from cluster.rack.units import SHARES_TOTAL, watts_of
 from simulations.power.node import PRIORITIES, PowerNode
 from simulations.power.site import Site

@@ -8,18 +8,12 @@ import random
 from collections.abc import Callable
 from typing import Protocol
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
+from cluster.base.signatures import Signer, Verifier
+from cluster.base.structs import dataclass
 from cluster.rack.actuator import Actuator, GateClosed, GateOpened, HardwareRefused
-from cluster.rack.ledger.book import (
-    Book,
-    BudgetTaken,
-    Credited,
-    Debited,
-    Entry,
-    Froze,
-    Switched,
-)
 from cluster.rack.ledger.messages import Message
+from cluster.rack.ledger.state import Book, BudgetTaken, Credited, Debited, Entry, Froze, Switched
 from cluster.rack.power import RackPower
 from cluster.rack.power_effects import (
     Effect,
@@ -32,11 +26,9 @@ from cluster.rack.power_effects import (
 )
 from cluster.rack.rows import Row, Wants
 from cluster.rack.units import CurrencyId
-from cluster.signatures import Signer, Verifier
-from cluster.structs import dataclass
-from simulations.power.desk import CURRENCY, Desk, floor_offset_watts
 from simulations.power.disk import Disk, Write
 from simulations.power.machine import Machine
+from simulations.power.operator import CURRENCY, Desk, floor_offset_watts
 from simulations.world import World
 
 GOSSIP_SECONDS = 1.0

@@ -6,7 +6,7 @@ Its own file because the documents are read by programs. It must not know what w
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeAlias
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from simulations.power.checker import Violation
 
 SCHEMA = "esnode.power-simulation/1"

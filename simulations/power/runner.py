@@ -8,9 +8,9 @@ import multiprocessing
 import traceback
 from collections.abc import Callable, Sequence
 
-from cluster.structs import dataclass, replace
+from cluster.base.structs import dataclass, replace
 from simulations.power.checker import Violation
-from simulations.power.mistakes import MISTAKES
+from simulations.power.mutants import MISTAKES
 from simulations.power.outcome import Outcome, Summary
 from simulations.power.runs import Run
 from simulations.power.scenarios import SCENARIOS

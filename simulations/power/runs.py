@@ -7,7 +7,7 @@ scenarios there are.
 from collections.abc import Sequence
 from typing import Protocol
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from simulations.power.outcome import Figure
 from simulations.power.site import Site
 

@@ -8,10 +8,10 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from statistics import median
 
-from cluster.ids import NodeId
-from cluster.structs import dataclass, replace
-from simulations.power.contrasts import CONTRASTS, TRACE_SECONDS, Meter, draw_trace
-from simulations.power.desk import FEED, FLOOR_WATTS
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass, replace
+from simulations.power.chaos import STEP_CRASH_RATIO, Storm
+from simulations.power.comparisons import CONTRASTS, TRACE_SECONDS, Meter, draw_trace
 from simulations.power.gangs import form_gangs, spread_of
 from simulations.power.machine import MAXIMUM_WATTS
 from simulations.power.measure import (
@@ -22,12 +22,12 @@ from simulations.power.measure import (
     unserved_watts,
 )
 from simulations.power.node import SETTLE_SECONDS, PowerNode
+from simulations.power.operator import FEED, FLOOR_WATTS
 from simulations.power.outcome import Figure, Outcome
-from simulations.power.parted import TwoOperators
+from simulations.power.partition import TwoOperators
+from simulations.power.rollbacks import SetBacks, is_held
 from simulations.power.runs import Played, Run
-from simulations.power.setbacks import SetBacks, is_held
 from simulations.power.site import Site
-from simulations.power.storm import STEP_CRASH_RATIO, Storm
 
 STEP_SECONDS = 0.05
 WARM_SECONDS = 40.0

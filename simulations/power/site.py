@@ -7,16 +7,16 @@ seed. It must not know which scenario is played.
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
 
-from cluster.ids import NodeId
-from cluster.rack.ledger.book import Entry
+from cluster.base.ids import NodeId
+from cluster.base.signatures import KeyedHashKeyring, Signer
 from cluster.rack.ledger.messages import Grant
+from cluster.rack.ledger.state import Entry
 from cluster.rack.power import RackPower
 from cluster.rack.units import CurrencyId, Epoch
-from cluster.signatures import KeyedHashKeyring, Signer
 from simulations.power.checker import Checker
-from simulations.power.desk import CURRENCY, FLOOR_WATTS, Desk
 from simulations.power.machine import MAXIMUM_WATTS, Machine
 from simulations.power.node import Datagram, PowerNode
+from simulations.power.operator import CURRENCY, FLOOR_WATTS, Desk
 from simulations.world import World
 
 BUDGET_RATIO = 0.55

@@ -5,9 +5,9 @@ Each is a function of a stage; its docstring is what `list` shows.
 
 from collections.abc import Callable
 
-from cluster.structs import dataclass
-from simulations.scenarios import attacks, lives, machines, networks, operators
-from simulations.stage import PAPERS_COUNT, Stage
+from cluster.base.structs import dataclass
+from simulations.harness import PAPERS_COUNT, Stage
+from simulations.scenarios import attacks, lifecycle, machines, networks, operators
 
 NODES_MIN = 2
 NODES_MAX = 10_000
@@ -30,14 +30,14 @@ class Scenario:
 
 
 _ALL = (
-    Scenario(name="mass-join", tell=lives.mass_join),
-    Scenario(name="crash", tell=lives.crash, nodes_min=4, nodes_max=NODES_MAX),
-    Scenario(name="rack-power-loss", tell=lives.rack_power_loss, nodes_min=5),
+    Scenario(name="mass-join", tell=lifecycle.mass_join),
+    Scenario(name="crash", tell=lifecycle.crash, nodes_min=4, nodes_max=NODES_MAX),
+    Scenario(name="rack-power-loss", tell=lifecycle.rack_power_loss, nodes_min=5),
     Scenario(name="loss", tell=networks.loss),
     Scenario(name="partition-heal", tell=networks.partition_heal),
     Scenario(name="pauses", tell=machines.pauses, nodes_min=4),
     Scenario(name="flapping", tell=machines.flapping, nodes_min=4),
-    Scenario(name="rolling-restart", tell=lives.rolling_restart),
+    Scenario(name="rolling-restart", tell=lifecycle.rolling_restart),
     Scenario(name="slow-cpus", tell=machines.slow_cpus, nodes_min=4),
     Scenario(name="overloaded", tell=machines.overloaded, nodes_min=20, nodes_max=PAPERS_COUNT),
     Scenario(name="crowded", tell=machines.crowded, nodes_min=4, nodes_max=PAPERS_COUNT),
@@ -49,7 +49,7 @@ _ALL = (
     Scenario(name="one-way-loss", tell=networks.one_way_loss, nodes_min=4),
     Scenario(name="grey-failure", tell=networks.grey_failure, nodes_min=4),
     Scenario(name="states", tell=networks.states),
-    Scenario(name="idle", tell=lives.idle, nodes_max=NODES_MAX),
+    Scenario(name="idle", tell=lifecycle.idle, nodes_max=NODES_MAX),
 )
 
 SCENARIOS = {scenario.name: scenario for scenario in _ALL}

@@ -7,9 +7,9 @@ from cluster.gossip.envelope import Reason
 from cluster.gossip.messages import Address, Application, Kind, Statement, Version
 from simulations import faults
 from simulations.forgery import claim, datagram, forged, member_record
+from simulations.harness import Stage
 from simulations.node import Node
-from simulations.sightings import AllSee, status_of, view_of
-from simulations.stage import Stage
+from simulations.observations import AllSee, status_of, view_of
 
 _EVERY_SECONDS = 0.1
 _ATTACK_SECONDS = 20.0

@@ -2,9 +2,9 @@
 
 from cluster.gossip.effects import Status
 from simulations import faults
+from simulations.harness import Stage
 from simulations.node import Node
-from simulations.sightings import AllSee, status_of
-from simulations.stage import Stage
+from simulations.observations import AllSee, status_of
 from simulations.streams import joining_work
 
 _WORK_SECONDS = (0.02, 0.14)

@@ -2,9 +2,9 @@
 
 from cluster.gossip.effects import Status
 from simulations import faults
+from simulations.harness import Stage
 from simulations.network import CUT, Way
-from simulations.sightings import AllSee, status_of, view_of
-from simulations.stage import Stage
+from simulations.observations import AllSee, status_of, view_of
 
 _LOSS_SECONDS = 60.0
 _CUT_SECONDS = 15.0

@@ -2,16 +2,16 @@
 
 from collections.abc import Iterable, Iterator, Sequence
 
+from cluster.base.structs import dataclass
 from cluster.gossip.effects import Status
 from cluster.gossip.envelope import Reason
 from cluster.gossip.messages import Version
 from cluster.identity.operator_records import NodeApproved, NodeRevoked
-from cluster.structs import dataclass
 from simulations import faults
 from simulations.forgery import datagram, member_record
+from simulations.harness import Stage
 from simulations.node import Node
-from simulations.sightings import HERE, AllSee, status_of
-from simulations.stage import Stage
+from simulations.observations import HERE, AllSee, status_of
 
 _AGREE_SECONDS = 40.0
 """Two nodes compare their papers every 20 s at the latest, if nothing else tells them to."""

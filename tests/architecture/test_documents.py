@@ -8,8 +8,8 @@ import pytest
 
 from esnode.cli import cli
 from esnode.config import KEYS
-from esnode.diagnose import KINDS
 from esnode.metrics import served_metrics
+from esnode.telemetry.degradation import KINDS
 from tests.architecture.source_files import ROOT
 
 

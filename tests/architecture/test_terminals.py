@@ -5,10 +5,10 @@ from pathlib import Path
 
 from tests.architecture.source_files import files, name_of, tree_of
 
-PRINTS = "esnode/cli/text.py"
+PRINTS = "esnode/cli/shared/text.py"
 OTHERWISE = {
     "esnode/cli/__init__.py": "the standard output has just failed",
-    "esnode/cli/job_logs.py": "the output of somebody's own job, with its colours",
+    "esnode/cli/job/logs.py": "the output of somebody's own job, with its colours",
 }
 """Files that write by themselves, and why they may."""
 WAYS = ("click.echo", "click.secho", "print", "sys.stdout.write", "sys.stderr.write")

@@ -8,8 +8,6 @@ from types import ModuleType
 
 import pytest
 
-from esnode import diagnose, snapshot
-from esnode.fold import power as fold_power
 from esnode.readings import (
     app,
     gpu,
@@ -18,10 +16,13 @@ from esnode.readings import (
     host,
     power,
     sample,
+    snapshot,
     system,
     textfile,
     work,
 )
+from esnode.telemetry import degradation
+from esnode.telemetry.derive import power as fold_power
 
 UNITS = (
     "watts", "joules", "microjoules", "celsius", "hertz", "bytes", "seconds", "ratio", "ratios",
@@ -68,7 +69,7 @@ MODULES = (
     textfile,
     work,
     snapshot,
-    diagnose,
+    degradation,
     fold_power,
 )
 

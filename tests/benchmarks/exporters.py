@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.agents import ask, running_agent, wait_until
 from tests.benchmarks.measuring import Row, count_samples, cpu_seconds, memory_mib
-from tests.nvml_library.library import NvmlLibrary
-from tests.peer_processes import node_exporter, nvitop_exporter
+from tests.support.fakes.nvml_library.library import NvmlLibrary
+from tests.support.harness.agents import ask, running_agent, wait_until
+from tests.support.harness.peer_processes import node_exporter, nvitop_exporter
 
 GPUS = 8
 SETTLE_SECONDS = 5.0

@@ -6,19 +6,19 @@ No thread, no server and no waiting: ticks follow each other as fast as they are
 from pathlib import Path
 from typing import Any
 
-from esnode.agent import Agent, AgentSettings
-from esnode.collectors.cpu import CpuCollector
-from esnode.collectors.disk import DiskCollector
-from esnode.collectors.filesystem import FilesystemCollector
-from esnode.collectors.gpu import GpuCollector
-from esnode.collectors.memory import MemoryCollector
-from esnode.collectors.network import NetworkCollector
-from esnode.collectors.numa import NumaCollector
-from esnode.collectors.root import HostRoot
 from esnode.drivers.simulated.clocks import Clocks
 from esnode.drivers.simulated.driver import SimulatedGpus
 from esnode.metrics import AgentStats, View
 from esnode.readings.sample import Reading, Sample, SourceStatus
+from esnode.telemetry.collectors.cpu import CpuCollector
+from esnode.telemetry.collectors.disk import DiskCollector
+from esnode.telemetry.collectors.filesystem import FilesystemCollector
+from esnode.telemetry.collectors.gpu import GpuCollector
+from esnode.telemetry.collectors.memory import MemoryCollector
+from esnode.telemetry.collectors.network import NetworkCollector
+from esnode.telemetry.collectors.numa import NumaCollector
+from esnode.telemetry.collectors.root import HostRoot
+from esnode.telemetry.pipeline import Agent, AgentSettings
 
 STALE_SECONDS = 17.0
 HOST_INTERVAL_TICKS = 5

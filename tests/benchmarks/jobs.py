@@ -13,8 +13,15 @@ import tempfile
 import time
 from pathlib import Path
 
-from tests.agents import running_agent, wait_until
-from tests.job_agents import end_all, jobs, main_pid, submit, supervisor_pid, wait_for
+from tests.support.harness.agents import running_agent, wait_until
+from tests.support.harness.job_agents import (
+    end_all,
+    jobs,
+    main_pid,
+    submit,
+    supervisor_pid,
+    wait_for,
+)
 
 IDLE_SECONDS = 20.0
 LOW = "devices: {gpu: 1}\npriority: 2\npreemptible: true\nidempotent: true\n"

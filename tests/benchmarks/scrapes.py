@@ -4,7 +4,6 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.agents import ask, running_agent, wait_until
 from tests.benchmarks.measuring import (
     Row,
     count_samples,
@@ -15,7 +14,8 @@ from tests.benchmarks.measuring import (
     percentile,
     scraper,
 )
-from tests.peer_processes import node_exporter
+from tests.support.harness.agents import ask, running_agent, wait_until
+from tests.support.harness.peer_processes import node_exporter
 
 LARGE = ("--hardware=simulated:h100x16", "--metric-aliases=esnode-core,dcgm")
 """About 2000 samples."""

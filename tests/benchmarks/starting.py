@@ -6,9 +6,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from tests.agents import clean_environment, esnode_command, running_agent
 from tests.benchmarks.measuring import Row, median
-from tests.peer_processes import node_exporter
+from tests.support.harness.agents import clean_environment, esnode_command, running_agent
+from tests.support.harness.peer_processes import node_exporter
 
 
 def measure(*, is_quick: bool) -> Iterator[Row]:

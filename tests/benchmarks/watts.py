@@ -12,10 +12,10 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 
-from tests.power_racks import boottime_seconds
 from tests.soak.machines import SoakRack
 from tests.soak.power import percentiles
 from tests.soak.shifts import Shifts
+from tests.support.harness.power_racks import boottime_seconds
 
 EVERY_SECONDS = 12.0
 STARTED_SECONDS = 4.0

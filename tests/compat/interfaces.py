@@ -148,11 +148,11 @@ def _routes():
     from types import SimpleNamespace
 
     import trio
+    from esnode.node import Node
 
     from esnode.api.server import Server
     from esnode.api.web import App
     from esnode.config import Config
-    from esnode.node import Node
 
     routes = ["GET /metrics"]  # served in front of the router
     App.add_route = lambda app, path, route, methods: routes.append(f"{methods[0]} {path}")

@@ -16,7 +16,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.agents import REPOSITORY, clean_environment
+from tests.support.harness.agents import REPOSITORY, clean_environment
 
 COMMIT = "40c4344"
 MARKER = f"+g{COMMIT}"

@@ -10,8 +10,8 @@ import httpx
 import pytest
 
 from esnode.cli import cli
-from tests.agents import running_agent, wait_until
 from tests.compat import interfaces
+from tests.support.harness.agents import running_agent, wait_until
 
 FROZEN = interfaces.read_frozen()
 

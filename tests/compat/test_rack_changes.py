@@ -5,8 +5,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.agents import wait_until
-from tests.power_racks import PowerRack
+from tests.support.harness.agents import wait_until
+from tests.support.harness.power_racks import PowerRack
 
 pytestmark = pytest.mark.process
 

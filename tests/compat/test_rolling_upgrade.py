@@ -5,9 +5,9 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.agents import run_esnode, wait_until
-from tests.moving_racks import MovingRack
-from tests.power_racks import NAMES
+from tests.support.harness.agents import run_esnode, wait_until
+from tests.support.harness.migration_racks import MovingRack
+from tests.support.harness.power_racks import NAMES
 
 pytestmark = pytest.mark.process
 ONE, TWO, THREE = NAMES

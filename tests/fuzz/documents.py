@@ -8,20 +8,20 @@ import time
 from collections import Counter
 from collections.abc import Callable
 
-from cluster.enrolment import InviteWish, issue_invite, open_invite
-from cluster.errors import Malformed, PeerFault
+from cluster.base.errors import Malformed, PeerFault
+from cluster.base.ids import NodeId
+from cluster.identity.enrolment import InviteWish, issue_invite, open_invite
 from cluster.identity.operator_records import NodeRevoked
 from cluster.identity.tokens import parse_token, print_token
-from cluster.ids import NodeId
-from cluster.papers import decode_papers, decode_request, encode_paper
+from cluster.membership.records import decode_papers, decode_request, encode_paper
 from cluster.rack.report import decode_report
 from cluster.rack.wire import decode_node_state, decode_rack_state
-from cluster.stream_frames import FrameReader, decode_frame
+from cluster.transport.stream_frames import FrameReader, decode_frame
+from tests.compat.golden.stream_cases import stream_cases
 from tests.fuzz.mutation import Mutator
 from tests.fuzz.outcome import GROWTH_BYTES_MAX, WARM_UP, Outcome, Progress, resident_bytes
-from tests.golden.stream_cases import stream_cases
-from tests.identities import DAY, R01, Lab
-from tests.rosters import Club
+from tests.support.builders.identities import DAY, R01, Lab
+from tests.support.builders.rosters import Club
 
 Step = Callable[[], str]
 """One thing handed in, and what came of it."""

@@ -7,15 +7,15 @@ import random
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Sequence
 
-from cluster.codec import Value, encode_document
-from cluster.enrolment import NodeKeys
-from cluster.errors import Misuse
+from cluster.base.codec import Value, encode_document
+from cluster.base.errors import Misuse
+from cluster.base.ids import ClusterId, NodeId
+from cluster.base.signatures import Signer
 from cluster.gossip.envelope import PAYLOAD_BYTES_MAX, Envelope, Reason, look, seal
 from cluster.gossip.messages import Ack, Address, Kind, Ping, Version
 from cluster.gossip.statements import sign_statement
 from cluster.gossip.wire import decode_payload, encode_message, join_messages
-from cluster.ids import ClusterId, NodeId
-from cluster.signatures import Signer
+from cluster.identity.enrolment import NodeKeys
 from tests.fuzz.mutation import Mutator
 
 _KIND_WEIGHTS = (20, 20, 20, 20, 19, 1)

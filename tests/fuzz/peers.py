@@ -7,16 +7,16 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
-from cluster.assembly import chain_of, make_peer
-from cluster.enrolment import NodeKeys
 from cluster.gossip.effects import MemberChanged, Rejected, Send, Status
 from cluster.gossip.inputs import Datagram
 from cluster.gossip.messages import Address
 from cluster.gossip.settings import GossipSettings
-from cluster.keeping import Remembered
-from cluster.papers import decode_request, encode_paper, encode_request
-from cluster.peer import Caller, Effect, Exchange, Peer
-from tests.identities import NOW, Lab
+from cluster.identity.enrolment import NodeKeys
+from cluster.membership.peer import Caller, Effect, Exchange, Peer
+from cluster.membership.records import decode_request, encode_paper, encode_request
+from cluster.node.factory import chain_of, make_peer
+from cluster.node.state_store import Remembered
+from tests.support.builders.identities import NOW, Lab
 
 DELAY_SECONDS = 0.001
 

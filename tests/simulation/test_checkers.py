@@ -4,9 +4,9 @@ from collections.abc import Callable
 
 import pytest
 
+from cluster.base.signatures import KeyedHashKeyring
 from cluster.gossip.effects import MemberChanged, Send, Status
 from cluster.gossip.messages import Address, Kind, Version
-from cluster.signatures import KeyedHashKeyring
 from simulations import faults
 from simulations.checkers import Checkers
 from simulations.fleet import Fleet

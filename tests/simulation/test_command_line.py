@@ -5,8 +5,8 @@ import json
 import pytest
 
 from simulations.__main__ import OK, USAGE, VIOLATED, main
+from simulations.harness import Stage
 from simulations.scenarios import SCENARIOS, Scenario
-from simulations.stage import Stage
 
 
 def fail(stage: Stage) -> None:

@@ -5,10 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.acting.words import THERMAL
-from esnode.audit import verify
-from tests.cooling_halls import MOVABLE, CoolingHall
-from tests.later import later
+from esnode.control.audit import verify
+from esnode.control.guardrails.types import THERMAL
+from tests.support.harness.cooling_halls import MOVABLE, CoolingHall
+from tests.support.harness.later import later
 
 CHANGES_PER_HOUR_MAX = 100
 """Of one GPU's limit: a step each 30 s down from the care's own figures, and the way back."""

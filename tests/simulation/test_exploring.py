@@ -1,7 +1,7 @@
 """What the explorer leaves out is stood for by what it visits."""
 
-from simulations.exploring import Explorer
-from simulations.migration.small_world import PLANS, SmallState, SmallWorld
+from simulations.migration.bounded_model import PLANS, SmallState, SmallWorld
+from simulations.model_checker import Explorer
 
 
 class _Watched(SmallWorld):

@@ -6,12 +6,12 @@ long here.
 
 import pytest
 
-from simulations.exploring import Explorer
 from simulations.migration.__main__ import play
-from simulations.migration.mistakes import MISTAKES
+from simulations.migration.bounded_model import PLANS, SmallWorld
+from simulations.migration.mutants import MISTAKES
 from simulations.migration.shortage import compare
-from simulations.migration.small_world import PLANS, SmallWorld
-from tests.later import later
+from simulations.model_checker import Explorer
+from tests.support.harness.later import later
 
 SEEDS = 30
 SEEDS_LATER = 60

@@ -4,18 +4,18 @@ import random
 
 import pytest
 
-from cluster.errors import Malformed
+from cluster.base.errors import Malformed
 from cluster.gossip.effects import Status
 from cluster.identity.admission import SignedAdmission
+from cluster.identity.keyring import Ed25519Signer
 from cluster.identity.operator_records import NodeApproved, NodeRemoved, NodeRevoked
-from cluster.keyring import Ed25519Signer
-from cluster.papers import Chain
+from cluster.membership.records import Chain
 from simulations import faults
+from simulations.authority import Office
 from simulations.fleet import Fleet
 from simulations.keys import Keys
 from simulations.node import Node
-from simulations.office import Office
-from simulations.sightings import AllSee, status_of
+from simulations.observations import AllSee, status_of
 
 
 def members_of(node: Node) -> list[str]:

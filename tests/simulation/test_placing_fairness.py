@@ -2,10 +2,10 @@
 
 import pytest
 
-from esnode.placing.need import Need
-from esnode.placing.preempting import Policy
-from esnode.placing.queueing import AGED_PRIORITY_MAX, AGEING_SECONDS
-from tests.placing_shifts import STEP_SECONDS, Shift, busy_shift
+from esnode.workloads.scheduler.preemption import Policy
+from esnode.workloads.scheduler.queueing import AGED_PRIORITY_MAX, AGEING_SECONDS
+from esnode.workloads.scheduler.request import Need
+from tests.support.harness.placing_shifts import STEP_SECONDS, Shift, busy_shift
 
 SEEDS = range(4)
 RUN_SECONDS = 1800.0

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from cluster.rack.ledger.ledger import Ledger
+from simulations.power.bounded_model import Gift, Plan
 from simulations.power.explorer import PLANS, Explorer
-from simulations.power.mistakes import EagerLedger, EarlyAckLedger, HastyLedger
-from simulations.power.small_world import Gift, Plan
+from simulations.power.mutants import EagerLedger, EarlyAckLedger, HastyLedger
 
 ONE_TRANSFER = Plan(
     name="one",

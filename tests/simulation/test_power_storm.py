@@ -6,9 +6,9 @@ what takes too long here.
 
 import pytest
 
-from simulations.power.mistakes import MISTAKES
+from simulations.power.mutants import MISTAKES
 from simulations.power.runner import Ticket, play
-from tests.later import later
+from tests.support.harness.later import later
 
 NODES = 16
 UNSERVED_RATIO_MAX = 0.07

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from esnode.clock import monotonic_seconds
+from esnode.runtime.clock import monotonic_seconds
 from simulations import faults
 from simulations.checkers import Checkers
 from simulations.fleet import Fleet

@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.clock import monotonic_seconds
+from esnode.runtime.clock import monotonic_seconds
 from simulations.report import Report
 from simulations.runner import play
 from simulations.scenarios import SCENARIOS

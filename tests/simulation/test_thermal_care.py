@@ -5,9 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.control.thermal import Settings
+from esnode.control.cooling.policy import Settings
 from esnode.drivers.simulated.machine import FaultInjected
-from tests.thermal_halls import Hall, weather
+from tests.support.harness.thermal_halls import Hall, weather
 
 HELD_SECONDS_MAX = 20.0
 """How long in a row a GPU's own protection may have to help. A heat sink has a time constant of 20

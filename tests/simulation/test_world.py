@@ -11,9 +11,9 @@ from simulations import faults
 from simulations.fleet import Fleet
 from simulations.network import CUT, Network, Way
 from simulations.node import SOCKET_BUFFER_COUNT, Clock
-from simulations.sightings import AllSee, changes_to, view_of
+from simulations.observations import AllSee, changes_to, view_of
 from simulations.world import World
-from tests.gossip_stories import joined
+from tests.support.harness.gossip_stories import joined
 
 HERE, THERE = Address("10.0.0.1:1"), Address("10.0.0.2:1")
 

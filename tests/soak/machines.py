@@ -6,13 +6,13 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
+from esnode.api.control_socket import NAME as SOCKET_NAME
 from esnode.client import AgentRefused, AgentUnreachable, ask, socket_door
-from esnode.control_socket import NAME as SOCKET_NAME
 from esnode.drivers.simulated.machine import Load, LoadSet, Machine
 from esnode.drivers.simulated.store import Store, StoreFailed
-from tests.agents import started_agent
-from tests.power_racks import PowerRack
 from tests.soak import disks
+from tests.support.harness.agents import started_agent
+from tests.support.harness.power_racks import PowerRack
 
 FLAGS = ("--scrape-interval=1s", "--enable-app=false")
 

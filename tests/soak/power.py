@@ -20,12 +20,12 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from esnode.cli.power_text import ENFORCED
-from tests.power_racks import boottime_seconds
+from esnode.cli.power.text import ENFORCED
 from tests.soak import disks
 from tests.soak.faults import BACKUP, FULL, WEIGHTS, Faults
 from tests.soak.machines import SoakRack
 from tests.soak.shifts import Shifts
+from tests.support.harness.power_racks import boottime_seconds
 
 MOUNTED, NO_DISKS = "ESNODE_SOAK_MOUNTED", "ESNODE_SOAK_NO_DISKS"
 """Whether this program was started anew among mounts of its own, or why it was not."""

@@ -4,7 +4,7 @@ import random
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from esnode.cli.demo_witness import MachineHistory
+from esnode.cli.demo.budget_checker import MachineHistory
 from tests.soak.machines import SoakRack
 
 EVERY_SECONDS = (9.0, 13.0)

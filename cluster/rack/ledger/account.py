@@ -10,12 +10,12 @@ from collections import deque
 from collections.abc import Iterable
 from typing import TypeAlias
 
-from cluster.errors import Misuse
-from cluster.ids import NodeId
-from cluster.rack.ledger.book import Book, Debited, Entry, Quarantined, apply_entry
+from cluster.base.errors import Misuse
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
 from cluster.rack.ledger.messages import Message
+from cluster.rack.ledger.state import Book, Debited, Entry, Quarantined, apply_entry
 from cluster.rack.units import BudgetVersion, watts_of
-from cluster.structs import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -20,12 +20,14 @@ statements; with one missing there is none. The rules (power-safety, "Retiring a
 import random
 from collections.abc import Mapping
 
-from cluster.errors import Malformed
-from cluster.ids import NodeId
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId
+from cluster.base.signatures import Signer, Verifier
+from cluster.base.structs import dataclass
 from cluster.rack.ledger.account import Account
-from cluster.rack.ledger.book import Froze, Frozen, Switched
-from cluster.rack.ledger.charter import Charter
-from cluster.rack.ledger.decrees import Retired
+from cluster.rack.ledger.closing_statements import PublicKeyOf, Words
+from cluster.rack.ledger.commands import Retired
+from cluster.rack.ledger.domain_config import Charter
 from cluster.rack.ledger.messages import (
     HasSwitched,
     SignedStatement,
@@ -34,10 +36,8 @@ from cluster.rack.ledger.messages import (
     Statement,
     decode_signed_statement,
 )
-from cluster.rack.ledger.words import PublicKeyOf, Words
+from cluster.rack.ledger.state import Froze, Frozen, Switched
 from cluster.rack.units import SHARES_TOTAL, Epoch
-from cluster.signatures import Signer, Verifier
-from cluster.structs import dataclass
 
 RELAY_COUNT = 4
 RESTATE_SECONDS = 1.0

@@ -13,8 +13,8 @@ Cancelling restores the old values, which also only raises caps, and needs no ac
 from collections.abc import Mapping
 from dataclasses import field
 
-from cluster.rack.ledger.decrees import MILLION, ChangePrepared, Slot
-from cluster.structs import dataclass, replace
+from cluster.base.structs import dataclass, replace
+from cluster.rack.ledger.commands import MILLION, ChangePrepared, Slot
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

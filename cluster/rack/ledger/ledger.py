@@ -34,21 +34,13 @@ It must not know hardware, nor who should have how much: `trading` advises, the 
 import random
 from functools import partial
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
+from cluster.base.signatures import Signer, Verifier
+from cluster.base.structs import dataclass
 from cluster.rack.ledger.account import Account, Effect
-from cluster.rack.ledger.book import (
-    Book,
-    BudgetTaken,
-    Complied,
-    Debt,
-    Entry,
-    MemberAdded,
-    Opened,
-    Started,
-    Switched,
-)
-from cluster.rack.ledger.charter import Charter
 from cluster.rack.ledger.closing import Closings
+from cluster.rack.ledger.closing_statements import PublicKeyOf
+from cluster.rack.ledger.domain_config import Charter
 from cluster.rack.ledger.messages import (
     Asked,
     Grant,
@@ -60,13 +52,21 @@ from cluster.rack.ledger.messages import (
     Told,
 )
 from cluster.rack.ledger.opening import opening_of
-from cluster.rack.ledger.recollections import Recollections
+from cluster.rack.ledger.rollback_detection import Recollections
+from cluster.rack.ledger.state import (
+    Book,
+    BudgetTaken,
+    Complied,
+    Debt,
+    Entry,
+    MemberAdded,
+    Opened,
+    Started,
+    Switched,
+)
 from cluster.rack.ledger.transfers import Transfers
-from cluster.rack.ledger.words import PublicKeyOf
 from cluster.rack.rows import NOTHING_WANTED, STAMP_BITS, Row, Wants
 from cluster.rack.units import FIRST_EPOCH, BudgetVersion, CurrencyId, Epoch, watts_of
-from cluster.signatures import Signer, Verifier
-from cluster.structs import dataclass
 
 _GENESIS = "genesis"
 

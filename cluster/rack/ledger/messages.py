@@ -8,15 +8,15 @@ statement does, since others pass it on. It must not know what a message leads t
 from dataclasses import field
 from typing import TypeAlias
 
-from cluster.codec import Document, Value, decode_document, encode_document
-from cluster.errors import Malformed
-from cluster.ids import NodeId
-from cluster.rack.ledger.decrees import read_currency, read_epoch
+from cluster.base.codec import Document, Value, decode_document, encode_document
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId
+from cluster.base.signatures import SIGNATURE_BYTES
+from cluster.base.structs import base_dataclass, dataclass
+from cluster.rack.ledger.commands import read_currency, read_epoch
 from cluster.rack.ledger.row_wire import decode_row, encode_row, read_number, read_shares
 from cluster.rack.rows import Row
 from cluster.rack.units import CurrencyId, Epoch
-from cluster.signatures import SIGNATURE_BYTES
-from cluster.structs import base_dataclass, dataclass
 
 MESSAGE_BYTES_MAX = 1200
 _FORMAT = 1

@@ -4,11 +4,11 @@ Its own file because it is decided once for each account, by the records alone, 
 the same on every node. It must not know what became of the account.
 """
 
-from cluster.ids import NodeId
-from cluster.rack.ledger.book import Opened
-from cluster.rack.ledger.charter import Charter
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
+from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.state import Opened
 from cluster.rack.units import FIRST_EPOCH, Epoch
-from cluster.structs import replace
 
 
 def opening_of(charter: Charter, own: NodeId) -> Opened | None:

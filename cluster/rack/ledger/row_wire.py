@@ -4,11 +4,11 @@ Its own file because rows travel in two ways, and both must cut and refuse alike
 which way a row came.
 """
 
-from cluster.codec import Document, Value
-from cluster.errors import Malformed
-from cluster.ids import NodeId
-from cluster.rack.ledger.book_wire import read_version
-from cluster.rack.ledger.decrees import read_epoch
+from cluster.base.codec import Document, Value
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId
+from cluster.rack.ledger.commands import read_epoch
+from cluster.rack.ledger.state_wire import read_version
 from cluster.rack.rows import Credit, Promise, Row, Wants
 from cluster.rack.units import SHARES_TOTAL
 

@@ -11,14 +11,14 @@ Source: the demarcation protocol (Barbara and Garcia-Molina, VLDB Journal 3, 199
 
 from collections.abc import Callable
 
-from cluster.ids import NodeId
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
 from cluster.rack.ledger.account import Account
-from cluster.rack.ledger.book import Credited, Debited, Entry, Settled
 from cluster.rack.ledger.messages import Grant, Receipt
-from cluster.rack.ledger.recollections import Recollections
+from cluster.rack.ledger.rollback_detection import Recollections
+from cluster.rack.ledger.state import Credited, Debited, Entry, Settled
 from cluster.rack.rows import Credit, Promise, Row
 from cluster.rack.units import SHARES_TOTAL
-from cluster.structs import replace
 
 RESEND_FIRST_SECONDS = 0.15
 RESEND_GROWTH_RATIO = 1.6

@@ -9,9 +9,10 @@ message leads to.
 from dataclasses import field
 from typing import TypeAlias
 
-from cluster.codec import Document, Value, decode_document, encode_document
-from cluster.errors import Malformed
-from cluster.rack.migration.right import (
+from cluster.base.codec import Document, Value, decode_document, encode_document
+from cluster.base.errors import Malformed
+from cluster.base.structs import base_dataclass, dataclass
+from cluster.rack.migration.ownership import (
     DIGEST_BYTES,
     SignedRight,
     read_decision,
@@ -19,7 +20,6 @@ from cluster.rack.migration.right import (
     read_job,
     read_right,
 )
-from cluster.structs import base_dataclass, dataclass
 
 WORK_BYTES_MAX = 48 * 1024
 """Of what is to be run, as bytes; within one document together with its right."""

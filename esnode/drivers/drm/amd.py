@@ -9,8 +9,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
-from cluster.structs import replace
-from esnode.clock import monotonic_seconds
+from cluster.base.structs import replace
 from esnode.drivers.drm.amd_metrics import AmdMetrics, parse_metrics
 from esnode.drivers.drm.cards import Card, joined_id, numa_node
 from esnode.drivers.drm.fields import Fields, explained, hwmon_folder, labelled
@@ -36,6 +35,7 @@ from esnode.drivers.pci import read_link
 from esnode.readings.gpu import EccCount, GpuIdentity, GpuProcess, GpuReading
 from esnode.readings.gpu_detail import GpuInstance
 from esnode.readings.host import Absence
+from esnode.runtime.clock import monotonic_seconds
 
 ECC_SECONDS = 10.0
 """The firmware is asked for errors block by block, which takes long."""

@@ -8,7 +8,7 @@ throttler bits of drivers/gpu/drm/amd/pm/swsmu/inc/amdgpu_smu.h.
 
 import struct
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 
 _JOULES_PER_COUNT = 2**-16
 _ENERGY_AT = {(1, 4): 24, (1, 5): 88, (1, 6): 16, (1, 7): 24}

@@ -8,7 +8,7 @@ Source: kernel documentation, ABI/testing/sysfs-bus-pci; drivers/pci/pci-driver.
 import re
 from pathlib import Path
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.drivers.files import ReadFile, Unreadable, list_folder, parse_whole, read_number
 
 _CARD = re.compile(r"card\d+")

@@ -12,7 +12,7 @@ import threading
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.drivers.files import ReadFile, Unreadable, list_folder
 
 LOOK_SECONDS = 30.0

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import fields
 from typing import TypeVar
 
-from cluster.structs import replace
+from cluster.base.structs import replace
 from esnode.drivers.files import (
     ReadFile,
     Unreadable,

@@ -10,8 +10,7 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 
-from cluster.structs import replace
-from esnode.clock import monotonic_seconds
+from cluster.base.structs import replace
 from esnode.drivers.drm.cards import Card, joined_id, numa_node
 from esnode.drivers.drm.clients import Client, Clients, busiest_ratio
 from esnode.drivers.drm.fields import Fields, explained, hwmon_folder, labelled
@@ -21,6 +20,7 @@ from esnode.drivers.pci import read_link
 from esnode.readings.gpu import GpuIdentity, GpuProcess, GpuReading
 from esnode.readings.gpu_detail import GpuInstance
 from esnode.readings.host import Absence
+from esnode.runtime.clock import monotonic_seconds
 
 DRAW_SECONDS = 0.1
 """The shortest time over which energy is a draw: the counter moves in steps."""

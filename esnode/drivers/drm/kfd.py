@@ -8,7 +8,7 @@ Source: Linux, drivers/gpu/drm/amd/amdkfd/kfd_topology.c and kfd_process.c.
 from collections.abc import Mapping
 from pathlib import Path
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.drivers.files import ReadFile, Unreadable, list_folder, parse_count, read_number
 from esnode.readings.gpu import GpuProcess
 

@@ -5,7 +5,7 @@ Its own file because `driver` is the same for all: it finds cards, and tells los
 
 from typing import Protocol
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.drivers.drm.cards import Card
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.gpu_detail import GpuInstance

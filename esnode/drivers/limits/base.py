@@ -7,7 +7,7 @@ made at the same time. It must not know who asks, or why.
 
 from typing import Protocol
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.readings.host import Absence
 from esnode.readings.limits import EnforcedLimit, LimitRange
 

@@ -11,7 +11,7 @@ from uuid import UUID
 
 import pynvml
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.drivers.nvml.faults import name_code
 from esnode.drivers.nvml.fields import FieldId, Fields, UnsupportedFields
 from esnode.drivers.nvml.gpm import Sampler, activity_of

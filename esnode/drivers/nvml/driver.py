@@ -25,16 +25,16 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from cluster.structs import dataclass, replace
-from esnode.clock import monotonic_seconds
+from cluster.base.structs import dataclass, replace
 from esnode.drivers.base import DeviceFault, DriverUnavailable, PowerLimitRefused
 from esnode.drivers.calls import DeviceCalls
-from esnode.drivers.nvml.gone import DeviceGone
+from esnode.drivers.nvml.faults import DeviceGone
 from esnode.drivers.pci import device_folder, read_errors, read_link
 from esnode.readings.events import GpuEvent
 from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.limits import EnforcedLimit
+from esnode.runtime.clock import monotonic_seconds
 
 if TYPE_CHECKING:
     from esnode.drivers.nvml.session import Session

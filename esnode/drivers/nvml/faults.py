@@ -7,7 +7,16 @@ by it. It knows codes and lines of text, no device.
 import pynvml
 
 from esnode.drivers.base import DriverUnavailable
-from esnode.drivers.nvml.gone import DeviceGone
+
+
+class DeviceGone(Exception):
+    """A call found the device, or the whole session, void. Never leaves this package."""
+
+    def __init__(self, line: str, *, is_session_void: bool) -> None:
+        super().__init__(line)
+        self.line = line
+        self.is_session_void = is_session_void
+
 
 UNSUPPORTED_CODES = frozenset(
     {

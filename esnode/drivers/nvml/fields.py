@@ -10,7 +10,7 @@ from typing import Any, ParamSpec, TypeVar
 
 import pynvml
 
-from cluster.structs import replace
+from cluster.base.structs import replace
 from esnode.drivers.nvml.faults import UNSUPPORTED_CODES, describe, raise_if_gone
 from esnode.readings.host import Absence
 

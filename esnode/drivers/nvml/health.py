@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pynvml
 
-from cluster.structs import replace
+from cluster.base.structs import replace
 from esnode.drivers.nvml.fields import Fields, Values
 from esnode.drivers.nvml.identity import PRE_AMPERE
 from esnode.readings.gpu import EccCount, GpuIdentity

@@ -10,7 +10,7 @@ from typing import TypeVar
 
 import pynvml
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.drivers.nvml.fields import FieldId, Fields
 from esnode.readings.gpu_detail import ACTIVE, SWITCH, GpuLink
 from esnode.readings.host import Absence

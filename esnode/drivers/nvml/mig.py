@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import pynvml
 
-from cluster.structs import replace
+from cluster.base.structs import replace
 from esnode.drivers.nvml.faults import describe, raise_if_gone
 from esnode.drivers.nvml.fields import Fields
 from esnode.readings.gpu import EccCount

@@ -12,7 +12,7 @@ from typing import TypeVar
 
 import pynvml
 
-from cluster.structs import dataclass, replace
+from cluster.base.structs import dataclass, replace
 from esnode.drivers.base import DeviceFault, PowerLimitRefused
 from esnode.drivers.calls import CallHangs, DeviceCalls
 from esnode.drivers.nvml.activity import (
@@ -30,16 +30,16 @@ from esnode.drivers.nvml.detail import DetailMemory, read_detail
 from esnode.drivers.nvml.events import EventSet
 from esnode.drivers.nvml.faults import (
     UNSUPPORTED_CODES,
+    DeviceGone,
     describe,
     explain_unavailable,
     raise_if_gone,
 )
 from esnode.drivers.nvml.fields import Fields, UnsupportedFields
-from esnode.drivers.nvml.gone import DeviceGone
 from esnode.drivers.nvml.identity import read_identity
-from esnode.drivers.nvml.loaded import begin_session, end_session, take_replacement
+from esnode.drivers.nvml.library import begin_session, end_session, take_replacement
 from esnode.drivers.nvml.processes import ReadName, read_processes
-from esnode.drivers.nvml.seldom import Seldom
+from esnode.drivers.nvml.slow_fields import Seldom
 from esnode.readings.events import GpuEvent
 from esnode.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuInventory, GpuReading
 from esnode.readings.gpu_detail import GpuDetail

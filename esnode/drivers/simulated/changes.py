@@ -7,7 +7,7 @@ state and the event.
 
 import hashlib
 
-from cluster.structs import replace
+from cluster.base.structs import replace
 from esnode.drivers.simulated.machine import (
     CLEAR,
     COUNTED_FAULTS,

@@ -9,8 +9,8 @@ from collections.abc import Callable
 from functools import cache
 from pathlib import Path
 
-from cluster.structs import dataclass
-from esnode.clock import unix_seconds
+from cluster.base.structs import dataclass
+from esnode.runtime.clock import unix_seconds
 
 BOOT_ID_PATH = Path("/proc/sys/kernel/random/boot_id")
 

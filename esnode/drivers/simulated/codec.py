@@ -13,7 +13,7 @@ from dataclasses import fields, is_dataclass
 from functools import lru_cache
 from typing import TypeVar, Union, cast, get_args, get_origin, get_type_hints
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.drivers.simulated.machine import EVENT_NAMES, Event, Machine
 
 FORMAT_VERSION = 1

@@ -5,7 +5,7 @@ These are the nouns alone: what time does to a state is in `physics`, what an ev
 a command line and a checker on the same host share and that no operator can turn back.
 """
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 
 LOST = "lost"
 HANG = "hang"

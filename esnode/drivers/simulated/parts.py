@@ -8,7 +8,7 @@ import hashlib
 import re
 from functools import lru_cache
 
-from cluster.structs import dataclass, replace
+from cluster.base.structs import dataclass, replace
 
 MEBIBYTE = 1024 * 1024
 MEGAHERTZ = 1_000_000.0

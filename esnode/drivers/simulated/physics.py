@@ -16,7 +16,7 @@ lumped one, fitted per part in `parts`.
 
 import math
 
-from cluster.structs import dataclass, replace
+from cluster.base.structs import dataclass, replace
 from esnode.drivers.simulated.machine import LOST, Gpu, Machine
 from esnode.drivers.simulated.parts import (
     COMPUTE,

@@ -8,7 +8,7 @@ import hashlib
 from collections.abc import Callable
 from functools import lru_cache
 
-from cluster.structs import replace
+from cluster.base.structs import replace
 from esnode.drivers.simulated.machine import Gpu, Machine
 from esnode.drivers.simulated.parts import CURVES, PARTS, Part
 from esnode.drivers.simulated.physics import (

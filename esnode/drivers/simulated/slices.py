@@ -6,7 +6,7 @@ Source: NVIDIA's MIG user guide: seven slices of the processors, eight of the me
 
 import hashlib
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.drivers.simulated.machine import ChangeRefused, Gpu
 from esnode.drivers.simulated.parts import PARTS, Part
 

@@ -20,7 +20,7 @@ import secrets
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.drivers.simulated.changes import INLET_DEFAULT_CELSIUS, as_of, follow
 from esnode.drivers.simulated.clocks import Clocks
 from esnode.drivers.simulated.codec import (

@@ -9,7 +9,7 @@ all simulated machines of one host.
 import bisect
 from collections.abc import Sequence
 
-from cluster.structs import dataclass
+from cluster.base.structs import dataclass
 from esnode.drivers.simulated.changes import as_of, follow
 from esnode.drivers.simulated.codec import HistoryLine
 from esnode.drivers.simulated.machine import Gpu, Load, Machine, PendingLimit

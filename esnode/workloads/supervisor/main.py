@@ -22,7 +22,7 @@ for _ in "supervisor", "workloads", "esnode":
     ROOT = os.path.dirname(ROOT)
 sys.path.append(ROOT)  # isolated, Python knows no other place of this package
 
-from esnode.workloads.supervisor.keeper import Keeper, read_fence  # noqa: E402  # needs the path
+from esnode.workloads.supervisor.loop import Keeper, read_fence  # noqa: E402  # needs the path
 
 LAUNCH_SCHEMA = "esnode.job_launch/1"
 EXIT_BAD_LAUNCH = 65

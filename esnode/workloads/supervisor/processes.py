@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable, Container, Iterable
 from typing import Any
 
-from esnode.clock import monotonic_seconds
+from esnode.runtime.clock import monotonic_seconds
 
 HOLD_ROUNDS = 10
 """Who forks is found again; more than so many times is a matter for the next call."""

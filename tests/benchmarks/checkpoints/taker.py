@@ -12,17 +12,17 @@ from pathlib import Path
 
 import trio
 
-from cluster.addresses import read_socket_address
-from cluster.binding import open_tcp_socket
-from cluster.conversation import PeerHello
 from cluster.gossip.messages import Address
-from cluster.stream import StreamServer
-from esnode.checkpoints.blocking import Threads
-from esnode.checkpoints.pulling import Pull, Ticket
-from esnode.checkpoints.staging import Staging
-from tests.checkpoint_ends import StreamCarrier
-from tests.checkpoint_trees import ROOMY, TAKER, Asker, offered
-from tests.stream_ends import End
+from cluster.transport.addresses import read_socket_address
+from cluster.transport.binding import open_tcp_socket
+from cluster.transport.connection import PeerHello
+from cluster.transport.stream import StreamServer
+from esnode.migration.checkpoints.blocking import Threads
+from esnode.migration.checkpoints.client import Pull, Ticket
+from esnode.migration.checkpoints.staging import Staging
+from tests.support.builders.checkpoint_trees import ROOMY, TAKER, Asker, offered
+from tests.support.harness.checkpoint_ends import StreamCarrier
+from tests.support.harness.stream_ends import End
 
 
 async def give(source: Path, state: Path) -> None:

@@ -22,12 +22,12 @@ from pathlib import Path
 
 import trio
 
-from cluster.binding import open_both_sockets
-from cluster.credentials import load_node
+from cluster.base.files import node_folder
 from cluster.gossip.effects import MemberChanged, Paused, Rejected
-from cluster.host import Host, HostSettings
-from cluster.identity.files import node_folder
-from cluster.peer import Alarm, Effect
+from cluster.identity.credentials import load_node
+from cluster.membership.peer import Alarm, Effect
+from cluster.node.host import Host, HostSettings
+from cluster.transport.binding import open_both_sockets
 
 PORT = 7947
 AGE_BUCKET_SECONDS = 0.01

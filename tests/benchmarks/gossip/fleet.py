@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
-from tests.agents import REPOSITORY
 from tests.benchmarks.gossip.namespace import Network, die_with_parent
+from tests.support.harness.agents import REPOSITORY
 
 Kind = Literal["here", "suspect", "failed", "gone", "user"]
 START_SECONDS = 60.0

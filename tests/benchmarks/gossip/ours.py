@@ -9,8 +9,10 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, cast
 
-from cluster.credentials import save_node
-from cluster.enrolment import (
+from cluster.base.files import node_folder
+from cluster.base.ids import ClusterName, NodeName, RackId
+from cluster.identity.credentials import save_node
+from cluster.identity.enrolment import (
     InviteWish,
     OpenedInvite,
     found_cluster,
@@ -18,8 +20,6 @@ from cluster.enrolment import (
     join,
     open_invite,
 )
-from cluster.identity.files import node_folder
-from cluster.ids import ClusterName, NodeName, RackId
 from tests.benchmarks.gossip.agent import AGE_BUCKET_SECONDS, PORT, unix_seconds
 from tests.benchmarks.gossip.fleet import START_SECONDS, Event, Fleet, Kind, address_of
 

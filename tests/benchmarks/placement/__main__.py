@@ -3,7 +3,7 @@
 The same jobs, machines, hard rules, queue and choice of GPUs within a machine for all four; only
 the choice among the machines that have a place differs.
 
-- **ours**: `esnode.placing.scoring.best`.
+- **ours**: `esnode.workloads.scheduler.scoring.best`.
 - **best-fit**: the machine on which the fewest GPUs are left free.
 - **first-fit**: the machine of lowest name.
 - **random**: any.
@@ -16,11 +16,11 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from esnode.placing.decide import Choice, Placed, decide
-from esnode.placing.need import Need
-from esnode.placing.patience import patient_until
-from esnode.placing.preempting import History
-from esnode.placing.scoring import Candidate, best
+from esnode.workloads.scheduler.decide import Choice, Placed, decide
+from esnode.workloads.scheduler.patience import patient_until
+from esnode.workloads.scheduler.preemption import History
+from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.scoring import Candidate, best
 from tests.benchmarks.measuring import machine_line
 from tests.benchmarks.placement.trace import (
     ARRIVAL_HOURS,

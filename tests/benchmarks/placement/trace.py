@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 from esnode.drivers.simulated.parts import PARTS, SUPPLY_EFFICIENCY_RATIO, Part
-from esnode.placing.need import Need
+from esnode.workloads.scheduler.request import Need
 
 JOB_COUNT = 1000
 NODE_COUNT = 200

@@ -14,9 +14,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
 from esnode.drivers.simulated.parts import SUPPLY_EFFICIENCY_RATIO
-from esnode.placing.curves import CURVES, peak_work
-from esnode.placing.machine import GpuPlace, MachinePlace, PowerPlace, Running
-from esnode.placing.need import Need
+from esnode.workloads.scheduler.curves import CURVES, peak_work
+from esnode.workloads.scheduler.machine import GpuPlace, MachinePlace, PowerPlace, Running
+from esnode.workloads.scheduler.request import Need
 from tests.benchmarks.placement.trace import GPUS, Arrival, Node
 
 SPEED_SIGMA = 0.2

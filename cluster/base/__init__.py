@@ -1,0 +1,1 @@
+"""Identifiers, errors, encoding, signatures and durable files."""

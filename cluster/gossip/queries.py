@@ -1,0 +1,102 @@
+"""Looking at what one node knows, for as little as the question costs.
+
+Its own file because a view of everybody takes milliseconds in a large cluster, and most of those
+who ask each second want to know about their rack, or whether this node is cut off. It changes
+nothing.
+"""
+
+from dataclasses import fields
+
+from cluster.base.ids import NodeId, RackId
+from cluster.gossip.failure_detector import Detector
+from cluster.gossip.graceful_leave import Farewell
+from cluster.gossip.handlers import Answers
+from cluster.gossip.local_node import Own
+from cluster.gossip.refutation import Defence
+from cluster.gossip.settings import GossipSettings
+from cluster.gossip.state_merge import Beliefs
+from cluster.gossip.view import (
+    GossipView,
+    MemberView,
+    RackView,
+    Standing,
+    is_isolated,
+    is_speaker,
+    view_member,
+    view_members,
+    view_racks,
+)
+
+
+class Outlook:
+    """What one node can tell."""
+
+    def __init__(
+        self,
+        *,
+        own: Own,
+        settings: GossipSettings,
+        beliefs: Beliefs,
+        detector: Detector,
+        farewell: Farewell,
+        defence: Defence,
+        answers: Answers,
+    ) -> None:
+        self._own = own
+        self._settings = settings
+        self._beliefs = beliefs
+        self._members = beliefs.members
+        self._detector = detector
+        self._farewell = farewell
+        self._defence = defence
+        self._answers = answers
+
+    def view(self, now: float) -> GossipView:
+        """All of it: a walk through all members."""
+        standing = self.standing(now)
+        return GossipView(
+            members=view_members((*self._members, *self._beliefs.absent(now)), self._settings, now),
+            racks=self.racks(now),
+            **{one.name: getattr(standing, one.name) for one in fields(Standing)},
+        )
+
+    def standing(self, now: float) -> Standing:
+        """How this node stands to the others."""
+        answered = self._detector.answered_seconds
+        return Standing(
+            node_id=self._own.node_id,
+            version=self._own.member.version,
+            digest=self._beliefs.records.digest,
+            health_score=self._detector.health.score,
+            is_speaker=is_speaker(self._own, self._members),
+            is_isolated=is_isolated(answered, now, has_others=self._beliefs.has_others()),
+            is_leaving=self._farewell.is_begun,
+            is_contested=self._defence.is_contested(now),
+            checks_total=self._beliefs.door.checks_total,
+            views_equal_total=self._answers.views_equal_total,
+            views_different_total=self._answers.views_different_total,
+        )
+
+    def mates(self, now: float) -> tuple[MemberView, ...]:
+        """The members of this node's own rack, whatever has become of them, by id."""
+        in_order = sorted(self._members.rack_mates(), key=lambda one: one.node_id)
+        return tuple(view_member(one, self._settings, now) for one in in_order)
+
+    def chain_named_by(self, node_id: NodeId) -> bytes:
+        """The hash of the certificates that a member itself calls its own; empty if unheard."""
+        member = self._members.get(node_id)
+        return b"" if member is None else member.record.chain_hash
+
+    def racks(self, now: float) -> dict[RackId, RackView]:
+        """What the speakers of the other racks said last."""
+        return view_racks(
+            self._own,
+            self._members,
+            self._beliefs.records,
+            heard_seconds=self._beliefs.summary_seconds,
+            now=now,
+        )
+
+    def steady_seconds(self, now: float) -> float | None:
+        """For how long nobody has come, gone or been suspected; None where nobody else is known."""
+        return min((now - one.changed_seconds for one in self._members), default=None)

@@ -1,0 +1,86 @@
+"""Newcomers who come together: each is judged as if they had come one after another.
+
+Its own file because an invite's uses have to be counted while nobody has signed yet: whoever lets a
+crowd in signs once, for all of them. It must not know where they come from.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import TypeVar
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
+from cluster.identity.admission import AdmissionRecord
+from cluster.identity.admission_rules import MayAdmit, Settlement, decide_admission
+from cluster.identity.chains import NodeIdentity
+from cluster.identity.operator_log import OperatorLog
+from cluster.identity.refusals import Refused
+
+_T = TypeVar("_T")
+
+
+def decide_admissions(
+    newcomers: Iterable[NodeIdentity],
+    settlement: Settlement,
+    log: OperatorLog,
+    *,
+    admitted_by: NodeId,
+    now_unix_seconds: int,
+) -> tuple[list[AdmissionRecord], dict[NodeIdentity, Refused]]:
+    """The records to be signed, and who may not come; whoever is in already is in neither.
+
+    Each of the newcomers has another key: see `take_turns`.
+    """
+    uses = dict(settlement.uses)
+    counted = replace(settlement, uses=uses)
+    records: list[AdmissionRecord] = []
+    refused: dict[NodeIdentity, Refused] = {}
+    for identity in newcomers:
+        decided = decide_admission(
+            identity,
+            counted,
+            revocations=log.revocations,
+            approved=log.approved,
+            now_unix_seconds=now_unix_seconds,
+        )
+        if isinstance(decided, Refused):
+            refused[identity] = decided
+        elif isinstance(decided, MayAdmit):
+            record = record_admission(
+                identity, decided.uses, admitted_by=admitted_by, now_unix_seconds=now_unix_seconds
+            )
+            records.append(record)
+            # An operator's word is on top of the invite's uses.
+            if (identity.node_id, identity.rights.serial) not in log.approved:
+                uses[identity.rights.serial] = decided.uses
+    return records, refused
+
+
+def take_turns(newcomers: Mapping[_T, NodeIdentity]) -> list[dict[_T, NodeIdentity]]:
+    """Who may be judged together: of a key that shows several certificates one at a time."""
+    turns: list[dict[_T, NodeIdentity]] = []
+    shown: Counter[NodeId] = Counter()
+    for one, identity in newcomers.items():
+        turn = shown[identity.node_id]
+        shown[identity.node_id] += 1
+        if turn == len(turns):
+            turns.append({})
+        turns[turn][one] = identity
+    return turns
+
+
+def record_admission(
+    identity: NodeIdentity, uses: int, *, admitted_by: NodeId, now_unix_seconds: int
+) -> AdmissionRecord:
+    """What a member signs of a node that it lets in."""
+    return AdmissionRecord(
+        cluster_id=identity.cluster_id,
+        invite_serial=identity.rights.serial,
+        node_id=identity.node_id,
+        name=identity.name,
+        rack=identity.rack,
+        roles=identity.roles,
+        uses=uses,
+        admitted_by=admitted_by,
+        admitted_unix_seconds=now_unix_seconds,
+    )

@@ -1,0 +1,39 @@
+"""The short way to a good signature: libsodium takes half the time that OpenSSL does.
+
+Its own file so that `nacl` has one door. It only ever says yes: both libraries compute the same
+equation, and libsodium refuses a few odd keys more, so what it accepts OpenSSL accepts as well.
+Whatever it does not accept, `keyring` asks OpenSSL, and that verdict counts: so members with
+different libraries agree. It must not know what a key is for.
+"""
+
+from nacl.bindings import crypto_sign_open
+from nacl.exceptions import BadSignatureError
+
+from cluster.base.ids import KEY_BYTES
+from cluster.base.signatures import SIGNATURE_BYTES
+
+_ODD_KEY = bytes.fromhex("03a107bff3ce10be1d70dd18e74bc09967e4d6309ba50d5f1ddc8664125531b8")
+_ODD_SIGNATURE = bytes.fromhex(
+    "afab3bbe6d8060f11a1ec1cb0f4fbfb3afbc9ae570b4810f785e3bdd9d57a2f5"
+    "acbdff6350917d54302dc835cf256eeb0cbe3024f58a0fb2eb2737089834c50e"
+)
+_ODD_MESSAGE = b"what was said"
+"""Off by a point of small order: OpenSSL refuses it, and a libsodium that does not is not asked."""
+
+
+def is_good(*, public_key: bytes, signature: bytes, message: bytes) -> bool:
+    """Whether this is a good signature for certain; False says nothing."""
+    if len(public_key) != KEY_BYTES or len(signature) != SIGNATURE_BYTES:
+        return False  # the library reads as far as it expects
+    return _IS_STRICT and _opens(public_key, signature, message)
+
+
+def _opens(public_key: bytes, signature: bytes, message: bytes) -> bool:
+    try:
+        crypto_sign_open(signature + message, public_key)
+    except BadSignatureError:
+        return False
+    return True
+
+
+_IS_STRICT = not _opens(_ODD_KEY, _ODD_SIGNATURE, _ODD_MESSAGE)

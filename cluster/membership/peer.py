@@ -1,0 +1,397 @@
+"""Peer: all that an agent sees of its cluster, as one state machine without a clock or a socket.
+
+Gossip (`swim`) knows who is here and whose signature it is; the roster knows whose signatures
+count. This is where the two meet: certificates that gossip misses are asked for over the stream,
+what operators say is judged and then obeyed, and whoever calls is let in or sent away. The same
+verbs as `Swim`; whatever gossip asks that can be answered here does not reach the driver.
+
+It must not know datagrams, files or sockets: simulations drive it as the agent does.
+"""
+
+import math
+import random
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import field
+from typing import TypeAlias
+
+from cluster.base.errors import Malformed, PeerFault
+from cluster.base.ids import NodeId, NodeName
+from cluster.base.structs import dataclass
+from cluster.gossip import effects as gossip_effects
+from cluster.gossip.effects import ChainsWanted, OperatorRecordHeard
+from cluster.gossip.inputs import Input
+from cluster.gossip.messages import Address, Application, Statement
+from cluster.gossip.outbox import OPAQUE_BYTES_MAX
+from cluster.gossip.swim import Swim
+from cluster.gossip.view import GossipView
+from cluster.identity.chains import NodeIdentity
+from cluster.identity.operator_records import SignedRecord
+from cluster.identity.refusals import Refused
+from cluster.membership.log_sync import Comparing
+from cluster.membership.records import (
+    Chain,
+    Paper,
+    PapersRequest,
+    decode_paper,
+    decode_papers,
+    encode_paper,
+    encode_wanted,
+    encode_word,
+    read_wanted,
+)
+from cluster.membership.roster import Roster
+from cluster.membership.roster_delta import NOTHING, Learned
+from cluster.membership.sync_request import ask_for, read_said, send_on
+
+_OFFERS = 8
+"""Members that a paper too large for a datagram is shown to; each does the same once."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Exchange:
+    """Open a stream there, show who we are, and hand in the papers that come back.
+
+    Without ids: all that we lack.
+    """
+
+    ask: Address
+    node_ids: tuple[NodeId, ...] = ()
+    offered: tuple[bytes, ...] = field(repr=False, default=())
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PersistPapers:
+    """Keep these; the next life of this node is handed them."""
+
+    papers: tuple[Paper, ...] = field(repr=False)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OperatorSpoke:
+    """An operator's record stands here from now on."""
+
+    record: SignedRecord
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Withdrawn:
+    """An operator withdrew this node itself: nobody listens to it any more."""
+
+    reason: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Alarm:
+    """Something that operators should look at; said once."""
+
+    line: str
+
+
+Effect: TypeAlias = (
+    gossip_effects.Effect | Exchange | PersistPapers | OperatorSpoke | Withdrawn | Alarm
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PeerView:
+    """What this node knows of its cluster at one instant."""
+
+    gossip: GossipView
+    identities: Mapping[NodeId, NodeIdentity]
+    """Everybody who is in, by certificate; also those that gossip has not met."""
+    withdrawn: Mapping[NodeId, str]
+    shared_names: Mapping[NodeName, tuple[NodeId, ...]]
+    waiting: tuple[NodeIdentity, ...]
+    """Who has shown a certificate, and waits for an operator's word."""
+    forgotten: frozenset[tuple[NodeName, NodeId]]
+    """Names that operators have taken from a key."""
+    alarms: tuple[str, ...]
+    """Forks of the operators' log, admissions that do not stand: what holds until mended."""
+    operator_records_count: int
+    operator_records_waiting_count: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Caller:
+    """Somebody who calls over the stream, and holds the key of the chain that it shows."""
+
+    chain: Chain
+    address: Address | None
+    """Where it says that it is to be found."""
+    offered: tuple[bytes, ...] = field(repr=False, default=())
+
+
+class Peer:
+    """One node of a cluster."""
+
+    def __init__(self, *, swim: Swim, roster: Roster, own: NodeIdentity, rng: random.Random):
+        self.gossip = swim
+        """To be asked; whatever changes it goes through this object."""
+        self._roster = roster
+        roster.chain_named_by = swim.outlook.chain_named_by
+        self._own = own
+        self._rng = rng
+        self.comparing = Comparing(rng)
+        self._asked: dict[Address, float] = {}
+
+    @property
+    def roster(self) -> Roster:
+        """Whose signatures count."""
+        return self._roster
+
+    def start(self, now: float, *, now_unix_seconds: int) -> list[Effect]:
+        """Begin: believe what was on disk, admit ourselves if we are the first, knock at seeds."""
+        effects: list[Effect] = list(self.gossip.trust(self._roster.introductions(), None, now))
+        for node_id, reason in self._roster.withdrawals().items():
+            effects += self._exclude(node_id, reason, now)
+        for record in self._roster.log.records:
+            effects += self._relay(record, now)
+        effects += self._obey(self._roster.found(now_unix_seconds=now_unix_seconds), None, now)
+        effects += self._translate(self.gossip.start(now), now)
+        self.comparing.start(now)
+        return effects
+
+    def receive(self, came: Input, now: float) -> list[Effect]:
+        """Something came from the network."""
+        return self._translate(self.gossip.receive(came, now), now)
+
+    def advance(self, now: float) -> list[Effect]:
+        """Time has passed."""
+        effects = self._translate(self.gossip.advance(now), now)
+        if self.gossip.deadline() is not None and self.comparing.take_turn(now):
+            effects += self._offer((), 1, now)
+        return effects
+
+    def deadline(self) -> float | None:
+        """When `advance` is wanted; None once this node has left."""
+        due = self.gossip.deadline()
+        return None if due is None else min(due, self.comparing.due_seconds)
+
+    def view(self, now: float) -> PeerView:
+        """What this node knows of the others."""
+        roster = self._roster
+        return PeerView(
+            gossip=self.gossip.view(now),
+            identities=roster.identities(),
+            withdrawn=roster.withdrawals(),
+            shared_names=roster.settlement.shared_names(roster.log.forgotten),
+            waiting=roster.waiting(),
+            forgotten=roster.log.forgotten,
+            alarms=roster.standing_alarms(),
+            operator_records_count=len(roster.log.records),
+            operator_records_waiting_count=len(roster.log.waiting),
+        )
+
+    # -- the stream -------------------------------------------------------------------------------
+
+    def meet(
+        self, callers: Sequence[Caller], now: float, *, now_unix_seconds: int
+    ) -> tuple[list[Effect], Mapping[Chain, Refused]]:
+        """Judge who calls, and let in together who may come; who is not in, and why.
+
+        Raises:
+            Malformed: a chain is none.
+        """
+        learned = self._roster.learn(decode_papers(part for one in callers for part in one.offered))
+        welcomed, refused = self._roster.welcome(
+            [one.chain for one in callers], now_unix_seconds=now_unix_seconds
+        )
+        effects = self._obey(learned.joined(welcomed), None, now)
+        for one in callers:
+            if one.chain not in refused:
+                words = read_said(one.offered)
+                effects += self._translate(
+                    self.gossip.trust((), one.address, now, words=words), now
+                )
+        return effects, refused
+
+    def identity_of(self, chain: Chain) -> NodeIdentity:
+        """Who has shown a chain that was welcome.
+
+        Raises:
+            PeerFault: nobody who is in.
+        """
+        identity = self._roster.identity_by(chain)
+        if identity is None:
+            raise PeerFault("this certificate is not that of a member; `esnode cluster join`")
+        return identity
+
+    def give(self, request: PapersRequest) -> tuple[bytes, ...]:
+        """The answer to somebody who is in; what proves this node is always part of it.
+
+        With papers about a node goes what it said last, so that gossip need not tell it apart.
+
+        What the asker has and this node lacks is asked back for.
+        """
+        asked = (*request.node_ids, self._own.node_id) if request.node_ids else ()
+        strangers = self._roster.dossiers.strangers(asked, request.marks)
+        words = self.gossip.words_about(dict.fromkeys((self._own.node_id, *strangers)))
+        given = (
+            *(encode_word(one.encoded) for one in words if not one.is_claim),
+            *self._roster.give(asked, request.marks),
+            *(encode_word(one.encoded) for one in words if one.is_claim),
+        )
+        lacking = self._roster.dossiers.lacking(request.marks)
+        return (*given, encode_wanted(lacking)) if lacking else given
+
+    def offers_for(self, parts: Sequence[bytes]) -> list[PapersRequest]:
+        """What to send on after an answer, for what it asked back."""
+        papers = self._roster.dossiers.by_marks(read_wanted(parts))
+        return send_on(papers, self._own.node_id)
+
+    def give_records(self, request: PapersRequest) -> tuple[bytes, ...]:
+        """The answer to somebody whom an operator has withdrawn: why."""
+        return self._roster.give_records(request.marks)
+
+    def request_for(self, exchange: Exchange) -> PapersRequest:
+        """What to ask in an exchange."""
+        words = (encode_word(one.encoded) for one in self.gossip.words_about((self._own.node_id,)))
+        return ask_for(
+            exchange.node_ids,
+            marks=self._roster.marks(),
+            papers=(*words, *exchange.offered, *self._roster.own_papers()),
+        )
+
+    def hear_papers(
+        self, parts: Sequence[bytes], source: Address | None, now: float, *, are_news: bool = True
+    ) -> list[Effect]:
+        """Papers that came back from an exchange, or from this machine's operator.
+
+        They are no news where everything was asked for that we lack: others have it.
+        """
+        if source is not None:
+            self.comparing.hear_answer(now)
+        learned = self._roster.learn(decode_papers(parts))
+        return self._obey(learned, source, now, words=read_said(parts), are_news=are_news)
+
+    # -- requests ---------------------------------------------------------------------------------
+
+    def hear_operator(
+        self, record: SignedRecord, now: float
+    ) -> tuple[list[Effect], Refused | None]:
+        """A record from this machine's operator: kept and spread, or why it does not stand."""
+        refused = self._roster.judge_record(record)
+        if refused is not None:
+            return [], refused
+        addresses = {one.node_id: one.address for one in self.gossip.view(now).members}
+        learned = self._roster.learn([record])
+        effects = self._obey(learned, None, now)
+        records = tuple(reversed(self._roster.give_records()))
+        for node_id, _ in learned.excluded:
+            # The others ignore it from now on, so nobody else will tell it.
+            if (address := addresses.get(node_id)) is not None:
+                own = (self._own.node_id,)
+                effects.append(Exchange(ask=address, node_ids=own, offered=records))
+        return effects, None
+
+    def show(self, papers: Iterable[Paper], now: float) -> list[Effect]:
+        """Show papers of our own to some members, who pass them on: a renewed certificate."""
+        kept = self._roster.learn(papers)
+        effects = self._obey(kept, None, now)
+        return effects + self._offer(self._roster.own_papers(), _OFFERS, now)
+
+    def seek(self, seeds: Sequence[Address], now: float) -> list[Effect]:
+        """Knock at these from now on."""
+        return self._translate(self.gossip.seek(seeds, now), now)
+
+    def publish_state(self, state: bytes, now: float) -> list[Effect]:
+        """Tell the rack how we are; once a second."""
+        return self._translate(self.gossip.publish_state(state, now), now)
+
+    def publish_summary(self, payload: bytes, now: float) -> list[Effect]:
+        """Tell the other racks how ours is."""
+        return self._translate(self.gossip.publish_summary(payload, now), now)
+
+    def send_application(self, to: NodeId, message: Application, now: float) -> list[Effect]:
+        """Send a message of the layer above; it may be lost.
+
+        Raises:
+            Misuse: it is too large for a datagram.
+        """
+        return self._translate(self.gossip.send_application(to, message, now), now)
+
+    def move(self, addresses: tuple[Address, ...], now: float) -> list[Effect]:
+        """We are to be found somewhere else now."""
+        return self._translate(self.gossip.move(addresses, now), now)
+
+    def leave(self, now: float) -> list[Effect]:
+        """Say good-bye, and stay until some have heard it."""
+        return self._translate(self.gossip.leave(now), now)
+
+    # -- machinery --------------------------------------------------------------------------------
+
+    def _translate(self, effects: Iterable[gossip_effects.Effect], now: float) -> list[Effect]:
+        """Answer what gossip asks and can be answered here."""
+        translated: list[Effect] = []
+        for effect in effects:
+            match effect:
+                case ChainsWanted(ask=ask, node_ids=node_ids):
+                    translated.append(Exchange(ask=ask, node_ids=node_ids))
+                case OperatorRecordHeard(record=record, source=source):
+                    translated += self._hear_record(record, source, now)
+                case _:
+                    translated.append(effect)
+        return translated
+
+    def _hear_record(self, data: bytes, source: Address, now: float) -> list[Effect]:
+        try:
+            paper = decode_paper(data)
+        except Malformed:
+            return []
+        if not isinstance(paper, SignedRecord):
+            return []
+        learned = self._roster.learn([paper])
+        effects = self._obey(learned, None, now)
+        is_waiting = any(one.hash == paper.hash for one in self._roster.log.waiting)
+        if (learned is NOTHING or is_waiting) and now - self._asked.get(source, -math.inf) > 1.0:
+            # Its signer or its predecessor is not known here: whoever sent it may know.
+            if len(self._asked) > 1000:
+                self._asked.clear()
+            self._asked[source] = now
+            effects.append(Exchange(ask=source, node_ids=(self._own.node_id,)))
+        return effects
+
+    def _obey(
+        self,
+        learned: Learned,
+        source: Address | None,
+        now: float,
+        *,
+        words: Sequence[Statement] = (),
+        are_news: bool = True,
+    ) -> list[Effect]:
+        """Do what follows from new papers: withdrawals first, then introductions."""
+        effects: list[Effect] = []
+        if learned.papers:
+            effects.append(PersistPapers(papers=learned.papers))
+        for record in learned.records:
+            effects += self._relay(record, now)
+            effects.append(OperatorSpoke(record=record))
+        for node_id, reason in learned.excluded:
+            effects += self._exclude(node_id, reason, now)
+        for introduction in learned.readmitted:
+            effects += self._translate(self.gossip.readmit(introduction, now), now)
+        if learned.introduced or words or source is not None:
+            # Also for an old acquaintance, who may have lost sight of us.
+            introduced = (*learned.introduced, *learned.readmitted)
+            told = self.gossip.trust(introduced, source, now, words=words, are_news=are_news)
+            effects += self._translate(told, now)
+        effects += [Alarm(line=line) for line in learned.alarms]
+        return effects
+
+    def _exclude(self, node_id: NodeId, reason: str, now: float) -> list[Effect]:
+        if node_id == self._own.node_id:
+            return [Withdrawn(reason=reason)]
+        return self._translate(self.gossip.exclude(node_id, reason, now), now)
+
+    def _relay(self, record: SignedRecord, now: float) -> list[Effect]:
+        encoded = encode_paper(record)
+        if len(encoded) <= OPAQUE_BYTES_MAX:
+            return self._translate(self.gossip.relay_operator_record(encoded, now), now)
+        return self._offer((encoded,), _OFFERS, now)
+
+    def _offer(self, offered: tuple[bytes, ...], count: int, now: float) -> list[Effect]:
+        here = [one.address for one in self.gossip.view(now).members if one.is_here and one.address]
+        chosen = self._rng.sample(here, min(count, len(here)))
+        own = (self._own.node_id,)
+        return [Exchange(ask=address, node_ids=own, offered=offered) for address in chosen]

@@ -1,0 +1,105 @@
+"""A Peer made of real keys and of what the last life of the node left.
+
+Its own file because it is where gossip, roster and keyring are put together; simulations put the
+same parts together with a keyed hash instead. It must not know files or sockets.
+"""
+
+import random
+from collections.abc import Iterable, Sequence
+from functools import lru_cache
+
+from cluster.gossip.local_node import Identity
+from cluster.gossip.messages import Address
+from cluster.gossip.settings import GossipSettings
+from cluster.gossip.swim import Swim
+from cluster.identity import keyring
+from cluster.identity.certificate_cache import Likeness
+from cluster.identity.chains import KnownIssuers, NodeIdentity, judge_node
+from cluster.identity.enrolment import NodeKeys
+from cluster.identity.keyring import Ed25519Verifier
+from cluster.identity.refusals import Refused
+from cluster.membership.certificate_store import JudgeChain
+from cluster.membership.peer import Peer
+from cluster.membership.records import Chain, Paper
+from cluster.membership.roster import Roster
+from cluster.membership.roster_delta import introduce
+from cluster.node.state_store import Remembered
+
+_NEWCOMERS_MAX = 512
+"""A caller's chain is judged when it is shown and again when it is let in, perhaps with a crowd."""
+
+
+def chain_of(keys: NodeKeys) -> Chain:
+    """The certificates that a node shows."""
+    return Chain(node_der=keys.chain[0].der, issuer_der=keys.chain[1].der)
+
+
+def make_peer(
+    keys: NodeKeys,
+    remembered: Remembered,
+    *,
+    address: Address,
+    seeds: Sequence[Address],
+    settings: GossipSettings,
+    rng: random.Random,
+) -> Peer:
+    """One node of a cluster, ready to start."""
+    identity, verifier = keys.identity, Ed25519Verifier()
+    roster = make_roster(keys, remembered.papers)
+    swim = Swim(
+        identity=Identity(
+            cluster_id=identity.cluster_id,
+            introduction=introduce(identity),
+            addresses=(address,),
+            chain_hash=chain_of(keys).hash,
+            epoch=remembered.epoch,
+        ),
+        signer=keys.signer,
+        verifier=verifier,
+        rng=random.Random(rng.getrandbits(64)),
+        settings=settings,
+        seeds=seeds,
+        heads=remembered.heads,
+    )
+    peer = Peer(swim=swim, roster=roster, own=identity, rng=rng)
+    peer.comparing.has_lost_papers = remembered.is_cut
+    return peer
+
+
+def make_roster(keys: NodeKeys, papers: Iterable[Paper]) -> Roster:
+    """Who is in, and what operators have said, by these papers and this node's own."""
+    roster = Roster(
+        authority=keys.authority,
+        own=keys.identity,
+        signer=keys.signer,
+        verifier=Ed25519Verifier(),
+        judge_chain=judge_with(keys),
+        read_certificate=keyring.read_certificate,
+    )
+    roster.learn((chain_of(keys), *papers))
+    return roster
+
+
+def judge_with(keys: NodeKeys) -> JudgeChain:
+    """What a chain proves to this node."""
+    authority, verifier = keys.authority, Ed25519Verifier()
+    # One invite brings many nodes: its own certificate is read and judged once.
+    read_issuer = lru_cache(maxsize=64)(keyring.read_certificate)
+    known, likeness = KnownIssuers(authority), Likeness(verifier)
+    # Its own was judged when it was read from disk, and those of its rack are like it.
+    own, own_issuer = keys.chain
+    known.keep(own_issuer, keys.identity.rights)
+    likeness.keep(own, own_issuer, keys.identity)
+
+    @lru_cache(maxsize=_NEWCOMERS_MAX)
+    def judge(chain: Chain) -> NodeIdentity | Refused:
+        alike = likeness.judge(chain.node_der, chain.issuer_der)
+        if alike is not None:
+            return alike
+        node, issuer = keyring.read_certificate(chain.node_der), read_issuer(chain.issuer_der)
+        judged = judge_node((node, issuer), authority, verifier, known=known)
+        if not isinstance(judged, Refused):
+            likeness.keep(node, issuer, judged)
+        return judged
+
+    return judge

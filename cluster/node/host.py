@@ -1,0 +1,391 @@
+"""Host: runs one Peer, with its datagrams, its streams, its disk and its names.
+
+Its own file because it is the only one that knows all of a peer's edges; an agent, a benchmark and
+a test all run a node of the cluster through it. The theory of operation:
+
+1. Before anything is sent, what the last life left is read and the epoch is raised on disk
+   (`keeping`). If that fails there is no gossip, and the caller is told why.
+2. Effects of the peer come to `_carry_out` in order. Sending is the datagram driver's; exchanges,
+   papers and heads are queued for tasks of their own, so that neither a slow peer nor a slow disk
+   holds up a ping. While a new epoch is not on disk, nothing is sent: gossip repairs what is lost.
+3. Names are looked up again every `LOOK_SECONDS`, and our own address with them.
+
+It must not know what a state says, nor who looks at the view.
+"""
+
+import random
+import socket
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from dataclasses import field
+from functools import partial
+from pathlib import Path
+
+import trio
+import trio.lowlevel
+
+from cluster.base.errors import PeerFault
+from cluster.base.files import node_folder
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
+from cluster.gossip.effects import LeaveEnded, PersistEpoch, PersistHeads
+from cluster.gossip.messages import Address
+from cluster.gossip.settings import GossipSettings
+from cluster.gossip.view import MemberView, Standing
+from cluster.identity.chains import NodeIdentity
+from cluster.identity.enrolment import NodeKeys
+from cluster.identity.operator_records import SignedRecord
+from cluster.identity.refusals import Refused, Rule
+from cluster.membership.peer import (
+    Alarm,
+    Caller,
+    Effect,
+    Exchange,
+    PeerView,
+    PersistPapers,
+    Withdrawn,
+)
+from cluster.membership.records import Chain, Paper, decode_request, encode_paper, encode_request
+from cluster.membership.sync_scheduler import narrow_wish
+from cluster.node.epoch_gate import Gate, unless_mute
+from cluster.node.factory import chain_of, make_peer
+from cluster.node.join_batcher import Reception
+from cluster.node.state_store import Keeping
+from cluster.node.state_writer import Writing
+from cluster.node.sync import Exchanges
+from cluster.transport import tls
+from cluster.transport.addresses import read_socket_address, split_address
+from cluster.transport.connection import PeerHello
+from cluster.transport.connection_limiter import MemberHosts
+from cluster.transport.resolver import Announced, Observed, own_address
+from cluster.transport.seeds import Seeds
+from cluster.transport.stream import StreamClient, StreamServer
+from cluster.transport.stream_frames import Hello
+from cluster.transport.udp import Datagrams
+
+PAPERS = "papers"
+"""The kind of question that exchanges certificates, admissions and operators' records."""
+LOOK_SECONDS = 30.0
+LOOK_ALONE_SECONDS = 3.0
+"""While nobody is known."""
+PAPERS_AT_ONCE = 256
+"""Judged before anybody else has a turn: 50 ms, where all of a large cluster's take seconds."""
+PAPERS_AT_FIRST = 96
+"""The same for whoever knows few: each time costs as much as there are nodes known."""
+WITHDRAWN = (Rule.REVOKED, Rule.REMOVED)
+"""Whoever is refused by these is told what operators have said, and nothing else."""
+
+Answer = Callable[[NodeIdentity, bytes], Awaitable[Iterable[bytes]]]
+"""What a member who asks is answered; raises `PeerFault` to refuse."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HostSettings:
+    """What the operator chose."""
+
+    advertise: str | None = None
+    """HOST or HOST:PORT where others find this node; None to find out."""
+    seeds: tuple[str, ...] = ()
+    """HOST:PORT, beside those that the invite named."""
+    gossip: GossipSettings = field(default_factory=GossipSettings)
+    agent_version: str = ""
+
+
+class Host:
+    """One node of a cluster, running."""
+
+    def __init__(
+        self,
+        *,
+        keys: NodeKeys,
+        state_folder: Path,
+        sockets: tuple[socket.socket, socket.socket],
+        settings: HostSettings,
+        clock: Callable[[], float],
+        unix_clock: Callable[[], float],
+        rng: random.Random,
+        hear: Callable[[Effect], None],
+        answers: Mapping[str, Answer] | None = None,
+    ) -> None:
+        """Prepare; `sockets` are those of datagrams and of streams, `hear` is told every effect."""
+        self.keys = keys
+        self._settings = settings
+        self._clock = clock
+        self._unix_clock = unix_clock
+        self._rng = rng
+        self._hear = hear
+        self._answers = dict(answers or {})
+        self._udp_socket, self._tcp_socket = sockets
+        self._keeping = Keeping(state_folder)
+        self._seeds = Seeds((*settings.seeds, *keys.seeds))
+        self._writing = Writing(self._keeping, lambda line: hear(Alarm(line=line)))
+        self._left = trio.Event()
+        self.informed_count = 0
+        self.withdrawn: str | None = None
+        """Why an operator withdrew this node."""
+        self.losses: tuple[str, ...] = ()
+        """What this node's disk had lost when it began, and what to do about it."""
+        self._observed = Observed()
+        folder = node_folder(state_folder)
+        self._chain = chain_of(keys)
+        self.stream_server = StreamServer(
+            context=tls.server_context(folder, keys.authority),
+            introduce=self._introduce,
+            answer=self._answer,
+            is_at_member=MemberHosts(lambda: self._seeds.places(self._places()).values()),
+        )
+        self._reception = Reception(self._meet, clock, lambda: self.stream_server.has_room)
+        self.stream_client = StreamClient(
+            context=tls.client_context(folder, keys.authority),
+            introduce=self._introduce,
+            bind_host=split_address(_bound(self._udp_socket))[0],
+        )
+        self._exchanges = Exchanges(
+            self._exchange, self._narrow, lambda: self.stream_client.kept_address
+        )
+        self._announced = Announced(_bound(self._udp_socket), settings.advertise)
+        self._address = own_address(_bound(self._udp_socket), None, ())
+
+    # -- life -------------------------------------------------------------------------------------
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Take part until cancelled, or until this node has left.
+
+        Raises:
+            DurableFailed: the disk refuses before anything was sent.
+        """
+        remembered = await trio.to_thread.run_sync(
+            self._keeping.begin, self.keys.identity.node_id, abandon_on_cancel=True
+        )
+        self.losses = remembered.losses
+        for note in (*remembered.notes, *remembered.losses):
+            self._hear(Alarm(line=note))
+        await self._seeds.look()
+        self._address = await self._find_address()
+        self._seeds.remember(remembered.addresses, self._rng)
+        # In a thread: all papers on disk are judged again, 0.3 ms each.
+        make = partial(make_peer, self.keys, remembered, address=self._address)
+        make = partial(make, settings=self._settings.gossip, rng=self._rng)
+        self.peer = await trio.to_thread.run_sync(partial(make, seeds=self._seeds.all))
+        self.datagrams = Datagrams[Effect](
+            udp_socket=self._udp_socket,
+            core=Gate(self.peer, self._writing),
+            carry_out=self._carry_out,
+            clock=self._clock,
+            unix_clock=self._unix_clock,
+        )
+        async with trio.open_nursery() as nursery:
+            await nursery.start(self.stream_server.run, [self._tcp_socket])
+            nursery.start_soon(self.stream_client.run)
+            nursery.start_soon(self._exchanges.run)
+            nursery.start_soon(self._writing.run)
+            nursery.start_soon(self._look_for_ever)
+            now = self._clock()
+            self.submit(self.peer.start(now, now_unix_seconds=int(self._unix_clock())))
+            if self.withdrawn is None:
+                nursery.start_soon(self.datagrams.run)
+            task_status.started()
+            await self._left.wait()
+            nursery.cancel_scope.cancel()
+
+    async def leave(self) -> int:
+        """Say good-bye; how many peers confirmed that they know."""
+        self.submit(self.peer.leave(self._clock()))
+        await self._left.wait()
+        return self.informed_count
+
+    @property
+    def address(self) -> Address:
+        """Where others are told to find us."""
+        return self._address
+
+    @property
+    def is_accepted(self) -> bool:
+        """Whether the certificate of this life has been accepted by a member."""
+        return self.peer.roster.is_own_accepted
+
+    @property
+    def last_failure(self) -> str | None:
+        """Why the latest exchange over a stream failed; None after one that went well."""
+        return self._exchanges.last_failure
+
+    @property
+    def disk_trouble(self) -> str | None:
+        """Why something could not be kept, in one line, while that is so."""
+        return self._writing.trouble
+
+    async def kept(self) -> str | None:
+        """Wait for the disk (`Writing.kept`)."""
+        return await self._writing.kept()
+
+    def view(self) -> PeerView:
+        """What this node knows of its cluster now."""
+        return self.peer.view(self._clock())
+
+    def mates(self) -> tuple[MemberView, ...]:
+        """The members of this node's rack: a small part of a view, and of what it costs."""
+        return self.peer.gossip.outlook.mates(self._clock())
+
+    def standing(self) -> Standing:
+        """How this node stands to the others."""
+        return self.peer.gossip.outlook.standing(self._clock())
+
+    def observed_elsewhere(self) -> str | None:
+        """Where most peers see our calls come from, if that is not where we say that we are."""
+        return self._observed.elsewhere(self._address)
+
+    @property
+    def now(self) -> float:
+        """By the clock that the peer is driven by."""
+        return self._clock()
+
+    # -- requests ---------------------------------------------------------------------------------
+
+    def publish(self, state: bytes, summary: bytes | None) -> None:
+        """Tell the rack how this node is, and the other racks how the rack is."""
+        now = self._clock()
+        self.submit(self.peer.publish_state(state, now))
+        if summary is not None:
+            self.submit(self.peer.publish_summary(summary, now))
+
+    def show(self, papers: Iterable[Paper]) -> None:
+        """Spread papers of this node: a renewed certificate."""
+        self.submit(self.peer.show(papers, self._clock()))
+
+    def hear_operator(self, record: SignedRecord) -> str | None:
+        """A record that this machine's operator handed in; why it does not stand, or None."""
+        effects, refused = self.peer.hear_operator(record, self._clock())
+        self.submit(effects)
+        return None if refused is None else refused.line
+
+    async def ask(self, address: Address, kind: str, body: bytes = b"") -> tuple[bytes, ...]:
+        """Ask another member something over the stream.
+
+        Raises:
+            StreamFailed: there is no answer; one line.
+        """
+        answer = await self.stream_client.ask(address, kind, body)
+        return answer.parts
+
+    def submit(self, effects: Iterable[Effect]) -> None:
+        """Carry out what the peer returned."""
+        self.datagrams.submit(unless_mute(effects, self._writing))
+
+    # -- effects ----------------------------------------------------------------------------------
+
+    def _carry_out(self, effect: Effect) -> None:
+        match effect:
+            case Exchange():
+                self._exchanges.want(effect)
+            case PersistPapers(papers=papers):
+                self._writing.keep_papers(papers)
+            case PersistHeads(heads=heads):
+                self._writing.keep_heads(heads, self._seeds.places(self._places()))
+            case PersistEpoch(epoch=epoch):
+                self._writing.keep_epoch(epoch)
+            case LeaveEnded(informed_count=count):
+                self.informed_count = count
+                self._left.set()
+            case Withdrawn(reason=reason):
+                self.withdrawn = reason
+                self._left.set()
+            case _:
+                pass
+        self._hear(effect)
+
+    # -- streams ----------------------------------------------------------------------------------
+
+    def _introduce(self, seen: Address) -> Hello:
+        return Hello(
+            certificate=self._chain.node_der,
+            issuer_certificate=self._chain.issuer_der,
+            advertised=self._address,
+            seen=seen,
+            agent_version=self._settings.agent_version,
+        )
+
+    async def _answer(self, caller: PeerHello, kind: str, body: bytes) -> Iterable[bytes]:
+        """Judge who asks, and answer."""
+        hello = caller.hello
+        chain = Chain(node_der=hello.certificate, issuer_der=hello.issuer_certificate)
+        request = decode_request(body) if kind == PAPERS else None
+        offered = () if request is None else request.offered
+        one = Caller(chain=chain, address=hello.advertised or None, offered=offered)
+        # Who asks for everybody learns of all who come now: nobody else asks as much of others.
+        is_new = request is not None and not request.node_ids and self._may_come(chain)
+        refused = await self._reception.receive(one) if is_new else self._meet([one]).get(chain)
+        if refused is not None:
+            if request is not None and refused.rule in WITHDRAWN:
+                return self.peer.give_records(request)
+            raise PeerFault(refused.line)
+        if request is not None:
+            if is_new and self.peer.roster.identity_by(chain) is None:  # withdrawn meanwhile
+                return self.peer.give_records(request)
+            return self.peer.give(request)
+        answer = self._answers.get(kind)
+        if answer is None:
+            raise PeerFault(f"this agent does not answer {kind!r}; update it")
+        return await answer(self.peer.identity_of(chain), body)
+
+    def _meet(self, callers: Sequence[Caller]) -> Mapping[Chain, Refused]:
+        unix_seconds = int(self._unix_clock())
+        effects, refused = self.peer.meet(callers, self._clock(), now_unix_seconds=unix_seconds)
+        self.submit(effects)
+        return refused
+
+    def _may_come(self, chain: Chain) -> bool:
+        return self.peer.roster.may_come(chain, now_unix_seconds=int(self._unix_clock()))
+
+    def _narrow(self, wish: Exchange) -> Exchange | None:
+        return narrow_wish(wish, self.peer, self.keys.identity.node_id)
+
+    async def _exchange(self, exchange: Exchange) -> None:
+        """One exchange of papers, as the caller."""
+        if exchange.ask == self._address:
+            return
+        request = encode_request(self.peer.request_for(exchange))
+        answer = await self.stream_client.ask(exchange.ask, PAPERS, request)
+        hello = answer.peer.hello
+        self._observed.note(exchange.ask, hello.seen)
+        chain = Chain(node_der=hello.certificate, issuer_der=hello.issuer_certificate)
+        parts = (encode_paper(chain), *answer.parts)
+        end = 0
+        while end < len(parts):
+            known_count = len(self.peer.roster.identities())
+            begin, end = end, end + min(PAPERS_AT_ONCE, max(PAPERS_AT_FIRST, known_count))
+            source = exchange.ask if end >= len(parts) else None
+            heard = self.peer.hear_papers(
+                parts[begin:end], source, self._clock(), are_news=bool(exchange.node_ids)
+            )
+            self.submit(heard)
+            await trio.lowlevel.checkpoint()
+        node_id = tls.node_id_of(hello.certificate)
+        if node_id is not None:
+            self.peer.gossip.contacts.meet_at(exchange.ask, node_id)
+        for offer in self.peer.offers_for(answer.parts):
+            await self.stream_client.ask(exchange.ask, PAPERS, encode_request(offer))
+
+    # -- names ------------------------------------------------------------------------------------
+
+    def _places(self) -> Mapping[NodeId, Address]:
+        return self.peer.gossip.contacts.places()
+
+    async def _find_address(self) -> Address:
+        before = self._announced.trouble
+        address = await self._announced.find(self._seeds.named)
+        if (trouble := self._announced.trouble) is not None and before is None:
+            self._hear(Alarm(line=trouble))
+        return address
+
+    async def _look_for_ever(self) -> None:
+        while True:
+            await trio.sleep(LOOK_SECONDS if self._places() else LOOK_ALONE_SECONDS)
+            if await self._seeds.look():
+                self.submit(self.peer.seek(self._seeds.all, self._clock()))
+            address = await self._find_address()
+            if address != self._address:
+                self._address = address
+                self.submit(self.peer.move((address,), self._clock()))
+
+
+def _bound(one: socket.socket) -> Address:
+    return read_socket_address(one.getsockname())

@@ -1,0 +1,146 @@
+"""What operators say about work, as records of their log: a node is to be emptied, a job is lost.
+
+Its own file because these bytes are kept for ever and read by every later version. The log is a set
+of signed records in one order (`cluster.identity.operator_log`), so all nodes that have the same
+records conclude the same. It must not know who signed, nor what follows from it.
+"""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import field
+from typing import TypeAlias
+
+from cluster.base.codec import decode_document, encode_document
+from cluster.base.errors import Malformed
+from cluster.base.ids import KEY_ID_BYTES, NodeId
+from cluster.base.structs import dataclass
+from cluster.identity.operator_records import Other, SignedRecord
+from cluster.rack.migration.ownership import read_epoch, read_job
+
+DRAIN = "work-drain"
+RECLAIM = "work-reclaim"
+KINDS = (DRAIN, RECLAIM)
+TEXT_CHARACTERS_MAX = 200
+_FORMAT = 1
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Drain:
+    """A node is to be emptied and takes no work, or does again."""
+
+    node_id: NodeId
+    is_on: bool
+    reason: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Reclaim:
+    """A job's owner is off: the job is another node's, and the old right is void."""
+
+    job: str
+    epoch: int
+    """The new one: higher than any that the old owner can have known."""
+    from_node: NodeId
+    to_node: NodeId
+    evidence: str
+    """How the operator knows that the owner's machine is off."""
+
+
+WorkDecree: TypeAlias = Drain | Reclaim
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WorkDecrees:
+    """What the log says by now."""
+
+    drained: Mapping[NodeId, str] = field(default_factory=dict)
+    """Nodes that are to be empty, with why."""
+    reclaimed: Mapping[str, Reclaim] = field(default_factory=dict)
+    """The last word about each job that was reclaimed."""
+    unread: tuple[str, ...] = ()
+    """Records of these kinds that nobody can obey, a line each."""
+
+
+def read_decrees(records: Iterable[SignedRecord]) -> WorkDecrees:
+    """What these records say; they come in the order of the log."""
+    drained: dict[NodeId, str] = {}
+    reclaimed: dict[str, Reclaim] = {}
+    unread: list[str] = []
+    for signed in records:
+        statement = signed.record.statement
+        if not isinstance(statement, Other) or statement.kind not in KINDS:
+            continue
+        try:
+            decree = decode_decree(statement.kind, statement.body)
+        except Malformed as malformed:
+            unread.append(f"record {signed.record.sequence}: {malformed}")
+            continue
+        match decree:
+            case Drain(node_id=node_id, is_on=True, reason=reason):
+                drained[node_id] = reason or "by an operator"
+            case Drain(node_id=node_id):
+                drained.pop(node_id, None)
+            case Reclaim(job=job, epoch=epoch):
+                known = reclaimed.get(job)
+                if known is None or epoch > known.epoch:
+                    reclaimed[job] = decree
+    return WorkDecrees(drained=drained, reclaimed=reclaimed, unread=tuple(unread))
+
+
+def encode_decree(decree: WorkDecree) -> tuple[str, bytes]:
+    """Kind and body for the operators' log."""
+    match decree:
+        case Drain():
+            reason = _checked(decree.reason)
+            return DRAIN, encode_document((_FORMAT, decree.node_id, decree.is_on, reason))
+        case Reclaim():
+            fields = (
+                _FORMAT,
+                decree.job,
+                decree.epoch,
+                decree.from_node,
+                decree.to_node,
+                _checked(decree.evidence),
+            )
+            return RECLAIM, encode_document(fields)
+
+
+def decode_decree(kind: str, body: bytes) -> WorkDecree:
+    """A decree from the operators' log.
+
+    Raises:
+        Malformed: it is none that this version can obey.
+    """
+    match kind, decode_document(body):
+        case "work-drain", (1, bytes() as node_id, bool() as is_on, str() as reason):
+            return Drain(node_id=_node(node_id), is_on=is_on, reason=_checked(reason))
+        case "work-reclaim", (
+            1,
+            str() as job,
+            int() as epoch,
+            bytes() as from_node,
+            bytes() as to_node,
+            str() as evidence,
+        ):
+            return Reclaim(
+                job=read_job(job),
+                epoch=read_epoch(epoch),
+                from_node=_node(from_node),
+                to_node=_node(to_node),
+                evidence=_checked(evidence),
+            )
+        case _:
+            raise Malformed(f"a record of kind {kind} that this version cannot obey")
+
+
+def _node(data: bytes) -> NodeId:
+    if len(data) != KEY_ID_BYTES:
+        raise Malformed("not the id of a node")
+    return NodeId(data)
+
+
+def _checked(text: str) -> str:
+    if len(text) > TEXT_CHARACTERS_MAX or not text.isprintable():
+        raise Malformed(
+            f"a text of more than {TEXT_CHARACTERS_MAX} characters, or of several lines"
+        )
+    return text

@@ -1,0 +1,331 @@
+"""One constraint as one node has it: the ledger, and the advice around it.
+
+Its own file because a node is fed by several constraints, each with its own ledger, market, cover
+and emergency. It must not know hardware, nor the other constraints.
+"""
+
+import math
+import random
+from collections import Counter
+from collections.abc import Iterable
+
+from cluster.base.ids import NodeId
+from cluster.rack.conservation import Sum
+from cluster.rack.emergency import (
+    MEASURED_RATIO_MAX,
+    CutChanged,
+    Disputed,
+    Emergency,
+    EmergencyMessage,
+    Proclaim,
+)
+from cluster.rack.emergency import Effect as EmergencyEffect
+from cluster.rack.ledger.account import Effect as LedgerEffect
+from cluster.rack.ledger.account import Keep, LedgerAlarm, Say
+from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.ledger import Ledger
+from cluster.rack.ledger.messages import Excess, Told
+from cluster.rack.power_effects import Effect, EmergencyChanged, KeepEntry, PowerAlarm, SendMessage
+from cluster.rack.rebalancing import Market
+from cluster.rack.rows import PRIORITY_WEIGHTS, Row, Wants
+from cluster.rack.units import CurrencyId, watts_of
+
+ANNOUNCE_SECONDS = 0.5
+"""At most so often a row is sent for less than a change of demand."""
+URGENT_COPIES = 2
+EMERGENCY_COPIES = 3
+WITNESSES = 2
+PROBE_RATIO = 0.05
+"""How often a node whose hardware refuses tries all the same."""
+GROWING_RATIO = 0.2
+"""Of the settle time: for so long after a gift was begun more is added to it. Later that would
+keep the taker waiting for longer than a second gift does."""
+COVER_WATTS_MIN = 5
+"""Giving back less is not worth a write; whatever is lacking is lowered."""
+PLANNED_CUT_SECONDS = 15.0
+"""Time, beyond the settle time, for a planned cut to reach every node and show in its meter.
+Node meters lag by up to 10 s."""
+COVER_SETTLE_SECONDS = 1.0
+"""The settle time that the market's grace period allows for; slower hardware gets the rest too."""
+
+
+class Part:
+    """One currency at one node."""
+
+    def __init__(
+        self,
+        currency: CurrencyId,
+        ledger: Ledger,
+        *,
+        effects: list[Effect],
+        rng: random.Random,
+        now: float,
+        settle_seconds: float = 0.0,
+    ) -> None:
+        """Begin; what is to be done is added to `effects`, in order."""
+        self.currency = currency
+        self.ledger = ledger
+        self.market = Market()
+        self.charter: Charter | None = None
+        self.cover_watts = 0
+        self.is_short = False
+        own = ledger.book
+        self.emergency = Emergency(own.node_id, first_stamp=own.incarnation + 1 << 32, rng=rng)
+        self._effects = effects
+        self._rng = rng
+        self._version_seconds = now
+        """When the newest budget was heard of."""
+        self._announced_seconds = now - ANNOUNCE_SECONDS
+        self._announce_due_seconds: float | None = None
+        self._alarmed: dict[str, None] = {}
+        self._sum = Sum()
+        self._settle_seconds = settle_seconds
+        self._superseded: list[tuple[float, float]] = []
+        """For each recent planned cut: until when meters may lag, and the shared watts before."""
+        self._begun_seconds: dict[NodeId, float] = {}
+        """When a gift was begun, by whom it is for."""
+
+    # -- effects ----------------------------------------------------------------------------------
+
+    def take(self, effects: Iterable[LedgerEffect]) -> bool:
+        """What the ledger wants done; whether it was anything."""
+        is_any = False
+        for effect in effects:
+            is_any = True
+            match effect:
+                case Keep(number=number, entry=entry):
+                    keep = KeepEntry(currency=self.currency, number=number, entry=entry)
+                    self._effects.append(keep)
+                case Say(to=to, message=message, copies=copies):
+                    self._effects.append(
+                        SendMessage(to=to, currency=self.currency, message=message, copies=copies)
+                    )
+                case LedgerAlarm(line=line):
+                    self._effects.append(PowerAlarm(line=line))
+        return is_any
+
+    def _take_emergency(self, effects: Iterable[EmergencyEffect]) -> None:
+        for effect in effects:
+            match effect:
+                case Proclaim(message=message):
+                    excess = Excess(stamp=message.stamp, cut_ppm=message.cut_parts_per_million)
+                    self._send(excess, EMERGENCY_COPIES)
+                case CutChanged(cut_parts_per_million=cut_ppm, reason=reason):
+                    self._effects.append(
+                        EmergencyChanged(currency=self.currency, cut_ppm=cut_ppm, reason=reason)
+                    )
+                case Disputed(line=line):
+                    self._effects.append(PowerAlarm(line=f"{self.currency}: {line}"))
+
+    def _send(self, message: Told | Excess, copies: int) -> None:
+        book = self.ledger.book
+        others = tuple(one for one in book.members if one != book.node_id)
+        if others:
+            self._effects.append(
+                SendMessage(to=others, currency=self.currency, message=message, copies=copies)
+            )
+
+    # -- time -------------------------------------------------------------------------------------
+
+    def advance(self, now: float) -> None:
+        """Whatever is due by now."""
+        if self._announce_due_seconds is not None and now >= self._announce_due_seconds:
+            self.announce(now)
+        due = self.ledger.deadline()
+        if due is not None and now >= due:
+            self.take(self.ledger.advance(now))
+        self._take_emergency(self.emergency.advance(now))
+
+    def deadlines(self) -> tuple[float | None, ...]:
+        """When something is due."""
+        return self._announce_due_seconds, self.ledger.deadline(), self.emergency.deadline()
+
+    # -- hearing ----------------------------------------------------------------------------------
+
+    def hear_charter(self, charter: Charter, now: float, *, is_kept: bool = True) -> None:
+        """What operators have decreed."""
+        if self.charter is None or charter.version != self.charter.version:
+            self._version_seconds = now
+            self._note_planned_cut(charter, now)
+        self.charter = charter
+        self.take(self.ledger.hear_charter(charter, now, is_kept=is_kept))
+        for line in charter.alarms:
+            if line not in self._alarmed:
+                self._alarmed[line] = None
+                self._effects.append(PowerAlarm(line=f"{self.currency}: {line}"))
+
+    def _note_planned_cut(self, charter: Charter, now: float) -> None:
+        book = self.ledger.book
+        before: float = math.inf  # the first budget cuts from uncapped
+        if self.charter is not None:
+            before = self.charter.version.watts
+        elif book.is_open:
+            before = book.complied.watts
+        self._superseded = [one for one in self._superseded if now < one[0]]
+        if before > charter.version.watts:
+            self._superseded.append((now + self._settle_seconds + PLANNED_CUT_SECONDS, before))
+
+    def _is_planned_excess(self, charter: Charter, watts: float | None, now: float) -> bool:
+        """Whether a reading was within the budget before a cut that is still taking effect."""
+        limit_watts = MEASURED_RATIO_MAX * charter.budget_watts
+        return watts is not None and any(
+            now < until and watts <= limit_watts + before - charter.version.watts
+            for until, before in self._superseded
+        )
+
+    def hear_row(self, row: Row, now: float) -> bool:
+        """A member's account; whether it was newer than what is known of it."""
+        is_new = self.market.hear(row, now)
+        if is_new:
+            self._sum.hear(row, now)
+        return is_new
+
+    def hear_excess(self, witness: NodeId, excess: Excess, now: float) -> None:
+        """A member has measured too much; only those whose turn it is to read are followed."""
+        if witness in self._readers(now):
+            message = EmergencyMessage(
+                witness=witness, stamp=excess.stamp, cut_parts_per_million=excess.cut_ppm
+            )
+            self._take_emergency(self.emergency.receive(message, now))
+
+    def is_witness(self, now: float) -> bool:
+        """Whether this node is to read the rack's meter."""
+        return self.ledger.book.node_id in self._readers(now)
+
+    def _readers(self, now: float) -> list[NodeId]:
+        """The first members that are alive.
+
+        Two, so that one of them may die or lie; more would only ask a slow meter more often.
+        """
+        book = self.ledger.book
+        live = [
+            node_id
+            for node_id in sorted(book.members)
+            if node_id == book.node_id or self.market.is_alive(node_id, now)
+        ]
+        return live[:WITNESSES]
+
+    def measured(self, watts: float | None, age_seconds: float, now: float) -> None:
+        """The rack's own meter says so much."""
+        if self.charter is not None and not self._is_planned_excess(self.charter, watts, now):
+            self._take_emergency(
+                self.emergency.measured(
+                    watts,
+                    age_seconds,
+                    self.charter.budget_watts,
+                    now,
+                    budget_watts=self.charter.version.watts,
+                    is_only_reader=len(self._readers(now)) == 1,
+                )
+            )
+
+    # -- deciding ---------------------------------------------------------------------------------
+
+    def ceiling_watts(self, wants: Wants) -> int:
+        """What the cap may be at most by this constraint, above the floor."""
+        allowed = self.ledger.allowance_watts
+        return max(0, allowed - self.cover_watts - self.throttle_watts(wants))
+
+    def throttle_watts(self, wants: Wants) -> int:
+        """What an emergency takes off the cap."""
+        if self.emergency.deadline() is None:
+            return 0
+        return self.emergency.throttle_watts(
+            self.ledger.allowance_watts, wants.priority, self._watts_by_class(wants)
+        )
+
+    def _watts_by_class(self, wants: Wants) -> tuple[int, ...]:
+        book = self.ledger.book
+        held: Counter[int] = Counter({wants.priority: self.ledger.allowance_watts})
+        for node_id in book.members:
+            row = self.market.row(node_id)
+            if row is not None and row.epoch == book.epoch:
+                held[row.wants.priority] += watts_of(row.shares, book.version.watts)
+        return tuple(held[priority] for priority in range(len(PRIORITY_WEIGHTS)))
+
+    def trade(self, now: float, *, settle_seconds: float) -> None:
+        """Begin what the market advises; `settle_seconds` is what the hardware takes for it."""
+        ledger, book = self.ledger, self.ledger.book
+        row = ledger.row(now)
+        if row is not None:
+            self._add_up(row, now)
+        if row is None or not ledger.may_trade:
+            return
+        budget = book.version.watts
+        self.find_short(now)
+        if row.is_refusing and self._rng.random() > PROBE_RATIO:
+            return
+        least = now - GROWING_RATIO * settle_seconds
+        growing = {to: None for to, began in self._begun_seconds.items() if began >= least}
+        gifts = self.market.gives(
+            row, book.members, budget, now, last_in=book.last_in, growing=growing
+        )
+        if row.is_refusing and not gifts:
+            ledger.nothing_asked()
+        for gift in gifts:
+            is_begun, effects = ledger.give(gift.to, gift.shares, now)
+            self.take(effects)
+            if is_begun:
+                if gift.to not in growing:
+                    self._begun_seconds[gift.to] = now
+                self.announce_soon(now)
+
+    def find_short(self, now: float) -> None:
+        """Whether somebody lacks watts that it would use."""
+        book, row = self.ledger.book, self.ledger.row(now)
+        if row is not None:
+            short = self.market.short_watts(
+                row, book.members, book.version.watts, now, last_in=book.last_in
+            )
+            self.is_short = bool(short)
+
+    def _add_up(self, row: Row, now: float) -> None:
+        """Tell operators while all accounts together hold more than there is."""
+        self._sum.hear(row, now)
+        excess = self._sum.excess_shares(self.ledger.book.members, row.epoch, now)
+        if excess:
+            line = (
+                "the accounts that its nodes tell add up to more than the whole: one of them is "
+                "false, or an old copy, and the budget may be exceeded; compare `esnode power "
+                "status` with the rack's meter"
+            )
+            self._effects.append(PowerAlarm(line=f"{self.currency}: {line}"))
+
+    def cover(self, now: float) -> None:
+        """Lower this node for those who have not confirmed a lower budget."""
+        row = self.ledger.row(now)
+        if self.charter is None or row is None:
+            return
+        book = self.ledger.book
+        watts = self.market.coverage(
+            row,
+            book.members,
+            self.charter.budgets,
+            now - self._version_seconds - max(0.0, self._settle_seconds - COVER_SETTLE_SECONDS),
+            now,
+            last_in=book.last_in,
+        )
+        if watts == 0 or watts > self.cover_watts or self.cover_watts - watts > COVER_WATTS_MIN:
+            self.cover_watts = watts
+
+    # -- telling ----------------------------------------------------------------------------------
+
+    def announce_soon(self, now: float) -> None:
+        """The account has changed: tell the members before long."""
+        if self._announce_due_seconds is None:
+            self._announce_due_seconds = max(now, self._announced_seconds + ANNOUNCE_SECONDS)
+
+    def announce(self, now: float, *, is_urgent: bool = False) -> None:
+        """Tell the members how the account is."""
+        self._announce_due_seconds = None
+        self._announced_seconds = now
+        row = self.ledger.row(now)
+        if row is not None:
+            told = Told(row=row, is_urgent=is_urgent)
+            self._send(told, URGENT_COPIES if is_urgent else 1)
+
+
+def row_of(message: object) -> Row | None:
+    """The row that a message carries, if it carries one."""
+    row = getattr(message, "row", None)
+    return row if isinstance(row, Row) else None

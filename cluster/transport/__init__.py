@@ -1,0 +1,1 @@
+"""UDP datagrams and mutually authenticated TLS streams between nodes."""

@@ -1,0 +1,194 @@
+"""Where others come in: the server for everybody, and the control socket.
+
+Its own file because it is where routes meet what they are about. It must not know what is
+collected, nor when.
+"""
+
+import socket
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+import structlog
+import trio
+
+from esnode import __version__
+from esnode.api.auth import door_of
+from esnode.api.certificate import Certificate, TlsUnusable
+from esnode.api.control import make_control_app
+from esnode.api.control_socket import (
+    ControlSocketUnusable,
+    caller_of,
+    close_control_socket,
+    is_allowed,
+    open_control_socket,
+)
+from esnode.api.events import add_event_orders, add_event_views
+from esnode.api.forwarding import add_forwarding_routes, serve_peers
+from esnode.api.gpus import add_gpu_orders
+from esnode.api.guardrails import add_rules_orders, add_rules_view
+from esnode.api.listener import ListenError
+from esnode.api.metrics import with_metrics
+from esnode.api.migrations import add_move_orders, add_move_views
+from esnode.api.node import make_app
+from esnode.api.server import CONTROL_PLACES_MAX, Server
+from esnode.api.snapshot_cache import Board
+from esnode.api.web import App
+from esnode.config import Config
+from esnode.control.executor import Acting
+from esnode.drivers.release import Releasing
+from esnode.federation.service import Peering
+from esnode.federation.view import ClusterView
+from esnode.migration.forwarding import ForwardedRequests
+from esnode.migration.service import Moves
+from esnode.power.controller import Powering
+from esnode.runtime.state_dir import StateFolder, StateUnusable
+from esnode.telemetry.event_watch import EventWatch
+from esnode.workloads.manager import Workloads
+
+log = structlog.get_logger("esnode")
+
+AGAIN_SECONDS = 5.0
+"""After the state folder has refused something."""
+SOCKET_WAIT_SECONDS = 5.0
+"""How long a hung group look-up for the control socket may delay metrics at start-up."""
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class Doors:
+    """The doors of one agent."""
+
+    board: Board
+    peering: Peering
+    power: Powering
+    work: Workloads
+    acting: Acting
+    moves: Moves
+    events: EventWatch
+    releasing: Releasing
+    _control_app: App = field(init=False)
+    _forwarded: ForwardedRequests = field(init=False)
+
+    def __post_init__(self) -> None:
+        app = make_control_app(self.peering, ClusterView(self.peering), self.power, self.work)
+        add_rules_view(app, self.acting)
+        add_rules_orders(app, self.acting)
+        add_move_views(app, self.moves, self.work)
+        add_move_orders(app, self.moves, self.work)
+        add_gpu_orders(app, self.releasing)
+        add_event_orders(app, self.events)
+        add_forwarding_routes(app, self.moves, self.acting.folder)
+        self._control_app = app
+        self._forwarded = serve_peers(app, self.moves, self.peering)
+
+    def make_server(self, config: Config) -> Server:
+        """The server for everybody.
+
+        Raises:
+            ListenError: its certificate or key cannot be used.
+        """
+        view = ClusterView(self.peering)
+        app = make_app(self.board, self.peering, view, self.power, self.work, door_of(config))
+        add_rules_view(app, self.acting)
+        add_move_views(app, self.moves, self.work)
+        add_event_views(app, self.events)
+        return Server(with_metrics(self.board, app), certificate=_certificate(config))
+
+    async def serve_control(
+        self,
+        state: StateFolder,
+        ready: trio.Event | None = None,
+        *,
+        task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+    ) -> None:
+        """Serve the control socket. Connections wait in its backlog until `ready` is set.
+
+        Reports started once the socket listens, or when the first attempt fails or stalls.
+        """
+        attempted = trio.Event()
+
+        async def report_started() -> None:
+            with trio.move_on_after(SOCKET_WAIT_SECONDS):
+                await attempted.wait()
+            task_status.started()
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(report_started)
+            opened = await _control_socket(state, attempted)
+        server = Server(
+            self._control_app, places=CONTROL_PLACES_MAX, is_allowed=is_allowed, caller_of=caller_of
+        )
+        try:
+            if ready is not None:
+                await ready.wait()
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._forwarded.run)
+                await server.run([opened])
+        finally:
+            close_control_socket(opened, state.path)
+
+
+async def _control_socket(state: StateFolder, attempted: trio.Event) -> socket.socket:
+    """Once it can be had: a disk that is full now has room later."""
+    told = ""
+    while True:
+        try:
+            return await trio.to_thread.run_sync(
+                open_control_socket, state.path, abandon_on_cancel=True
+            )  # it asks for a group
+        except ControlSocketUnusable as error:
+            if str(error) != told:
+                log.warning("control_socket_unusable", detail=str(error))
+            told = str(error)
+        finally:
+            attempted.set()
+        await trio.sleep(AGAIN_SECONDS)
+
+
+async def announce(
+    state: StateFolder,
+    addresses: Sequence[str],
+    *,
+    task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
+) -> None:
+    """Leave word in the state folder of where this agent listens, as soon as the disk takes it.
+
+    Ready after the first try.
+    """
+    told = ""
+    while True:
+        try:
+            state.announce(addresses, __version__)
+            break
+        except StateUnusable as error:
+            if str(error) != told:
+                log.warning("state_dir_unusable", detail=str(error))
+            if not told:
+                task_status.started()
+            told = str(error)
+        await trio.sleep(AGAIN_SECONDS)
+    if not told:
+        task_status.started()
+
+
+def _certificate(config: Config) -> Certificate | None:
+    """What to serve HTTPS with; None where no certificate is configured.
+
+    Raises:
+        ListenError: it cannot be used.
+    """
+    if config.tls_certificate_path is None:
+        return None
+    try:
+        return Certificate(config.tls_certificate_path, config.tls_key_path)
+    except TlsUnusable as error:
+        raise ListenError(
+            f"tls_certificate_path, tls_key_path: {error}; HTTPS needs a PEM certificate chain "
+            "and its key"
+        ) from None
+
+
+def url_of(one: socket.socket, config: Config) -> str:
+    """Where a listening socket is reached."""
+    host, port = one.getsockname()[:2]
+    scheme = "https" if config.tls_certificate_path else "http"
+    return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"

@@ -1,0 +1,154 @@
+"""From a snapshot to what is posted: the metrics and the status document of one tick.
+
+Its own file because it changes with the configuration (alias sets, per-core series) and the node's
+loops do not. It knows nothing of HTTP.
+"""
+
+import os
+import platform
+import socket
+from collections.abc import Callable, Sequence
+
+from cluster.base.structs import dataclass
+from esnode import __version__
+from esnode.api.snapshot_cache import Board, Posted
+from esnode.api.status import describe
+from esnode.config import Config
+from esnode.control.status_conditions import NodeCondition
+from esnode.metrics import (
+    AgentStats,
+    ClusterStats,
+    ControlStats,
+    Dropped,
+    Exposition,
+    JobStats,
+    RackPowerStats,
+    Renderer,
+    View,
+    served_metrics,
+)
+from esnode.readings.snapshot import Snapshot
+from esnode.runtime.clock import unix_seconds
+from esnode.telemetry.events.counters import EventStats
+
+PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
+
+
+@dataclass(slots=True)
+class Counts:
+    """What the node's edges count."""
+
+    tick_lateness_seconds: float = 0.0
+    ticks_skipped_total: int = 0
+    reloads_total: int = 0
+    reload_failures_total: int = 0
+    is_last_reload_successful: bool | None = None
+
+
+class Serving:
+    """Makes the bodies of each tick, as one configuration wants them."""
+
+    def __init__(
+        self,
+        config: Config,
+        counts: Counts,
+        board: Board,
+        count_cluster: Callable[[], ClusterStats | None] = lambda: None,
+        count_power: Callable[[], RackPowerStats | None] = lambda: None,
+        count_jobs: Callable[[], JobStats | None] = lambda: None,
+        count_control: Callable[[], ControlStats | None] = lambda: None,
+        count_events: Callable[[], EventStats | None] = lambda: None,
+    ) -> None:
+        """Prepare; those that count are asked when somebody scrapes."""
+        self._count_power = count_power
+        self._count_jobs = count_jobs
+        self._count_control = count_control
+        self._count_events = count_events
+        self._count_cluster = count_cluster
+        self._config = config
+        self._counts = counts
+        self._board = board
+        self._started_at = unix_seconds()
+        self._hostname = socket.gethostname()
+        self._dropped = Dropped()
+        self._renderer = self._make_renderer()
+
+    def change(self, config: Config) -> None:
+        """Serve as another configuration wants, from the next tick on."""
+        self._config = config
+        self._renderer = self._make_renderer()
+
+    def post(
+        self, snapshot: Snapshot, *, number: int, conditions: Sequence[NodeCondition] = ()
+    ) -> None:
+        """Put one tick on the board; bodies are made when somebody asks for them."""
+        wall = unix_seconds()
+        self._board.post(
+            Posted(
+                number=number,
+                snapshot=snapshot,
+                unix_seconds=wall,
+                expose=lambda: self._expose(snapshot),
+                describe=lambda: (
+                    describe(
+                        snapshot,
+                        hostname=self._hostname,
+                        unix_seconds=wall,
+                        uptime_seconds=wall - self._started_at,
+                        dropped_series=self._dropped.now,
+                    )
+                    | {"conditions": [condition.describe() for condition in conditions]}
+                ),
+            )
+        )
+
+    def _expose(self, snapshot: Snapshot) -> Exposition:
+        return self._renderer.render(
+            View(
+                snapshot=snapshot,
+                agent=self._stats(),
+                cluster=self._count_cluster(),
+                rack_power=self._count_power(),
+                jobs=self._count_jobs(),
+                control=self._count_control(),
+                events=self._count_events(),
+                dropped=self._dropped,
+                hostname=self._hostname,
+                is_per_core=self._config.metrics_per_core,
+                is_per_process=self._config.metrics_per_process,
+                is_per_link=self._config.metrics_per_link,
+            )
+        )
+
+    def _make_renderer(self) -> Renderer:
+        config = self._config
+        return Renderer(
+            served_metrics(config.metric_aliases, is_kubernetes=config.k8s_mode),
+            series_max=config.metrics_series_max,
+        )
+
+    def _stats(self) -> AgentStats:
+        times = os.times()
+        counts = self._counts
+        return AgentStats(
+            version=__version__,
+            python_version=platform.python_version(),
+            start_time_seconds=self._started_at,
+            resident_memory_bytes=resident_memory_bytes(),
+            cpu_seconds_total=times.user + times.system,
+            tick_lateness_seconds=counts.tick_lateness_seconds,
+            ticks_skipped_total=counts.ticks_skipped_total,
+            config_reloads_total=counts.reloads_total,
+            config_reload_failures_total=counts.reload_failures_total,
+            config_last_reload_successful=counts.is_last_reload_successful,
+            event_clients=self._board.event_clients,
+        )
+
+
+def resident_memory_bytes() -> int | None:
+    """Of this process, from the kernel."""
+    try:
+        with open("/proc/self/statm", "rb") as statm:
+            return int(statm.read().split()[1]) * PAGE_BYTES
+    except (OSError, ValueError, IndexError):
+        return None

@@ -1,0 +1,44 @@
+"""Events and what they mean as documents, for `/v1/events`, `esnode events` and `esnode xid`."""
+
+from esnode.runtime.documents import Document
+from esnode.runtime.times import utc_text
+from esnode.telemetry.events.remedies import Meaning
+from esnode.telemetry.events.state import Event, title_of
+
+SCHEMA = "esnode.events/1"
+XID_SCHEMA = "esnode.xid/1"
+
+
+def describe_meaning(meaning: Meaning) -> Document:
+    """What a code means, and what to do."""
+    return {
+        "code": meaning.code,
+        "name": meaning.name,
+        "severity": str(meaning.severity),
+        "meaning": meaning.meaning,
+        "action": str(meaning.remedy),
+        "advice": meaning.advice,
+    }
+
+
+def describe_event(event: Event) -> Document:
+    """One event."""
+    meaning = event.meaning
+    return {
+        "id": event.id,
+        "at": utc_text(event.at_unix_seconds),
+        "last_at": utc_text(event.last_at_unix_seconds),
+        "count": event.events_total,
+        "kind": event.kind,
+        "code": event.code,
+        "title": title_of(event),
+        "severity": str(meaning.severity),
+        "gpu": event.device or None,
+        "pci_address": event.address or None,
+        "process": event.process or None,
+        "text": event.text or None,
+        "sources": list(event.sources),
+        "meaning": meaning.meaning or None,
+        "action": str(meaning.remedy),
+        "advice": meaning.advice,
+    }

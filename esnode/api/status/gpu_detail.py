@@ -1,0 +1,100 @@
+"""What GPUs tell seldom, as the status document has it: sums, and the parts that are not well."""
+
+from esnode.readings.gpu_detail import ACTIVE, GpuDetail, GpuInstance, GpuLink
+from esnode.readings.host import Absence
+from esnode.telemetry.derive.gpu_detail import link_bytes
+
+Document = dict[str, object]
+
+
+def describe_detail(told: GpuDetail | None) -> Document:
+    """Fields of a GPU's document; the same ones, empty, where nothing has been told."""
+    if told is None:
+        return {"activity": None, "pcie": None, "nvlink": None, "fabric": None, "mig_tree": None}
+    return {
+        "activity": dict(told.activity) or None,
+        "pcie": {
+            "tx_bytes_per_sec": told.pcie_transmit_bytes_per_second,
+            "rx_bytes_per_sec": told.pcie_receive_bytes_per_second,
+            "errors": {
+                one.severity: {"total": one.errors_total, **dict(one.kinds)}
+                for one in told.pcie_errors
+            },
+        },
+        "nvlink": _links(told) if told.links else None,
+        "fabric": None
+        if told.fabric is None
+        else {
+            "state": told.fabric.state,
+            "status": told.fabric.status,
+            "cluster_uuid": told.fabric.cluster_uuid,
+            "clique_id": told.fabric.clique_id,
+            "problems": None if told.fabric.problems is None else list(told.fabric.problems),
+        },
+        "neighbours": {
+            one.uuid: {"path": one.path, "nvlink": one.has_nvlink} for one in told.neighbours
+        },
+        "scope_power_watts": dict(told.scope_power_watts),
+        "remap_banks": dict(told.remap_banks),
+        "page_retirement_pending": told.is_retirement_pending,
+        "mig_tree": None if told.instances is None else [_instance(one) for one in told.instances],
+    }
+
+
+def absences_of(told: GpuDetail | None) -> tuple[Absence, ...]:
+    """What the slow reading could not have."""
+    return told.absent if told is not None else ()
+
+
+def _links(told: GpuDetail) -> Document:
+    errors: dict[str, int] = {}
+    for link in told.links:
+        for kind, count in link.errors:
+            errors[kind] = errors.get(kind, 0) + count
+    sent, received = link_bytes(told.links)
+    return {
+        "links": len(told.links),
+        "active": sum(link.state == ACTIVE for link in told.links),
+        "version": told.links[0].version,
+        "tx_bytes_per_sec": told.nvlink_transmit_bytes_per_second,
+        "rx_bytes_per_sec": told.nvlink_receive_bytes_per_second,
+        "tx_bytes_total": sent,
+        "rx_bytes_total": received,
+        "errors": errors,
+        "not_well": [_link(link) for link in told.links if _is_not_well(link)],
+    }
+
+
+def _is_not_well(link: GpuLink) -> bool:
+    return link.state not in (ACTIVE, None) or any(count for _, count in link.errors)
+
+
+def _link(link: GpuLink) -> Document:
+    return {
+        "link": link.link,
+        "state": link.state,
+        "peer": link.peer,
+        "peer_kind": link.peer_kind,
+        "errors": {kind: count for kind, count in link.errors if count},
+    }
+
+
+def _instance(one: GpuInstance) -> Document:
+    return {
+        "gpu_instance": one.gpu_instance,
+        "profile": one.profile,
+        "placement": one.placement,
+        "memory_total_bytes": one.memory_total_bytes,
+        "memory_used_bytes": one.memory_used_bytes,
+        "activity": dict(one.activity) or None,
+        "compute_instances": [
+            {
+                "compute_instance": inner.compute_instance,
+                "uuid": inner.uuid,
+                "profile": inner.profile,
+                "placement": inner.placement,
+                "multiprocessors": inner.multiprocessor_count,
+            }
+            for inner in one.compute_instances
+        ],
+    }

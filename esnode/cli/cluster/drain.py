@@ -1,0 +1,181 @@
+"""`esnode cluster drain` and `undrain`: an operator's word that a node is to be empty of work.
+
+Its own file because the order is a record in the operators' log, which the node itself obeys
+whenever it hears of it: whoever orders it need not reach the node. It must not know how jobs move.
+"""
+
+import re
+import time
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from esnode.cli.cluster.admission import Speaker, speaker, tell, with_orders
+from esnode.cli.cluster.status import seconds_of
+from esnode.cli.shared.context import EXIT_DEGRADED
+from esnode.cli.shared.interrupts import saying_what_goes_on
+from esnode.cli.shared.node_lookup import find_node, node_id_of
+from esnode.cli.shared.options import control_door, note, tells_errors_in_one_line
+from esnode.runtime.clock import monotonic_seconds
+
+if TYPE_CHECKING:
+    from esnode.client import Door
+
+FOLLOW_SECONDS = 1.0
+STAYING_SCHEMA = "esnode.jobs_that_stay/"
+COUNTED = (
+    ("running", "running"),
+    ("queued", "waiting"),
+    ("migrating", "on the way"),
+    ("held", "handed to a node that is silent"),
+)
+_FIGURES = re.compile(r"[0-9.]+")
+DRAINING, DRAINED = "draining", "drained"
+
+
+@click.command()
+@click.argument("node", required=False)
+@click.option("--dry-run", is_flag=True, help="Show where jobs would go and what blocks the drain.")
+@click.option("--reason", default="", metavar="TEXT", help="Recorded in the operator log.")
+@click.option(
+    "--wait",
+    default="60s",
+    show_default=True,
+    metavar="TIME",
+    help="How long to wait for the node to empty; 0s returns at once.",
+)
+@with_orders
+@click.pass_context
+@tells_errors_in_one_line
+def drain(
+    ctx: click.Context,
+    /,
+    node: str | None,
+    reason: str,
+    wait: str,
+    as_json: bool,
+    dry_run: bool = False,
+    **keys: str | None,
+) -> None:
+    """Migrate all jobs off NODE and keep new jobs away until `undrain`.
+
+    Jobs that can checkpoint or restart move to other nodes, one at a time. Other jobs stay until
+    they finish, and the reason is printed. No job is killed.
+
+    --dry-run changes nothing and needs no operator key. Without NODE it checks every node.
+
+    \b
+      esnode cluster drain --dry-run           which nodes can be unplugged?
+      esnode cluster drain gpu-07 --reason "new power supply"
+
+    Exit codes: 0 the node is empty (or would be, or --wait 0s), 1 jobs remain, 2 usage error.
+    """
+    if dry_run:
+        from esnode.cli.cluster.drain_plan import preview_drain
+
+        can_empty = preview_drain(control_door(ctx, keys["socket_path"]), node, as_json=as_json)
+        ctx.exit(0 if can_empty else EXIT_DEGRADED)
+    if node is None:
+        raise click.UsageError("Name the NODE to drain, or use --dry-run to check every node.")
+    wait_seconds = seconds_of("--wait", wait)  # reject a bad value before the drain is signed
+    speaks = speaker(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    cluster = speaks.status()
+    found = find_node(cluster, node)
+    tell(_say(speaks, found, is_on=True, reason=reason), as_json=as_json)
+    with saying_what_goes_on(
+        f"{found['name']} goes on being drained: `esnode migrations` there shows how far, "
+        f"`esnode cluster undrain {found['name']}` ends it"
+    ):
+        is_empty = _follow(speaks, found, wait)
+    if wait_seconds:
+        from esnode.cli.job.routing import door_to
+
+        _report_lost_progress(door_to(ctx, speaks.door, via=cluster["asked"]["id"], to=found["id"]))
+    if not is_empty:
+        ctx.exit(EXIT_DEGRADED)
+
+
+@click.command()
+@click.argument("node")
+@with_orders
+@click.pass_context
+@tells_errors_in_one_line
+def undrain(ctx: click.Context, /, node: str, as_json: bool, **keys: str | None) -> None:
+    """Let NODE take jobs again. What has left it stays where it is.
+
+    \b
+      esnode cluster undrain gpu-07
+    """
+    speaks = speaker(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    found = find_node(speaks.status(), node)
+    tell(_say(speaks, found, is_on=False, reason=""), as_json=as_json)
+
+
+def _say(speaks: Speaker, node: dict[str, Any], *, is_on: bool, reason: str) -> list[str]:
+    from cluster.identity.operator_records import Other
+    from cluster.rack.migration.commands import Drain, encode_decree
+
+    decree = Drain(node_id=node_id_of(node), is_on=is_on, reason=reason)
+    kind, body = encode_decree(decree)
+    return speaks.say(Other(kind=kind, body=body))
+
+
+def _follow(speaks: Speaker, node: dict[str, Any], wait: str) -> bool:
+    """Watch the node until it says that nothing runs on it; whether that came in time."""
+    ends = monotonic_seconds() + seconds_of("--wait", wait)
+    if monotonic_seconds() >= ends:
+        return True
+    told = ""
+    told_jobs: dict[str, str] = {}
+    while True:
+        found = next(one for one in speaks.status()["nodes"] if one["id"] == node["id"])
+        name, flags = found["name"], found["flags"] or []
+        if DRAINED in flags:
+            note(f"{name}: no job is on it, nor on its way from it")
+            return True
+        is_heard = DRAINING in flags
+        line = f"{name} has {_counted(found)}" if is_heard else f"{name} has not heard of it yet"
+        if line != told:
+            note(line)
+            told = line
+        for job, reason in _staying(speaks.door, found) if is_heard else ():
+            words = _FIGURES.sub("", reason)  # seconds that run down are no news
+            if told_jobs.get(job) != words:
+                note(f"  {job} is still there: {reason}")
+            told_jobs[job] = words
+        if monotonic_seconds() >= ends:
+            note(f"{name} is not empty yet; `esnode migrations` there shows how it goes on")
+            return False
+        time.sleep(FOLLOW_SECONDS)
+
+
+def _report_lost_progress(door: "Door") -> None:
+    """Name the jobs that lost progress in recent drains of a node."""
+    from esnode.client import AgentRefused, AgentUnreachable, ask
+
+    try:
+        migrations = ask(door, "/v1/migrations", schema="esnode.migrations/")["migrations"]
+    except (AgentRefused, AgentUnreachable) as error:
+        note(f"Could not check whether jobs lost progress: {error}")
+        return
+    for move in migrations:
+        if move.get("loss") and move["reason"].startswith("drain"):
+            note(f"  {move['name']} ({move['job'][-8:]}), {move['began_at']}: {move['loss']}")
+
+
+def _counted(node: dict[str, Any]) -> str:
+    """How many jobs are there, by what they do."""
+    jobs = node["jobs"]
+    parts = [f"{jobs[key]} {word}" for key, word in COUNTED if jobs[key]]
+    return f"jobs: {', '.join(parts)}" if parts else "jobs that are not counted yet"
+
+
+def _staying(door: "Door", node: dict[str, Any]) -> list[tuple[str, str]]:
+    """Which of its jobs stay, and why; none where it does not say."""
+    from esnode.client import AgentRefused, AgentUnreachable, ask
+
+    try:
+        document = ask(door, f"/v1/migrations/held/{node['id']}", schema=STAYING_SCHEMA)
+    except (AgentRefused, AgentUnreachable):
+        return []
+    return [(f"{one['name']} ({one['job'][-8:]})", one["reason"]) for one in document["jobs"]]

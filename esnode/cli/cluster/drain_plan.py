@@ -1,0 +1,67 @@
+"""`esnode cluster drain --dry-run`: which nodes can be unplugged, and what blocks the others."""
+
+import json
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from typing import Any
+
+from esnode.cli.shared.node_lookup import find_node
+from esnode.cli.shared.text import fitted, one_line, say
+from esnode.client import AgentRefused, Door, ask
+
+SCHEMA = "esnode.drain_preview/1"
+TIMEOUT_SECONDS = 15.0
+"""Longer than the agent's own timeout for a peer request."""
+PARALLEL_REQUESTS = 4
+_VERDICTS = {
+    "empty": "no jobs. Drain it to keep new jobs away, then unplug it.",
+    "drained": "drained. Safe to unplug.",
+    "drainable": "can be unplugged after a drain.",
+    "blocked": "do NOT unplug; a drain would leave work behind.",
+    "unknown": "unknown",
+}
+
+
+def preview_drain(door: Door, node: str | None, *, as_json: bool) -> bool:
+    """Print the drain plan of one node or of each node; True if all of them can be emptied."""
+    cluster = ask(door, "/v1/cluster", schema="esnode.cluster_status/")
+    members = [row for row in cluster["nodes"] if row["state"] not in ("left", "removed")]
+    nodes = members if node is None else [find_node(cluster, node)]
+    plans = []
+    with ThreadPoolExecutor(PARALLEL_REQUESTS) as pool:
+        for plan in pool.map(partial(_fetch_plan, door), nodes):
+            plans.append(plan)
+            if not as_json:
+                _print_plan(plan)
+    if as_json:
+        say(json.dumps({"schema": SCHEMA, "nodes": plans}, indent=2))
+    else:
+        caveat = " Each result assumes that the other nodes stay up." if len(plans) > 1 else ""
+        say(f"Dry run: nothing was changed.{caveat}")
+    return all(plan["verdict"] not in ("blocked", "unknown") for plan in plans)
+
+
+def _fetch_plan(door: Door, node: dict[str, Any]) -> dict[str, Any]:
+    plan = {"id": node["id"], "name": node["name"], "verdict": "unknown", "jobs": None, "error": ""}
+    if node["state"] in ("failed", "left", "removed"):
+        return plan | {"error": f"the node is {node['state']}, and jobs may still be running on it"}
+    path = f"/v1/cluster/drain-plan/{node['id']}"
+    try:
+        jobs = ask(door, path, schema="esnode.drain_plan/", timeout_seconds=TIMEOUT_SECONDS)["jobs"]
+    except AgentRefused as error:
+        return plan | {"error": f"{error}. Check that the agent is reachable and up to date."}
+    if jobs:
+        verdict = "drainable" if all(job["destination"] for job in jobs) else "blocked"
+    else:
+        verdict = "drained" if "drained" in node["flags"] else "empty"
+    return plan | {"verdict": verdict, "jobs": jobs}
+
+
+def _print_plan(plan: dict[str, Any]) -> None:
+    lines = [": ".join(filter(None, (plan["name"], _VERDICTS[plan["verdict"]], plan["error"])))]
+    for job in plan["jobs"] or ():
+        name = f"{job['name']} ({job['job'][-8:]})" if job["job"] else job["name"]
+        action = f"would move to {job['destination']}" if job["destination"] else "blocks the drain"
+        lines.append(f"  {name} {action}: {job['detail']}")
+    for line in lines:
+        say(fitted(one_line(line), indent=4))

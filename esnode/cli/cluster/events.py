@@ -1,0 +1,169 @@
+"""`esnode cluster events`: what has happened to members, and what happens next.
+
+Its own file because a stream is another thing than an answer: it may break off and must go on
+where it was. It must not know why members come and go; the agent's reasons are shown as they are.
+"""
+
+import json
+import time
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from esnode.cli.shared.cluster_text import Painter, colored, cut, figure, plain, printable
+from esnode.cli.shared.context import wants_color
+from esnode.cli.shared.options import note, reading_door, reading_what, tells_errors_in_one_line
+from esnode.cli.shared.text import UNKNOWN, say, say_painted, terminal_width
+
+if TYPE_CHECKING:
+    from esnode.client import Door, ServedEvent
+
+PATH = "/v1/cluster/events"
+SCHEMA = "esnode.cluster_events/"
+RECONNECT_SECONDS = (0.5, 1.0, 2.0, 5.0)
+"""Between tries to find an agent that restarts; the last one again and again."""
+
+
+@click.command()
+@click.option("--follow", is_flag=True, help="Go on with each event as it comes.")
+@click.option("--since", type=click.IntRange(min=0), metavar="ID", help="Those after this id.")
+@click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_events/1); with "
+              "--follow one event a line.")  # fmt: skip
+@click.pass_context
+@tells_errors_in_one_line
+def events(ctx: click.Context, follow: bool, since: int | None, as_json: bool) -> None:
+    """Show what has happened to members; --follow goes on.
+
+    When the agent restarts, --follow waits for it and says so. Ctrl-C ends it.
+
+    \b
+    esnode cluster events
+    esnode cluster events --follow
+    esnode cluster events --follow --json --since 41
+    """
+    door = reading_door(ctx)
+    rows = EventLines(colored if wants_color(ctx) else plain, terminal_width())
+    if follow:
+        try:
+            _follow(lambda: reading_door(ctx, known=door), since, None if as_json else rows)
+        except KeyboardInterrupt:
+            return
+    else:
+        _list(door, since, rows, as_json=as_json)
+
+
+class EventLines:
+    """Lines of events whose columns only become wider: those that follow each other align."""
+
+    def __init__(self, paint: Painter, width: int | None) -> None:
+        self._paint = paint
+        self._width = width
+        self._widths = [len("2026-11-30 12:04:31"), 8, 16]
+
+    @property
+    def header(self) -> str:
+        """What stands above them."""
+        return self._line("TIME", "NODE", "WHAT", "WHY")
+
+    def make_room(self, events: Sequence[Mapping[str, Any]]) -> None:
+        """Make the columns wide enough for all of these."""
+        for event in events:
+            cells = _cells(event)[: len(self._widths)]
+            self._widths = [max(one) for one in zip(self._widths, map(len, cells), strict=True)]
+
+    def line(self, event: Mapping[str, Any]) -> str:
+        """One event: when, at which node, what, and why."""
+        self.make_room([event])
+        return self._line(*_cells(event), word=str(event.get("after")))
+
+    def _line(self, *cells: str, word: str = "") -> str:
+        at, node, what = (
+            cell.ljust(width) for cell, width in zip(cells[:3], self._widths, strict=True)
+        )
+        why = cells[3]
+        if self._width is not None:
+            why = cut(why, max(20, self._width - sum(self._widths) - 6))
+        return f"{at}  {node}  {self._paint(what, word)}  {why}".rstrip()
+
+
+def _cells(event: Mapping[str, Any]) -> tuple[str, str, str, str]:
+    at = printable(event.get("at"))
+    when = f"{at[:10]} {at[11:19]}" if len(at) >= 19 else at
+    what, why = _what_and_why(event)
+    return when, printable(event.get("node", event.get("subject"))), what, why
+
+
+def _what_and_why(event: Mapping[str, Any]) -> tuple[str, str]:
+    kind, reason = printable(event.get("kind")), printable(event.get("reason"))
+    if kind == "job":
+        step, _, why = reason.partition(": ")
+        return f"job {printable(event.get('subject'))} {step}", why
+    why = "" if reason == UNKNOWN else reason
+    before, after = event.get("before"), event.get("after")
+    if after is None:
+        return kind, why
+    change = printable(after) if before is None else f"{printable(before)} -> {printable(after)}"
+    return change if kind in ("member", "self") else f"{kind} {change}", why
+
+
+def _list(door: "Door", since: int | None, rows: EventLines, *, as_json: bool) -> None:
+    from esnode.client import ask
+
+    document = ask(door, PATH, schema=SCHEMA)
+    with reading_what(door.shown):
+        shown = [one for one in document["events"] if since is None or one["id"] > since]
+        rows.make_room(shown)
+        lines = [rows.header, *map(rows.line, shown)]
+    if as_json:
+        say(json.dumps(document | {"events": shown}, indent=2))
+    elif shown:
+        say_painted("\n".join(lines))
+    else:
+        note("no events yet" if since is None else f"no events after {since}")
+
+
+def _follow(current_door: Callable[[], "Door"], since: int | None, rows: EventLines | None) -> None:
+    """Follow the stream through restarts of the agent; without `rows` as JSON."""
+    from esnode import client
+
+    last_id = "" if since is None else str(since)
+    has_answered = False
+    header = None if rows is None else rows.header
+    tries = 0
+    while True:
+        why = "the agent ended the stream"
+        try:
+            path = f"{PATH}?follow=1"
+            for served in client.follow(current_door(), path, last_event_id=last_id):
+                if tries:
+                    note("the agent answers again")
+                has_answered, tries = True, 0
+                last_id = served.event_id or last_id
+                if (line := _line(served, rows)) is not None:
+                    say_painted(line if header is None else f"{header}\n{line}")
+                    header = None
+            has_answered = True
+        except client.AgentUnreachable as error:
+            if not has_answered:
+                raise
+            why = str(error)
+        except client.AgentRefused as error:
+            if not has_answered or error.status not in (0, 500, 502, 503, 504):
+                raise
+            why = str(error)
+        if not tries:
+            note(f"{why}; waiting for it")
+        time.sleep(RECONNECT_SECONDS[min(tries, len(RECONNECT_SECONDS) - 1)])
+        tries += 1
+
+
+def _line(served: "ServedEvent", rows: EventLines | None) -> str | None:
+    """What to print of an event; None where it is none of ours."""
+    try:
+        event = json.loads(served.data)
+    except ValueError:
+        return None
+    if not isinstance(event, dict) or figure(event.get("id")) is None:
+        return None
+    return json.dumps(event) if rows is None else rows.line(event)

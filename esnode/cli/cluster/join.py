@@ -1,0 +1,252 @@
+"""`esnode cluster join`, `leave` and `renew`: this machine as a member.
+
+Its own file because these commands act on the machine where they are typed, and need no operator's
+key. It must not know how an agent joins (see `cluster_orders` for both ways).
+"""
+
+import json
+import sys
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from esnode.cli.cluster.enrolment import (
+    ORDER_SECONDS,
+    default_node_name,
+    kept_name,
+    order_join,
+    order_rejoin,
+    renew_stopped_node,
+    save_stopped_node,
+    save_stopped_return,
+    waiting_line,
+)
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.shared.options import (
+    as_owner_of,
+    ask_first,
+    control_door,
+    held_state_folder,
+    identity_folder,
+    note,
+    state_folder,
+    tells_errors_in_one_line,
+    with_yes,
+)
+from esnode.cli.shared.slot_advice import ask_for_place
+from esnode.cli.shared.text import say
+from esnode.inputs.errors import BadDocument
+from esnode.inputs.files import read_file
+
+if TYPE_CHECKING:
+    from cluster.identity.tokens import InviteToken
+
+
+@click.command()
+@click.argument("token", required=False)
+@click.option("--name", "node", metavar="NODE", help="Name of this machine; else its host name.")
+@click.option("--token-file", metavar="FILE", help="Read the token from a file.")
+@click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_join/1).")
+@click.pass_context
+@tells_errors_in_one_line
+def join(
+    ctx: click.Context,
+    token: str | None,
+    node: str | None,
+    token_file: str | None,
+    as_json: bool,
+) -> None:
+    """Make this machine a node, or come back after leave.
+
+    TOKEN is the line that `esnode cluster invite` printed. As an argument, others on this machine
+    can see it while the command runs; standard input and --token-file hide it. The agent may run or
+    not. After `esnode cluster leave`, without a token: the node comes back under the same key.
+
+    Exit code 1: the agent here is not a member yet. It goes on trying; what it waits for is told.
+
+    \b
+    esnode cluster join < token
+    esnode cluster join --token-file /run/secrets/invite --name gpu-02
+    esnode cluster join esnode-invite-1.AbC...
+    esnode cluster join
+    """
+    text = _read_token(token, token_file)
+    joined, is_running = _come_back(ctx, node) if text is None else _come(ctx, text, node)
+    is_in = joined.get("admitted") is not False
+    if is_running and is_in:
+        joined = _with_more(joined, ask_for_place(control_door(ctx), joined["node"]))
+    if as_json:
+        say(json.dumps(joined, indent=2))
+    else:
+        cluster, own = joined["cluster"], joined["node"]
+        say(
+            f"this machine is node {own['name']} ({own['id'][:8]}) in rack {own['rack']} of "
+            f"cluster {cluster['name']} ({cluster['id'][:8]})"
+        )
+        if joined["detail"]:
+            say(joined["detail"])
+    if is_running and not is_in:
+        if "`esnode cluster" not in joined["detail"]:  # it says already what to do
+            note("see that a seed of the token runs, and that its port answers from here over TCP "
+                 "and UDP; `esnode cluster status` shows when this node is in")  # fmt: skip
+        ctx.exit(EXIT_DEGRADED)
+
+
+def _come(ctx: click.Context, text: str, node: str | None) -> tuple[dict[str, Any], bool]:
+    """What came of it, and whether an agent runs here."""
+    from cluster.identity.tokens import parse_token
+    from esnode.client import AgentStopped
+
+    opened = parse_token(text)
+    folder = identity_folder(ctx)
+    with as_owner_of(state_folder(ctx)):
+        name = default_node_name(node or kept_name(folder))
+    try:
+        joined, is_running = order_join(control_door(ctx), opened, name), True
+    except AgentStopped:
+        with held_state_folder(ctx):
+            joined, is_running = save_stopped_node(folder, opened, name), False
+    return _with_waiting(joined, opened), is_running
+
+
+def _with_waiting(joined: dict[str, Any], token: "InviteToken") -> dict[str, Any]:
+    return _with_more(joined, waiting_line(token, joined))
+
+
+def _with_more(joined: dict[str, Any], line: str | None) -> dict[str, Any]:
+    """One more line of details."""
+    if not line:
+        return joined
+    return joined | {"detail": f"{joined['detail']}\n{line}" if joined["detail"] else line}
+
+
+def _come_back(ctx: click.Context, node: str | None) -> tuple[dict[str, Any], bool]:
+    from esnode.client import AgentStopped
+
+    if node is not None:
+        fail(
+            "join needs a TOKEN, which `esnode cluster invite` prints; without one a node that has "
+            "left comes back under its old name: leave --name out",
+            code=EXIT_USAGE,
+        )
+    try:
+        return order_rejoin(control_door(ctx)), True
+    except AgentStopped:
+        with held_state_folder(ctx):
+            return save_stopped_return(identity_folder(ctx)), False
+
+
+def _read_token(token: str | None, token_file: str | None) -> str | None:
+    """The token's text from wherever it is; None where there is none."""
+    from cluster.identity.tokens import TOKEN_CHARACTERS_MAX
+
+    if token is not None and token_file is not None:
+        fail("a TOKEN and --token-file: give one of them", code=EXIT_USAGE)
+    if token not in (None, "-"):
+        return token
+    is_optional = token is None and token_file is None
+    if is_optional and sys.stdin.isatty():
+        return None
+    try:
+        text = read_file("-" if token_file is None else token_file, 2 * TOKEN_CHARACTERS_MAX)
+    except BadDocument as error:
+        fail(f"{token_file or 'standard input'}: {error}", code=EXIT_USAGE)
+    if not text.strip() and not is_optional:
+        fail(
+            f"{token_file}: is empty" if token_file else "standard input holds no token",
+            code=EXIT_USAGE,
+        )
+    return text.strip() or None
+
+
+@click.command()
+@with_yes
+@click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_leave/1).")
+@click.pass_context
+@tells_errors_in_one_line
+def leave(ctx: click.Context, is_sure: bool, as_json: bool) -> None:
+    """Take this machine out of its cluster, in good order.
+
+    The others are told, so that nobody takes it for failed. The machine keeps its key: `esnode
+    cluster join` without a token brings it back, also after a restart of the agent.
+
+    \b
+    esnode cluster leave
+    esnode cluster leave --yes
+    """
+    from esnode.client import AgentStopped, ask
+
+    door = control_door(ctx)
+    ask_first("Take this machine out of its cluster?", is_sure=is_sure)
+    try:
+        left = ask(
+            door,
+            "/v1/control/cluster/leave",
+            schema="esnode.cluster_leave/",
+            order={},
+            timeout_seconds=ORDER_SECONDS,
+        )
+    except AgentStopped as error:
+        raise AgentStopped(
+            f"{error}: only a running agent can tell the others (of one that is gone for good, an "
+            "operator says so: `esnode cluster remove NODE`)"
+        ) from None
+    if as_json:
+        say(json.dumps(left, indent=2))
+        return
+    informed = left["informed"]
+    say(
+        f"this machine has left; {informed} member{'s' * (informed != 1)} confirmed it. `esnode "
+        "cluster join` brings it back"
+    )
+
+
+@click.command()
+@click.argument("token", required=False)
+@click.option("--token-file", metavar="FILE", help="Read the token from a file.")
+@click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_renew/1).")
+@click.pass_context
+@tells_errors_in_one_line
+def renew(ctx: click.Context, token: str | None, token_file: str | None, as_json: bool) -> None:
+    """Give this node a new certificate; its key stays.
+
+    A running agent does it by itself 60 days before its certificate ends, where a member renews
+    others (`esnode cluster issuer`); without TOKEN it does so now. Else TOKEN is a fresh invite to
+    the node's rack, taken as by `esnode cluster join`; then the agent may run or not. If no member
+    accepts the new certificate the old one stays. Exit code 1: it waits for an operator's approval.
+
+    \b
+    esnode cluster renew
+    esnode cluster invite --rack r01 --uses 1 | ssh gpu-02 sudo esnode cluster renew
+    """
+    from cluster.identity.tokens import parse_token, print_token
+    from esnode.client import AgentStopped, ask
+
+    text = _read_token(token, token_file)
+    opened = None if text is None else parse_token(text)
+    try:
+        renewed = ask(
+            control_door(ctx),
+            "/v1/control/cluster/renew",
+            schema="esnode.cluster_renew/",
+            order={} if opened is None else {"token": print_token(opened)},
+            timeout_seconds=ORDER_SECONDS,
+        )
+        is_refused = renewed.get("admitted") is False
+    except AgentStopped as error:
+        if opened is None:
+            raise AgentStopped(f"{error}: only a running agent can ask other members; or give the "
+                               "TOKEN of an invite") from None  # fmt: skip
+        is_refused = False  # that shows when the agent starts
+        with held_state_folder(ctx):
+            renewed = renew_stopped_node(identity_folder(ctx), opened)
+    if opened is not None and "node" in renewed and "admitted" in renewed:
+        renewed = _with_waiting(renewed, opened)  # an agent of before tells neither
+    if as_json:
+        say(json.dumps(renewed, indent=2))
+    else:
+        say(f"renewed until {renewed['ends_at']}")
+        if detail := renewed.get("detail"):
+            say(detail)
+    if is_refused:
+        ctx.exit(EXIT_DEGRADED)

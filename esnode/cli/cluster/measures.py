@@ -1,0 +1,58 @@
+"""What a column's figures measure, and how people write such a figure in a filter.
+
+Its own file because ``5m`` is five minutes in one column, five megawatts in another, and a mistake
+in a third. It must not know which column measures what.
+"""
+
+import re
+from collections.abc import Callable, Mapping
+from typing import SupportsFloat
+
+from cluster.base.structs import dataclass
+from esnode.inputs.errors import BadValue
+from esnode.inputs.quantities import parse_seconds, parse_watts
+
+_FIGURE = re.compile(r"(-?(?:\d+(?:\.\d+)?|\.\d+))\s*([a-z%°]*)", re.IGNORECASE)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Measure:
+    """One kind of figures."""
+
+    examples: str
+    """What may be written, for whoever wrote something else."""
+    units: Mapping[str, float]
+    """How much each is, in small letters; a figure may also stand without one."""
+    is_of_total: bool = False
+    """The table prints ``7/8``."""
+    parse: Callable[[str], SupportsFloat] | None = None
+    """The shared parser for this quantity; `units` then only adds table abbreviations."""
+
+    def read(self, text: str) -> float | None:
+        """The figure that somebody wrote; None where it is none of this kind."""
+        match = _FIGURE.fullmatch(text)
+        if self.parse and not (match and match[2].lower() in self.units):
+            try:
+                return float(self.parse(text.removeprefix("-"))) * (-1 if text[0] == "-" else 1)
+            except BadValue:
+                return None
+        if match is None:
+            return None
+        size = self.units.get(match[2].lower(), None if match[2] else 1.0)
+        return None if size is None else float(match[1]) * size
+
+
+NUMBER = Measure(examples="2 or 0.5", units={})
+PART = Measure(examples="7, or 7/8 with = and !=", units={}, is_of_total=True)
+PERCENT = Measure(examples="90 or 90%", units={"%": 1.0})
+CELSIUS = Measure(examples="80", units={"c": 1.0, "°c": 1.0})
+WATTS = Measure(
+    examples="900, 3k or 1.5kW",
+    units={"m": 1e6, "g": 1e9, "gw": 1e9},
+    parse=parse_watts,
+)
+SECONDS = Measure(
+    examples="40s, 5m, 2h or 1d",
+    units={},
+    parse=lambda text: parse_seconds(text.lower(), bare_unit="s"),
+)

@@ -1,0 +1,233 @@
+"""The default demo: three agents share a power budget, a GPU overheats, and its job migrates.
+
+The demo only submits jobs and breaks a simulated fan; the agents decide the rest. The result is
+checked against the job's own progress log and the simulated hardware's history.
+"""
+
+import random
+import secrets
+import shlex
+import signal
+import sys
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from cluster.rack.migration.policy import STEADY_SECONDS
+from esnode.cli.cluster.screen import warnings
+from esnode.cli.cluster.table import Look
+from esnode.cli.demo.cluster import Demo, DemoFailed, Machine, running_demo, wait_for
+from esnode.cli.demo.load import IDLE, play
+from esnode.cli.demo.power import Racks
+from esnode.cli.job.client import JOB_SCHEMA, JOBS_SCHEMA, PATH
+from esnode.cli.shared.context import EXIT_DEGRADED, fail
+from esnode.cli.shared.text import fitted, number, say, table, terminal_width
+from esnode.client import AgentRefused, AgentUnreachable, ask
+from esnode.drivers.simulated.machine import CoolingSet
+from esnode.drivers.simulated.store import Store, StoreFailed
+from esnode.runtime.clock import monotonic_seconds, unix_seconds
+from esnode.workloads.ids import make_job_id
+
+STEP_TIMEOUT_SECONDS = 120.0
+FAILED_FAN_RATIO = 0.2
+"""Enough to overheat a busy GPU within seconds, but not to shut it down."""
+REBALANCE_SECONDS = 8.0
+"""Pause before each table, so that caps have followed the load."""
+PROGRAM = """
+import pathlib, signal, sys, time
+
+def log(event):
+    print(event, step, flush=True)
+    with open(sys.argv[1], "a") as progress:
+        progress.write(f"{event} {step}\\n")
+
+checkpoint, requests = pathlib.Path("checkpoint"), []
+signal.signal(signal.SIGUSR1, lambda *_: requests.append(True))
+step = int(checkpoint.read_text()) if checkpoint.exists() else 0
+log("start")
+while True:
+    time.sleep(0.1)
+    step += 1
+    log("step")
+    if requests:
+        requests.clear()
+        pathlib.Path("checkpoint.new").write_text(str(step))
+        pathlib.Path("checkpoint.new").replace(checkpoint)
+        log("checkpoint")
+        pathlib.Path("saved").touch()
+"""
+
+
+def run_tour(folder: Path, *, keep_running: bool) -> None:
+    """Run the demo in `folder`, then delete it. Exits non-zero unless every check passed."""
+    started = monotonic_seconds()
+    say("esnode demo: 3 real agents on this machine, each with 2 simulated H100 GPUs.")
+    say("It takes about a minute and leaves nothing behind. Ctrl-C stops it.\n")
+    has_passed = False
+    try:
+        with running_demo(folder, nodes=3, racks=1, hardware="h100x2", tell=lambda _: None) as demo:
+            _Tour(demo, folder, started).run()
+            has_passed = True
+            if keep_running:
+                say("\nThe cluster runs until Ctrl-C. In another terminal, try:")
+                say(f"  export ESNODE_STATE_DIR={shlex.quote(str(demo.machines[0].folder))}")
+                say("  esnode cluster status\n  esnode power status\n  esnode cluster jobs")
+                signal.pause()
+            else:
+                say("\nTo try commands on such a cluster, run `esnode demo --keep-running`.")
+    except (DemoFailed, AgentRefused, AgentUnreachable, StoreFailed) as error:
+        fail(f"demo failed: {error}", code=EXIT_DEGRADED)
+    except KeyboardInterrupt:
+        sys.exit(0 if has_passed else 128 + signal.SIGINT)
+
+
+def resumed_step(progress: list[tuple[str, int]]) -> int:
+    """The step at which a job resumed, given its progress log.
+
+    Raises:
+        DemoFailed: the job did not continue from its last checkpoint, as a single copy.
+    """
+    starts = [index for index, (event, _) in enumerate(progress) if event == "start"]
+    if len(starts) != 2:
+        raise DemoFailed(f"the job started {len(starts)} times instead of twice")
+    before, ((_, resumed), *after) = progress[: starts[1]], progress[starts[1] :]
+    if [step for event, step in before if event == "checkpoint"][-1:] != [resumed]:
+        raise DemoFailed(f"the job restarted at step {resumed}, not at its last checkpoint")
+    steps = [step for event, step in after if event == "step"]
+    if not steps or steps != list(range(resumed + 1, resumed + 1 + len(steps))):
+        raise DemoFailed("the job did not continue as a single copy after the migration")
+    return resumed
+
+
+class _Tour:
+    """The steps of the demo, on a cluster whose agents have started."""
+
+    def __init__(self, demo: Demo, folder: Path, started: float) -> None:
+        self._demo = demo
+        self._folder = folder
+        self._started = started
+        self._racks = Racks(demo, None)
+
+    def run(self) -> None:
+        machines = self._demo.machines
+        for machine in machines:
+            play(machine.folder, IDLE)
+        nodes = self._demo.settled()["nodes"]
+        stable_at = monotonic_seconds() + STEADY_SECONDS
+        self._say(f"Nodes {', '.join(node['name'] for node in nodes)} formed a cluster.")
+
+        self._racks.found(lambda _: None)
+        (rack,) = self._racks.look()
+        nodes = self._demo.settled(has_budget=True)["nodes"]
+        uncapped = sum(node["power"]["highest_watts"]["value"] for node in nodes)
+        self._say(
+            f"Rack {rack.rack} has a {rack.budget_watts:,} W budget. "
+            f"Uncapped, it could draw {uncapped:,.0f} W."
+        )
+
+        job = self._submit("train", machines[0], gpus=2)
+        self._submit("batch", machines[1], gpus=1)
+        self._show_nodes("Idle nodes give their unused power to busy ones:")
+
+        self._say(f"Automatic migration starts once membership is stable for {STEADY_SECONDS:g} s.")
+        time.sleep(max(0.0, stable_at - monotonic_seconds() - REBALANCE_SECONDS))
+        source = job["machine"]
+        self._overheat(source, job["gpus"][0])
+
+        def restarted() -> dict[str, Any] | None:
+            starts = sum(event == "start" for event, _ in self._progress("train"))
+            return self._running_jobs().get("train") if starts > 1 else None
+
+        target = self._wait(restarted, "job train did not migrate")["machine"]
+        if target is source:
+            raise DemoFailed(f"job train restarted on {source.name} instead of migrating")
+        self._say(f"Job train migrated from {source.name} to {target.name}.")
+        self._show_nodes("Power follows the job:")
+
+        step = resumed_step(self._progress("train"))
+        verdict = self._racks.conclude()[rack.rack]
+        peak = number(verdict.worst_watts, " W")
+        if verdict.over or not verdict.instants:
+            raise DemoFailed(f"power limits allowed {peak}, not within the budget less its margin")
+        say("Demo passed.")
+        say(f"  Migration  train left the hot GPU and resumed on {target.name} at step {step}.")
+        say(
+            f"  Power      Hardware limits peaked at {peak}; the budget is {rack.budget_watts:,} W."
+        )
+
+    def _submit(self, name: str, machine: Machine, *, gpus: int) -> dict[str, Any]:
+        program = self._folder / f"{name}.py"
+        program.write_text(PROGRAM)
+        program.with_suffix(".log").touch()
+        spec = {
+            "name": name,
+            "command": [sys.executable, str(program), str(program.with_suffix(".log"))],
+            "devices": {"gpu": gpus},
+            "checkpoint": {"class": "app", "ready": "saved"},
+            "stop": {"grace": "2s"},
+        }
+        job_id = make_job_id(unix_seconds(), random.Random(secrets.randbits(64)))
+        ask(machine.door, PATH, schema=JOB_SCHEMA, order={"job": job_id, "spec": spec})
+        job = self._wait(lambda: self._running_jobs().get(name), f"job {name} did not start")
+        self._say(f"Job {name} is running on {job['machine'].name}, on {gpus} of its GPUs.")
+        return job
+
+    def _overheat(self, machine: Machine, gpu: str) -> None:
+        failure = CoolingSet(gpu=gpu, cooling_ratio=FAILED_FAN_RATIO)
+        Store(machine.hardware_path).change(lambda _: [failure], cause="demo")
+        self._say(f"Simulating a fan failure on {machine.name}, under job train.")
+
+        def warning() -> dict[str, Any] | None:
+            found = (machine.ask() or {}).get("warnings", ())
+            return next((entry for entry in found if entry["code"] == "gpu-overheating"), None)
+
+        reported = self._wait(warning, "the GPU did not overheat")
+        self._say("`esnode cluster status` reports:")
+        say(f"\n{warnings([reported], Look(width=terminal_width()))}\n")
+
+    def _show_nodes(self, title: str) -> None:
+        time.sleep(REBALANCE_SECONDS)
+        jobs = self._running_jobs()
+        rows = [
+            [
+                node["name"],
+                number(node["power"]["draw_watts"]["value"], " W"),
+                number(node["power"]["cap_watts"]["value"], " W"),
+                number(node["gpus"]["temperature_max_celsius"]["value"], " C"),
+                ", ".join(
+                    f"{name} (step {step})"
+                    for name, job in jobs.items()
+                    if job["machine"].name == node["name"]
+                    for _, step in self._progress(name)[-1:]
+                )
+                or "none",
+            ]
+            for node in self._demo.settled()["nodes"]
+        ]
+        self._say(title)
+        say(f"\n{table(['NODE', 'DRAW', 'CAP', 'GPU TEMP', 'JOBS'], rows, right=(1, 2, 3))}\n")
+
+    def _running_jobs(self) -> dict[str, dict[str, Any]]:
+        return {
+            job["name"]: job | {"machine": machine}
+            for machine in self._demo.machines
+            for job in (machine.ask(PATH, JOBS_SCHEMA) or {}).get("jobs", ())
+            if job["state"] == "running"
+        }
+
+    def _progress(self, job: str) -> list[tuple[str, int]]:
+        *lines, _unfinished = (self._folder / f"{job}.log").read_text().split("\n")
+        return [(event, int(step)) for event, step in map(str.split, lines)]
+
+    def _wait(self, poll: Callable[[], dict[str, Any] | None], failure: str) -> dict[str, Any]:
+        def checked() -> dict[str, Any] | None:
+            for machine in self._demo.machines:
+                if not machine.is_running:
+                    raise DemoFailed(f"the agent of {machine.name} exited: {machine.last_words()}")
+            return poll()
+
+        return wait_for(checked, STEP_TIMEOUT_SECONDS, failure)
+
+    def _say(self, text: str) -> None:
+        say(fitted(f"[{monotonic_seconds() - self._started:3.0f}s] {text}", indent=7))

@@ -1,0 +1,67 @@
+"""`esnode job`: the list of its commands. Each one's code is loaded when it is called."""
+
+import click
+
+from esnode.cli.shared.lazy import LazyCommands
+
+COMMANDS = {
+    "submit": "esnode.cli.job.submit:submit",
+    "lint": "esnode.cli.job.submit:lint",
+    "list": "esnode.cli.job.views:list_jobs",
+    "show": "esnode.cli.job.views:show",
+    "explain": "esnode.cli.job.explain:explain",
+    "top": "esnode.cli.job.views:top",
+    "logs": "esnode.cli.job.logs:logs",
+    "stop": "esnode.cli.job.stop:stop",
+    "cancel": "esnode.cli.job.stop:cancel",
+    "resume": "esnode.cli.job.stop:resume",
+    "output": "esnode.cli.job.output:output",
+    "where": "esnode.cli.job.reclaim:where",
+    "reclaim": "esnode.cli.job.reclaim:reclaim",
+}
+"""Where each command lives."""
+
+SUMMARIES = {
+    "submit": "Submit a job. It is persisted before the command returns.",
+    "lint": "Validate job files and show their defaults.",
+    "list": "List the jobs of this node.",
+    "show": "Show a job's state, resource use and spec.",
+    "explain": "Explain a job's placement, or why it is waiting.",
+    "top": "Watch CPU, memory, power and tokens of running jobs.",
+    "logs": "Print a job's output from all attempts.",
+    "stop": "Drain, checkpoint and stop jobs.",
+    "cancel": "End jobs permanently, without a checkpoint.",
+    "resume": "Queue stopped or failed jobs again.",
+    "output": "Inside a job: write results, fenced against stale copies.",
+    "where": "Show a job's state on every node.",
+    "reclaim": "Recover a job from a node that is powered off.",
+}
+
+
+@click.group(cls=LazyCommands, places=COMMANDS, summaries=SUMMARIES)
+def job() -> None:
+    """Submit and operate jobs.
+
+    A job waits until its GPUs and their minimum power are available, runs as the submitting user,
+    and survives restarts of the agent. Commands that take a JOB work from any node.
+
+    \b
+    The smallest file:
+      name: ticker
+      command: [bash, -c, "while date; do sleep 1; done"]
+      devices: {gpu: 1}
+
+    \b
+    With an agent running:
+      esnode job lint ticker.yaml --explain       what it says, and what is left to defaults
+      esnode job submit ticker.yaml
+      esnode job submit --gpus 1 -- python train.py
+      esnode job list
+      esnode job logs ticker --follow
+      esnode job stop ticker
+
+    A job is named by its id, the last letters of it, or its name where only one has it.
+
+    Exit codes: 0 done, 1 refused or the job failed, 2 wrong usage, 3 agent not reachable,
+    4 not allowed.
+    """

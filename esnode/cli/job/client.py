@@ -1,0 +1,83 @@
+"""What the job commands share: the agent's documents, and which job a word means.
+
+Its own file because people name jobs by few letters. It must not know what is done with them.
+"""
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any
+
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, EXIT_USAGE, fail
+
+if TYPE_CHECKING:
+    from esnode.client import Door
+
+JOB_SCHEMA = "esnode.job/"
+JOBS_SCHEMA = "esnode.jobs/"
+PATH = "/v1/jobs"
+LIVE_STATES = ("starting", "running", "restarting", "draining", "saving", "stopping")
+
+LETTERS_MIN = 3
+"""Of an id."""
+_OVER = ("ended", "gone", "declined")
+
+
+def _is_over(one: dict[str, Any], word: str, _: str) -> bool:
+    return bool(one["name"] == word and one["phase"] in _OVER)
+
+
+_MEANINGS: tuple[Callable[[dict[str, Any], str, str], bool], ...] = (
+    lambda one, _, wanted: one["id"] == wanted,
+    lambda one, word, _: one["name"] == word and one["phase"] not in _OVER,
+    _is_over,
+    lambda one, _, wanted: len(wanted) >= LETTERS_MIN and one["id"].endswith(wanted),
+    lambda one, _, wanted: len(wanted) >= LETTERS_MIN and one["id"].startswith(wanted),
+)
+"""What a word may mean, the surest first."""
+
+
+def fetch_jobs(door: "Door") -> dict[str, Any]:
+    """All jobs of the agent's node."""
+    from esnode.client import AgentRefused, ask
+
+    try:
+        return ask(door, PATH, schema=JOBS_SCHEMA)
+    except AgentRefused as error:
+        if error.status == 404 and not error.code:
+            fail(
+                f"the agent at {door.shown} is of a version that runs no jobs: update it",
+                code=EXIT_UNREACHABLE,
+            )
+        raise
+
+
+def matching_jobs(jobs: Sequence[dict[str, Any]], text: str) -> list[dict[str, Any]]:
+    """Return the jobs that a name, an id or part of an id most likely refers to."""
+    text = text.lower()
+    for matches in _MEANINGS:
+        if found := [job for job in jobs if matches(job, text, text)]:
+            # Ids begin with their time: of ended jobs with one name, the latest is meant.
+            return [max(found, key=lambda job: job["id"])] if matches is _is_over else found
+    return []
+
+
+def only_job(text: str, ids: Sequence[str]) -> str:
+    """Return the single id that matched; exit with an error if several did."""
+    if len(ids) > 1:
+        shown = ", ".join(ids[:5])
+        fail(f"{text!r} names {len(ids)} jobs: {shown}; give more of the id", code=EXIT_USAGE)
+    return ids[0]
+
+
+def find_job(door: "Door", word: str) -> str:
+    """Return the id of a job that this node has or had; exit unless exactly one matches."""
+    found = matching_jobs(fetch_jobs(door)["jobs"], word)
+    if not found:
+        fail(f"no job {word!r} on this node; see `esnode job list --all`", code=EXIT_DEGRADED)
+    return only_job(word, [job["id"] for job in found])
+
+
+def fetch_job(door: "Door", job_id: str) -> dict[str, Any]:
+    """One job with everything."""
+    from esnode.client import ask
+
+    return ask(door, f"{PATH}/{job_id}", schema=JOB_SCHEMA)

@@ -1,0 +1,77 @@
+"""`esnode cluster jobs`: the jobs of all nodes in one table.
+
+Its own file because it asks for a whole cluster, of which a part may be silent: who did not answer
+is named, so that nobody takes a job that is not listed for one that is not there.
+"""
+
+import json
+from collections.abc import Iterator
+from typing import Any
+
+import click
+
+from esnode.cli.job.views import HEADER, RIGHT, job_row
+from esnode.cli.shared.cluster_text import cut
+from esnode.cli.shared.options import note, reading_door, reading_what, tells_errors_in_one_line
+from esnode.cli.shared.text import say, table, terminal_width
+
+PATH = "/v1/cluster/jobs"
+SCHEMA = "esnode.cluster_jobs/"
+TIMEOUT_SECONDS = 15.0
+"""The agent gives all others 5 s, and somebody may have asked just before."""
+NODE_COLUMN = 2
+
+
+@click.command()
+@click.option("--all", "-a", "is_all", is_flag=True, help="Also those that have ended.")
+@click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_jobs/1).")
+@click.pass_context
+@tells_errors_in_one_line
+def jobs(ctx: click.Context, *, is_all: bool, as_json: bool) -> None:
+    """List the jobs of all nodes, each at the node that has it.
+
+    Any node can be asked. Who does not answer within 2 s is named beneath the table, and in `nodes`
+    of the document. Orders about a job, like `esnode job stop`, are given at the node that has it.
+
+    \b
+    esnode cluster jobs
+    esnode cluster jobs --all --json | jq -r '.jobs[] | select(.user == "ada") | .id'
+    """
+    from esnode.client import ask
+
+    door = reading_door(ctx)
+    path = f"{PATH}?all=1" if is_all else PATH
+    document = ask(door, path, schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS)
+    with reading_what(door.shown):
+        screen = _table(document["jobs"])
+        missing = list(_missing(document["nodes"]))
+    if as_json:
+        say(json.dumps(document, indent=2))
+    else:
+        say(screen or ("no jobs" if is_all else "no job waits or runs (--all: who has ended)"))
+        for line in missing:
+            note(line)
+
+
+def _table(found: list[dict[str, Any]]) -> str:
+    """One line for each job; empty where there is none."""
+    if not found:
+        return ""
+    rows = [_with(job_row(one, one["why"]), one["node_name"]) for one in found]
+    right = [at + (at >= NODE_COLUMN) for at in RIGHT]
+    width = terminal_width()
+    lines = table(_with(HEADER, "NODE"), rows, right=right).split("\n")
+    return "\n".join(line if width is None else cut(line, width) for line in lines)
+
+
+def _with(cells: tuple[str, ...], node: str) -> tuple[str, ...]:
+    return (*cells[:NODE_COLUMN], node, *cells[NODE_COLUMN:])
+
+
+def _missing(nodes: list[dict[str, Any]]) -> Iterator[str]:
+    """Whose jobs are not in the table."""
+    for one in nodes:
+        if one["trouble"]:
+            yield f"jobs of {one['name']} are not listed: {one['trouble']}"
+        elif one["more_count"]:
+            yield f"{one['name']} has {one['more_count']} more: `esnode job list` there"

@@ -1,0 +1,198 @@
+"""``esnode job explain``: every rule and every term behind a job's place, or its waiting.
+
+Its own file because it joins what the journal says, what placement says now, and what the rules of
+actuators say. It must not know any of these.
+"""
+
+import json
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from esnode.cli.job.client import PATH, fetch_job
+from esnode.cli.job.placement_table import places_table, term_value
+from esnode.cli.job.routing import locate_job, with_routing
+from esnode.cli.job.trace import fetch_trace
+from esnode.cli.shared.gpu_names import named_gpus
+from esnode.cli.shared.options import tells_errors_in_one_line
+from esnode.cli.shared.text import duration, readable, say, table
+
+if TYPE_CHECKING:
+    from esnode.client import Door
+
+EXPLAINED_SCHEMA = "esnode.job_explained/"
+OPTIONS_SCHEMA = "esnode.migration_options/"
+SHARED = {
+    "nvlink": "are one NVLink island",
+    "switch": "are behind one PCIe switch",
+    "numa": "are on one NUMA node",
+    "model": "are of one model, and no nearer to each other than that",
+    "mixed": "have nothing in common: no others were free",
+}
+HELD = ("queued", "running", "stopping")
+LIVE = ("running", "stopping")
+
+
+@click.command()
+@click.argument("job")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@with_routing
+@click.pass_context
+@tells_errors_in_one_line
+def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool) -> None:
+    """Say why JOB waits, or why it is where it is, with the terms of its score.
+
+    A job that runs is judged as if it were placed now, on this machine without it.
+
+    \b
+      esnode job explain ticker
+    """
+    located = locate_job(ctx, socket_path, job)
+    door = located.owner.door
+    document = {**fetch_job(door, located.id), "node_name": located.owner.name or None}
+    if document["phase"] == "gone" and document["to_node"]:
+        document["to_node"] = fetch_trace(door, document["id"])["node_name"]
+    explained = _explained(door, document)
+    places = _places(door, document)
+    for node in located.nodes[:-1]:
+        if not node.is_remote:  # the node that placed the job knows why
+            places = places or _places(node.door, document)
+    decisions, indices = _decisions(door, document["id"])
+    if as_json:
+        say(json.dumps({**explained, "job": document, "places": places, "decisions": decisions}))
+        return
+    # Of a job that is over, what was done counts, and no longer what might have been.
+    meant = [one for one in decisions if one["ticket"] or document["phase"] in HELD]
+    told = dict.fromkeys(named_gpus(_decided(one, document["id"]), indices) for one in meant)
+    found = _found(places)
+    power = [f"  {power_cap_line(explained['power_cap'])}"] if explained.get("power_cap") else []
+    for line in (*_story(document), *power, *_placing(document, explained), *found, *told):
+        say(line)
+
+
+def power_cap_line(cap: dict[str, int]) -> str:
+    """Describe the power shortfall of a job's node."""
+    return (
+        f"Power-capped by the rack budget: the node's cap is {cap['cap_watts']:,} W, its demand "
+        f"{cap['demand_watts']:,} W ({cap['missing_watts']:,} W short). See `esnode power status`."
+    )
+
+
+def _explained(door: "Door", document: dict[str, Any]) -> dict[str, Any]:
+    from esnode.client import ask
+
+    if document["phase"] not in HELD:
+        return {"schema": f"{EXPLAINED_SCHEMA}1", "terms": [], "filters": [], "gpus": []}
+    return ask(door, f"{PATH}/{document['id']}/explain", schema=EXPLAINED_SCHEMA)
+
+
+def _places(door: "Door", document: dict[str, Any]) -> dict[str, Any] | None:
+    """What the nodes of the cluster said when a place was looked for; None where nobody asked."""
+    from esnode.client import ask
+
+    found = ask(door, f"{PATH}/{document['id']}/options", schema=OPTIONS_SCHEMA)
+    return found if found["options"] else None
+
+
+def _found(places: dict[str, Any] | None) -> list[str]:
+    """Every node that was asked for a place, and how many were not."""
+    if places is None:
+        return []
+    head = f"  the nodes of the cluster, {duration(places['age_seconds'])} ago:"
+    lines = [f"    {line}" for line in places_table(places["options"]).split("\n")]
+    if places["silent"]:
+        lines.append(f"    no answer: {', '.join(places['silent'])}")
+    if others := places.get("not_asked_count"):
+        lines.append(f"    not asked: {others} more: too small, full, or too many to ask at once")
+    return [head, *lines]
+
+
+def _decisions(door: "Door", job: str) -> tuple[list[dict[str, Any]], dict[str, int | None]]:
+    """What the rules said lately to what was proposed about it, and which GPU has which number."""
+    from esnode.cli.control import PATH as RULES
+    from esnode.cli.control import SCHEMA
+    from esnode.client import ask
+
+    document = ask(door, RULES, schema=SCHEMA)
+    about = [one for one in document["decisions"] if job in (*one["about"], *one["target"].split())]
+    return about, document.get("gpu_indices", {})
+
+
+def _story(document: dict[str, Any]) -> list[str]:
+    document = readable(document)
+    name = f"{document['name']} ({document['id']})"
+    if document["phase"] == "gone" and document["to_node"]:
+        command = f"`esnode job explain {document['id']}`"
+        lines = [f"{name} has gone to {document['to_node']}; {command} there says more."]
+    elif document["phase"] == "ended":
+        lines = [f"{name} has ended: {document['state']}."]
+    else:
+        on = f" on {document['node_name']}" if document.get("node_name") else ""
+        lines = [f"{name} is {document['state']}{on}."]
+    if document["phase"] == "queued" and not document["waits"]:
+        lines.append("It is looked at within a second.")
+    lines += [f"  waits: {line}" for line in document["waits"]]
+    if document["reason"]:
+        lines.append(f"  last:  {document['reason']}")
+    if document["trouble"]:
+        lines.append(f"  now:   {document['trouble']}")
+    if document["promised_by"] and document["phase"] == "queued":
+        lines.append(f"  it made room, and is to be started again by {document['promised_by']}")
+    return lines
+
+
+def _placing(document: dict[str, Any], explained: dict[str, Any]) -> list[str]:
+    """The rules that refuse it a place, GPU by GPU; else the terms that speak for this machine."""
+    told = " ".join(document["waits"])
+    filters = [one for one in explained["filters"] if one["line"] not in told]
+    is_live = document["phase"] in LIVE
+    lines = [
+        f"  {'queued now, it would wait' if is_live else one['rule']}: {one['line']}"
+        for one in filters
+    ]
+    if document["gpu_count"]:
+        lines += _gpus(explained)
+    rows = [
+        (
+            one["term"],
+            term_value(one),
+            *(f"{one[name]:.2f}" for name in ("ratio", "weight", "contribution")),
+        )
+        for one in explained["terms"]
+    ]
+    if not rows:
+        return lines
+    total = sum(one["contribution"] for one in explained["terms"])
+    as_if = f", as if it were placed now{_elsewhere(explained)}" if is_live or told else ""
+    text = table(("TERM", "VALUE", "OF 1", "WEIGHT", "POINTS"), rows, right=(1, 2, 3, 4))
+    head = f"  this machine has {total:.2f} points for it{as_if}:"
+    return [*lines, head, *(f"    {line}" for line in text.split("\n"))]
+
+
+def _elsewhere(explained: dict[str, Any]) -> str:
+    """On which GPUs it would be, where they are not those that it has."""
+    now = explained.get("gpus_now") or ()
+    gpus = explained.get("gpus", ())
+    if not now or {one["gpu"] for one in gpus if one["is_its"]} == set(now):
+        return ""
+    return f" on GPU {', '.join(str(one['index']) for one in gpus if one['gpu'] in now)}"
+
+
+def _gpus(explained: dict[str, Any]) -> list[str]:
+    """Each GPU of the machine, and what it is to the job."""
+    lines = []
+    for one in explained.get("gpus", ()):
+        margin = one["margin_celsius"]
+        side = "below" if margin is None or margin >= 0 else "above"
+        cool = "" if margin is None else f", {abs(margin):.0f} C {side} its limit"
+        word = "has this job" if one["is_its"] else one["refusal"] or f"is free{cool}"
+        lines.append(f"    GPU {one['index']} {word}{cool if one['is_its'] else ''}")
+    shared = SHARED.get(explained.get("gpus_share", ""))
+    return lines + ([f"  its GPUs {shared}"] if shared else [])
+
+
+def _decided(one: dict[str, Any], job: str) -> str:
+    from esnode.cli.control import word_line
+
+    to_whom = "" if one["target"] == f"job {job}" else f": {one['target']}"
+    return f"  rules: {one['feature']}: {one['action']}{to_whom}  {word_line(one)}"

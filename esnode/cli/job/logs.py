@@ -1,0 +1,154 @@
+"""``esnode job logs``: the output of all attempts of a job, merged from the nodes that ran it."""
+
+import sys
+import time
+from collections.abc import Sequence
+from typing import Any
+from urllib.parse import quote
+
+import click
+
+from esnode.cli.job.client import PATH
+from esnode.cli.job.routing import JobNode, locate_job, with_routing
+from esnode.cli.job.trace import fetch_trace, there
+from esnode.cli.shared.interrupts import until_interrupted
+from esnode.cli.shared.options import note, tells_errors_in_one_line
+from esnode.cli.shared.params import SIZE
+from esnode.workloads.output import split_epochs
+
+SCHEMA = "esnode.job_logs/"
+FOLLOW_SECONDS = 0.3
+TAIL_BYTES = 64 * 1024
+_EVERYTHING = 10**17
+
+
+def _line_count(ctx: click.Context, option: click.Parameter, text: str | None) -> int | None:
+    if text is None:
+        return None
+    if text.lower() == "all":
+        return _EVERYTHING
+    if not text.isdecimal() or len(text) > 17:
+        raise click.BadParameter(f"{text!r} is neither a number of lines nor 'all'")
+    return int(text)
+
+
+@click.command()
+@click.argument("job")
+@click.option("-f", "--follow", "is_following", is_flag=True, help="Follow until the job ends.")
+@click.option(
+    "--tail", "tail_lines", metavar="N|all", callback=_line_count, help="Print the last N lines."
+)
+@click.option(
+    "-n",
+    "--bytes",
+    "tail_bytes",
+    type=SIZE,
+    metavar="SIZE",
+    default=TAIL_BYTES,
+    show_default=True,
+    help="Print the last N bytes, unless --tail is given.",
+)
+@with_routing
+@click.pass_context
+@tells_errors_in_one_line
+def logs(
+    ctx: click.Context,
+    job: str,
+    tail_bytes: int,
+    socket_path: str | None,
+    *,
+    is_following: bool,
+    tail_lines: int | None = None,
+) -> None:
+    """Print the stdout and stderr of JOB, from all attempts on all nodes.
+
+    \b
+      esnode job logs train --tail 20 --follow
+      esnode job logs train --tail all > train.log
+
+    Each node keeps `logs.files` files of `logs.size`; older output is deleted.
+    """
+    found = locate_job(ctx, socket_path, job, with_history=True)
+    reader = _Reader(found.id)
+    with until_interrupted():
+        if tail_lines is None:
+            data = reader.read(found.nodes, tail_bytes).encode()
+            if len(data) >= tail_bytes == TAIL_BYTES:
+                note("note: showing the last 64 KiB; `--tail all` prints everything")
+            _print(data[max(0, len(data) - tail_bytes) :].decode(errors="replace"))
+        else:
+            _print(reader.last_lines(found.nodes, tail_lines))
+        if found.unreachable and found.owner.record["epoch"] > 1:
+            note(f"note: output may be missing from {found.unreachable}")
+        while is_following and reader.last.get("phase") != "ended":
+            time.sleep(FOLLOW_SECONDS)
+            if reader.last["is_live"]:
+                _print(reader.read([found.owner]))
+                continue
+            before, found = found, locate_job(ctx, socket_path, found.id, with_history=True)
+            _print(reader.read(found.nodes))
+            if found.owner.record == before.owner.record and found.owner.record["phase"] == "gone":
+                break  # no other node knows the job
+        if reader.last.get("phase") == "gone" and reader.last["to_node"]:
+            where = there(fetch_trace(found.owner.door, found.id), f"esnode job logs {found.id}")
+            note(f"it {where}; each node has what it wrote there")
+        elif reader.last.get("phase") == "queued" and not any(reader.cursors.values()):
+            note("The job is queued and has no output yet.")
+
+
+class _Reader:
+    """Reads a job's log from several nodes, and remembers how far it has read on each."""
+
+    def __init__(self, job_id: str) -> None:
+        self._path = f"{PATH}/{job_id}/logs"
+        self.cursors: dict[str, str] = {}
+        self.last: dict[str, Any] = {}
+        """The latest response, which is the owner's."""
+
+    def read(self, nodes: Sequence[JobNode], tail_bytes: int = _EVERYTHING) -> str:
+        """Return unread output in the order written. Only the owner (last node) must respond."""
+        from esnode.client import AgentRefused, AgentUnreachable
+
+        sections = []
+        for node in nodes:
+            try:
+                sections += self._read_node(node, tail_bytes)
+            except (AgentRefused, AgentUnreachable) as error:
+                if node is nodes[-1]:
+                    raise
+                note(f"note: output from {node.name} is missing: {error}")
+        return "".join(text for _, text in sorted(sections, key=lambda section: section[0]))
+
+    def last_lines(self, nodes: Sequence[JobNode], count: int) -> str:
+        """Return the last lines, reading a larger window until it holds enough of them."""
+        window = min(_EVERYTHING, TAIL_BYTES + 100 * count)
+        while True:
+            self.cursors.clear()
+            data = self.read(nodes, window).encode()
+            # Further back, one node's window may end before another node's begins.
+            reliable = data[-(window // 2) :]
+            lines = reliable.splitlines(keepends=True)
+            if len(lines) > count or reliable == data:
+                return b"".join(lines[max(0, len(lines) - count) :]).decode()
+            window *= 8
+
+    def _read_node(self, node: JobNode, tail_bytes: int) -> list[tuple[int, str]]:
+        from esnode.client import ask
+
+        key = node.record["node"] if node.is_remote else "local"
+        texts = []
+        while True:
+            cursor = self.cursors.get(key)
+            query = f"cursor={quote(cursor)}" if cursor else f"tail={tail_bytes}"
+            self.last = ask(node.door, f"{self._path}?{query}", schema=SCHEMA)
+            self.cursors[key] = self.last["cursor"]
+            texts.append(self.last["text"])
+            if self.last["has_gap"]:  # the job writes faster than its log is read
+                note("--- some output is gone: it was rotated away ---")
+            if self.last["has_gap"] or not self.last["is_more"]:
+                return split_epochs("".join(texts), self.last.get("epoch", 0))
+
+
+def _print(text: str) -> None:
+    sys.stdout.write(text)
+    sys.stdout.flush()

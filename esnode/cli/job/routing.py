@@ -1,0 +1,195 @@
+"""Finds a job anywhere in the cluster and routes requests to its node through the local agent."""
+
+import json
+import secrets
+from collections.abc import Mapping
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
+
+import click
+
+from cluster.base.structs import dataclass, replace
+from esnode.cli.job.client import fetch_jobs, matching_jobs, only_job
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, fail
+from esnode.cli.shared.options import Command, config_home, control_door, note, with_socket
+from esnode.runtime.clock import unix_seconds
+
+if TYPE_CHECKING:
+    from cluster.identity.enrolment import OperatorKeys
+    from esnode.client import Door
+
+LOCATE_SECONDS = 30.0
+OWNED_PHASES = ("queued", "running", "stopping")
+_OPERATOR_DIR = "esnode.operator_dir"
+_OPERATOR_KEYS = "esnode.operator_keys"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobNode:
+    """A node that has or had a job."""
+
+    name: str
+    """Empty if only the local agent was queried."""
+    door: "Door"
+    record: Mapping[str, Any]
+
+    @property
+    def is_remote(self) -> bool:
+        """Whether requests to this node are forwarded."""
+        return self.door.wrap is not None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LocatedJob:
+    """A job and the nodes that know it."""
+
+    id: str
+    nodes: tuple[JobNode, ...]
+    """Oldest epoch first; the last is the owner."""
+    unreachable: str = ""
+    """The nodes that could not be searched, with the cause."""
+
+    @property
+    def owner(self) -> JobNode:
+        """The node that has the job, or on which the job ended."""
+        return self.nodes[-1]
+
+
+def with_routing(command: Command) -> Command:
+    """Add the options of a command that may be forwarded to another node."""
+    return click.option(
+        "--operator-dir",
+        metavar="DIR",
+        expose_value=False,
+        callback=lambda ctx, _, value: ctx.meta.update({_OPERATOR_DIR: value}),
+        help="Operator key for jobs on other nodes; default ~/.config/esnode/CLUSTER.",
+    )(with_socket(command))
+
+
+def locate_job(
+    ctx: click.Context, socket_path: str | None, text: str, *, with_history: bool = False
+) -> LocatedJob:
+    """Return the job that a name or id refers to; exit unless there is exactly one."""
+    jobs, unreachable = search_jobs(ctx, socket_path, text, with_history=with_history)
+    if not jobs and unreachable:
+        fail(
+            f"no job {text!r} on the nodes that responded. It may be on {unreachable}.",
+            code=EXIT_UNREACHABLE,
+        )
+    if not jobs:
+        fail(
+            f"no job {text!r}. See `esnode job list --all` or `esnode cluster jobs --all`.",
+            code=EXIT_DEGRADED,
+        )
+    only_job(text, [job.id for job in jobs])
+    return jobs[0]
+
+
+def search_jobs(
+    ctx: click.Context, socket_path: str | None, text: str, *, with_history: bool = False
+) -> tuple[list[LocatedJob], str]:
+    """Return the jobs that a name or id refers to, and the nodes that could not be searched.
+
+    An active job of the local node takes precedence, and needs no other node unless `with_history`
+    asks for the nodes that had it before.
+    """
+    from esnode.client import AgentRefused, ask
+
+    door = control_door(ctx, socket_path)
+    records = matching_jobs(fetch_jobs(door)["jobs"], text)
+    local = [
+        LocatedJob(id=record["id"], nodes=(JobNode(name="", door=door, record=record),))
+        for record in records
+    ]
+    if records and all(record["phase"] in OWNED_PHASES for record in records):
+        if len(records) > 1 or not with_history or records[0]["epoch"] == 1:
+            return local, ""
+        text = records[0]["id"]
+    path = f"/v1/control/jobs/locate?job={quote(text, errors='replace')}"
+    try:
+        found = ask(door, path, schema="esnode.job_locations/", timeout_seconds=LOCATE_SECONDS)
+    except AgentRefused as refused:
+        if refused.status == 404 or refused.code == "no-cluster":  # 404: an older agent
+            return local, ""
+        raise
+    unreachable = ", ".join(f"{name} ({why})" for name, why in found["unreachable"].items())
+    histories = _histories(found["jobs"], found["unreachable"])
+
+    def node_of(record: Mapping[str, Any]) -> JobNode:
+        routed = door_to(ctx, door, via=found["node"], to=record["node"])
+        return JobNode(name=record["node_name"], door=routed, record=record)
+
+    return [
+        LocatedJob(
+            id=owner["id"],
+            nodes=tuple(map(node_of, histories[owner["id"]])),
+            unreachable=unreachable,
+        )
+        for owner in matching_jobs([history[-1] for history in histories.values()], text)
+    ], unreachable
+
+
+def door_to(ctx: click.Context, door: "Door", *, via: str, to: str) -> "Door":
+    """Return an endpoint for node `to`, reached through the local agent, which is node `via`."""
+    return door if via == to else replace(door, wrap=partial(_wrap, ctx, door, via, to))
+
+
+def _histories(
+    records: list[dict[str, Any]], unreachable: Mapping[str, str]
+) -> dict[str, list[dict[str, Any]]]:
+    """Group records by job, the owner's last. The source of a migration has the target's epoch."""
+    histories: dict[str, list[dict[str, Any]]] = {}
+    for record in sorted(records, key=lambda record: (record["epoch"], not record["to_node"])):
+        histories.setdefault(record["id"], []).append(record)
+    for history in histories.values():
+        last = history[-1]
+        if last["phase"] == "gone" and last["to_name"] in unreachable:
+            owner = {"node": last["to_node"], "node_name": last["to_name"]}
+            history.append({**last, **owner, "is_unreachable": True})
+    return histories
+
+
+def _wrap(
+    ctx: click.Context,
+    door: "Door",
+    via: str,
+    to: str,
+    path: str,
+    body: Mapping[str, object] | None,
+) -> Mapping[str, object]:
+    import msgspec
+
+    from esnode.migration.forwarding_wire import JobRequest, seal
+
+    if _OPERATOR_KEYS not in ctx.meta:
+        ctx.meta[_OPERATOR_KEYS] = _operator_keys(ctx.meta.get(_OPERATOR_DIR), door)
+    request = JobRequest(
+        via=via,
+        to=to,
+        path=path,
+        body=None if body is None else json.dumps(body),
+        at_unix_seconds=unix_seconds(),
+        nonce=secrets.token_hex(16),
+    )
+    return dict(msgspec.to_builtins(seal(request, ctx.meta[_OPERATOR_KEYS])))
+
+
+def _operator_keys(folder: str | None, door: "Door") -> "OperatorKeys | None":
+    """Load the named operator key, or the caller's key for this cluster if there is one."""
+    from cluster.base.files import IdentityUnusable, authority_folder
+    from cluster.identity.credentials import load_operator
+    from esnode.client import ask
+
+    if folder is not None:
+        return load_operator(Path(folder)).operator_keys
+    status = ask(
+        door, "/v1/cluster", schema="esnode.cluster_status/", timeout_seconds=LOCATE_SECONDS
+    )
+    path = authority_folder(config_home(), status["cluster"]["name"])
+    try:
+        return load_operator(path).operator_keys if path.exists() else None
+    except (IdentityUnusable, OSError) as error:
+        note(f"note: continuing without the operator key: {error}")
+        return None

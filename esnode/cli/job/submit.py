@@ -1,0 +1,268 @@
+"""``esnode job submit`` and ``lint``: from a file, or a command line, to a job.
+
+Their own file because both read specs. The id is made here: an answer that is lost is asked for
+again, and the job is taken in once.
+"""
+
+import json
+import random
+import secrets
+import sys
+import time
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from esnode.cli.job.client import JOB_SCHEMA, PATH, fetch_job
+from esnode.cli.job.trace import OVER, fetch_trace, trace_line
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail, options_again
+from esnode.cli.shared.interrupts import saying_what_goes_on
+from esnode.cli.shared.options import control_door, tells_errors_in_one_line, with_socket
+from esnode.cli.shared.text import one_line, say, table
+from esnode.inputs.errors import BadDocument
+from esnode.inputs.files import read_file
+from esnode.runtime.clock import unix_seconds
+
+if TYPE_CHECKING:
+    from esnode.client import Door
+    from esnode.workloads.spec import JobSpec
+
+TRIES = 3
+WATCH_SECONDS = 0.5
+WATCH_ELSEWHERE_SECONDS = 2.0
+"""Each look asks other nodes, one after another."""
+STANDARD_INPUT = "-"
+
+
+@click.command()
+@click.argument("file", required=False, metavar="[FILE]")
+@click.argument("command", nargs=-1, metavar="[-- COMMAND...]", type=click.UNPROCESSED)
+@click.option("--name", metavar="NAME", help="Job name; default: the file's, or the program's.")
+@click.option("--gpus", type=click.IntRange(0, 16), metavar="N", help="Number of whole GPUs.")
+@click.option("--priority", type=click.IntRange(0, 9), metavar="0..9", help="9 goes first.")
+@click.option(
+    "--preemptible",
+    is_flag=True,
+    help="Allow higher-priority jobs to preempt this job. Without a checkpoint it starts over.",
+)
+@click.option(
+    "--workdir",
+    "--chdir",
+    "workdir",
+    metavar="DIR",
+    help="Run in DIR, with your PATH. Default: the current directory if COMMAND runs a script "
+    "from it, else a private directory.",
+)
+@click.option(
+    "--env",
+    "-e",
+    multiple=True,
+    metavar="NAME[=VALUE]",
+    help="Set an environment variable, or pass on your own. Repeatable.",
+)
+@click.option(
+    "--checkpoint",
+    metavar="DIR",
+    help="The job saves to, and resumes from, this directory below its working directory.",
+)
+@click.option(
+    "--wait",
+    "is_waiting",
+    is_flag=True,
+    help="Wait until the job ends; exit 0 only if it succeeded.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Print the job's document.")
+@with_socket
+@click.pass_context
+@tells_errors_in_one_line
+def submit(
+    ctx: click.Context,
+    /,
+    file: str | None,
+    command: tuple[str, ...],
+    socket_path: str | None,
+    *,
+    is_waiting: bool,
+    as_json: bool,
+    **given: Any,
+) -> None:
+    """Submit the job in FILE (YAML or JSON; - is standard input), or a COMMAND after --.
+
+    \b
+      esnode job submit train.yaml
+      esnode job submit --gpus 2 --name sweep -- python sweep.py --fast
+      esnode job submit --gpus 1 --checkpoint ckpt --env SEED=7 -- python train.py
+    """
+    from esnode.workloads.spec_parser import spec_notes
+
+    words = _after_dashes(file, command)
+    spec = _spec_of_command(words, given) if words else _spec_of_file(file, given)
+    door = control_door(ctx, socket_path)
+    document = _hand_in(door, spec)
+    job_id = str(document["id"])
+    for note in () if as_json else spec_notes(spec):
+        say(f"note: {note}", err=True)
+    if is_waiting:
+        again = f"{job_id}{options_again(ctx)}"
+        with saying_what_goes_on(
+            f"job {job_id} ({document['name']}) goes on: `esnode job logs -f {again}` follows it, "
+            f"`esnode job stop {again}` ends it"
+        ):
+            document = _wait(door, job_id)
+    if as_json:
+        say(json.dumps(document))
+    elif is_waiting:
+        outcome = one_line(f"{document['state']}, {document['reason']}")
+        say(f"{document['name']} ({job_id}): {outcome}")
+    else:
+        say(f"job {job_id} ({document['name']}) is {document['state']}")
+    if is_waiting and document["result"] != "succeeded":
+        sys.exit(EXIT_DEGRADED)
+
+
+@click.command()
+@click.argument("files", nargs=-1, required=True, metavar="FILE...")
+@click.option("--explain", "is_explained", is_flag=True, help="Print every key with its value.")
+def lint(files: tuple[str, ...], *, is_explained: bool) -> None:
+    """Check job files; nothing is handed in.
+
+    \b
+      esnode job lint train.yaml --explain
+
+    Each mistake is one line. Exit codes: 0 all are jobs, 1 a file is none.
+    """
+    from esnode.workloads.spec_parser import SpecRefused, read_spec, spec_notes
+
+    is_bad = False
+    for file in files:
+        try:
+            spec = read_spec(_text_of(file))
+        except SpecRefused as refused:
+            is_bad = True
+            for line in refused.lines:
+                say(f"{file}: {line}", err=True)
+            continue
+        for note in spec_notes(spec):
+            say(f"{file}: note: {note}", err=True)
+        say(f"{file}: is a job")
+        if is_explained:
+            say(_explained(spec))
+    if is_bad:
+        sys.exit(EXIT_DEGRADED)
+
+
+def _explained(spec: "JobSpec") -> str:
+    from esnode.workloads.spec import KEYS
+    from esnode.workloads.spec_parser import plain_value
+
+    rows = []
+    for key in KEYS.values():
+        value = getattr(spec, key.attribute)
+        is_default = not key.is_needed and value == key.default
+        shown = json.dumps(plain_value(key, value)) if value is not None else "none"
+        rows.append((key.path, shown, "default" if is_default else "", key.why))
+    return "\n" + table(("KEY", "VALUE", "", "WHAT IT IS"), rows) + "\n"
+
+
+def _after_dashes(file: str | None, command: tuple[str, ...]) -> tuple[str, ...]:
+    """The command, if one was given: click hands out its first word as the file."""
+    if "--" not in sys.argv:
+        if command:
+            fail(f"{command[0]!r}: one FILE at a time; a command comes after --", code=EXIT_USAGE)
+        return ()
+    return command if file is None else (file, *command)
+
+
+def _spec_of_command(words: tuple[str, ...], given: dict[str, Any]) -> "JobSpec":
+    from esnode.cli.job.options import command_document
+
+    return _built(command_document(words, given), given, "command line")
+
+
+def _spec_of_file(file: str | None, given: dict[str, Any]) -> "JobSpec":
+    from esnode.workloads.spec_parser import SpecRefused, document_of, read_spec
+
+    if file is None:
+        fail("which job? give a FILE, or a command after --", code=EXIT_USAGE)
+    try:
+        document = document_of(read_spec(_text_of(file)))
+    except SpecRefused as refused:
+        fail(*(f"{file}: {line}" for line in refused.lines), code=EXIT_USAGE)
+    return _built(document, given, file)
+
+
+def _built(document: dict[str, Any], given: dict[str, Any], where: str) -> "JobSpec":
+    from esnode.cli.job.options import apply_options
+    from esnode.workloads.spec_parser import SpecRefused, spec_of
+
+    apply_options(document, given)
+    try:
+        return spec_of(document)
+    except SpecRefused as refused:
+        fail(*(f"{where}: {line}" for line in refused.lines), code=EXIT_USAGE)
+
+
+def _text_of(file: str) -> str:
+    from esnode.workloads.spec_parser import TEXT_BYTES_MAX, SpecRefused
+
+    try:
+        return read_file(file, TEXT_BYTES_MAX)
+    except BadDocument as error:
+        if isinstance(error.__cause__, OSError):
+            fail(f"{file}: {error}", code=EXIT_USAGE)
+        raise SpecRefused((str(error),)) from None
+
+
+def _hand_in(door: "Door", spec: "JobSpec") -> dict[str, Any]:
+    from esnode.client import AgentStopped, AgentUnreachable, ask
+    from esnode.workloads.ids import make_job_id
+    from esnode.workloads.spec_parser import document_of
+
+    job_id = make_job_id(unix_seconds(), random.Random(secrets.randbits(128)))
+    order = {"job": job_id, "spec": document_of(spec)}
+    unknown = f"whether job {job_id} was taken in is not known: `esnode job list` will tell"
+    for number in range(1, TRIES + 1):
+        try:
+            with saying_what_goes_on(unknown):
+                return ask(door, PATH, schema=JOB_SCHEMA, order=order)
+        except AgentUnreachable as error:
+            is_stopped = isinstance(error, AgentStopped)
+            if is_stopped and number == 1:
+                raise
+            # One that was cut off in an earlier try may have taken the job in before it stopped.
+            if is_stopped or number == TRIES:
+                raise AgentUnreachable(f"{error}; {unknown}") from None
+    raise AssertionError("a try either answers or raises")
+
+
+def _wait(door: "Door", job_id: str) -> dict[str, Any]:
+    """The job's document once it has ended, on whatever node that was."""
+    from esnode.client import AgentUnreachable
+
+    told = ""
+    while True:
+        pause_seconds = WATCH_SECONDS
+        try:
+            document = fetch_job(door, job_id)
+            if document["phase"] == "gone":
+                pause_seconds = WATCH_ELSEWHERE_SECONDS
+                found = fetch_trace(door, job_id)
+                line = trace_line(found)
+                document |= {
+                    "phase": found["phase"],
+                    "state": found["result"] or "lost",
+                    "result": found["result"],
+                    "reason": found["reason"] or found["trouble"],
+                    "to_node": found["node_name"],
+                }
+            else:
+                line = str(document["state"])
+        except AgentUnreachable:  # it may only restart: the job goes on
+            line = "the agent does not answer"
+        else:
+            if document["phase"] in OVER:
+                return document
+        if line != told:
+            say(f"{line} ...", err=True)
+            told = line
+        time.sleep(pause_seconds)

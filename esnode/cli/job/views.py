@@ -1,0 +1,246 @@
+"""``esnode job list``, ``show`` and ``top``."""
+
+import datetime
+import json
+import shutil
+import sys
+import time
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from esnode.cli.job.client import LIVE_STATES, fetch_job, fetch_jobs
+from esnode.cli.job.routing import locate_job, with_routing
+from esnode.cli.job.trace import fetch_trace, there
+from esnode.cli.shared.cluster_text import cut
+from esnode.cli.shared.interrupts import until_interrupted
+from esnode.cli.shared.options import control_door, note, tells_errors_in_one_line, with_socket
+from esnode.cli.shared.text import UNKNOWN, duration, number, one_line, say, say_afresh, size, table
+from esnode.runtime.clock import unix_seconds
+
+if TYPE_CHECKING:
+    from esnode.client import Door
+
+HEADER = ("JOB", "NAME", "STATE", "USER", "PRIO", "GPUS", "AGE", "WHY")
+RIGHT = (4, 5)
+"""Those of its columns that hold figures."""
+SHORT = 8
+TOP_SECONDS = 2.0
+
+
+@click.command(name="list")
+@click.option("--all", "-a", "is_all", is_flag=True, help="Also those that have ended.")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@with_socket
+@click.pass_context
+@tells_errors_in_one_line
+def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_json: bool) -> None:
+    """List the jobs of this node: those that wait or run, with --all also those that are over.
+
+    `esnode cluster jobs` lists those of all nodes.
+
+    \b
+      esnode job list --all
+    """
+    document = fetch_jobs(control_door(ctx, socket_path))
+    if as_json:
+        say(json.dumps(document))
+        return
+    if document["trouble"]:
+        say(f"esnode: no job is started: {document['trouble']}", err=True)
+    jobs = [one for one in document["jobs"] if is_all or _is_open(one)]
+    if not jobs:
+        others = len(document["jobs"])
+        hint = f"; {others} have ended, or are elsewhere (--all)" if others else ""
+        say(f"no jobs{hint}")
+        return
+    width = None if not sys.stdout.isatty() else shutil.get_terminal_size().columns
+    text = table(HEADER, [job_row(one, _why(one)) for one in jobs], right=RIGHT)
+    for line in text.split("\n"):
+        say(line if width is None else cut(line, width))
+    left = [one for one in document["jobs"] if one["phase"] == "gone"]
+    if left and not is_all and width is not None:
+        are = "1 more has" if len(left) == 1 else f"{len(left)} more have"
+        note(f"{are} gone to other nodes: `esnode cluster jobs`")
+
+
+@click.command()
+@click.argument("job")
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@with_routing
+@click.pass_context
+@tells_errors_in_one_line
+def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool) -> None:
+    """Show the state, resource use and spec of JOB, on any node.
+
+    \b
+      esnode job show ticker
+    """
+    found = locate_job(ctx, socket_path, job, with_history=True)
+    door = found.owner.door
+    document = {**fetch_job(door, found.id), "node_name": found.owner.name or None}
+    # Each node records the losses of its own attempts.
+    records = [*(node.record for node in found.nodes), document]
+    latest = max(records, key=lambda record: record.get("progress_lost_at") or "")
+    document |= {key: latest.get(key) for key in ("progress_lost", "progress_lost_at")}
+    if as_json:
+        say(json.dumps(document))
+        return
+    for name, value in _facts(document):
+        say(f"{name:<12}{one_line(value)}")
+    if document["phase"] == "gone" and document["to_node"]:
+        command = f"esnode job show {document['id']}"
+        note(f"it {there(fetch_trace(door, document['id']), command)}")
+
+
+@click.command()
+@click.option("--once", is_flag=True, help="Print it once.")
+@with_socket
+@click.pass_context
+@tells_errors_in_one_line
+def top(ctx: click.Context, socket_path: str | None, *, once: bool) -> None:
+    """Watch the jobs that run: processor time, memory, watts, energy, tokens. Ctrl-C ends it.
+
+    \b
+      esnode job top
+    """
+    door = control_door(ctx, socket_path)
+    with until_interrupted():
+        _top(door, is_live=sys.stdout.isatty() and not once)
+
+
+def _top(door: "Door", *, is_live: bool) -> None:
+    before: dict[str, tuple[float, float]] = {}
+    while True:
+        now = unix_seconds()
+        document = fetch_jobs(door)
+        jobs = [one for one in document["jobs"] if one["state"] in LIVE_STATES]
+        rows = [_top_row(one, before.get(one["id"]), now) for one in jobs]
+        before = {
+            one["id"]: (one["cpu_seconds"], now) for one in jobs if one["cpu_seconds"] is not None
+        }
+        header = (
+            "JOB", "NAME", "STATE", "GPUS", "CPU", "MEMORY", "WATTS", "ENERGY", "TOKENS", "TOK/J",
+        )  # fmt: skip
+        text = table(header, rows, right=(3, 4, 5, 6, 7, 8, 9)) if rows else "no job runs"
+        text += _others_text(document.get("others", ()))
+        if not is_live:
+            say(text)
+            return
+        say_afresh(text)
+        time.sleep(TOP_SECONDS)
+
+
+def _is_open(job: dict[str, Any]) -> bool:
+    return job["phase"] in ("queued", "running", "stopping", "handed")
+
+
+def _why(job: dict[str, Any]) -> str:
+    return str(job["trouble"] or (job["waits"][0] if job["waits"] else "") or job["reason"])
+
+
+def job_row(job: dict[str, Any], why: str) -> tuple[str, ...]:
+    """One line of a table of jobs."""
+    gpus = job["gpu_count"]
+    return (
+        job["id"][-SHORT:],
+        job["name"] or UNKNOWN,
+        job["state"],
+        job["user"],
+        UNKNOWN if job["priority"] is None else str(job["priority"]),
+        UNKNOWN if gpus is None else str(gpus),
+        _age(job["started_at"] if job["state"] in LIVE_STATES else job["submitted_at"]),
+        why,
+    )
+
+
+def _top_row(
+    job: dict[str, Any], before: tuple[float, float] | None, now: float
+) -> tuple[str, ...]:
+    cpu = UNKNOWN
+    if before is None and job["started_at"] is not None:  # the first look: all of its time
+        before = (0.0, datetime.datetime.fromisoformat(job["started_at"]).timestamp())
+    if before is not None and job["cpu_seconds"] is not None and now > before[1]:
+        cpu = number((job["cpu_seconds"] - before[0]) / (now - before[1]) * 100, " %")
+    return (
+        job["id"][-SHORT:],
+        job["name"],
+        job["state"],
+        str(len(job["gpus"])),
+        cpu,
+        size(job["memory_bytes"]),
+        number(job["power_watts"], " W"),
+        _kilojoules(job["energy_joules"]),
+        number(job["tokens"]),
+        number(job["tokens_per_joule"], "", 2),
+    )
+
+
+def _others_text(others: Sequence[dict[str, Any]]) -> str:
+    """What is on the GPUs and no job of esnode; nothing where there is nothing."""
+    rows = [
+        (
+            one["line"],
+            str(len(one["gpus"])),
+            str(len(one["pids"])),
+            size(one["memory_bytes"]),
+            number(one["power_watts"], " W"),
+            _kilojoules(one["energy_joules"]),
+            number(one["tokens"]),
+            number(one["tokens_per_joule"], "", 2),
+        )
+        for one in others
+    ]
+    header = ("WORK OF OTHERS", "GPUS", "PIDS", "MEMORY", "WATTS", "ENERGY", "TOKENS", "TOK/J")
+    return "\n\n" + table(header, rows, right=(1, 2, 3, 4, 5, 6, 7)) if rows else ""
+
+
+def _kilojoules(joules: float | None) -> str:
+    return UNKNOWN if joules is None else number(joules / 1000, " kJ", 1)
+
+
+def _age(text: str | None) -> str:
+    if text is None:
+        return UNKNOWN
+    at = datetime.datetime.fromisoformat(text).timestamp()
+    return duration(max(0.0, unix_seconds() - at))
+
+
+def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:
+    facts: list[tuple[str, str]] = [
+        ("job", job["id"]),
+        ("name", job["name"]),
+        ("state", job["state"] + (f" ({job['reason']})" if job["reason"] else "")),
+        ("node", job.get("node_name") or "this node"),
+        ("attempt", f"{job['attempt']} (epoch {job['epoch']})"),
+        ("user", job["user"]),
+        ("priority", UNKNOWN if job["priority"] is None else str(job["priority"])),
+        ("submitted", job["submitted_at"] or UNKNOWN),
+        ("started", job["started_at"] or UNKNOWN),
+        ("ended", job["ended_at"] or UNKNOWN),
+        ("GPUs", ", ".join(job["gpus"]) or f"{job['gpu_count']} wanted"),
+        ("main pid", UNKNOWN if job["main_pid"] is None else str(job["main_pid"])),
+        ("CPU", number(job["cpu_seconds"], " s", 1)),
+        ("memory", size(job["memory_bytes"])),
+        ("power", number(job["power_watts"], " W")),
+        ("energy", number(job["energy_joules"], " J")),
+        ("tokens", number(job["tokens"])),
+        ("restarts", UNKNOWN if job["restarts"] is None else str(job["restarts"])),
+        ("output", size(job["output_bytes"])),
+    ]
+    if job.get("progress_lost"):
+        facts.append(("checkpoint", f"{job['progress_lost']} ({job['progress_lost_at']})"))
+    if job.get("models"):
+        facts.append(("serves", f"{', '.join(job['models'])} ({job['engine']})"))
+    if job.get("replaces"):
+        facts.append(("copy of", f"{job['replaces']}, in whose place it is to serve elsewhere"))
+    if job["exit_code"] is not None or job["exit_signal"] is not None:
+        is_signal = job["exit_signal"] is not None
+        end = f"signal {job['exit_signal']}" if is_signal else f"code {job['exit_code']}"
+        facts.append(("exit", end))
+    facts += [("waits", line) for line in job["waits"]]
+    if job["trouble"]:
+        facts.append(("trouble", job["trouble"]))
+    facts.append(("spec", json.dumps(job["spec"])))
+    return facts

@@ -1,0 +1,161 @@
+"""`esnode power budget set`: create or change the power budget of a rack."""
+
+from typing import Any
+
+import click
+
+from esnode.cli.cluster.admission import Speaker, speaker, tell, with_orders
+from esnode.cli.power.client import (
+    Look,
+    follow,
+    look_around,
+    look_until,
+    sign,
+    tells_refusals,
+    watts_option,
+    with_wait,
+)
+from esnode.cli.shared.context import EXIT_DEGRADED, fail
+from esnode.cli.shared.options import ask_first, note, tells_errors_in_one_line, with_yes
+from esnode.cli.shared.text import say
+
+
+@click.group()
+def budget() -> None:
+    """Create or change the power budget of a rack.
+
+    \b
+    esnode power budget set r01 48kW
+    """
+
+
+@budget.command("set")
+@click.argument("rack")
+@click.argument("watts")
+@click.option("--dry-run", is_flag=True, help="Show what would happen, and sign nothing.")
+@with_orders
+@with_yes
+@with_wait
+@click.pass_context
+@tells_errors_in_one_line
+@tells_refusals
+def set_(
+    ctx: click.Context,
+    /,
+    rack: str,
+    watts: str,
+    dry_run: bool,
+    is_sure: bool,
+    as_json: bool,
+    wait: str,
+    **keys: str | None,
+) -> None:
+    """Set what RACK may draw: WATTS as 52000 or 52kW.
+
+    Previews the cap of each node and asks for confirmation. If the rack has no budget yet, creates
+    one with a slot for each node. A budget below the floors is refused. If the operator log has
+    forked, the lowest budget of its branches applies until this command is run.
+
+    RACK is a rack, or the full name of another power domain, e.g. feed-a:r01.
+
+    \b
+    esnode power budget set r01 48kW
+    esnode power budget set r01 48kW --dry-run
+    """
+    from esnode.cli.power.previews import preview_budget
+    from esnode.power.admin.budgets import find_charter, plan_budget
+    from esnode.power.admin.inventory import currency_of
+
+    wanted = watts_option("WATTS", watts)
+    speaks = speaker(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    look = look_around(speaks)
+    name = rack.removeprefix("rack:")
+    if name in look.racks and f"rack:{name}" not in look.charters:
+        _create(
+            speaks, look, name, wanted, dry_run=dry_run, is_sure=is_sure, as_json=as_json, wait=wait
+        )
+        return
+    charter = find_charter(rack, look.charters, look.racks)
+    plan = plan_budget(
+        charter,
+        wanted,
+        known=currency_of(look.currencies, charter.currency),
+        machines=look.machines,
+        settles=look.other_ends,
+    )
+    say(preview_budget(plan, look.names), err=as_json or not dry_run)
+    if dry_run:
+        return
+    parks = f", which parks {len(plan.parked)} nodes" if plan.parked else ""
+    question = f"Set the budget of {charter.currency} to {plan.new_watts:,} W{parks}?"
+    ask_first(question, is_sure=is_sure)
+    tell(sign(speaks, look, plan.decree), as_json=as_json)
+    if currency_of(look.currencies, charter.currency) is None:
+        note("note: the agent here is no member; how it goes is seen at one of the rack's")
+        return
+    currency, version = charter.currency, charter.version.sequence
+    if not follow(speaks.door, wait, lambda power: obedience(power, currency, version)):
+        note("note: not every node keeps the new budget yet; `esnode power status` shows which")
+
+
+def _create(
+    speaks: Speaker,
+    look: Look,
+    rack: str,
+    watts: int,
+    *,
+    dry_run: bool,
+    is_sure: bool,
+    as_json: bool,
+    wait: str,
+) -> None:
+    """Create the first budget of a rack from the figures that its nodes report."""
+    from cluster.base.structs import replace
+    from esnode.cli.power.genesis import enforcement
+    from esnode.cli.power.previews import preview_genesis
+    from esnode.power.admin.genesis import plan_genesis
+    from esnode.power.admin.proposal import propose, read_own
+
+    look = look_until(
+        speaks,
+        look,
+        lambda now: all(
+            one.lowest_watts for one in now.machines if one.rack == rack and one.is_heard
+        ),
+    )
+    proposal = propose(rack, look.machines, read_own(look.power), budget_watts=watts)
+    guessed = [one for one in proposal.slots if one.machine.lowest_watts is None]
+    if unknown := [one.machine.name for one in guessed if one.machine.gpu_limit_watts is None]:
+        fail(
+            f"cannot propose a floor for {', '.join(unknown)}: no GPU power limits reported. Check "
+            f"`esnode cluster status`, or edit the output of `esnode power genesis --propose "
+            f"--rack {rack} --budget {watts}` and pass it to `esnode power genesis --file`",
+            code=EXIT_DEGRADED,
+        )
+    plan = plan_genesis(proposal.wish, look.machines, look.charters)
+    notes = [f"the floor of {one.machine.name} is an estimate: {one.reason}" for one in guessed]
+    say(preview_genesis(replace(plan, notes=(*plan.notes, *notes))), err=as_json or not dry_run)
+    note(f"note: add switches and other loads with `esnode power slot add {rack} NAME --static W`")
+    if dry_run:
+        return
+    ask_first(f"Create a budget of {watts:,} W for rack {rack}?", is_sure=is_sure)
+    tell(sign(speaks, look, plan.founded), as_json=as_json)
+    currency, is_local = plan.founded.currency, look.power["rack"] == rack
+    if not (is_local and follow(speaks.door, wait, lambda power: enforcement(power, currency))):
+        note(f"note: enforcement is not confirmed yet; see `esnode power status --rack {rack}`")
+
+
+def obedience(power: dict[str, Any], currency: str, before: int) -> tuple[bool, str]:
+    """Whether all nodes keep a budget that is newer than the one before."""
+    for one in power["currencies"]:
+        if one["currency"] != currency:
+            continue
+        newest = one["version"]
+        if not isinstance(newest, int) or newest <= before:
+            return False, "the agent takes the budget over"
+        slots = [slot for slot in one["slots"] if isinstance(slot["version"], int)]
+        behind = [slot for slot in slots if slot["is_behind"] or slot["version"] < newest]
+        line = f"{len(slots) - len(behind)} of {len(slots)} nodes keep the new budget"
+        names = ", ".join(str(slot["node"] or slot["slot"]) for slot in behind[:4])
+        return not behind, f"{line}; not yet {names}" if behind else line
+    return False, "the agent knows no such budget yet"

@@ -1,0 +1,78 @@
+"""Runs a change to a rack's slots or margin: prepare, wait for every node, commit."""
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from esnode.cli.cluster.admission import Speaker
+from esnode.cli.cluster.status import seconds_of
+from esnode.cli.power.client import Command, Look, follow, look_around, sign
+from esnode.cli.shared.context import EXIT_DEGRADED, fail
+from esnode.cli.shared.options import note
+
+if TYPE_CHECKING:
+    from cluster.rack.ledger.commands import ChangePrepared
+
+TIMEOUT = "60s"
+
+
+def with_change_options(command: Command) -> Command:
+    """Add --dry-run and --timeout."""
+    timeout = click.option(
+        "--timeout",
+        default=TIMEOUT,
+        show_default=True,
+        metavar="TIME",
+        help="How long to wait for every node to lower its cap.",
+    )
+    dry_run = click.option("--dry-run", is_flag=True, help="Preview only; change nothing.")
+    return dry_run(timeout(command))
+
+
+def apply_change(speaks: Speaker, look: Look, change: "ChangePrepared", timeout: str) -> list[str]:
+    """Apply a validated change, or resume it if it is pending. Returns the commit's log lines."""
+    from cluster.rack.ledger.commands import ChangeFinished
+    from esnode.power.admin.layout_changes import check_room, rack_argument
+
+    seconds_of("--timeout", timeout)  # a bad value must fail before anything is signed
+    currency = change.currency
+    if change not in look.charters[currency].layout.pending.values():
+        for line in sign(speaks, look, change):
+            note(line)
+        look = look_around(speaks)
+    change_id = _pending_id(look, change)
+    follow(speaks.door, timeout, lambda power: _progress(power, change_id))
+    look = look_around(speaks)
+    change_id, charter = _pending_id(look, change), look.charters[currency]
+    is_acknowledged, line = _progress(look.power, change_id)
+    if not is_acknowledged:
+        fail(
+            f"timed out after {timeout} {line}. The change is pending and caps stay lowered. Run "
+            f"this command again to finish it, or `esnode power cancel {rack_argument(charter)}`",
+            code=EXIT_DEGRADED,
+        )
+    check_room(charter, change)
+    commit = ChangeFinished(currency=currency, change_id=change_id, is_committed=True)
+    return sign(speaks, look, commit)
+
+
+def _pending_id(look: Look, change: "ChangePrepared") -> str:
+    pending = look.charters[change.currency].layout.pending
+    change_id = next((key for key, one in pending.items() if one == change), None)
+    if change_id is None:
+        fail(
+            "another operator committed or cancelled the change; check `esnode power status`",
+            code=EXIT_DEGRADED,
+        )
+    return change_id
+
+
+def _progress(power: dict[str, Any], change_id: str) -> tuple[bool, str]:
+    for currency in power["currencies"]:
+        for change in currency.get("pending_changes", ()):
+            if change["id"] != change_id:
+                continue
+            if change["waiting_for"]:
+                return False, f"waiting for {', '.join(change['waiting_for'])} to acknowledge"
+            return True, "all nodes acknowledged the change"
+    return False, "waiting for the local agent to load the change"

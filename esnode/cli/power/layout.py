@@ -1,0 +1,235 @@
+"""`esnode power slot`, `margin` and `cancel`: change the layout of a live rack."""
+
+import functools
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from esnode.cli.cluster.admission import speaker, tell, with_orders
+from esnode.cli.power.changes import apply_change, with_change_options
+from esnode.cli.power.client import Look, look_around, sign, tells_refusals, watts_option
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.shared.options import ask_first, tells_errors_in_one_line, with_yes
+from esnode.cli.shared.text import say
+
+if TYPE_CHECKING:
+    from cluster.rack.ledger.commands import ChangePrepared
+    from cluster.rack.ledger.domain_config import Charter
+
+
+def _change_command(build: "Callable[..., ChangePrepared]") -> Callable[..., None]:
+    """Turn a function that builds a change into a command that previews and applies it."""
+
+    @with_change_options
+    @with_orders
+    @with_yes
+    @click.pass_context
+    @tells_errors_in_one_line
+    @tells_refusals
+    @functools.wraps(build)
+    def run(
+        ctx: click.Context,
+        /,
+        rack: str,
+        dry_run: bool,
+        timeout: str,
+        is_sure: bool,
+        as_json: bool,
+        operator_dir: str | None,
+        cluster_name: str | None,
+        socket_path: str | None,
+        **arguments: Any,
+    ) -> None:
+        from esnode.cli.power.previews import preview_change
+        from esnode.power.admin.budgets import find_charter
+        from esnode.power.admin.layout_changes import plan_change
+
+        speaks = speaker(ctx, operator_dir, cluster_name, socket_path)
+        look = look_around(speaks)
+        charter = find_charter(rack, look.charters, look.racks)
+        change = build(look, charter, **arguments)
+        known = look.known_of(charter.currency)
+        plan = plan_change(charter, change, known=known, machines=look.machines)
+        say(preview_change(plan, look.names), err=as_json or not dry_run)
+        if not dry_run:
+            ask_first(f"Apply this change to {charter.currency}?", is_sure=is_sure)
+            tell(apply_change(speaks, look, change, timeout), as_json=as_json)
+
+    return run
+
+
+_floor = click.option("--floor", metavar="WATTS", help="The lowest cap of the node in the slot.")
+_static = click.option("--static", metavar="WATTS", help="The maximum draw of an uncapped load.")
+
+
+@click.group()
+def slot() -> None:
+    """Add, change or remove slots and static loads on a live rack.
+
+    \b
+    esnode power slot add r01 u04 --floor 1.3kW
+    esnode power slot add r01 switch --static 400W
+    esnode power slot set r01 u04 --floor 1.5kW
+    esnode power slot remove r01 switch
+    """
+
+
+@slot.command()
+@click.argument("rack")
+@click.argument("name", metavar="SLOT")
+@_floor
+@_static
+@click.option("--node", metavar="NODE", help="With --static: the uncapped node in the slot.")
+@_change_command
+def add(
+    look: Look,
+    charter: "Charter",
+    name: str,
+    floor: str | None,
+    static: str | None,
+    node: str | None,
+) -> "ChangePrepared":
+    """Reserve power for a new node or a static load.
+
+    The other nodes lower their caps first. Power the new equipment on after the command succeeds.
+
+    \b
+    esnode power slot add r01 u04 --floor 1.3kW
+    esnode power slot add r01 switch --static 400W
+    """
+    from cluster.rack.ledger.commands import ChangePrepared, Slot
+    from esnode.power.admin.errors import check_none
+    from esnode.power.admin.layout_changes import slot_name
+    from esnode.power.admin.node_lookup import check_rack, find_machine
+
+    name, watts, node_id = slot_name(charter, name), _watts(floor, static), None
+    if charter.layout.slot(name) is not None:
+        fail(f"slot {name} exists; change it with `esnode power slot set`", code=EXIT_DEGRADED)
+    if node is not None:
+        if static is None:
+            fail("--node needs --static; add a capped node with `power join`", code=EXIT_USAGE)
+        machine = find_machine(look.machines, node)
+        check_none(check_rack(machine, charter.currency, look.racks))
+        node_id = machine.node_id
+        if charter.has_slot(node_id):
+            fail(f"{machine.name} already has a slot in {charter.currency}", code=EXIT_DEGRADED)
+    new = Slot(name=name, floor_watts=watts, node_id=node_id, is_static=static is not None)
+    return ChangePrepared(currency=charter.currency, slots=(new,))
+
+
+@slot.command("set")
+@click.argument("rack")
+@click.argument("name", metavar="SLOT")
+@_floor
+@_static
+@_change_command
+def set_slot(
+    look: Look, charter: "Charter", name: str, floor: str | None, static: str | None
+) -> "ChangePrepared":
+    """Change the floor of a slot or the watts of a static load.
+
+    \b
+    esnode power slot set r01 u04 --floor 1.5kW
+    esnode power slot set r01 switch --static 550W
+    """
+    from cluster.rack.ledger.commands import ChangePrepared, Slot
+    from esnode.power.admin.layout_changes import find_slot, floor_for
+
+    found, watts = find_slot(charter, name), _watts(floor, static)
+    if found.is_static != (static is not None):
+        kind = "a static load; use --static" if found.is_static else "a node slot; use --floor"
+        fail(f"slot {found.name} is {kind}", code=EXIT_USAGE)
+    machine = next((one for one in look.machines if one.node_id == found.node_id), None)
+    if machine is not None and machine.node_id in charter.holders:
+        watts = floor_for(machine, watts)
+    changed = Slot(name=found.name, floor_watts=watts, is_static=found.is_static)
+    return ChangePrepared(currency=charter.currency, slots=(changed,))
+
+
+@slot.command()
+@click.argument("rack")
+@click.argument("name", metavar="SLOT")
+@_change_command
+def remove(look: Look, charter: "Charter", name: str) -> "ChangePrepared":
+    """Remove an empty slot or a static load, and release its watts.
+
+    Unplug a static load first. Retire a node with `esnode power retire` first.
+
+    \b
+    esnode power slot remove r01 u04
+    """
+    from cluster.rack.ledger.commands import ChangePrepared
+    from esnode.power.admin.layout_changes import check_removable, find_slot
+
+    found = find_slot(charter, name)
+    check_removable(charter, found, look.machines)
+    return ChangePrepared(currency=charter.currency, removed=(found.name,))
+
+
+@click.group()
+def margin() -> None:
+    """Change the safety margin of a rack's budget.
+
+    \b
+    esnode power margin set r01 5%
+    """
+
+
+@margin.command("set")
+@click.argument("rack")
+@click.argument("value", metavar="MARGIN")
+@_change_command
+def set_margin(look: Look, charter: "Charter", value: str) -> "ChangePrepared":
+    """Set the part of the budget that is never allocated: 5% or 0.05.
+
+    The margin covers meter error and short peaks. It is at most 50%.
+
+    \b
+    esnode power margin set r01 5%
+    """
+    from cluster.rack.ledger.commands import MILLION, ChangePrepared
+    from esnode.power.admin.quantities import BadQuantity, read_part
+
+    try:
+        return ChangePrepared(currency=charter.currency, margin_ppm=int(read_part(value) * MILLION))
+    except BadQuantity as bad:
+        fail(f"MARGIN {bad}", code=EXIT_USAGE)
+
+
+@click.command()
+@click.argument("rack")
+@with_orders
+@with_yes
+@click.pass_context
+@tells_errors_in_one_line
+@tells_refusals
+def cancel(
+    ctx: click.Context, /, rack: str, is_sure: bool, as_json: bool, **keys: str | None
+) -> None:
+    """Cancel a pending slot or margin change and restore the caps.
+
+    A change stays pending when its command times out or is interrupted.
+
+    \b
+    esnode power cancel r01
+    """
+    from cluster.rack.ledger.commands import ChangeFinished
+    from cluster.rack.ledger.layout import change_text
+    from esnode.power.admin.budgets import find_charter
+
+    speaks = speaker(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    look = look_around(speaks)
+    charter = find_charter(rack, look.charters, look.racks)
+    if not charter.layout.pending:
+        fail(f"{charter.currency} has no pending change", code=EXIT_DEGRADED)
+    change_id, change = list(charter.layout.pending.items())[-1]
+    ask_first(f"Cancel the pending change ({change_text(change)})?", is_sure=is_sure)
+    record = ChangeFinished(currency=charter.currency, change_id=change_id, is_committed=False)
+    tell(sign(speaks, look, record), as_json=as_json)
+
+
+def _watts(floor: str | None, static: str | None) -> int:
+    if (floor is None) == (static is None):
+        fail("pass either --floor WATTS (a node) or --static WATTS (other loads)", code=EXIT_USAGE)
+    return watts_option("--floor" if static is None else "--static", floor or static or "")

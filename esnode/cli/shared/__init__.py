@@ -1,0 +1,1 @@
+"""Options, look-ups and formatting that several commands use."""

@@ -1,0 +1,99 @@
+"""`esnode completion`: the script that teaches a shell our commands; and which names Tab offers.
+
+Its own file because commands name their arguments alike: whatever is called `job` or `node` is
+completed by what the agent knows, and what stands for a NODE, a FILE or a DIR as that. No command
+has to say so.
+"""
+
+import contextlib
+import io
+from typing import Any
+
+import click
+from click.shell_completion import CompletionItem
+
+from esnode.cli.shared.text import pass_on
+
+VARIABLE = "_ESNODE_COMPLETE"
+"""Set by the script, when a shell asks what may come."""
+ANSWER_SECONDS = 0.5
+"""Nobody waits longer for Tab."""
+
+
+@click.command()
+@click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
+def completion(shell: str) -> None:
+    """Print the shell completion script.
+
+    \b
+    bash   eval "$(esnode completion bash)"        in ~/.bashrc
+    zsh    eval "$(esnode completion zsh)"         in ~/.zshrc
+    fish   esnode completion fish > ~/.config/fish/completions/esnode.fish
+    """
+    from click.shell_completion import get_completion_class
+
+    from esnode.cli import cli
+
+    kind = get_completion_class(shell)
+    assert kind is not None
+    pass_on(kind(cli, {}, "esnode", VARIABLE).source() + "\n")
+
+
+class Names(click.types.StringParamType):
+    """A text for which the names of all jobs, or of all nodes, are offered."""
+
+    def __init__(self, what: str) -> None:
+        self._what = what
+
+    def shell_complete(
+        self, ctx: click.Context, param: click.Parameter, incomplete: str
+    ) -> list[CompletionItem]:
+        """The names that begin so; none where no agent answers at once, and never a word on it."""
+        from esnode.client import AgentRefused, AgentUnreachable
+
+        try:
+            with contextlib.redirect_stderr(io.StringIO()):
+                known = {str(one["name"]) for one in _ask(ctx, self._what)}
+        except (SystemExit, AgentRefused, AgentUnreachable, KeyError, TypeError):
+            return []
+        return [
+            CompletionItem(name)
+            for name in sorted(known)
+            if name.startswith(incomplete) and name.isprintable()
+        ]
+
+
+TYPES = {"job": Names("jobs"), "jobs": Names("jobs"), "node": Names("nodes")}
+"""By the names of arguments."""
+STANDING_FOR = {"NODE": Names("nodes"), "FILE": click.Path(), "DIR": click.Path(file_okay=False)}
+"""By what the help shows in the place of a value."""
+
+
+def offer_names(command: click.Command) -> None:
+    """Teach a command what Tab offers for its values."""
+    for param in command.params:
+        if isinstance(param, click.Argument) and param.name in TYPES:
+            param.type = TYPES[param.name]
+        elif param.type is click.STRING:
+            param.type = STANDING_FOR.get((param.metavar or "").strip("[.]"), param.type)
+
+
+def _ask(ctx: click.Context, what: str) -> list[dict[str, Any]]:
+    from esnode.cli.shared.context import remember_options
+    from esnode.cli.shared.options import control_door, reading_door
+    from esnode.client import ask
+
+    root = ctx.find_root()
+    remember_options(root, root.params)  # no command has run that would have
+    if what == "jobs":
+        document = ask(
+            control_door(ctx), "/v1/jobs", schema="esnode.jobs/", timeout_seconds=ANSWER_SECONDS
+        )
+    else:
+        document = ask(
+            reading_door(ctx),
+            "/v1/cluster",
+            schema="esnode.cluster_status/",
+            timeout_seconds=ANSWER_SECONDS,
+        )
+    return list(document[what])

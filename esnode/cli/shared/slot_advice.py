@@ -1,0 +1,50 @@
+"""What a node that has just come into a rack with a power budget still needs: one line.
+
+Its own file because the cluster lets a node in by an invite, and the budget by an operator's word:
+who joins a machine learns of the second only when nothing starts there. It must not know how either
+is said.
+"""
+
+from collections.abc import Mapping
+from itertools import count
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from esnode.client import Door
+
+PATH = "/v1/power"
+
+
+SCHEMA = "esnode.power/"
+
+
+FREE = ("empty", "off")
+"""States of slots into which a node may come."""
+
+
+def ask_for_place(door: "Door", node: Mapping[str, Any]) -> str:
+    """As `place_line`; empty where the agent does not tell: the node has joined either way."""
+    from esnode.client import AgentRefused, AgentUnreachable, ask
+
+    try:
+        return place_line(ask(door, PATH, schema=SCHEMA), node)
+    except (AgentRefused, AgentUnreachable, KeyError, TypeError):
+        return ""
+
+
+def place_line(power: Mapping[str, Any], node: Mapping[str, Any]) -> str:
+    """What keeps a node at its lowest cap, and the order that ends it; empty where nothing does."""
+    name = node["name"]
+    for one in power["currencies"]:
+        if one["currency"] != f"rack:{node['rack']}":
+            continue
+        if any(slot["node_id"] == node["id"] for slot in one["slots"]):
+            return ""
+        free = [str(slot["slot"]) for slot in one["slots"] if slot["state"] in FREE]
+        taken = {slot["slot"] for slot in one["slots"]}
+        unused = (f"u{number:02}" for number in count(1) if f"u{number:02}" not in taken)
+        return (
+            f"rack {node['rack']} has a power budget, and {name} runs no jobs until it is added: "
+            f"`esnode power join {name} --slot {free[0] if free else next(unused)}`"
+        )
+    return ""

@@ -1,0 +1,89 @@
+"""How the commands of ``esnode simulated`` reach a machine, choose GPUs of it and change it.
+
+Its own file because each group of commands needs it. It knows no command.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TypeVar
+
+import click
+
+from esnode.cli.shared.text import say
+from esnode.drivers.simulated.machine import ChangeRefused, Event, Gpu, Machine
+from esnode.drivers.simulated.store import Plan, Store, StoreFailed
+
+ALL = "all"
+
+Command = TypeVar("Command", bound=Callable[..., object])
+
+
+def path_option(command: Command) -> Command:
+    """The option that names the machine's file."""
+    return click.option(
+        "--path",
+        type=click.Path(dir_okay=False, path_type=Path),
+        metavar="FILE",
+        help="The simulated machine's file.  [default: as configured]",
+    )(command)
+
+
+def open_store(context: click.Context, path: Path | None) -> Store:
+    """The machine that the option or the configuration names."""
+    if path is None:
+        from esnode.cli.shared.context import simulated_hardware_path
+
+        path = simulated_hardware_path(context)
+    return Store(path)
+
+
+@contextmanager
+def told_in_one_line() -> Iterator[None]:
+    """Turn what the machine or its files refuse into one line for the operator."""
+    try:
+        yield
+    except (StoreFailed, ChangeRefused) as error:
+        raise click.ClickException(str(error)) from None
+
+
+def change(store: Store, plan: Plan, cause: str) -> Machine:
+    """Change the machine, and say what had to be mended on the way."""
+    with told_in_one_line():
+        machine = store.change(plan, cause=f"esnode simulated {cause}")
+    for repair in store.repairs:
+        say(f"note: {repair}", err=True)
+    return machine
+
+
+def choose_gpus(machine: Machine, wanted: str) -> tuple[Gpu, ...]:
+    """The GPUs that ``all``, an index or the beginning of a UUID means.
+
+    Raises:
+        click.BadParameter: none, or several.
+    """
+    if wanted == ALL:
+        return machine.gpus
+    if wanted.isdecimal() and len(wanted) < len("00000000"):
+        found = tuple(gpu for gpu in machine.gpus if gpu.index == int(wanted))
+    else:
+        digits = wanted.lower().removeprefix("gpu-")
+        found = tuple(
+            gpu for gpu in machine.gpus if digits and gpu.uuid[len("GPU-") :].startswith(digits)
+        )
+    if len(found) == 1:
+        return found
+    problem = "names several GPUs" if found else "is no GPU of this machine"
+    raise click.BadParameter(
+        f"{wanted!r} {problem}: give {ALL}, an index from 0 to {len(machine.gpus) - 1}, or the"
+        " beginning of a UUID"
+    )
+
+
+def for_each_gpu(wanted: str, event_for: Callable[[Gpu], Event]) -> Plan:
+    """One event for each chosen GPU."""
+
+    def plan(machine: Machine) -> Sequence[Event]:
+        return [event_for(gpu) for gpu in choose_gpus(machine, wanted)]
+
+    return plan

@@ -1,0 +1,36 @@
+"""All that this node does by itself, as one thing to run: cooling, sharing, and what it is able to.
+
+Its own file so that whoever composes an agent need not know the features one by one. It must not
+know what any of them decides.
+"""
+
+import trio
+
+from esnode.control.capabilities import Abilities
+from esnode.control.cooling.controller import Cooling
+from esnode.control.executor import Acting
+from esnode.control.priority_throttling import Sharing
+
+
+class OwnActs:
+    """What one node does by itself."""
+
+    def __init__(
+        self, acting: Acting, cooling: Cooling, sharing: Sharing, abilities: Abilities
+    ) -> None:
+        self._acting, self._cooling, self._sharing = acting, cooling, sharing
+        self._abilities = abilities
+        acting.more |= {
+            "held_limits": cooling.describe,
+            "abilities": abilities.describe,
+            "gpu_indices": cooling.gpu_indices,
+        }
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Begin with what was kept, then act by the rules until cancelled."""
+        async with trio.open_nursery() as nursery:
+            await nursery.start(self._acting.run)  # it hears SIGUSR2
+            await nursery.start(self._cooling.run)
+            nursery.start_soon(self._sharing.run)
+            nursery.start_soon(self._abilities.run)
+            task_status.started()

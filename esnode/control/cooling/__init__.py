@@ -1,0 +1,1 @@
+"""Detects overheating GPUs, lowers their power limits and evacuates their jobs."""

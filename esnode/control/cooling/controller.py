@@ -1,0 +1,392 @@
+"""Thermal care carried out: less power, work that saves, work that goes, each by the rules.
+
+Its own file because it is where heat takes something away from somebody. Each rung asks the rules
+first, and its line is in the audit before anything is done. An episode of less power is one order:
+it begins with leave, follows the care's ceiling down and up, and ends when the limit is what it was
+before. While nothing may be done (a pause, a fallen feature, the first minute) what is in force
+stays in force: nothing goes down, and nothing goes up. It must not know how hot is too hot.
+"""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import field
+from functools import partial
+
+import structlog
+import trio
+
+from cluster.base.files import IdentityUnusable
+from cluster.base.structs import dataclass
+from esnode.control.cooling import proposals as orders
+from esnode.control.cooling.limits import HeldLimits
+from esnode.control.cooling.monitor import HeatWatch
+from esnode.control.cooling.policy import Care
+from esnode.control.cooling.proposals import HotJob
+from esnode.control.cooling.state_store import BadHeatMemory, keep_heat, read_heat, set_aside
+from esnode.control.executor import Acting
+from esnode.control.guardrails.types import Do, Evidence, Proposal, Result, Ticket
+from esnode.runtime.timer import sleep_to_beat
+from esnode.workloads.dependencies import JobRefused
+from esnode.workloads.job import Job, Phase
+from esnode.workloads.manager import Workloads
+from esnode.workloads.process_checks import why_untouchable
+from esnode.workloads.records import Purpose
+
+log = structlog.get_logger("esnode.heat")
+
+FEATURE = "thermal"
+LOOK_SECONDS = 1.0
+EFFECT_SECONDS = 30.0
+"""A heat sink's time constant: what a cut has brought shows by then."""
+STOP_SECONDS = 120.0
+"""Beyond a job's own times to drain, save and stop: then it is told that nobody knows."""
+KEEP_SECONDS = 30.0
+"""Between two writes of a memory in which only times have gone on."""
+
+
+@dataclass(slots=True, eq=False)
+class _Open:
+    """Which rungs of one GPU were begun and have not ended."""
+
+    rules: dict[str, None] = field(default_factory=dict)
+    told: dict[str, None] = field(default_factory=dict)
+    """What was said of it, once for each time that it is hot."""
+
+
+class Cooling:
+    """What this node does about its hot GPUs."""
+
+    def __init__(
+        self,
+        *,
+        acting: Acting,
+        heat: HeatWatch,
+        limits: HeldLimits,
+        work: Workloads,
+        interval_seconds: float,
+        unix_clock: Callable[[], float],
+        tell: Callable[[str], None],
+    ) -> None:
+        """Prepare; `tell` is told in one line what people should look at."""
+        self.limits = limits
+        self._acting = acting
+        self._heat = heat
+        self._work = work
+        self._interval_seconds = interval_seconds
+        self._unix_clock = unix_clock
+        self._tell = tell
+        self._folder = acting.folder
+        self._open: dict[str, _Open] = {}
+        self._kept_at = 0.0
+        self._kept: object = None
+        self._nursery: trio.Nursery | None = None
+        self.next_look = trio.Event()
+        """Set once all GPUs have been looked after the next time."""
+        self.trouble = ""
+        """Why the memory of heat cannot be written; empty while it can."""
+
+    def describe(self) -> list[dict[str, object]]:
+        """Limits that are held down now, for documents."""
+        words = {care.gpu: care for care in self._heat.cares}
+        indices = self.gpu_indices()
+        return [
+            {
+                "gpu": gpu,
+                "index": indices.get(gpu),
+                "word": words[gpu].word if gpu in words else "unknown",
+                "watts": hold.watts,
+                "before_watts": hold.before_watts,
+                "in_force_watts": self.limits.in_force_watts(gpu),
+                "is_returning": hold.is_returning,
+                "lines": list(words[gpu].lines) if gpu in words else [],
+            }
+            for gpu, hold in self.limits.holds.items()
+        ]
+
+    def gpu_indices(self) -> dict[str, int | None]:
+        """The number of each GPU of this machine, by which people call it."""
+        snapshot = self._work.snapshot
+        return {} if snapshot is None else {gpu.uuid: gpu.index for gpu in snapshot.gpus}
+
+    # -- life -------------------------------------------------------------------------------------
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Read what was kept, then look after hot GPUs until cancelled; limits stay as they are."""
+        await self._begin()
+        async with trio.open_nursery() as nursery:
+            self._nursery = nursery
+            task_status.started()
+            while True:
+                await sleep_to_beat(LOOK_SECONDS)
+                for care in self._heat.cares:
+                    await self._look_after(care)
+                await self._keep()  # before: else the next agent takes this cut for somebody's
+                for gpu, line in await self.limits.write():
+                    await self._acting.note(f"GPU {gpu} is held down no more: {line}", target=gpu)
+                looked, self.next_look = self.next_look, trio.Event()
+                looked.set()
+
+    async def _begin(self) -> None:
+        try:
+            memory = await trio.to_thread.run_sync(read_heat, self._folder, self._unix_clock())
+        except (BadHeatMemory, OSError) as error:
+            line = (
+                f"what was known of hot GPUs cannot be read ({error}): none gets new work before "
+                "it has said how hot it is; a limit that was lowered for heat stays as it is"
+            )
+            self._heat.begin(None)
+            await trio.to_thread.run_sync(set_aside, self._folder)
+            self._say(line)
+            return
+        self._heat.begin(memory.kept)
+        for one in memory.kept:
+            if one.ceiling_watts is not None:
+                before = dict(memory.befores).get(one.gpu)
+                self.limits.resume(one.gpu, one.ceiling_watts, before)
+                self._opened(one.gpu).rules[orders.LESS_POWER] = None
+                log.info("heat_ceiling_held", gpu=one.gpu, ceiling_watts=one.ceiling_watts)
+
+    # -- one GPU ----------------------------------------------------------------------------------
+
+    async def _look_after(self, care: Care) -> None:
+        opened = self._opened(care.gpu)
+        facts = orders.evidence_of(
+            care, now=self._heat.now or 0.0, interval_seconds=self._interval_seconds
+        )
+        if care.is_taking_work:
+            if opened.rules.pop(orders.NO_NEW_WORK, "none") is None:
+                await self._acting.note(f"GPU {care.gpu} takes new work again", target=care.gpu)
+            opened.told.clear()
+        elif orders.NO_NEW_WORK not in opened.rules and facts:
+            await self._ask(opened, orders.keep_away(care, facts), self._keep_away)
+        await self._look_after_power(care, opened, facts)
+        jobs = self._jobs_on(care.gpu)
+        if not care.must_drain:
+            opened.rules.pop(orders.DRAIN, None)
+        elif jobs and orders.DRAIN not in opened.rules:
+            drained = tuple(map(self._hot_job, jobs))
+            await self._ask(opened, orders.drain(care, facts, drained), partial(self._drain, jobs))
+        if care.must_leave:
+            for job in jobs:
+                await self._send_away(care, opened, facts, job)
+
+    def _opened(self, gpu: str) -> _Open:
+        return self._open.setdefault(gpu, _Open())
+
+    async def _ask(
+        self, opened: _Open, proposal: Proposal, do: Callable[[Ticket], Awaitable[None]]
+    ) -> bool:
+        """Have the rules judge it, and do it where they allow it; whether they did."""
+        verdict = await self._acting.judge(proposal)
+        if not isinstance(verdict, Do):
+            return False
+        opened.rules[proposal.rule] = None
+        await do(verdict.ticket)
+        return True
+
+    async def _keep_away(self, ticket: Ticket) -> None:
+        await self._acting.done(
+            ticket, Result.DONE, read_back="placement leaves it out", has_effect=True
+        )
+
+    # -- less power -------------------------------------------------------------------------------
+
+    async def _look_after_power(
+        self, care: Care, opened: _Open, facts: tuple[Evidence, ...]
+    ) -> None:
+        gpu, wished = care.gpu, care.ceiling_watts
+        if self._is_frozen and self.limits.freeze(gpu):
+            opened.rules[orders.LESS_POWER] = None
+        held = self.limits.watts(gpu)
+        if orders.LESS_POWER in opened.rules:
+            if self._is_frozen:
+                self._heat.settle(gpu, held)
+            elif wished != held and self.limits.follow(gpu, wished):
+                opened.rules.pop(orders.LESS_POWER)
+            return
+        if wished is None:
+            return
+        why_not = self.limits.why_not(gpu)
+        if why_not:
+            self._heat.settle(gpu, None)
+            self._say_once(opened, f"GPU {gpu}: its power cannot be limited: {why_not}")
+            return
+        before = await self.limits.look(gpu)
+        proposal = orders.less_power(
+            care,
+            facts,
+            in_force=orders.limit_evidence(
+                gpu, before, age_seconds=0.0, interval_seconds=self._interval_seconds
+            ),
+            jobs=tuple(map(self._hot_job, self._jobs_on(gpu))),
+        )
+        if not await self._ask(opened, proposal, partial(self._lower, care, before)):
+            self._heat.settle(gpu, None)
+
+    async def _lower(self, care: Care, before_watts: int | None, ticket: Ticket) -> None:
+        gpu, wished = care.gpu, care.ceiling_watts
+        assert wished is not None
+        assert before_watts is not None  # the rules refuse an order whose evidence is unknown
+        self.limits.hold(gpu, wished, before_watts)
+        if not await self._keep(is_urgent=True):
+            self.limits.forget(gpu)
+            self._heat.settle(gpu, None)
+            self._opened(gpu).rules.pop(orders.LESS_POWER, None)
+            await self._acting.done(ticket, Result.FAILED, read_back=self.trouble)
+            return
+        self._nursery_of().start_soon(self._see_effect, ticket, care, before_watts)
+
+    async def _see_effect(self, ticket: Ticket, care: Care, before_watts: int) -> None:
+        await trio.sleep(EFFECT_SECONDS)
+        after = next((one for one in self._heat.cares if one.gpu == care.gpu), None)
+        in_force = self.limits.in_force_watts(care.gpu)
+        is_lower = None if in_force is None else in_force < before_watts
+        refusal = self.limits.refusal(care.gpu)
+        shown = "unknown" if in_force is None else f"{in_force} W"
+        await self._acting.done(
+            ticket,
+            Result.UNKNOWN if is_lower is None else Result.DONE if is_lower else Result.FAILED,
+            read_back=f"{shown} in force, was {before_watts} W"
+            + (f"; {refusal}" if refusal else ""),
+            effect=orders.effect_line(care, after),
+            has_effect=is_lower,
+        )
+
+    @property
+    def _is_frozen(self) -> bool:
+        """Whether what is in force stays as it is, up and down."""
+        acting = self._acting
+        return bool(acting.rules_line(FEATURE)) or acting.rules.is_settling(acting.now)
+
+    # -- work -------------------------------------------------------------------------------------
+
+    def _jobs_on(self, gpu: str) -> tuple[Job, ...]:
+        return tuple(job for job in self._work.book.held(Phase.RUNNING) if gpu in job.gpus)
+
+    def _hot_job(self, job: Job) -> HotJob:
+        spec = job.spec
+        assert spec is not None
+        why = "" if spec.is_preemptible else "it is not preemptible"
+        if not why and not spec.may_run_again:
+            why = "it may not run a second time"
+        return HotJob(
+            id=job.id,
+            name=spec.name,
+            owner=job.owner.user or str(job.owner.uid),
+            can_save=spec.checkpoint == "app",
+            why_it_stays=why,
+        )
+
+    async def _drain(self, jobs: tuple[Job, ...], ticket: Ticket) -> None:
+        self._nursery_of().start_soon(self._have_saved, jobs, ticket)
+
+    async def _have_saved(self, jobs: tuple[Job, ...], ticket: Ticket) -> None:
+        """Ask each that can to save; side by side, as each has its own time for it."""
+        said: dict[str, str] = {}
+
+        async def ask(job: Job) -> None:
+            tender = self._work.tenders.get(job.id)
+            if tender is None or not self._hot_job(job).can_save:
+                said[job.name] = "does not save when asked"
+            else:
+                said[job.name] = "has saved" if await tender.save() else "did not save in time"
+
+        async with trio.open_nursery() as nursery:
+            for job in jobs:
+                nursery.start_soon(ask, job)
+        lines = "; ".join(f"{name} {line}" for name, line in sorted(said.items()))
+        await self._acting.done(ticket, Result.DONE, read_back=lines, has_effect=None)
+
+    async def _send_away(
+        self, care: Care, opened: _Open, facts: tuple[Evidence, ...], job: Job
+    ) -> None:
+        hot = self._hot_job(job)
+        pids = self._work.pids_of(job.id)
+        why = hot.why_it_stays or await trio.to_thread.run_sync(
+            why_untouchable, pids, job.owner.uid
+        )
+        if why:
+            line = f"GPU {care.gpu} is {care.word} and {hot.shown} stays on it: {why}; look at it"
+            self._say_once(opened, line)
+            return
+        verdict = await self._acting.judge(orders.stop(care, facts, hot))
+        if isinstance(verdict, Do):
+            await self._stop(care, job, verdict.ticket)
+
+    async def _stop(self, care: Care, job: Job, ticket: Ticket) -> None:
+        line = f"GPU {care.gpu} is {care.word}: {'; '.join(care.lines[:1])} ({ticket.id})"
+        try:
+            await self._work.stop(
+                job.id,
+                Purpose.REQUEUE,
+                by=FEATURE,
+                reason=line,
+                promised_by_unix_seconds=self._unix_clock() + orders.PROMISE_SECONDS,
+            )
+        except JobRefused as refused:
+            await self._acting.done(ticket, Result.FAILED, read_back=str(refused))
+            return
+        self._nursery_of().start_soon(self._see_stopped, job, ticket)
+
+    async def _see_stopped(self, job: Job, ticket: Ticket) -> None:
+        spec = job.spec
+        assert spec is not None
+        patience = spec.drain_timeout_seconds + spec.checkpoint_timeout_seconds
+        with trio.move_on_after(patience + spec.stop_grace_seconds + STOP_SECONDS):
+            while True:
+                if self._has_gone(job):
+                    break
+                await trio.sleep(LOOK_SECONDS)
+        now, is_gone = self._work.book.get(job.id), self._has_gone(job)
+        again = now is not None and now.is_live and is_gone
+        where = "" if now is None or not again else f" again, on {', '.join(now.gpus) or 'no GPU'}"
+        await self._acting.done(
+            ticket,
+            Result.DONE if is_gone else Result.UNKNOWN,
+            read_back="forgotten" if now is None else f"the job is {now.phase}{where}",
+            effect=f"{', '.join(job.gpus)} free of it" if is_gone else "it has not ended yet",
+            has_effect=is_gone,
+        )
+
+    def _has_gone(self, before: Job) -> bool:
+        """Whether that run is over; a later run of the same job is another."""
+        now = self._work.book.get(before.id)
+        return now is None or not now.is_live or now.attempt != before.attempt
+
+    # -- what is kept and said --------------------------------------------------------------------
+
+    async def _keep(self, *, is_urgent: bool = False) -> bool:
+        """Have on disk what the next agent has to know; whether it is."""
+        kept, befores = self._heat.keep(), self.limits.befores
+        kept = self.limits.dress(kept)
+        said = [(one.gpu, one.level, one.ceiling_watts, one.flap_count) for one in kept]
+        fact, now = (said, dict(befores)), self._acting.now
+        is_due = bool(kept) and now - self._kept_at >= KEEP_SECONDS
+        if fact == self._kept and not is_due and not is_urgent:
+            return True
+        if self._kept is None and not kept:
+            return True
+        try:
+            await trio.to_thread.run_sync(
+                keep_heat, self._folder, kept, dict(befores), self._unix_clock()
+            )
+        except (IdentityUnusable, OSError) as error:
+            if not self.trouble:
+                self._say(f"what is known of hot GPUs cannot be kept: {error}")
+            self.trouble = str(error)
+            return False
+        self.trouble = ""
+        self._kept, self._kept_at = fact, now
+        return True
+
+    def _say(self, line: str) -> None:
+        log.warning("heat", detail=line)
+        self._tell(line)
+
+    def _say_once(self, opened: _Open, line: str) -> None:
+        if line not in opened.told:
+            opened.told[line] = None
+            self._say(line)
+
+    def _nursery_of(self) -> trio.Nursery:
+        assert self._nursery is not None
+        return self._nursery

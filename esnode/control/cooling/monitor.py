@@ -1,0 +1,103 @@
+"""Thermal care of this machine: its GPUs are looked at each second, and hot ones get no new work.
+
+Its own file because it is where the rules of heat meet what the agent sees. Each change is told,
+with its evidence, whether or not anything may be done about it; keeping new work away needs no
+leave, as it takes nothing from anybody. It must not know jobs, nor how a limit is written
+(`cooling`).
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+
+import structlog
+
+from esnode.control.cooling.policy import Care, Kept, Settings, ThermalCare
+from esnode.readings.snapshot import Snapshot
+from esnode.readings.thermal_severity import look_of
+
+log = structlog.get_logger("esnode.heat")
+
+
+class HeatWatch:
+    """The care of this machine's GPUs."""
+
+    def __init__(
+        self,
+        rules_line: Callable[[str], str],
+        tell: Callable[[str], None],
+        settings: Settings | None = None,
+    ) -> None:
+        """`rules_line` says why nothing may be done now; `tell` is told of each change."""
+        self._care = ThermalCare(settings)
+        self._rules_line = rules_line
+        self._tell = tell
+        self._words: dict[str, str] = {}
+        self.cares: tuple[Care, ...] = ()
+        """Of every GPU that was seen, or that is remembered."""
+        self.now: float | None = None
+        """When the cares were worked out; None before anything was."""
+        self._kept: tuple[Kept, ...] = ()
+        self._evacuated: set[str] = set()
+        """GPUs that became hot enough to evacuate and have not recovered since."""
+
+    def begin(self, kept: Iterable[Kept] | None) -> None:
+        """Go on where the agent before this one was; None where that cannot be known any more."""
+        if kept is None:
+            self._care.distrust()
+        else:
+            self._kept = tuple(kept)
+            self._evacuated = {state.gpu for state in self._kept}
+
+    def tick(self, snapshot: Snapshot, now: float) -> None:
+        """What the machine's sensors say now."""
+        self.now = now
+        if self._kept:
+            self._care.begin(self._kept, now)
+            self._kept = ()
+        looks = [
+            look_of(gpu.reading, at_seconds=now - (gpu.age_seconds or 0.0))
+            for gpu in snapshot.gpus
+            if gpu.is_up and gpu.reading is not None
+        ]
+        self.cares = self._care.take(looks, now)
+        self._evacuated = {
+            care.gpu
+            for care in self.cares
+            if care.must_drain or (care.gpu in self._evacuated and not care.is_taking_work)
+        }
+        why_not = self._rules_line("thermal")
+        for one in self.cares:
+            before = self._words.get(one.gpu, "ok")
+            self._words[one.gpu] = one.word
+            if one.word != before and {one.word, before} != {"ok", "unknown"}:
+                end = f" (nothing is done: {why_not})" if why_not else ""
+                lines = "; ".join(one.lines)
+                log.warning("gpu_heat", gpu=one.gpu, word=one.word, before=before, detail=lines)
+                self._tell(f"GPU {one.gpu} is {one.word}, was {before}: {lines}{end}")
+
+    def settle(self, gpu: str, ceiling_watts: int | None) -> None:
+        """What is in force at a GPU, where it is not what its care wishes for."""
+        self._care.settle(gpu, ceiling_watts)
+
+    def keep(self) -> tuple[Kept, ...]:
+        """What the next agent has to know."""
+        return self._kept if self._kept or self.now is None else self._care.keep(self.now)
+
+    def exclude(self, gpus: Iterable[str]) -> None:
+        """A job is migrating off these GPUs: keep new jobs off the overheated ones for a while."""
+        for gpu in self._evacuated.intersection(gpus):
+            self._care.exclude(gpu, self.now or 0.0)
+
+    def refusals(self) -> Mapping[str, str]:
+        """GPUs that get no new jobs, with the reason.
+
+        The thermal controller excludes every warm GPU. The migration controller alone excludes
+        only the GPUs that it evacuates.
+        """
+        reasons = {
+            state.gpu: f"heat level was {state.level} before the restart" for state in self._kept
+        } | {care.gpu: care.away_line for care in self.cares if not care.is_taking_work}
+        if not self._rules_line("thermal"):
+            return reasons
+        if not self._rules_line("migration"):
+            return {gpu: reason for gpu, reason in reasons.items() if gpu in self._evacuated}
+        return {}

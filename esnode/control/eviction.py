@@ -1,0 +1,84 @@
+"""Jobs that leave this node by its own decision, each by the common rules and in the audit.
+
+Its own file because here a policy's proposal becomes an order with evidence. An operator's drain is
+an order already: it is written down, and asks nobody. It must not know how a job is handed over.
+"""
+
+from collections.abc import Callable, Iterable
+
+from cluster.rack.migration.effects import Step
+from cluster.rack.migration.policy import Cause
+from cluster.rack.migration.policy import Proposal as Wish
+from esnode.control.executor import Acting
+from esnode.control.guardrails.types import MIGRATION, Do, Evidence, Proposal, Result, Ticket
+from esnode.migration.outbound import Trip
+from esnode.workloads.decisions import Leave
+from esnode.workloads.job import Job
+
+
+class Leaving:
+    """Asks for leave, and says what became of it."""
+
+    def __init__(
+        self,
+        acting: Acting,
+        *,
+        interval_seconds: float,
+        on_heat_evacuation: Callable[[Iterable[str]], None] = lambda gpus: None,
+    ) -> None:
+        self._on_heat_evacuation = on_heat_evacuation
+        self._acting = acting
+        self._interval_seconds = interval_seconds
+        self._tickets: dict[str, Ticket] = {}
+
+    async def ask(self, wish: Wish, job: Job, to: str) -> Leave:
+        """Whether this job may be sent there now."""
+        if wish.cause is Cause.DRAIN:
+            line = f"job {job.id} ({job.name}) leaves for {to}: {wish.evidence}"
+            await self._acting.note(line, target=f"job {job.id}")
+            return Leave()
+        verdict = await self._acting.judge(self._proposal(wish, job, to))
+        if isinstance(verdict, Do):
+            self._tickets[verdict.ticket.id] = verdict.ticket
+            if wish.cause is Cause.HOT:
+                self._on_heat_evacuation(job.gpus)
+            return Leave(ticket=verdict.ticket.id)
+        return Leave(why_not=self._acting.rules_line(MIGRATION.name) or verdict.line)
+
+    async def follow(self, leave: Leave, trip: Trip | None, why_not: str) -> None:
+        """Say how it went; without a trip it was refused at once."""
+        ticket = self._tickets.pop(leave.ticket, None)
+        if ticket is None:
+            return
+        if trip is None:
+            await self._acting.done(ticket, Result.FAILED, read_back=why_not)
+            return
+        await trip.decided.wait()
+        is_gone = trip.departure.outcome is Step.RELEASED
+        name = trip.means.neighbours.name_of(trip.departure.plan.to)
+        await self._acting.done(
+            ticket,
+            Result.DONE if is_gone else Result.FAILED,
+            read_back=f"{name} has it" if is_gone else f"it stays here: {trip.departure.reason}",
+            has_effect=is_gone,
+        )
+
+    def _proposal(self, wish: Wish, job: Job, to: str) -> Proposal:
+        evidence = Evidence(
+            what=wish.cause.word,
+            value=wish.evidence,
+            age_seconds=0.0,
+            interval_seconds=self._interval_seconds,
+            source={Cause.HOT: "thermal care", Cause.SHORT: "rack power"}.get(
+                wish.cause, "readings of the GPUs"
+            ),
+        )
+        return Proposal(
+            feature=MIGRATION.name,
+            rule=wish.cause.word,
+            target=f"job {job.id}",
+            action=f"send it to {to}; it saves, stops here, and goes on there",
+            evidence=(evidence,),
+            expects=f"{', '.join(job.gpus) or 'its place'} free of it",
+            about=(job.name, to, *job.gpus),
+        )

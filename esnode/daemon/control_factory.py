@@ -1,0 +1,40 @@
+"""Builds the rules of what this machine does by itself from the configuration.
+
+Its own file because it is the one place that knows every feature and its keys. It must not know
+what a feature does.
+"""
+
+from collections.abc import Callable
+from pathlib import Path
+
+from cluster.base.structs import replace
+from esnode.config import Config
+from esnode.control.executor import Acting, Clocks
+from esnode.control.guardrails.types import MIGRATION, PREEMPTION, SHARING, THERMAL, Mode
+from esnode.runtime.clock import boottime_seconds, monotonic_seconds, unix_seconds
+
+
+def make_acting(
+    config: Config,
+    state_folder: Path,
+    tell: Callable[[str], None],
+) -> Acting:
+    """The rules of this machine, as the configuration has them; nothing is opened or written."""
+    return Acting(
+        (
+            replace(THERMAL, per_hour_count=config.control_thermal_per_hour),
+            replace(PREEMPTION, per_hour_count=config.control_preemption_per_hour),
+            replace(SHARING, per_hour_count=config.control_sharing_per_hour),
+            replace(MIGRATION, per_hour_count=config.control_migration_per_hour),
+        ),
+        {
+            THERMAL.name: Mode(config.control_thermal),
+            PREEMPTION.name: Mode(config.control_preemption),
+            SHARING.name: Mode(config.control_sharing),
+            MIGRATION.name: Mode(config.control_migration),
+        },
+        state_folder,
+        clocks=Clocks(boottime=boottime_seconds, monotonic=monotonic_seconds, unix=unix_seconds),
+        tell=tell,
+        settling_seconds=config.control_settle,
+    )

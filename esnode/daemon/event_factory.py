@@ -1,0 +1,47 @@
+"""Builds the watch over events from the configuration: which log, which driver, whose boot.
+
+Its own file because a simulated machine has GPUs and boots of its own under the kernel of this one.
+"""
+
+from collections.abc import Callable
+from pathlib import Path
+
+from esnode.config import KEYS, Config
+from esnode.power.controller import Powering
+from esnode.runtime.clock import monotonic_seconds, unix_seconds
+from esnode.telemetry.event_watch import EventWatch
+from esnode.telemetry.event_watch.kernel_log import LogClocks
+from esnode.telemetry.event_watch.watch import WatchMeans
+from esnode.telemetry.registry import Hardware
+
+
+def make_events(
+    config: Config,
+    hardware: Hardware,
+    state_folder: Path,
+    power: Powering,
+    tell: Callable[[str], None],
+) -> EventWatch:
+    """The watch; nothing is opened or read before it runs."""
+    boot_id = Path(config.procfs_path) / "sys/kernel/random/boot_id"
+
+    def read_host_boot_id() -> str:
+        try:
+            return boot_id.read_text(encoding="ascii").strip()
+        except (OSError, ValueError):
+            return ""
+
+    log_path = config.kernel_log_path if config.enable_gpu_events else ""
+    if hardware.is_simulated and log_path == KEYS["kernel_log_path"].default:
+        log_path = ""  # what the kernel tells of this machine's GPUs is not about simulated ones
+    return EventWatch(
+        WatchMeans(
+            folder=state_folder,
+            kernel_log_path=log_path,
+            driver=hardware.driver if config.enable_gpu_events and config.enable_gpu else None,
+            read_host_boot_id=read_host_boot_id,
+            read_boot_id=power.means.read_boot_id,
+            clocks=LogClocks(unix_seconds=unix_seconds, monotonic_seconds=monotonic_seconds),
+            tell=tell,
+        )
+    )

@@ -1,0 +1,429 @@
+"""The composition root: everything is built here from the configuration, and run in one nursery.
+
+One tick is a paragraph: collect (in its own loops) -> `Agent.tick` -> post. The rest is the server,
+the signals and an orderly end.
+"""
+
+import gc
+import signal
+import socket
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+
+import structlog
+import trio
+
+from cluster.base.structs import replace
+from cluster.rack.model import NodeState
+from esnode import __version__
+from esnode.api.endpoints import Doors, announce, url_of
+from esnode.api.listener import open_sockets
+from esnode.api.publisher import Counts, Serving
+from esnode.api.snapshot_cache import Board
+from esnode.config import KEYS, Config, ConfigError, LoadedConfig, state_directory
+from esnode.control.cooling.monitor import HeatWatch
+from esnode.control.stats import count_control
+from esnode.control.status_conditions import NodeCondition, controller_conditions, gpu_conditions
+from esnode.daemon.control_factory import make_acting
+from esnode.daemon.event_factory import make_events
+from esnode.daemon.migration_factory import make_moves
+from esnode.daemon.power_factory import make_powering
+from esnode.daemon.workload_factory import make_own_acts, make_workloads
+from esnode.drivers.release import Releasing
+from esnode.federation.node_state import digest
+from esnode.federation.service import Peering
+from esnode.federation.stats import count_cluster
+from esnode.migration.stats import count_for_rack, count_jobs
+from esnode.power.stats import count_power
+from esnode.readings.snapshot import Snapshot
+from esnode.runtime import log as log_setup
+from esnode.runtime.clock import monotonic_seconds, unix_seconds
+from esnode.runtime.signals import run_outlasting_signals
+from esnode.runtime.state_dir import StateFolder, StateUnusable
+from esnode.runtime.timer import next_beat
+from esnode.telemetry.pipeline import Agent, Change
+from esnode.telemetry.registry import Hardware, make_plan, settings_of, with_job_urls
+from esnode.telemetry.scheduler import Collection
+from esnode.telemetry.worker import Clock
+from esnode.workloads.ids import JobId
+from esnode.workloads.job import LIVE, Job
+from esnode.workloads.metering import metrics_urls_of
+
+log = structlog.get_logger("esnode")
+
+TICK_SECONDS = 1.0
+FIRST_TICK_SECONDS = 0.15
+"""By then every healthy source has answered once."""
+STOP_SECONDS = 1.5
+"""All of an orderly end must fit, since supervisors and operators wait for it."""
+
+QUICK_SECONDS = 60.0
+"""For so long after the last reason to it, draws and GPUs are still read often."""
+
+GRACE_SECONDS = 0.2
+"""Lets streams and scrapes in flight end by themselves."""
+
+Show = Callable[[Sequence[str], bytes], None]
+"""(addresses, status document as JSON): draws them somewhere."""
+
+
+class Node:
+    """One running agent. Opens nothing before `run`."""
+
+    def __init__(
+        self,
+        loaded: LoadedConfig,
+        *,
+        reload: Callable[[], LoadedConfig],
+        environment: Mapping[str, str],
+        clock: Clock = monotonic_seconds,
+        collection: Collection | None = None,
+        show: Show | None = None,
+    ) -> None:
+        self.config = loaded.config
+        self.addresses: list[str] = []
+        """Where it listens, once it does: base URLs."""
+        self._reload = reload
+        self._show = show
+        self._state_path = state_directory(loaded.config, environment)
+        self._board = Board(run_id=f"{int(unix_seconds() * 1000):x}")
+        self._agent = Agent(settings_of(loaded.config))
+        self._collection = collection or Collection(
+            clock=clock, before_beat_seconds=FIRST_TICK_SECONDS
+        )
+        self._clock = clock
+        self._hardware = Hardware(loaded.config, environment)
+        self._counts = Counts()
+        self._event_number = 0
+        self._last_read_at = -1.0
+        self._stop = trio.Event()
+        self._replan = trio.Event()
+        self._asked: tuple[bool, tuple[str, ...]] = (False, ())
+        self._quick_until = 0.0
+        self.power = make_powering(
+            loaded.config, self._hardware, self._state_path, partial(self._tell, "power")
+        )
+        self.events = make_events(
+            loaded.config, self._hardware, self._state_path, self.power, partial(self._tell, "gpu")
+        )
+        self.peering = Peering(
+            state_folder=self._state_path,
+            config=loaded.config,
+            agent_version=__version__,
+            power=self.power,
+        )
+        self.acting = make_acting(loaded.config, self._state_path, partial(self._tell, "control"))
+        self.heat = HeatWatch(self.acting.rules_line, partial(self._tell, "heat"))
+        self.work = make_workloads(
+            loaded.config, self._hardware, self._state_path, self.power,
+            self.acting, self.heat, self._tell_work,
+        )  # fmt: skip
+        self.own_acts = make_own_acts(
+            loaded.config, self.acting, self.heat, self.power, self.work,
+            partial(self._tell, "heat"),
+        )  # fmt: skip
+        self.moves = make_moves(
+            loaded.config, self.work, self.peering, self.acting, self.heat, self.power,
+            self._state_path, self._tell_move,
+        )  # fmt: skip
+        self._conditions: tuple[NodeCondition, ...] = ()
+        self.acting.more["conditions"] = lambda: [found.describe() for found in self._conditions]
+        self._doors = self._make_doors()
+        self._serving = self._make_serving()
+
+    def _make_doors(self) -> Doors:
+        return Doors(
+            board=self._board,
+            peering=self.peering,
+            power=self.power,
+            work=self.work,
+            acting=self.acting,
+            moves=self.moves,
+            events=self.events,
+            releasing=Releasing(
+                self._hardware.access, self._state_path, self.power.means.read_boot_id,
+                partial(self._tell, "gpu"),
+            ),
+        )  # fmt: skip
+
+    def _make_serving(self) -> Serving:
+        return Serving(
+            self.config,
+            self._counts,
+            self._board,
+            lambda: count_cluster(self.peering),
+            lambda: count_power(self.power),
+            lambda: count_jobs(self.work, self.moves),
+            lambda: count_control(self.acting.rules, self.acting.now),
+            self.events.stats,
+        )
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Serve until told to stop. Ready when the addresses are bound.
+
+        Raises:
+            ListenError: the address cannot be had.
+            StateInUse: another agent has the state folder.
+        """
+        state = self._take_state_folder()
+        self._doors.releasing.recall()
+        try:
+            await self._run(open_sockets(self.config.listen_address), state, task_status)
+        finally:
+            if state is not None:
+                state.close()
+
+    def _take_state_folder(self) -> StateFolder | None:
+        try:
+            return StateFolder(self._state_path)
+        except StateUnusable as error:
+            # Telemetry needs no state: an agent in a read-only container still serves.
+            log.warning("state_dir_unusable", detail=str(error))
+            self.peering.explain_unusable(str(error))
+            self.work.trouble = str(error)
+            return None
+
+    async def _run(
+        self,
+        sockets: list[socket.socket],
+        state: StateFolder | None,
+        task_status: trio.TaskStatus[None],
+    ) -> None:
+        server = self._doors.make_server(self.config)
+        async with trio.open_nursery() as nursery:
+            await nursery.start(self._watch_signals)
+            nursery.start_soon(self._collect)
+            nursery.start_soon(self._tick_for_ever)
+            nursery.start_soon(self.events.run, state is not None)
+            signal.signal(signal.SIGUSR2, signal.SIG_IGN)
+            self.addresses = [url_of(one, self.config) for one in sockets]
+            ready = trio.Event()
+            if state is not None:  # commands must find the agent as soon as /healthz answers
+                await nursery.start(self._doors.serve_control, state, ready)
+                await nursery.start(announce, state, self.addresses)
+            await nursery.start(server.run, sockets)
+            if state is not None:
+                await nursery.start(self.own_acts.run)
+                nursery.start_soon(self.power.run)
+                nursery.start_soon(self.peering.run)
+                nursery.start_soon(self.work.run)
+                nursery.start_soon(self.moves.run)
+            ready.set()
+            log.info("agent_started", version=__version__, addresses=self.addresses)
+            task_status.started()
+            await self._stop.wait()
+            nursery.cancel_scope.deadline = trio.current_time() + STOP_SECONDS
+            self._board.close()
+            self.peering.events.close()
+            self.events.close()
+            await server.close(grace_seconds=GRACE_SECONDS)
+            nursery.cancel_scope.cancel()
+        self._hardware.close_programs()
+        await self._release()
+        log.info("agent_stopped")
+
+    def stop(self) -> None:
+        """Begin an orderly end."""
+        self._stop.set()
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether an orderly end has begun."""
+        return self._stop.is_set()
+
+    # -- collecting -------------------------------------------------------------------------------
+
+    async def _collect(self) -> None:
+        """Run the plan; start anew with the next one when the configuration changes."""
+        while True:
+            replan = self._replan = trio.Event()
+            is_quick, job_urls = self._asked
+            config = with_job_urls(self.config, job_urls)
+            plan = make_plan(config, self._hardware, is_quick=is_quick)
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(self._collection.run, plan)
+                await replan.wait()
+                nursery.cancel_scope.cancel()
+            if not self.config.enable_gpu:
+                await self._release()
+
+    async def _release(self) -> None:
+        """Close device files, so that a driver can be unloaded; a hung driver is left behind."""
+        with trio.move_on_after(0.5, shield=True):
+            await trio.to_thread.run_sync(
+                self._hardware.release, abandon_on_cancel=True, limiter=trio.CapacityLimiter(1)
+            )
+
+    # -- ticking ----------------------------------------------------------------------------------
+
+    async def _tick_for_ever(self) -> None:
+        due = self._clock() + FIRST_TICK_SECONDS
+        is_in_step = False
+        while True:
+            await trio.sleep(max(0.0, due - self._clock()))
+            now = self._clock()
+            self._counts.tick_lateness_seconds = now - due
+            self._tick(now)
+            self._show_latest()
+            missed = int((self._clock() - due) / TICK_SECONDS)
+            self._counts.ticks_skipped_total += missed
+            due += (missed + 1) * TICK_SECONDS
+            if not is_in_step:  # from now on at each beat, with what was read just before
+                due = self._clock() + next_beat(TICK_SECONDS) - trio.current_time()
+                is_in_step = True
+
+    def _tick(self, now: float) -> None:
+        reading = self.events.dress(self._collection.reading())
+        tick = self._agent.tick(reading, now=now)
+        for change in tick.changes:
+            log_setup.tell_change(change)
+        newest = max((s.last_success_at_seconds or 0.0 for s in reading.sources), default=0.0)
+        if newest > self._last_read_at or tick.changes:
+            self._last_read_at = newest
+            self._event_number += 1
+        self.heat.tick(tick.snapshot, self._clock())
+        self._conditions = self._find_conditions(tick.snapshot)
+        self._serving.post(tick.snapshot, number=self._event_number, conditions=self._conditions)
+        self.events.tick(tick.snapshot)
+        self._tell_rack(tick.snapshot)
+
+    def _find_conditions(self, snapshot: Snapshot) -> tuple[NodeCondition, ...]:
+        is_observed = (
+            self.config.power_control == "observe"
+            and self.peering.rack_power.budget_watts is not None
+        )
+        rules, now = self.acting.rules, self.acting.now
+        return (
+            *gpu_conditions(snapshot, self.heat.cares, self.moves.seeker.placer.refusals()),
+            *controller_conditions(rules, now, is_budget_observed=is_observed),
+        )
+
+    def _tell_rack(self, snapshot: Snapshot) -> None:
+        self.power.tick(snapshot)
+        self.work.tick(snapshot)
+        self._pace()
+        self.peering.publish(partial(self._own_state, snapshot))
+
+    def _own_state(self, snapshot: Snapshot) -> NodeState:
+        lag_seconds = self._counts.tick_lateness_seconds
+        state = digest(snapshot, agent_version=__version__, loop_lag_seconds=lag_seconds)
+        conditions = dict.fromkeys(condition.flag for condition in self._conditions)
+        return replace(
+            state,
+            jobs=count_for_rack(self.work, self.moves),
+            # Gossip truncates the list, so the flags that peers act on come first.
+            flags=(*self.moves.flags(), *conditions, *state.flags),
+        )
+
+    def _pace(self) -> None:
+        """Read draws and GPUs often while rack power governs or jobs are here; ask jobs, too."""
+        now = self._clock()
+        if self.power.means.gate.is_governed or self.work.is_any_held:
+            self._quick_until = now + QUICK_SECONDS
+        asked = now < self._quick_until, metrics_urls_of(self.work.book.held(*LIVE))
+        if asked != self._asked:
+            self._asked = asked
+            self._replan.set()
+
+    def _tell(self, kind: str, line: str) -> None:
+        self.peering.events.add(kind, kind, reason=line)
+
+    def _tell_work(self, kind: str, job: Job, line: str) -> None:
+        self.peering.events.add("job", job.name, reason=f"{kind}: {line}")
+        self.moves.hear(kind)
+
+    def _tell_move(self, kind: str, job_id: JobId, line: str) -> None:
+        job = self.work.book.get(job_id)
+        name = job_id if job is None else job.name or job_id
+        self.peering.events.add("job", name, reason=f"{kind}: {line}")
+        self.moves.hear(kind)
+
+    def _show_latest(self) -> None:
+        latest = self._board.latest
+        if self._show is not None and latest is not None:
+            self._show(self.addresses, latest.status)
+
+    # -- signals ----------------------------------------------------------------------------------
+
+    async def _watch_signals(
+        self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as received:
+            task_status.started()
+            async for number in received:
+                if number == signal.SIGHUP:
+                    self._apply_new_configuration()
+                else:
+                    log.info("agent_stopping", signal=signal.Signals(number).name)
+                    self._stop.set()
+
+    def _apply_new_configuration(self) -> None:
+        """Load the configuration again; a bad one is refused whole and the old one stays."""
+        try:
+            loaded = self._reload()
+        except ConfigError as error:
+            self._counts.reload_failures_total += 1
+            self._counts.is_last_reload_successful = False
+            for problem in error.problems:
+                log.error("reload_refused", problem=problem)
+            return
+        kept = self._keys_that_need_a_restart(loaded.config)
+        for name in kept:
+            log.warning("reload_needs_restart", key=name)
+        self.config = replace(loaded.config, **{name: getattr(self.config, name) for name in kept})
+        log_setup.configure(self.config.log_level, is_json=self.config.log_format == "json")
+        self._agent.settings = settings_of(self.config)
+        self._hardware.access.is_wanted = self.config.enable_gpu
+        self._serving.change(self.config)
+        self._counts.reloads_total += 1
+        self._counts.is_last_reload_successful = True
+        self._replan.set()
+        log.info("reload_applied", file=str(loaded.file or ""))
+
+    def _keys_that_need_a_restart(self, new: Config) -> list[str]:
+        return [
+            key.attribute
+            for key in KEYS.values()
+            if not key.is_reloadable
+            and not key.is_dormant
+            and getattr(new, key.attribute) != getattr(self.config, key.attribute)
+        ]
+
+
+def run_agent(
+    loaded: LoadedConfig,
+    *,
+    reload: Callable[[], LoadedConfig],
+    environment: Mapping[str, str],
+    show: Show | None = None,
+) -> None:
+    """Run one agent in this process until it is told to stop. `show` is called every second."""
+    log_setup.configure(loaded.config.log_level, is_json=loaded.config.log_format == "json")
+    for name in loaded.dormant_keys_in_use():
+        log.warning("key_has_no_effect", key=name)
+    for warning in loaded.warnings:
+        log.warning("variable_ignored", detail=warning)
+    node = Node(loaded, reload=reload, environment=environment, show=show)
+    # What start-up made stays, so that collections need not walk it again. Half a MiB of it is
+    # garbage, which is less than a look for it costs.
+    gc.freeze()
+    gc.enable()  # `esnode agent` has it off while it imports
+    run_outlasting_signals(node.run, is_stopping=lambda: node.is_stopping)
+
+
+def tell_change(change: "Change") -> None:
+    """Log something that became so, as loud as it deserves."""
+    log = structlog.get_logger("esnode")
+    if change.after in ("failed", "stalled", "raised", "off"):
+        emit = log.warning
+    elif change.before == "pending" and change.after == "ok":
+        emit = log.debug  # as expected
+    else:
+        emit = log.info
+    emit(
+        "state_changed",
+        subject=change.subject,
+        before=change.before,
+        after=change.after,
+        **({"detail": change.detail} if change.detail else {}),
+    )

@@ -1,0 +1,111 @@
+"""Builds rack power for this machine from the configuration: devices, setter, terms.
+
+Its own file because it is where it is decided that a machine never trades: no permission, no
+device, an operator's wish, or a disk that forgets. It must not know the cluster.
+"""
+
+import contextlib
+import os
+import random
+import secrets
+from collections.abc import Callable
+from pathlib import Path
+
+from esnode.config import Config
+from esnode.drivers.base import DriverUnavailable
+from esnode.power.audit import PowerAudit
+from esnode.power.cap_writer import PowerHardware, Told
+from esnode.power.controller import Powering
+from esnode.power.demand_estimator import Wishes
+from esnode.power.dependencies import Hardwareless, MachineHardware, Means, PowerTerms
+from esnode.power.devices import Devices
+from esnode.power.gate import FOLDER, Gate
+from esnode.power.ledger_store import PowerLogs
+from esnode.power.mounts import fleeting_line
+from esnode.power.setter import Journal, PowerSetter
+from esnode.runtime.clock import boottime_seconds, unix_seconds
+from esnode.telemetry.registry import Hardware
+
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+
+
+def make_powering(
+    config: Config, hardware: Hardware, state_folder: Path, tell: Callable[[str], None]
+) -> Powering:
+    """Rack power at this machine; nothing is opened or written before it runs."""
+    audit = PowerAudit(state_folder / FOLDER, unix_seconds)
+    means = Means(
+        terms=PowerTerms(
+            settle_seconds=config.power_settle,
+            priority=config.power_priority,
+            limit_watts=None if config.power_limit_watts is None else int(config.power_limit_watts),
+            static_reason=_static_reason(config, hardware, state_folder),
+            is_observing=config.power_control != "enforce",
+        ),
+        gate=Gate(),
+        logs=PowerLogs(state_folder, lambda line: means.alarm(line, is_standing=True)),
+        audit=audit,
+        clock=boottime_seconds,
+        rng=random.Random(secrets.randbits(64)),
+        read_boot_id=_boot_id_reader(hardware),
+        tell=tell,
+        is_let_go=lambda: hardware.access.refusal is not None,
+        wishes=Wishes(priority=config.power_priority),
+    )
+    return Powering(means, _make_hardware(config, hardware, state_folder, means))
+
+
+def _static_reason(config: Config, hardware: Hardware, state_folder: Path) -> str:
+    """Why this machine never trades; empty where it may."""
+    if config.power_control != "enforce":
+        return f"power_control = {config.power_control}: nothing is written to the hardware"
+    if not config.enable_gpu:
+        return "enable_gpu is off: no device is opened"
+    if hardware.is_simulated:
+        return ""  # a simulated machine is forgotten with the disk that it lies on
+    if os.geteuid() != 0:
+        return "this agent may not set power limits: run it as root"
+    return fleeting_line(state_folder) or ""
+
+
+def _make_hardware(
+    config: Config, hardware: Hardware, state_folder: Path, means: Means
+) -> MachineHardware:
+    from esnode.drivers.limits.gpu import GpuLimits
+    from esnode.drivers.limits.rapl import RaplLimits
+
+    if not config.enable_gpu:
+        return Hardwareless("enable_gpu is off: no device is opened")
+    gpus = GpuLimits(hardware.another_driver())
+    setter = PowerSetter(
+        (gpus,) if hardware.is_simulated else (gpus, RaplLimits(config.sysfs_path)),
+        Journal(state_folder / FOLDER),
+    )
+    rest = config.power_rest_watts
+    devices = Devices(
+        settle_seconds=config.power_settle, rest_watts=None if rest is None else int(rest)
+    )
+
+    def tell(told: Told) -> None:
+        if told.is_alarm:
+            means.alarm(told.line, is_standing=True)
+        else:
+            means.audit.add("device", line=told.line)
+
+    return PowerHardware(setter, devices, clock=boottime_seconds, tell=tell)
+
+
+def _boot_id_reader(hardware: Hardware) -> Callable[[], str]:
+    """The boot of the machine whose power it is; of a simulated one, its own."""
+    driver = hardware.simulated() if hardware.is_simulated else None
+    last = ""
+
+    def read() -> str:
+        nonlocal last
+        if driver is None and last:
+            return last  # no process sees two boots, and a file that cannot be opened is none
+        with contextlib.suppress(DriverUnavailable, OSError):  # its limits are not known either
+            last = BOOT_ID.read_text("ascii").strip() if driver is None else driver.boot_id()
+        return last
+
+    return read

@@ -1,0 +1,190 @@
+"""All GPU back ends of a machine as one: one list, one numbering, each call to whom it belongs.
+
+Its own file because a machine may have cards of several vendors, and neither their drivers nor who
+uses GPUs need to know it. NVIDIA's come first, so that their indices are those of its own tools.
+What a back end says of itself (versions) stays apart, in `GpuInventory.parts`.
+"""
+
+from collections.abc import Sequence
+
+from cluster.base.structs import replace
+from esnode.drivers.base import DriverUnavailable, GpuDriver, PowerLimitRefused
+from esnode.readings.events import GpuEvent
+from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
+from esnode.readings.gpu_detail import GpuDetail
+from esnode.readings.host import Absence
+from esnode.readings.limits import EnforcedLimit
+
+NOT_LISTED = "the GPUs are not listed yet: the next discovery does it"
+
+
+class _BackEnd:
+    """One driver, and what it has had so far."""
+
+    def __init__(self, driver: GpuDriver) -> None:
+        self.driver = driver
+        self.count = 0
+        """The most devices that it ever counted: the others' indices begin behind them."""
+        self.seen: dict[str, GpuIdentity] = {}
+
+    def discover(self, first_index: int) -> GpuInventory | DriverUnavailable:
+        """Its devices under the machine's indices, or why it cannot be used now."""
+        try:
+            found = self.driver.discover()
+        except DriverUnavailable as error:
+            return error
+        self.count = max(self.count, found.found_count)
+        self.seen |= {gpu.uuid: gpu for gpu in found.gpus}
+        if not first_index:
+            return found
+        return replace(
+            found,
+            gpus=tuple(replace(gpu, index=first_index + gpu.index) for gpu in found.gpus),
+            lost=tuple(_moved(loss, first_index) for loss in found.lost),
+        )
+
+
+class SeveralGpus:
+    """Several drivers behind one door. Safe to call as each of them is."""
+
+    name = "gpu"
+
+    def __init__(self, drivers: Sequence[GpuDriver]) -> None:
+        self._back_ends = tuple(map(_BackEnd, drivers))
+        self._owners: dict[str, _BackEnd] = {}
+
+    def discover(self) -> GpuInventory:
+        """List the devices of every driver that can be used.
+
+        Raises:
+            DriverUnavailable: none can.
+        """
+        found: list[GpuInventory] = []
+        refusals: list[tuple[_BackEnd, int, DriverUnavailable]] = []
+        first_index = 0
+        for one in self._back_ends:
+            answer = one.discover(first_index)
+            if isinstance(answer, GpuInventory):
+                found.append(answer)
+                self._owners |= {gpu.uuid: one for gpu in answer.gpus}
+            else:
+                refusals.append((one, first_index, answer))
+            first_index += one.count
+        if not found:
+            errors = [error for _, _, error in refusals]
+            broken = [error for error in errors if not error.is_absent]
+            raise DriverUnavailable(_each_once(broken or errors), is_absent=not broken)
+        if len(found) == 1 and not refusals:
+            return found[0]
+        return _joined(found, refusals)
+
+    def read(self, gpu: GpuIdentity) -> GpuReading:
+        """As the driver whose device it is.
+
+        Raises:
+            DeviceFault: the device did not answer.
+            DriverUnavailable: its driver cannot be used, or nothing is listed yet.
+        """
+        driver, own = self._own(gpu)
+        reading = driver.read(own)
+        return reading if own is gpu else replace(reading, identity=gpu)
+
+    def read_detail(self, gpu: GpuIdentity, *, has_instances: bool = True) -> GpuDetail:
+        """As the driver whose device it is.
+
+        Raises:
+            DeviceFault: the device did not answer.
+            DriverUnavailable: its driver cannot be used, or nothing is listed yet.
+        """
+        driver, own = self._own(gpu)
+        return driver.read_detail(own, has_instances=has_instances)
+
+    def read_power_limit(self, gpu: GpuIdentity) -> EnforcedLimit:
+        """As the driver whose device it is.
+
+        Raises:
+            DeviceFault: the device did not answer.
+            DriverUnavailable: its driver cannot be used, or nothing is listed yet.
+        """
+        driver, own = self._own(gpu)
+        return driver.read_power_limit(own)
+
+    def set_power_limit(self, gpu: GpuIdentity, watts: int) -> None:
+        """As the driver whose device it is.
+
+        Raises:
+            PowerLimitRefused: the device kept its old limit.
+            DeviceFault: what is in force is unknown.
+        """
+        try:
+            driver, own = self._own(gpu)
+            driver.set_power_limit(own, watts)
+        except DriverUnavailable as error:
+            raise PowerLimitRefused(str(error)) from error
+
+    def wait_events(self, timeout_seconds: float) -> tuple[GpuEvent, ...]:
+        """Of the first driver that reports any: NVIDIA's, as the others leave it to the kernel.
+
+        Raises:
+            DriverUnavailable: none does.
+            DeviceFault: a device or the session has gone.
+        """
+        refusals = []
+        for one in [one for one in self._back_ends if one.count] or self._back_ends:
+            try:
+                return one.driver.wait_events(timeout_seconds)
+            except DriverUnavailable as error:
+                refusals.append(error)
+        is_absent = all(error.is_absent for error in refusals)
+        raise DriverUnavailable(_each_once(refusals), is_absent=is_absent)
+
+    def release(self) -> None:
+        """Close every session. Their devices are not missed by those who let them go."""
+        for one in self._back_ends:
+            one.driver.release()
+            one.seen = {}
+
+    def _own(self, gpu: GpuIdentity) -> tuple[GpuDriver, GpuIdentity]:
+        """The driver of a device, and the device as that driver knows it."""
+        owner = self._owners.get(gpu.uuid)
+        if owner is None:
+            raise DriverUnavailable(NOT_LISTED)
+        return owner.driver, owner.seen.get(gpu.uuid, gpu)
+
+
+def _each_once(errors: Sequence[DriverUnavailable]) -> str:
+    """Back ends that read the same folder refuse in the same words."""
+    return "; ".join(dict.fromkeys(map(str, errors)))
+
+
+def _moved(loss: Absence, first_index: int) -> Absence:
+    index = loss.what.removeprefix("gpu:")
+    what = f"gpu:{first_index + int(index)}" if index.isdecimal() else loss.what
+    return replace(loss, what=what)
+
+
+def _joined(
+    found: Sequence[GpuInventory], refusals: Sequence[tuple[_BackEnd, int, DriverUnavailable]]
+) -> GpuInventory:
+    """One inventory; devices of a driver that has gone since are missed, one by one."""
+    missed = [
+        Absence(what=f"gpu:{first_index + gpu.index}", reason=str(error))
+        for one, first_index, error in refusals
+        for gpu in one.seen.values()
+    ]
+    unused = tuple(
+        Absence(what=f"driver:{one.driver.name}", reason=str(error))
+        for one, _, error in refusals
+        if not one.seen and not error.is_absent
+    )
+    if len(found) == 1 and not missed:
+        return replace(found[0], absent=(*found[0].absent, *unused))
+    return replace(
+        found[0],
+        driver="+".join(part.driver for part in found),
+        gpus=tuple(gpu for part in found for gpu in part.gpus),
+        lost=(*(loss for part in found for loss in part.lost), *missed),
+        found_count=sum(part.found_count for part in found) + len(missed),
+        absent=(*(one for part in found for one in part.absent), *unused),
+        parts=tuple(found),
+    )

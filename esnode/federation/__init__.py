@@ -1,0 +1,1 @@
+"""The agent's cluster membership, and its view of other nodes and racks."""

@@ -1,0 +1,318 @@
+"""The whole cluster from here: gossip for this rack, one live member of each other rack for detail.
+
+Its own file because looking means asking others, which takes time: each rack is asked once, within
+a deadline, whoever looks and however many do; a rack that does not answer is shown by what its
+speaker told last. It must not know how it is shown.
+"""
+
+import math
+from collections import Counter, deque
+from collections.abc import Mapping, Sequence
+from dataclasses import field
+from typing import Any
+
+import trio
+
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId, RackId
+from cluster.base.structs import dataclass, replace
+from cluster.gossip.effects import Status
+from cluster.gossip.view import GossipView, MemberView
+from cluster.node.host import Host
+from cluster.node.member_state import state_of
+from cluster.rack.ledger.domain_config import charters_of
+from cluster.rack.model import NodeState, RackState
+from cluster.rack.report import RACK, VIEW, NodeReport, decode_report
+from cluster.rack.wire import decode_node_state, decode_rack_state
+from cluster.transport.connection import StreamFailed
+from esnode.federation.reports import address_line
+from esnode.federation.service import Peering
+from esnode.federation.status import (
+    ClusterKnown,
+    OtherView,
+    Told,
+    describe_cluster,
+    describe_one_rack,
+    disagreements,
+)
+from esnode.federation.status_warnings import Troubles
+from esnode.power.status_rack import slots_of
+from esnode.power.status_remote import ToldNode, describe_power_elsewhere
+from esnode.runtime.clock import unix_seconds
+from esnode.runtime.documents import Document
+
+DETAIL_SECONDS = 1.5
+"""For one rack to answer; half of what `cluster status` gives itself."""
+KEPT_SECONDS = 1.0
+"""Whoever looks within a second sees the same answers."""
+FORGOTTEN_SECONDS = 30.0
+"""An answer as old says nothing of now; it is asked for again long before, if there is time."""
+REPORTS_PER_SECOND_MAX = 10_000
+"""What everybody's views may cost: each member reports on each, and anybody may look."""
+TRIES = 2
+AT_ONCE = 16
+VIEW_SECONDS = 1.0
+"""For one member to say how it sees the others, once it is its turn."""
+VIEWS_SECONDS = 1.5
+"""For all of them; who has had no turn by then has it when somebody looks again."""
+REPORTS_PER_MEMBER = 2
+"""Of an answer, for each member known here: the asked may know more, and must not keep us busy."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Detail:
+    reports: tuple[NodeReport, ...] = field(repr=False)
+    at_seconds: float
+
+
+class ClusterView:
+    """What one agent can say of the whole cluster."""
+
+    def __init__(self, peering: Peering) -> None:
+        self._peering = peering
+        self._details: dict[RackId, _Detail] = {}
+        self._asked_seconds: dict[RackId, float] = {}
+        self._views: dict[NodeId, tuple[float, OtherView]] = {}
+        """When each member was asked, and what it said."""
+        self._views_seconds = -math.inf
+        self._asking = trio.Lock()
+        self._places = trio.CapacityLimiter(AT_ONCE)
+
+    async def document(self, *, is_everybody_asked: bool = False) -> Document:
+        """The cluster document.
+
+        Raises:
+            NotInCluster: there is none.
+        """
+        known = await self._know()
+        views = await self._ask_everybody() if is_everybody_asked else None
+        return describe_cluster(known, views)
+
+    async def rack_document(self, rack: str) -> Document | None:
+        """One rack; None if there is no such rack.
+
+        Raises:
+            NotInCluster: there is none.
+        """
+        return describe_one_rack(await self._know(), RackId(rack))
+
+    async def power_document(self, rack: str) -> Document | None:
+        """The power of one rack, by the word of its nodes; None if there is no such rack.
+
+        Raises:
+            NotInCluster: there is none.
+        """
+        known = await self._know()
+        host = self._peering.running()
+        nodes = _reports_by_rack(known).get(RackId(rack))
+        if nodes is None:
+            return None
+        return describe_power_elsewhere(RackId(rack), charters_of(host.peer.roster.log), nodes)
+
+    async def _know(self) -> ClusterKnown:
+        host = self._peering.running()
+        await self._ask_racks(host)
+        # What was known before the answers came may be old by now.
+        host = self._peering.running()
+        view = host.view()
+        gossip = view.gossip
+        now = unix_seconds()
+        charters = charters_of(host.peer.roster.log)
+        known = ClusterKnown(
+            view=view,
+            own=host.keys.identity,
+            cluster_name=host.keys.authority.name,
+            address=host.address,
+            observed_address=host.observed_elsewhere(),
+            own_state=self._peering.own_state or NodeState(agent_version=""),
+            told=self._told(host, gossip),
+            summaries=_summaries(gossip),
+            troubles=Troubles(
+                shared_names=view.shared_names,
+                alarms=view.alarms,
+                waiting=view.waiting,
+                disk=host.disk_trouble,
+                losses=host.losses,
+                has_answer_since_loss=not host.peer.comparing.has_lost_papers,
+                streams=None if any(one.is_here for one in gossip.members) else host.last_failure,
+                address_line=address_line(host),
+                is_unanswered=gossip.is_isolated,
+                is_contested=gossip.is_contested,
+                now_unix_seconds=now,
+            ),
+            now_unix_seconds=now,
+            power=self._peering.rack_power,
+            slots={
+                RackId(currency.removeprefix("rack:")): slots_of(charter)
+                for currency, charter in charters.items()
+                if currency.startswith("rack:")
+            },
+        )
+        caps_watts = {}
+        for rack, nodes in _reports_by_rack(known).items():
+            budgets: Any = describe_power_elsewhere(rack, charters, nodes)["currencies"]
+            if budgets and budgets[0]["caps_watts"] is not None:
+                caps_watts[rack] = budgets[0]["caps_watts"]
+        return replace(known, caps_watts=caps_watts)
+
+    def _told(self, host: Host, gossip: GossipView) -> Mapping[NodeId, Told]:
+        told: dict[NodeId, Told] = {}
+        for member in gossip.members:
+            state = state_of(member)
+            if state is not None:
+                told[member.node_id] = Told(state=state, age_seconds=member.state_age_seconds)
+        racks = {member.node_id: member.rack for member in gossip.members}
+        for rack, detail in self._details.items():
+            passed = host.now - detail.at_seconds
+            for report in detail.reports:
+                state = _read_state(report)
+                # A member is asked about its own rack, and has no say about others.
+                if state is not None and racks.get(report.node_id) == rack:
+                    age = None
+                    if report.state_age_seconds is not None:
+                        age = report.state_age_seconds + passed
+                    told[report.node_id] = Told(state=state, age_seconds=age)
+        return told
+
+    async def _ask_racks(self, host: Host) -> None:
+        async with self._asking:
+            racks: dict[RackId, list[MemberView]] = {}
+            everybody = host.view().gossip.members
+            members_count = len(everybody) + 1
+            for member in everybody:
+                if member.rack != host.keys.identity.rack:
+                    racks.setdefault(member.rack, []).append(member)
+            self._details = {rack: one for rack, one in self._details.items() if rack in racks}
+            async with trio.open_nursery() as nursery:
+                for rack, members in racks.items():
+                    # Whether it answered or not: whoever looks next must not wait for it as well.
+                    if host.now - self._asked_seconds.get(rack, -math.inf) > KEPT_SECONDS:
+                        nursery.start_soon(self._ask_rack, host, rack, members, members_count)
+
+    async def _ask_rack(
+        self, host: Host, rack: RackId, members: Sequence[MemberView], members_count: int
+    ) -> None:
+        """Ask live members of a rack, the most reliable first, until one answers."""
+        fine = (Status.ALIVE, Status.DEGRADED)
+        here = [one for one in members if one.status in fine and one.address]
+        here.sort(key=lambda one: (one.status is not Status.ALIVE, one.node_id))
+        with trio.move_on_after(DETAIL_SECONDS):
+            async with self._places:
+                for member in here[:TRIES]:
+                    reports = await _ask(host, member, RACK, members_count)
+                    if reports is not None:
+                        self._details[rack] = _Detail(reports=reports, at_seconds=host.now)
+                        break
+        self._asked_seconds[rack] = host.now
+
+    async def _ask_everybody(self) -> list[OtherView]:
+        """Every member's own view, with its age; asked seldom in a large cluster, whoever looks."""
+        async with self._asking:
+            host = self._peering.running()
+            if host.now - self._views_seconds > KEPT_SECONDS:
+                await self._ask_members(host)
+                self._views_seconds = host.now
+            views = []
+            for member in host.view().gossip.members:
+                if member.is_here:
+                    nothing = OtherView(node_id=member.node_id, name=member.name)
+                    at_seconds, view = self._views.get(member.node_id, (None, nothing))
+                    age = None if at_seconds is None else host.now - at_seconds
+                    views.append(replace(view, age_seconds=age))
+            return sorted(views, key=lambda view: (view.name, view.node_id))
+
+    async def _ask_members(self, host: Host) -> None:
+        """Those whose answer is old, the oldest first, as many as there is time for."""
+        gossip = host.view().gossip
+        statuses = {one.node_id: str(one.status) for one in gossip.members}
+        statuses[gossip.node_id] = str(Status.ALIVE)
+        kept_seconds = max(KEPT_SECONDS, len(statuses) ** 2 / REPORTS_PER_SECOND_MAX)
+        oldest = host.now - max(FORGOTTEN_SECONDS, 2 * kept_seconds)
+        self._views = {one: held for one, held in self._views.items() if held[0] > oldest}
+
+        def asked_seconds(member: MemberView) -> float:
+            return self._views.get(member.node_id, (-math.inf,))[0]
+
+        async def ask_one(member: MemberView) -> None:
+            reports = None
+            with trio.move_on_after(VIEW_SECONDS):
+                reports = await _ask(host, member, VIEW, len(statuses))
+            there = {one.node_id: one for one in reports or ()}
+            digest = there[member.node_id].view_digest if member.node_id in there else None
+            told = {node_id: one.status for node_id, one in there.items()}
+            view = OtherView(
+                node_id=member.node_id,
+                name=member.name,
+                digest=digest,
+                is_same=digest == host.standing().digest,
+                sees=Counter(told.values()),
+                disagreements=disagreements(told, statuses),
+            )
+            self._views[member.node_id] = host.now, view
+
+        async def ask_some() -> None:
+            while waiting:
+                await ask_one(waiting.popleft())
+
+        due = [
+            one
+            for one in gossip.members
+            if one.is_here and host.now - asked_seconds(one) > kept_seconds
+        ]
+        waiting = deque(sorted(due, key=asked_seconds))
+        with trio.move_on_after(VIEWS_SECONDS):
+            async with trio.open_nursery() as nursery:
+                for _ in range(AT_ONCE):
+                    nursery.start_soon(ask_some)
+
+
+def _reports_by_rack(known: ClusterKnown) -> dict[RackId, dict[NodeId, ToldNode]]:
+    """The latest state of every node that has reported one, by rack."""
+    own = ToldNode(name=known.own.name, state=known.own_state, age_seconds=0.0)
+    racks = {known.own.rack: {known.own.node_id: own}}
+    for member in known.view.gossip.members:
+        nodes = racks.setdefault(member.rack, {})
+        told = known.told.get(member.node_id)
+        if told is not None and told.age_seconds is not None:
+            nodes[member.node_id] = ToldNode(
+                name=member.name, state=told.state, age_seconds=told.age_seconds
+            )
+    return racks
+
+
+async def _ask(
+    host: Host, member: MemberView, kind: str, members_count: int
+) -> tuple[NodeReport, ...] | None:
+    if member.address is None:
+        return None
+    try:
+        parts = await host.ask(member.address, kind)
+    except StreamFailed:
+        return None
+    reports = []
+    for part in parts[: REPORTS_PER_MEMBER * members_count]:
+        try:
+            reports.append(decode_report(part))
+        except Malformed:
+            continue
+    return tuple(reports)
+
+
+def _read_state(report: NodeReport) -> NodeState | None:
+    if report.state is None:
+        return None
+    try:
+        return decode_node_state(report.state)
+    except Malformed:
+        return None
+
+
+def _summaries(gossip: GossipView) -> dict[RackId, tuple[NodeId, RackState, float]]:
+    summaries = {}
+    for rack, view in gossip.racks.items():
+        try:
+            state = decode_rack_state(view.payload)
+        except Malformed:
+            continue
+        summaries[rack] = (view.speaker, state, view.age_seconds)
+    return summaries

@@ -1,0 +1,100 @@
+"""What a job takes along, at its giver: looked at, described, and offered to one taker.
+
+Its own file because a giver reads what a job has saved, and a taker (`luggage`) writes it. It must
+not know who runs where.
+"""
+
+from functools import partial
+
+from cluster.rack.migration.effects import Checkpoint
+from esnode.migration.checkpoint_receiver import (
+    Luggage,
+    owner_id_of,
+    place_of,
+    takes_along,
+    why_not_carried,
+)
+from esnode.migration.checkpoints.blocking import Threads
+from esnode.migration.checkpoints.errors import CheckpointRefused
+from esnode.migration.checkpoints.requests import Passage
+from esnode.migration.checkpoints.server import Offer, Serving
+from esnode.migration.checkpoints.shared_storage import put_on_disk
+from esnode.migration.checkpoints.tree import survey, take
+from esnode.migration.outbound import CheckpointOf, NoCheckpoint, Trip
+from esnode.workloads.adapters import AdapterFailed
+from esnode.workloads.ids import JobId
+from esnode.workloads.job import Job
+from esnode.workloads.manager import Workloads
+
+LOOK_SECONDS = 5.0
+"""For the sizes of some 100 000 files; a job does not wait for more to be sent away."""
+
+
+class Offers(CheckpointOf):
+    """What the jobs of this node have saved."""
+
+    def __init__(self, work: Workloads, serving: Serving, threads: Threads, luggage: Luggage):
+        self._work = work
+        self._serving = serving
+        self._threads = threads
+        self._luggage = luggage
+        self._passages = dict[JobId, Passage]()
+
+    async def __call__(self, trip: Trip) -> Checkpoint | None:
+        """Describe what a stopped job has saved, and offer it to the taker alone.
+
+        Raises:
+            NoCheckpoint: it cannot be taken along.
+        """
+        job = self._work.book.get(trip.job)
+        if job is None or job.spec is None or not takes_along(job):
+            return None
+        if fault := why_not_carried(job.spec):
+            raise NoCheckpoint(fault)
+        place, owner_id = place_of(job.spec, self._work.folder_of(job.id)), owner_id_of(job.owner)
+        try:
+            await self._luggage.lay_out(job)  # it may have come, and never have been started
+            await put_on_disk(place, self._threads, owner_id=owner_id)
+            taken = await take(place, self._threads, owner_id=owner_id)
+        except (CheckpointRefused, AdapterFailed) as refused:
+            raise NoCheckpoint(f"what it has saved cannot be taken along: {refused}") from None
+        plan = trip.departure.plan
+        passage = Passage(job=plan.job, epoch=plan.epoch, digest=taken.digest)
+        token = self._serving.offer(
+            Offer(
+                passage=passage,
+                taker_id=plan.to,
+                place=place,
+                manifest=taken.manifest,
+                encoded=taken.encoded,
+                marks=taken.marks,
+                is_shared=job.spec.checkpoint_is_shared,
+            )
+        )
+        self._passages[trip.job] = passage
+        return Checkpoint(
+            digest=taken.digest,
+            manifest_bytes=len(taken.encoded),
+            data_bytes=taken.manifest.content_bytes,
+            entries_count=len(taken.manifest.entries),
+            token=token,
+            is_shared=job.spec.checkpoint_is_shared,
+        )
+
+    async def expected_bytes(self, job: Job) -> int | None:
+        """How much a job that still runs has saved so far; None where that cannot be told soon."""
+        if job.spec is None or not takes_along(job) or job.spec.checkpoint_is_shared:
+            return 0
+        place = place_of(job.spec, self._work.folder_of(job.id))
+        look = partial(survey, place, owner_id_of(job.owner))
+        try:
+            seen = await self._threads.run(place, look, seconds=LOOK_SECONDS)
+        except CheckpointRefused:  # it is written to at this moment
+            return None
+        return sum(one.mark.size_bytes for one in seen.files())
+
+    def forget(self, trip: Trip) -> None:
+        """The trip is over: nobody fetches it any more."""
+        passage = self._passages.pop(trip.job, None)
+        if passage is not None:
+            self._serving.withdraw(passage)

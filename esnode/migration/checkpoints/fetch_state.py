@@ -1,0 +1,320 @@
+"""What to ask next: one transfer as a pure state machine, driven by `pulling`.
+
+Its own file because everything about time and failure is decided here and nowhere else: how many
+questions are under way, how large they are, how long to wait after a failure, how fast to go, and
+when to give up. The theory of operation:
+
+1. Chunks are taken in order, and one is asked for to its end before the next is begun. A question
+   asks for pieces of chunks, small ones together, up to a range that grows while answers are quick.
+2. What failed is asked for again first, in smaller pieces, after a wait that doubles.
+3. A chunk counts when its hash is right. One that was wrong three times is the end: the giver's
+   file is not what it described.
+4. Refusals in a row, and a minute without a chunk that counts, are the end too.
+
+It must not know sockets, files or hashes.
+"""
+
+import random
+from collections import Counter
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import field
+from typing import TypeAlias
+
+from cluster.base.structs import dataclass
+from esnode.migration.checkpoints.errors import shown
+from esnode.migration.checkpoints.manifest import Manifest
+from esnode.migration.checkpoints.progress import Meter, Progress
+from esnode.migration.checkpoints.requests import PIECES_MAX, RANGE_BYTES_MAX, Piece
+
+Chunk: TypeAlias = tuple[int, int]
+"""The file's place in the manifest, and the chunk's in the file."""
+
+RANGE_BYTES_MIN = 64 * 1024
+RANGE_BYTES_FIRST = 1024 * 1024
+RATE_BYTES_PER_SECOND_MIN = 1024 * 1024
+"""Much slower, a chunk takes longer than the minute after which a transfer is given up."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FetchSettings:
+    """How a transfer goes about it."""
+
+    window_count: int = 2
+    """Questions under way: one travels while the other's answer is written and hashed."""
+    rate_bytes_per_second_max: int | None = None
+    """So that it never fights with the jobs' own traffic; None for as fast as it goes."""
+    burst_seconds: float = 0.05
+    """How far ahead of that rate one question may run."""
+    quick_seconds: float = 0.25
+    """An answer that is faster lets the next question be larger; one that takes four times as long,
+    smaller: others may want the connection in between."""
+    retry_seconds_min: float = 0.25
+    retry_seconds_max: float = 10.0
+    stall_seconds: float = 60.0
+    """So long without a verified byte, and it is given up."""
+    refusals_max: int = 5
+    """In a row; some pass, as those of a giver that is just starting."""
+    spoils_max: int = 3
+    """How often one chunk may come out wrong."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Ask:
+    """Ask for these, under a number."""
+
+    number: int
+    pieces: tuple[Piece, ...]
+
+    @property
+    def size_bytes(self) -> int:
+        """How long the answer has to be."""
+        return sum(one.size_bytes for one in self.pieces)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Wait:
+    """Nothing to ask before then, unless an answer comes."""
+
+    until_seconds: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Finished:
+    """Every chunk is verified."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GivenUp:
+    """It will not come to an end; the line says why."""
+
+    line: str
+
+
+Step: TypeAlias = Ask | Wait | Finished | GivenUp
+
+
+@dataclass(slots=True, kw_only=True)
+class _Begun:
+    """A chunk that is being fetched."""
+
+    size_bytes: int
+    asked_bytes: int = 0
+    stored_bytes: int = 0
+    again: list[tuple[int, int]] = field(default_factory=list)
+    """Ranges (offset, size) that were asked for and did not come."""
+
+    @property
+    def is_all_asked(self) -> bool:
+        return not self.again and self.asked_bytes == self.size_bytes
+
+    def take(self, bytes_max: int) -> tuple[int, int]:
+        """The next range to ask for, of those that did not come first."""
+        if self.again:
+            offset_bytes, left_bytes = self.again.pop(0)
+            size_bytes = min(left_bytes, bytes_max)
+            if size_bytes < left_bytes:
+                self.again.insert(0, (offset_bytes + size_bytes, left_bytes - size_bytes))
+            return offset_bytes, size_bytes
+        offset_bytes = self.asked_bytes
+        size_bytes = min(self.size_bytes - offset_bytes, bytes_max)
+        self.asked_bytes += size_bytes
+        return offset_bytes, size_bytes
+
+
+@dataclass(slots=True, kw_only=True)
+class _Troubles:
+    """What has gone wrong lately."""
+
+    failures_count: int = 0
+    refusals_count: int = 0
+    line: str = ""
+    not_before_seconds: float = 0.0
+    end: str | None = None
+    spoils: Counter[Chunk] = field(default_factory=Counter)
+
+
+class Fetching:
+    """One transfer."""
+
+    def __init__(
+        self,
+        manifest: Manifest,
+        verified: Collection[Chunk],
+        *,
+        settings: FetchSettings,
+        rng: random.Random,
+        now: float,
+    ) -> None:
+        """Begin, where these chunks are here already; `rng` spreads the waits."""
+        self._manifest = manifest
+        self._settings = settings
+        self._rng = rng
+        have = frozenset(verified)
+        self._fresh: Iterator[Chunk] = (
+            (entry, chunk)
+            for entry, file in manifest.files()
+            for chunk in range(file.chunk_count)
+            if (entry, chunk) not in have
+        )
+        self._next_fresh = next(self._fresh, None)
+        self._begun: dict[Chunk, _Begun] = {}
+        """Until they are checked."""
+        self._open: dict[Chunk, None] = {}
+        """Those of them of which something is still to be asked for."""
+        self._under_way: dict[int, Ask] = {}
+        self._number = 0
+        self._range_bytes = RANGE_BYTES_FIRST
+        self._paced_until_seconds = now
+        self._verified_at_seconds = now
+        self._troubles = _Troubles()
+        self._meter = Meter(
+            total_bytes=manifest.content_bytes,
+            verified_bytes=sum(self._size_of(one) for one in have),
+            now=now,
+        )
+
+    # -- what to do -------------------------------------------------------------------------------
+
+    def next(self, now: float) -> Step:
+        """What to do now; an `Ask` is under way from here on."""
+        troubles = self._troubles
+        if troubles.end is not None:
+            return GivenUp(line=troubles.end)
+        if self._next_fresh is None and not self._begun:
+            return Finished()
+        stalled_at = self._verified_at_seconds + self._settings.stall_seconds
+        if now >= stalled_at:
+            because = f": {troubles.line}" if troubles.line else "; the other node is too slow"
+            line = f"no byte was verified for {self._settings.stall_seconds:g} s{because}"
+            return self._give_up(line)
+        if len(self._under_way) >= self._settings.window_count:
+            return Wait(until_seconds=stalled_at)
+        soonest = max(
+            troubles.not_before_seconds, self._paced_until_seconds - self._settings.burst_seconds
+        )
+        if now < soonest:
+            return Wait(until_seconds=min(soonest, stalled_at))
+        pieces = tuple(self._take())
+        if not pieces:
+            return Wait(until_seconds=stalled_at)
+        self._number += 1
+        ask = Ask(number=self._number, pieces=pieces)
+        self._under_way[ask.number] = ask
+        self._pay(ask.size_bytes, now)
+        return ask
+
+    def _take(self) -> Iterator[Piece]:
+        left_bytes, count = self._range_now(), 0
+        while left_bytes > 0 and count < PIECES_MAX:
+            chunk = self._choose(left_bytes, is_first=not count)
+            if chunk is None:
+                return
+            begun = self._begun[chunk]
+            offset_bytes, size_bytes = begun.take(left_bytes)
+            if begun.is_all_asked:
+                del self._open[chunk]
+            yield Piece(
+                entry=chunk[0], chunk=chunk[1], offset_bytes=offset_bytes, size_bytes=size_bytes
+            )
+            left_bytes -= size_bytes
+            count += 1
+
+    def _choose(self, left_bytes: int, *, is_first: bool) -> Chunk | None:
+        """The chunk to go on with; a fresh one that does not fit begins a question of its own."""
+        if self._open:
+            return min(self._open)
+        fresh = self._next_fresh
+        if fresh is None or not (is_first or self._size_of(fresh) <= left_bytes):
+            return None
+        self._next_fresh = next(self._fresh, None)
+        self._begun[fresh] = _Begun(size_bytes=self._size_of(fresh))
+        self._open[fresh] = None
+        return fresh
+
+    def _range_now(self) -> int:
+        rate = self._settings.rate_bytes_per_second_max
+        if rate is None:
+            return self._range_bytes
+        burst_bytes = int(rate * self._settings.burst_seconds)
+        return max(RANGE_BYTES_MIN, min(self._range_bytes, burst_bytes))
+
+    def _pay(self, size_bytes: int, now: float) -> None:
+        rate = self._settings.rate_bytes_per_second_max
+        if rate is not None:
+            self._paced_until_seconds = max(self._paced_until_seconds, now) + size_bytes / rate
+
+    def _size_of(self, chunk: Chunk) -> int:
+        file = self._manifest.file(chunk[0])
+        return 0 if file is None else file.chunk_bytes(chunk[1])
+
+    # -- what happened ----------------------------------------------------------------------------
+
+    def arrived(self, took_seconds: float) -> None:
+        """An answer is here, whole; `took_seconds` since it was asked for."""
+        self._troubles.failures_count = 0
+        self._troubles.refusals_count = 0
+        self._troubles.line = ""
+        if took_seconds < self._settings.quick_seconds:
+            self._range_bytes = min(self._range_bytes * 2, RANGE_BYTES_MAX)
+        elif took_seconds > 4 * self._settings.quick_seconds:
+            self._range_bytes = max(self._range_bytes // 2, RANGE_BYTES_MIN)
+
+    def stored(self, number: int) -> tuple[Chunk, ...]:
+        """What an answer brought is written; the chunks that are complete by it, to be checked."""
+        complete = []
+        for piece in self._under_way.pop(number).pieces:
+            chunk = (piece.entry, piece.chunk)
+            begun = self._begun[chunk]
+            begun.stored_bytes += piece.size_bytes
+            if begun.stored_bytes == begun.size_bytes:
+                complete.append(chunk)
+        return tuple(complete)
+
+    def checked(self, complete: Sequence[Chunk], wrong: Sequence[Chunk], now: float) -> None:
+        """Of these complete chunks, some are not what they should be."""
+        for chunk in complete:
+            begun = self._begun.pop(chunk)
+            if chunk in wrong:
+                self._spoil(chunk)
+            else:
+                self._meter.add(begun.size_bytes, now)
+                self._verified_at_seconds = now
+
+    def failed(self, number: int, line: str, now: float, *, is_refused: bool = False) -> None:
+        """Under this number no answer came, or no whole one."""
+        for piece in self._under_way.pop(number).pieces:
+            chunk = (piece.entry, piece.chunk)
+            self._begun[chunk].again.append((piece.offset_bytes, piece.size_bytes))
+            self._open[chunk] = None
+        self._range_bytes = max(self._range_bytes // 2, RANGE_BYTES_MIN)
+        troubles = self._troubles
+        troubles.line = line
+        troubles.refusals_count = troubles.refusals_count + 1 if is_refused else 0
+        if troubles.refusals_count >= self._settings.refusals_max:
+            self._give_up(line)
+            return
+        seconds = self._settings.retry_seconds_min * 2.0 ** min(troubles.failures_count, 16)
+        seconds = min(seconds, self._settings.retry_seconds_max) * self._rng.uniform(0.5, 1.0)
+        troubles.failures_count += 1
+        troubles.not_before_seconds = max(troubles.not_before_seconds, now + seconds)
+
+    def _spoil(self, chunk: Chunk) -> None:
+        self._troubles.spoils[chunk] += 1
+        self._begun[chunk] = _Begun(size_bytes=self._size_of(chunk))
+        self._open[chunk] = None
+        if self._troubles.spoils[chunk] >= self._settings.spoils_max:
+            file = self._manifest.file(chunk[0])
+            path = "" if file is None else shown(file.path)
+            times = self._settings.spoils_max
+            self._give_up(
+                f"{path}: chunk {chunk[1]} came {times} times with other content than described;"
+                " the file has changed, or the disk it lies on is broken"
+            )
+
+    def _give_up(self, line: str) -> GivenUp:
+        self._troubles.end = self._troubles.end or line
+        return GivenUp(line=self._troubles.end)
+
+    def progress(self, now: float) -> Progress:
+        """How far it is."""
+        return self._meter.progress(now)

@@ -1,0 +1,181 @@
+"""What the taker of a checkpoint asks its giver, as bytes, and the token that allows it.
+
+Pure. Its own file because it is the wire. A question is one document: for which passage it is, the
+token, and which ranges. The answer is the bytes asked for and nothing else, cut into parts. A token
+is made from a secret of the giver and says for which job, epoch, taker and checkpoint it was made;
+who the taker is comes from its certificate, never from the question.
+"""
+
+import hashlib
+import hmac
+from collections.abc import Sequence
+from dataclasses import field
+from typing import TypeAlias
+
+from cluster.base.codec import Document, Value, decode_document, encode_document
+from cluster.base.errors import Malformed
+from cluster.base.structs import dataclass
+from esnode.migration.checkpoints.manifest import (
+    CHUNK_BYTES,
+    CONTENT_BYTES_MAX,
+    ENTRIES_MAX,
+    HASH_BYTES,
+    MANIFEST_BYTES_MAX,
+    Digest,
+)
+
+QUESTION = "checkpoint"
+"""The kind of the question, among those that members ask each other over streams."""
+FORMAT = 1
+TOKEN_BYTES = 32
+SECRET_BYTES = 32
+JOB_CHARACTERS_MAX = 64
+EPOCH_MAX = 2**32
+RANGE_BYTES_MAX = 4 * 1024 * 1024
+"""Of one answer, all its pieces together: both ends hold so much in memory."""
+PIECES_MAX = 128
+_TOKEN_LABEL = "esnode checkpoint 1"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Passage:
+    """What is carried for whom: a job's checkpoint, under one epoch of its run right."""
+
+    job: str
+    epoch: int
+    digest: Digest
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Piece:
+    """A range within one chunk of one file."""
+
+    entry: int
+    """Its place in the manifest."""
+    chunk: int
+    offset_bytes: int
+    """Within the chunk."""
+    size_bytes: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ManifestRange:
+    """Asks for a part of the manifest's bytes."""
+
+    offset_bytes: int
+    size_bytes: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Pieces:
+    """Asks for ranges of files; the answer holds them one after another."""
+
+    pieces: tuple[Piece, ...]
+
+    @property
+    def size_bytes(self) -> int:
+        """All together."""
+        return sum(one.size_bytes for one in self.pieces)
+
+
+Wanted: TypeAlias = ManifestRange | Pieces
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Question:
+    """One question."""
+
+    passage: Passage
+    token: bytes = field(repr=False)
+    wanted: Wanted
+
+
+def make_token(secret: bytes, passage: Passage, taker_id: bytes) -> bytes:
+    """What lets this node ask for this checkpoint, and nobody else and nothing else.
+
+    Source: RFC 2104 (HMAC), with SHA-256.
+    """
+    said = (_TOKEN_LABEL, passage.job, passage.epoch, taker_id, passage.digest)
+    return hmac.digest(secret, encode_document(said), hashlib.sha256)
+
+
+def is_token(token: bytes, secret: bytes, passage: Passage, taker_id: bytes) -> bool:
+    """Whether it is that token; takes as long for a wrong one as for a right one."""
+    return hmac.compare_digest(token, make_token(secret, passage, taker_id))
+
+
+def encode_question(question: Question) -> bytes:
+    """A question as one document."""
+    passage = question.passage
+    head = (FORMAT, passage.job, passage.epoch, passage.digest, question.token)
+    match question.wanted:
+        case ManifestRange(offset_bytes=offset, size_bytes=size):
+            rest: Document = ("manifest", offset, size)
+        case Pieces(pieces=pieces):
+            rest = (
+                "pieces",
+                tuple((one.entry, one.chunk, one.offset_bytes, one.size_bytes) for one in pieces),
+            )
+    return encode_document((*head, *rest))
+
+
+def decode_question(data: bytes) -> Question:
+    """The question that these bytes are.
+
+    Raises:
+        Malformed: they are none.
+    """
+    document = decode_document(data)
+    if len(document) < 7 or document[0] is True or document[0] != FORMAT:
+        raise Malformed("a question about a checkpoint in an unknown format")
+    _, job, epoch, digest, token, kind, *rest = document
+    if not isinstance(job, str) or not 0 < len(job) <= JOB_CHARACTERS_MAX or not job.isprintable():
+        raise Malformed("a question about a checkpoint without a job")
+    if not isinstance(digest, bytes) or len(digest) != HASH_BYTES:
+        raise Malformed("a question about a checkpoint without its digest")
+    if not isinstance(token, bytes) or len(token) != TOKEN_BYTES:
+        raise Malformed("a question about a checkpoint without a token")
+    return Question(
+        passage=Passage(job=job, epoch=_whole(epoch, EPOCH_MAX), digest=Digest(digest)),
+        token=token,
+        wanted=_read_wanted(kind, rest),
+    )
+
+
+def _read_wanted(kind: Value, fields: Sequence[Value]) -> Wanted:
+    match kind, fields:
+        case "manifest", [offset, size, *_]:
+            return ManifestRange(
+                offset_bytes=_whole(offset, MANIFEST_BYTES_MAX),
+                size_bytes=_whole(size, RANGE_BYTES_MAX, at_least=1),
+            )
+        case "pieces", [tuple(pieces), *_]:
+            if not 0 < len(pieces) <= PIECES_MAX:
+                raise Malformed(f"a question for no piece, or for more than {PIECES_MAX}")
+            wanted = Pieces(pieces=tuple(map(_read_piece, pieces)))
+            if wanted.size_bytes > RANGE_BYTES_MAX:
+                raise Malformed(f"a question for more than {RANGE_BYTES_MAX} bytes")
+            return wanted
+        case _:
+            raise Malformed("a question about a checkpoint of an unknown kind")
+
+
+def _read_piece(value: Value) -> Piece:
+    if not isinstance(value, tuple) or len(value) != 4:
+        raise Malformed("a question with a piece that is none")
+    entry, chunk, offset, size = value
+    piece = Piece(
+        entry=_whole(entry, ENTRIES_MAX),
+        chunk=_whole(chunk, CONTENT_BYTES_MAX // CHUNK_BYTES),
+        offset_bytes=_whole(offset, CHUNK_BYTES),
+        size_bytes=_whole(size, RANGE_BYTES_MAX, at_least=1),
+    )
+    if piece.offset_bytes + piece.size_bytes > CHUNK_BYTES:
+        raise Malformed("a question for a piece that reaches into the next chunk")
+    return piece
+
+
+def _whole(value: Value, at_most: int, *, at_least: int = 0) -> int:
+    if not isinstance(value, int) or isinstance(value, bool) or not at_least <= value <= at_most:
+        raise Malformed("a question about a checkpoint with a number out of range")
+    return value

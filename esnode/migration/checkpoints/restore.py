@@ -1,0 +1,159 @@
+"""A staged checkpoint, laid out as a folder of a job.
+
+Its own file because it is where a checkpoint gets the modes and the owner that it had no right to
+on its way. It is always a copy: whatever the job does to its folder, the staged one stays as it was
+for the next try. Each chunk is hashed once more as it is copied, so that what a job starts from is
+what was described. The folder appears whole, by a rename, or not at all.
+"""
+
+import hashlib
+import os
+from functools import partial
+from pathlib import Path
+
+from cluster.base.errors import Malformed
+from cluster.base.files import sync_folder
+from cluster.base.structs import dataclass
+from esnode.migration.checkpoints.blocking import Threads
+from esnode.migration.checkpoints.cleanup import remove_tree
+from esnode.migration.checkpoints.disks import sync_file_system
+from esnode.migration.checkpoints.errors import CheckpointRefused, NotTheSame, lines_for, shown
+from esnode.migration.checkpoints.manifest import (
+    CHUNK_BYTES,
+    FileEntry,
+    FolderEntry,
+    LinkEntry,
+    Manifest,
+    decode_manifest,
+    digest_of,
+)
+from esnode.migration.checkpoints.safe_open import (
+    FOLDER_MODE,
+    Place,
+    opened_file,
+    opened_folder,
+    read_range,
+    write_range,
+)
+from esnode.migration.checkpoints.staging import MANIFEST, Staged
+from esnode.migration.checkpoints.tree import ChunkOf, batches, chunks
+
+WHOLE_TREE_SECONDS = 600.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Owner:
+    """To whom the files are given."""
+
+    user_id: int
+    group_id: int
+
+
+def manifest_of(staged: Staged) -> Manifest:
+    """The manifest that lies beside a staged tree.
+
+    Raises:
+        CheckpointRefused: it is missing, or not the one that it should be.
+    """
+    path = staged.folder / MANIFEST
+    with lines_for(path):
+        encoded = path.read_bytes()
+    if digest_of(encoded) != staged.claim.digest:
+        raise CheckpointRefused(f"{path}: is damaged; remove {staged.folder} and carry it again")
+    try:
+        return decode_manifest(encoded)
+    except Malformed as error:
+        raise CheckpointRefused(f"{path}: {error}") from None
+
+
+async def lay_out(
+    staged: Staged, folder: Path, owner: Owner | None, threads: Threads, *, within: str = ""
+) -> None:
+    """Copy a whole checkpoint to a folder that is not there yet; its parent is the agent's own.
+
+    `within` is a path below the folder, of plain names: the checkpoint lies there, and the folders
+    on the way are made. Without an owner all belongs to whoever runs the agent.
+
+    Raises:
+        CheckpointRefused: the folder is there, or the disk refuses. There is no folder then.
+        NotTheSame: the staged files are not what they were.
+    """
+    manifest = await threads.run(staged.folder, partial(manifest_of, staged))
+    aside = Place(base=folder.with_name(f".{folder.name}.new"), within=within)
+    run_tree = partial(threads.run, folder, seconds=WHOLE_TREE_SECONDS)
+    await run_tree(partial(_begin, folder, aside, manifest))
+    every = (one for _, file in manifest.files() for one in chunks(file.path, file.size_bytes))
+    files = {file.path: file for _, file in manifest.files()}
+    for batch in batches(every):
+        await threads.run(folder, partial(_copy, staged.tree, aside, batch, files))
+    await run_tree(partial(_end, folder, aside, manifest, owner))
+
+
+def _begin(folder: Path, aside: Place, manifest: Manifest) -> None:
+    with lines_for(folder):
+        if os.path.lexists(folder):
+            raise CheckpointRefused(f"{folder}: is there already; move it away first")
+        remove_tree(aside.base)  # of a run that was killed
+        os.mkdir(aside.base, FOLDER_MODE)
+        for parent, name in _way(aside):
+            with opened_folder(parent) as into:
+                os.mkdir(name, FOLDER_MODE, dir_fd=into)
+        for entry in manifest.entries:
+            above, _, name = entry.path.rpartition("/")
+            with opened_folder(aside, above) as into:
+                if isinstance(entry, FolderEntry):
+                    os.mkdir(name, FOLDER_MODE, dir_fd=into)
+                elif isinstance(entry, LinkEntry):
+                    os.symlink(entry.target, name, dir_fd=into)
+            if isinstance(entry, FileEntry):
+                with opened_file(aside, entry.path, os.O_WRONLY | os.O_CREAT | os.O_EXCL):
+                    pass
+
+
+def _way(aside: Place) -> list[tuple[Place, str]]:
+    """The folders between the top and the checkpoint, from above: in which each lies, its name."""
+    names = aside.within.split("/") if aside.within else []
+    return [
+        (Place(base=aside.base, within="/".join(names[:depth])), name)
+        for depth, name in enumerate(names)
+    ]
+
+
+def _copy(
+    source: Place, aside: Place, batch: tuple[ChunkOf, ...], files: dict[str, FileEntry]
+) -> None:
+    for one in batch:
+        sha, offset_bytes = hashlib.sha256(), one.chunk * CHUNK_BYTES
+        with (
+            lines_for(f"{aside}/{one.path}"),
+            opened_file(source, one.path) as give,
+            opened_file(aside, one.path, os.O_WRONLY) as take,
+        ):
+            for data in read_range(give, offset_bytes, one.size_bytes):
+                sha.update(data)
+                write_range(take, offset_bytes, data)
+                offset_bytes += len(data)
+        if sha.digest() != files[one.path].chunk_hash(one.chunk):
+            where = shown(f"{source}/{one.path}")
+            raise NotTheSame(f"{where}: chunk {one.chunk} is damaged; carry the checkpoint again")
+
+
+def _end(folder: Path, aside: Place, manifest: Manifest, owner: Owner | None) -> None:
+    with lines_for(folder):
+        for entry in reversed(manifest.entries):  # what lies in a folder before the folder
+            above, _, name = entry.path.rpartition("/")
+            with opened_folder(aside, above) as into:
+                if owner is not None:
+                    ids = (owner.user_id, owner.group_id)
+                    os.chown(name, *ids, dir_fd=into, follow_symlinks=False)
+                if not isinstance(entry, LinkEntry):
+                    os.chmod(name, entry.mode, dir_fd=into)
+        if owner is not None:
+            ids = (owner.user_id, owner.group_id)
+            for parent, name in reversed(_way(aside)):
+                with opened_folder(parent) as into:
+                    os.chown(name, *ids, dir_fd=into, follow_symlinks=False)
+            os.chown(aside.base, *ids)  # the last: until then nobody else can reach into it
+        sync_file_system(aside)
+        aside.base.rename(folder)
+        sync_folder(folder.parent)

@@ -1,0 +1,272 @@
+"""A folder tree, described: what lies in it, and the hash of every chunk.
+
+Its own file because describing is the only thing that reads what a job has written, while the job
+may still be about. What is no file, folder or harmless link is refused, and so is a file that
+changes while it is read or that has a second name elsewhere: it may be somebody else's.
+"""
+
+import hashlib
+import os
+import stat
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import partial
+
+from cluster.base.errors import Malformed
+from cluster.base.structs import dataclass
+from esnode.migration.checkpoints import blocking
+from esnode.migration.checkpoints.blocking import Threads
+from esnode.migration.checkpoints.errors import CheckpointRefused, lines_for, shown
+from esnode.migration.checkpoints.manifest import (
+    CHUNK_BYTES,
+    ENTRIES_MAX,
+    Digest,
+    Entry,
+    FileEntry,
+    FolderEntry,
+    LinkEntry,
+    Manifest,
+    chunks_of,
+    digest_of,
+    encode_manifest,
+)
+from esnode.migration.checkpoints.paths import fault_of_link, fault_of_path
+from esnode.migration.checkpoints.safe_open import (
+    Mark,
+    Place,
+    mark_of,
+    opened_file,
+    opened_folder,
+    read_range,
+)
+
+HASHERS_COUNT = 2
+"""At once: hashing a job's checkpoint must not take all processors from the other jobs."""
+PIECES_AT_ONCE = 256
+SURVEY_SECONDS = 300.0
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FoundFile:
+    """A plain file, not read yet."""
+
+    path: str
+    mode: int
+    mark: Mark
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Survey:
+    """What lies in a tree, in the order of a manifest."""
+
+    found: tuple[FoundFile | FolderEntry | LinkEntry, ...]
+
+    def files(self) -> Iterator[FoundFile]:
+        """The files alone."""
+        return (one for one in self.found if isinstance(one, FoundFile))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Taken:
+    """A tree that was described."""
+
+    manifest: Manifest
+    encoded: bytes
+    digest: Digest
+    marks: Mapping[str, Mark]
+    """What each file was, to notice that it changes later."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ChunkOf:
+    """One chunk of a file."""
+
+    path: str
+    chunk: int
+    size_bytes: int
+
+
+def survey(place: Place, owner_id: int | None = None) -> Survey:
+    """What lies there, without reading any file; with an owner, all of it has to be his.
+
+    Raises:
+        CheckpointRefused: something that no checkpoint holds.
+    """
+    found: list[FoundFile | FolderEntry | LinkEntry] = []
+    names_seen: dict[tuple[int, int], tuple[str, int, int]] = {}
+    with lines_for(place), opened_folder(place) as top:
+        device = os.fstat(top).st_dev
+        _check_owner(place, "", os.fstat(top), owner_id)
+        for one, status in _walk(place, top, "", device):
+            _check_owner(place, one.path, status, owner_id)
+            found.append(one)
+            if len(found) > ENTRIES_MAX:
+                line = f"{place}: holds more than {ENTRIES_MAX} files and folders; pack them first"
+                raise CheckpointRefused(line)
+            if isinstance(one, FoundFile) and status.st_nlink > 1:
+                _, count, _ = names_seen.get((status.st_dev, status.st_ino), ("", 0, 0))
+                key = (status.st_dev, status.st_ino)
+                names_seen[key] = (one.path, count + 1, status.st_nlink)
+    for path, count, link_count in names_seen.values():
+        if count < link_count:
+            raise _refused(place, path, "has a second name outside the folder; copy it instead")
+    return Survey(found=tuple(sorted(found, key=lambda one: one.path.encode())))
+
+
+def _check_owner(place: Place, path: str, status: os.stat_result, owner_id: int | None) -> None:
+    """The agent may read everything; whom it reads for may not."""
+    if owner_id is not None and status.st_uid != owner_id:
+        where = shown(f"{place}/{path}" if path else str(place))
+        raise CheckpointRefused(
+            f"{where}: belongs to user {status.st_uid}, and the job is user {owner_id}'s; give it"
+            " to him, or save to a folder of his own"
+        )
+
+
+def _walk(
+    place: Place, folder: int, above: str, device: int
+) -> Iterator[tuple[FoundFile | FolderEntry | LinkEntry, os.stat_result]]:
+    for name in sorted(os.listdir(folder)):
+        path = f"{above}{name}"
+        if (fault := fault_of_path(path)) is not None:
+            raise _refused(place, path, fault)
+        status = os.stat(name, dir_fd=folder, follow_symlinks=False)
+        mode = stat.S_IMODE(status.st_mode) & 0o777
+        if stat.S_ISLNK(status.st_mode):
+            target = os.readlink(name, dir_fd=folder)
+            if (fault := fault_of_link(path, target)) is not None:
+                raise _refused(place, path, fault)
+            yield LinkEntry(path=path, target=target), status
+        elif stat.S_ISREG(status.st_mode):
+            yield FoundFile(path=path, mode=mode, mark=mark_of(status)), status
+        elif stat.S_ISDIR(status.st_mode):
+            if status.st_dev != device:
+                raise _refused(place, path, "is another file system; save within one")
+            yield FolderEntry(path=path, mode=mode), status
+            flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
+            deeper = os.open(name, flags, dir_fd=folder)
+            try:
+                yield from _walk(place, deeper, f"{path}/", device)
+            finally:
+                os.close(deeper)
+        else:
+            raise _refused(place, path, "is neither file, folder nor link; remove it")
+
+
+def _refused(place: Place, path: str, fault: str) -> CheckpointRefused:
+    return CheckpointRefused(f"{shown(f'{place}/{path}')}: {fault}")
+
+
+def changed(place: Place, path: str) -> CheckpointRefused:
+    """A file that is not what it was when the checkpoint was taken."""
+    return _refused(place, path, "has changed since the checkpoint was taken; take it again")
+
+
+def hash_chunk(place: Place, chunk: ChunkOf, mark: Mark | None = None) -> bytes:
+    """The SHA-256 of what the file holds there now; shorter content has another one.
+
+    Raises:
+        CheckpointRefused: the file is not what its mark says.
+    """
+    sha = hashlib.sha256()
+    with lines_for(f"{place}/{chunk.path}"), opened_file(place, chunk.path) as descriptor:
+        if mark is not None and mark_of(os.fstat(descriptor)) != mark:
+            raise changed(place, chunk.path)
+        for data in read_range(descriptor, chunk.chunk * CHUNK_BYTES, chunk.size_bytes):
+            sha.update(data)
+        if mark is not None and mark_of(os.fstat(descriptor)) != mark:
+            raise changed(place, chunk.path)
+    return sha.digest()
+
+
+def chunks(path: str, size_bytes: int) -> Iterator[ChunkOf]:
+    """The chunks of one file, in order."""
+    for number in range(chunks_of(size_bytes)):
+        length_bytes = min(CHUNK_BYTES, size_bytes - number * CHUNK_BYTES)
+        yield ChunkOf(path=path, chunk=number, size_bytes=length_bytes)
+
+
+def batches(of: Iterable[ChunkOf]) -> Iterator[tuple[ChunkOf, ...]]:
+    """Chunks in turns of about one large one, so that a thread is not asked for every small."""
+    held: list[ChunkOf] = []
+    held_bytes = 0
+    for one in of:
+        if held and (held_bytes + one.size_bytes > CHUNK_BYTES or len(held) == PIECES_AT_ONCE):
+            yield tuple(held)
+            held, held_bytes = [], 0
+        held.append(one)
+        held_bytes += one.size_bytes
+    if held:
+        yield tuple(held)
+
+
+async def hash_all(
+    place: Place, of: Iterable[ChunkOf], marks: Mapping[str, Mark], threads: Threads
+) -> dict[ChunkOf, bytes]:
+    """The hashes of all these chunks.
+
+    Raises:
+        CheckpointRefused: a file has changed, or cannot be read.
+    """
+    hashes: dict[ChunkOf, bytes] = {}
+    waiting = batches(of)
+
+    def hash_batch(batch: tuple[ChunkOf, ...]) -> list[bytes]:
+        return [hash_chunk(place, one, marks.get(one.path)) for one in batch]
+
+    async def hash_on() -> None:
+        for batch in waiting:
+            found = await threads.run(place, partial(hash_batch, batch))
+            hashes.update(zip(batch, found, strict=True))
+
+    await blocking.side_by_side(hash_on, count=HASHERS_COUNT)
+    return hashes
+
+
+async def take(place: Place, threads: Threads, *, owner_id: int | None = None) -> Taken:
+    """Describe what lies there; with an owner, all of it has to be his.
+
+    Raises:
+        CheckpointRefused: it cannot be a checkpoint, or it changed meanwhile.
+    """
+    look = partial(survey, place, owner_id)
+    seen = await threads.run(place, look, seconds=SURVEY_SECONDS)
+    marks = {one.path: one.mark for one in seen.files()}
+    wanted = (one for path, mark in marks.items() for one in chunks(path, mark.size_bytes))
+    hashes = await hash_all(place, wanted, marks, threads)
+    by_path: dict[str, bytearray] = {path: bytearray() for path in marks}
+    for chunk in sorted(hashes, key=lambda one: one.chunk):
+        by_path[chunk.path] += hashes[chunk]
+    entries = tuple(_entry(one, by_path) for one in seen.found)
+    finish = partial(_finish, place, entries, marks, look)
+    return await threads.run(place, finish, seconds=SURVEY_SECONDS)
+
+
+def _entry(one: FoundFile | FolderEntry | LinkEntry, hashes: Mapping[str, bytearray]) -> Entry:
+    if not isinstance(one, FoundFile):
+        return one
+    return FileEntry(
+        path=one.path,
+        mode=one.mode,
+        size_bytes=one.mark.size_bytes,
+        hashes=bytes(hashes[one.path]),
+    )
+
+
+def _finish(
+    place: Place,
+    entries: tuple[Entry, ...],
+    marks: Mapping[str, Mark],
+    look: Callable[[], Survey],
+) -> Taken:
+    manifest = Manifest(entries=entries)
+    try:
+        encoded = encode_manifest(manifest)
+    except Malformed as error:
+        raise CheckpointRefused(f"{place}: {error}") from None
+    again = {one.path: one.mark for one in look().files()}
+    if again != marks:
+        paths = sorted(set(again) ^ set(marks)) or sorted(
+            path for path in marks if again[path] != marks[path]
+        )
+        raise changed(place, paths[0])
+    return Taken(manifest=manifest, encoded=encoded, digest=digest_of(encoded), marks=marks)

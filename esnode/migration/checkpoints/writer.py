@@ -1,0 +1,217 @@
+"""One checkpoint on its way in: its files, while they are being filled.
+
+Its own file because nothing else writes what a stranger sent. Names were checked with the manifest,
+and each is still opened in the folder before it, following no link. A chunk is right if, read back
+from its file, it has the hash of the manifest; which chunks are right is kept nowhere, but found by
+the same reading after a restart. Folders are 0700 and files 0600, whatever the manifest says: the
+modes are given when the tree is laid out for a job. Everything here blocks: call it in threads.
+"""
+
+import contextlib
+import os
+from collections import deque
+from collections.abc import Iterator, Sequence
+
+from cluster.base.files import IdentityUnusable, replace_file
+from esnode.migration.checkpoints.disks import sync_file_system
+from esnode.migration.checkpoints.errors import CheckpointRefused, NotTheSame, lines_for, shown
+from esnode.migration.checkpoints.fetch_state import Chunk
+from esnode.migration.checkpoints.manifest import (
+    CHUNK_BYTES,
+    FileEntry,
+    FolderEntry,
+    LinkEntry,
+    Manifest,
+    digest_of,
+    encode_manifest,
+)
+from esnode.migration.checkpoints.requests import Piece
+from esnode.migration.checkpoints.safe_open import (
+    FOLDER_MODE,
+    Place,
+    opened_file,
+    opened_folder,
+    write_parts,
+)
+from esnode.migration.checkpoints.staging import MANIFEST, TREE, Staged
+from esnode.migration.checkpoints.tree import ChunkOf, FoundFile, hash_chunk, survey
+
+
+class Filling:
+    """A claimed checkpoint whose manifest is known."""
+
+    def __init__(self, staged: Staged, manifest: Manifest) -> None:
+        self.staged = staged
+        self.manifest = manifest
+
+    @property
+    def _tree(self) -> Place:
+        return self.staged.tree
+
+    def prepare(self) -> None:
+        """Make all folders and files, empty; what is there already stays.
+
+        Raises:
+            CheckpointRefused: the manifest is not the one that was claimed, or the disk refuses.
+        """
+        encoded = encode_manifest(self.manifest)
+        claim = self.staged.claim
+        sizes = (len(encoded), self.manifest.content_bytes, len(self.manifest.entries))
+        if digest_of(encoded) != claim.digest:
+            raise CheckpointRefused(f"{self.staged.folder}: the manifest is that of another")
+        if sizes != (claim.manifest_bytes, claim.content_bytes, claim.entries_count):
+            raise CheckpointRefused(
+                f"{self.staged.folder}: the manifest has {sizes[1]} bytes of content in {sizes[2]}"
+                f" entries, not {claim.content_bytes} in {claim.entries_count} as was claimed"
+            )
+        try:
+            replace_file(self.staged.folder / MANIFEST, encoded)
+        except IdentityUnusable as error:
+            raise CheckpointRefused(str(error)) from None
+        self._make_folder(Place(base=self.staged.folder), TREE)
+        for entry in self.manifest.entries:
+            if isinstance(entry, FolderEntry):
+                self._make_folder(self._tree, entry.path)
+            elif isinstance(entry, FileEntry):
+                self._make_file(entry)
+
+    def _make_folder(self, place: Place, path: str) -> None:
+        above, _, name = path.rpartition("/")
+        with (
+            lines_for(f"{place}/{path}"),
+            opened_folder(place, above) as folder,
+            contextlib.suppress(FileExistsError),
+        ):
+            os.mkdir(name, FOLDER_MODE, dir_fd=folder)
+
+    def _make_file(self, entry: FileEntry) -> None:
+        with (
+            lines_for(f"{self._tree}/{entry.path}"),
+            opened_file(self._tree, entry.path, os.O_RDWR | os.O_CREAT) as descriptor,
+        ):
+            if os.fstat(descriptor).st_size > entry.size_bytes:
+                os.ftruncate(descriptor, entry.size_bytes)
+
+    def written(self) -> Iterator[tuple[Chunk, ChunkOf]]:
+        """Chunks that may be here already: those that lie within what a file holds."""
+        for number, entry in self.manifest.files():
+            path = entry.path
+            with (
+                lines_for(f"{self._tree}/{path}"),
+                opened_file(self._tree, path) as descriptor,
+            ):
+                length_bytes = os.fstat(descriptor).st_size
+            for chunk in range(entry.chunk_count):
+                size_bytes = entry.chunk_bytes(chunk)
+                if chunk * CHUNK_BYTES + size_bytes <= length_bytes:
+                    yield (number, chunk), ChunkOf(path=path, chunk=chunk, size_bytes=size_bytes)
+
+    def hash_of(self, chunk: Chunk) -> bytes:
+        """What the manifest says of it."""
+        return self._file(chunk[0]).chunk_hash(chunk[1])
+
+    def store(self, pieces: Sequence[Piece], parts: Sequence[bytes]) -> None:
+        """Write what an answer brought.
+
+        Raises:
+            NoRoom: the disk is full.
+            CheckpointRefused: the disk refuses.
+        """
+        left = deque(memoryview(part) for part in parts)
+        for piece in pieces:
+            path = self._file(piece.entry).path
+            with (
+                lines_for(f"{self._tree}/{path}"),
+                opened_file(self._tree, path, os.O_WRONLY) as descriptor,
+            ):
+                offset_bytes = piece.chunk * CHUNK_BYTES + piece.offset_bytes
+                write_parts(descriptor, offset_bytes, _take(left, piece.size_bytes))
+
+    def check(self, complete: Sequence[Chunk]) -> tuple[Chunk, ...]:
+        """Read these back; those that are not what was described.
+
+        Raises:
+            CheckpointRefused: the disk refuses.
+        """
+        wrong = []
+        for chunk in complete:
+            path, size_bytes = self._file(chunk[0]).path, self._file(chunk[0]).chunk_bytes(chunk[1])
+            one = ChunkOf(path=path, chunk=chunk[1], size_bytes=size_bytes)
+            if hash_chunk(self._tree, one) != self.hash_of(chunk):
+                wrong.append(chunk)
+            elif size_bytes == CHUNK_BYTES:
+                # A little each time, not all at the end; small files wait for the end.
+                with (
+                    lines_for(f"{self._tree}/{path}"),
+                    opened_file(self._tree, path) as descriptor,
+                ):
+                    os.fdatasync(descriptor)
+        return tuple(wrong)
+
+    def _file(self, number: int) -> FileEntry:
+        entry = self.manifest.file(number)
+        assert entry is not None
+        return entry
+
+    def finish(self) -> None:
+        """Make the links, look at the whole tree, and put it on disk.
+
+        Raises:
+            NotTheSame: something is there that the manifest does not name, or the reverse.
+            CheckpointRefused: the disk refuses.
+        """
+        for entry in self.manifest.entries:
+            if isinstance(entry, LinkEntry):
+                above, _, name = entry.path.rpartition("/")
+                with (
+                    lines_for(f"{self._tree}/{entry.path}"),
+                    opened_folder(self._tree, above) as folder,
+                    contextlib.suppress(FileExistsError),
+                ):
+                    os.symlink(entry.target, name, dir_fd=folder)
+        check_same_names(self._tree, self.manifest)
+        sync_file_system(self._tree)
+
+
+def _take(left: deque[memoryview], size_bytes: int) -> list[memoryview]:
+    """So many bytes from the front of what came, without copying them."""
+    taken: list[memoryview] = []
+    while size_bytes:
+        part = left.popleft()
+        if len(part) > size_bytes:
+            left.appendleft(part[size_bytes:])
+            part = part[:size_bytes]
+        taken.append(part)
+        size_bytes -= len(part)
+    return taken
+
+
+def check_same_names(place: Place, manifest: Manifest, owner_id: int | None = None) -> None:
+    """Whether a tree has the names, kinds, sizes and links of a manifest; modes aside.
+
+    With an owner, all of it has to be his.
+
+    Raises:
+        NotTheSame: not so; the line says where.
+    """
+    wanted = {one.path: _shape(one) for one in manifest.entries}
+    found = {one.path: _shape(one) for one in survey(place, owner_id).found}
+    for path in (*wanted, *found):
+        if wanted.get(path) != found.get(path):
+            where = shown(f"{place}/{path}")
+            raise NotTheSame(
+                f"{where}: is {found.get(path, 'missing')} and should be"
+                f" {wanted.get(path, 'missing')}; the two are not the same checkpoint"
+            )
+
+
+def _shape(one: FoundFile | FileEntry | FolderEntry | LinkEntry) -> str:
+    match one:
+        case FoundFile(mark=mark):
+            return f"a file of {mark.size_bytes} bytes"
+        case FileEntry(size_bytes=size_bytes):
+            return f"a file of {size_bytes} bytes"
+        case FolderEntry():
+            return "a folder"
+        case LinkEntry(target=target):
+            return f"a link to {shown(target)}"

@@ -1,0 +1,191 @@
+"""The other nodes for whoever moves jobs, as the running cluster shows them.
+
+Its own file because it is all that moving jobs knows of gossip, certificates and streams. It must
+not know what is asked.
+"""
+
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import trio
+
+from cluster.base.errors import Malformed
+from cluster.base.files import node_folder
+from cluster.base.ids import WORK, NodeId, RackId
+from cluster.gossip.effects import Status
+from cluster.gossip.view import MemberView
+from cluster.identity.keyring import Ed25519Verifier
+from cluster.node.host import Host
+from cluster.node.lifecycle import has_left, is_node
+from cluster.node.member_state import state_of
+from cluster.rack.migration.commands import WorkDecrees, read_decrees
+from cluster.rack.migration.ownership import Right, SignedRight, sign_right
+from cluster.rack.model import RackState
+from cluster.rack.wire import decode_rack_state
+from cluster.transport.connection import StreamFailed, StreamRefused
+from cluster.transport.tls import node_id_of
+from esnode.federation.service import NotInCluster, Peering
+from esnode.migration.peers import AskFailed, Neighbour
+
+if TYPE_CHECKING:
+    from cluster.identity.operator_records import SignedRecord
+
+ASK_SECONDS = 10.0
+
+
+class ClusterNeighbours:
+    """Whoever is in the cluster of this agent."""
+
+    def __init__(self, peering: Peering, state_folder: Path) -> None:
+        self._peering = peering
+        self._folder = node_folder(state_folder)
+        self._verifier = Ed25519Verifier()
+        self._decrees: tuple[tuple[SignedRecord, ...], WorkDecrees] = ((), WorkDecrees())
+
+    def own(self) -> Neighbour | None:
+        """The node itself; None while it is in no cluster."""
+        host = self._host()
+        if host is None:
+            return None
+        identity = host.keys.identity
+        return Neighbour(node_id=identity.node_id, name=identity.name, rack=identity.rack)
+
+    def others(self) -> tuple[Neighbour, ...]:
+        """All others that are known and may be given work, by id."""
+        host = self._host()
+        if host is None:
+            return ()
+        view = host.view()
+        free = _free_of_racks(host)
+        rack = host.keys.identity.rack
+        return tuple(
+            _neighbour(member, is_mate=member.rack == rack, free=free)
+            for member in sorted(view.gossip.members, key=lambda one: one.node_id)
+            if WORK in self._roles_of(member.node_id)
+        )
+
+    def has_others(self) -> bool:
+        """Whether this node's cluster has other members; not known is yes."""
+        host = self._host()
+        if host is None:
+            return is_node(self._folder) and not has_left(self._folder)
+        identities = host.peer.roster.identities()
+        return any(node_id != host.keys.identity.node_id for node_id in identities)
+
+    def why_not_now(self) -> str:
+        """Why nothing is decided about others now; or empty."""
+        host = self._host()
+        if host is None:
+            return self._peering.trouble
+        standing = host.standing()
+        if standing.is_isolated:
+            return "this node is cut off from the others"
+        if standing.is_contested:
+            return "somebody else goes on with the key of this node"
+        return "this node is leaving" if standing.is_leaving else ""
+
+    def decrees(self) -> WorkDecrees:
+        """What operators have said about work, as far as this node has heard."""
+        host = self._host()
+        if host is None:
+            return self._decrees[1]
+        records = host.peer.roster.log.records
+        if records is not self._decrees[0]:
+            self._decrees = (records, read_decrees(records))
+        return self._decrees[1]
+
+    def steady_seconds(self) -> float:
+        """For how long nobody has come, gone or been suspected, as this node sees it."""
+        host = self._host()
+        if host is None:
+            return 0.0
+        steady_seconds = host.peer.gossip.outlook.steady_seconds(host.now)
+        return 1e9 if steady_seconds is None else steady_seconds
+
+    def name_of(self, node_id: NodeId) -> str:
+        """What a node is called."""
+        return self._peering.name_of(node_id)
+
+    def sign(self, right: Right) -> SignedRight:
+        """Give a right of this node.
+
+        Raises:
+            AskFailed: it is in no cluster.
+        """
+        host = self._host()
+        if host is None:
+            raise AskFailed(self._peering.trouble)
+        return sign_right(right, host.keys.signer)
+
+    def is_signed(self, right: SignedRight) -> bool:
+        """Whether the giver that it names has signed it."""
+        host = self._host()
+        identity = None if host is None else host.peer.roster.identity_of(right.right.giver)
+        return identity is not None and right.is_of(identity.public_key, self._verifier)
+
+    async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
+        """Ask a node; the parts of its answer as one.
+
+        Raises:
+            AskFailed: it does not answer, or refuses.
+        """
+        try:
+            host = self._peering.running()
+        except NotInCluster as error:
+            raise AskFailed(str(error)) from None
+        address = host.peer.gossip.contacts.places().get(node_id)
+        if address is None:
+            raise AskFailed(f"nobody knows where {self.name_of(node_id)} is")
+        try:
+            with trio.fail_after(ASK_SECONDS):
+                answer = await host.stream_client.ask(address, kind, body)
+        except StreamRefused as refused:
+            raise AskFailed(str(refused), is_refused=True) from None
+        except (StreamFailed, trio.TooSlowError) as error:
+            line = str(error) or f"no answer within {ASK_SECONDS:g} s"
+            raise AskFailed(line) from None
+        if node_id_of(answer.peer.hello.certificate) != node_id:
+            raise AskFailed(f"another node is where {self.name_of(node_id)} was")
+        return b"".join(answer.parts)
+
+    def _host(self) -> Host | None:
+        host = self._peering.host
+        return None if host is None or host.withdrawn is not None else host
+
+    def _roles_of(self, node_id: NodeId) -> tuple[str, ...]:
+        host = self._host()
+        identity = None if host is None else host.peer.roster.identity_of(node_id)
+        return () if identity is None else identity.roles
+
+
+def _neighbour(member: MemberView, *, is_mate: bool, free: dict[RackId, int]) -> Neighbour:
+    return Neighbour(
+        node_id=member.node_id,
+        name=member.name,
+        rack=member.rack,
+        is_here=member.is_here,
+        is_fine=member.status is Status.ALIVE,
+        state=state_of(member) if is_mate else None,
+        free_gpus_of_rack=None if is_mate else free.get(member.rack),
+    )
+
+
+def _free_of_racks(host: Host) -> dict[RackId, int]:
+    """By the racks' own summaries; those that do not tell are not in it."""
+    free = {}
+    for rack, view in host.peer.gossip.outlook.racks(host.now).items():
+        try:
+            state = decode_rack_state(view.payload)
+        except Malformed:
+            continue
+        count = _free(state)
+        if count is not None:
+            free[rack] = count
+    return free
+
+
+def _free(state: RackState) -> int | None:
+    if state.gpu_count is None or state.gpu_busy_count is None:
+        return None
+    healthy = state.gpu_count if state.gpu_healthy_count is None else state.gpu_healthy_count
+    return healthy - state.gpu_busy_count

@@ -1,0 +1,200 @@
+"""Moves of jobs as documents, for the API and the command line.
+
+Pure. Its own file because it is a contract with programs: keys are only added within a schema's
+version, and what is not known is null.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from cluster.base.ids import NodeId
+from cluster.rack.migration.destination import Place
+from cluster.rack.migration.policy import Held
+from esnode.migration.listing import ClusterJobs
+from esnode.migration.listing_wire import describe_listed
+from esnode.migration.node_selection import Option
+from esnode.migration.outbound import Trip
+from esnode.migration.peers import Neighbour, Neighbours
+from esnode.migration.reclaim import Sighting
+from esnode.migration.replacement import Replacement
+from esnode.migration.tracing import Trace
+from esnode.runtime.times import utc_text
+from esnode.workloads.job import Job
+from esnode.workloads.outcome import FAILED_SAVES
+
+MOVES_SCHEMA = "esnode.migrations/1"
+WHEREABOUTS_SCHEMA = "esnode.job_whereabouts/1"
+TRACE_SCHEMA = "esnode.job_trace/1"
+OPTIONS_SCHEMA = "esnode.migration_options/1"
+CLUSTER_JOBS_SCHEMA = "esnode.cluster_jobs/1"
+
+
+def describe_trip(trip: Trip, name: str) -> dict[str, Any]:
+    """One hand-over, as its giver has it; `name` is the job's."""
+    departure = trip.departure
+    plan, checkpoint = departure.plan, departure.checkpoint
+    outcome = departure.outcome
+    tender = None if outcome else trip.means.work.tenders.get(trip.job)
+    return {
+        "job": plan.job,
+        "name": name,
+        "epoch": plan.epoch,
+        "to_node": plan.to.hex(),
+        "to_name": trip.means.neighbours.name_of(plan.to),
+        "decision": plan.decision,
+        "reason": plan.reason,
+        "by": trip.by,
+        "step": str(departure.step),
+        "outcome": None if outcome is None else str(outcome),
+        "may_be_given_up": departure.may_be_given_up,
+        "detail": departure.reason or trip.last_trouble,
+        "loss": trip.loss or None,
+        "is_save_failed": trip.loss in FAILED_SAVES,
+        "waiting_for": None if tender is None else tender.waiting_for or None,
+        "began_at": _time(trip.began_unix_seconds or None),
+        "ended_at": _time(trip.ended_unix_seconds),
+        "down_since": _time(trip.down_since_unix_seconds),
+        "step_seconds": {name: round(one, 3) for name, one in trip.step_seconds.items()},
+        "checkpoint_bytes": None if checkpoint is None else checkpoint.data_bytes,
+        "verified_bytes": departure.verified_bytes,
+    }
+
+
+def describe_place(place: Place, neighbours: Neighbours, now_seconds: float) -> dict[str, Any]:
+    """A place that is kept here for a job of another node."""
+    return {
+        "job": place.job,
+        "epoch": place.epoch,
+        "from_node": place.giver.hex(),
+        "from_name": neighbours.name_of(place.giver),
+        "left_seconds": round(max(0.0, place.until_seconds - now_seconds), 1),
+    }
+
+
+def describe_replacement(one: Replacement) -> dict[str, Any]:
+    """A server whose second copy takes its place."""
+    return {
+        "job": one.original,
+        "name": one.name,
+        "copy": one.copy,
+        "to_name": one.to_name or None,
+        "stage": str(one.stage),
+        "detail": one.detail,
+        "began_at": _time(one.began_unix_seconds),
+    }
+
+
+def describe_held(held: Held) -> dict[str, Any]:
+    """A job that should leave, and stays for now."""
+    return {"job": held.job, "cause": held.cause.word, "reason": held.reason}
+
+
+def describe_options(
+    job: str,
+    options: Sequence[Option],
+    why_not: str,
+    *,
+    silent: Sequence[str] = (),
+    not_asked_count: int = 0,
+    age_seconds: float = 0.0,
+) -> dict[str, Any]:
+    """What was found when a place was looked for, that long ago."""
+    return {
+        "schema": OPTIONS_SCHEMA,
+        "job": job,
+        "why_not": why_not,
+        "age_seconds": round(age_seconds, 1),
+        "silent": list(silent),
+        "not_asked_count": not_asked_count,
+        "options": [
+            {
+                "node": one.node,
+                "name": one.name,
+                "is_own": one.is_own,
+                "score": None if one.score is None else round(one.score, 3),
+                "reason": one.reason,
+                "terms": [
+                    {
+                        "term": row.term,
+                        "raw": row.raw,
+                        "unit": row.unit,
+                        "normalised_ratio": round(row.normalised_ratio, 3),
+                        "weight": row.weight,
+                    }
+                    for row in one.terms
+                ],
+            }
+            for one in options
+        ],
+    }
+
+
+def describe_whereabouts(
+    job: Job,
+    own: Neighbour | None,
+    known: Mapping[NodeId, Sighting | str],
+    neighbours: Neighbours,
+) -> dict[str, Any]:
+    """What every node knows of a job; this one first."""
+    return {
+        "schema": WHEREABOUTS_SCHEMA,
+        "job": job.id,
+        "name": job.name,
+        "phase": str(job.phase),
+        "epoch": job.epoch,
+        "is_spec_known": job.spec is not None,
+        "node": None if own is None else own.node_id.hex(),
+        "to_node": job.to_node or None,
+        "to_name": job.to_name or None,
+        "others": [
+            {
+                "node": node_id.hex(),
+                "name": neighbours.name_of(node_id),
+                "phase": None if isinstance(one, str) else one.phase,
+                "epoch": None if isinstance(one, str) else one.epoch,
+                "reclaimed_epoch": None if isinstance(one, str) else one.reclaimed_epoch,
+                "trouble": one if isinstance(one, str) else "",
+            }
+            for node_id, one in known.items()
+        ],
+    }
+
+
+def describe_cluster_jobs(found: ClusterJobs) -> dict[str, Any]:
+    """The jobs of all nodes, and who told nothing, or not all."""
+    names = {one.node.node_id: one.node.name for one in found.nodes}
+    return {
+        "schema": CLUSTER_JOBS_SCHEMA,
+        "jobs": [
+            {"node": node_id.hex(), "node_name": names[node_id], **describe_listed(one)}
+            for node_id, one in found.jobs
+        ],
+        "nodes": [
+            {
+                "node": one.node.node_id.hex(),
+                "name": one.node.name,
+                "trouble": one.trouble,
+                "more_count": None if one.trouble else one.more_count,
+            }
+            for one in found.nodes
+        ],
+    }
+
+
+def describe_trace(job: Job, found: Trace) -> dict[str, Any]:
+    """Where a job is now, as far as it could be followed."""
+    return {
+        "schema": TRACE_SCHEMA,
+        "job": job.id,
+        "name": job.name,
+        "node": found.node or None,
+        "node_name": found.name or None,
+        "phase": found.phase or None,
+        "result": found.result or None,
+        "reason": found.reason,
+        "trouble": found.trouble,
+    }
+
+
+def _time(unix_seconds: float | None) -> str | None:
+    return None if unix_seconds is None else utc_text(unix_seconds)

@@ -1,0 +1,123 @@
+"""Preview a drain: where each job of a node would go, and which work would block the drain.
+
+The node in question computes the plan, because only it has the job specifications. Nothing is
+reserved or stopped, so a real drain can still be refused by a destination.
+"""
+
+from collections.abc import Iterable
+
+from cluster.base.codec import decode_document, encode_document
+from cluster.base.errors import Malformed, PeerFault
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass, replace
+from cluster.identity.chains import NodeIdentity
+from cluster.rack.migration.messages import REASON_CHARACTERS_MAX, printable
+from esnode.migration.cluster_scheduler import Seeker
+from esnode.migration.node_selection import rank
+from esnode.migration.peers import AskFailed
+from esnode.migration.replicas import may_overlap, original_of
+from esnode.workloads.job import HELD, Job, Phase
+from esnode.workloads.machine import need_of
+from esnode.workloads.scheduler.filters import fit, settle
+from esnode.workloads.scheduler.machine import MachinePlace
+
+REQUEST = "drain-plan"
+JOBS_MAX = 100
+"""Jobs planned per node. Any further jobs are reported together, as blocked."""
+_FORMAT = 1
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DrainStep:
+    """What a drain would do with one job, or with a GPU process that esnode does not manage."""
+
+    job: str = ""
+    name: str
+    destination: str = ""
+    """Node name; empty if the work cannot move."""
+    detail: str
+
+
+async def plan_drain(seeker: Seeker, node: NodeId) -> list[DrainStep]:
+    """The drain plan of any node.
+
+    Raises:
+        AskFailed: the node does not answer or cannot compute a plan.
+    """
+    own = seeker.neighbours.own()
+    try:
+        if own is not None and own.node_id == node:
+            return await _plan_local(seeker)
+        answer = await seeker.neighbours.ask(node, REQUEST, encode_document((_FORMAT,)))
+        match decode_document(answer):
+            case (1, tuple(rows), *_):
+                return [_read_step(row) for row in rows]
+            case _:
+                raise Malformed("malformed drain plan")
+    except (Malformed, PeerFault) as error:
+        raise AskFailed(str(error)) from None
+
+
+async def answer_peer(seeker: Seeker, asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
+    """Send this node's drain plan to a peer."""
+    rows = tuple(
+        (step.job, step.name, step.destination, step.detail[:REASON_CHARACTERS_MAX])
+        for step in await _plan_local(seeker)
+    )
+    return [encode_document((_FORMAT, rows))]
+
+
+def _read_step(row: object) -> DrainStep:
+    match row:
+        case (str(job), str(name), str(destination), str(detail), *_):
+            job, name, destination, detail = map(printable, (job, name, destination, detail))
+            return DrainStep(job=job, name=name, destination=destination, detail=detail)
+        case _:
+            raise Malformed("malformed drain plan")
+
+
+async def _plan_local(seeker: Seeker) -> list[DrainStep]:
+    book, snapshot = seeker.work.book, seeker.work.snapshot
+    if snapshot is None or seeker.work.trouble:
+        raise PeerFault(seeker.work.trouble or "the agent is still starting")
+    steps = [
+        DrainStep(name=f"GPU {gpu.index}", detail=f"in use outside esnode: {gpu.foreign}")
+        for gpu in seeker.placer.machine(book, snapshot, seeker.unix_clock()).gpus
+        if gpu.foreign
+    ]
+    jobs = [job for job in book.held(*HELD, Phase.HANDED) if original_of(job, book) is None]
+    jobs.sort(key=lambda job: (not job.is_live, job.id))
+    filled: dict[str, MachinePlace] = {}
+    steps += [await _plan_job(seeker, job, filled) for job in jobs[:JOBS_MAX]]
+    if len(jobs) > JOBS_MAX:
+        detail = f"not checked; a dry run covers {JOBS_MAX} jobs per node"
+        steps.append(DrainStep(name=f"{len(jobs) - JOBS_MAX} more jobs", detail=detail))
+    return steps
+
+
+async def _plan_job(seeker: Seeker, job: Job, filled: dict[str, MachinePlace]) -> DrainStep:
+    """Choose a destination, and charge the job to it in `filled` so no GPU is counted twice."""
+    if reason := seeker.mover.why_not(job):
+        return DrainStep(job=job.id, name=job.name, detail=reason)
+    need, now = need_of(job), seeker.unix_clock()
+    machines = {  # the gate depends on the job's owner
+        machine.node: replace(filled.get(machine.node, machine), gate_reason=machine.gate_reason)
+        for machine in await seeker.destinations(job)
+    }
+    options = rank(need, None, list(machines.values()), now)
+    if not options or options[0].score is None:
+        reasons = "".join(f"; {option.name}: {option.reason}" for option in options[:3])
+        return DrainStep(job=job.id, name=job.name, detail=f"no other node can run it{reasons}")
+    best = machines[options[0].node]
+    filled[best.node] = settle(need, best, fit(need, best), now)
+    return DrainStep(job=job.id, name=job.name, destination=best.shown, detail=_effect(job))
+
+
+def _effect(job: Job) -> str:
+    if not job.is_live:
+        return "still queued"
+    if may_overlap(job):
+        return "a replacement starts first"
+    if job.spec is not None and job.spec.checkpoint == "app":
+        return "resumes from its checkpoint"
+    return "restarts from the beginning; progress is lost"

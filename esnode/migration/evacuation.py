@@ -1,0 +1,191 @@
+"""Has jobs leave this node when they are better off elsewhere: drained, failing, hot, short.
+
+Its own file because it joins the policy (`cluster.rack.migration.policy`) with what this machine
+sees. An operator's drain is carried out as ordered; everything else asks the common rules first. It
+must not know how a job is handed over.
+"""
+
+from collections.abc import Callable
+from dataclasses import field
+from typing import Protocol
+
+import structlog
+import trio
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
+from cluster.rack.migration.policy import Cause, Condition, Held, Proposal, decide, why_not_worth
+from cluster.rack.migration.policy import Mover as Candidate
+from esnode.migration.cluster_scheduler import Seeker
+from esnode.migration.node_selection import Option
+from esnode.migration.outbound import Trip
+from esnode.migration.outbound_manager import Mover
+from esnode.migration.replicas import original_of
+from esnode.migration.speeds import speed_of, speed_there
+from esnode.runtime.timer import sleep_to_beat
+from esnode.workloads.decisions import Leave
+from esnode.workloads.dependencies import JobRefused
+from esnode.workloads.ids import JobId
+from esnode.workloads.job import Job, Phase
+from esnode.workloads.manager import Workloads
+
+log = structlog.get_logger("esnode.jobs")
+
+LOOK_SECONDS = 2.0
+AGAIN_SECONDS = 15.0
+"""After a look for a place that found none."""
+OWN_CAUSES = tuple(cause.word for cause in Cause if cause is not Cause.DRAIN)
+"""Of moves that nobody ordered: an hour has room for a few."""
+MOVE_SECONDS = 30.0
+"""What a move is taken to last before one was measured."""
+
+
+class LeavingRules(Protocol):
+    """Who allows that a job leaves, and keeps how it went."""
+
+    async def ask(self, wish: Proposal, job: Job, to: str) -> Leave:
+        """Whether this job may be sent to the node of that name now."""
+        ...
+
+    async def follow(self, leave: Leave, trip: Trip | None, why_not: str) -> None:
+        """Hear how it goes, until it has ended; without a trip it was refused at once."""
+        ...
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class Evacuator:
+    """The evacuator of one node."""
+
+    work: Workloads
+    mover: Mover
+    seeker: Seeker
+    condition: Callable[[], Condition]
+    rules: LeavingRules
+    clock: Callable[[], float]
+    unix_clock: Callable[[], float]
+    held: tuple[Held, ...] = ()
+    """Jobs that should leave and do not now, with why."""
+    _next_at: dict[JobId, float] = field(default_factory=dict)
+    _waits: dict[JobId, str] = field(default_factory=dict)
+
+    async def run(self) -> None:
+        """Look after that until cancelled."""
+        await self.work.begun.wait()
+        async with trio.open_nursery() as nursery:
+            while True:
+                await self._look(nursery)
+                await sleep_to_beat(LOOK_SECONDS)
+
+    async def _look(self, nursery: trio.Nursery) -> None:
+        now, jobs = self.clock(), self._jobs()
+        candidates = [self._candidate(job) for job in jobs]
+        past = [trip for trip in self.mover.past if trip.cause in OWN_CAUSES]
+        moves_at = [
+            now - (self.unix_clock() - trip.began_unix_seconds)
+            for trip in past
+            if trip.departure.outcome == "released"
+        ]
+        outgoing = self.mover.leaving_count
+        condition = self.condition()
+        proposals, held = decide(condition, candidates, moves_at, outgoing, now)
+        by_id = {one.job: one for one in candidates}
+        waits: list[Held] = []
+        for proposal in proposals:
+            job = self.work.book.get(JobId(proposal.job))
+            if job is None or self._next_at.get(job.id, 0.0) > now:
+                line = self._waits.get(JobId(proposal.job), "it is looked for a place")
+                waits.append(Held(job=proposal.job, cause=proposal.cause, reason=line))
+                continue
+            line = await self._send(nursery, proposal, job, by_id[proposal.job], condition)
+            if line:
+                self._next_at[job.id] = now + AGAIN_SECONDS
+                self._waits[job.id] = line
+                waits.append(Held(job=proposal.job, cause=proposal.cause, reason=line))
+        self.held = (*waits, *held)
+        self._forget(jobs)
+
+    async def _send(
+        self,
+        nursery: trio.Nursery,
+        proposal: Proposal,
+        job: Job,
+        candidate: Candidate,
+        condition: Condition,
+    ) -> str:
+        """Send a job to the best other node; why it stays, or empty."""
+        options = [one for one in await self.seeker.look(job) if not one.is_own]
+        fine = [one for one in options if one.score is not None]
+        if not fine:
+            told = "; ".join(f"{one.name}: {one.reason}" for one in options[:3])
+            return f"no other node has a place for it{': ' + told if told else ''}"
+        if proposal.cause is Cause.SHORT:
+            why_not = self._why_not_worth(job, fine[0], candidate, condition)
+            if why_not:
+                return why_not
+        leave = await self.rules.ask(proposal, job, fine[0].name)
+        if leave.why_not:
+            return leave.why_not
+        try:
+            trip = await self.mover.begin(
+                job,
+                NodeId(bytes.fromhex(fine[0].node)),
+                cause=proposal.cause.word,
+                reason=f"{proposal.cause.word}: {proposal.evidence}",
+            )
+        except (JobRefused, ValueError) as refused:
+            await self.rules.follow(leave, None, str(refused))
+            return str(refused)
+        nursery.start_soon(self.rules.follow, leave, trip, "")
+        await trip.reserved.wait()
+        return trip.departure.reason if trip.departure.is_over else ""
+
+    def _why_not_worth(
+        self, job: Job, there: Option, candidate: Candidate, condition: Condition
+    ) -> str:
+        since = condition.short_since_seconds
+        return why_not_worth(
+            speed_here=speed_of(job, self.work.snapshot),
+            speed_there=speed_there(there),
+            job=candidate,
+            short_seconds=0.0 if since is None else self.clock() - since,
+        )
+
+    # -- facts ------------------------------------------------------------------------------------
+
+    def _jobs(self) -> list[Job]:
+        return [
+            job
+            for job in self.work.book.held(Phase.QUEUED, Phase.RUNNING, Phase.STOPPING)
+            if job.spec is not None and original_of(job, self.work.book) is None
+        ]
+
+    def _candidate(self, job: Job) -> Candidate:
+        assert job.spec is not None
+        now, unix_now = self.clock(), self.unix_clock()
+        lost = 0.0
+        if job.is_live and job.spec.checkpoint != "app" and job.started_unix_seconds:
+            lost = max(0.0, unix_now - job.started_unix_seconds)
+        return Candidate(
+            job=job.id,
+            gpus=job.gpus,
+            priority=job.spec.priority,
+            is_running=job.is_live,
+            why_fixed=self.mover.why_not(job) or self.mover.why_paused(job.id),
+            moved_at_seconds=tuple(now - (unix_now - at) for at in job.moved_unix_seconds),
+            move_seconds=self._move_seconds(),
+            work_seconds_lost=lost,
+        )
+
+    def _move_seconds(self) -> float:
+        """What moves of running jobs took of late, with their stop."""
+        took = [
+            sum(trip.step_seconds.values())
+            for trip in self.mover.past
+            if trip.departure.outcome == "released" and trip.down_since_unix_seconds is not None
+        ]
+        return max(MOVE_SECONDS / 3, sum(took[-5:]) / len(took[-5:])) if took else MOVE_SECONDS
+
+    def _forget(self, jobs: list[Job]) -> None:
+        known = {job.id for job in jobs}
+        self._next_at = {job: at for job, at in self._next_at.items() if job in known}
+        self._waits = {job: line for job, line in self._waits.items() if job in known}

@@ -1,0 +1,213 @@
+"""One job as its node tells it to other members, and a whole cluster's jobs out of such words.
+
+Pure. Its own file because it is what leaves a machine: no more than `GET /v1/jobs` shows there to
+everybody, so no command and no environment. It must not know who is asked.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, TypeVar
+
+from cluster.base.codec import decode_document, encode_document
+from cluster.base.errors import Malformed
+from cluster.base.structs import dataclass
+from cluster.rack.migration.messages import REASON_CHARACTERS_MAX, printable
+from cluster.rack.migration.ownership import read_epoch, read_job
+from esnode.runtime.times import utc_text
+from esnode.workloads.document import JobView, state_word
+from esnode.workloads.job import HELD, LIVE, Phase
+
+Node = TypeVar("Node")
+
+TOLD_BYTES_MAX = 56 * 1024
+"""Of one answer, which has to fit in one document: some hundred jobs."""
+TOLD_JOBS_MAX = 1000
+OPEN = (*HELD, Phase.HANDED)
+"""Neither over, nor another node's."""
+_NAME_CHARACTERS_MAX = 256
+_NUMBER_MAX = 2**32
+_UNIX_SECONDS_MAX = 2**37
+"""Some thousand years on; later ones cannot be written as a date."""
+_FORMAT = 1
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ListedJob:
+    """A job in a list. Times are whole seconds of the Unix clock."""
+
+    job: str
+    epoch: int
+    phase: str
+    state: str
+    """The same in a word for people."""
+    name: str
+    user: str
+    priority: int | None
+    gpu_count: int | None
+    submitted_unix_seconds: int | None
+    started_unix_seconds: int | None
+    ended_unix_seconds: int | None
+    why: str
+    """What it waits for, what is wrong, or why it is as it is: the first of them that is known."""
+
+
+def select(views: Iterable[JobView], *, is_all: bool) -> tuple[list[ListedJob], int]:
+    """What a node tells of its jobs, and how many more it has than fit in an answer.
+
+    Those that run come first, then those that wait, the oldest first; with `is_all` also those
+    that have ended here, the latest first. What went to another node is told there.
+    """
+    live, waiting, over = [], [], []
+    for view in views:
+        phase = view.job.phase
+        if phase in LIVE:
+            live.append(view)
+        elif phase in OPEN:
+            waiting.append(view)
+        elif phase is Phase.ENDED and is_all:
+            over.append(view)
+    wanted = [*live, *waiting, *reversed(over)]
+    told, size = [], 0
+    for view in wanted[:TOLD_JOBS_MAX]:
+        one = listed(view)
+        size += len(encode_document(_row(one)))
+        if size > TOLD_BYTES_MAX:
+            break
+        told.append(one)
+    return told, len(wanted) - len(told)
+
+
+def listed(view: JobView) -> ListedJob:
+    """What others may know of a job."""
+    job, spec = view.job, view.job.spec
+    return ListedJob(
+        job=job.id,
+        epoch=job.epoch,
+        phase=str(job.phase),
+        state=state_word(view),
+        name=_text(job.name, _NAME_CHARACTERS_MAX),
+        user=_text(job.owner.user or str(job.owner.uid), _NAME_CHARACTERS_MAX),
+        priority=None if spec is None else spec.priority,
+        gpu_count=None if spec is None else spec.gpu_count,
+        submitted_unix_seconds=_whole(job.submitted_unix_seconds or None),
+        started_unix_seconds=_whole(job.started_unix_seconds),
+        ended_unix_seconds=_whole(job.ended_unix_seconds),
+        why=_text(
+            view.trouble or "".join(view.waits[:1]) or job.public_reason, REASON_CHARACTERS_MAX
+        ),
+    )
+
+
+def encode_told(told: Sequence[ListedJob], more_count: int) -> bytes:
+    """A node's answer."""
+    return encode_document((_FORMAT, tuple(map(_row, told)), more_count))
+
+
+def decode_told(data: bytes) -> tuple[list[ListedJob], int]:
+    """The same, read.
+
+    Raises:
+        Malformed: it is no such answer.
+    """
+    match decode_document(data):
+        case (1, tuple(rows), int() as more_count, *_) if 0 <= more_count < _NUMBER_MAX:
+            return [_read_row(row) for row in rows], more_count
+        case _:
+            raise Malformed("no list of jobs")
+
+
+def each_once(told: Mapping[Node, Iterable[ListedJob]]) -> list[tuple[Node, ListedJob]]:
+    """Every job at the node that has it, the oldest first.
+
+    Two may name the same one while it goes from one to the other, or where a machine that was off
+    has not heard that it was reclaimed: the later right counts, and before it is taken its giver.
+    """
+    found: dict[str, tuple[Node, ListedJob]] = {}
+    for node, jobs in told.items():
+        for one in jobs:
+            if one.job not in found or _rank(one) > _rank(found[one.job][1]):
+                found[one.job] = node, one
+    return [found[job] for job in sorted(found)]  # ids begin with their time
+
+
+def describe_listed(one: ListedJob) -> dict[str, Any]:
+    """As the jobs of one node are described, with fewer keys and one line of reasons."""
+    return {
+        "id": one.job,
+        "name": one.name,
+        "epoch": one.epoch,
+        "state": one.state,
+        "phase": one.phase,
+        "why": one.why,
+        "user": one.user,
+        "priority": one.priority,
+        "gpu_count": one.gpu_count,
+        "submitted_at": _time(one.submitted_unix_seconds),
+        "started_at": _time(one.started_unix_seconds),
+        "ended_at": _time(one.ended_unix_seconds),
+    }
+
+
+def _rank(one: ListedJob) -> tuple[int, bool]:
+    return one.epoch, one.phase != Phase.HANDED
+
+
+def _row(one: ListedJob) -> tuple[str | int | None, ...]:
+    """By position; fields are only added, at the end."""
+    return (
+        one.job,
+        one.epoch,
+        one.phase,
+        one.state,
+        one.name,
+        one.user,
+        one.why,
+        one.priority,
+        one.gpu_count,
+        one.submitted_unix_seconds,
+        one.started_unix_seconds,
+        one.ended_unix_seconds,
+    )
+
+
+def _read_row(row: object) -> ListedJob:
+    match row:
+        case (
+            str() as job, int() as epoch, str() as phase, str() as state, str() as name,
+            str() as user, str() as why, priority, gpu_count, submitted, started, ended, *_,
+        ):  # fmt: skip
+            return ListedJob(
+                job=read_job(job),
+                epoch=read_epoch(epoch),
+                phase=_text(phase, _NAME_CHARACTERS_MAX),
+                state=_text(state, _NAME_CHARACTERS_MAX),
+                name=_text(name, _NAME_CHARACTERS_MAX),
+                user=_text(user, _NAME_CHARACTERS_MAX),
+                why=_text(why, REASON_CHARACTERS_MAX),
+                priority=_read_number(priority),
+                gpu_count=_read_number(gpu_count),
+                submitted_unix_seconds=_read_number(submitted, _UNIX_SECONDS_MAX),
+                started_unix_seconds=_read_number(started, _UNIX_SECONDS_MAX),
+                ended_unix_seconds=_read_number(ended, _UNIX_SECONDS_MAX),
+            )
+        case _:
+            raise Malformed("no job of a list")
+
+
+def _read_number(value: object, most: int = _NUMBER_MAX) -> int | None:
+    if value is None:
+        return None
+    if type(value) is not int or not 0 <= value < most:
+        raise Malformed("no number of a job")
+    return value
+
+
+def _text(text: str, characters_max: int) -> str:
+    return printable(text[:characters_max])
+
+
+def _whole(unix_seconds: float | None) -> int | None:
+    return None if unix_seconds is None else int(unix_seconds)
+
+
+def _time(unix_seconds: int | None) -> str | None:
+    return None if unix_seconds is None else utc_text(unix_seconds)

@@ -1,0 +1,101 @@
+"""Finds the nodes that have or had a job, by its name or part of its id.
+
+Peers reveal no more than `GET /v1/jobs` shows without authentication.
+"""
+
+from collections.abc import Iterable
+from typing import Annotated, Any
+
+import msgspec
+import trio
+
+from esnode.migration.listing import AT_ONCE
+from esnode.migration.peers import AskFailed, Neighbour, Neighbours
+from esnode.runtime.times import utc_text
+from esnode.workloads.job import Job, Phase
+
+LOCATE = "job-locate"
+"""The RPC kind. The request is the search text, the response a JSON list of `JobRecord`."""
+SCHEMA = "esnode.job_locations/1"
+MATCHES_MAX = 50
+NODE_SECONDS = 4.0
+ALL_SECONDS = 15.0
+
+
+class JobRecord(msgspec.Struct, frozen=True, kw_only=True):
+    """A job as one node knows it."""
+
+    id: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-z]{26}\Z")]
+    name: str
+    epoch: int
+    phase: str
+    to_node: str = ""
+    to_name: str = ""
+    progress_lost: str | None = None
+    progress_lost_at: str | None = None
+
+
+def matching(jobs: Iterable[Job], text: str) -> list[JobRecord]:
+    """Return the jobs that the text may refer to: exact names, active and recent jobs first."""
+    text = text.lower()
+    found = [
+        job
+        for job in jobs
+        if job.phase is not Phase.DECLINED
+        and (job.name == text or job.id.startswith(text) or job.id.endswith(text))
+    ]
+    found.sort(key=lambda job: (job.name == text, job.is_held, job.id), reverse=True)
+    return [
+        JobRecord(
+            id=job.id,
+            name=job.name,
+            epoch=job.epoch,
+            phase=str(job.phase),
+            to_node=job.to_node,
+            to_name=job.to_name,
+            progress_lost=job.progress_lost or None,
+            progress_lost_at=utc_text(at) if (at := job.progress_lost_unix_seconds) else None,
+        )
+        for job in found[:MATCHES_MAX]
+    ]
+
+
+async def locate(
+    jobs: Iterable[Job], own: Neighbour, neighbours: Neighbours, text: str
+) -> dict[str, Any]:
+    """Search every node; the document also names the nodes that did not respond."""
+    found = [(own, record) for record in matching(jobs, text)]
+    peers = neighbours.others()
+    errors = {peer.node_id: "timed out" if peer.is_here else "down" for peer in peers}
+    limiter = trio.CapacityLimiter(AT_ONCE)
+
+    async def search(peer: Neighbour) -> None:
+        async with limiter:
+            with trio.move_on_after(NODE_SECONDS):
+                try:
+                    reply = await neighbours.ask(
+                        peer.node_id, LOCATE, text.encode(errors="replace")
+                    )
+                    records = msgspec.json.decode(reply, type=list[JobRecord])
+                except AskFailed as failed:
+                    errors[peer.node_id] = "needs an upgrade" if failed.is_refused else str(failed)
+                except (msgspec.DecodeError, ValueError, RecursionError):
+                    errors[peer.node_id] = "invalid reply"
+                else:
+                    del errors[peer.node_id]
+                    found.extend((peer, record) for record in records[:MATCHES_MAX])
+
+    with trio.move_on_after(ALL_SECONDS):
+        async with trio.open_nursery() as nursery:
+            for peer in peers:
+                if peer.is_here:
+                    nursery.start_soon(search, peer)
+    return {
+        "schema": SCHEMA,
+        "node": own.node_id.hex(),
+        "jobs": [
+            {**msgspec.to_builtins(record), "node": node.node_id.hex(), "node_name": node.name}
+            for node, record in found
+        ],
+        "unreachable": {neighbours.name_of(node): error for node, error in errors.items()},
+    }

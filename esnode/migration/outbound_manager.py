@@ -1,0 +1,292 @@
+"""All hand-overs that this node gives: begun, gone on with after a restart, and remembered.
+
+Its own file because it is the one place that decides whether a job of this node may be on its way,
+and how often. It must not know HTTP, nor why a job should go (`seeking`, orders, policy).
+"""
+
+from collections import deque
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+
+import structlog
+import trio
+
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId
+from cluster.rack.migration.effects import Plan, Step
+from cluster.rack.migration.source import Departure
+from esnode.migration.backoff import pause_left_seconds
+from esnode.migration.checkpoint_receiver import takes_along, why_not_carried
+from esnode.migration.counters import MoveCounts
+from esnode.migration.job_wire import TooLarge, encode_work
+from esnode.migration.outbound import BY, CheckpointOf, Trip, TripMeans
+from esnode.migration.ownership import departure_of
+from esnode.migration.peers import Neighbours
+from esnode.migration.replicas import Copies, may_overlap
+from esnode.workloads.dependencies import JobRefused
+from esnode.workloads.ids import JobId, make_job_id
+from esnode.workloads.job import Job, Phase
+from esnode.workloads.manager import Workloads
+from esnode.workloads.runnable import named_paths
+
+log = structlog.get_logger("esnode.jobs")
+
+KEPT_TRIPS = 200
+PATHS_SECONDS = 5.0
+DESCRIBE_SECONDS = 1800.0
+"""Beyond its own times to drain, save and stop: a large checkpoint is read and hashed."""
+FAULT_SECONDS = 5.0
+"""After a fault of ours, until it is gone on with what the journal says."""
+RESUMED = "resumed"
+"""The cause of one that an earlier life began: why is in its reason."""
+
+_NOT_HERE = {
+    Phase.GONE: "it has gone to {to}",
+    Phase.HANDED: "it is being handed to {to}",
+    Phase.ENDED: "it has ended",
+}
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class Mover:
+    """The giver of one node."""
+
+    work: Workloads
+    neighbours: Neighbours
+    clock: Callable[[], float]
+    unix_clock: Callable[[], float]
+    checkpoint_of: CheckpointOf
+    tell: Callable[[str, JobId, str], None]
+    trips: dict[JobId, Trip] = field(default_factory=dict)
+    """Those under way, by job."""
+    past: deque[Trip] = field(default_factory=lambda: deque(maxlen=KEPT_TRIPS))
+    counts: MoveCounts = field(default_factory=MoveCounts)
+    copies: Copies = field(init=False)
+    """Second copies of servers that may serve twice at once."""
+    _nursery: trio.Nursery | None = None
+
+    def __post_init__(self) -> None:
+        self.copies = Copies(work=self.work, unix_clock=self.unix_clock)
+
+    async def run(self, cleared: trio.Event) -> None:
+        """Carry out hand-overs until cancelled; what is given by then stays given.
+
+        Nothing is said about rights of before until it is `cleared` what they are worth.
+        """
+        await self.work.begun.wait()
+        await cleared.wait()
+        async with trio.open_nursery() as nursery:
+            self._nursery = nursery
+            self._go_on()
+            await trio.sleep_forever()
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether jobs may leave: what the rights of before are worth is known."""
+        return self._nursery is not None
+
+    def why_held_back(self) -> Mapping[JobId, str]:
+        """Jobs that are on their way, with a line."""
+        return {job: trip.line for job, trip in self.trips.items() if not trip.departure.outcome}
+
+    @property
+    def unanswered(self) -> frozenset[JobId]:
+        """Jobs whose next node does not say whether it has them."""
+        return frozenset(job for job, trip in self.trips.items() if trip.is_unanswered)
+
+    @property
+    def leaving_count(self) -> int:
+        """Jobs that are leaving; those that are given away and wait for an answer do not count."""
+        return sum(trip.departure.may_be_given_up for trip in self.trips.values())
+
+    def why_paused(self, job: JobId) -> str:
+        """Why nobody but an operator sends this job away now: it was troubled in vain before."""
+        if why_not := self.copies.why_paused(job):
+            return why_not
+        vain = [
+            trip
+            for trip in self.past
+            if trip.job == job
+            and trip.departure.outcome is Step.ABORTED
+            and (trip.has_stopped or trip.is_unsaved)
+        ]
+        if not vain:
+            return ""
+        last_unix = vain[-1].ended_unix_seconds or 0.0
+        left = pause_left_seconds(len(vain), last_unix, self.unix_clock())
+        if not left:
+            return ""
+        return f"its last move came to nothing ({vain[-1].departure.reason}); again in {left:.0f} s"
+
+    def wake(self) -> None:
+        """Something has happened to a job."""
+        for trip in self.trips.values():
+            trip.wake()
+
+    async def begin(
+        self,
+        job: Job,
+        to: NodeId,
+        *,
+        cause: str,
+        reason: str,
+        by: str = BY,
+        is_room_wanted: bool = False,
+    ) -> Trip:
+        """Send a job to another node; it goes on here if that comes to nothing. Of a server that
+        may serve twice at once a second copy is sent, and this one goes on until that answers.
+
+        `cause` is a word for metrics, `reason` a line for people. Where room is wanted, the other
+        node may have jobs of lower priority make it.
+
+        Raises:
+            JobRefused: it cannot be sent.
+        """
+        job = self.work.book.get(job.id) or job  # it may have begun since a place was looked for
+        why_not = self.why_not(job)
+        if why_not:
+            raise JobRefused(f"job {job.id} is not moved: {why_not}")
+        if not may_overlap(job):
+            return await self._send(job, to, cause, reason, by, is_room_wanted=is_room_wanted)
+        copy = await self.copies.make(job)
+        self.copies.placing[copy.id] = None
+        try:
+            return await self._send(copy, to, cause, reason, by, is_room_wanted=is_room_wanted)
+        finally:
+            self.copies.placing.pop(copy.id, None)  # whoever ordered the same may have been first
+
+    async def _send(
+        self, job: Job, to: NodeId, cause: str, reason: str, by: str, *, is_room_wanted: bool
+    ) -> Trip:
+        assert job.spec is not None
+        paths = await self._paths_of(job)
+        saved_bytes = await self.checkpoint_of.expected_bytes(job)
+        if why_not := self.why_not(self.work.book.get(job.id) or job):  # while files were read
+            raise JobRefused(f"job {job.id} is not moved: {why_not}")
+        try:
+            now = self.unix_clock()
+            work = encode_work(job, now, paths, saved_bytes, is_room_wanted=is_room_wanted)
+        except TooLarge as large:
+            raise JobRefused(f"job {job.id} is not moved: {large}") from None
+        spec = job.spec
+        plan = Plan(
+            job=job.id,
+            epoch=job.epoch,
+            to=to,
+            decision=make_job_id(self.unix_clock(), self.work.means.rng),
+            reason=reason,
+            work=work,
+            stop_seconds=spec.stop_grace_seconds
+            + (spec.checkpoint_timeout_seconds if spec.checkpoint == "app" else 0.0)
+            + (spec.drain_timeout_seconds if spec.adapter == "engine" else 0.0)
+            + DESCRIBE_SECONDS,
+        )
+        return self._begin(Departure(plan), by, cause)
+
+    async def _paths_of(self, job: Job) -> tuple[str, ...]:
+        assert job.spec is not None
+        with trio.move_on_after(PATHS_SECONDS):
+            return await trio.to_thread.run_sync(named_paths, job.spec, abandon_on_cancel=True)
+        raise JobRefused(f"job {job.id} is not moved: a disk that its command names hangs")
+
+    def why_not(self, job: Job) -> str:
+        """Why a job cannot be sent anywhere; empty where it can."""
+        if self.work.trouble or self._nursery is None:
+            return self.work.trouble or "this agent has just begun"
+        if self.neighbours.own() is None:
+            return "this node is in no cluster"
+        if job.id in self.why_held_back():
+            return f"it {self.trips[job.id].line}"
+        if not job.is_held or job.spec is None:
+            to = job.to_name or job.to_node or "another node"
+            return _NOT_HERE.get(job.phase, f"it is {job.phase}").format(to=to)
+        if job.spec.is_pinned:
+            return "it is pinned to this node (placement.pinned)"
+        if job.phase is Phase.STOPPING:
+            return "it is stopping"
+        if may_overlap(job):
+            return self.copies.why_not(job)
+        if takes_along(job) and (why_not := why_not_carried(job.spec)):
+            return why_not
+        if job.is_live and not job.spec.may_run_again:
+            return (
+                "it can neither save its state (checkpoint.class) nor be run again (idempotent); "
+                "it would lose its work"
+            )
+        return ""
+
+    # -- after a restart --------------------------------------------------------------------------
+
+    def _go_on(self) -> None:
+        """What the journal says is on its way."""
+        for job in self.work.book:
+            self._resume(job)
+
+    def _resume(self, job: Job) -> None:
+        try:
+            departure = departure_of(job, now_unix_seconds=self.unix_clock())
+        except Malformed:
+            line = f"job {job.id}: its right cannot be read back; an operator has to reclaim it"
+            log.error("job_right_unreadable", detail=line)
+            return
+        if departure is None:
+            return
+        by = BY if job.stop is None else job.stop.by
+        trip = self._begin(departure, by, RESUMED)
+        if job.phase is Phase.HANDED:
+            trip.down_since_unix_seconds = job.ended_unix_seconds
+
+    def _begin(self, departure: Departure, by: str, cause: str) -> Trip:
+        assert self._nursery is not None
+        means = TripMeans(
+            work=self.work,
+            neighbours=self.neighbours,
+            clock=self.clock,
+            unix_clock=self.unix_clock,
+            checkpoint_of=self.checkpoint_of,
+            tell=self._told,
+        )
+        trip = Trip(means, departure, cause=cause, by=by)
+        trip.began_unix_seconds = self.unix_clock()
+        self.trips[trip.job] = trip
+        self._nursery.start_soon(self._run_trip, trip)
+        return trip
+
+    async def _run_trip(self, trip: Trip) -> None:
+        try:
+            await trip.run()
+        except Exception:  # of one job: as if the agent had been killed, for it alone
+            log.exception("job_trip_failed", job=trip.job)
+            trip.reserved.set()
+            trip.decided.set()
+            await trio.sleep(FAULT_SECONDS)
+            if self.trips.get(trip.job) is not trip:
+                return  # it was sent anew meanwhile
+            del self.trips[trip.job]
+            if (job := self.work.book.get(trip.job)) is not None:
+                self._resume(job)
+            self.work.wake()
+            return
+        if self.trips.get(trip.job) is trip:
+            del self.trips[trip.job]
+        self.past.append(trip)
+        self.counts.add(trip)
+        self.work.wake()
+
+    def _told(self, trip: Trip, line: str) -> None:
+        outcome = trip.departure.outcome
+        if outcome and trip.is_told:
+            return
+        trip.is_told = outcome is not None
+        name = self.neighbours.name_of(trip.departure.plan.to)
+        words = {
+            Step.RELEASED: ("moved", f"to {name}"),
+            Step.REOWNED: ("came back", f"{name} declined it: {line}"),
+            Step.ABORTED: ("not moved", f"to {name}: {line}"),
+        }
+        kind, text = words[outcome] if outcome else ("moving", line)
+        if outcome and trip.loss:
+            text += f"; {trip.loss}"
+        log.info("job_" + kind.replace(" ", "_"), job=trip.job, detail=text)
+        self.tell(kind, trip.job, text)
+        self.work.wake()

@@ -1,0 +1,59 @@
+"""The jobs of this node in figures: for `/metrics`, when somebody scrapes, and for its rack."""
+
+from collections import Counter
+
+from cluster.rack.model import JobCounts
+from esnode.metrics.model import JobStats
+from esnode.migration.service import Moves
+from esnode.workloads.job import HELD, Phase
+from esnode.workloads.manager import Workloads
+
+STATES = (Phase.QUEUED, Phase.RUNNING, Phase.STOPPING, Phase.HANDED)
+
+
+def count_for_rack(workloads: Workloads, moves: Moves) -> JobCounts:
+    """Each job that this node answers for, once; nothing while its journal is not read."""
+    if workloads.trouble:
+        return JobCounts()
+    under_way, unanswered = moves.mover.why_held_back(), moves.mover.unanswered
+    running = migrating = held = queued = 0
+    for job in workloads.book.held(*HELD, Phase.HANDED):
+        if job.id in unanswered:
+            held += 1
+        elif job.phase is Phase.HANDED or job.id in under_way:
+            migrating += 1
+        elif job.phase is Phase.QUEUED:
+            queued += 1
+        else:
+            running += 1
+    return JobCounts(running=running, migrating=migrating, held=held, queued=queued)
+
+
+def count_jobs(workloads: Workloads, moves: Moves) -> JobStats:
+    """How many there are, and what became of them."""
+    counts = Counter(job.phase for job in workloads.book)
+    is_known = not workloads.trouble
+    other_gpus: dict[str, set[str]] = {}
+    other_watts: dict[str, float] = {}
+    for one in workloads.others.now:
+        other_gpus.setdefault(one.keeper.kind, set()).update(one.gpus)
+        if one.power_watts is not None:
+            known = other_watts.get(one.keeper.kind, 0.0)
+            other_watts[one.keeper.kind] = known + one.power_watts
+    moved = moves.mover.counts
+    return JobStats(
+        states=tuple(((str(one),), counts[one] if is_known else None) for one in STATES),
+        turns_total=tuple(((turn,), count) for turn, count in sorted(workloads.turns.items())),
+        energy_joules_total=workloads.means.meter.joules_total,
+        has_trouble=bool(workloads.trouble),
+        other_gpus=tuple(((kind,), len(gpus)) for kind, gpus in sorted(other_gpus.items())),
+        other_power_watts=tuple(((kind,), watts) for kind, watts in sorted(other_watts.items())),
+        moves_under_way=len(moves.mover.why_held_back()),
+        places_kept=len(moves.places()),
+        moves_total=tuple(sorted(moved.ends.items())),
+        move_seconds_total=tuple(
+            ((step,), sum_) for step, sum_ in sorted(moved.step_seconds.items())
+        ),
+        move_bytes_total=moved.checkpoint_bytes,
+        move_downtime_seconds_total=moved.downtime_seconds,
+    )

@@ -1,0 +1,57 @@
+"""A proposed rack as a TOML file with the reason for each figure, for an operator to edit.
+
+Its own file because what it writes is read again by `genesis_file`, by people first. It must not
+know where the proposal came from.
+"""
+
+from fractions import Fraction
+
+from cluster.rack.ledger.commands import MILLION
+from esnode.power.admin.proposal import Proposal
+from esnode.power.admin.quantities import percent_text
+
+HEAD = """\
+# The power of one rack: edit this, then `esnode power genesis --file THIS_FILE`.
+# Change the rack later with `esnode power budget set`, `slot`, `margin` and `join`.
+"""
+TAIL = """\
+# A load without an agent (switches, pumps, a machine that cannot be capped) is charged in full:
+# [[slots]]
+# slot = "u40"
+# static = true
+# watts = 400
+#
+# Shares are equal unless slots have a weight (weight = 2) or a part of the whole (share = "25 %").
+"""
+
+
+SPARE = """\
+# An empty slot reserves power for a future node. Its floor is charged from now on:
+# [[slots]]
+# slot = "{name}"
+# floor = {floor_watts}
+"""
+
+
+def write_proposal(proposal: Proposal) -> str:
+    """The file."""
+    wish = proposal.wish
+    rack = wish.currency.partition(":")[2]
+    margin = percent_text(Fraction(wish.margin_ppm, MILLION))
+    blocks = [
+        HEAD,
+        f'rack = "{rack}"\n'
+        f"budget = {wish.budget_watts}  # watts; {proposal.budget_reason}\n"
+        f'margin = "{margin}"  # nobody is given it: the error of the meters\n',
+    ]
+    for one in proposal.slots:
+        maximum = "" if one.maximum_watts is None else f"; at most it draws {one.maximum_watts} W"
+        blocks.append(
+            "[[slots]]\n"
+            f'slot = "{one.slot.name}"\n'
+            f'node = "{one.slot.node}"\n'
+            f"floor = {one.slot.floor_watts}  # {one.reason}{maximum}\n"
+        )
+    floor_watts = max(one.slot.floor_watts for one in proposal.slots)
+    spare = SPARE.format(name=f"u{len(proposal.slots) + 1:02}", floor_watts=floor_watts)
+    return "\n".join([*blocks, spare, TAIL])

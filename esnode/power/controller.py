@@ -1,0 +1,374 @@
+"""Rack power at one node, through all that its cluster's part goes through.
+
+Its own file because an agent joins, leaves and is withdrawn while it runs, and because a node that
+never trades still shows its rack. The order is a promise: the ledgers are read, or begun, before
+operators are heard, and nothing is written to the hardware before an operator has decreed a budget
+for this rack. A machine that may hold watts is governed without a host, too, by its books alone;
+where these are of no use it is held at its lowest. Devices are looked for again and again: one that
+was silent at the start is found later, and a machine that cannot keep its cap says so. It must not
+know how a cap is kept (`governing`).
+"""
+
+from collections.abc import Iterator, Mapping
+
+import trio
+
+from cluster.base.structs import replace
+from cluster.gossip.effects import Deliver, PersistEpoch
+from cluster.membership.peer import Effect, OperatorSpoke
+from cluster.node.host import Host
+from cluster.rack.ledger.state import Book
+from cluster.rack.model import NodeState
+from cluster.rack.units import CurrencyId
+from esnode.power.audit import keep_gate_file
+from esnode.power.dependencies import Hardwareless, MachineHardware, Means
+from esnode.power.devices import Devices
+from esnode.power.fail_safe import hold_lowest
+from esnode.power.governor import POWER_CHANNEL, Governed
+from esnode.power.ledger_store import LedgerUnusable
+from esnode.power.loads import gpus_that_forget
+from esnode.power.offline import Alone, open_alone
+from esnode.power.rack_state import floor_of
+from esnode.power.truncation import fit_state
+from esnode.readings.snapshot import Snapshot
+
+READ_AGAIN_SECONDS = 10.0
+"""A ledger that cannot be read now may be, once somebody has put it right."""
+
+DISCOVER_SECONDS = 60.0
+DISCOVER_SOON_SECONDS = 5.0
+"""While a device is missing or silent, or none takes a limit."""
+
+ALONE = (
+    "this machine has an account of its rack's power, and takes no part in its cluster now: its "
+    "cap is not set; see `esnode cluster status`"
+)
+NOT_KEPT = (
+    "this machine holds watts of its rack, and keeps no cap: {reason}. Its rack is unprotected "
+    "until it does, or until it is retired"
+)
+LET_GO = "its GPUs were let go by an operator; `esnode release --resume` takes them up again"
+HELD_ABOVE = "somebody keeps raising the limits of its GPUs above its cap: find and stop it"
+CONTESTED = "another machine goes on with this node's key, and nobody counts what that one draws"
+FORGETS = (
+    "{gpu}: persistence mode is off, so its limit is lost once nobody has it open, also when this "
+    "agent dies: run nvidia-persistenced, or nvidia-smi -pm 1"
+)
+ALONE_SECONDS = 3.0
+"""For a host to begin, before this machine is governed without one."""
+
+
+class Powering:
+    """Rack power at one node."""
+
+    def __init__(self, means: Means, hardware: MachineHardware) -> None:
+        self.means = means
+        self.hardware = hardware
+        self._unsettable = ""
+        """Why no device takes a limit, as long as none does."""
+        self.trouble = ""
+        """Why there is no ledger to rely on."""
+        self.governed: Governed | None = None
+        self.host: Host | None = None
+        self.host_trouble = ""
+        """Why no host can begin, while that is so; empty where one has only not begun yet."""
+        self._host_changed = trio.Event()
+        self._life = trio.CancelScope()
+        self._has_news = trio.Event()
+        self._forgetting: tuple[str, ...] = ()
+        """GPUs that lose their limits once this agent is gone, a line for each."""
+        self._named: frozenset[CurrencyId] = frozenset()
+        """In which currencies this node had shares by what was on disk when its host began."""
+
+    @property
+    def static_reason(self) -> str:
+        """Why this node does not trade; empty where it may."""
+        return self.means.terms.static_reason or self._unsettable
+
+    # -- the host ---------------------------------------------------------------------------------
+
+    def begin(self, host: Host) -> None:
+        """A host runs from now on; what it knows now is what was on disk."""
+        self.host, self.host_trouble = host, ""
+        self._life.cancel()  # of a machine that was governed alone
+        self.means.heard.forget()
+        self.means.heard.read_charters(host, rack_currency(host))
+        self._named = self._named_to(host)
+        self._host_changed.set()
+
+    def end(self, trouble: str = "") -> None:
+        """It runs no more, if it ever did, for this trouble; the hardware keeps its caps."""
+        self.host_trouble = trouble
+        if self.host is None:
+            return  # who is governed alone goes on being so while a host cannot begin
+        self.host, self.governed = None, None
+        self._life.cancel()
+        self._host_changed.set()
+
+    def hear(self, effect: Effect) -> None:
+        """What the host's peer brings: messages of members, records of operators."""
+        if isinstance(effect, Deliver):
+            if effect.message.channel == POWER_CHANNEL and self.governed is not None:
+                self.governed.hear_message(effect)
+        elif isinstance(effect, PersistEpoch):
+            if self.governed is not None:
+                self.governed.hear_set_back()
+        elif isinstance(effect, OperatorSpoke):
+            self._has_news.set()
+            if self.governed is not None:
+                self.governed.hear_operators()
+
+    # -- each second ------------------------------------------------------------------------------
+
+    def tick(self, snapshot: Snapshot) -> None:
+        """What the machine does now."""
+        host, now = self.host, self.means.clock()
+        rows = [] if host is None else self.means.heard.hear_states(host, now)
+        if not isinstance(self.hardware, Hardwareless):
+            self._look_after(self.hardware.devices, snapshot)
+        if self.governed is not None:
+            self.governed.tick(snapshot, rows)
+        elif not isinstance(self.hardware, Hardwareless):
+            self.means.wishes.take(snapshot, self.hardware.devices, is_settled=False, now=now)
+        for line in self._standing():
+            self.means.alarm(line, is_standing=True)
+
+    def _standing(self) -> Iterator[str]:
+        """What is wrong now, a line each: nothing of it is shown for long once it has ended."""
+        if self.trouble:
+            yield self.trouble
+        not_kept = NOT_KEPT.format(reason=self.static_reason)
+        if self.static_reason and self.means.gate.reason == not_kept:
+            yield not_kept
+        if isinstance(self.hardware, Hardwareless):
+            return
+        yield from self.hardware.standing
+        if self.governed is not None:
+            for line in self.hardware.devices.unbounded:
+                yield f"{line}; until then nothing bounds this machine, and its gate is shut"
+            yield from self._forgetting
+
+    def _look_after(self, devices: Devices, snapshot: Snapshot) -> None:
+        if self.means.is_let_go():
+            devices.release()
+        forget = gpus_that_forget(snapshot)
+        limited = [part.range.device for part in devices.parts()]
+        self._forgetting = tuple(FORGETS.format(gpu=gpu) for gpu in limited if gpu in forget)
+
+    def dress(self, state: NodeState) -> NodeState:
+        """The state of this node with its cap and its accounts."""
+        governed, host, now = self.governed, self.host, self.means.clock()
+        state = replace(
+            self._with_bounds(state),
+            is_power_unset=bool(self.unset_reason),
+            supports_layout_changes=True,
+        )
+        if governed is not None:
+            in_force = governed.actuator.view(now).in_force_watts
+            cap = None if in_force is None else float(governed.floor_watts + in_force)
+            state = replace(
+                state, power_cap_watts=cap, acknowledged_changes=governed.power.acknowledged
+            )
+            state = fit_state(state, governed.power.rows(now))
+        if host is not None:
+            identity = host.keys.identity
+            self.means.heard.hear_own(identity.name, identity.node_id, state, now)
+        return state
+
+    @property
+    def unset_reason(self) -> str:
+        """Why nothing bounds this machine for good, by its own word; empty where its cap does."""
+        if self.host is not None and self.host.standing().is_contested:
+            return CONTESTED
+        if isinstance(self.hardware, Hardwareless):
+            return self.static_reason or self.hardware.reason
+        devices = self.hardware.devices
+        if self.static_reason or self.means.is_let_go():
+            return self.static_reason or LET_GO
+        if devices.is_held_above:
+            return HELD_ABOVE
+        return next(iter((*devices.unbounded, *self._forgetting)), "")
+
+    def _with_bounds(self, state: NodeState) -> NodeState:
+        """The state with what this machine can be held to, and what it can draw."""
+        if isinstance(self.hardware, Hardwareless) or not self.hardware.devices.parts():
+            return state
+        devices = self.hardware.devices
+        return replace(
+            state,
+            power_lowest_watts=float(devices.lowest_watts) if devices.is_any_settable else None,
+            power_highest_watts=float(devices.highest_watts),
+        )
+
+    # -- life -------------------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Govern this machine's power whenever there is a host, until cancelled."""
+        means = self.means
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(means.audit.run)
+            nursery.start_soon(keep_gate_file, means.gate, means.logs.folder, means.read_boot_id)
+            await self._discover()
+            nursery.start_soon(self._keep_discovering)
+            while True:
+                self._host_changed = trio.Event()
+                host = self.host
+                if host is not None:
+                    with trio.CancelScope() as self._life:
+                        await self._take_part(host)
+                else:
+                    await self._begin_alone()
+                if self.host is host:
+                    await self._host_changed.wait()
+
+    async def _discover(self) -> None:
+        """Look for devices; a life that began without one of them ends."""
+        if isinstance(self.hardware, Hardwareless):
+            self._unsettable = self.hardware.reason
+            return
+        before, was_static = len(self.hardware.devices.parts()), bool(self._unsettable)
+        absent = await self.hardware.discover()
+        devices = self.hardware.devices
+        self._unsettable = ""
+        if not devices.is_any_settable:
+            self._unsettable = absent[0] if absent else "no device takes a limit"
+        if self.governed is not None and len(devices.parts()) > before:
+            self.governed.end_life()  # the next one counts with all devices
+        elif was_static and not self._unsettable:
+            self._life.cancel()
+            self._host_changed.set()
+
+    async def _keep_discovering(self) -> None:
+        while not isinstance(self.hardware, Hardwareless):
+            due = self.means.clock() + DISCOVER_SECONDS
+            while self.means.clock() < due:
+                await trio.sleep(DISCOVER_SOON_SECONDS)
+                # A GPU that falls silent now is one that nothing bounds: the rack is told soon.
+                is_silent = self.hardware.devices.in_force_watts is None
+                if self._unsettable or self.hardware.is_any_missing or is_silent:
+                    break
+            await self._discover()
+
+    async def _begin_alone(self) -> None:
+        """Without a host a machine that may hold watts keeps the cap that its books say."""
+        means = self.means
+        holds_any = await means.logs.in_thread(means.logs.holds_any)
+        if self.host is not None:
+            return
+        if not holds_any:
+            if not means.gate.is_governed:
+                means.gate.open()
+            return
+        if self.static_reason:
+            self._say_not_kept()
+            return
+        if not means.gate.is_governed:
+            means.gate.close(ALONE, is_governed=True)
+        with trio.move_on_after(ALONE_SECONDS):
+            await self._host_changed.wait()
+            return
+        alone = await means.logs.in_thread(open_alone, means.logs.state_folder)
+        if self._host_changed.is_set():
+            return
+        with trio.CancelScope() as self._life:
+            if alone is None:
+                await self._hold_lowest(ALONE)
+            else:
+                await self._take_part(alone)
+
+    async def _take_part(self, host: Host | Alone) -> None:
+        means, currency = self.means, rack_currency(host)
+        if self.static_reason or isinstance(self.hardware, Hardwareless):
+            if await means.logs.in_thread(means.logs.holds_any):
+                self._say_not_kept()
+            elif not means.gate.is_governed:
+                means.gate.open()
+            await self._watch(host, currency, is_once=False)
+        while True:
+            self._has_news = trio.Event()
+            try:
+                books, is_lost = await self._read_ledgers(host, currency)
+            except LedgerUnusable as error:
+                await self._wait_unusable(str(error))
+                continue
+            self._named = frozenset()  # a log may be missing now because its currency is new
+            means.heard.read_charters(host, currency)
+            if not means.heard.charters and not any(book.is_open for book in books.values()):
+                means.gate.open()
+                await self._watch(host, currency, is_once=True)
+                continue
+            await self._govern(host, currency, books, is_lost=is_lost)
+
+    async def _read_ledgers(
+        self, host: Host | Alone, currency: CurrencyId
+    ) -> tuple[Mapping[CurrencyId, Book], bool]:
+        own = host.keys.identity.node_id
+        ledgers = await self.means.logs.in_thread(self.means.logs.begin, own, currency, self._named)
+        self.trouble = ""
+        for note in ledgers.notes:
+            self.means.alarm(note)
+        # A ledger that nobody has opened is no account yet.
+        begun = {one: book for one, book in ledgers.books.items() if book.incarnation}
+        return begun, ledgers.is_lost
+
+    async def _wait_unusable(self, line: str) -> None:
+        self.trouble = line
+        self.means.alarm(line, is_standing=True)
+        self.means.gate.close(line, is_governed=True)
+        with trio.move_on_after(READ_AGAIN_SECONDS):
+            await self._hold_lowest(line)
+
+    async def _hold_lowest(self, reason: str) -> None:
+        """Hold a machine that may hold watts at its lowest, until cancelled."""
+        means, own = self.means, None if self.host is None else self.host.keys.identity.node_id
+        charters = means.heard.charters.values()
+        may_hold = bool(charters) or await means.logs.in_thread(means.logs.holds_any)
+        if may_hold and not isinstance(self.hardware, Hardwareless):
+            floor = None if own is None else floor_of(charters, own)
+            await hold_lowest(self.hardware, floor, reason)
+        await trio.sleep_forever()
+
+    def _say_not_kept(self) -> None:
+        """An account and no cap: no work is to be started here."""
+        line = NOT_KEPT.format(reason=self.static_reason)
+        self.means.alarm(line, is_standing=True)
+        self.means.gate.close(line, is_governed=True)
+
+    async def _govern(
+        self,
+        host: Host | Alone,
+        currency: CurrencyId,
+        books: Mapping[CurrencyId, Book],
+        *,
+        is_lost: bool,
+    ) -> None:
+        assert not isinstance(self.hardware, Hardwareless)
+        governed = Governed(self.means, self.hardware, host, currency, books, may_found=not is_lost)
+        self.governed = governed
+        try:
+            await governed.run()
+        finally:
+            self.governed = None
+
+    async def _watch(self, host: Host | Alone, currency: CurrencyId, *, is_once: bool) -> None:
+        """Only listen to operators; until they decree something where that is asked."""
+        while True:
+            await self._has_news.wait()
+            self._has_news = trio.Event()
+            self.means.heard.read_charters(host, currency)
+            if is_once and self.means.heard.charters:
+                return
+
+    def _named_to(self, host: Host) -> frozenset[CurrencyId]:
+        """In which currencies operators had given shares to this node before this life."""
+        own = host.keys.identity.node_id
+        return frozenset(
+            currency
+            for currency, charter in self.means.heard.charters.items()
+            if any(node_id == own and shares for node_id, shares in charter.founded.shares)
+        )
+
+
+def rack_currency(host: Host | Alone) -> CurrencyId:
+    """What every machine of the rack of this node is under."""
+    return CurrencyId(f"rack:{host.keys.identity.rack}")

@@ -1,0 +1,99 @@
+"""What this machine could use of its rack's power, from its snapshots.
+
+Its own file because demand is folded over time, beside the caps and apart from them. It must not
+know shares.
+"""
+
+from collections.abc import Callable
+
+from cluster.rack.demand import Demand, Load
+from cluster.rack.rows import Wants
+from esnode.power.devices import Devices
+from esnode.power.limits.split import maximum_watts
+from esnode.power.loads import (
+    Learning,
+    NodeDraw,
+    device_loads,
+    gpus_without_limit,
+    held_back_watts,
+    node_draw,
+)
+from esnode.readings.snapshot import Snapshot
+
+
+class Wishes:
+    """The demand of one machine."""
+
+    def __init__(self, priority: int = 1, promised_watts: Callable[[], int] = lambda: 0) -> None:
+        self._priority = priority
+        self._demand = Demand()
+        self._learning = Learning()
+        self.promised_watts = promised_watts
+        """What work here must be able to draw beyond the lowest limits of the devices."""
+        self.draw = NodeDraw(watts=None, source="", is_estimated=True)
+        self._besides_watts: float | None = None
+        """What everything without a limit draws, by meter and devices of one moment."""
+        self._kept: tuple[int, float] | None = None
+        """The cap that is in force and has settled, and since when that is known."""
+
+    def take(
+        self, snapshot: Snapshot, devices: Devices, *, is_settled: bool, now: float
+    ) -> tuple[str, ...]:
+        """What the machine does now; devices that draw more than they may, a line for each, once.
+
+        `is_settled` while its cap is in force for long enough.
+        """
+        devices.saw_gpus(gpus_without_limit(snapshot))
+        lines = devices.loaded(device_loads(snapshot), now)
+        cap_watts = devices.in_force_watts if is_settled and devices.cap_watts else None
+        if cap_watts is None or self._kept is None or self._kept[0] != cap_watts:
+            self._kept = None if cap_watts is None else (cap_watts, now)
+        watts = devices.devices_watts
+        self._learning.observe(
+            devices.rest,
+            snapshot,
+            watts,
+            kept=self._kept,
+            efficiency=devices.efficiency,
+            now=now,
+        )
+        self.draw = node_draw(snapshot, watts, devices.rest, devices.efficiency)
+        self._besides_watts = None
+        if self.draw.watts is not None and watts is not None:
+            besides = devices.efficiency.load_watts(self.draw.watts) - watts
+            self._besides_watts = min(max(0.0, besides), devices.chassis.rest_watts)
+        return lines
+
+    def _draw_now_watts(self, devices: Devices) -> float | None:
+        """What the machine draws now: devices are asked far more often than meters."""
+        names = [part.range.device for part in devices.parts()]
+        devices_watts = devices.draws.newest_watts(names)
+        if devices_watts is None or self._besides_watts is None:
+            return self.draw.watts
+        return devices.efficiency.wall_watts(devices_watts + self._besides_watts)
+
+    def wants(self, devices: Devices, floor_watts: int, *, is_short: bool, now: float) -> Wants:
+        """The same as what the rack is told; all above the floor of the slot."""
+        usable_watts = maximum_watts(devices.parts(), devices.chassis)  # as they are held down now
+        maximum = max(0, usable_watts - floor_watts)
+        parts = devices.parts()
+        loads = devices.draws.loads(part.range.device for part in parts)
+        room = held_back_watts(loads, parts, devices.efficiency)
+        load = Load(
+            draw_watts=self._draw_now_watts(devices),
+            cap_watts=devices.cap_watts,
+            is_capped=None if room is None else room > 0,
+            room_watts=room or 0.0,
+            floor_watts=floor_watts,
+            maximum_watts=maximum,
+        )
+        estimate = self._demand.read(load, now, is_any_short=is_short)
+        promised = self.promised_watts()
+        minimum = min(maximum, max(0, devices.lowest_watts + promised - floor_watts))
+        demand = estimate.demand_watts
+        return Wants(
+            demand_watts=max(demand, minimum) if promised else demand,
+            minimum_watts=minimum,
+            maximum_watts=maximum,
+            priority=self._priority,
+        )

@@ -1,0 +1,322 @@
+"""The ledgers of this node on disk: one log for each currency, and the one task that writes them.
+
+Its own file because of its promises. What was handed in is written in order, all that waits with
+one sync; `kept` is told only of what is on disk; a disk that refuses is tried again for ever, since
+an entry is never taken back. A log that contradicts itself, that is damaged anywhere but at its
+end, or that a later version wrote, is left alone, and this node then holds nothing. That a log is
+missing where one was is noticed by marks beside the node's key, one for each currency. A write that
+hangs and is left behind writes nothing once a later life has read the logs. It must not know what
+an entry leads to.
+"""
+
+import contextlib
+import threading
+from collections import deque
+from collections.abc import Callable, Mapping
+from dataclasses import field
+from functools import partial
+from itertools import count
+from pathlib import Path
+from typing import TypeVar, TypeVarTuple
+from urllib.parse import quote, unquote
+
+import trio
+
+from cluster.base.durable import DurableFailed, RecordLog
+from cluster.base.errors import Malformed
+from cluster.base.files import node_folder, sync_folder
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
+from cluster.rack.ledger.state import Book, Entry, Started, Summed, replay
+from cluster.rack.ledger.state_wire import decode_entry, encode_entry
+from cluster.rack.units import CurrencyId
+from esnode.power.gate import FOLDER
+
+KIND = "power-ledger"
+MARK = "power-ledger"
+"""In the folder of the node's key: a ledger of its rack was begun under it; with the currency
+behind it, one of that currency."""
+COMPACT_ENTRIES = 2000
+"""At a start, more entries than this are put together into one."""
+COMPACT_RUNNING_ENTRIES = 20_000
+"""The same while the agent runs: some hours of busy trading."""
+RETRY_SECONDS = 0.5
+RETRY_SECONDS_MAX = 10.0
+THREADS_MAX = 8
+"""More than one, because a cancelled call keeps its thread until the disk answers."""
+_SUFFIX = ".log"
+_PREFIX = "ledger-"
+_ADVICE = (
+    "this node holds nothing; put back the file as it was, or retire the node, which is "
+    "quarantined if the file is moved away"
+)
+
+Kept = Callable[[CurrencyId, int], None]
+_Result = TypeVar("_Result")
+_Arguments = TypeVarTuple("_Arguments")
+
+
+class LedgerUnusable(Exception):
+    """A log is not to be believed, or cannot be read; one line: which, and what to do."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Ledgers:
+    """What the life before this one left."""
+
+    books: Mapping[CurrencyId, Book] = field(repr=False)
+    is_lost: bool
+    """There should be a log of the rack's currency, and there was none."""
+    notes: tuple[str, ...] = ()
+    """What was found damaged, for people."""
+
+
+@dataclass(slots=True)
+class _Log:
+    file: RecordLog
+    book: Book
+    """As on disk."""
+    entries_count: int
+
+
+class PowerLogs:
+    """All ledgers of one node."""
+
+    def __init__(self, state_folder: Path, complain: Callable[[str], None]) -> None:
+        """`complain` is told once, in a line, when the disk begins to refuse."""
+        self.state_folder = state_folder
+        self.folder = state_folder / FOLDER
+        self._complain = complain
+        self._logs: dict[CurrencyId, _Log] = {}
+        self._queues: dict[CurrencyId, deque[tuple[int, Entry]]] = {}
+        self._has_work = trio.Event()
+        self._in_use = threading.Lock()
+        """A write that its task has left behind goes on: whoever reads the logs waits for it."""
+        self._reads = count(1)
+        self._last_read = 0
+        """The number of the last `begin`; an earlier one that waited for the disk reads no more."""
+        self._life_number = 0
+        """Of the life that has read the logs last: an entry of an earlier one is not its own."""
+        self.trouble: str | None = None
+        """Why entries wait, in one line, while that is so."""
+        self.written_total = 0
+        self._rack_currency = CurrencyId("")
+        self._cuts: list[str] = []
+        """Told by the next `begin`: whoever reads a log first cuts it."""
+        self._limiter = trio.CapacityLimiter(THREADS_MAX)
+
+    async def in_thread(
+        self, call: Callable[[*_Arguments], _Result], *arguments: *_Arguments
+    ) -> _Result:
+        """Run ledger I/O outside trio's default thread pool, which hung look-ups can exhaust."""
+        return await trio.to_thread.run_sync(
+            call, *arguments, abandon_on_cancel=True, limiter=self._limiter
+        )
+
+    # -- reading ----------------------------------------------------------------------------------
+
+    def begin(
+        self, own: NodeId, rack_currency: CurrencyId, named: frozenset[CurrencyId]
+    ) -> Ledgers:
+        """Read all logs, and begin that of the rack where none ever was. Blocks.
+
+        `named` are the currencies in which operators, by what is on disk, have given shares to this
+        node: their logs should be there.
+
+        Raises:
+            LedgerUnusable: nothing may be spent.
+        """
+        number = self._last_read = next(self._reads)
+        with self._in_use:
+            if number != self._last_read:
+                raise LedgerUnusable(f"{self.folder}: is read by a later life")
+            self._life_number += 1
+            self._queues.clear()
+            self._logs.clear()
+            notes: list[str] = []
+            try:
+                self.folder.mkdir(mode=0o700, exist_ok=True)
+                paths = sorted(self.folder.glob(f"{_PREFIX}*{_SUFFIX}"))
+            except OSError as error:
+                raise LedgerUnusable(f"{self.folder}: {error.strerror}") from None
+            for path in paths:
+                self._read(path, own, notes)
+            try:
+                self._rack_currency = rack_currency
+                is_lost = self._is_any_lost(named)
+                if rack_currency not in self._logs and not is_lost:
+                    self._found(own, rack_currency)
+                for currency in (rack_currency, *sorted(self._logs)):
+                    _touch(self._mark(currency))
+            except (DurableFailed, OSError) as error:
+                raise LedgerUnusable(f"{self.folder}: no ledger can be begun: {error}") from None
+            books = {currency: log.book for currency, log in self._logs.items()}
+            notes += self._cuts
+            self._cuts = []
+            return Ledgers(books=books, is_lost=is_lost, notes=tuple(notes))
+
+    def _is_any_lost(self, named: frozenset[CurrencyId]) -> bool:
+        """Whether a log should be there, by a mark or by what operators gave, and is not."""
+        folder, prefix = node_folder(self.state_folder), f"{MARK}-"
+        marked = [
+            CurrencyId(unquote(path.name[len(prefix) :]))
+            for path in sorted(folder.glob(f"{prefix}*"))
+        ]
+        if (folder / MARK).exists():
+            marked.append(self._rack_currency)
+        return any(one not in self._logs for one in (*sorted(named), *marked))
+
+    def _mark(self, currency: CurrencyId) -> Path:
+        is_rack = currency == self._rack_currency
+        name = MARK if is_rack else f"{MARK}-{quote(currency, safe=':')}"
+        return node_folder(self.state_folder) / name
+
+    def holds_any(self) -> bool:
+        """Whether a ledger on disk was ever opened: this machine may hold watts of a rack. Blocks.
+
+        One that cannot be read may be such a one, and one of which only its mark is left.
+        """
+        with self._in_use:
+            try:
+                paths = sorted(self.folder.glob(f"{_PREFIX}*{_SUFFIX}"))
+                if len(paths) < len(list(node_folder(self.state_folder).glob(f"{MARK}*"))):
+                    return True
+                for path in paths:
+                    kept = RecordLog(path, KIND, _ADVICE).load(may_lose_records=False)
+                    self._note_cut(path, kept.cut_bytes)
+                    entries = (decode_entry(record) for record in kept.records if record)
+                    if not all(_says_nothing(entry) for entry in entries):
+                        return True
+            except (DurableFailed, Malformed, OSError):
+                return True
+            return False
+
+    def _read(self, path: Path, own: NodeId, notes: list[str]) -> None:
+        currency = CurrencyId(unquote(path.name[len(_PREFIX) : -len(_SUFFIX)]))
+        file = RecordLog(path, KIND, _ADVICE)
+        try:
+            kept = file.load(may_lose_records=False)
+            entries = [decode_entry(record) for record in kept.records if record]
+            if not entries:
+                return
+            first = entries[0]
+            if isinstance(first, Summed) and first.book.node_id != own:
+                _move_aside(path, first.book.node_id)
+                notes.append(f"{path}: is that of another key; kept under its name")
+                return
+            book = replay(Book(node_id=own, currency=currency), entries)
+        except DurableFailed as error:
+            raise LedgerUnusable(str(error)) from None
+        except Malformed as error:
+            raise LedgerUnusable(f"{path}: contradicts itself ({error}): {_ADVICE}") from None
+        self._note_cut(path, kept.cut_bytes)
+        log = _Log(file=file, book=book, entries_count=len(entries))
+        self._logs[currency] = log
+        if log.entries_count > COMPACT_ENTRIES:
+            _compact(log)
+
+    def _note_cut(self, path: Path, cut_bytes: int) -> None:
+        if cut_bytes:
+            self._cuts.append(f"{path}: cut a damaged end of {cut_bytes} bytes, kept as .cut")
+
+    def _found(self, own: NodeId, currency: CurrencyId) -> None:
+        path = self.folder / f"{_PREFIX}{quote(currency, safe=':')}{_SUFFIX}"
+        book = Book(node_id=own, currency=currency)
+        file = RecordLog(path, KIND, _ADVICE)
+        file.load(may_lose_records=False)
+        file.append([encode_entry(Summed(book=book))])
+        self._logs[currency] = _Log(file=file, book=book, entries_count=1)
+
+    # -- writing ----------------------------------------------------------------------------------
+
+    def keep(self, currency: CurrencyId, number: int, entry: Entry) -> None:
+        """Write an entry, after those before it."""
+        self._queues.setdefault(currency, deque()).append((number, entry))
+        self._has_work.set()
+
+    async def run(self, own: NodeId, kept: Kept) -> None:
+        """Write as it comes, until cancelled; `kept` is told of each entry, in order."""
+        wait_seconds = RETRY_SECONDS
+        while True:
+            await self._has_work.wait()
+            self._has_work = trio.Event()
+            trouble: str | None = None
+            for currency in [one for one, queue in self._queues.items() if queue]:
+                trouble = await self._write_queue(own, currency, kept) or trouble
+            if trouble is None:
+                self.trouble, wait_seconds = None, RETRY_SECONDS
+                continue
+            if self.trouble is None:
+                self._complain(f"{trouble}: the power ledger waits for the disk")
+            self.trouble = trouble
+            await trio.sleep(wait_seconds)
+            wait_seconds = min(RETRY_SECONDS_MAX, 2 * wait_seconds)
+            self._has_work.set()
+
+    async def _write_queue(self, own: NodeId, currency: CurrencyId, kept: Kept) -> str | None:
+        """Put on disk what waits for one log; why not, if the disk refuses."""
+        queue = self._queues[currency]
+        batch = list(queue)
+        entries = [entry for _, entry in batch]
+        write = partial(self._write, self._life_number, own, currency, entries)
+        try:
+            is_ours = await self.in_thread(write)
+        except (DurableFailed, Malformed) as error:
+            return str(error)
+        if not is_ours:
+            return None  # a later life has read the logs, and its entries are others
+        for number, _ in batch:
+            queue.popleft()
+            self.written_total += 1
+            kept(currency, number)
+        return None
+
+    def _write(
+        self, life_number: int, own: NodeId, currency: CurrencyId, entries: list[Entry]
+    ) -> bool:
+        """In a thread; all of them come to disk, or none; whether the life they are of still runs.
+
+        Raises:
+            DurableFailed: the disk refuses.
+            Malformed: they contradict what is on disk; nothing was written.
+        """
+        with self._in_use:
+            if life_number != self._life_number:
+                return False
+            if currency not in self._logs:
+                self._found(own, currency)
+                with contextlib.suppress(OSError):  # the next life marks what it finds
+                    _touch(self._mark(currency))
+            log = self._logs[currency]
+            book = replay(log.book, entries)
+            log.file.append(map(encode_entry, entries))
+            log.book = book
+            log.entries_count += len(entries)
+            if log.entries_count > COMPACT_RUNNING_ENTRIES:
+                _compact(log)
+            return True
+
+
+def _says_nothing(entry: Entry) -> bool:
+    """Whether a book with this entry may still be one that nobody has opened."""
+    return isinstance(entry, Started) or (isinstance(entry, Summed) and not entry.book.is_open)
+
+
+def _compact(log: _Log) -> None:
+    """Put the whole book in the place of its entries; a full disk leaves them as they are."""
+    with contextlib.suppress(DurableFailed):
+        log.file.replace([encode_entry(Summed(book=log.book))])
+        log.entries_count = 1
+
+
+def _touch(mark: Path) -> None:
+    if not mark.exists():
+        mark.touch(mode=0o600)
+        sync_folder(mark.parent)
+
+
+def _move_aside(path: Path, owner: NodeId) -> None:
+    try:
+        path.replace(path.with_name(f"{path.name}.{owner.short}"))
+    except OSError as error:
+        raise LedgerUnusable(f"{path}: {error.strerror}") from None

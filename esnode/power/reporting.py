@@ -1,0 +1,39 @@
+"""What becomes of effects that change nothing: gate, counters, audit, alarms, the log.
+
+Its own file because it is all that people see of a governed node's decisions. It must not know what
+is done besides.
+"""
+
+from cluster.rack.actuator import GateClosed, GateOpened, HardwareRefused
+from cluster.rack.power_effects import Effect, EmergencyChanged, EntryKept, PowerAlarm
+from esnode.power.dependencies import Means, log
+from esnode.power.ledger_audit import describe_entry
+
+
+def tell_of(effect: Effect, means: Means) -> None:
+    """Whoever starts work, operators and the audit hear of it."""
+    match effect:
+        case EntryKept(currency=currency, entry=entry):
+            means.counts[type(entry).__name__] += 1
+            if (described := describe_entry(entry)) is not None:
+                kind, fields = described
+                means.audit.add(kind, currency=currency, **fields)
+        case EmergencyChanged(currency=currency, cut_ppm=cut_ppm, reason=reason):
+            means.counts["emergencies"] += 1
+            log.warning("power_emergency", currency=currency, cut_ppm=cut_ppm, detail=reason)
+            means.audit.add("emergency", currency=currency, cut_ppm=cut_ppm, reason=reason)
+            means.tell(f"{currency}: power emergency, {cut_ppm / 10_000:.1f} % off: {reason}")
+        case PowerAlarm(line=line):
+            means.alarm(line)
+        case GateOpened():
+            means.gate.open(is_governed=True)
+            means.audit.add("gate", is_open=True)
+        case GateClosed(reason=reason):
+            means.gate.close(reason, is_governed=True)
+            means.audit.add("gate", is_open=False, reason=reason)
+        case HardwareRefused(wanted_watts=wanted, in_force_watts=in_force):
+            means.counts["refusals"] += 1
+            means.audit.add("refused", wanted_watts=wanted, in_force_watts=in_force)
+            log.warning("power_refused", wanted_watts=wanted, in_force_watts=in_force)
+        case _:
+            pass

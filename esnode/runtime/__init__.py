@@ -1,0 +1,1 @@
+"""Clocks, logging, signals and the state directory."""

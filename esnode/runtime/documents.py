@@ -1,0 +1,3 @@
+"""The type of JSON documents."""
+
+Document = dict[str, object]

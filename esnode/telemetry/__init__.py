@@ -1,0 +1,1 @@
+"""Collects readings and hardware events, and derives a snapshot of the node."""

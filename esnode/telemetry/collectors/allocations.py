@@ -1,0 +1,101 @@
+"""Who was given which GPU: by the kubelet, and by the files that a batch scheduler's scripts write.
+
+Its own file because both say the same thing of the same devices. Each is a source with its own
+worker, so that a kubelet that hangs keeps nobody's job from being shown. It must not know which
+device is meant by a name: that is worked out where readings are folded.
+"""
+
+import os
+import re
+
+from esnode.drivers.files import Unreadable, list_folder, read_written_text
+from esnode.drivers.pod_resources import KubeletError, parse_pod_resources
+from esnode.readings.host import Absence
+from esnode.readings.work import Allocation, AllocationReading
+from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
+
+JOBS_PER_GPU_MAX = 64
+_JOB_WORD_MAX = 128
+_DEVICE_NAME = re.compile(r"\d{1,4}(?:\.\d{1,3})?|(?:GPU|MIG)-[0-9A-Za-z-]{1,80}")
+
+
+class KubeletCollector:
+    """Asks the kubelet of this node, and nobody else: the API server has work enough."""
+
+    name = "kubelet"
+
+    def __init__(self, path: str, *, deadline_seconds: float) -> None:
+        self._path = path
+        self._deadline_seconds = deadline_seconds
+
+    def read(self) -> AllocationReading:
+        """Ask once.
+
+        Raises:
+            CollectFailed: it did not answer.
+        """
+        try:
+            os.stat(self._path)  # most machines have none, and need not import HTTP/2
+            from esnode.drivers.kubelet import list_pod_resources
+
+            answer = list_pod_resources(self._path, deadline_seconds=self._deadline_seconds)
+            return AllocationReading(allocations=parse_pod_resources(answer))
+        except (FileNotFoundError, NotADirectoryError):
+            reason = f"no {self._path}: no kubelet runs here, or its folder is not mounted"
+            raise CollectUnavailable(reason) from None
+        except PermissionError:
+            reason = f"{self._path} permission denied: only root may ask the kubelet"
+            raise CollectUnavailable(reason) from None
+        except KubeletError as error:
+            raise CollectFailed(f"kubelet at {self._path}: {error}") from None
+        except OSError as error:
+            reason = error.strerror or type(error).__name__
+            raise CollectFailed(f"kubelet at {self._path}: {reason}") from None
+
+
+class JobFilesCollector:
+    """Reads a folder in the form of dcgm-exporter's HPC job mapping.
+
+    One file for each GPU, named by its index or UUID; each line is a job's id. A number after it is
+    the uid of its user, as other scripts of this kind write it.
+    Source: dcgm-exporter, README, "How to enable HPC job mapping".
+    """
+
+    name = "job_files"
+
+    def __init__(self, folder: str) -> None:
+        self._folder = folder
+
+    def read(self) -> AllocationReading:
+        """Read every file once.
+
+        Raises:
+            CollectFailed: the folder cannot be listed.
+        """
+        names = list_folder(self._folder)
+        if isinstance(names, Unreadable):
+            raise CollectFailed(names.reason)
+        found: list[Allocation] = []
+        absent: list[Absence] = []
+        for name in names:
+            path = f"{self._folder}/{name}"
+            if not _DEVICE_NAME.fullmatch(name) or not os.path.isfile(path):
+                continue
+            text = read_written_text(path)
+            if isinstance(text, Unreadable):
+                absent.append(Absence(what=f"job_files:{name}", reason=text.reason))
+                continue
+            jobs = dict.fromkeys(line for line in text.splitlines() if line.strip())
+            found.extend(_read_line(name, line) for line in list(jobs)[:JOBS_PER_GPU_MAX])
+            if len(jobs) > JOBS_PER_GPU_MAX:
+                reason = f"{path} names {len(jobs)} jobs; {JOBS_PER_GPU_MAX} are shown"
+                absent.append(Absence(what=f"job_files:{name}", reason=reason))
+        return AllocationReading(allocations=tuple(found), absent=tuple(absent))
+
+
+def _read_line(device: str, line: str) -> Allocation:
+    words = line.split()
+    is_owned = len(words) == 2 and words[1].isdigit()
+    job = words[0] if is_owned else " ".join(words)
+    shown = "".join(one if one.isprintable() else "?" for one in job)[:_JOB_WORD_MAX]
+    return Allocation(device=device, kind="hpc", job=shown, user=words[1] if is_owned else "")

@@ -1,0 +1,204 @@
+"""What each unit of work uses: services, sessions, pods, containers and jobs, by control group.
+
+It is its own file as one subject with one worker, and not a quick one: a crowded node has hundreds
+of groups. A unit is never looked into, so no second of CPU is given twice. It must not know who is
+shown in the end; that takes two readings.
+Source: kernel documentation, admin-guide/cgroup-v2; proc(5), /proc/PID/stat.
+"""
+
+import os
+import re
+from collections.abc import Iterator
+
+from cluster.base.structs import replace
+from esnode.drivers.descriptor_cache import KeptFiles
+from esnode.drivers.files import Unreadable, list_folder, parse_count, read_number, read_text
+from esnode.readings.gpu import Keeper
+from esnode.readings.host import Absence
+from esnode.readings.work import GroupReading, ProcessReading, WorkReading
+from esnode.telemetry.collectors.process_owners import keeper_of
+from esnode.telemetry.collectors.root import HostRoot
+
+GROUPS_MAX = 4096
+"""Groups that are looked at in one read; systemd starts to warn about its own units before that."""
+DEPTH_MAX = 8
+
+_USAGE = re.compile(r"^usage_usec (\d{1,20})$", re.MULTILINE)
+_HOLDS_JOBS = re.compile(r"esnode-jobs|job_\d+|kubepods.*")
+"""Groups of others' work that a service keeps within its own: slurmstepd, this agent, k3s."""
+_STAT_FIELDS = 22
+"""Fields of `/proc/PID/stat` from the state on that are read."""
+
+
+class WorkCollector:
+    """Reads the control groups of one host, and its processes where they are wanted."""
+
+    name = "work"
+
+    def __init__(
+        self,
+        root: HostRoot,
+        *,
+        has_processes: bool = False,
+        ticks_per_second: int | None = None,
+    ) -> None:
+        self._root = root
+        self._has_processes = has_processes
+        self._read_file = KeptFiles()
+        self._ticks_per_second = ticks_per_second or os.sysconf("SC_CLK_TCK")
+
+    def read(self) -> WorkReading:
+        """Read everything once. Without version 2 of control groups there is an absence."""
+        self._read_file.begin_round()
+        absent: list[Absence] = []
+        base = self._find_base()
+        if base is None:
+            reason = (
+                f"no version 2 of control groups below {self._root.sys('fs/cgroup')}: boot with "
+                "systemd.unified_cgroup_hierarchy=1, or mount the host's /sys with what is in it"
+            )
+            absent.append(Absence(what="groups", reason=reason))
+        pods = self._read_pods()
+        names = {uid: f"{namespace}/{name}" for uid, namespace, name in pods}
+        groups: dict[tuple[str, str], GroupReading] = {}
+        slices: list[GroupReading] = []
+        for keeper, folder, is_top in self._walk(base, absent) if base else ():
+            if keeper.kind == "kubernetes":
+                keeper = replace(keeper, name=names.get(keeper.name, keeper.name))
+            reading = self._read_group(keeper, folder)
+            if reading is None:
+                continue
+            if is_top:
+                slices.append(reading)
+            else:
+                key = (keeper.kind, keeper.name)
+                groups[key] = _add(groups[key], reading) if key in groups else reading
+        return WorkReading(
+            cpu_seconds_total=self._cpu_seconds(base) if base else None,
+            groups=tuple(group for _, group in sorted(groups.items())),
+            slices=tuple(slices),
+            processes=tuple(self._read_processes()) if self._has_processes else (),
+            pods=pods,
+            absent=tuple(absent),
+        )
+
+    def _find_base(self) -> str | None:
+        base = self._root.sys("fs/cgroup")
+        for folder in (base, f"{base}/unified"):
+            if os.path.exists(f"{folder}/cgroup.controllers"):
+                return folder
+        return None
+
+    def _walk(self, base: str, absent: list[Absence]) -> Iterator[tuple[Keeper, str, bool]]:
+        """(who, folder, whether it is right below the root) of all units and top groups."""
+        waiting = [("", 0)]
+        looked_at = 0
+        while waiting:
+            path, depth = waiting.pop()
+            for child in _list_groups(base + path):
+                looked_at += 1
+                if looked_at > GROUPS_MAX:
+                    reason = f"more than {GROUPS_MAX} control groups: the others are not counted"
+                    absent.append(Absence(what="groups", reason=reason))
+                    return
+                within = f"{path}/{child}"
+                if not self._has_processes_in(base + within):
+                    continue
+                if not depth:
+                    yield Keeper(kind="slice", name=_printable(child)), base + within, True
+                keeper = keeper_of(f"0::{within}\n")
+                if keeper is None or self._holds_jobs(keeper, base + within):
+                    if depth < DEPTH_MAX:
+                        waiting.append((within, depth + 1))
+                else:
+                    yield keeper, base + within, False
+
+    def _has_processes_in(self, folder: str) -> bool:
+        """Whether it or a group in it has any: jobs that ended may leave their groups behind."""
+        text = self._read_file(f"{folder}/cgroup.events")
+        return isinstance(text, Unreadable) or "populated 0" not in text
+
+    def _holds_jobs(self, keeper: Keeper, folder: str) -> bool:
+        if keeper.kind != "systemd":
+            return False
+        is_manager = keeper.name.startswith("user@")  # of one user's own services
+        return is_manager or any(map(_HOLDS_JOBS.fullmatch, _list_groups(folder)))
+
+    def _read_group(self, keeper: Keeper, folder: str) -> GroupReading | None:
+        cpu_seconds = self._cpu_seconds(folder)
+        if cpu_seconds is None:  # it ended while we looked
+            return None
+        memory = read_number(f"{folder}/memory.current", parse_count, self._read_file)
+        return GroupReading(
+            kind=keeper.kind,
+            name=keeper.name,
+            cpu_seconds_total=cpu_seconds,
+            memory_bytes=None if isinstance(memory, Unreadable) else memory,
+        )
+
+    def _cpu_seconds(self, folder: str) -> float | None:
+        text = self._read_file(f"{folder}/cpu.stat")
+        match = None if isinstance(text, Unreadable) else _USAGE.search(text)
+        count = parse_count(match[1]) if match else None
+        return None if count is None else count / 1e6
+
+    def _read_pods(self) -> tuple[tuple[str, str, str], ...]:
+        """Pods by the folders in which the kubelet keeps their logs: ``namespace_name_uid``.
+
+        Neither of the names may hold an underscore. Source: kubernetes, pkg/kubelet/kuberuntime,
+        BuildPodLogsDirectory.
+        """
+        listed = list_folder(self._root.within("/var/log/pods"))
+        parts = [name.split("_") for name in (() if isinstance(listed, Unreadable) else listed)]
+        return tuple((one[2], one[0], one[1]) for one in parts if len(one) == 3)
+
+    # -- processes -------------------------------------------------------------------------------
+
+    def _read_processes(self) -> Iterator[ProcessReading]:
+        procfs = os.fspath(self._root.procfs)
+        for name in os.listdir(procfs):
+            if name.isdigit():
+                text = read_text(f"{procfs}/{name}/stat")
+                process = None if isinstance(text, Unreadable) else self._parse_stat(text)
+                if process is not None:
+                    yield process
+
+    def _parse_stat(self, text: str) -> ProcessReading | None:
+        """One process. Its name may hold spaces and brackets, so the last bracket counts."""
+        head, _, rest = text.rpartition(") ")
+        number, _, name = head.partition(" (")
+        pid, fields = parse_count(number), rest.split()[:_STAT_FIELDS]
+        counts = [parse_count(fields[at]) for at in (11, 12, 19, 21)] if len(fields) > 21 else []
+        if pid is None or None in counts or not counts:
+            return None
+        user, system, started, pages = (count or 0 for count in counts)
+        return ProcessReading(
+            pid=pid,
+            started_ticks_count=started,
+            name=_printable(name),
+            cpu_seconds_total=(user + system) / self._ticks_per_second,
+            memory_bytes=pages * os.sysconf("SC_PAGE_SIZE"),
+        )
+
+
+def _list_groups(folder: str) -> list[str]:
+    try:
+        with os.scandir(folder) as entries:
+            return sorted(one.name for one in entries if one.is_dir(follow_symlinks=False))
+    except OSError:  # it ended while we looked
+        return []
+
+
+def _add(one: GroupReading, other: GroupReading) -> GroupReading:
+    """Two groups of one unit, as a pod has whose containers lie apart."""
+    known = [of.memory_bytes for of in (one, other) if of.memory_bytes is not None]
+    return GroupReading(
+        kind=one.kind,
+        name=one.name,
+        cpu_seconds_total=one.cpu_seconds_total + other.cpu_seconds_total,
+        memory_bytes=sum(known) if known else None,
+    )
+
+
+def _printable(name: str) -> str:
+    return "".join(one if one.isprintable() else "?" for one in name)[:80]

@@ -1,0 +1,185 @@
+"""The wall clock: how well the kernel keeps it, and whether somebody set it.
+
+It is its own file as one subject with one worker. It must not know what a step means: that is
+worked out where readings are folded. Nothing is set: adjtimex(2) with no modes only reads.
+"""
+
+import ctypes
+import errno
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Callable
+
+from cluster.base.structs import dataclass
+from esnode.drivers.files import Unreadable, read_text
+from esnode.readings.hardware import ClockReading
+from esnode.readings.host import Absence
+from esnode.runtime.clock import boottime_seconds, unix_seconds
+from esnode.telemetry.collectors.base import CollectFailed
+
+# Source: linux/timex.h and adjtimex(2).
+STA_NANO = 0x2000
+TIME_ERROR = 5
+_FREQUENCY_UNIT = 65536 * 1e6
+"""`freq` is in millionths, with 16 bits of fraction."""
+
+READING_WIDTH_SECONDS = 0.0005
+"""Two clocks that were read further apart than this say nothing of a step."""
+_TRIES = 5
+
+FORBIDDEN = "the service's filter of system calls forbids it: add it to SystemCallFilter"
+_PROBE = "import ctypes; ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(512))"
+_PROBE_SECONDS = 10.0
+
+
+class _Timex(ctypes.Structure):
+    _fields_ = (
+        ("modes", ctypes.c_uint),
+        ("offset", ctypes.c_long),
+        ("freq", ctypes.c_long),
+        ("maxerror", ctypes.c_long),
+        ("esterror", ctypes.c_long),
+        ("status", ctypes.c_int),
+        ("constant", ctypes.c_long),
+        ("precision", ctypes.c_long),
+        ("tolerance", ctypes.c_long),
+        ("time", ctypes.c_long * 2),
+        ("tick", ctypes.c_long),
+        ("ppsfreq", ctypes.c_long),
+        ("jitter", ctypes.c_long),
+        ("shift", ctypes.c_int),
+        ("stabil", ctypes.c_long),
+        ("jitcnt", ctypes.c_long),
+        ("calcnt", ctypes.c_long),
+        ("errcnt", ctypes.c_long),
+        ("stbcnt", ctypes.c_long),
+        ("tai", ctypes.c_int),
+        ("padding", ctypes.c_int * 11),
+    )
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Discipline:
+    """What adjtimex(2) answers, in the kernel's units."""
+
+    state: int
+    status: int
+    offset: int
+    frequency: int
+    maximum_error: int
+    estimated_error: int
+    constant: int
+    tick: int
+    tai: int
+
+
+def is_deadly() -> bool:
+    """Whether the kernel would end this process for asking, as some service filters want it.
+
+    systemd's usual filters take the call for one that sets the clock. Another process tries it.
+    """
+    status = read_text("/proc/self/status")
+    if isinstance(status, Unreadable) or "Seccomp:\t2" not in status:
+        return False
+    command = (sys.executable, "-I", "-S", "-c", _PROBE)
+    try:
+        tried = subprocess.run(command, capture_output=True, timeout=_PROBE_SECONDS, check=False)
+    except (OSError, subprocess.TimeoutExpired):  # not known, so not tried
+        return True
+    return tried.returncode == -signal.SIGSYS
+
+
+def ask_kernel() -> Discipline:
+    """Ask the kernel.
+
+    Raises:
+        OSError: it refuses.
+    """
+    library = ctypes.CDLL(None, use_errno=True)
+    timex = _Timex()
+    state = library.adjtimex(ctypes.byref(timex))
+    if state < 0:
+        number = ctypes.get_errno()
+        raise OSError(number, os.strerror(number))
+    return Discipline(
+        state=state,
+        status=timex.status,
+        offset=timex.offset,
+        frequency=timex.freq,
+        maximum_error=timex.maxerror,
+        estimated_error=timex.esterror,
+        constant=timex.constant,
+        tick=timex.tick,
+        tai=timex.tai,
+    )
+
+
+class ClockCollector:
+    """Reads the kernel's clock discipline."""
+
+    name = "clock"
+
+    def __init__(
+        self,
+        *,
+        ask: Callable[[], Discipline] = ask_kernel,
+        is_deadly: Callable[[], bool] = is_deadly,
+        wall_clock: Callable[[], float] = unix_seconds,
+        boot_clock: Callable[[], float] = boottime_seconds,
+    ) -> None:
+        self._ask = ask
+        self._is_deadly = is_deadly
+        self._may_ask: bool | None = None
+        self._wall_clock = wall_clock
+        self._boot_clock = boot_clock
+
+    def read(self) -> ClockReading:
+        """Read everything once.
+
+        Raises:
+            CollectFailed: neither the discipline nor the clocks can be read.
+        """
+        lead = self._read_lead()
+        try:
+            found = self._ask_safely()
+        except (OSError, AttributeError) as error:  # AttributeError: a C library without it
+            reason = f"adjtimex: {getattr(error, 'strerror', None) or error}"
+            if lead is None:
+                raise CollectFailed(reason) from None
+            absence = Absence(what="clock_discipline", reason=reason)
+            return ClockReading(
+                unix_seconds=self._wall_clock(), wall_lead_seconds=lead, absent=(absence,)
+            )
+        unit = 1e-9 if found.status & STA_NANO else 1e-6
+        return ClockReading(
+            is_synchronized=found.state != TIME_ERROR,
+            offset_seconds=found.offset * unit,
+            maximum_error_seconds=found.maximum_error / 1e6,
+            estimated_error_seconds=found.estimated_error / 1e6,
+            frequency_ratio=1 + found.frequency / _FREQUENCY_UNIT,
+            tai_offset_seconds=found.tai,
+            status_bits=found.status,
+            loop_constant=found.constant,
+            tick_seconds=found.tick / 1e6,
+            unix_seconds=self._wall_clock(),
+            wall_lead_seconds=lead,
+        )
+
+    def _ask_safely(self) -> Discipline:
+        if self._may_ask is None:
+            self._may_ask = not self._is_deadly()
+        if not self._may_ask:
+            raise PermissionError(errno.EPERM, FORBIDDEN)
+        return self._ask()
+
+    def _read_lead(self) -> float | None:
+        """Wall clock less time since boot; ``None`` when something kept coming between them."""
+        for _ in range(_TRIES):
+            before = self._boot_clock()
+            wall = self._wall_clock()
+            after = self._boot_clock()
+            if after - before <= READING_WIDTH_SECONDS:
+                return wall - (before + after) / 2
+        return None

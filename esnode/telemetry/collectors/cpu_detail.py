@@ -1,0 +1,79 @@
+"""What is slow to ask of each CPU: its clock, how often heat slowed it down, and who waited for it.
+
+Its own file beside `cpu`, because these are a file or more for every CPU and not one for all. It
+must not know what is too much.
+Sources: kernel documentation, admin-guide/pm/cpufreq and scheduler/sched-stats (version 15 to 17);
+arch/x86/kernel/cpu/mce/therm_throt.c.
+"""
+
+import re
+
+from esnode.drivers.files import Unreadable, list_folder, parse_count, read_number, read_text
+from esnode.readings.system import ProcessorReading, RunQueueReading
+from esnode.telemetry.collectors.root import HostRoot
+
+_CPU = re.compile(r"cpu(\d{1,5})")
+_RUN_QUEUE = re.compile(r"^cpu(\d{1,5})((?: \d{1,20}){9})$", re.MULTILINE)
+_NANOSECONDS = 1e9
+
+
+def read_processors(root: HostRoot) -> tuple[ProcessorReading, ...]:
+    """Every CPU that the kernel lists, by number."""
+    base = root.sys("devices/system/cpu")
+    names = list_folder(base)
+    numbers = [
+        int(match[1])
+        for name in (() if isinstance(names, Unreadable) else names)
+        if (match := _CPU.fullmatch(name))
+    ]
+    return tuple(_read_processor(f"{base}/cpu{number}", number) for number in sorted(numbers))
+
+
+def _read_processor(folder: str, number: int) -> ProcessorReading:
+    # To list a folder is cheaper than to miss in it one by one: virtual machines have neither.
+    has_clock = not isinstance(list_folder(f"{folder}/cpufreq"), Unreadable)
+    has_monitor = not isinstance(list_folder(f"{folder}/thermal_throttle"), Unreadable)
+
+    def kilohertz(name: str) -> int | None:
+        found = _count(f"{folder}/cpufreq/{name}") if has_clock else None
+        return None if found is None else found * 1000
+
+    def throttles(name: str) -> int | None:
+        return _count(f"{folder}/thermal_throttle/{name}") if has_monitor else None
+
+    return ProcessorReading(
+        cpu=number,
+        package=_text(f"{folder}/topology/physical_package_id") if has_monitor else "",
+        core=_text(f"{folder}/topology/core_id") if has_monitor else "",
+        frequency_hertz=kilohertz("scaling_cur_freq"),
+        frequency_min_hertz=kilohertz("scaling_min_freq"),
+        frequency_max_hertz=kilohertz("scaling_max_freq"),
+        core_throttles_total=throttles("core_throttle_count"),
+        package_throttles_total=throttles("package_throttle_count"),
+    )
+
+
+def parse_run_queues(text: str) -> tuple[RunQueueReading, ...] | None:
+    """The last three of the nine numbers of each CPU; ``None`` when there is no such line."""
+    found = []
+    for match in _RUN_QUEUE.finditer(text):
+        running, waiting, timeslices = map(int, match[2].split()[6:])
+        found.append(
+            RunQueueReading(
+                cpu=int(match[1]),
+                running_seconds_total=running / _NANOSECONDS,
+                waiting_seconds_total=waiting / _NANOSECONDS,
+                timeslices_total=timeslices,
+            )
+        )
+    return tuple(found) or None
+
+
+def _count(path: str) -> int | None:
+    found = read_number(path, parse_count, read_text)
+    return None if isinstance(found, Unreadable) else found
+
+
+def _text(path: str) -> str:
+    found = read_text(path)
+    return "" if isinstance(found, Unreadable) else found.strip()

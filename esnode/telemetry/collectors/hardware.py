@@ -1,0 +1,237 @@
+"""Parts of the machine that change seldom: memory errors, drives, buses, fans, all temperatures.
+
+It is its own file as one subject with one slow worker: reading all sensors of a board takes
+milliseconds, because many of them hang on a bus of 100 kHz. It must not know what is healthy.
+Sources: kernel documentation, admin-guide/ras, PCI/pcieaer-howto, hwmon/sysfs-interface.
+"""
+
+import os
+import re
+from collections.abc import Callable
+
+from esnode.drivers.files import (
+    ReadFile,
+    Unreadable,
+    list_folder,
+    parse_count,
+    read_number,
+    read_text,
+)
+from esnode.drivers.hwmon import list_chips, read_fans, read_temperatures
+from esnode.drivers.nvme import NvmeDrives
+from esnode.readings.hardware import (
+    FanReading,
+    HardwareReading,
+    KernelReading,
+    MemoryErrorsReading,
+    NvmeReading,
+    PcieErrorsReading,
+)
+from esnode.readings.host import Absence, TemperatureReading
+from esnode.telemetry.collectors.root import HostRoot, require_sysfs
+
+_CONTROLLER = re.compile(r"mc(\d{1,5})")
+_PLACE = re.compile(r"(?:csrow|dimm|rank)\d{1,5}")
+_NVME = re.compile(r"nvme\d{1,5}")
+_CLASSES = {"0x01": "storage", "0x02": "network", "0x06": "bridge"}
+"""PCI class to our word. GPUs are left out: their drivers count more."""
+_AER_TOTAL = re.compile(r"^TOTAL_ERR_(?:COR|NONFATAL|FATAL) (\d{1,20})$", re.MULTILINE)
+
+
+class HardwareCollector:
+    """Reads what the kernel knows of the board and what is plugged into it."""
+
+    name = "hardware"
+
+    def __init__(
+        self,
+        root: HostRoot,
+        *,
+        read: ReadFile = read_text,
+        skipped_chips: frozenset[str] = frozenset(),
+        nvme: NvmeDrives | None = None,
+    ) -> None:
+        self._root = root
+        self._skipped_chips = skipped_chips
+        self._read_file = read
+        self._nvme = nvme or NvmeDrives()
+
+    def read(self) -> HardwareReading:
+        """Read everything once; what a machine does not have is an absence.
+
+        Raises:
+            CollectFailed: there is no sysfs.
+        """
+        require_sysfs(self._root)
+        absent: list[Absence] = []
+        errors = self._read_memory_errors(absent)
+        drives = self._read_drives(absent)
+        pcie = self._read_pcie(absent)
+        chips, temperatures, fans = self._read_sensors(absent)
+        taint = read_number(self._root.proc("sys/kernel/tainted"), parse_count, self._read_file)
+        if isinstance(taint, Unreadable):
+            absent.append(Absence(what="taint", reason=taint.reason))
+        return HardwareReading(
+            memory_errors=errors,
+            drives=drives,
+            pcie=pcie,
+            chips=chips,
+            temperatures=temperatures,
+            fans=fans,
+            kernel=self._read_kernel(),
+            taint_bits=None if isinstance(taint, Unreadable) else taint,
+            absent=tuple(absent),
+        )
+
+    def _read_kernel(self) -> KernelReading:
+        """As uname(2) has it, of the host whose /proc this is."""
+        names = ("hostname", "domainname", "osrelease", "version")
+        told = [self._text(self._root.proc(f"sys/kernel/{name}")) for name in names]
+        return KernelReading(
+            hostname=told[0],
+            domain=told[1],
+            release=told[2],
+            version=told[3],
+            machine=os.uname().machine,
+        )
+
+    # -- memory ----------------------------------------------------------------------------------
+
+    def _read_memory_errors(self, absent: list[Absence]) -> tuple[MemoryErrorsReading, ...]:
+        base = self._root.sys("devices/system/edac/mc")
+        names = list_folder(base)
+        numbers = () if isinstance(names, Unreadable) else names
+        controllers = [match for name in numbers if (match := _CONTROLLER.fullmatch(name))]
+        if not controllers:
+            reason = (
+                "no memory controller is watched: load the EDAC driver of this processor "
+                "(i10nm_edac, skx_edac, amd64_edac ...); memory without ECC and virtual machines "
+                "have none"
+            )
+            absent.append(Absence(what="memory_errors", reason=reason))
+        found: list[MemoryErrorsReading] = []
+        for match in controllers:
+            folder, number = f"{base}/{match[0]}", match[1]
+            found.append(self._count_errors(folder, number, "", ("ce_count", "ue_count")))
+            unplaced = ("ce_noinfo_count", "ue_noinfo_count")
+            found.append(self._count_errors(folder, number, "unknown", unplaced))
+            places = list_folder(folder)
+            for place in () if isinstance(places, Unreadable) else places:
+                if _PLACE.fullmatch(place):
+                    is_row = place.startswith("csrow")
+                    names = ("ce_count", "ue_count")
+                    files = names if is_row else ("dimm_ce_count", "dimm_ue_count")
+                    found.append(self._count_errors(f"{folder}/{place}", number, place, files))
+        return tuple(
+            one
+            for one in found
+            if (one.corrected_errors_total, one.uncorrected_errors_total) != (None, None)
+        )
+
+    def _count_errors(
+        self, folder: str, controller: str, place: str, files: tuple[str, str]
+    ) -> MemoryErrorsReading:
+        counts = [read_number(f"{folder}/{name}", parse_count, self._read_file) for name in files]
+        known = [None if isinstance(count, Unreadable) else count for count in counts]
+        has_label = place.startswith(("dimm", "rank"))
+        return MemoryErrorsReading(
+            controller=controller,
+            place=place,
+            label=self._text(f"{folder}/dimm_label") if has_label else "",
+            corrected_errors_total=known[0],
+            uncorrected_errors_total=known[1],
+        )
+
+    # -- drives and buses ------------------------------------------------------------------------
+
+    def _read_drives(self, absent: list[Absence]) -> tuple[NvmeReading, ...]:
+        base = self._root.sys("class/nvme")
+        listed = list_folder(base)
+        names = () if isinstance(listed, Unreadable) else tuple(filter(_NVME.fullmatch, listed))
+        if not names:
+            absent.append(Absence(what="drives", reason=f"no NVMe drive: {base} lists none"))
+            return ()
+        told = self._nvme.read({name: self._root.within(f"/dev/{name}") for name in names})
+        whys = {name: why for name, why in told.items() if isinstance(why, str)}
+        if len(whys) == len(names) and len(set(whys.values())) == 1:
+            absent.append(Absence(what="drive_wear", reason=whys[names[0]]))
+        else:
+            absent.extend(
+                Absence(what=f"drive_wear:{one}", reason=why) for one, why in whys.items()
+            )
+        return tuple(
+            NvmeReading(
+                device=name,
+                model=self._text(f"{base}/{name}/model"),
+                serial=self._text(f"{base}/{name}/serial"),
+                firmware=self._text(f"{base}/{name}/firmware_rev"),
+                state=self._text(f"{base}/{name}/state"),
+                health=None if isinstance(health, str) else health,
+            )
+            for name, health in told.items()
+        )
+
+    def _read_pcie(self, absent: list[Absence]) -> tuple[PcieErrorsReading, ...]:
+        base = self._root.sys("bus/pci/devices")
+        names = list_folder(base)
+        found = []
+        for device in () if isinstance(names, Unreadable) else names:
+            kind = _CLASSES.get(self._text(f"{base}/{device}/class")[:4])
+            if kind is None:
+                continue
+            counts = [
+                self._section(f"{base}/{device}/aer_dev_{severity}", _parse_aer)
+                for severity in ("correctable", "nonfatal", "fatal")
+            ]
+            # A server has a hundred ports of bridges, nearly all of which never see an error.
+            if any(counts) or (kind != "bridge" and counts != [None, None, None]):
+                found.append(
+                    PcieErrorsReading(
+                        device=device,
+                        kind=kind,
+                        corrected_errors_total=counts[0],
+                        nonfatal_errors_total=counts[1],
+                        fatal_errors_total=counts[2],
+                    )
+                )
+        if not found:
+            reason = "no PCIe device reports errors: the firmware keeps them, or it is virtual"
+            absent.append(Absence(what="pcie_errors", reason=reason))
+        return tuple(found)
+
+    # -- sensors ---------------------------------------------------------------------------------
+
+    def _read_sensors(
+        self, absent: list[Absence]
+    ) -> tuple[tuple[tuple[str, str], ...], tuple[TemperatureReading, ...], tuple[FanReading, ...]]:
+        listed = list_chips(os.fspath(self._root.sysfs), self._read_file)
+        chips = () if isinstance(listed, Unreadable) else listed
+        chips = tuple(chip for chip in chips if chip.driver not in self._skipped_chips)
+        if not chips:
+            reason = "no hwmon chip: usual in virtual machines, else load the board's driver"
+            absent.append(Absence(what="sensors", reason=reason))
+            return (), (), ()
+        temperatures: list[TemperatureReading] = []
+        fans: list[FanReading] = []
+        for chip in chips:
+            warm, cold = read_temperatures(chip, self._read_file)
+            turning, still = read_fans(chip, self._read_file)
+            temperatures.extend(warm)
+            fans.extend(turning)
+            absent.extend((*cold, *still))
+        names = tuple((chip.chip, chip.driver) for chip in chips)
+        return names, tuple(temperatures), tuple(fans)
+
+    def _text(self, path: str) -> str:
+        text = self._read_file(path)
+        return "" if isinstance(text, Unreadable) else " ".join(text.split())
+
+    def _section(self, path: str, parse: Callable[[str], int | None]) -> int | None:
+        text = self._read_file(path)
+        return None if isinstance(text, Unreadable) else parse(text)
+
+
+def _parse_aer(text: str) -> int | None:
+    """The total of one severity: the last line of the kernel's table."""
+    match = _AER_TOTAL.search(text)
+    return parse_count(match[1]) if match else None

@@ -1,0 +1,259 @@
+"""Network interfaces, and the TCP counters of the host's network namespace.
+
+It is its own file as one subject with one worker. It must not know the agent's own traffic.
+"""
+
+import re
+from functools import lru_cache, partial
+
+from cluster.base.structs import dataclass, replace
+from esnode.drivers.descriptor_cache import KeptFiles
+from esnode.drivers.files import (
+    Unreadable,
+    list_folder,
+    parse_count,
+    parse_counts,
+    parse_whole,
+    read_number,
+    read_text,
+)
+from esnode.readings.host import Absence, InterfaceReading, NetworkReading, SoftnetReading
+from esnode.telemetry.collectors.base import CollectFailed
+from esnode.telemetry.collectors.exclusions import is_excluded
+from esnode.telemetry.collectors.root import HostRoot, note_missing, read_section
+from esnode.telemetry.collectors.sockets import read_sockets, read_tracking
+
+BYTES_PER_MEGABIT = 125_000.0
+
+_UNKNOWN_SPEEDS = frozenset({65_535, 4_294_967_295})
+"""-1 as older drivers print it, in 16 and 32 bits."""
+
+_COLUMNS = 16
+_SOFTNET_COLUMNS = 3
+_HEXADECIMAL = re.compile(r"[0-9a-f]{1,16}")
+_TCP_WORDS = {
+    "tcp_retransmitted_segments_total": "RetransSegs",
+    "tcp_sent_segments_total": "OutSegs",
+    "tcp_received_segments_total": "InSegs",
+    "tcp_connections_established": "CurrEstab",
+}
+_EXTENDED_WORDS = {"tcp_listen_drops_total": "ListenDrops"}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Link:
+    """What sysfs says of an interface's link."""
+
+    is_up: bool | None = None
+    speed_bytes_per_second: float | None = None
+    mtu_bytes: int | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Interfaces:
+    """What `/proc/net/dev` says."""
+
+    counters: dict[str, list[int]]
+    damaged: tuple[str, ...]
+
+
+def parse_net_dev(text: str) -> Interfaces | None:
+    """Interface to its 16 columns; ``None`` when there is no line of an interface.
+
+    Source: proc(5), /proc/net/dev.
+    """
+    counters: dict[str, list[int]] = {}
+    damaged: list[str] = []
+    for line in text.splitlines():
+        # Old aliases hold a colon in their name; the numbers never do, but may touch the last.
+        name, colon, rest = line.rpartition(":")
+        name = name.strip()
+        if not colon or not name or "|" in line:
+            continue
+        counts = [count for count in parse_counts(rest.split()) if count is not None]
+        if len(counts) < _COLUMNS or len(counts) != len(rest.split()):
+            damaged.append(name)
+        else:
+            counters[name] = counts
+    if not counters and not damaged:
+        return None
+    return Interfaces(counters=counters, damaged=tuple(damaged))
+
+
+_KeptRows = dict[str, tuple[str, str, dict[str, int]]]
+"""Of each protocol the line of names, the line of values, and what they say."""
+
+
+def parse_protocols(text: str, kept: _KeptRows | None = None) -> dict[str, int] | None:
+    """``Tcp_InSegs`` to its count, of `/proc/net/snmp` or `netstat`.
+
+    Each protocol has a line of names and one of values. ``None`` when there is no such pair. `kept`
+    holds the last values of each: most protocols count nothing from one second to the next.
+    """
+    kept = {} if kept is None else kept
+    counters: dict[str, int] = {}
+    header = ""
+    for line in text.splitlines():
+        protocol, _, values = line.partition(" ")
+        if protocol and protocol == header.partition(" ")[0]:
+            row = kept.get(protocol)
+            if row is None or row[:2] != (header, values):
+                counts = zip(_columns(header), parse_counts(values.split()), strict=False)
+                known = {name: count for name, count in counts if count is not None}
+                row = kept[protocol] = (header, values, known)
+            counters |= row[2]
+            header = ""
+        else:
+            header = line
+    return counters or None
+
+
+@lru_cache(maxsize=64)  # they stay the same as long as the kernel
+def _columns(header: str) -> tuple[str, ...]:
+    protocol, *names = header.split()
+    return tuple(f"{protocol.rstrip(':')}_{name}" for name in names)
+
+
+def parse_softnet(text: str) -> tuple[SoftnetReading, ...] | None:
+    """One line a CPU, in hexadecimal; newer kernels say in the 13th column which CPU it is.
+
+    Source: kernel, net/core/net-procfs.c (softnet_seq_show).
+    """
+    readings = []
+    for number, line in enumerate(text.splitlines()):
+        words = line.split()
+        if len(words) < _SOFTNET_COLUMNS or not all(map(_HEXADECIMAL.fullmatch, words)):
+            return None
+        counts = [int(word, 16) for word in words]
+        readings.append(
+            SoftnetReading(
+                cpu=counts[12] if len(counts) > 12 else number,
+                processed_total=counts[0],
+                dropped_total=counts[1],
+                squeezed_total=counts[2],
+            )
+        )
+    return tuple(readings) or None
+
+
+class NetworkCollector:
+    """Reads the interfaces and TCP counters of one host."""
+
+    name = "network"
+
+    def __init__(self, root: HostRoot, *, exclude: tuple[str, ...] = ()) -> None:
+        self._root = root
+        self._exclude = exclude
+        self._read_link_file = KeptFiles()
+        self._parse_protocols = partial(parse_protocols, kept={})
+        self._net = ""
+        """Where the host's namespace was found; until then it is looked for each time."""
+
+    def read(self) -> NetworkReading:
+        """Read everything once.
+
+        Raises:
+            CollectFailed: neither interfaces nor TCP counters could be read.
+        """
+        absent: list[Absence] = []
+        net = self._net or self._find_net()
+        interfaces = read_section(f"{net}/dev", parse_net_dev, what="interfaces", absent=absent)
+        is_hosts = interfaces is not None and net != self._root.proc("net")
+        self._net = net if is_hosts else ""
+        tcp = read_section(f"{net}/snmp", self._parse_protocols, what="tcp", absent=absent)
+        extended = read_section(
+            f"{net}/netstat", self._parse_protocols, what="tcp_listen_drops_total", absent=absent
+        )
+        # It counts for the whole machine, whatever namespace it is read in.
+        softnet = read_section(f"{net}/softnet_stat", parse_softnet, what="softnet", absent=absent)
+        if interfaces is None and tcp is None and extended is None:
+            raise CollectFailed(absent[0].reason)
+        segments, drops = tcp or {}, extended or {}
+        tracking, tracked_max = read_tracking(self._root, net)
+        found = NetworkReading(
+            tcp_retransmitted_segments_total=segments.get("Tcp_RetransSegs"),
+            tcp_sent_segments_total=segments.get("Tcp_OutSegs"),
+            tcp_received_segments_total=segments.get("Tcp_InSegs"),
+            tcp_connections_established=segments.get("Tcp_CurrEstab"),
+            tcp_listen_drops_total=drops.get("TcpExt_ListenDrops"),
+            softnet=softnet or (),
+            protocols=(*segments.items(), *drops.items()),
+            sockets=tuple(read_sockets(net).items()),
+            tracking=tuple(tracking.items()),
+            tracked_connections_max=tracked_max,
+        )
+        if tcp is not None:
+            note_missing(_TCP_WORDS, found, path=f"{net}/snmp", absent=absent)
+        if extended is not None:
+            note_missing(_EXTENDED_WORDS, found, path=f"{net}/netstat", absent=absent)
+        read = self._read_interfaces(interfaces, f"{net}/dev", absent) if interfaces else ()
+        return replace(found, interfaces=read, absent=tuple(absent))
+
+    def _find_net(self) -> str:
+        """The folder of process 1, which is in the host's namespace, before our own.
+
+        `<procfs>/net` follows the reader, so in a container it shows the container even when
+        the host's `/proc` is mounted there.
+        """
+        first = self._root.proc("1/net")
+        is_there = not isinstance(read_text(f"{first}/dev"), Unreadable)
+        return first if is_there else self._root.proc("net")
+
+    def _read_interfaces(
+        self, interfaces: Interfaces, path: str, absent: list[Absence]
+    ) -> tuple[InterfaceReading, ...]:
+        absent.extend(
+            Absence(what=f"interface:{name}", reason=f"{path} has a damaged line for {name!r}")
+            for name in interfaces.damaged
+        )
+        listed = list_folder(self._root.sys("class/net"))
+        if isinstance(listed, Unreadable):
+            absent.append(Absence(what="links", reason=listed.reason))
+            listed = ()
+        in_sysfs = frozenset(listed)
+        self._read_link_file.begin_round()
+        readings: list[InterfaceReading] = []
+        for name, counts in sorted(interfaces.counters.items()):
+            if is_excluded(name, self._exclude):
+                continue
+            link = self._read_link(name) if name in in_sysfs else Link()
+            readings.append(
+                InterfaceReading(
+                    interface=name,
+                    receive_bytes_total=counts[0],
+                    receive_packets_total=counts[1],
+                    receive_errors_total=counts[2],
+                    receive_dropped_total=counts[3],
+                    transmit_bytes_total=counts[8],
+                    transmit_packets_total=counts[9],
+                    transmit_errors_total=counts[10],
+                    transmit_dropped_total=counts[11],
+                    is_up=link.is_up,
+                    speed_bytes_per_second=link.speed_bytes_per_second,
+                    mtu_bytes=link.mtu_bytes,
+                    columns=tuple(counts[:_COLUMNS]),
+                )
+            )
+        return tuple(readings)
+
+    def _read_link(self, interface: str) -> Link:
+        """Read the link's state.
+
+        What it does not say is left out without an absence: the kernel refuses `speed` for every
+        interface that is down or has no wire.
+        """
+        folder = self._root.sys(f"class/net/{interface}")
+        state = self._read_link_file(f"{folder}/operstate")
+        state = "" if isinstance(state, Unreadable) else state.strip()
+        speed = read_number(f"{folder}/speed", parse_whole, self._read_link_file)
+        mtu = read_number(f"{folder}/mtu", parse_count, self._read_link_file)
+        has_speed = not isinstance(speed, Unreadable) and speed > 0
+        return Link(
+            is_up=None if state in ("", "unknown") else state == "up",
+            speed_bytes_per_second=(
+                speed * BYTES_PER_MEGABIT
+                if not isinstance(speed, Unreadable) and has_speed and speed not in _UNKNOWN_SPEEDS
+                else None
+            ),
+            mtu_bytes=None if isinstance(mtu, Unreadable) else mtu,
+        )

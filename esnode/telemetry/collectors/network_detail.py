@@ -1,0 +1,222 @@
+"""What changes seldom on the network, or is long to read: links, bonds, neighbours, NFS.
+
+It is its own file beside `network` because it needs no reading each few seconds. It must not know
+which link matters.
+Sources: kernel documentation, ABI/testing/sysfs-class-net and networking/bonding;
+net/sunrpc/stats.c and include/linux/nfs4.h (NFSPROC4_CLNT_*) for the order of the operations.
+"""
+
+import os
+import socket
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+
+from esnode.drivers.ethtool import QueueDrop, read_queue_drops
+from esnode.drivers.files import Unreadable, list_folder, parse_count, read_number, read_text
+from esnode.readings.host import Absence
+from esnode.readings.system import BondReading, LinkReading, NetworkDetail, NfsReading
+from esnode.telemetry.collectors.exclusions import is_excluded
+from esnode.telemetry.collectors.root import HostRoot, require_sysfs
+from esnode.telemetry.collectors.sockets import parse_hexadecimal, parse_protocols_6
+
+LINK_TEXTS = ("address", "broadcast", "duplex", "ifalias", "operstate")
+NFS_OPERATIONS = {
+    "3": (
+        "Null", "GetAttr", "SetAttr", "Lookup", "Access", "ReadLink", "Read", "Write", "Create",
+        "MkDir", "SymLink", "MkNod", "Remove", "RmDir", "Rename", "Link", "ReadDir", "ReadDirPlus",
+        "FsStat", "FsInfo", "PathConf", "Commit",
+    ),
+    "4": (
+        "Null", "Read", "Write", "Commit", "Open", "OpenConfirm", "OpenNoattr", "OpenDowngrade",
+        "Close", "Setattr", "FsInfo", "Renew", "SetClientID", "SetClientIDConfirm", "Lock", "Lockt",
+        "Locku", "Access", "Getattr", "Lookup", "LookupRoot", "Remove", "Rename", "Link", "Symlink",
+        "Create", "Pathconf", "StatFs", "ReadLink", "ReadDir", "ServerCaps", "DelegReturn",
+        "GetACL", "SetACL", "FsLocations", "ReleaseLockowner", "Secinfo", "FsidPresent",
+        "ExchangeID", "CreateSession", "DestroySession", "Sequence", "GetLeaseTime",
+        "ReclaimComplete", "LayoutGet", "GetDeviceInfo", "LayoutCommit", "LayoutReturn",
+        "SecinfoNoName", "TestStateID", "FreeStateID", "GetDeviceList", "BindConnToSession",
+        "DestroyClientID", "Seek", "Allocate", "DeAllocate", "LayoutStats", "Clone",
+    ),
+}  # fmt: skip
+"""By version of the protocol, in the kernel's order and as node_exporter spells them."""
+
+
+def parse_neighbours(text: str) -> tuple[tuple[str, int], ...]:
+    """Entries by interface, which is the last word of each line but the first."""
+    lines = (line.split() for line in text.splitlines()[1:])
+    return tuple(sorted(Counter(words[-1] for words in lines if len(words) >= 6).items()))
+
+
+def parse_udp_queues(text: str) -> tuple[int, int]:
+    """(received, to be sent) bytes that wait in the sockets of `/proc/net/udp`."""
+    received = sent = 0
+    for line in text.splitlines()[1:]:
+        words = line.split()
+        transmit, _, receive = words[4].partition(":") if len(words) > 4 else ("", "", "")
+        sent += parse_hexadecimal(transmit) or 0
+        received += parse_hexadecimal(receive) or 0
+    return received, sent
+
+
+def parse_nfs(text: str) -> NfsReading | None:
+    """The client's counters; ``None`` when they are not of the kernel's form."""
+    lines = {}
+    for line in text.splitlines():
+        name, *words = line.split() or [""]
+        counts = [count for word in words if (count := parse_count(word)) is not None]
+        if len(counts) == len(words):
+            lines[name] = counts
+    net, rpc = lines.get("net", []), lines.get("rpc", [])
+    if len(net) != 4 or len(rpc) != 3:
+        return None
+    requests = tuple(
+        (version, operation, count)
+        for version, operations in NFS_OPERATIONS.items()
+        # The first number says how many follow: newer kernels know more operations.
+        for operation, count in zip(operations, lines.get(f"proc{version}", [])[1:], strict=False)
+    )
+    return NfsReading(
+        connections_total=net[3],
+        datagrams_total=net[1],
+        messages_total=net[2],
+        calls_total=rpc[0],
+        retransmissions_total=rpc[1],
+        authentication_refreshes_total=rpc[2],
+        requests=requests,
+    )
+
+
+ReadDrops = Callable[[str], tuple[QueueDrop, ...] | None]
+
+
+class NetworkDetailCollector:
+    """Reads the slow part of one host's network."""
+
+    name = "network_detail"
+
+    def __init__(
+        self,
+        root: HostRoot,
+        *,
+        read_drops: ReadDrops = read_queue_drops,
+        exclude: tuple[str, ...] = (),
+    ) -> None:
+        self._root = root
+        self._exclude = exclude
+        self._read_drops = read_drops
+
+    def read(self) -> NetworkDetail:
+        """Read everything once.
+
+        Raises:
+            CollectFailed: there is no sysfs.
+        """
+        require_sysfs(self._root)
+        absent: list[Absence] = []
+        base = self._root.sys("class/net")
+        names = list_folder(base)
+        if isinstance(names, Unreadable):
+            absent.append(Absence(what="links", reason=names.reason))
+            names = ()
+        names = tuple(filter(self._is_wanted, names))
+        bonds = filter(self._is_wanted, self._text(f"{base}/bonding_masters").split())
+        neighbours = self._read_net("arp")
+        if neighbours is None:
+            reason = "the kernel lists no neighbours: /proc/net/arp cannot be read"
+            absent.append(Absence(what="neighbours", reason=reason))
+        return NetworkDetail(
+            links=tuple(
+                link for name in names if (link := self._read_link(f"{base}/{name}", name))
+            ),
+            bonds=tuple(map(self._read_bond, bonds)),
+            neighbours=tuple(
+                row for row in parse_neighbours(neighbours or "") if self._is_wanted(row[0])
+            ),
+            udp_queues_bytes=tuple(self._read_queues()),
+            queue_drops=tuple(self._read_queue_drops(names, absent)),
+            protocols_6=tuple(parse_protocols_6(self._read_net("snmp6") or "").items()),
+            nfs=parse_nfs(self._read_net("rpc/nfs") or ""),  # missing where nothing is mounted
+            absent=tuple(absent),
+        )
+
+    def _is_wanted(self, interface: str) -> bool:
+        return not is_excluded(interface, self._exclude)
+
+    def _read_net(self, name: str) -> str | None:
+        """A file of the host's network namespace, which process 1 is in."""
+        for folder in ("1/net", "net"):
+            text = read_text(self._root.proc(f"{folder}/{name}"))
+            if not isinstance(text, Unreadable):
+                return text
+        return None
+
+    def _read_queues(self) -> list[tuple[str, str, int]]:
+        found = []
+        for version, name in (("v4", "udp"), ("v6", "udp6")):
+            text = self._read_net(name)
+            if text is not None:
+                received, sent = parse_udp_queues(text)
+                found += [(version, "rx", received), (version, "tx", sent)]
+        return found
+
+    def _read_queue_drops(
+        self, names: Iterable[str], absent: list[Absence]
+    ) -> Iterator[tuple[str, str, str, int]]:
+        """Of cards alone: what has no device, as a container's link, has nothing that overflows."""
+        for name in names:
+            folder = self._root.sys(f"class/net/{name}")
+            if not os.path.exists(f"{folder}/device"):
+                continue
+            drops, reason = None, "it is in another network namespace than this agent"
+            if self._count(f"{folder}/ifindex") == _index_of(name):
+                drops = self._read_drops(name)
+                reason = "its driver counts no losses by queue; `ethtool -S` shows what it counts"
+            if drops is None:
+                absent.append(Absence(what=f"queue_drops:{name}", reason=reason))
+            for queue, word, packets in drops or ():
+                if packets:  # cards have hundreds of queues, most of which never lose any
+                    yield name, queue, word, packets
+
+    def _read_link(self, folder: str, name: str) -> LinkReading | None:
+        texts = tuple((file, self._text(f"{folder}/{file}")) for file in LINK_TEXTS)
+        if not any(text for _, text in texts):
+            return None  # a file such as `bonding_masters`, or an interface that has just gone
+        carrier = self._count(f"{folder}/carrier")
+        return LinkReading(
+            interface=name,
+            texts=tuple((file, text) for file, text in texts if text),
+            has_carrier=None if carrier is None else carrier == 1,
+            carrier_ups_total=self._count(f"{folder}/carrier_up_count"),
+            carrier_downs_total=self._count(f"{folder}/carrier_down_count"),
+            carrier_changes_total=self._count(f"{folder}/carrier_changes"),
+            unwanted_packets_total=self._count(f"{folder}/statistics/rx_nohandler"),
+            queue_length_max=self._count(f"{folder}/tx_queue_len"),
+        )
+
+    def _read_bond(self, name: str) -> BondReading:
+        folder = self._root.sys(f"class/net/{name}")
+        links = self._text(f"{folder}/bonding/slaves").split()
+        states = [
+            # The second name is older than Linux 3.19; some kernels have both.
+            self._text(f"{folder}/lower_{link}/bonding_slave/mii_status")
+            or self._text(f"{folder}/slave_{link}/bonding_slave/mii_status")
+            for link in links
+        ]
+        links_up = states.count("up") if all(states) else None
+        return BondReading(bond=name, links=len(links), links_up=links_up)
+
+    def _text(self, path: str) -> str:
+        text = read_text(path)
+        return "" if isinstance(text, Unreadable) else text.strip()
+
+    def _count(self, path: str) -> int | None:
+        found = read_number(path, parse_count, read_text)
+        return None if isinstance(found, Unreadable) else found
+
+
+def _index_of(interface: str) -> int | None:
+    """By which number this process knows an interface, if it is in its own network namespace."""
+    try:
+        return socket.if_nametoindex(interface)
+    except OSError:
+        return None

@@ -1,0 +1,83 @@
+"""Software RAID and which disks there are, for whoever must take the right one out.
+
+Its own file because `/proc/mdstat` is written for people and takes some reading. It must not know
+what is urgent.
+Sources: kernel, drivers/md/md.c (md_seq_show, status_resync); udev's database in `/run/udev/data`.
+"""
+
+import re
+
+from esnode.drivers.files import Unreadable, list_folder, read_text
+from esnode.readings.system import ArrayReading, DiskIdentity
+from esnode.telemetry.collectors.disk import is_whole_disk
+from esnode.telemetry.collectors.root import HostRoot
+
+_ARRAY = re.compile(r"^(md\S{1,60}) : (active|inactive)\b(.*)\n +(\d{1,18}) blocks(.*)", re.M)
+_MEMBER = re.compile(r"\S\[\d{1,6}\](\(\w\))*")
+_PRESENT = re.compile(r"\[(\d{1,6})/(\d{1,6})\] \[[U_]+\]")
+_ACTION = re.compile(
+    r"^ .*?\b(recovery|resync|check|reshape)\b *= *(?:\S+ +\((\d{1,18})/|\w)", re.M
+)
+_STATES = {"recovery": "recovering", "reshape": "resync"}
+_BLOCK_BYTES = 1024
+_STRIPED = re.compile(r"\b(raid0|linear)\b")
+"""Without a disk to spare: all of them are needed, and none is counted as missing."""
+
+_UDEV = {
+    "ID_MODEL": "model", "ID_SERIAL_SHORT": "serial", "ID_REVISION": "revision",
+    "ID_PATH": "path", "ID_WWN": "wwn",
+}  # fmt: skip
+
+
+def parse_arrays(text: str) -> tuple[ArrayReading, ...]:
+    """Every array of `/proc/mdstat`, in its order."""
+    starts = list(_ARRAY.finditer(text))
+    ends = [start.start() for start in starts[1:]] + [len(text)]
+    return tuple(
+        _parse_array(start, text[start.end() : end])
+        for start, end in zip(starts, ends, strict=False)  # without an array there is one end
+    )
+
+
+def _parse_array(head: re.Match[str], rest: str) -> ArrayReading:
+    name, state, members, blocks, about = head.groups()
+    flags = [match[1] for match in _MEMBER.finditer(members)]
+    size_bytes = int(blocks) * _BLOCK_BYTES
+    present = _PRESENT.search(about) if state == "active" else None
+    required = active = 0
+    if present is not None:
+        required, active = int(present[1]), int(present[2])
+    elif _STRIPED.search(members):
+        required = active = len(flags)
+    synced_bytes = size_bytes
+    if (action := _ACTION.search(rest)) is not None:
+        state = _STATES.get(action[1], action[1])
+        # One that waits for its turn (DELAYED, PENDING) has not begun.
+        synced_bytes = int(action[2] or 0) * _BLOCK_BYTES
+    return ArrayReading(
+        array=name,
+        state=state,
+        disks_active=active,
+        disks_failed=flags.count("(F)"),
+        disks_spare=flags.count("(S)"),
+        disks_required=required,
+        size_bytes=size_bytes,
+        synced_bytes=synced_bytes,
+    )
+
+
+def read_disks(root: HostRoot) -> tuple[DiskIdentity, ...]:
+    """Every whole disk, with what udev found out about it."""
+    names = list_folder(root.sys("block"))
+    found = []
+    for name in () if isinstance(names, Unreadable) else names:
+        numbers = read_text(root.sys(f"block/{name}/dev")) if is_whole_disk(name, None) else ""
+        if isinstance(numbers, Unreadable) or ":" not in numbers:
+            continue
+        major, _, minor = numbers.strip().partition(":")
+        text = read_text(root.within(f"/run/udev/data/b{major}:{minor}"))
+        lines = [] if isinstance(text, Unreadable) else text.splitlines()
+        told = dict(line.removeprefix("E:").partition("=")[::2] for line in lines)
+        known = {field: told[word] for word, field in _UDEV.items() if word in told}
+        found.append(DiskIdentity(device=name, major=major, minor=minor, **known))
+    return tuple(found)

@@ -1,0 +1,156 @@
+"""The operating system: what it is, and what it may run out of.
+
+It is its own file as one subject with one slow worker. It must not know which of it is urgent.
+Sources: os-release(5); kernel documentation, admin-guide/sysctl/fs (file-nr) and
+watchdog/watchdog-api; ABI/testing/sysfs-class-watchdog; drivers/firmware/dmi-id.c.
+"""
+
+from collections.abc import Iterable
+
+from esnode.drivers.files import (
+    Unreadable,
+    list_folder,
+    parse_count,
+    parse_whole,
+    read_number,
+    read_text,
+)
+from esnode.drivers.hwmon import read_millidegrees
+from esnode.readings.host import Absence
+from esnode.readings.system import SystemReading, Texts, WatchdogReading, ZoneReading
+from esnode.telemetry.collectors.cpu_detail import parse_run_queues, read_processors
+from esnode.telemetry.collectors.raid import parse_arrays, read_disks
+from esnode.telemetry.collectors.root import HostRoot, read_section, require_sysfs
+
+BOARD_FILES = (
+    "bios_date", "bios_release", "bios_vendor", "bios_version", "board_asset_tag", "board_name",
+    "board_serial", "board_vendor", "board_version", "chassis_asset_tag", "chassis_serial",
+    "chassis_vendor", "chassis_version", "product_family", "product_name", "product_serial",
+    "product_sku", "product_uuid", "product_version", "sys_vendor",
+)  # fmt: skip
+_DISTRIBUTION_FILES = ("/etc/os-release", "/usr/lib/os-release")
+_CLOCK_SOURCES = "devices/system/clocksource/clocksource0"
+
+
+def parse_os_release(text: str) -> Texts | None:
+    """``ID=debian`` lines, with or without quotes; ``None`` when there is none."""
+    found = {}
+    for line in text.splitlines():
+        name, is_one, value = line.strip().partition("=")
+        if is_one and name.isidentifier():
+            found[name.lower()] = value.strip("\"'")
+    return tuple(sorted(found.items())) or None
+
+
+def parse_file_handles(text: str) -> tuple[int, int] | None:
+    """(in use, the most there may be), of ``1024	0	1631329``."""
+    counts = [count for word in text.split() if (count := parse_count(word)) is not None]
+    return (counts[0] - counts[1], counts[2]) if len(counts) == 3 else None
+
+
+class SystemCollector:
+    """Reads the operating system of one host."""
+
+    name = "system"
+
+    def __init__(self, root: HostRoot) -> None:
+        self._root = root
+
+    def read(self) -> SystemReading:
+        """Read everything once; what a machine does not have is an absence.
+
+        Raises:
+            CollectFailed: there is no sysfs.
+        """
+        require_sysfs(self._root)
+        absent: list[Absence] = []
+        sources = self._root.sys(_CLOCK_SOURCES)
+        handles = read_section(
+            self._root.proc("sys/fs/file-nr"),
+            parse_file_handles,
+            what="file_handles",
+            absent=absent,
+        )
+        queues = read_section(
+            self._root.proc("schedstat"), parse_run_queues, what="run_queues", absent=absent
+        )
+        arrays = read_text(self._root.proc("mdstat"))  # missing where no RAID was ever made
+        return SystemReading(
+            distribution=self._read_distribution(absent),
+            board=self._read_texts("class/dmi/id", BOARD_FILES),
+            clock_source=self._text(f"{sources}/current_clocksource"),
+            clock_sources=tuple(self._text(f"{sources}/available_clocksource").split()),
+            file_handles=handles[0] if handles else None,
+            file_handles_max=handles[1] if handles else None,
+            entropy_available_bits=self._count("sys/kernel/random/entropy_avail"),
+            entropy_pool_bits=self._count("sys/kernel/random/poolsize"),
+            processors=read_processors(self._root),
+            run_queues=queues or (),
+            arrays=() if isinstance(arrays, Unreadable) else parse_arrays(arrays),
+            disks=read_disks(self._root),
+            watchdogs=tuple(map(self._read_watchdog, self._list("class/watchdog", "watchdog"))),
+            zones=tuple(self._read_zones(absent)),
+            absent=tuple(absent),
+        )
+
+    def _read_distribution(self, absent: list[Absence]) -> Texts:
+        missed: list[Absence] = []
+        for name in _DISTRIBUTION_FILES:
+            found = read_section(
+                self._root.within(name), parse_os_release, what="distribution", absent=missed
+            )
+            if found is not None:
+                return found
+        absent.append(missed[0])
+        return ()
+
+    def _read_watchdog(self, name: str) -> WatchdogReading:
+        folder = self._root.sys(f"class/watchdog/{name}")
+
+        def number(file: str) -> int | None:
+            found = read_number(f"{folder}/{file}", parse_whole, read_text)
+            return None if isinstance(found, Unreadable) else found
+
+        return WatchdogReading(
+            watchdog=name,
+            identity=self._text(f"{folder}/identity"),
+            state=self._text(f"{folder}/state"),
+            texts=self._read_texts(
+                f"class/watchdog/{name}", ("options", "pretimeout_governor", "status")
+            ),
+            boot_status=number("bootstatus"),
+            time_left_seconds=number("timeleft"),
+            timeout_seconds=number("timeout"),
+            pretimeout_seconds=number("pretimeout"),
+        )
+
+    def _read_zones(self, absent: list[Absence]) -> Iterable[ZoneReading]:
+        for name in self._list("class/thermal", "thermal_zone"):
+            folder = self._root.sys(f"class/thermal/{name}")
+            celsius = read_millidegrees(f"{folder}/temp")
+            if isinstance(celsius, Unreadable):
+                absent.append(Absence(what=f"thermal:{name}", reason=celsius.reason))
+                continue
+            yield ZoneReading(
+                zone=name.removeprefix("thermal_zone"),
+                kind=self._text(f"{folder}/type"),
+                temperature_celsius=celsius,
+            )
+
+    # -- files -----------------------------------------------------------------------------------
+
+    def _list(self, folder: str, prefix: str) -> list[str]:
+        names = list_folder(self._root.sys(folder))
+        return [] if isinstance(names, Unreadable) else [n for n in names if n.startswith(prefix)]
+
+    def _read_texts(self, folder: str, files: Iterable[str]) -> Texts:
+        texts = ((name, self._text(self._root.sys(f"{folder}/{name}"))) for name in files)
+        return tuple((name, text) for name, text in texts if text)
+
+    def _count(self, name: str) -> int | None:
+        found = read_number(self._root.proc(name), parse_count, read_text)
+        return None if isinstance(found, Unreadable) else found
+
+    def _text(self, path: str) -> str:
+        text = read_text(path)
+        return "" if isinstance(text, Unreadable) else " ".join(text.split())

@@ -1,0 +1,71 @@
+"""The units of systemd: how many are in which state, and which have failed.
+
+It is its own file as one subject with one slow worker. Control groups cannot tell it, because a
+unit that failed has none. `systemctl` is asked, a program that can be killed; systemd itself
+answers from memory. It must not know which unit matters.
+"""
+
+from collections import Counter
+
+from esnode.drivers.ipmi import ProcessRunner, ProcessUnavailable, RunProcess
+from esnode.readings.system import UnitsReading
+from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
+
+COMMAND = ("systemctl", "list-units", "--all", "--plain", "--full", "--no-legend", "--no-pager")
+DEADLINE_SECONDS = 5.0
+_STATES = ("active", "reloading", "inactive", "failed", "activating", "deactivating")
+_NO_SYSTEMD = (
+    "not been booted with systemd",
+    "Failed to connect to bus",
+    "Transport endpoint is not connected",  # no bus, and only root may ask systemd directly
+)
+
+
+def parse_units(text: str) -> UnitsReading | None:
+    """Lines of name, load state, state, finer state and description; ``None`` when there is none.
+
+    Source: systemctl(1), list-units.
+    """
+    states: Counter[str] = Counter()
+    failed = []
+    for line in text.splitlines():
+        words = line.split(maxsplit=4)
+        if len(words) >= 4 and words[2] in _STATES:
+            states[words[2]] += 1
+            if words[2] == "failed":
+                failed.append(words[0])
+    if not states:
+        return None
+    return UnitsReading(
+        states=tuple((state, states[state]) for state in _STATES), failed=tuple(sorted(failed))
+    )
+
+
+class UnitsCollector:
+    """Asks the systemd of this machine."""
+
+    name = "units"
+
+    def __init__(self, *, run: RunProcess | None = None) -> None:
+        self._run = run or ProcessRunner()
+
+    def read(self) -> UnitsReading:
+        """List every unit once.
+
+        Raises:
+            CollectUnavailable: this machine was not started by systemd, or we are in a container.
+            CollectFailed: it does not answer.
+        """
+        try:
+            outcome = self._run(COMMAND, DEADLINE_SECONDS)
+        except ProcessUnavailable as unavailable:
+            kind = CollectUnavailable if unavailable.is_absent else CollectFailed
+            raise kind(str(unavailable)) from None
+        if outcome.is_overdue:
+            raise CollectFailed(f"systemctl had no answer after {DEADLINE_SECONDS:g} s")
+        found = parse_units(outcome.output)
+        if found is None or outcome.exit_status != 0:
+            said = " ".join(outcome.errors.split())[:200] or "it listed no unit"
+            kind = CollectUnavailable if any(w in said for w in _NO_SYSTEMD) else CollectFailed
+            raise kind(f"systemctl: {said}")
+        return found

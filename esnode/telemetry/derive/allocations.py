@@ -1,0 +1,132 @@
+"""Which job has which GPU, from all who know: the kubelet, a scheduler's files, the process table.
+
+Pure. What a source said last stays while it is silent, with its age: a kubelet that restarts does
+not take the names off a day's work. Everybody who shares a device is listed.
+"""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+
+from esnode.readings.gpu import GpuIdentity
+from esnode.readings.sample import Reading, Sample
+from esnode.readings.snapshot import GpuJob, GpuJobs, GpuState
+from esnode.readings.work import AllocationReading
+
+KEEP_SECONDS = 900.0
+"""How long the last word of a silent source is shown. After that a pod is more likely gone."""
+
+_BY_MINOR = re.compile(r"(?:nvidia|gpu-)(\d{1,4})(?:[/-].*)?")
+"""`nvidia0/gi1` of GKE's device plugin, `gpu-0-mig-19-0-1` of NVIDIA's driver for DRA."""
+_BY_INDEX = re.compile(r"(\d{1,4})(?:\.\d{1,3})?")
+"""A GPU, or one of its MIG instances, by DCGM's numbers."""
+_OLD_MIG = re.compile(r"MIG-(GPU-[0-9a-f-]+)/\d+/\d+")
+
+
+def find_gpu(
+    device: str, gpus: Iterable[GpuIdentity], parents: Mapping[str, str]
+) -> tuple[str | None, str]:
+    """(the GPU's UUID, its MIG instance's) by any name that devices are given out under.
+
+    `parents` are the GPUs of the MIG instances that are known.
+    """
+    device = device.partition("::")[0]  # the replicas of time slicing
+    if old := _OLD_MIG.fullmatch(device):
+        return old[1], device
+    if device.startswith("MIG-"):
+        return parents.get(device), device
+    if device.startswith("GPU-"):
+        return device, ""
+    if by_minor := _BY_MINOR.fullmatch(device):
+        number = int(by_minor[1])
+        return next((gpu.uuid for gpu in gpus if gpu.minor_number == number), None), ""
+    if by_index := _BY_INDEX.fullmatch(device):
+        number = int(by_index[1])
+        return next((gpu.uuid for gpu in gpus if gpu.index == number), None), ""
+    return None, ""
+
+
+def _parents(gpus: Iterable[GpuState]) -> dict[str, str]:
+    return {
+        compute.uuid: gpu.uuid
+        for gpu in gpus
+        for instance in (gpu.detail.instances if gpu.detail else None) or ()
+        for compute in instance.compute_instances
+    }
+
+
+def fold_gpu_jobs(reading: Reading, gpus: tuple[GpuState, ...], *, now: float) -> GpuJobs:
+    """Who has each GPU now, ordered by device."""
+    known = reading.gpu.value.gpus if reading.gpu else ()
+    parents = _parents(gpus)
+    given: dict[GpuJob, None] = {}
+    unplaced: dict[str, None] = {}
+    for sample in (reading.kubelet, reading.job_files):
+        for job in _allocated(sample, known, parents, unplaced, now=now):
+            given[job] = None
+    ran = reading.work.value.pods if reading.work else ()
+    pods = {uid: (namespace, name) for uid, namespace, name in ran}
+    seen = list(_seen(gpus, pods))
+    jobs = [job for job in given if not _is_seen_better(job, seen)]
+    has_pods = {job.uuid for job in jobs if job.kind == "kubernetes"}
+    jobs += [job for job in seen if not (job.kind == "kubernetes" and job.uuid in has_pods)]
+    return GpuJobs(
+        jobs=tuple(sorted(jobs, key=lambda job: (job.uuid, job.kind, job.job_id, job.pod))),
+        unplaced=tuple(unplaced),
+    )
+
+
+def _allocated(
+    sample: Sample[AllocationReading] | None,
+    gpus: Iterable[GpuIdentity],
+    parents: Mapping[str, str],
+    unplaced: dict[str, None],
+    *,
+    now: float,
+) -> Iterator[GpuJob]:
+    if sample is None or now - sample.taken_at_seconds > KEEP_SECONDS:
+        return
+    for one in sample.value.allocations:
+        uuid, mig_uuid = find_gpu(one.device, gpus, parents)
+        if uuid is None:
+            unplaced[one.device] = None
+            continue
+        yield GpuJob(
+            uuid=uuid,
+            kind=one.kind,
+            job_id=one.job,
+            namespace=one.namespace,
+            pod=one.pod,
+            container=one.container,
+            user=one.user,
+            mig_uuid=mig_uuid,
+            age_seconds=now - sample.taken_at_seconds,
+        )
+
+
+def _seen(gpus: Iterable[GpuState], pods: Mapping[str, tuple[str, str]]) -> Iterator[GpuJob]:
+    """Who has processes on the GPUs, each once a device."""
+    for gpu in gpus:
+        processes = () if gpu.reading is None else gpu.reading.processes or ()
+        found = {
+            (one.keeper.kind, one.keeper.name, one.user): one
+            for one in processes
+            if one.keeper is not None
+        }
+        for kind, name, user in found:
+            namespace, pod = pods.get(name, ("", "")) if kind == "kubernetes" else ("", "")
+            yield GpuJob(
+                uuid=gpu.uuid,
+                kind=kind,
+                job_id=name,
+                namespace=namespace,
+                pod=pod,
+                user=user,
+                age_seconds=gpu.age_seconds or 0.0,
+            )
+
+
+def _is_seen_better(job: GpuJob, seen: list[GpuJob]) -> bool:
+    """Whether the processes of a scheduler's job tell the same, and their user too."""
+    return job.kind == "hpc" and any(
+        (one.uuid, one.job_id) == (job.uuid, job.job_id) for one in seen if one.kind == "slurm"
+    )

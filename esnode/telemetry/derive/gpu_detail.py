@@ -1,0 +1,92 @@
+"""What follows from successive slow readings of a GPU: bytes over PCIe, and rates of its links."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import field
+
+from cluster.base.structs import dataclass, replace
+from esnode.readings.gpu_detail import GpuDetail, GpuLink
+from esnode.readings.sample import Sample
+from esnode.telemetry.derive.counters import Integral, rate_per_second
+
+
+@dataclass(slots=True)
+class DetailMemory:
+    """The memory kept of one GPU."""
+
+    last: Sample[GpuDetail] | None = None
+    served: GpuDetail | None = None
+    """The last one, with the rates that it did not tell itself."""
+    links: dict[int, GpuLink] = field(default_factory=dict)
+    """With the last value that each gave of each counter."""
+    transmit: Integral = field(default_factory=Integral)
+    receive: Integral = field(default_factory=Integral)
+
+    def fold(self, sample: Sample[GpuDetail] | None, *, now: float) -> GpuDetail | None:
+        """The latest reading, unless it is too old to be shown."""
+        if sample is None:
+            return None
+        if sample is not self.last:
+            self._take(sample)
+        return self.served if sample.fresh(now) is not None else None
+
+    def _take(self, sample: Sample[GpuDetail]) -> None:
+        last, self.last = self.last, sample
+        detail = sample.value
+        at, gap_seconds = sample.taken_at_seconds, sample.stale_after_seconds
+        self.transmit.fold(detail.pcie_transmit_bytes_per_second, at, gap_seconds=gap_seconds)
+        self.receive.fold(detail.pcie_receive_bytes_per_second, at, gap_seconds=gap_seconds)
+        self.links.update((one.link, _kept(self.links.get(one.link), one)) for one in detail.links)
+        detail = replace(detail, links=tuple(self.links[one.link] for one in detail.links))
+        self.served = detail
+        if last is None or detail.nvlink_transmit_bytes_per_second is not None:
+            return
+        seconds = at - last.taken_at_seconds
+        if not 0 < seconds <= gap_seconds:
+            return
+        before, after = last.value.links, sample.value.links
+        self.served = replace(
+            detail,
+            nvlink_transmit_bytes_per_second=_rate(
+                before, after, seconds, lambda one: one.transmit_bytes_total
+            ),
+            nvlink_receive_bytes_per_second=_rate(
+                before, after, seconds, lambda one: one.receive_bytes_total
+            ),
+        )
+
+
+def _kept(before: GpuLink | None, now: GpuLink) -> GpuLink:
+    """A link with what it last counted where it gives no value now, so that no sum steps back."""
+    sent, received = now.transmit_bytes_total, now.receive_bytes_total
+    is_whole = sent is not None and received is not None
+    if before is None or (is_whole and before.errors == now.errors):
+        return now
+    return replace(
+        now,
+        transmit_bytes_total=before.transmit_bytes_total if sent is None else sent,
+        receive_bytes_total=before.receive_bytes_total if received is None else received,
+        errors=tuple((dict(before.errors) | dict(now.errors)).items()),
+    )
+
+
+def _rate(
+    before: Iterable[GpuLink],
+    after: Iterable[GpuLink],
+    seconds: float,
+    count: Callable[[GpuLink], int | None],
+) -> float | None:
+    """Over all links that gave a value at both ends; ``None`` where none did."""
+    then = {one.link: count(one) for one in before}
+    pairs = [(then.get(one.link), count(one)) for one in after]
+    both = [(begun, ended) for begun, ended in pairs if begun is not None and ended is not None]
+    if not both:
+        return None
+    return rate_per_second(sum(one for one, _ in both), sum(one for _, one in both), seconds)
+
+
+def link_bytes(links: Iterable[GpuLink]) -> tuple[int | None, int | None]:
+    """Sent and received over all links that count; ``None`` where none does."""
+    links = tuple(links)
+    sent = [link.transmit_bytes_total for link in links if link.transmit_bytes_total is not None]
+    received = [link.receive_bytes_total for link in links if link.receive_bytes_total is not None]
+    return (sum(sent) if sent else None), (sum(received) if received else None)

@@ -1,0 +1,155 @@
+"""Who uses the processors, and the share of their energy that follows: an estimate, and named so.
+
+Energy is split as Kepler does it. The part of a package's joules that goes with its utilisation is
+active, and given to units of work by their share of CPU time; the rest is drawn whatever runs, and
+is nobody's. Hardware tells no more: work that keeps wide vector units busy costs more than this
+says. Only the largest are shown, but all are counted, so that a total does not fall when its unit
+comes back into view.
+Source: Kepler, docs/design (power attribution).
+"""
+
+import heapq
+from collections.abc import Hashable, Iterable, Iterator, Mapping
+from typing import TypeVar
+
+from cluster.base.structs import dataclass
+from esnode.readings.sample import Reading
+from esnode.readings.snapshot import GroupUse, PowerState, ProcessUse, WorkState
+from esnode.readings.work import GroupReading, ProcessReading, WorkReading
+from esnode.telemetry.derive.counters import Span, SpanTracker, increase
+
+KEEP_FACTOR = 1.5
+"""Who is shown stays until others use this much more: two of a size do not take turns."""
+MEMORY_WEIGHT = 0.5
+"""What a share of memory counts beside an equal share of the CPU time."""
+_ENERGY_ZONES = ("package", "dram")
+
+Unit = TypeVar("Unit", GroupReading, ProcessReading)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Spent:
+    """What a span cost."""
+
+    joules: float
+    cpu_seconds: float
+    cpus: int
+    seconds: float
+
+    @property
+    def active_joules(self) -> float:
+        """The part that goes with the load."""
+        return self.joules * min(1.0, self.cpu_seconds / (self.seconds * self.cpus))
+
+
+class WorkFold:
+    """What follows from successive readings of the units of work."""
+
+    def __init__(self) -> None:
+        self._span = SpanTracker[WorkReading]()
+        self._joules_before: float | None = None
+        self._active_joules: float | None = None
+        self._idle_joules: float | None = None
+        self._joules: dict[Hashable, float] = {}
+        self._shown: frozenset[Hashable] = frozenset()
+        self._state = WorkState()
+
+    def fold(self, reading: Reading, power: PowerState, *, count_max: int, now: float) -> WorkState:
+        """The largest `count_max` units, and the energy of all."""
+        span, is_new = self._span.fold(reading.work, now=now)
+        work = reading.work.fresh(now) if reading.work else None
+        if work is None:
+            self._state = WorkState()
+            return self._state
+        if not is_new:
+            return self._state
+        cpus = len(reading.cpu.value.cpu_mode_seconds) if reading.cpu else 0
+        grown = _grown(span, cpus)
+        spent = self._spend(span, power, cpus)
+        if spent is not None:
+            self._share_out(spent, grown)
+        present = {_key(one) for one in _units(work)}
+        self._joules = {key: joules for key, joules in self._joules.items() if key in present}
+        groups = self._largest(work.groups, grown, count_max)
+        processes = self._largest(work.processes, grown, count_max)
+        self._shown = frozenset({*map(_key, groups), *map(_key, processes)})
+        self._state = WorkState(
+            groups=tuple(GroupUse(group=one, energy_joules_total=self._of(one)) for one in groups),
+            processes=tuple(
+                ProcessUse(process=one, energy_joules_total=self._of(one)) for one in processes
+            ),
+            slices=work.slices,
+            unlisted_count=len(work.groups) - len(groups),
+            active_energy_joules_total=self._active_joules,
+            idle_energy_joules_total=self._idle_joules,
+            absent=work.absent,
+        )
+        return self._state
+
+    def _spend(self, span: Span[WorkReading] | None, power: PowerState, cpus: int) -> _Spent | None:
+        """What the processors took since the last reading; ``None`` where nobody measures it."""
+        zones = [zone for zone in power.zones if zone.zone in _ENERGY_ZONES]
+        total = sum(zone.energy_joules_total for zone in zones) if zones else None
+        before, self._joules_before = self._joules_before, total
+        joules = increase(before, total)
+        if span is None or joules is None or not cpus:
+            return None
+        used = increase(span.before.cpu_seconds_total, span.after.cpu_seconds_total)
+        if used is None:
+            return None
+        return _Spent(joules=joules, cpu_seconds=used, cpus=cpus, seconds=span.seconds)
+
+    def _share_out(self, spent: _Spent, grown: Mapping[Hashable, float]) -> None:
+        active = spent.active_joules
+        self._active_joules = (self._active_joules or 0.0) + active
+        self._idle_joules = (self._idle_joules or 0.0) + spent.joules - active
+        for key, seconds in grown.items():
+            share = min(1.0, seconds / spent.cpu_seconds) if spent.cpu_seconds > 0 else 0.0
+            self._joules[key] = self._joules.get(key, 0.0) + active * share
+
+    def _of(self, one: GroupReading | ProcessReading) -> float | None:
+        return self._joules.get(_key(one))
+
+    def _largest(
+        self, units: Iterable[Unit], grown: Mapping[Hashable, float], count_max: int
+    ) -> list[Unit]:
+        units = list(units)
+        seconds = sum(grown.get(_key(one), 0.0) for one in units) or 1.0
+        memory = sum(one.memory_bytes or 0 for one in units) or 1
+
+        def weight(one: Unit) -> tuple[float, str]:
+            share = grown.get(_key(one), 0.0) / seconds
+            share += MEMORY_WEIGHT * (one.memory_bytes or 0) / memory
+            return share * (KEEP_FACTOR if _key(one) in self._shown else 1.0), one.name
+
+        return heapq.nlargest(count_max, units, key=weight)
+
+
+def _grown(span: Span[WorkReading] | None, cpus: int) -> dict[Hashable, float]:
+    """CPU seconds of each unit in the span; what began within it counts from its start.
+
+    One that is new and has used more than all processors could give in the span was there before,
+    and not seen: its total is where counting begins.
+    """
+    if span is None:
+        return {}
+    before: dict[Hashable, float] = {
+        _key(one): one.cpu_seconds_total for one in _units(span.before)
+    }
+    grown = {}
+    for one in _units(span.after):
+        key, total = _key(one), one.cpu_seconds_total
+        is_newer = total <= span.seconds * cpus
+        grown[key] = increase(before.get(key, 0.0 if is_newer else total), total) or 0.0
+    return grown
+
+
+def _units(work: WorkReading) -> Iterator[GroupReading | ProcessReading]:
+    yield from work.groups
+    yield from work.processes
+
+
+def _key(one: GroupReading | ProcessReading) -> Hashable:
+    if isinstance(one, GroupReading):
+        return (one.kind, one.name)
+    return (one.pid, one.started_ticks_count)

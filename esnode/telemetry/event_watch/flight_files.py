@@ -1,0 +1,80 @@
+"""Flights on disk: one file for each, few and small, the oldest go first.
+
+Its own file because the flight recorder must not fill a disk that the node's ledger needs. Samples
+are rows under one head, which takes a third of what objects would.
+"""
+
+import json
+import re
+from pathlib import Path
+
+from cluster.base.files import replace_file
+from esnode.telemetry.events.flight_recorder import SAMPLE_FIELDS, Flight
+
+FOLDER = "flights"
+"""In the folder of events."""
+SCHEMA = "esnode.flight/1"
+FILES_MAX = 64
+BYTES_MAX = 16 << 20
+_NAME = re.compile(r"([0-9]{1,15})\.json")
+
+Document = dict[str, object]
+
+
+def keep_flight(folder: Path, flight: Flight) -> None:
+    """Put a flight on disk, 0600, in the place of an earlier part of it, and make room.
+
+    Raises:
+        IdentityUnusable: it cannot be written.
+        OSError: the folder cannot be made or read.
+    """
+    folder = folder / FOLDER
+    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+    replace_file(folder / f"{flight.event_id}.json", json.dumps(describe(flight)).encode() + b"\n")
+    _make_room(folder)
+
+
+def read_flight(folder: Path, event_id: int) -> Document | None:
+    """The flight that an event began; ``None`` where there is none, or none that can be read."""
+    try:
+        document = json.loads((folder / FOLDER / f"{event_id}.json").read_bytes())
+    except (OSError, ValueError, RecursionError):
+        return None
+    is_ours = isinstance(document, dict) and document.get("schema") == SCHEMA
+    return document if is_ours else None
+
+
+def newest_id(folder: Path) -> int:
+    """The highest number of a flight; 0 without any."""
+    return max((number for number, _ in _files(folder / FOLDER)), default=0)
+
+
+def describe(flight: Flight) -> Document:
+    """A flight as a document: `columns` names what stands in each row of `samples`."""
+    return {
+        "schema": SCHEMA,
+        "event_id": flight.event_id,
+        "gpu": flight.gpu,
+        "began_at_unix_seconds": flight.began_at_unix_seconds,
+        "also": list(flight.also),
+        "is_over": flight.is_over,
+        "columns": list(SAMPLE_FIELDS),
+        "samples": [[getattr(one, name) for name in SAMPLE_FIELDS] for one in flight.samples],
+    }
+
+
+def _files(folder: Path) -> list[tuple[int, Path]]:
+    """All flights, the oldest first."""
+    try:
+        found = [(_NAME.fullmatch(path.name), path) for path in folder.iterdir()]
+    except FileNotFoundError:
+        return []
+    return sorted((int(match[1]), path) for match, path in found if match is not None)
+
+
+def _make_room(folder: Path) -> None:
+    files = _files(folder)
+    sizes = [path.stat().st_size for _, path in files]
+    while len(files) > 1 and (len(files) > FILES_MAX or sum(sizes) > BYTES_MAX):
+        files.pop(0)[1].unlink()
+        sizes.pop(0)

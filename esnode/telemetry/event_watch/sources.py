@@ -1,0 +1,229 @@
+"""The two sources of events as tasks: the kernel's log, and what drivers report by themselves.
+
+Its own file because both are followed the same way: calls that may hang are made one at a time in a
+thread, what fails is tried again ever more seldom, and how it goes is told as of any collector. It
+must not know what becomes of a report.
+"""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Protocol, TypeVar
+
+import structlog
+import trio
+
+from cluster.base.structs import replace
+from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver
+from esnode.readings.events import GpuEvent
+from esnode.readings.sample import SourceStatus
+from esnode.telemetry.event_watch.kernel_log import (
+    Batch,
+    DeviceLog,
+    FileLog,
+    KernelLogUnavailable,
+    LogClocks,
+    Position,
+    open_log,
+)
+from esnode.telemetry.events.reports import DRIVER, Finding, Report
+
+log = structlog.get_logger("esnode.events")
+
+FIRST_PAUSE_SECONDS = 1.0
+LONGEST_PAUSE_SECONDS = 30.0
+FLOOD_PAUSE_SECONDS = 0.2
+"""Between two turns at a log that has no end: 5000 messages a second are read, and no more."""
+FILE_LOOK_SECONDS = 1.0
+WAIT_SECONDS = 0.5
+LISTEN_SECONDS = 10.0
+"""A thread listens as long before the event loop hears of it again, however slow the machine."""
+DEADLINE_SECONDS = 15.0
+
+T = TypeVar("T")
+Take = Callable[[list[Finding]], None]
+
+
+class Progress:
+    """How one source is doing, as `/status` tells it of every collector."""
+
+    def __init__(self, name: str, clock: Callable[[], float]) -> None:
+        self._clock = clock
+        self._status = SourceStatus(collector=name)
+        self._begun_at: float | None = None
+
+    async def call(self, function: Callable[[], T], limiter: trio.CapacityLimiter) -> T:
+        """One call in a thread; whoever is cancelled leaves it behind."""
+        self._begun_at = self._clock()
+        try:
+            return await trio.to_thread.run_sync(function, abandon_on_cancel=True, limiter=limiter)
+        finally:
+            self._begun_at = None
+
+    def good(self) -> None:
+        """It works."""
+        self._status = replace(self._status, state="ok", reason="")
+
+    def bad(self, reason: str, *, is_absent: bool) -> None:
+        """It does not, and why; told once."""
+        state = "unavailable" if is_absent else "failed"
+        if (state, reason) != (self._status.state, self._status.reason):
+            log.info("events_source", source=self._status.name, state=state, detail=reason)
+        self._status = replace(
+            self._status,
+            state=state,  # type: ignore[arg-type]  # one of two
+            reason=reason,
+            errors_total=self._status.errors_total + (not is_absent),
+            last_error_at_seconds=self._clock(),
+        )
+
+    def status(self) -> SourceStatus:
+        """How it is now."""
+        now, begun = self._clock(), self._begun_at
+        if begun is not None and now - begun > DEADLINE_SECONDS:
+            return replace(
+                self._status,
+                state="stalled",
+                reason=f"no answer within {DEADLINE_SECONDS:g} s; waiting for it to come back",
+                stalled_since_seconds=begun,
+            )
+        if self._status.state != "ok":
+            return self._status
+        return replace(self._status, last_success_at_seconds=now)
+
+
+class Source(Protocol):
+    """What the watch runs."""
+
+    progress: Progress
+
+    async def run(self) -> None:
+        """Follow it until cancelled."""
+        ...
+
+
+class KernelLogSource:
+    """The kernel's log, from where it was left."""
+
+    def __init__(
+        self, path: str, read_boot_id: Callable[[], str], clocks: LogClocks, take: Take
+    ) -> None:
+        self.progress = Progress("kernel_log", clocks.monotonic_seconds)
+        self.position: Position | None = None
+        """Up to where all reports have been handed on."""
+        self.gaps_total = 0
+        self.lost_messages_total = 0
+        self._path = path
+        self._read_boot_id = read_boot_id
+        self._clocks = clocks
+        self._take = take
+        self._limiter = trio.CapacityLimiter(1)
+
+    async def run(self) -> None:
+        """Follow the log, and look for it again where it cannot be read."""
+        pause = FIRST_PAUSE_SECONDS
+        while True:
+            try:
+                opened = await self.progress.call(self._open, self._limiter)
+                pause = FIRST_PAUSE_SECONDS
+                await self._follow(opened)
+            except KernelLogUnavailable as error:
+                self.progress.bad(str(error), is_absent=True)
+            await trio.sleep(pause)
+            pause = min(2 * pause, LONGEST_PAUSE_SECONDS)
+
+    def _open(self) -> DeviceLog | FileLog:
+        return open_log(self._path, self._read_boot_id(), self.position, self._clocks)
+
+    async def _follow(self, opened: DeviceLog | FileLog) -> None:
+        is_left = False
+        try:
+            while True:
+                try:
+                    batch = await self.progress.call(opened.read, self._limiter)
+                except trio.Cancelled:
+                    is_left = True  # the thread may still read: it keeps the file
+                    raise
+                self.progress.good()
+                self._note(batch, opened.position)
+                if batch.is_more:
+                    await trio.sleep(FLOOD_PAUSE_SECONDS)
+                else:
+                    await _wait_for_more(opened)
+        finally:
+            if not is_left:
+                opened.close()
+
+    def _note(self, batch: Batch, position: Position | None) -> None:
+        self.position = position
+        if batch.gaps_count:
+            self.gaps_total += batch.gaps_count
+            self.lost_messages_total += batch.lost_count
+            log.warning("kernel_log_gap", lost_messages=batch.lost_count or None)
+        if batch.findings:
+            self._take(list(batch.findings))
+
+
+async def _wait_for_more(opened: DeviceLog | FileLog) -> None:
+    """Until there may be something new: files tell nobody, and /dev/null never has anything."""
+    if not opened.is_device:
+        await trio.sleep(FILE_LOOK_SECONDS)
+        return
+    try:
+        await trio.lowlevel.wait_readable(opened.handle)
+    except OSError:
+        await trio.sleep(LONGEST_PAUSE_SECONDS)
+
+
+class DriverSource:
+    """What the GPUs' driver reports."""
+
+    def __init__(self, driver: Callable[[], GpuDriver], clocks: LogClocks, take: Take) -> None:
+        self.progress = Progress("gpu_events", clocks.monotonic_seconds)
+        self._driver = driver
+        self._clocks = clocks
+        self._take = take
+        self._limiter = trio.CapacityLimiter(1)
+        self._is_over = False
+
+    async def run(self) -> None:
+        """Listen until cancelled; after a reload of the driver, again."""
+        pause = FIRST_PAUSE_SECONDS
+        try:
+            while True:
+                try:
+                    events = await self.progress.call(self._listen, self._limiter)
+                except DriverUnavailable as error:
+                    self.progress.bad(f"nobody to listen to: {error}", is_absent=True)
+                    pause = min(2 * pause, LONGEST_PAUSE_SECONDS if error.is_absent else 4.0)
+                except DeviceFault as error:
+                    self.progress.bad(error.reason, is_absent=False)
+                else:
+                    pause = FIRST_PAUSE_SECONDS
+                    self.progress.good()
+                    if events:
+                        self._take(list(map(partial(_report, self._clocks.unix_seconds()), events)))
+                    continue
+                await trio.sleep(pause)
+        finally:
+            self._is_over = True
+
+    def _listen(self) -> tuple[GpuEvent, ...]:
+        """In a thread: short waits, so that nobody who closes the session is kept."""
+        driver = self._driver()
+        is_known_to_work = self.progress.status().state == "ok"
+        clock = self._clocks.monotonic_seconds
+        ends = clock() + (LISTEN_SECONDS if is_known_to_work else 0.0)
+        while True:
+            events = driver.wait_events(WAIT_SECONDS)
+            if events or self._is_over or clock() >= ends:
+                return events
+
+
+def _report(at_unix_seconds: float, event: GpuEvent) -> Report:
+    return Report(
+        source=DRIVER,
+        kind=event.kind,
+        at_unix_seconds=at_unix_seconds,
+        device=event.gpu,
+        code=event.code,
+    )

@@ -1,0 +1,300 @@
+"""The events of this machine: heard, counted once, kept over restarts, and told.
+
+Its own file because it is where the pure `book` meets sources, disk and readers. Counts are served
+once they are on disk, so that no restart of the agent makes one step back; where the disk refuses
+they are served all the same, and that is said. It must not know HTTP.
+"""
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import structlog
+import trio
+
+from cluster.base.files import IdentityUnusable
+from cluster.base.structs import dataclass, replace
+from esnode.drivers.base import GpuDriver
+from esnode.readings.sample import Reading
+from esnode.readings.snapshot import Snapshot
+from esnode.telemetry.event_watch import flight_files
+from esnode.telemetry.event_watch.kernel_log import LogClocks
+from esnode.telemetry.event_watch.sources import DriverSource, KernelLogSource, Source
+from esnode.telemetry.event_watch.state_store import (
+    FOLDER,
+    BadMemory,
+    LaterMemory,
+    Memory,
+    keep_memory,
+    read_memory,
+    set_aside,
+)
+from esnode.telemetry.events.counters import EventStats
+from esnode.telemetry.events.flight_recorder import Flight, FlightRecorder
+from esnode.telemetry.events.reports import QUIET_KINDS, Finding, Report, short_address
+from esnode.telemetry.events.state import Event, EventBook, Kept, title_of
+
+if TYPE_CHECKING:
+    from esnode.readings.gpu import GpuInventory
+
+log = structlog.get_logger("esnode.events")
+
+KEEP_SECONDS = 30.0
+"""How long what asks for nothing may wait for the disk: the place in the log, changes of clocks."""
+KEEP_PAUSE_SECONDS = 1.0
+"""A flood costs one write a second."""
+FLIGHTS_AT_ONCE = 64
+STOP_SECONDS = 0.5
+FRESH_SECONDS = 10.0
+"""What is told later than this has no flight: the samples around it are gone."""
+
+
+class AmbiguousGpu(ValueError):
+    """Several GPUs are meant where one must be; one line."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WatchMeans:
+    """All that the watch is given."""
+
+    folder: Path
+    """The state folder."""
+    kernel_log_path: str
+    """Empty where no log is read."""
+    driver: Callable[[], GpuDriver] | None
+    read_host_boot_id: Callable[[], str]
+    """Of the machine whose kernel writes the log."""
+    read_boot_id: Callable[[], str]
+    """Of the machine whose GPUs these are: a simulated one boots by itself."""
+    clocks: LogClocks
+    tell: Callable[[str], None]
+    """Told of each serious event, in one line."""
+
+
+class EventWatch:
+    """What has been reported on this machine."""
+
+    def __init__(self, means: WatchMeans) -> None:
+        """Open nothing before `run`."""
+        self._means = means
+        self._folder: Path | None = means.folder / FOLDER
+        self._book = EventBook()
+        self._recorder = FlightRecorder()
+        self._flights: list[Flight] = []
+        self._served = Memory()
+        """What is counted, as far as it was on disk or never will be."""
+        self._boot_id = ""
+        self._inventory: GpuInventory | None = None
+        self._urgent = trio.Event()
+        self._changed = trio.Event()
+        self._kept = Memory()
+        self._is_closed = False
+        self.trouble = ""
+        """Why nothing is kept."""
+        clocks = means.clocks
+        self._log = KernelLogSource(
+            means.kernel_log_path, means.read_host_boot_id, clocks, self._take
+        )
+        self._sources: list[Source] = [self._log] if means.kernel_log_path else []
+        if means.driver is not None:
+            self._sources.append(DriverSource(means.driver, clocks, self._take))
+
+    async def run(self, has_state: bool) -> None:
+        """Go on where the agent before this one was, and listen until cancelled."""
+        if not has_state:
+            self._folder = None
+        await trio.to_thread.run_sync(self._remember)
+        try:
+            async with trio.open_nursery() as nursery:
+                for source in self._sources:
+                    nursery.start_soon(source.run)
+                nursery.start_soon(self._keep_for_ever)
+        finally:
+            self.close()
+            with trio.move_on_after(STOP_SECONDS, shield=True):
+                self._flights += self._recorder.end_all()
+                await self._keep()
+
+    def close(self) -> None:
+        """End all waiting: the agent is going."""
+        self._is_closed = True
+        self._changed.set()
+
+    # -- what others see --------------------------------------------------------------------------
+
+    def dress(self, reading: Reading) -> Reading:
+        """A reading with what is known of troubles, and how the sources of events are doing."""
+        statuses = tuple(source.progress.status() for source in self._sources)
+        return replace(
+            reading, sources=(*reading.sources, *statuses), troubles=self._book.troubles()
+        )
+
+    def tick(self, snapshot: Snapshot) -> None:
+        """Look at the GPUs: their names, whether one has begun anew, and what they do."""
+        now = self._means.clocks.unix_seconds()
+        inventory = snapshot.gpu_inventory
+        if inventory is not None and inventory is not self._inventory:
+            self._inventory = inventory
+            for gpu in inventory.gpus:
+                if gpu.pci_bus_id:
+                    self._book.name(short_address(gpu.pci_bus_id), gpu.uuid)
+        for state in snapshot.gpus:
+            joules = None if state.reading is None else state.reading.energy_joules_total
+            if joules is not None:
+                self._book.read_energy(state.uuid, joules, now)
+        self._flights += self._recorder.tick(snapshot, now)
+        if self._flights:
+            self._urgent.set()
+
+    def stats(self) -> EventStats:
+        """What there is to count."""
+        served, has_log = self._served, bool(self._means.kernel_log_path)
+        return EventStats(
+            counts=served.book.counts,
+            is_listening=any(one.progress.status().state == "ok" for one in self._sources),
+            kernel_log_gaps_total=served.gaps_total if has_log else None,
+            kernel_log_lost_messages_total=served.lost_messages_total if has_log else None,
+        )
+
+    def after(self, event_id: int) -> Sequence[Event]:
+        """The events that are kept, after one; the oldest first."""
+        return [event for event in self._book.events() if event.id > event_id]
+
+    async def newer(self, event_id: int) -> Sequence[Event]:
+        """The same, waiting for one; empty when the agent is going."""
+        while not self._is_closed:
+            events = self.after(event_id)
+            if events:
+                return events
+            await self._changed.wait()
+        return []
+
+    def resolve(self, gpu: str) -> list[str]:
+        """Take an operator's word that what a GPU needed has been done; returns what that was.
+
+        Raises:
+            AmbiguousGpu: `gpu`, a UUID or how it begins, is how several begin.
+        """
+        troubles = self._book.troubles()
+        present = () if self._inventory is None else self._inventory.gpus
+        known = dict.fromkeys([*(one.uuid for one in present), *(one.gpu for one in troubles)])
+        meant = [one for one in known if one.lower().startswith(gpu.lower())]
+        exact = [one for one in meant if one.lower() == gpu.lower()]
+        if len(meant) > 1 and not exact:
+            raise AmbiguousGpu(f"{gpu[:60]!r} fits {len(meant)} GPUs: {', '.join(meant[:4])}"
+                               f"{' ...' if len(meant) > 4 else ''}")  # fmt: skip
+        resolved = [one for one in troubles if one.gpu in (exact or meant)]
+        for one in resolved:
+            self._book.settle(one.gpu)
+            log.info("gpu_resolved", gpu=one.gpu, detail=one.line)
+            self._means.tell(f"GPU {one.gpu} is well, says an operator; it was: {one.line}")
+        if resolved:
+            self._urgent.set()
+        return [one.line for one in resolved]
+
+    async def flight(self, event_id: int) -> flight_files.Document | None:
+        """What the GPU of an event did around it, if it was recorded."""
+        if self._folder is None:
+            return None
+        return await trio.to_thread.run_sync(flight_files.read_flight, self._folder, event_id)
+
+    # -- what comes in ----------------------------------------------------------------------------
+
+    def _take(self, findings: list[Finding]) -> None:
+        now = self._means.clocks.unix_seconds()
+        booted_at = self._means.clocks.booted_at()
+        for event in self._book.take(findings, now, booted_at=booted_at):
+            if event.at_unix_seconds >= booted_at:  # else it is history
+                self._announce(event, now)
+        if any(isinstance(one, Report) and one.kind not in QUIET_KINDS for one in findings):
+            self._urgent.set()
+        changed, self._changed = self._changed, trio.Event()
+        changed.set()
+
+    def _announce(self, event: Event, now: float) -> None:
+        title, meaning = title_of(event), event.meaning
+        emit = log.warning if event.is_serious else log.info
+        details = {"device": event.device, "process": event.process, "text": event.text[:200]}
+        known = {name: value for name, value in details.items() if value}
+        emit("event", id=event.id, what=title, severity=str(meaning.severity), **known)
+        if not event.is_serious:
+            return
+        where = f"GPU {event.device}: " if event.device else ""
+        self._means.tell(f"{where}{title}: {meaning.advice}")
+        if event.device and now - event.at_unix_seconds <= FRESH_SECONDS:
+            flight = self._recorder.begin(event.id, event.device, now)
+            if flight is not None:
+                self._flights.append(flight)
+
+    # -- what is kept -----------------------------------------------------------------------------
+
+    def _remember(self) -> None:
+        """In a thread, before anything is heard."""
+        self._boot_id = self._means.read_boot_id()
+        if self._folder is None:
+            return
+        memory = Memory()
+        try:
+            memory = read_memory(self._folder)
+        except LaterMemory as error:
+            self._say(f"{self._folder}: a later version of esnode counted events here ({error}); "
+                      "nothing is kept over a restart")  # fmt: skip
+            self._folder = None
+            return
+        except BadMemory as error:
+            self._say(f"{self._folder}: what was known of events is damaged ({error}): set aside")
+            set_aside(self._folder)
+        except OSError as error:
+            self._say(f"{self._folder}: {error.strerror}")
+        if memory == Memory():
+            newest = flight_files.newest_id(self._folder) if self._folder.is_dir() else 0
+            memory = Memory(book=Kept(next_id=newest + 1))
+        self._kept = self._served = memory
+        self._book = EventBook(memory.book)
+        if memory.boot_id != self._boot_id:
+            self._book.settle_all()
+        self._log.position = memory.position
+        self._log.gaps_total = memory.gaps_total
+        self._log.lost_messages_total = memory.lost_messages_total
+
+    async def _keep_for_ever(self) -> None:
+        while True:
+            with trio.move_on_after(KEEP_SECONDS):
+                await self._urgent.wait()
+            self._urgent = trio.Event()
+            await self._keep()
+            await trio.sleep(KEEP_PAUSE_SECONDS)
+
+    async def _keep(self) -> None:
+        """Have on disk what has changed; then serve it."""
+        flights, self._flights = self._flights[-FLIGHTS_AT_ONCE:], []
+        memory = Memory(
+            boot_id=self._boot_id,
+            position=self._log.position,
+            gaps_total=self._log.gaps_total,
+            lost_messages_total=self._log.lost_messages_total,
+            book=self._book.keep(),
+        )
+        if self._folder is not None and (flights or memory != self._kept):
+            await trio.to_thread.run_sync(self._write, self._folder, memory, flights)
+        self._served = memory
+
+    def _write(self, folder: Path, memory: Memory, flights: list[Flight]) -> None:
+        """In a thread."""
+        self._boot_id = self._means.read_boot_id()  # a simulated machine boots while we run
+        try:
+            keep_memory(folder, replace(memory, boot_id=self._boot_id))
+            self._kept = memory
+            while flights:
+                flight_files.keep_flight(folder, flights[0])
+                flights.pop(0)
+        except (IdentityUnusable, OSError) as error:
+            if not self.trouble:
+                self._say(f"events cannot be kept: {error}")
+            self.trouble = str(error)
+            self._flights = [*flights, *self._flights]  # for when there is room again
+        else:
+            self.trouble = ""
+
+    def _say(self, line: str) -> None:
+        log.warning("events_memory", detail=line)

@@ -1,0 +1,119 @@
+"""How often what was reported, and when last. Pure.
+
+Its own file because counts outlive the list of events by far. Their number is bounded: a kernel log
+that is full of invented codes opens no more series than `SERIES_MAX`.
+"""
+
+from collections.abc import Iterable
+
+from cluster.base.structs import dataclass, replace
+from esnode.readings.events import XID
+from esnode.telemetry.events.deduplication import Subject
+from esnode.telemetry.events.reports import NODE_EVENT_KINDS, SXID
+
+SERIES_MAX = 2000
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Count:
+    """Of one subject."""
+
+    device: str
+    """A GPU's UUID, a PCI address, or nothing for the node."""
+    kind: str
+    code: int | None
+    events_total: int
+    last_at_unix_seconds: float
+
+    @property
+    def subject(self) -> Subject:
+        """What it counts."""
+        return self.device, self.kind, self.code
+
+
+class Tally:
+    """All counts of one machine."""
+
+    def __init__(self, kept: Iterable[Count] = ()) -> None:
+        self._counts = {one.subject: one for one in kept}
+
+    def add(self, subject: Subject, at_unix_seconds: float) -> None:
+        """One more."""
+        before = self._counts.get(subject)
+        if before is None:
+            if len(self._counts) >= SERIES_MAX:
+                return
+            device, kind, code = subject
+            self._counts[subject] = Count(
+                device=device,
+                kind=kind,
+                code=code,
+                events_total=1,
+                last_at_unix_seconds=at_unix_seconds,
+            )
+            return
+        self._counts[subject] = replace(
+            before,
+            events_total=before.events_total + 1,
+            last_at_unix_seconds=max(before.last_at_unix_seconds, at_unix_seconds),
+        )
+
+    def rename(self, old: str, new: str) -> None:
+        """A device has got its name: what was counted at its address is its own."""
+        for subject in [subject for subject in self._counts if subject[0] == old]:
+            moved = self._counts.pop(subject)
+            target = (new, *subject[1:])
+            there = self._counts.get(target)
+            self._counts[target] = replace(
+                moved,
+                device=new,
+                events_total=moved.events_total + (there.events_total if there else 0),
+                last_at_unix_seconds=max(
+                    moved.last_at_unix_seconds, there.last_at_unix_seconds if there else 0.0
+                ),
+            )
+
+    def counts(self) -> tuple[Count, ...]:
+        """Every count, in the order of the first time."""
+        return tuple(self._counts.values())
+
+
+def xid_counts(counts: Iterable[Count]) -> list[Count]:
+    """Those of Xids, one for each GPU and code."""
+    return [one for one in counts if one.kind == XID]
+
+
+def sxid_counts(counts: Iterable[Count]) -> list[Count]:
+    """Those of SXids, one for each switch and code."""
+    return [one for one in counts if one.kind == SXID]
+
+
+def event_counts(counts: Iterable[Count], *, of_gpus: bool) -> list[Count]:
+    """By device and kind, whatever the code; of GPUs, or of what the kernel reports of the node."""
+    merged: dict[tuple[str, str], Count] = {}
+    for one in counts:
+        if (one.kind in NODE_EVENT_KINDS) == of_gpus:
+            continue
+        key = (one.device if of_gpus else "", one.kind)
+        there = merged.get(key)
+        merged[key] = replace(
+            one,
+            device=key[0],
+            code=None,
+            events_total=one.events_total + (there.events_total if there else 0),
+            last_at_unix_seconds=max(
+                one.last_at_unix_seconds, there.last_at_unix_seconds if there else 0.0
+            ),
+        )
+    return list(merged.values())
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EventStats:
+    """What GPUs and the kernel have reported, counted over restarts of the agent."""
+
+    counts: tuple[Count, ...] = ()
+    is_listening: bool = False
+    """Whether any source of events works, so that none reported means none."""
+    kernel_log_gaps_total: int | None = None
+    kernel_log_lost_messages_total: int | None = None

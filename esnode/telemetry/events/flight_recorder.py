@@ -1,0 +1,135 @@
+"""The flight recorder: what a GPU did in the minute before and the minute after a fault. Pure.
+
+Samples are kept at the rate at which the GPU is read, in memory only, until something serious is
+reported of it; then those before are a flight at once, so that a machine that dies of the fault
+leaves them, and those after are added when the minute is over. Bounded in every direction: one
+flight at a time for each GPU, which also takes in what else is reported of it meanwhile.
+"""
+
+from collections import deque
+from collections.abc import Iterable
+from dataclasses import fields
+from typing import TYPE_CHECKING
+
+from cluster.base.structs import dataclass, replace
+from esnode.readings.snapshot import GpuState, NodePower, Snapshot
+
+if TYPE_CHECKING:
+    from esnode.readings.gpu import GpuReading
+
+BEFORE_SECONDS = 60.0
+AFTER_SECONDS = 60.0
+SAMPLES_MAX = 600
+"""For each GPU: a minute at ten readings a second."""
+GPUS_MAX = 64
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FlightSample:
+    """One reading of the GPU, and the node's draw at that time; ``None`` is unknown."""
+
+    at_unix_seconds: float
+    is_up: bool
+    """Whether the GPU answered."""
+    node_power_watts: float | None = None
+    power_watts: float | None = None
+    power_limit_watts: float | None = None
+    temperature_celsius: float | None = None
+    memory_temperature_celsius: float | None = None
+    utilization_ratio: float | None = None
+    memory_used_bytes: int | None = None
+    clock_sm_hertz: float | None = None
+    pcie_replays_total: int | None = None
+    throttle_reasons: tuple[str, ...] = ()
+
+
+SAMPLE_FIELDS = tuple(one.name for one in fields(FlightSample))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Flight:
+    """What is kept of one fault."""
+
+    event_id: int
+    """The event that began it."""
+    gpu: str
+    began_at_unix_seconds: float
+    samples: tuple[FlightSample, ...] = ()
+    also: tuple[int, ...] = ()
+    """Events of the same GPU while it was recorded."""
+    is_over: bool = False
+
+
+class FlightRecorder:
+    """The last minute of every GPU, and the flights that are being recorded."""
+
+    def __init__(self) -> None:
+        self._samples: dict[str, deque[FlightSample]] = {}
+        self._last: dict[str, GpuReading | None] = {}
+        self._open: dict[str, Flight] = {}
+
+    def tick(self, snapshot: Snapshot, now: float) -> tuple[Flight, ...]:
+        """Take the newest readings; returns the flights that are over. `now` is Unix time."""
+        for state in snapshot.gpus[:GPUS_MAX]:
+            is_known = state.uuid in self._last
+            if state.is_up is None or (is_known and self._last[state.uuid] is state.reading):
+                continue
+            self._last[state.uuid] = state.reading
+            samples = self._samples.setdefault(state.uuid, deque(maxlen=2 * SAMPLES_MAX))
+            samples.append(_sample(state, snapshot.power.node, now))
+        for uuid, samples in self._samples.items():
+            flight = self._open.get(uuid)
+            begins = now if flight is None else flight.began_at_unix_seconds
+            while samples and samples[0].at_unix_seconds < begins - BEFORE_SECONDS:
+                samples.popleft()
+        over = [
+            one for one in self._open.values() if now - one.began_at_unix_seconds >= AFTER_SECONDS
+        ]
+        return tuple(self._end(one) for one in over)
+
+    def begin(self, event_id: int, gpu: str, now: float) -> Flight | None:
+        """Record around an event; ``None`` where the GPU is not known or is being recorded."""
+        flight = self._open.get(gpu)
+        if flight is not None:
+            if len(flight.also) < SAMPLES_MAX:
+                self._open[gpu] = replace(flight, also=(*flight.also, event_id))
+            return None
+        if gpu not in self._samples:
+            return None
+        flight = Flight(event_id=event_id, gpu=gpu, began_at_unix_seconds=now)
+        self._open[gpu] = flight
+        return replace(flight, samples=tuple(self._samples[gpu]))
+
+    def end_all(self) -> tuple[Flight, ...]:
+        """End what is being recorded, with what there is: the agent goes."""
+        return tuple(replace(self._end(one), is_over=False) for one in list(self._open.values()))
+
+    def _end(self, flight: Flight) -> Flight:
+        del self._open[flight.gpu]
+        return replace(flight, samples=tuple(self._samples.get(flight.gpu, ())), is_over=True)
+
+
+def _sample(state: GpuState, node: NodePower | None, now: float) -> FlightSample:
+    watts = None if node is None else node.power_watts
+    reading = state.reading
+    if reading is None:
+        return FlightSample(at_unix_seconds=now, is_up=False, node_power_watts=watts)
+    return FlightSample(
+        at_unix_seconds=round(now - (state.age_seconds or 0.0), 3),
+        is_up=True,
+        node_power_watts=watts,
+        power_watts=reading.power_watts,
+        power_limit_watts=reading.power_limit_enforced_watts,
+        temperature_celsius=reading.temperature_celsius,
+        memory_temperature_celsius=reading.memory_temperature_celsius,
+        utilization_ratio=reading.utilization_ratio,
+        memory_used_bytes=reading.memory_used_bytes,
+        clock_sm_hertz=reading.clock_sm_hertz,
+        pcie_replays_total=reading.pcie_replays_total,
+        throttle_reasons=reading.throttle_reasons or (),
+    )
+
+
+def peak_watts(samples: Iterable[FlightSample]) -> float | None:
+    """The highest draw of the GPU."""
+    return max((one.power_watts for one in samples if one.power_watts is not None), default=None)

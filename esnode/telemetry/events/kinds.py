@@ -1,0 +1,88 @@
+"""What each report means, whatever its kind: the one question to the catalogue.
+
+Its own file because Xids and SXids have numbers and tables, and the rest has a name only.
+"""
+
+from cluster.base.structs import dataclass, replace
+from esnode.readings.events import RECOVERY_ACTION, XID
+from esnode.telemetry.events.nvlink import CODES, explain_link
+from esnode.telemetry.events.remedies import Meaning, Remedy, Severity
+from esnode.telemetry.events.reports import SXID
+from esnode.telemetry.events.sxids import explain_sxid
+from esnode.telemetry.events.xids import (
+    RECOVERY_ACTION_CHANGED,
+    explain_action,
+    explain_xid,
+    read_action,
+)
+
+_FATAL, _DEGRADED = Severity.FATAL, Severity.DEGRADED
+_APPLICATION, _INFO = Severity.APPLICATION, Severity.INFO
+
+_PLAIN: dict[str, tuple[str, Severity, Remedy]] = {
+    "ecc_single_bit": ("single-bit ECC error, corrected", _INFO, Remedy.NOTHING),
+    "ecc_double_bit": ("double-bit ECC error", _INFO, Remedy.NOTHING),
+    "ecc_single_bit_storm": ("many single-bit ECC errors", _INFO, Remedy.NOTHING),
+    "memory_retirement": ("memory to be replaced", _INFO, Remedy.NOTHING),
+    "memory_retirement_failure": ("memory not replaced", _INFO, Remedy.NOTHING),
+    "poison_contained": ("contained memory error", _INFO, Remedy.NOTHING),
+    "poison_uncontained": ("uncontained memory error", _INFO, Remedy.NOTHING),
+    "gpu_unavailable": ("GPU unavailable", _FATAL, Remedy.REBOOT_NODE),
+    "mig_config": ("MIG instances changed", _INFO, Remedy.NOTHING),
+    "power_source": ("power source changed", _INFO, Remedy.NOTHING),
+    "performance_state": ("performance state changed", _INFO, Remedy.NOTHING),
+    "clock": ("clocks changed", _INFO, Remedy.NOTHING),
+    "oom_kill": ("a process was killed for want of memory", _APPLICATION, Remedy.GIVE_MEMORY),
+    "hung_task": ("a process hangs in the kernel", _DEGRADED, Remedy.CONTACT_MAKER),
+    "machine_check": ("machine check", _DEGRADED, Remedy.CONTACT_MAKER),
+    "memory_corrected": ("memory error of the host, corrected", _INFO, Remedy.NOTHING),
+    "memory_uncorrected": ("memory error of the host", _DEGRADED, Remedy.CONTACT_MAKER),
+    "hardware_error": ("hardware error told by the firmware", _DEGRADED, Remedy.CONTACT_MAKER),
+    "pcie_corrected": ("PCIe error, corrected", _INFO, Remedy.NOTHING),
+    "pcie_uncorrected": ("PCIe error", _DEGRADED, Remedy.CHECK_CABLES),
+    "gpu_ring_timeout": ("GPU stopped processing", _APPLICATION, Remedy.RESTART_PROGRAM),
+    "gpu_reset": ("GPU is being reset by its driver", _APPLICATION, Remedy.RESTART_PROGRAM),
+    "gpu_reset_failed": ("GPU reset failed", _FATAL, Remedy.REBOOT_NODE),
+    "gpu_memory_uncorrected": ("uncorrected memory errors", _DEGRADED, Remedy.RESET_GPU),
+}
+"""Drivers tell of ECC errors and the like by an Xid as well, which carries the advice."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Told:
+    """What there is to explain."""
+
+    kind: str
+    code: int | None = None
+    text: str = ""
+
+
+def explain(told: Told) -> Meaning:
+    """What it means, and what to do."""
+    code = told.code
+    if told.kind == XID and code is not None:
+        if code == RECOVERY_ACTION_CHANGED:
+            action = read_action(told.text)
+            return explain_xid(code) if action is None else explain_action(action)
+        return explain_link(code, told.text) if code in CODES else explain_xid(code)
+    if told.kind == RECOVERY_ACTION:
+        return explain_xid(RECOVERY_ACTION_CHANGED) if code is None else explain_action(code)
+    if told.kind == SXID and code is not None:
+        meaning = explain_sxid(code)
+        is_harmless = told.text.lower().startswith(("non-fatal", "nonfatal"))
+        if is_harmless and meaning.severity is Severity.APPLICATION:
+            return replace(meaning, severity=Severity.INFO, remedy=Remedy.NOTHING)
+        return meaning
+    name, severity, remedy = _PLAIN.get(
+        told.kind, (told.kind.replace("_", " "), Severity.UNKNOWN, Remedy.NOTHING)
+    )
+    return Meaning(code=code or 0, name=name, severity=severity, remedy=remedy)
+
+
+def recovery_action(told: Told) -> int | None:
+    """What the driver wants done by this report; ``None`` where it says nothing of that."""
+    if told.kind == RECOVERY_ACTION:
+        return told.code
+    if told.kind == XID and told.code == RECOVERY_ACTION_CHANGED:
+        return read_action(told.text)
+    return None

@@ -1,0 +1,326 @@
+"""All that is known of events on one machine: the list, the counts, what is still to be done. Pure.
+
+Rules:
+
+1. Each occurrence is counted once, whoever tells of it and however often (`matching`).
+2. The same thing within `SAME_EVENT_SECONDS` is one event that happened several times, so that a
+   flood does not push everything else off the list.
+3. An Xid after which the GPU needs a reset or the node a reboot is a trouble until that is done:
+   until the driver is loaded anew, says that no recovery is due, or the GPU begins to count its
+   energy from nothing; and until the machine boots. What was reported before the machine booted is
+   counted and listed, and is no trouble.
+
+It reads no clock and no file: `esnode.telemetry.event_watch` hands everything in and keeps it on disk.
+"""
+
+from collections.abc import Iterable
+from dataclasses import field
+
+from cluster.base.structs import dataclass, replace
+from esnode.readings.events import GpuTrouble
+from esnode.telemetry.events.counters import Count, Tally
+from esnode.telemetry.events.deduplication import Matcher, Occurrence, Subject
+from esnode.telemetry.events.kinds import Told, explain, recovery_action
+from esnode.telemetry.events.remedies import LASTING, Meaning, Remedy, Severity
+from esnode.telemetry.events.reports import QUIET_KINDS, DriverLoaded, Finding, Naming, Report
+
+KEPT_EVENTS = 500
+SAME_EVENT_SECONDS = 60.0
+NAMES_MAX = 256
+TROUBLES_MAX = 64
+PROBE_SECONDS = 5.0
+"""The driver looks at its GPUs before it says that it is loaded: one that it finds lost is lost."""
+IDLE_WATTS = 10.0
+"""No GPU of a data centre draws less for long. One that has counted less energy since a fault has
+begun anew after it."""
+_LOSING = frozenset({Remedy.REBOOT_NODE, Remedy.RESTART_MACHINE})
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Event:
+    """One line of the list."""
+
+    id: int
+    at_unix_seconds: float
+    last_at_unix_seconds: float
+    events_total: int = 1
+    """How often it happened."""
+    device: str = ""
+    """A GPU's UUID, a PCI address where that is not known, or nothing for the node."""
+    address: str = ""
+    """The PCI address, where a source named it."""
+    kind: str
+    code: int | None = None
+    sources: tuple[str, ...] = ()
+    text: str = ""
+    process: str = ""
+
+    @property
+    def meaning(self) -> Meaning:
+        """What it means, and what to do."""
+        return explain(Told(kind=self.kind, code=self.code, text=self.text))
+
+    @property
+    def is_serious(self) -> bool:
+        """Whether somebody should look."""
+        return self.meaning.severity in (Severity.FATAL, Severity.DEGRADED)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Trouble:
+    """What a GPU needs, since when."""
+
+    device: str
+    event_id: int
+    at_unix_seconds: float
+    remedy: Remedy
+    line: str
+    energy_joules: float | None = None
+    """What the GPU had counted by then: when it says less, it has begun anew."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Kept:
+    """All that must outlive the agent."""
+
+    next_id: int = 1
+    events: tuple[Event, ...] = ()
+    counts: tuple[Count, ...] = ()
+    troubles: tuple[Trouble, ...] = ()
+    names: tuple[tuple[str, str], ...] = ()
+    """(PCI address, UUID)."""
+    occurrences: tuple[Occurrence, ...] = field(default=())
+
+
+class EventBook:
+    """The events of one machine."""
+
+    def __init__(self, kept: Kept | None = None) -> None:
+        """Go on where the book before this one was."""
+        kept = kept or Kept()
+        self._next_id = kept.next_id
+        self._events = {one.id: one for one in kept.events}
+        self._tally = Tally(kept.counts)
+        self._troubles = {one.device: one for one in kept.troubles}
+        self._names = dict(kept.names)
+        self._matcher = Matcher()
+        self._matcher.begin(kept.occurrences)
+        self._energies: dict[str, float] = {}
+        self._booted_at = 0.0
+        self._latest = {(one.device, one.kind, one.code): one.id for one in kept.events}
+
+    def take(
+        self, findings: Iterable[Finding], now: float, *, booted_at: float = 0.0
+    ) -> tuple[Event, ...]:
+        """Take in what sources told; returns the events that are new.
+
+        `now` and when the machine booted are Unix time.
+        """
+        self._booted_at = booted_at
+        news = []
+        for finding in findings:
+            match finding:
+                case Report():
+                    event = self._report(finding)
+                    if event is not None:
+                        news.append(event)
+                case Naming(address=address, uuid=uuid):
+                    self.name(address, uuid)
+                case DriverLoaded(at_unix_seconds=at):
+                    self._settle_before(at)
+        self._matcher.forget(now)
+        return tuple(self._events.get(one.id, one) for one in news)
+
+    def name(self, address: str, uuid: str) -> None:
+        """The GPU at a PCI address; what was told of the address is the GPU's own from now on."""
+        if self._names.get(address) == uuid or len(self._names) >= NAMES_MAX:
+            return
+        self._names[address] = uuid
+        self._matcher.rename(address, uuid)
+        self._tally.rename(address, uuid)
+        for event in [one for one in self._events.values() if one.device == address]:
+            self._events[event.id] = replace(event, device=uuid)
+            self._latest[uuid, event.kind, event.code] = event.id
+        if address in self._troubles:
+            self._troubles[uuid] = replace(self._troubles.pop(address), device=uuid)
+
+    def settle(self, device: str) -> None:
+        """Forget what a GPU needed: it has begun anew."""
+        self._troubles.pop(device, None)
+
+    def read_energy(self, device: str, energy_joules: float, now: float) -> None:
+        """What a GPU counts since its driver was loaded: a reset begins at nothing."""
+        self._energies[device] = energy_joules
+        trouble = self._troubles.get(device)
+        if trouble is None:
+            return
+        least = trouble.energy_joules
+        if least is None:  # nobody read it by then
+            least = IDLE_WATTS * (now - trouble.at_unix_seconds)
+        if energy_joules < least:
+            self.settle(device)
+        elif trouble.energy_joules is None:
+            self._troubles[device] = replace(trouble, energy_joules=energy_joules)
+
+    def settle_all(self) -> None:
+        """The machine has booted."""
+        self._troubles.clear()
+
+    # -- answers ----------------------------------------------------------------------------------
+
+    def events(self) -> tuple[Event, ...]:
+        """The list, oldest first."""
+        return tuple(self._events.values())
+
+    def counts(self) -> tuple[Count, ...]:
+        """How often what was reported."""
+        return self._tally.counts()
+
+    def troubles(self) -> tuple[GpuTrouble, ...]:
+        """What is still to be done."""
+        return tuple(
+            GpuTrouble(gpu=one.device, line=one.line, is_lost=one.remedy in _LOSING)
+            for one in self._troubles.values()
+        )
+
+    def keep(self) -> Kept:
+        """What the next agent has to know."""
+        return Kept(
+            next_id=self._next_id,
+            events=self.events(),
+            counts=self.counts(),
+            troubles=tuple(self._troubles.values()),
+            names=tuple(self._names.items()),
+            occurrences=tuple(self._matcher.kept()),
+        )
+
+    # -- one report -------------------------------------------------------------------------------
+
+    def _report(self, report: Report) -> Event | None:
+        device = self._names.get(report.device, report.device)
+        subject = (device, report.kind, report.code)
+        known = self._matcher.find(report, subject)
+        event_id = self._echoed(device, subject) if known is None and report.is_echo else 0
+        if known is not None or event_id:
+            self._confirm(known.event_id if known else event_id, report)
+            return None
+        self._tally.add(subject, report.at_unix_seconds)
+        if report.kind in QUIET_KINDS:
+            return None
+        event, is_new = self._list(device, report)
+        self._matcher.add(
+            Occurrence(
+                subject=subject,
+                at_unix_seconds=report.at_unix_seconds,
+                sources=() if report.is_echo else (report.source,),
+                event_id=event.id,
+            )
+        )
+        self._judge(event)
+        return event if is_new else None
+
+    def _echoed(self, device: str, subject: Subject) -> int:
+        """The event that a driver repeats as long as the GPU's trouble stands; 0 is none."""
+        trouble, last = self._troubles.get(device), self._latest.get(subject, 0)
+        return last if trouble is not None and last >= trouble.event_id else 0
+
+    def _list(self, device: str, report: Report) -> tuple[Event, bool]:
+        subject = (device, report.kind, report.code)
+        at = report.at_unix_seconds
+        last = self._events.get(self._latest.get(subject, 0))
+        if last is not None and _is_same(last, report):
+            event = replace(
+                last,
+                last_at_unix_seconds=at,
+                events_total=last.events_total + 1,
+                sources=_with(last.sources, report.source),
+                text=report.text or last.text,
+                process=report.process or last.process,
+            )
+            self._events[event.id] = event
+            return event, False
+        event = Event(
+            id=self._next_id,
+            at_unix_seconds=at,
+            last_at_unix_seconds=at,
+            device=device,
+            address=report.device if ":" in report.device else "",
+            kind=report.kind,
+            code=report.code,
+            sources=(report.source,),
+            text=report.text,
+            process=report.process,
+        )
+        self._next_id += 1
+        self._events[event.id] = event
+        self._latest[subject] = event.id
+        while len(self._events) > KEPT_EVENTS:
+            gone = self._events.pop(next(iter(self._events)))
+            gone_subject = (gone.device, gone.kind, gone.code)
+            if self._latest.get(gone_subject) == gone.id:
+                del self._latest[gone_subject]
+        return event, True
+
+    def _confirm(self, event_id: int, report: Report) -> None:
+        """Another source, or an echo: it may know more."""
+        event = self._events.get(event_id)
+        if event is None:
+            return
+        self._events[event.id] = replace(
+            event,
+            sources=_with(event.sources, report.source),
+            text=event.text or report.text,
+            process=event.process or report.process,
+            address=event.address or (report.device if ":" in report.device else ""),
+        )
+        if not event.text and report.text:
+            self._judge(self._events[event.id])
+
+    # -- what is to be done -----------------------------------------------------------------------
+
+    def _judge(self, event: Event) -> None:
+        if not event.device or event.last_at_unix_seconds < self._booted_at:
+            return
+        if recovery_action(Told(kind=event.kind, code=event.code, text=event.text)) == 0:
+            self.settle(event.device)
+            return
+        meaning = event.meaning
+        before = self._troubles.get(event.device)
+        if meaning.remedy not in LASTING or (before and before.remedy in _LOSING):
+            return
+        if before is None and len(self._troubles) >= TROUBLES_MAX:
+            return
+        self._troubles[event.device] = Trouble(
+            device=event.device,
+            event_id=event.id,
+            at_unix_seconds=event.last_at_unix_seconds,
+            remedy=meaning.remedy,
+            line=f"{title_of(event)}: {meaning.advice}",
+            energy_joules=self._energies.get(event.device),
+        )
+
+    def _settle_before(self, at_unix_seconds: float) -> None:
+        for one in list(self._troubles.values()):
+            probed_seconds = PROBE_SECONDS if one.remedy in _LOSING else 0.0
+            if one.at_unix_seconds <= at_unix_seconds - probed_seconds:
+                self.settle(one.device)
+
+
+def title_of(event: Event) -> str:
+    """A few words for an event: its number, if it has one, and its name."""
+    name = event.meaning.name
+    if event.kind in ("xid", "sxid"):
+        return f"{'Xid' if event.kind == 'xid' else 'SXid'} {event.code} ({name})"
+    return name
+
+
+def _is_same(last: Event, report: Report) -> bool:
+    """Whether it is one more of the same: sub-codes are in the text, and ask for other things."""
+    if not 0 <= report.at_unix_seconds - last.last_at_unix_seconds <= SAME_EVENT_SECONDS:
+        return False
+    told = Told(kind=report.kind, code=report.code, text=report.text or last.text)
+    return explain(told) == last.meaning
+
+
+def _with(sources: tuple[str, ...], source: str) -> tuple[str, ...]:
+    return sources if source in sources else (*sources, source)

@@ -1,0 +1,213 @@
+"""One node's agent: what it makes of each reading. The page to read first.
+
+One tick is `collect -> Agent.tick -> post`. The agent is pure: it is handed a reading and the time,
+and returns what follows. It reads no clock, no file and no driver, waits for nothing, and logs
+nothing; `esnode.daemon.node` does that around it, and simulations do it in virtual time.
+"""
+
+from dataclasses import field
+
+from cluster.base.structs import dataclass
+from esnode.readings.sample import Reading, SourceStatus
+from esnode.readings.snapshot import Flag, Snapshot
+from esnode.telemetry.degradation import Thresholds, diagnose
+from esnode.telemetry.derive.allocations import fold_gpu_jobs
+from esnode.telemetry.derive.app import AppFold
+from esnode.telemetry.derive.clock import ClockFold
+from esnode.telemetry.derive.gpu import GpuFold, total_draw_watts
+from esnode.telemetry.derive.host import HostFold
+from esnode.telemetry.derive.power import EnergyPrice, PowerFold
+from esnode.telemetry.derive.work import WorkFold
+
+PERSISTENCE_OFF = (
+    "the driver starts this GPU anew, which takes seconds, and forgets its power limit whenever "
+    "nobody has it open: run nvidia-persistenced, or nvidia-smi -pm 1"
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AgentSettings:
+    """What the operator may change while the agent runs."""
+
+    thresholds: Thresholds = field(default_factory=Thresholds)
+    price: EnergyPrice = field(default_factory=EnergyPrice)
+    envelope_watts: float | None = None
+    work_count: int = 20
+    """How many units of work are shown."""
+    tags: tuple[tuple[str, str], ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Change:
+    """Something that became so, or ceased to be so, in this tick: logged by the edge, once."""
+
+    subject: str
+    """``source`` or ``flag`` and its name."""
+    before: str
+    after: str
+    detail: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Tick:
+    """The outcome of one tick."""
+
+    snapshot: Snapshot
+    changes: tuple[Change, ...] = ()
+
+
+class Agent:
+    """Folds readings into snapshots. One object per node; not shared between threads."""
+
+    def __init__(self, settings: AgentSettings) -> None:
+        self.settings = settings
+        self._host = HostFold()
+        self._power = PowerFold()
+        self._gpu = GpuFold()
+        self._app = AppFold()
+        self._clock = ClockFold()
+        self._work = WorkFold()
+        self._sequence = 0
+        self._source_states: dict[str, SourceStatus] = {}
+        self._flags: dict[tuple[str, str], Flag] = {}
+        self._persistence: dict[str, bool] = {}
+
+    def tick(self, reading: Reading, *, now: float) -> Tick:
+        """Fold one reading. `now` is monotonic and never goes back between ticks."""
+        snapshot = self._fold(reading, now=now)
+        return Tick(
+            snapshot=snapshot,
+            changes=(
+                *self._new_states(reading),
+                *self._new_flags(snapshot),
+                *self._new_persistence(snapshot),
+            ),
+        )
+
+    def _fold(self, reading: Reading, *, now: float) -> Snapshot:
+        self._sequence += 1
+        settings = self.settings
+        cpu, cpu_usage = self._host.fold_cpu(reading, now=now)
+        rates = self._host.fold_rates(reading, now=now)
+        gpus = self._gpu.fold(reading, now=now)
+        power = self._power.fold(
+            reading,
+            cpu_utilization_ratio=cpu_usage.utilization_ratio,
+            gpu_watts=total_draw_watts(reading, gpus, now=now),
+            price=settings.price,
+            envelope_watts=settings.envelope_watts,
+            now=now,
+        )
+        app = self._app.fold(
+            reading,
+            node_energy_joules_total=power.node_energy_joules_total,
+            price=settings.price,
+            now=now,
+        )
+        return Snapshot(
+            taken_at_seconds=now,
+            sequence=self._sequence,
+            sources=reading.sources,
+            disabled=reading.disabled,
+            cpu=cpu,
+            cpu_usage=cpu_usage,
+            memory=reading.memory.fresh(now) if reading.memory else None,
+            disk=reading.disk.fresh(now) if reading.disk else None,
+            filesystems=tuple(
+                value
+                for _, sample in sorted(reading.filesystems.items())
+                if (value := sample.fresh(now)) is not None
+            ),
+            network=reading.network.fresh(now) if reading.network else None,
+            rates=rates,
+            numa=reading.numa.fresh(now) if reading.numa else None,
+            power_reading=reading.power.fresh(now) if reading.power else None,
+            ipmi=reading.ipmi.fresh(now) if reading.ipmi else None,
+            power=power,
+            hardware=reading.hardware.fresh(now) if reading.hardware else None,
+            rdma=reading.rdma.fresh(now) if reading.rdma else None,
+            system=reading.system.fresh(now) if reading.system else None,
+            network_detail=reading.network_detail.fresh(now) if reading.network_detail else None,
+            units=reading.units.fresh(now) if reading.units else None,
+            textfile=reading.textfile.fresh(now) if reading.textfile else None,
+            clock_reading=reading.clock.fresh(now) if reading.clock else None,
+            clock=self._clock.fold(reading.clock, now=now),
+            work=self._work.fold(reading, power, count_max=settings.work_count, now=now),
+            gpu_jobs=fold_gpu_jobs(reading, gpus, now=now),
+            gpu_inventory=reading.gpu.fresh(now) if reading.gpu else None,
+            gpus=gpus,
+            troubles=reading.troubles,
+            app=app,
+            health=diagnose(rates, gpus, settings.thresholds, reading.troubles),
+            tags=settings.tags,
+        )
+
+    def _new_states(self, reading: Reading) -> list[Change]:
+        changes = []
+        for status in reading.sources:
+            before = self._source_states.get(status.name)
+            was = before.state if before else "pending"
+            if status.state != was:
+                changes.append(
+                    Change(
+                        subject=f"source {status.name}",
+                        before=was,
+                        after=status.state,
+                        detail=status.reason,
+                    )
+                )
+        present = {status.name: status for status in reading.sources}
+        changes += [
+            Change(subject=f"source {name}", before=status.state, after="gone")
+            for name, status in self._source_states.items()
+            if name not in present
+        ]
+        self._source_states = present
+        return changes
+
+    def _new_flags(self, snapshot: Snapshot) -> list[Change]:
+        now_raised = {(flag.kind, flag.subject): flag for flag in snapshot.health.flags}
+        if snapshot.power.is_envelope_exceeded and snapshot.power.node:
+            flag = Flag(
+                kind="power_envelope",
+                subject="",
+                detail=f"{snapshot.power.node.power_watts:.0f} W drawn, "
+                f"{snapshot.power.envelope_watts:.0f} W allowed",
+            )
+            now_raised[flag.kind, ""] = flag
+        changes = [
+            Change(subject=_flag_name(flag), before="clear", after="raised", detail=flag.detail)
+            for key, flag in now_raised.items()
+            if key not in self._flags
+        ]
+        changes += [
+            Change(subject=_flag_name(flag), before="raised", after="clear")
+            for key, flag in self._flags.items()
+            if key not in now_raised
+        ]
+        self._flags = now_raised
+        return changes
+
+    def _new_persistence(self, snapshot: Snapshot) -> list[Change]:
+        """GPUs whose driver state is lost whenever nobody has them open, and those mended."""
+        changes = []
+        for gpu in snapshot.gpus:
+            is_on = None if gpu.reading is None else gpu.reading.is_persistence_enabled
+            was_on = self._persistence.get(gpu.uuid, True)
+            if is_on is None or is_on == was_on:
+                continue
+            self._persistence[gpu.uuid] = is_on
+            words = ("on", "off") if was_on else ("off", "on")
+            changes.append(
+                Change(
+                    subject=f"persistence mode of {gpu.uuid}",
+                    before=words[0],
+                    after=words[1],
+                    detail="" if is_on else PERSISTENCE_OFF,
+                )
+            )
+        return changes
+
+
+def _flag_name(flag: Flag) -> str:
+    return f"flag {flag.kind} {flag.subject}".rstrip()

@@ -1,0 +1,115 @@
+"""Work on this machine's GPUs that is no job of ours: seen and counted, never owned.
+
+Pure. Its own file because nothing is ever done to what is in here: systemd, Slurm, Kubernetes and
+people remain the authority over their work, and placement only leaves its GPUs alone. What a GPU
+uses is counted for whoever has it alone; where several share it, nobody knows whose it is.
+"""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import field
+
+from cluster.base.structs import dataclass
+from esnode.readings.gpu import GpuProcess, Keeper
+from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.workloads.job import Job
+from esnode.workloads.metering import Counted
+
+OURS = "esnode"
+OLD_LOOKS = 3
+"""A reading is up to two seconds old, and there is a look each second."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OtherWork:
+    """What one keeper has on the GPUs."""
+
+    keeper: Keeper
+    pids: tuple[int, ...]
+    gpus: tuple[str, ...]
+    memory_bytes: int | None
+    """On the GPUs."""
+    power_watts: float | None
+    """Of its GPUs; None where it shares one."""
+    energy_joules: float | None
+    """Of the GPUs that it had alone, since this agent saw it first."""
+    tokens: float | None
+    """By the metrics endpoints that are said to be its."""
+
+
+@dataclass(slots=True, kw_only=True)
+class _Seen:
+    """One keeper's processes, by GPU."""
+
+    processes: list[tuple[GpuState, GpuProcess]] = field(default_factory=list)
+
+
+class Others:
+    """The work of all others."""
+
+    def __init__(self) -> None:
+        self.now: tuple[OtherWork, ...] = ()
+        """What there is, by the last look; ordered by keeper."""
+        self._counted: dict[Keeper, Counted] = {}
+        self._left: dict[str, int] = {}
+        """GPUs that a job of ours has just left, and after how many looks they show it."""
+
+    def left(self, gpus: Iterable[str]) -> None:
+        """A job of ours is off these: what was read of them before still lists it."""
+        self._left |= dict.fromkeys(gpus, OLD_LOOKS)
+
+    def take(self, snapshot: Snapshot, live: Iterable[Job]) -> None:
+        """What the machine says now, and which jobs of ours are on it."""
+        held = {uuid for job in live for uuid in job.gpus} | self._left.keys()
+        self._left = {uuid: count - 1 for uuid, count in self._left.items() if count > 1}
+        seen: dict[Keeper, _Seen] = {}
+        keepers_of: dict[str, dict[Keeper, None]] = {}
+        for gpu in snapshot.gpus:
+            processes = () if gpu.reading is None else gpu.reading.processes or ()
+            for process in processes:
+                keeper = _keeper_of(process, is_held=gpu.uuid in held)
+                if keeper is not None:
+                    seen.setdefault(keeper, _Seen()).processes.append((gpu, process))
+                    keepers_of.setdefault(gpu.uuid, {})[keeper] = None
+        alone = {
+            uuid: next(iter(keepers))
+            for uuid, keepers in keepers_of.items()
+            if len(keepers) == 1 and uuid not in held
+        }
+        self._counted = {one: self._counted.get(one, Counted()) for one in seen}
+        found = sorted(seen.items(), key=lambda item: (item[0].kind, item[0].name))
+        self.now = tuple(self._count(keeper, one, alone, snapshot) for keeper, one in found)
+
+    def _count(
+        self, keeper: Keeper, seen: _Seen, alone: Mapping[str, Keeper], snapshot: Snapshot
+    ) -> OtherWork:
+        counted = self._counted[keeper]
+        gpus = {gpu.uuid: gpu for gpu, _ in seen.processes}
+        own = [gpu for uuid, gpu in gpus.items() if alone.get(uuid) == keeper]
+        # A GPU that was given back counts anew when it comes again.
+        counted.gpu_joules = {
+            gpu.uuid: counted.gpu_joules[gpu.uuid] for gpu in own if gpu.uuid in counted.gpu_joules
+        }
+        for gpu in own:
+            counted.take_energy(gpu)
+        counted.take_tokens(one for one in snapshot.app.endpoints if one.of == keeper.name)
+        draws = [gpu.reading.power_watts for gpu in own if gpu.reading is not None]
+        known = [watts for watts in draws if watts is not None]
+        sizes = [process.memory_used_bytes for _, process in seen.processes]
+        return OtherWork(
+            keeper=keeper,
+            pids=tuple(sorted({process.pid for _, process in seen.processes})),
+            gpus=tuple(gpus),
+            memory_bytes=None if None in sizes else sum(size for size in sizes if size is not None),
+            power_watts=sum(known) if len(known) == len(gpus) else None,
+            energy_joules=counted.joules,
+            tokens=counted.tokens,
+        )
+
+
+def _keeper_of(process: GpuProcess, *, is_held: bool) -> Keeper | None:
+    """Whose it is; None for what is a job of ours, or may be one."""
+    keeper = process.keeper
+    if keeper is None:
+        name = f"{process.name or 'hidden'} (pid {process.pid})"
+        return None if is_held else Keeper(kind="process", name=name)
+    return None if keeper.kind == OURS else keeper

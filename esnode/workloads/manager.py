@@ -1,0 +1,433 @@
+"""The work of one node: takes jobs in, starts them where there is room, follows them to their end.
+
+Its own file because it is the whole of what may start a job here, in an order that is a promise:
+the journal is read, strangers' runs are ended, what still runs is adopted, and only then anything
+is started; a start is on disk before it is done. The agent's end leaves every run alone. It must
+not know HTTP, nor how a place is chosen (`placing`).
+"""
+
+from collections import Counter
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any, TypeVar
+
+import structlog
+import trio
+
+from cluster.base.durable import DurableFailed
+from esnode.readings.snapshot import Snapshot
+from esnode.runtime.timer import next_beat
+from esnode.workloads.adapters import Given
+from esnode.workloads.decisions import Chosen, RoomMaking
+from esnode.workloads.dependencies import JobRefused, WorkMeans
+from esnode.workloads.document import JobView
+from esnode.workloads.external import Others
+from esnode.workloads.ids import JobId, make_job_id
+from esnode.workloads.job import HELD, Contradicted, Job, Owner, Phase
+from esnode.workloads.journal import JournalUnusable
+from esnode.workloads.legacy_tasks import Tasks
+from esnode.workloads.records import Purpose, Starting, Submitted
+from esnode.workloads.retention import forget_for_ever
+from esnode.workloads.runner import Tender, TendMeans
+from esnode.workloads.spec import JobSpec
+from esnode.workloads.state import Book, kept_spec
+from esnode.workloads.stopping import StopOrder, resume_record, stop_record
+from esnode.workloads.usage_store import keep_use, read_use
+
+log = structlog.get_logger("esnode.jobs")
+
+DECIDE_SECONDS = 1.0
+READ_AGAIN_SECONDS = 10.0
+LONG_QUEUE_COUNT = 100
+"""Each multiple of this many waiting jobs adds `DECIDE_SECONDS` between idle scheduling passes."""
+IDLE_BEATS_MAX = 10
+
+T = TypeVar("T")
+
+
+class Workloads:
+    """The jobs of one node."""
+
+    def __init__(self, means: WorkMeans) -> None:
+        self.means = means
+        self.trouble = "the journal of jobs is not read yet"
+        """Why no job can be taken in or started; empty while all is well."""
+        self.notes: list[str] = []
+        self.turns: Counter[str] = Counter()
+        """What happened to jobs since the agent started."""
+        self.waits: dict[JobId, tuple[str, ...]] = {}
+        self.tenders: dict[JobId, Tender] = {}
+        self.others = Others()
+        self.snapshot: Snapshot | None = None
+        self.tasks = Tasks()
+        """The predecessor's."""
+        self.begun = trio.Event()
+        """Set once the journal is read, and what still runs is adopted."""
+        self._nursery: trio.Nursery | None = None
+        self._woken = trio.Event()
+        self._passed = trio.Event()
+        self._has_new_jobs = False
+
+    @property
+    def book(self) -> Book:
+        """All jobs, as on disk."""
+        return self.means.journal.book
+
+    @property
+    def is_any_held(self) -> bool:
+        """Whether a job of this node waits or runs."""
+        return bool(self.book.held(*HELD))
+
+    # -- life -------------------------------------------------------------------------------------
+
+    async def run(self) -> None:
+        """Look after this node's jobs until cancelled; what runs goes on after that."""
+        means = self.means
+        await self._begin()
+        async with trio.open_nursery() as nursery:
+            self._nursery = nursery
+            for job in self._live():
+                log.info("job_adopted", job=job.id, name=job.name)
+                self._tend(job, None, await read_use(self.folder_of(job.id)))
+            self.trouble = ""
+            self.begun.set()
+            nursery.start_soon(forget_for_ever, means.journal, means.unix_clock, self.tenders)
+            nursery.start_soon(keep_use, means.meter, self._live, self.folder_of)
+            while True:
+                self._woken = trio.Event()
+                try:
+                    await self._decide()
+                except Exception as fault:  # what runs is looked after all the same
+                    log.exception("jobs_not_placed")
+                    reason = f"a fault of this agent: {type(fault).__name__}"
+                    self.waits = {job.id: (reason,) for job in self.book.held(Phase.QUEUED)}
+                    await trio.sleep(READ_AGAIN_SECONDS)
+                passed, self._passed = self._passed, trio.Event()
+                passed.set()
+                await self._wait_for_change()
+
+    async def _wait_for_change(self) -> None:
+        """Sleep until the next scheduling pass; the cost of a pass grows with the queue."""
+        for _ in range(min(IDLE_BEATS_MAX, 1 + len(self.waits) // LONG_QUEUE_COUNT)):
+            with trio.move_on_at(next_beat(DECIDE_SECONDS)):
+                await self._woken.wait()
+            if self._woken.is_set() or self._has_new_jobs:
+                break
+        self._has_new_jobs = False
+
+    async def _begin(self) -> None:
+        """Read the journal, and end what has no right."""
+        note = await self._insist(self.means.journal.load)
+        if note:
+            log.warning("jobs_note", detail=note)
+        await trio.to_thread.run_sync(self.means.adapter.prepare)
+        owned = {job.id: job.epoch for job in self.book if job.is_held}
+        for line in await self._insist(partial(self.means.adapter.sweep, owned)):
+            log.warning("jobs_note", detail=line)
+
+    async def _insist(self, call: Callable[[], T]) -> T:
+        """Make a call until it can be done: no job is started before, and nothing else waits."""
+        while True:
+            try:
+                return await trio.to_thread.run_sync(call)
+            except (JournalUnusable, OSError) as unusable:
+                if self.trouble != str(unusable):
+                    log.error("jobs_unusable", detail=str(unusable))
+                self.trouble = str(unusable)
+                await trio.sleep(READ_AGAIN_SECONDS)
+
+    def tick(self, snapshot: Snapshot) -> None:
+        """What the machine does now."""
+        self.snapshot = snapshot
+        live = self._live()
+        self.means.meter.take(snapshot, live)
+        self.others.take(snapshot, live)
+
+    def wake(self) -> None:
+        """Something has changed: decide at once."""
+        self._woken.set()
+
+    # -- views ------------------------------------------------------------------------------------
+
+    def view(self, job_id: JobId) -> JobView:
+        """One job with what is known of its run.
+
+        Raises:
+            JobRefused: this node knows none of that id.
+        """
+        return self._view(self.find(job_id))
+
+    def views(self) -> tuple[JobView, ...]:
+        """All of them, oldest first."""
+        return tuple(map(self._view, self.book))
+
+    def _view(self, job: Job) -> JobView:
+        tender, meter = self.tenders.get(job.id), self.means.meter
+        use = meter.use_of(job)
+        saving = (tender.waiting_for,) if tender is not None and tender.waiting_for else ()
+        return JobView(
+            job=job,
+            seen=None if tender is None else tender.seen,
+            stage="" if tender is None else tender.stage,
+            trouble="" if tender is None else tender.trouble,
+            waits=saving or self.waits.get(job.id, ()),
+            power_watts=meter.power_watts_of(job),
+            run_energy_joules=use.energy_joules,
+            run_tokens=use.tokens,
+            served=meter.served_by(job),
+        )
+
+    def folder_of(self, job_id: JobId) -> Path:
+        """Where a job's own files lie."""
+        return self.means.journal.folder / job_id
+
+    def _live(self) -> tuple[Job, ...]:
+        return self.book.held(Phase.RUNNING, Phase.STOPPING)
+
+    # -- orders -----------------------------------------------------------------------------------
+
+    async def submit(self, spec: JobSpec, owner: Owner, job_id: JobId | None = None) -> Job:
+        """Take a job in; on disk when this returns. The same id again is the same job.
+
+        Raises:
+            JobRefused: it is not taken in.
+        """
+        now = self.means.unix_clock()
+        job_id = job_id or make_job_id(now, self.means.rng)
+        known = self.book.get(job_id)
+        if known is not None:
+            return _same(known, spec, owner)
+        await self._check_usable()
+        submitted = Submitted(
+            job=job_id,
+            epoch=1,
+            at_unix_seconds=now,
+            spec=kept_spec(spec),
+            uid=owner.uid,
+            gid=owner.gid,
+            groups=owner.groups,
+            user=owner.user,
+            waits_since_unix_seconds=now,
+        )
+        try:
+            await self.means.journal.add(submitted)
+        except DurableFailed as failed:
+            raise JobRefused(f"not taken in: {failed}") from None
+        except Contradicted:
+            return _same(self.find(job_id), spec, owner)  # the same, asked twice at once
+        job = self.find(job_id)
+        self._tell("submitted", job, f"by {owner.user or owner.uid}")
+        self._has_new_jobs = True
+        if len(self.waits) < LONG_QUEUE_COUNT:  # otherwise submissions are scheduled in batches
+            self.wake()
+        return job
+
+    async def settle(self, job_id: JobId) -> None:
+        """Wait until a pass has looked at a job that was just taken in; not for ever."""
+        with trio.move_on_after(2 * DECIDE_SECONDS):
+            while self.find(job_id).phase is Phase.QUEUED and job_id not in self.waits:
+                await self._passed.wait()
+
+    def find(self, job_id: JobId) -> Job:
+        """A job that this node knows.
+
+        Raises:
+            JobRefused: it knows none of that id.
+        """
+        job = self.book.get(job_id)
+        if job is None:
+            raise JobRefused(f"no job {job_id} on this node", is_unknown=True)
+        return job
+
+    async def stop(
+        self,
+        job_id: JobId,
+        purpose: Purpose,
+        *,
+        by: str,
+        reason: str,
+        promised_by_unix_seconds: float = 0.0,
+        to_node: str = "",
+        decision: str = "",
+    ) -> Job:
+        """Have a job end; what is queued ends at once.
+
+        Raises:
+            JobRefused: it is not to be ended here.
+        """
+        await self._check_usable()
+        order = StopOrder(
+            purpose=purpose,
+            by=by,
+            reason=reason,
+            promised_by_unix_seconds=promised_by_unix_seconds,
+            to_node=to_node,
+            decision=decision,
+        )
+        now = self.means.unix_clock()
+        try:
+            await self.means.journal.add_made(lambda: [stop_record(self.find(job_id), order, now)])
+        except DurableFailed as failed:
+            tender, job = self.tenders.get(job_id), self.find(job_id)
+            asked = stop_record(job, order, now)
+            if tender is None or not tender.end_unkept(asked, str(failed)):
+                raise JobRefused(f"not stopped: {failed}") from None
+            return job
+        except Contradicted as contradicted:
+            raise JobRefused(str(contradicted)) from None
+        job = self.find(job_id)
+        self._tell("stopping" if job.is_live else "ended", job, job.reason)
+        if job.id in self.tenders:
+            self.tenders[job.id].wake()
+        self.wake()
+        return job
+
+    async def resume(self, job_id: JobId, *, by: str, may_restart: bool = False) -> Job:
+        """Queue a stopped or failed job again; persisted when this returns.
+
+        Raises:
+            JobRefused: the job cannot be resumed.
+        """
+        await self._check_usable()
+        now = self.means.unix_clock()
+        try:
+            await self.means.journal.add_made(
+                lambda: [resume_record(self.find(job_id), by, now, may_restart=may_restart)]
+            )
+        except DurableFailed as failed:
+            raise JobRefused(f"Job {job_id} was not resumed: {failed}") from None
+        job = self.find(job_id)
+        self._tell("queued again", job, job.reason)
+        self.wake()
+        return job
+
+    async def _check_usable(self) -> None:
+        with trio.move_on_after(2 * DECIDE_SECONDS):  # an agent that has just begun
+            await self.begun.wait()
+        if self.trouble:
+            raise JobRefused(f"no job is taken in or changed: {self.trouble}")
+
+    # -- deciding ---------------------------------------------------------------------------------
+
+    async def _decide(self) -> None:
+        now = self.means.unix_clock()
+        queued = self.book.held(Phase.QUEUED)
+        if not queued:
+            self.waits = {}
+            return
+        if not self.means.gate.is_open:
+            reason = f"this machine starts no work now: {self.means.gate.reason}"
+            self.waits = {job.id: (reason,) for job in queued}
+            return
+        decided = self.means.placer.decide(self.book, self.snapshot, now)
+        self.waits = dict(decided.waits)
+        for room in decided.rooms:
+            await self._make_room(room)
+        for chosen in decided.starts:
+            await self._start(chosen)
+
+    async def _make_room(self, room: RoomMaking) -> None:
+        means, waiting = self.means, self.book.get(room.for_job)
+        if waiting is None or waiting.phase is not Phase.QUEUED:
+            return
+        leave = await means.room_rules.ask(room, self.book, self.pids_of)
+        lines = self.waits.get(room.for_job, ())
+        self.waits = {**self.waits, room.for_job: (*lines, room.told(leave))}
+        if not leave.ticket:
+            return
+        means.placer.made_room(room, means.unix_clock())
+        for one in room.makings:
+            try:
+                await self.stop(
+                    one.job, one.purpose, by="esnode", reason=f"{one.reason}, {leave.ticket}",
+                    promised_by_unix_seconds=one.promised_by_unix_seconds,
+                )  # fmt: skip
+            except JobRefused as refused:
+                log.warning("job_keeps_its_place", job=one.job, detail=str(refused))
+        assert self._nursery is not None
+        self._nursery.start_soon(means.room_rules.follow, leave.ticket, room, self.book)
+
+    def pids_of(self, job_id: JobId) -> tuple[int, ...]:
+        """The processes of a job, by the last look at it."""
+        tender = self.tenders.get(job_id)
+        return () if tender is None or tender.seen is None else tender.seen.pids
+
+    def saved_at(self, job_id: JobId) -> float | None:
+        """When a job that runs has last saved its state, by Unix time; None where nobody knows."""
+        tender = self.tenders.get(job_id)
+        return None if tender is None else tender.saved_unix_seconds
+
+    async def _start(self, chosen: Chosen) -> None:
+        job = self.book.get(chosen.job)
+        if job is None or job.id in self.tenders:
+            return  # its last run is still being cleaned up: the next pass starts it
+        starting = Starting(
+            job=job.id,
+            epoch=job.epoch,
+            at_unix_seconds=self.means.unix_clock(),
+            attempt=job.attempt + 1,
+            gpus=chosen.given.gpus,
+            boot_id=chosen.given.boot_id,
+        )
+        try:
+            await self.means.journal.add(starting)
+        except Contradicted:
+            return  # it was ended, or given away, since it was chosen
+        except DurableFailed as failed:
+            self.waits = {**self.waits, job.id: (f"its start cannot be kept: {failed}",)}
+            return
+        job = self.find(job.id)
+        self._tell("started", job, ", ".join(job.gpus) or "no GPU")
+        self._tend(job, chosen.given, None)
+
+    def _tend(self, job: Job, given: Given | None, kept: dict[str, Any] | None) -> None:
+        assert self._nursery is not None
+        means = self.means
+        tender = Tender(
+            TendMeans(
+                journal=means.journal,
+                adapter=means.adapter,
+                gate=means.gate,
+                unix_clock=means.unix_clock,
+                read_boot_id=means.read_boot_id,
+                drain=means.drain,
+                lay_out=means.lay_out,
+                use_of=means.meter.use_of,
+                why_left_on_gpus=means.why_left_on_gpus,
+            ),
+            job.id,
+        )
+        self.tenders[job.id] = tender
+        means.meter.begin(job, kept)
+        self._nursery.start_soon(self._run_tender, tender, given)
+
+    async def _run_tender(self, tender: Tender, given: Given | None) -> None:
+        await tender.run(given)
+        job = tender.job
+        if self.tenders.get(job.id) is tender:
+            del self.tenders[job.id]
+        self.means.meter.end(job)
+        self.means.placer.freed(tender.gpus, self.means.unix_clock())
+        self.others.left(tender.gpus)
+        if job.phase is not Phase.GONE:  # who gave it to another node has told
+            kind = "ended" if job.phase is Phase.ENDED else "queued again"
+            self._tell(kind, job, job.public_reason)
+        self.wake()
+
+    def _tell(self, kind: str, job: Job, line: str) -> None:
+        log.info("job_" + kind.replace(" ", "_"), job=job.id, name=job.name, detail=line)
+        is_over = job.phase is Phase.ENDED and job.result is not None
+        self.turns[str(job.result) if is_over else kind] += 1
+        self.means.tell(kind, job, line)
+
+
+def _same(job: Job, spec: JobSpec, owner: Owner) -> Job:
+    """The job that was asked for once more.
+
+    Raises:
+        JobRefused: another one has that id.
+    """
+    if job.spec != spec or job.owner.uid != owner.uid:
+        raise JobRefused(f"job {job.id} is here already, with another spec or submitter")
+    return job

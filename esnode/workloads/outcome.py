@@ -1,0 +1,153 @@
+"""What follows for a job from what is seen of it: still running, over, to be queued again.
+
+Pure. Its own file because here it is decided what an end means, and the rule is short: nothing ends
+for the journal before it is proved that nothing of it runs. It must not know processes.
+"""
+
+from cluster.base.structs import dataclass
+from esnode.workloads.job import Job
+from esnode.workloads.records import AnyRecord, Ended, Purpose, Result, Stopped
+
+MACHINE_RESTARTED = "its machine started anew"
+SUPERVISOR_GONE = "its supervisor was killed"
+NOT_SAVED = "progress lost: the job wrote no checkpoint before it stopped"
+INCOMPLETE = "progress may be lost: the job failed or was killed while writing its checkpoint"
+FAILED_SAVES = (NOT_SAVED, INCOMPLETE)
+"""The losses that a job with `checkpoint.class: app` does not expect."""
+NOT_STARTED = "nothing of it had been started yet"
+AGAIN_SECONDS = 10.0
+"""Before another try to start what the machine refused to."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CheckpointOutcome:
+    """How an ended attempt responded to a checkpoint request."""
+
+    caused_exit: bool
+    """The job may have exited because of the checkpoint signal, so exit code 0 is no success."""
+    is_saved: bool
+    is_incomplete: bool = False
+    """The job began to save, then failed or was killed."""
+    unsaved_seconds: float | None = None
+    """Time from the attempt's last save to its end; None if it never saved."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class End:
+    """How a run has ended; nothing of it runs any more."""
+
+    reason: str
+    """In one line."""
+    is_own: bool
+    """It ended by itself: what it returned is its result."""
+    is_refused: bool = False
+    """It can never be started as it is."""
+    has_run: bool = True
+    """Something of it may have run; if not, nothing is lost by starting it later."""
+    is_fenced: bool = False
+    """Another node has a later right to it."""
+    has_saved: bool = True
+    """If it was asked to, before it was stopped."""
+    exit_code: int | None = None
+    exit_signal: int | None = None
+    energy_joules: float | None = None
+    tokens: float | None = None
+    checkpoint: CheckpointOutcome | None = None
+
+
+def fold_end(job: Job, end: End, *, now_unix_seconds: float) -> AnyRecord:
+    """The record of an end."""
+    result = _result(job, end)
+    loss = _progress_lost(job, end, result)
+    if result is None:
+        return Stopped(
+            job=job.id,
+            epoch=job.epoch,
+            at_unix_seconds=now_unix_seconds,
+            reason=_joined(end.reason if job.stop is None else job.stop.reason, loss),
+            progress_lost=loss,
+            not_before_unix_seconds=now_unix_seconds + (0.0 if end.has_run else AGAIN_SECONDS),
+            promised_by_unix_seconds=0.0 if job.stop is None else job.stop.promised_by_unix_seconds,
+            energy_joules=end.energy_joules,
+            tokens=end.tokens,
+        )
+    return Ended(
+        job=job.id,
+        epoch=job.epoch,
+        at_unix_seconds=now_unix_seconds,
+        result=result,
+        reason=_joined(_why_over(job, end), loss),
+        progress_lost=loss,
+        is_final=end.is_fenced,
+        exit_code=end.exit_code,
+        exit_signal=end.exit_signal,
+        energy_joules=end.energy_joules,
+        tokens=end.tokens,
+    )
+
+
+def _result(job: Job, end: End) -> Result | None:
+    """How the job is over; None where it is to be queued again."""
+    stop = job.stop
+    if end.is_fenced:
+        return Result.STOPPED
+    if end.is_refused:
+        return Result.FAILED
+    if end.is_own and end.exit_code == 0:
+        return Result.SUCCEEDED  # also when it was asked to stop: it had done all that it had to
+    if stop is not None and stop.purpose in (Purpose.REQUEUE, Purpose.MOVE):
+        return None
+    if stop is not None:
+        return Result.STOPPED
+    if end.is_own:
+        return Result.FAILED
+    if not end.has_run:
+        return None
+    return None if may_go_on(job) else Result.INTERRUPTED
+
+
+def again_in_seconds(job: Job, now_unix_seconds: float) -> float:
+    """How long a job still has to wait for its next try; a clock that was set back adds nothing."""
+    left = job.not_before_unix_seconds - now_unix_seconds
+    return left if 0.0 < left <= AGAIN_SECONDS else 0.0
+
+
+def may_go_on(job: Job) -> bool:
+    """Whether a run that was ended from outside is followed by another."""
+    assert job.spec is not None
+    return job.spec.may_run_again or job.spec.restart_policy != "never"
+
+
+def _why_over(job: Job, end: End) -> str:
+    if job.stop is None or (end.is_own and end.exit_code == 0):
+        return end.reason
+    by = f" ({job.stop.by})" if job.stop.by else ""
+    return f"{job.stop.reason}{by}"
+
+
+def _progress_lost(job: Job, end: End, result: Result | None) -> str:
+    """Describe the work that the next attempt must repeat; empty if there is none."""
+    assert job.spec is not None
+    is_finished = result in (Result.SUCCEEDED, Result.FAILED) or job.is_cancelled or end.is_fenced
+    if is_finished or not end.has_run:
+        return ""
+    outcome = end.checkpoint
+    if outcome is None and not end.has_saved:
+        return NOT_SAVED
+    if job.spec.checkpoint != "app":
+        restarts = result is None and job.spec.adapter != "engine"
+        return "progress lost: the job has no checkpoint and starts over" if restarts else ""
+    if outcome is None:
+        was_killed = job.stop is None or end.reason in (MACHINE_RESTARTED, SUPERVISOR_GONE)
+        return "progress lost: all work since the last checkpoint" if was_killed else ""
+    if outcome.is_saved:
+        return ""
+    if outcome.is_incomplete:
+        return INCOMPLETE
+    if outcome.unsaved_seconds is None:
+        return NOT_SAVED
+    return f"progress lost: {outcome.unsaved_seconds:,.1f} s of work since the last checkpoint"
+
+
+def _joined(reason: str, loss: str) -> str:
+    return f"{reason}; {loss}" if loss else reason

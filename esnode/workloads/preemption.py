@@ -1,0 +1,108 @@
+"""What a plan to make room means for the jobs of this node: who goes, how, and with what promise.
+
+Pure. Its own file because an order to take something from somebody is made here, and has to say for
+whom, what it frees, and what is lost. It must not know whether anybody allows it.
+"""
+
+from cluster.base.structs import replace
+from esnode.workloads.decisions import Making, RoomMaking
+from esnode.workloads.ids import JobId
+from esnode.workloads.job import Job
+from esnode.workloads.records import Purpose
+from esnode.workloads.scheduler.decide import Preempt
+from esnode.workloads.scheduler.machine import MachinePlace
+from esnode.workloads.scheduler.preemption import History, Policy, may_make_room
+from esnode.workloads.scheduler.preemption_levels import STEP_OF
+from esnode.workloads.state import Book
+
+STOPPING_LEVELS = ("L4", "L6")
+"""Steps that free what a job holds. L1 takes no place and has no order: a job's power is lowered
+with its machine's cap down to the lowest limits without anybody being asked, and its weight while
+somebody of higher priority runs beside it (`sharing`)."""
+
+
+def room_of(preempt: Preempt, book: Book, *, age_seconds: float | None) -> RoomMaking | None:
+    """The order; None where the plan only presses, which frees no place."""
+    if any(one.level not in STOPPING_LEVELS for one in preempt.victims):
+        return None
+    waiter = book.get(JobId(preempt.job))
+    assert waiter is not None
+    made = []
+    for one in preempt.victims:
+        job = book.get(JobId(one.job))
+        assert job is not None
+        assert job.spec is not None
+        made.append(
+            Making(
+                job=job.id,
+                purpose=Purpose.REQUEUE if job.spec.may_run_again else Purpose.END,
+                reason=f"makes room for {shown(waiter)} ({one.level})",
+                promised_by_unix_seconds=one.promised_at_seconds or 0.0,
+                level=one.level,
+                owner=job.owner.user or str(job.owner.uid),
+                priority=job.spec.priority,
+                gpus=one.gpus,
+                lost_gpu_seconds=one.lost_gpu_seconds,
+                line=f"{shown(job)}: {STEP_OF[one.level].line}",
+            )
+        )
+    return RoomMaking(
+        for_job=waiter.id,
+        node=preempt.node,
+        level=preempt.level,
+        makings=tuple(made),
+        victims_shown=", ".join(shown(book.get(one.job), one.job) for one in made),
+        reading_age_seconds=age_seconds,
+    )
+
+
+def shown(job: Job | None, job_id: str = "") -> str:
+    """A job, for people."""
+    return job_id if job is None else f"{job.name} ({job.id[-8:]})"
+
+
+def why_not_preempted(
+    priority: int,
+    machine: MachinePlace,
+    book: Book,
+    history: History,
+    policy: Policy,
+    now: float,
+    why_off: str,
+) -> tuple[str, ...]:
+    """Explain why preemptible jobs of lower priority keep running while a job waits."""
+    lines = []
+    for running in machine.running:
+        if not running.is_preemptible or running.is_stopping or running.priority >= priority:
+            continue
+        if history.is_immune(running, policy, now):
+            why = "it was preempted recently"
+        elif not may_make_room(running, history, policy, now):
+            why = "it has neither `checkpoint.class: app` nor `idempotent: true`"
+        elif not history.remaining_count(machine.node, policy, now):
+            why = f"the limit of {policy.preemptions_per_hour} preemptions per hour is reached"
+        elif why_off:
+            why = why_off
+        else:
+            continue
+        lines.append(f"{shown(book.get(JobId(running.job)), running.job)} is not preempted: {why}")
+    return tuple(lines[:3])
+
+
+def with_yields(
+    machine: MachinePlace, history: History, policy: Policy, now: float
+) -> MachinePlace:
+    """The machine as others are told of it: which of its GPUs are to be had by who comes first.
+
+    None are once as many have gone within the hour as may.
+    """
+    if not history.remaining_count(machine.node, policy, now):
+        return machine
+    yields = {
+        gpu: max(job.priority, job.started_priority)
+        for job in machine.running
+        if may_make_room(job, history, policy, now)
+        for gpu in job.gpus
+    }
+    gpus = (replace(gpu, yields_above=yields.get(gpu.uuid)) for gpu in machine.gpus)
+    return replace(machine, gpus=tuple(gpus))

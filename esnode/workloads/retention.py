@@ -1,0 +1,137 @@
+"""Which ends of jobs are no longer shown.
+
+Its own file because an end that is forgotten could be run again by whoever asks with its id once
+more, and takes the job's output along: it is kept for longer than anybody asks. Only time that this
+node has seen pass counts, however often that was interrupted. A clock that was wrong at the boot
+and is set right jumps by years, and makes nothing old; neither does a machine that was off.
+"""
+
+import contextlib
+import json
+from collections.abc import Callable, Container, Iterable, Mapping
+from dataclasses import field
+from math import isfinite
+from pathlib import Path
+
+import trio
+
+from cluster.base.durable import DurableFailed
+from cluster.base.files import IdentityUnusable, replace_file
+from cluster.base.structs import dataclass
+from esnode.workloads.ids import JobId
+from esnode.workloads.job import Contradicted, Job, Phase
+from esnode.workloads.journal import JobJournal
+from esnode.workloads.records import Forgotten
+from esnode.workloads.state import Book
+
+ENDED_KEPT_MAX = 1000
+ENDED_KEPT_SECONDS = 7 * 86_400.0
+RECENT_SECONDS = 3600.0
+"""However many there are: a submitter that got no answer asks again within minutes."""
+GAP_SECONDS = 86_400.0
+"""More than that between two looks did not pass here."""
+LOOK_SECONDS = 60.0
+KEEP_SECONDS = 3600.0
+NAME = "seen.json"
+"""In the folder of jobs."""
+UNREADABLE = (
+    OSError, ValueError, LookupError, TypeError, AttributeError, ArithmeticError, RecursionError,
+)  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Seen:
+    """How much time has passed here, as far as this node has looked at its clock."""
+
+    last_unix_seconds: float
+    total_seconds: float = 0.0
+    """Of all times between two looks that can have passed."""
+    ended_at: Mapping[JobId, float] = field(default_factory=dict)
+    """How much it was when a job was first seen to be over."""
+
+    def at(self, now: float, over: Iterable[JobId]) -> "Seen":
+        """One look later, with these jobs over."""
+        passed = now - self.last_unix_seconds
+        total = self.total_seconds + (passed if 0.0 <= passed <= GAP_SECONDS else 0.0)
+        return Seen(
+            last_unix_seconds=now,
+            total_seconds=total,
+            ended_at={job: self.ended_at.get(job, total) for job in over},
+        )
+
+    def age_seconds(self, job: Job) -> float:
+        """How long ago a job ended, as far as that was seen."""
+        return self.total_seconds - self.ended_at.get(job.id, self.total_seconds)
+
+
+def old_ends(book: Book, seen: Seen) -> tuple[Forgotten, ...]:
+    """A record for each, the oldest first."""
+    over = sorted((job for job in book if _is_over(job)), key=lambda job: _order(job, seen))
+    excess = len(over) - ENDED_KEPT_MAX
+    return tuple(
+        Forgotten(job=job.id, epoch=job.epoch, at_unix_seconds=seen.last_unix_seconds)
+        for number, job in enumerate(over)
+        if (age_seconds := seen.age_seconds(job)) > ENDED_KEPT_SECONDS
+        or (number < excess and not _is_kept_in_full(job) and age_seconds > RECENT_SECONDS)
+    )
+
+
+def _is_kept_in_full(job: Job) -> bool:
+    """Return whether a job is kept for the whole retention time, however many jobs have ended."""
+    has_checkpoint = job.spec is not None and job.spec.checkpoint == "app"
+    return bool(job.from_node) or (job.is_resumable and has_checkpoint)
+
+
+async def forget_for_ever(
+    journal: JobJournal, unix_clock: Callable[[], float], busy: Container[JobId]
+) -> None:
+    """Now and then forget ends that nobody asks for any more, until cancelled.
+
+    `busy` has jobs whose last run is still being ended: that can be hard.
+    """
+    path, now = journal.folder / NAME, unix_clock()
+    kept = seen = await trio.to_thread.run_sync(_read, path, now, abandon_on_cancel=True)
+    while True:
+        await trio.sleep(LOOK_SECONDS)
+        seen = seen.at(unix_clock(), [job.id for job in journal.book if _is_over(job)])
+        if abs(seen.last_unix_seconds - kept.last_unix_seconds) > KEEP_SECONDS:
+            kept = seen
+            await trio.to_thread.run_sync(_write, path, seen, abandon_on_cancel=True)
+        records = [one for one in old_ends(journal.book, seen) if one.job not in busy]
+        if records:
+            with contextlib.suppress(DurableFailed, Contradicted):  # a later pass
+                await journal.add(*records)
+
+
+def _read(path: Path, now: float) -> Seen:
+    """What cannot be read was never seen: everything is kept for longer."""
+    try:
+        document = json.loads(path.read_bytes())
+        last, total = (float(document[name]) for name in ("last", "total_seconds"))
+        ended_at = {JobId(job): float(at) for job, at in document["ended_at"].items()}
+        if all(map(isfinite, (last, total, *ended_at.values()))):
+            return Seen(last_unix_seconds=last, total_seconds=total, ended_at=ended_at)
+    except UNREADABLE:
+        pass
+    return Seen(last_unix_seconds=now)
+
+
+def _write(path: Path, seen: Seen) -> None:
+    document = {
+        "last": seen.last_unix_seconds,
+        "total_seconds": seen.total_seconds,
+        "ended_at": dict(seen.ended_at),
+    }
+    with contextlib.suppress(IdentityUnusable):
+        replace_file(path, json.dumps(document).encode())
+
+
+def _order(job: Job, seen: Seen) -> tuple[float, float, JobId]:
+    return -seen.age_seconds(job), job.ended_unix_seconds or 0.0, job.id
+
+
+def _is_over(job: Job) -> bool:
+    """What came from another node is kept until that node asks no more: it would be run again."""
+    if job.from_node and not job.is_settled:
+        return False
+    return job.phase in (Phase.ENDED, Phase.GONE, Phase.DECLINED)

@@ -1,0 +1,251 @@
+"""A job's spec from a file and back: YAML or JSON to `JobSpec`, with every mistake named.
+
+Its own file because it is a contract with people. All mistakes are told at once, each with its
+path; an unknown key is a mistake and the nearest known one is named. What a spec leaves out has the
+table's default. It must not know where the text comes from.
+"""
+
+import difflib
+import json
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from cluster.base.ids import parse_node_name, parse_rack
+from cluster.base.structs import replace
+from esnode.config.values import BadValue, word_duration
+from esnode.inputs.documents import decode_text, parse_yaml
+from esnode.inputs.errors import ERRORS_MAX, BadDocument, first_errors, shortened
+from esnode.inputs.limits import check_size
+from esnode.inputs.names import parse_name
+from esnode.workloads.spec import ENGINES, KEYS, JobSpec, SpecKey
+
+TEXT_BYTES_MAX = 128 * 1024
+_VERBATIM = (
+    "name",
+    "command",
+    "environment",
+    "workdir",
+    "devices.gpu_model",
+    "checkpoint.ready",
+    "checkpoint.path",
+    "placement.nodes",
+    "placement.racks",
+)
+"""Fields that are text even if they look like a number or a boolean in YAML."""
+_PLAUSIBLE_MEMORY_BYTES = 4 * 1024**2
+"""A smaller memory request is probably a number of megabytes or gigabytes without its unit."""
+_FOREIGN_FIELDS = {
+    **dict.fromkeys(("gpu", "gpus", "ngpus", "num_gpus", "gpu_count", "gres"), "devices: {gpu: N}"),
+    **dict.fromkeys(("env", "envs"), "environment: {NAME: VALUE}"),
+    **dict.fromkeys(("cmd", "args", "run", "script"), "command: [PROGRAM, ARGUMENT...]"),
+    **dict.fromkeys(("cwd", "chdir"), "workdir: PATH"),
+    **dict.fromkeys(("node", "nodes", "nodelist"), "placement: {nodes: [NAME...]}"),
+    **dict.fromkeys(("rack", "racks"), "placement: {racks: [NAME...]}"),
+    **dict.fromkeys(("mem", "ram"), "memory: SIZE"),
+    **dict.fromkeys(("gpu_memory", "gpu_mem", "vram"), "devices: {gpu_memory: SIZE}"),
+}
+"""Field names known from other schedulers, and what to write instead."""
+
+
+class SpecRefused(Exception):
+    """A text is no spec of a job; one line for each mistake."""
+
+    def __init__(self, lines: tuple[str, ...]) -> None:
+        super().__init__("; ".join(lines))
+        self.lines = lines
+
+
+def read_spec(text: str | bytes) -> JobSpec:
+    """The spec that a text holds; JSON is YAML too.
+
+    Raises:
+        SpecRefused: with one line for each mistake.
+    """
+    try:
+        check_size(len(text), TEXT_BYTES_MAX)
+        document = parse_yaml(decode_text(text), verbatim=_VERBATIM)
+    except BadDocument as error:
+        raise SpecRefused((str(error),)) from None
+    return submitted_spec(document)
+
+
+def submitted_spec(document: object) -> JobSpec:
+    """Parse a new submission: `spec_of`, with placement names folded and validated.
+
+    Stored and migrated jobs use `spec_of` alone, because older agents accepted any name.
+    """
+    spec = spec_of(document)
+    return replace(
+        spec,
+        nodes=_names("placement.nodes", spec.nodes, parse_node_name),
+        racks=_names("placement.racks", spec.racks, parse_rack),
+    )
+
+
+def _names(path: str, texts: tuple[str, ...], validate: Callable[[str], str]) -> tuple[str, ...]:
+    try:
+        return tuple(parse_name(name, validate) for text in texts for name in text.split(","))
+    except BadValue as bad:
+        raise SpecRefused((f"{path} {bad}",)) from None
+
+
+def spec_of(document: object) -> JobSpec:
+    """The spec that a document holds.
+
+    Raises:
+        SpecRefused: with one line for each mistake.
+    """
+    if not isinstance(document, Mapping):
+        raise SpecRefused(("is not a mapping; the smallest spec is `name:` and `command:`",))
+    lines: list[str] = []
+    found: dict[str, Any] = {}
+    for path, value in _flat(document, "", lines):
+        if path in found:  # `devices.gpu: 1` beside `devices: {gpu: 2}`
+            lines.append(f"{path}: duplicate key; keep one")
+        found[path] = value
+    read: dict[str, Any] = {}
+    for path, value in found.items():
+        if len(lines) > ERRORS_MAX:
+            break
+        spec_key = KEYS.get(path)
+        if spec_key is None:
+            lines.append(_unknown_line(path))
+            continue
+        try:
+            read[spec_key.attribute] = spec_key.parse(value)
+        except BadValue as bad:
+            shown = "" if path == "environment" else f"{_shown(value)} "  # may contain secrets
+            lines.append(f"{path}: {shown}{bad}")
+    lines += [
+        f"{one.path}: is missing; add `{one.path}: {one.metavar}`"
+        for one in _needed()
+        if one.path not in found
+    ]
+    if lines:
+        raise SpecRefused(tuple(first_errors(lines)))
+    spec = JobSpec(**read)
+    if contradictions := tuple(_contradictions(spec)):
+        raise SpecRefused(contradictions)
+    return spec
+
+
+def document_of(spec: JobSpec) -> dict[str, Any]:
+    """The document that reads as this spec, without what is as in the table."""
+    document: dict[str, Any] = {}
+    for one in KEYS.values():
+        value = getattr(spec, one.attribute)
+        if not one.is_needed and value == one.default:
+            continue
+        *above, last = one.path.split(".")
+        place = document
+        for name in above:
+            place = place.setdefault(name, {})
+        place[last] = plain_value(one, value)
+    return document
+
+
+def spec_notes(spec: JobSpec) -> tuple[str, ...]:
+    """What is no mistake, and yet may not be meant."""
+    notes = []
+    if spec.is_preemptible and not spec.may_run_again:
+        notes.append(
+            "preemptible has no effect: the job would lose its work, so it is never preempted. "
+            "Set checkpoint.class: app, or idempotent: true to let it start over."
+        )
+    if spec.restart_policy != "never" and not spec.may_run_again:
+        notes.append("restart.policy: it is run again from its beginning, see idempotent")
+    if _lacks_dash_c(spec.command):
+        notes.append(
+            'command: a shell with one argument runs a file of that name; "-c" is missing?'
+        )
+    if spec.workdir is not None and not spec.workdir.startswith("/"):
+        notes.append(f"workdir: {spec.workdir!r} does not begin at /, so it cannot be started")
+    for path, size in (
+        ("memory", spec.memory_bytes),
+        ("devices.gpu_memory", spec.gpu_memory_bytes),
+    ):
+        if 0 < size < _PLAUSIBLE_MEMORY_BYTES:
+            notes.append(
+                f"{path}: only {size:,} bytes; is a unit missing? "
+                f"Write e.g. {size}{'GB' if size < 500 else 'MB'}"
+            )
+    return tuple(notes)
+
+
+def _lacks_dash_c(command: tuple[str, ...]) -> bool:
+    """Whether a shell's only argument looks like a command line rather than a script's path."""
+    if command[0] not in ("bash", "sh") or len(command) != 2:
+        return False
+    words = command[1].split()
+    return len(words) > 1 and "/" not in words[0] and not words[-1].endswith(".sh")
+
+
+def plain_value(one: SpecKey, value: Any) -> Any:
+    """As YAML and JSON write it."""
+    if one.attribute == "environment":
+        return dict(value)
+    if one.attribute.endswith("_seconds"):
+        return word_duration(value)
+    return list(value) if isinstance(value, tuple) else value
+
+
+def _flat(document: Mapping[Any, Any], above: str, lines: list[str]) -> Iterator[tuple[str, Any]]:
+    groups = {path.partition(".")[0] for path in KEYS if "." in path}
+    for name, value in document.items():
+        path = f"{above}{name}"
+        if not above and path in groups:
+            if isinstance(value, Mapping):
+                yield from _flat(value, f"{path}.", lines)
+            else:
+                inside = [one.partition(".")[2] for one in KEYS if one.startswith(f"{path}.")]
+                lines.append(f"{path}: {_shown(value)} is not a mapping of {', '.join(inside)}")
+        else:
+            yield path, value
+
+
+def _needed() -> Iterator[SpecKey]:
+    return (one for one in KEYS.values() if one.is_needed)
+
+
+def _unknown_line(path: str) -> str:
+    path = repr(shortened(path))[1:-1]
+    if instead := _FOREIGN_FIELDS.get(path.lower()):
+        return f"{path}: unknown field; use `{instead}`"
+    near = difflib.get_close_matches(path.lower(), KEYS, n=1, cutoff=0.5)
+    hint = f"did you mean {near[0]}?" if near else "`esnode job lint --explain` shows all"
+    return f"{path}: unknown field; {hint}"
+
+
+def _contradictions(spec: JobSpec) -> Iterator[str]:
+    if spec.adapter == "engine" and spec.engine_url is None:
+        yield "engine.url: is needed by adapter: engine, to ask it whether it is ready"
+    if spec.adapter == "engine" and spec.engine is None:
+        yield f"engine.kind: is needed by adapter: engine; one of {', '.join(ENGINES)}"
+    if spec.adapter != "engine" and (spec.engine or spec.engine_url):
+        yield "engine: is for adapter: engine"
+    if spec.is_replicated and spec.adapter != "engine":
+        yield "engine.replicated: is for adapter: engine; any other job runs once at a time"
+    if spec.is_replicated and spec.checkpoint != "none":
+        yield "engine.replicated: two copies would save two states; leave out checkpoint"
+    if spec.gpu_count == 0 and (spec.gpu_memory_bytes or spec.gpu_models):
+        yield "devices: gpu_memory and gpu_model are of GPUs, and devices.gpu is 0"
+    if (
+        spec.minimum_watts is not None
+        and spec.expected_watts is not None
+        and spec.minimum_watts > spec.expected_watts
+    ):
+        yield f"power.minimum: is above power.expected ({spec.expected_watts} W)"
+    if spec.log_bytes_max < 4096:
+        yield "logs.size: is below 4 KiB, which is a few lines"
+    if spec.is_pinned and (spec.nodes or spec.racks):
+        yield "placement.pinned: stays where it is submitted; leave out nodes and racks"
+
+
+def _shown(value: object) -> str:
+    if isinstance(value, float):
+        return shortened(str(value))
+    try:
+        text = repr(value) if isinstance(value, str) else json.dumps(value, default=str)
+    except TypeError:  # a mapping whose keys are dates, which JSON has not
+        text = str(value)
+    return shortened(text)

@@ -1,0 +1,355 @@
+"""One job and two or three nodes, and all that can happen to them next.
+
+Its own file because it is the adversary. The network is the worst there can be: whatever was ever
+said can arrive at any later time, any number of times, or never. An agent or its machine can die at
+every durable write, which is then on disk or not; a disk may refuse; a node may decline. Time is
+only the permission to give up. It must not know how states are searched.
+"""
+
+import hashlib
+from collections.abc import Iterator, Mapping
+
+from cluster.base.ids import NodeId
+from cluster.base.signatures import KeyedHashKeyring
+from cluster.base.structs import dataclass, replace
+from cluster.rack.migration.messages import Reply, encode_message
+from esnode.workloads.ids import JobId
+from esnode.workloads.job import HELD, Job, Phase
+from esnode.workloads.spec import JobSpec
+from simulations.migration.node import MovingNode
+from simulations.migration.types import Judgement, Sent
+from simulations.model_checker import Event
+
+JOB = JobId("0" * 26)
+SPEC = JobSpec(name="work", command=("work",), checkpoint="app")
+NEVER = "it could not run here"
+_COUNTS = ("crashes", "reboots", "refusals", "declines", "waits")
+_COUNT_BITS = 4
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Plan:
+    """What is to happen beside faults."""
+
+    name: str
+    summary: str
+    nodes: int = 2
+    moves: tuple[tuple[int, int], ...] = ((0, 1),)
+    """From where to where, in this order; each once its giver has the job."""
+    crashes: int = 1
+    reboots: int = 0
+    refusals: int = 0
+    """Of disks."""
+    declines: int = 0
+    waits: int = 2
+    """How often somebody's patience ends."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SmallState:
+    """All of it at one instant."""
+
+    nodes: tuple[MovingNode, ...]
+    prints: tuple[bytes, ...]
+    """Of each node: of all that decides what it does next."""
+    said: Mapping[int, Sent]
+    """All that was ever said, by its number, in the order in which it was said first."""
+    said_bits: int
+    """The same, a bit each."""
+    moves_begun: int
+    crashes: int
+    reboots: int
+    refusals: int
+    declines: int
+    waits: int
+    epoch: int = 1
+    """The highest that ever ran."""
+    broken: str = ""
+
+
+class SmallWorld:
+    """What may follow what."""
+
+    def __init__(self, plan: Plan, *, make: type[MovingNode] = MovingNode) -> None:
+        """`make` puts another kind of node in, to see whether its mistake is found."""
+        self.plan = plan
+        self._make = make
+        keyring = KeyedHashKeyring()
+        self._signers = [
+            keyring.new_signer(lambda size, place=place: bytes([place + 1]) * size)  # type: ignore[misc]
+            for place in range(plan.nodes)
+        ]
+        self.ids = [NodeId.of_public_key(one.public_key) for one in self._signers]
+        self.places = {node_id: place for place, node_id in enumerate(self.ids)}
+        self._numbers: dict[bytes, int] = {}
+        """Of all that was ever said, in any state."""
+
+    def first(self) -> SmallState:
+        """The first node has the job, and has done a step of it."""
+        nodes = tuple(
+            self._make(id=node_id, signer=signer)
+            for node_id, signer in zip(self.ids, self._signers, strict=True)
+        )
+        nodes[0].submit(JOB, SPEC)
+        nodes[0].mark_started(JOB)
+        nodes[0].run(JOB)
+        nodes[0].work(JOB)
+        plan = self.plan
+        return SmallState(
+            nodes=nodes,
+            prints=tuple(map(_print_of, nodes)),
+            said={},
+            said_bits=0,
+            moves_begun=0,
+            crashes=plan.crashes,
+            reboots=plan.reboots,
+            refusals=plan.refusals,
+            declines=plan.declines,
+            waits=plan.waits,
+        )
+
+    # -- what can happen --------------------------------------------------------------------------
+
+    def events(self, state: SmallState) -> Iterator[Event]:
+        """All that can happen next."""
+        for place, node in enumerate(state.nodes):
+            if not node.is_up:
+                yield "restart", place, 0
+                continue
+            yield from self._own(state, place, node)
+        for number, sent in enumerate(state.said.values()):
+            if state.nodes[self.places[sent.to]].is_up:
+                yield "arrive", self.places[sent.to], number
+                if state.declines and not isinstance(sent.message, Reply):
+                    yield "arrive-unwelcome", self.places[sent.to], number
+
+    def _own(self, state: SmallState, place: int, node: MovingNode) -> Iterator[Event]:
+        job = node.book.get(JOB)
+        moves = self.plan.moves
+        if state.moves_begun < len(moves) and moves[state.moves_begun][0] == place:
+            is_free = not node.is_leaving(JOB)
+            if job is not None and job.phase in (Phase.QUEUED, Phase.RUNNING) and is_free:
+                yield "begin", place, moves[state.moves_begun][1]
+        if job is not None:
+            yield from self._running(place, node, job)
+        for digest, is_whole in node.staged.items():
+            if not is_whole:
+                yield "stage", place, int.from_bytes(digest)
+        for which in _writes(node):
+            yield "write", place, which
+            if state.refusals:
+                yield "refuse", place, which
+            if state.crashes:
+                yield "crash-written", place, which
+        if state.crashes:
+            yield "crash", place, 0
+        if state.reboots:
+            yield "reboot", place, 0
+        if state.waits and (node.trips or node.arrivals.places):
+            yield "wait", place, 0
+
+    def _running(self, place: int, node: MovingNode, job: Job) -> Iterator[Event]:
+        if node.may_start(job):
+            yield "mark-started", place, 0
+        if job.phase is Phase.RUNNING and JOB not in node.processes:
+            yield "run", place, 0
+            yield "tend", place, 0
+        if job.phase is Phase.STOPPING:
+            yield "end", place, 0
+
+    # -- what follows -----------------------------------------------------------------------------
+
+    def happen(self, state: SmallState, event: Event) -> SmallState:
+        """The state after it."""
+        what, place, which = event
+        node = state.nodes[place].copy()
+        spent: dict[str, int] = {}
+        match what:
+            case "arrive":
+                node.receive(tuple(state.said.values())[which])
+            case "arrive-unwelcome":
+                node.judgement = Judgement(why_never=lambda job: NEVER)
+                node.receive(tuple(state.said.values())[which])
+                node.judgement = Judgement()
+                spent["declines"] = state.declines - 1
+            case "begin":
+                node.begin(JOB, self.ids[which])
+                spent["moves_begun"] = state.moves_begun + 1
+            case "stage":
+                node.stage(which.to_bytes(32))
+            case "write" | "refuse" | "crash-written":
+                spent = self._write(state, node, what, which)
+            case "crash" | "reboot":
+                node.crash() if what == "crash" else node.reboot()
+                spent = {f"{what}es" if what == "crash" else "reboots": 0}
+                spent = {name: getattr(state, name) - 1 for name in spent}
+            case "wait":
+                due = [one.departure._late_at or 0.0 for one in node.trips.values()]
+                due += [one.until_seconds for one in node.arrivals.places.values()]
+                node.pass_time(max(due, default=0.0))
+                spent["waits"] = state.waits - 1
+            case _:
+                self._run(node, what)
+        return self._after(state, place, node, spent)
+
+    def _write(self, state: SmallState, node: MovingNode, what: str, number: int) -> dict[str, int]:
+        if what == "refuse":
+            node.refuse(number)
+            return {"refusals": state.refusals - 1}
+        node.write(number)
+        if what == "write":
+            return {}
+        node.crash()  # with the record on disk, and before anybody is told
+        return {"crashes": state.crashes - 1}
+
+    def _run(self, node: MovingNode, what: str) -> None:
+        match what:
+            case "restart":
+                node.restart()
+                node.go_on()
+            case "mark-started":
+                node.mark_started(JOB)
+            case "run":
+                node.run(JOB)
+                if node.processes[JOB].steps < node.processes[JOB].epoch:
+                    node.work(JOB)
+            case "tend":
+                node.tend(JOB)
+            case _:
+                node.end(JOB)
+
+    def _after(
+        self, state: SmallState, place: int, node: MovingNode, spent: Mapping[str, int]
+    ) -> SmallState:
+        said, said_bits = dict(state.said), state.said_bits
+        for sent in node.outbox:
+            number = self._numbers.setdefault(_words_of(sent), len(self._numbers))
+            if number not in said:
+                said[number] = sent
+                said_bits |= 1 << number
+        node.outbox.clear()
+        nodes = (*state.nodes[:place], node, *state.nodes[place + 1 :])
+        prints = (*state.prints[:place], _print_of(node), *state.prints[place + 1 :])
+        process, before = node.processes.get(JOB), state.nodes[place].processes.get(JOB)
+        epoch, broken = state.epoch, ""
+        if process is not None and before is None:
+            if process.epoch < epoch:
+                broken = f"epoch {process.epoch} runs after epoch {epoch}"
+            epoch = max(epoch, process.epoch)
+        return replace(
+            state,
+            nodes=nodes,
+            prints=prints,
+            said=said,
+            said_bits=said_bits,
+            epoch=epoch,
+            broken=broken,
+            **spent,
+        )
+
+    # -- what must hold ---------------------------------------------------------------------------
+
+    def broken(self, state: SmallState) -> str:
+        """Which promise is broken."""
+        if state.broken:
+            return state.broken
+        running = [place for place, one in enumerate(state.nodes) if JOB in one.processes]
+        if len(running) > 1:
+            return f"it runs at {running} at once"
+        jobs = [one.book.get(JOB) for one in state.nodes]
+        holders = [place for place, job in enumerate(jobs) if job is not None and job.phase in HELD]
+        if len(holders) > 1:
+            return f"{holders} hold its run right at once"
+        if not holders and not any(job is not None and job.phase is Phase.HANDED for job in jobs):
+            return "nobody has it"
+        return self._lost_work(state)
+
+    def _lost_work(self, state: SmallState) -> str:
+        """Whoever has it can go on from what was last saved."""
+        saved = max((one.steps for node in state.nodes for one in node.folders.values()), default=0)
+        for place, node in enumerate(state.nodes):
+            process = node.processes.get(JOB)
+            if process is not None and process.steps < saved:
+                return f"it goes on at {place} from step {process.steps}, and {saved} were saved"
+        return ""
+
+    def fingerprint(self, state: SmallState) -> bytes:
+        """Equal for states that differ in their `freedom` alone."""
+        rest = (state.moves_begun, state.epoch, state.broken)
+        return b"".join((*state.prints, repr(rest).encode()))
+
+    def freedom(self, state: SmallState) -> int:
+        """What can still arrive, and what the adversary has left, a bit each."""
+        bits = state.said_bits
+        for name in _COUNTS:
+            bits = bits << _COUNT_BITS | (1 << getattr(state, name)) - 1
+        return bits
+
+
+def _writes(node: MovingNode) -> list[int]:
+    """Trips that wait for the disk, by number; 0 is an answer that does."""
+    writing = [trip.number for trip in node.trips.values() if trip.writing is not None]
+    return [*writing, 0] if node.answering is not None else writing
+
+
+def _words_of(sent: Sent) -> bytes:
+    return b"".join((sent.sender, sent.to, bytes([sent.trip]), encode_message(sent.message)))
+
+
+def _print_of(node: MovingNode) -> bytes:
+    """Without counts of starts and without times: nothing depends on them."""
+    job, answering = node.book.get(JOB), node.answering
+    seen: list[object] = [node.folders, node.staged, node.processes, node.is_up, node.trips_total]
+    seen += [(one.epoch, one.giver) for one in node.arrivals.places.values()]
+    if job is not None:
+        seen += [job.phase, job.epoch, job.came_epoch, job.from_node, job.to_node, job.is_settled]
+        seen += [job.right, job.data_digest, job.stop is None]
+    for trip in node.trips.values():
+        departure, writing = trip.departure, trip.writing
+        seen += [trip.number, departure.step, departure._ends_as, trip.is_stopping]
+        seen += [None if writing is None else writing.kind, departure._late_at is None]
+    if answering is not None:
+        seen += [answering.trip, answering.record.kind, answering.record.epoch]
+    return hashlib.blake2b(repr(seen).encode(), digest_size=16).digest()
+
+
+PLANS: Mapping[str, Plan] = {
+    one.name: one
+    for one in (
+        Plan(name="move", summary="one move; one death of an agent at any write", waits=1),
+        Plan(
+            name="move-refused",
+            summary="one move; the taker may decline, a disk refuse, an agent die",
+            declines=1,
+            refusals=1,
+            waits=1,
+        ),
+        Plan(
+            name="move-reboot",
+            summary="one move; one agent dies and one machine starts anew",
+            reboots=1,
+            waits=1,
+        ),
+        Plan(
+            name="there-and-back",
+            summary="to another node and back again; one death",
+            moves=((0, 1), (1, 0)),
+            waits=1,
+        ),
+        Plan(
+            name="onward",
+            summary="from the first to the second, and on to the third; one death",
+            nodes=3,
+            moves=((0, 1), (1, 2)),
+            waits=1,
+        ),
+        Plan(
+            name="move-worst",
+            summary="one move; two agents and a machine die, a disk refuses, the taker declines",
+            crashes=2,
+            reboots=1,
+            refusals=1,
+            declines=1,
+        ),
+    )
+}

@@ -1,0 +1,114 @@
+"""Looks at machines and disks after every event, and says which promise was broken.
+
+Its own file because it trusts none of the code under test: what runs is what the machines run, who
+has a job is what the disks say. The promises are those of the hand-over: at most one copy at any
+instant; epochs never go down; some disk has the job; it goes on from what was saved; in the end
+everything has come to an end. It must not know the protocol.
+"""
+
+from collections.abc import Sequence
+from dataclasses import field
+
+from cluster.base.structs import dataclass
+from esnode.workloads.job import Phase
+from simulations.checkers import Violation
+from simulations.migration.node import MovingNode
+from simulations.migration.types import Process
+
+HAVING = (Phase.QUEUED, Phase.RUNNING, Phase.STOPPING, Phase.HANDED, Phase.ENDED)
+VIOLATIONS_MAX = 20
+
+
+@dataclass(slots=True, kw_only=True)
+class Seen:
+    """One job so far."""
+
+    at: int = -1
+    """Where it runs, by place; -1 for nowhere."""
+    epoch: int = 0
+    saved_steps: int = 0
+    is_lost: bool = False
+    """What was saved last lies on a machine that an operator has given up."""
+
+
+@dataclass(slots=True, eq=False)
+class Witness:
+    """The witness of one run."""
+
+    violations: list[Violation] = field(default_factory=list)
+    jobs: dict[str, Seen] = field(default_factory=dict)
+    starts_total: int = 0
+    _epochs: dict[tuple[int, str], int] = field(default_factory=dict)
+
+    def look(self, now: float, nodes: Sequence[MovingNode]) -> None:
+        """Whatever holds at every instant."""
+        running: dict[str, int] = {}
+        for place, node in enumerate(nodes):
+            for job, process in node.processes.items():
+                if job in running:
+                    self._accuse(now, job, f"runs at {running[job]} and at {place} at once")
+                running[job] = place
+                self._see(now, job, place, process)
+            for job, folder in node.folders.items():
+                seen = self.jobs.setdefault(job, Seen())
+                if not seen.is_lost and (folder.epoch >= seen.epoch or place == seen.at):
+                    seen.saved_steps = max(seen.saved_steps, folder.steps)
+        for job, seen in self.jobs.items():
+            if job not in running:
+                seen.at = -1
+
+    def look_at_disks(self, now: float, nodes: Sequence[MovingNode]) -> None:
+        """What the disks say: slower, and enough after each turn of a machine."""
+        had: dict[str, None] = {}
+        known: dict[str, None] = {}
+        for place, node in enumerate(nodes):
+            for job in node.book:
+                known[job.id] = None
+                if job.phase in HAVING:
+                    had[job.id] = None
+                if job.epoch < self._epochs.get((place, job.id), 0):
+                    self._accuse(now, job.id, f"its epoch went down at {place}")
+                self._epochs[place, job.id] = job.epoch
+        for one in known:
+            if one not in had:
+                self._accuse(now, one, "no disk has it")
+
+    def excuse(self, job: str) -> None:
+        """An operator took it from a machine that is off: what was saved there is lost."""
+        seen = self.jobs.setdefault(job, Seen())
+        seen.saved_steps, seen.is_lost = 0, True
+
+    def judge_end(self, now: float, nodes: Sequence[MovingNode]) -> None:
+        """After a long calm, nothing is on its way any more."""
+        for place, node in enumerate(nodes):
+            for trip in node.trips.values():
+                plan = trip.departure.plan
+                self._accuse(now, plan.job, f"still goes from {place}: {trip.departure.step}")
+            for kept in node.arrivals.places:
+                self._accuse(now, kept, f"a place is still kept for it at {place}")
+            for job in node.book:
+                if job.phase is Phase.HANDED:
+                    self._accuse(now, job.id, f"is still handed over at {place}")
+        holders: dict[str, list[int]] = {}
+        for place, node in enumerate(nodes):
+            for job in node.book:
+                if job.phase in HAVING:
+                    holders.setdefault(job.id, []).append(place)
+        for held, places in holders.items():
+            if len(places) > 1:
+                self._accuse(now, held, f"{places} have it")
+
+    def _see(self, now: float, job: str, place: int, process: Process) -> None:
+        seen = self.jobs.setdefault(job, Seen())
+        if seen.at != place:
+            self.starts_total += 1
+            if process.epoch < seen.epoch:
+                self._accuse(now, job, f"epoch {process.epoch} runs after epoch {seen.epoch}")
+            if process.steps < seen.saved_steps:
+                steps = f"from step {process.steps}, and {seen.saved_steps} were saved"
+                self._accuse(now, job, f"goes on at {place} {steps}")
+        seen.at, seen.epoch, seen.is_lost = place, max(seen.epoch, process.epoch), False
+
+    def _accuse(self, now: float, job: str, what: str) -> None:
+        if len(self.violations) < VIOLATIONS_MAX:
+            self.violations.append(Violation(at_seconds=now, node=job, what=what))

@@ -1,0 +1,91 @@
+"""Deliberate mistakes, to be switched in: each is one that others have made.
+
+Its own file because a checker that finds nothing has to show that it can. It must not know what is
+looked for.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from cluster.rack.migration.destination import Answer
+from cluster.rack.migration.effects import Keeping, Kept, Step
+from esnode.migration.ownership import end_record
+from esnode.workloads.ids import JobId
+from esnode.workloads.job import Phase
+from esnode.workloads.records import Handed
+from simulations.migration.node import MovingNode
+from simulations.migration.types import Sent, Trip
+
+PATIENCE_SECONDS = 20.0
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class Impatient(MovingNode):
+    """Takes a job back when the other node has not answered for some time."""
+
+    _since: dict[int, float] = field(default_factory=dict)
+
+    def pass_time(self, now: float) -> None:
+        """It is this late."""
+        MovingNode.pass_time(self, now)
+        for trip in tuple(self.trips.values()):
+            if trip.departure.step is not Step.COMMITTING or trip.writing is not None:
+                continue
+            if now - self._since.setdefault(trip.number, now) < PATIENCE_SECONDS:
+                continue
+            plan = trip.departure.plan
+            job = JobId(plan.job)
+            held = self.book.get(job)
+            if held is not None and held.phase is Phase.HANDED:
+                self._put(
+                    end_record(Keeping.REOWNED, job, plan.epoch, "no answer", now_unix_seconds=now)
+                )
+            del self.trips[trip.number]
+
+
+class Hasty(MovingNode):
+    """Answers before its answer is on disk."""
+
+    __slots__ = ()
+
+    def _answer(self, sent: Sent, answer: Answer) -> None:
+        MovingNode._answer(self, sent, answer)
+        if answer.record is not None:
+            self._say(sent.sender, sent.trip, answer.reply)
+
+
+class Forgetful(MovingNode):
+    """Keeps what it has given away in memory alone."""
+
+    __slots__ = ()
+
+    def write(self, number: int) -> None:
+        """What a trip waits for is on disk now."""
+        trip = self.trips.get(number)
+        if trip is None or not isinstance(trip.writing, Handed):
+            MovingNode.write(self, number)
+            return
+        trip.writing = None
+        self._turn(trip, Kept(right=trip.given))
+
+
+class Trusting(MovingNode):
+    """Takes a job that was told to stop for one that has."""
+
+    __slots__ = ()
+
+    def _stop(self, trip: Trip, reason: str) -> None:
+        MovingNode._stop(self, trip, reason)
+        held = self.book.get(JobId(trip.departure.plan.job))
+        if held is not None and held.phase is Phase.STOPPING:
+            self.save(held.id)
+            self.tend(held.id)
+
+
+MISTAKES: Mapping[str, type[MovingNode]] = {
+    "refund-on-time-out": Impatient,
+    "answer-before-persist": Hasty,
+    "hand-over-not-durable": Forgetful,
+    "stop-not-proved": Trusting,
+}
+"""By name; what each does is its first line."""

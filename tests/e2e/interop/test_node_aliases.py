@@ -1,0 +1,173 @@
+"""The names of node_exporter that we serve, beside what it says itself of the same machine.
+
+Both read the recorded trees of real hosts, so that there are memory errors, RDMA ports and sensors.
+"""
+
+import re
+from collections.abc import Callable, Iterable, Iterator
+from fnmatch import fnmatch
+from pathlib import Path
+
+import pytest
+
+from esnode.metrics import ALIASES, METRICS, View
+from esnode.metrics.alias_rows import SUCCESSORS
+from esnode.metrics.aliases_system import NOT_SERVED
+from esnode.readings.sample import Reading
+from esnode.telemetry.collectors.cpu import CpuCollector
+from esnode.telemetry.collectors.disk import DiskCollector
+from esnode.telemetry.collectors.hardware import HardwareCollector
+from esnode.telemetry.collectors.memory import MemoryCollector
+from esnode.telemetry.collectors.network import NetworkCollector
+from esnode.telemetry.collectors.network_detail import NetworkDetailCollector
+from esnode.telemetry.collectors.power import PowerCollector
+from esnode.telemetry.collectors.rdma import RdmaCollector
+from esnode.telemetry.collectors.system import SystemCollector
+from esnode.telemetry.pipeline import Agent, AgentSettings
+from tests.support.builders.host_trees import root_of
+from tests.support.builders.samples import sample
+from tests.support.harness.agents import ask
+from tests.support.harness.peer_processes import node_exporter
+
+pytestmark = pytest.mark.peers
+
+Series = dict[tuple[str, frozenset[tuple[str, str]]], float]
+
+LEFT_OUT = re.compile(
+    r"node_(uname|scrape|time_seconds|boot|pressure_irq|os_|netstat_TcpExt_TCP(OFO|Rcv)|watchdog|"
+    r"nf_conntrack_entries$|dmi)"
+)
+"""What does not come out of the trees, what Debian's version is too old for, and two whose files
+were recorded on different machines or hold control characters."""
+OUR_OWN_WAY = ("ieee80211_phy0", "platform_asus_nb_wmi")
+"""Two chips of one device: node_exporter gives both one name, and then loses one of them."""
+_LINE = re.compile(r"(\w+)(?:\{(.*)\})? (\S+)")
+_LABEL = re.compile(r'(\w+)="((?:[^"\\]|\\.)*)"')
+
+
+@pytest.fixture(scope="module")
+def theirs(linux_host_tree: Path, tmp_path_factory: pytest.TempPathFactory) -> Series:
+    flags = (f"--path.procfs={linux_host_tree}/proc", f"--path.sysfs={linux_host_tree}/sys")
+    with node_exporter(tmp_path_factory.mktemp("theirs"), *flags) as (port, _):
+        text = ask(port, "/metrics", timeout_seconds=20).text
+    found = (_LINE.fullmatch(line) for line in text.splitlines() if not line.startswith("#"))
+    return {
+        (line[1], labels_of(_LABEL.findall(line[2] or ""))): float(line[3])
+        for line in found
+        if line is not None
+    }
+
+
+@pytest.fixture(scope="module")
+def view(linux_host_tree: Path) -> View:
+    root = root_of(linux_host_tree)
+    parts: dict[str, Callable[[], object]] = {
+        "cpu": CpuCollector(root, ticks_per_second=100).read,
+        "memory": MemoryCollector(root).read,
+        "disk": DiskCollector(root).read,
+        "network": NetworkCollector(root).read,
+        "power": PowerCollector(root).read,
+        "hardware": HardwareCollector(root).read,
+        "rdma": RdmaCollector(root).read,
+        "system": SystemCollector(root).read,
+        "network_detail": NetworkDetailCollector(root).read,
+    }
+    reading = Reading(**{name: sample(read(), 0.0) for name, read in parts.items()})  # type: ignore[arg-type]
+    return View(snapshot=Agent(AgentSettings()).tick(reading, now=0.0).snapshot)
+
+
+@pytest.fixture(scope="module")
+def ours(view: View, linux_host_tree: Path) -> Series:
+    return dict(_series(view, str(linux_host_tree)))
+
+
+def labels_of(labels: Iterable[tuple[str, str]]) -> frozenset[tuple[str, str]]:
+    """An empty label is as good as none."""
+    return frozenset((name, value) for name, value in labels if value)
+
+
+def _series(
+    view: View, tree: str
+) -> Iterator[tuple[tuple[str, frozenset[tuple[str, str]]], float]]:
+    for metric in ALIASES["node"]:
+        for labels, value in metric.read(view):
+            if value is not None and not LEFT_OUT.match(metric.name):
+                named = dict(zip(metric.labels, labels, strict=True))
+                if "path" in named:
+                    named["path"] = tree + named["path"]
+                yield (metric.name, labels_of(named.items())), float(value)
+
+
+def test_what_we_serve_is_what_node_exporter_serves(ours: Series, theirs: Series) -> None:
+    different = {
+        key: (value, theirs.get(key))
+        for key, value in ours.items()
+        if theirs.get(key) != pytest.approx(value, rel=1e-6) and not is_our_own_way(key[1])
+    }
+
+    # It names no chip whose `name` lies in an old driver's `device` folder.
+    chip = frozenset({("chip", "platform_applesmc_768"), ("chip_name", "applesmc")})
+    assert different.keys() <= {("node_hwmon_chip_names", chip)}
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "cpu_seconds_total", "memory_MemTotal_bytes", "edac_correctable_errors_total",
+        "edac_csrow_uncorrectable_errors_total", "infiniband_port_data_received_bytes_total",
+        "infiniband_info", "hwmon_temp_celsius", "hwmon_fan_rpm", "nvme_info",
+        "rapl_package_joules_total", "softnet_dropped_total", "netstat_Tcp_InSegs",
+        "pressure_io_stalled_seconds_total", "vmstat_pgpgin", "md_disks", "md_state",
+        "bonding_active", "arp_entries", "md_blocks_synced", "nfs_rpcs_total",
+        "cpu_core_throttles_total", "cpu_scaling_frequency_hertz",
+        "schedstat_waiting_seconds_total",
+        "sockstat_TCP_mem_bytes", "filefd_allocated", "network_carrier_down_changes_total",
+    ],
+)  # fmt: skip
+def test_a_family_has_every_series_that_node_exporter_has(
+    ours: Series, theirs: Series, name: str
+) -> None:
+    missing = {key for key in theirs if key[0] == f"node_{name}"} - ours.keys()
+
+    assert theirs.keys() - missing
+    assert [key for key in missing if not is_our_own_way(key[1])] == []
+
+
+def test_an_old_name_sends_its_reader_to_the_family_with_the_same_values(view: View) -> None:
+    def values_of(name: str) -> set[float]:
+        (metric,) = (one for one in (*METRICS, *ALIASES["node"]) if one.name == name)
+        return {value for _, value in metric.read(view) if value is not None}
+
+    compared = {
+        old: (theirs, values_of(f"esnode_{new}"))
+        for old, new in SUCCESSORS.items()
+        if (theirs := values_of(f"node_{old}"))  # the trees have no network interfaces
+    }
+
+    assert len(compared) > 30
+    assert {old for old, (theirs, same) in compared.items() if not theirs <= same} == set()
+
+
+def is_our_own_way(labels: frozenset[tuple[str, str]]) -> bool:
+    return dict(labels).get("chip", "").startswith(OUR_OWN_WAY)
+
+
+def families_of(text: str) -> set[str]:
+    return set(re.findall(r"^# TYPE node_(\w+) ", text, re.MULTILINE))
+
+
+def test_every_family_of_node_exporter_is_served_or_left_out_with_a_reason(
+    linux_host_tree: Path, tmp_path: Path
+) -> None:
+    """Those of this machine, and those of hosts with everything."""
+    flags = (f"--path.procfs={linux_host_tree}/proc", f"--path.sysfs={linux_host_tree}/sys")
+    families: set[str] = set()
+    for some in ((), flags):
+        with node_exporter(tmp_path, *some) as (port, _):
+            families |= families_of(ask(port, "/metrics", timeout_seconds=20).text)
+    patterns = [pattern for names in NOT_SERVED for pattern in names]
+    ours = {metric.name.removeprefix("node_") for metric in ALIASES["node"]}
+
+    missing = families - ours
+    assert len(families) > 400
+    assert {name for name in missing if not any(fnmatch(name, one) for one in patterns)} == set()

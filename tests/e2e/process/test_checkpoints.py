@@ -1,0 +1,77 @@
+"""Takers of checkpoints that are killed, and disks that are full."""
+
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import pytest
+
+from tests.support.builders.checkpoint_trees import MIB, bytes_of, content_of, make_tree
+from tests.support.harness.agents import needs_root, private_mounts
+
+pytestmark = pytest.mark.process
+
+FAST = 2**40
+
+
+def command(source: Path, state: Path, *, rate: int = FAST, free: int = 0) -> list[str]:
+    program = [sys.executable, "-m", "tests.support.programs.checkpoint_receiver"]
+    return [*program, str(source), str(state), str(rate), str(free)]
+
+
+def test_a_taker_that_is_killed_again_and_again_ends_with_the_same_tree(tmp_path: Path) -> None:
+    files = {f"small/{number}": bytes_of(number, 900) for number in range(50)}
+    source = make_tree(tmp_path / "source", files | {"big": bytes_of(99, 70 * MIB)})
+    state = tmp_path / "state"
+    written: list[int] = []
+
+    for _ in range(3):
+        with subprocess.Popen(
+            command(source, state, rate=30 * MIB), stdout=subprocess.PIPE, text=True
+        ) as taker:
+            assert taker.stdout is not None
+            assert taker.stdout.readline() == "begun\n"
+            time.sleep(0.8)
+            taker.kill()
+        (part,) = (state / "checkpoints").iterdir()
+        written.append((part / "tree/big").stat().st_size)
+    done = subprocess.run(
+        command(source, state), capture_output=True, text=True, timeout=60, check=True
+    )
+
+    _, end, carried = done.stdout.splitlines()
+    (whole,) = (state / "checkpoints").iterdir()
+    assert end == "whole"
+    assert content_of(whole / "tree") == content_of(source)
+    assert written == sorted(written)
+    assert int(carried.split()[0]) < 70 * MIB - (written[-1] // (16 * MIB) - 1) * 16 * MIB
+
+
+@needs_root
+@pytest.mark.parametrize(
+    ("free", "line"),
+    [
+        pytest.param(0, "free; free some of the disk", id="told-before"),
+        pytest.param(2**40, "big: No space left on device; free some of the disk", id="met"),
+    ],
+)
+def test_a_full_disk_is_one_line(free: int, line: str, tmp_path: Path) -> None:
+    source = make_tree(tmp_path / "source", {"big": bytes_of(1, 40 * MIB)})
+    state = tmp_path / "state"
+    state.mkdir()
+    mount = private_mounts(f"mount -t tmpfs -o size=24m,mode=700 none '{state}'")
+
+    done = subprocess.run(
+        [*mount, *command(source, state, free=free)],
+        capture_output=True,
+        text=True,
+        timeout=60,
+        check=True,
+    )
+
+    _, end, carried = done.stdout.splitlines()
+    assert done.stderr == ""
+    assert end.startswith("NoRoom: ")
+    assert line in end
+    assert (int(carried.split()[1]) > 0) == bool(free)

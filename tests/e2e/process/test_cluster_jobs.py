@@ -1,0 +1,54 @@
+"""Real agents tell each other's jobs, at whichever of them somebody asks."""
+
+import json
+import signal
+import time
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.harness.agents import wait_until
+from tests.support.harness.migration_racks import MovingRack
+
+pytestmark = pytest.mark.process
+ONE, TWO, THREE = "gpu-01", "gpu-02", "gpu-03"
+
+
+def listed(rack: MovingRack, *words: str, on: str) -> dict[str, Any]:
+    document: dict[str, Any] = json.loads(rack.run("cluster", "jobs", "--json", *words, on=on))
+    return document
+
+
+def test_jobs_of_all_nodes_are_listed_once_each_where_they_are(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        rack = MovingRack(tmp_path, stack)
+        rack.form()
+        moved = rack.submit(ONE, "placement: {nodes: [gpu-01, gpu-02]}\n")
+        rack.wait_for(moved, ONE)
+        rack.run("migrate", "counter", "--to", TWO)
+        rack.wait_for(moved, TWO)
+        stays = rack.submit(THREE, "placement: {pinned: true}\n")
+        rack.wait_for(stays, THREE)
+
+        for name in (ONE, THREE):
+            found = listed(rack, on=name)["jobs"]
+            assert [(one["id"], one["node_name"]) for one in found] == [
+                (moved, TWO),
+                (stays, THREE),
+            ]
+        assert json.loads(rack.run("job", "show", moved, "--json"))["node_name"] == TWO
+
+        rack.agents[THREE].process.send_signal(signal.SIGSTOP)
+        stack.callback(rack.agents[THREE].process.send_signal, signal.SIGCONT)
+        time.sleep(1.0)  # until nobody is shown what was told before
+        began = time.perf_counter()
+        told = rack.run("cluster", "jobs", is_told=True)
+
+        assert time.perf_counter() - began < 10
+        assert moved[-8:] in told
+        assert f"jobs of {THREE} are not listed: " in told
+
+        rack.agents[THREE].process.send_signal(signal.SIGCONT)
+        wait_until(lambda: len(listed(rack, on=ONE)["jobs"]) == 2, seconds=30, why="all tell again")

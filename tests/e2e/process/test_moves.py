@@ -1,0 +1,233 @@
+"""Real agents hand a real job to each other, and are killed at every record of that."""
+
+import json
+import signal
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.support.harness.agents import needs_root, private_mounts, run_esnode, wait_until
+from tests.support.harness.migration_racks import FAULTY, MovingRack
+
+pytestmark = pytest.mark.process
+ONE, TWO, THREE = "gpu-01", "gpu-02", "gpu-03"
+GIVER = [("stop", "after"), ("requeued", "after"), ("handed", "before"), ("handed", "after"),
+         ("released", "before"), ("released", "after")]  # fmt: skip
+TAKER = [("submitted", "before"), ("submitted", "after"), ("starting", "after")]
+
+SHARED = """placement: {nodes: [gpu-01, gpu-02]}
+checkpoint: {class: app, ready: saved, shared: true}
+"""
+
+
+@pytest.fixture
+def rack(tmp_path: Path) -> Iterator[MovingRack]:
+    with ExitStack() as stack:
+        rack = MovingRack(tmp_path, stack)
+        rack.form()
+        yield rack
+
+
+def test_a_job_goes_on_at_another_node_from_what_it_saved_and_comes_back(rack: MovingRack) -> None:
+    job = rack.submit(ONE, "placement: {nodes: [gpu-01, gpu-02]}\n")
+    rack.wait_for(job, ONE)
+    wait_until(lambda: rack.output.stat().st_size > 100, seconds=10, why="some work")
+
+    told = rack.run("migrate", "counter", "--to", TWO, "--json")
+    rack.wait_for(job, TWO)
+    rack.wait_for_runs(2)
+    rack.run("migrate", "counter", on=TWO)
+    rack.wait_for(job, ONE)
+    rack.wait_for_runs(3)
+
+    moved = json.loads(told)["migrations"][0]
+    assert (moved["to_name"], moved["outcome"], moved["epoch"]) == (TWO, "released", 1)
+    assert moved["checkpoint_bytes"] > 0
+    (first, one), (second, two), (third, _) = rack.judge()
+    assert (first, second, third) == (1, 2, 3)
+    assert two > one > 0
+    assert "gone" in rack.run("job", "where", "counter", on=TWO)
+
+
+def test_a_job_that_does_not_save_in_time_goes_on_where_it_is(rack: MovingRack) -> None:
+    job = rack.submit(ONE, "checkpoint: {class: app, ready: never, timeout: 1s}\n")
+    rack.wait_for(job, ONE)
+
+    words = ("--state-dir", str(rack.state_dir(ONE)), "migrate", "counter", "--to", TWO)
+    done = run_esnode(rack.folder, *words)
+
+    assert done.returncode != 0
+    assert "nor exited within checkpoint.timeout, and keeps running" in done.stdout + done.stderr
+    assert rack.job(ONE, job)["state"] == "running"
+    lines = rack.output.read_text().splitlines()
+    assert len({line.split()[2] for line in lines}) == 1  # one process from the beginning
+
+
+def test_a_job_for_which_there_is_no_room_goes_where_there_is(rack: MovingRack) -> None:
+    filling = [rack.submit(ONE, "placement: {pinned: true}\n") for _ in range(2)]
+    for one in filling:
+        wait_until(lambda one=one: rack.job(ONE, one)["state"] == "running", seconds=20, why="on")
+
+    jobs = [rack.submit(ONE) for _ in range(4)]
+
+    went_to = [rack.wait_for(job, TWO, THREE) for job in jobs]
+    assert sorted(went_to) == [TWO, TWO, THREE, THREE]
+    for job, name in zip(jobs, went_to, strict=True):
+        told = [
+            run_esnode(rack.folder, "--state-dir", str(rack.state_dir(ONE)), "job", verb, job)
+            for verb in ("explain", "stop")
+        ]
+        explained = told[0].stdout
+        assert f"is running on {name}" in explained
+        assert "has a place: work per watt" in explained
+        assert f"is stopped on {name}" in told[1].stdout
+
+
+def test_a_job_whose_state_has_no_room_there_is_not_stopped_for_nothing(rack: MovingRack) -> None:
+    rack.agents[TWO].end(signal.SIGKILL)
+    rack.start(TWO, ESNODE_CHECKPOINT_FREE_GIB="1000000")
+    job = rack.submit(ONE)
+    rack.wait_for(job, ONE)
+    wait_until(lambda: rack.output.stat().st_size > 100, seconds=10, why="some work")
+    (rack.state_dir(ONE) / "jobs" / job / "work" / "saved.bin").write_bytes(b"x" * 5000)
+
+    def is_refused() -> bool:
+        words = ("--state-dir", str(rack.state_dir(ONE)), "migrate", "counter", "--to", TWO)
+        done = run_esnode(rack.folder, *words)
+        return "what it has saved needs" in done.stdout + done.stderr
+
+    wait_until(is_refused, seconds=30, why="the refusal")
+    lines = rack.output.read_text().splitlines()
+    assert len({line.split()[2] for line in lines}) == 1  # one process from the beginning
+
+
+@needs_root
+def test_a_job_is_not_sent_where_its_files_are_not(rack: MovingRack, tmp_path: Path) -> None:
+    here = tmp_path / "apart" / "only-here"
+    here.mkdir(parents=True)
+    rack.agents[TWO].end(signal.SIGKILL)
+    rack.start(TWO, within=(*private_mounts(f"mount -t tmpfs none {here.parent}"), *FAULTY))
+    job = rack.submit(
+        ONE,
+        f"workdir: {here}\n{SHARED}",
+    )
+    rack.wait_for(job, ONE)
+    wait_until(
+        lambda: "gpu-02" in rack.run("migrate", "counter", "--dry-run"),
+        seconds=30,
+        why="it is back",
+    )
+
+    told = rack.run("migrate", "counter", "--to", TWO, code=1, is_told=True)
+
+    assert f"there is no {here} there" in told
+    assert rack.running_at(job) == [ONE]
+
+
+def test_a_drained_node_is_left_by_its_jobs_and_gets_none_until_it_is_undrained(
+    rack: MovingRack,
+) -> None:
+    job = rack.submit(ONE, "placement: {nodes: [gpu-01, gpu-02]}\n")
+    rack.wait_for(job, ONE, TWO)
+    at = rack.wait_for(job)
+    other = TWO if at == ONE else ONE
+
+    rack.run("cluster", "drain", at, "--reason", "new fans", "--wait", "40s", on=THREE)
+
+    assert rack.wait_for(job, other) == other
+    why = rack.run("migrate", "counter", "--dry-run", on=other)
+    assert "is being drained: new fans" in why
+    rack.run("cluster", "undrain", at, on=THREE)
+    rack.run("migrate", "counter", "--to", at, on=other)
+    assert rack.wait_for(job, at) == at
+
+
+def test_killing_either_agent_at_any_record_makes_no_second_copy_and_loses_nothing(
+    rack: MovingRack,
+) -> None:
+    job = rack.submit(ONE, "placement: {nodes: [gpu-01, gpu-02]}\n")
+    rack.wait_for(job, ONE, TWO)
+
+    for kind, when in (*GIVER, *TAKER):
+        giver = rack.wait_for(job)
+        taker = TWO if giver == ONE else ONE
+        victim = giver if (kind, when) in GIVER else taker
+        fault = rack.arm(victim, kind, when)
+        rack.migrate_until_death(giver, taker, victim)
+        assert not fault.exists()
+        rack.start(victim)
+        at = rack.wait_for(job, seconds=60)
+        assert at in (ONE, TWO), (kind, when)
+
+    runs = rack.judge()
+    assert len(runs) > len(GIVER)
+
+
+def test_a_job_of_a_machine_that_is_off_is_reclaimed_by_an_operators_word_alone(
+    rack: MovingRack,
+) -> None:
+    job = rack.submit(ONE, "placement: {nodes: [gpu-01, gpu-02]}\n")
+    at = rack.wait_for(job, ONE, TWO)
+    if at == ONE:
+        rack.run("migrate", "counter", "--to", TWO)
+        rack.wait_for(job, TWO)
+    rack.wait_for_runs(1 if at == TWO else 2)
+    rack.power_off(TWO)
+    wait_until(
+        lambda: "no answer" in rack.run("job", "where", "counter"), seconds=30, why="it is silent"
+    )
+
+    refused = rack.run("job", "reclaim", "counter", "--yes", code=2, is_told=True)
+    rack.run("job", "reclaim", "counter", "--yes", "--powered-off", TWO, "--evidence", "outlet 7")
+
+    assert "silence proves nothing" in refused
+    assert rack.wait_for(job, ONE) == ONE
+    rack.start(TWO)
+    wait_until(lambda: rack.job(TWO, job)["state"] == "gone", seconds=40, why="it has heard")
+    assert rack.running_at(job) == [ONE]
+    assert len({epoch for epoch, _ in rack.judge()}) >= 2
+
+
+def test_a_job_that_its_taker_never_took_is_reclaimed_and_not_offered_any_more(
+    rack: MovingRack,
+) -> None:
+    job = rack.submit(ONE, "placement: {nodes: [gpu-01, gpu-02]}\n")
+    if rack.wait_for(job, ONE, TWO) == TWO:
+        rack.run("migrate", "counter", "--to", ONE, on=TWO)
+        rack.wait_for(job, ONE)
+    rack.arm(TWO, "submitted", "before")
+    rack.migrate_until_death(ONE, TWO, TWO)
+    rack.power_off(TWO)
+    assert rack.job(ONE, job)["phase"] == "handed"
+
+    rack.run("job", "reclaim", "counter", "--yes", "--powered-off", TWO)
+    assert rack.wait_for(job, ONE) == ONE
+    rack.start(TWO)
+    wait_until(lambda: rack.sees_all(ONE), seconds=40, why="it is back")
+
+    assert rack.running_at(job) == [ONE]
+    assert rack.job(TWO, job) == {}
+    rack.judge()
+
+
+def test_a_job_that_comes_first_goes_where_others_make_room_for_it(tmp_path: Path) -> None:
+    """Nobody does where it was handed in; whoever does is on again later."""
+    with ExitStack() as stack:
+        rack = MovingRack(tmp_path, stack, ("--control-preemption=enforce", "--control-settle=1s"))
+        rack.form()
+        fixed = "placement: {pinned: true}\n"
+        yielding = f"{fixed}preemptible: true\npriority: 2\n"
+        filling = {ONE: fixed, TWO: fixed, THREE: yielding}
+        for name, more in filling.items():
+            for job in [rack.submit(name, more) for _ in range(2)]:
+                rack.wait_for(job, name)
+
+        urgent = rack.submit(ONE, "priority: 7\n")
+
+        assert rack.wait_for(urgent, seconds=60) == THREE
+        rows = rack.agents[THREE].get("/v1/jobs").json()["jobs"]
+        waiting = [one for one in rows if one["state"] == "queued"]
+        assert [one["priority"] for one in waiting] == [2]
+        assert "makes room for counter" in waiting[0]["reason"]

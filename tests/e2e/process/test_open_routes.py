@@ -1,0 +1,48 @@
+"""SECURITY.md lists exactly the routes that answer without a token."""
+
+import re
+from dataclasses import fields
+from types import SimpleNamespace
+
+import httpx
+import pytest
+
+from esnode.api import endpoints
+from esnode.config import Config
+from tests.architecture.source_files import ROOT
+from tests.support.harness.agents import running_agent
+
+pytestmark = pytest.mark.process
+
+
+def tcp_routes(monkeypatch, config):
+    """Every (method, path) that the agent registers on its TCP port."""
+    apps = []
+    monkeypatch.setattr(endpoints, "with_metrics", lambda board, app: apps.append(app))
+    components = SimpleNamespace(**{field.name: object() for field in fields(endpoints.Doors)})
+    endpoints.Doors.make_server(components, config)
+    routes = {(method, route.path) for route in apps[0].routes for method in route.methods}
+    return {route for route in routes if route[0] != "HEAD"} | {("GET", "/metrics")}
+
+
+def test_security_page_lists_every_open_route(tmp_path, monkeypatch):
+    section = (ROOT / "SECURITY.md").read_text().split("## Unauthenticated")[1].split("\n## ")[0]
+    listed = {("GET", path) for path in re.findall("`(/[^` ]*)`", section)}
+    assert tcp_routes(monkeypatch, Config()) == listed
+
+    with_token = Config(orchestrator_enabled=True, orchestrator_token="t")
+    answered = set()
+    with (
+        running_agent(tmp_path, "--orchestrator-enabled=true", "--orchestrator-token=t") as agent,
+        httpx.Client(base_url=f"http://127.0.0.1:{agent.port}", trust_env=False, timeout=30) as web,
+    ):
+        for method, path in tcp_routes(monkeypatch, with_token):
+            with web.stream(method, re.sub("{.*?}", "1", path)) as response:
+                if response.status_code != 401:
+                    answered.add((method, path))
+    assert answered == listed
+
+
+def test_job_named_ready_needs_the_token(tmp_path):
+    with running_agent(tmp_path, "--orchestrator-enabled=true", "--orchestrator-token=t") as agent:
+        assert agent.get("/v1/jobs/ready").status == 401

@@ -1,0 +1,56 @@
+"""A job that has patience waits for the fast GPU of another node, whatever happens meanwhile."""
+
+import signal
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.support.harness.agents import wait_until
+from tests.support.harness.migration_racks import MovingRack
+
+pytestmark = pytest.mark.process
+SLOW, FAST = "gpu-01", "gpu-03"
+PATIENT = "load: compute\nplacement: {patience: 10m}\n"
+
+
+class MixedRack(MovingRack):
+    """Two nodes with slow GPUs that are free, and one with a single fast one."""
+
+    def flags_of(self, name: str) -> tuple[str, ...]:
+        hardware = "b200x1" if name == FAST else "l40sx2"
+        return (*super().flags_of(name), f"--hardware=simulated:{hardware}")
+
+
+@pytest.fixture
+def rack(tmp_path: Path) -> Iterator[MixedRack]:
+    with ExitStack() as stack:
+        rack = MixedRack(tmp_path, stack)
+        rack.form()
+        yield rack
+
+
+def test_patience_outlives_a_restart_and_the_loss_of_a_race_for_the_fast_gpu(
+    rack: MixedRack,
+) -> None:
+    filling = rack.submit(FAST, "placement: {pinned: true}\n")
+    rack.wait_for(filling, FAST)
+    jobs = [rack.submit(SLOW, PATIENT) for _ in range(2)]
+
+    def is_waiting(job: str) -> bool:
+        return f"times as fast on {FAST}" in "".join(rack.job(SLOW, job).get("waits", ()))
+
+    wait_until(lambda: all(map(is_waiting, jobs)), seconds=20, why="two jobs that wait")
+    rack.agents[SLOW].end(signal.SIGKILL)
+    rack.start(SLOW)
+    wait_until(lambda: all(map(is_waiting, jobs)), seconds=30, why="the same after a restart")
+
+    rack.run("job", "cancel", filling, on=FAST)
+    wait_until(lambda: any(rack.running_at(job) == [FAST] for job in jobs), seconds=30, why="one")
+    time.sleep(8.0)  # the other is looked a place for once more
+
+    (other,) = [job for job in jobs if not rack.running_at(job)]
+    assert is_waiting(other)
+    assert rack.job(SLOW, other)["attempt"] == 0

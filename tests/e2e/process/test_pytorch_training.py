@@ -1,0 +1,140 @@
+"""The documented PyTorch example survives every interruption on a power-capped rack."""
+
+import importlib.util
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from esnode.cli.demo.budget_checker import Witness
+from tests.support.harness.agents import REPOSITORY, run_esnode, wait_until
+from tests.support.harness.job_agents import end_all
+from tests.support.harness.migration_racks import MovingRack
+from tests.support.harness.power_racks import boottime_seconds
+
+pytestmark = [
+    pytest.mark.process,
+    pytest.mark.skipif(
+        importlib.util.find_spec("torch") is None, reason="needs PyTorch: pip install '.[torch]'"
+    ),
+]
+ONE, TWO, THREE, FOUR = "gpu-01", "gpu-02", "gpu-03", "gpu-04"
+PATH = f"{Path(sys.executable).parent}:{os.defpath}"
+EXAMPLE = REPOSITORY / "docs/examples/train.py"
+
+
+@pytest.fixture
+def rack(tmp_path):
+    shutil.copy(EXAMPLE, tmp_path)
+    flags = ("--control-preemption=enforce", "--control-settle=1s", "--jobs-to-peers=false")
+    with ExitStack() as stack:
+        rack = MovingRack(tmp_path, stack, flags)
+        stack.callback(end_all, rack.state_dir(FOUR))
+        rack.form()
+        yield rack
+
+
+def submit(rack, node, *words):
+    state = ("--state-dir", str(rack.state_dir(node)))
+    done = run_esnode(rack.folder, *state, "job", "submit", "--json", "--gpus=2", *words, PATH=PATH)
+    assert done.returncode == 0, done.stderr
+    return json.loads(done.stdout)["id"]
+
+
+def wait_for_attempts(rack, job, count):
+    def attempts():
+        logs = rack.folder.glob(f"*/jobs/{job}/output.log")
+        return sum(len(re.findall(r"starting at .*\nstep", log.read_text())) for log in logs)
+
+    wait_until(lambda: attempts() >= count, seconds=180, why=f"attempt {count} trains")
+
+
+def steps_of(log):
+    return [int(step) for step in re.findall(r"^step (\d+)", log, re.MULTILINE)]
+
+
+def test_interrupted_training_ends_with_the_weights_of_an_uninterrupted_run(rack):
+    rack.found(shared_ratio=0.5)
+    # The last attempt gets a finite number of steps, so the test holds at any machine speed.
+    script = rack.folder / "run.sh"
+    script.write_text("python train.py --steps $(cat steps)\nexit $?\n")
+    (rack.folder / "steps").write_text("1000000")
+    options = ("--name=train", "--preemptible", "--checkpoint=ckpt", "--env=OMP_NUM_THREADS=1")
+    job = submit(rack, ONE, *options, "--", "bash", "run.sh")
+    wait_for_attempts(rack, job, 1)
+
+    rack.run("migrate", "train", "--to", TWO, on=THREE)
+    wait_for_attempts(rack, job, 2)
+
+    rack.start(FOUR)
+    rack.run("cluster", "join", "--name", FOUR, "--token-file", "token", on=FOUR)
+    wait_until(lambda: rack._members(ONE) == 4, seconds=60, why="it is a member")
+    rack.run("power", "join", FOUR, "--slot", "u04", "--yes")
+    nodes = (*rack.names, FOUR)
+    wait_until(
+        lambda: all(rack.grade(node) in ("A", "B") for node in nodes),
+        seconds=90,
+        why="four capped nodes",
+    )
+    joined_seconds = boottime_seconds()
+    wait_until(
+        lambda: "W short" in rack.run("job", "explain", "train", on=FOUR), seconds=90, why="capped"
+    )
+    assert "W short" in rack.run("why", "train", on=FOUR)
+
+    submit(rack, TWO, "--name=urgent", "--priority=9", "--wait", "--", "true")
+    wait_for_attempts(rack, job, 3)
+    assert "preemption" in rack.run("why", "train", on=THREE)
+
+    assert f"is stopped on {TWO}" in rack.run("job", "stop", "train", on=FOUR)
+    total = steps_of(rack.run("job", "logs", "train"))[-1] + 20
+    (rack.folder / "steps").write_text(str(total))
+    rack.run("job", "resume", "train", on=THREE)
+    wait_until(lambda: rack.job(TWO, job)["phase"] == "ended", seconds=180, why="training ends")
+
+    shown = json.loads(rack.run("job", "show", "train", "--json", on=FOUR))
+    assert (shown["result"], shown["progress_lost"]) == ("succeeded", None)
+    log = rack.run("job", "logs", "train", "--tail", "all", on=FOUR)
+    assert steps_of(log) == list(range(1, total + 1))
+    (rack.folder / "reference").mkdir()
+    reference = subprocess.check_output(
+        [sys.executable, EXAMPLE, f"--steps={total}", "--delay=0"],
+        cwd=rack.folder / "reference",
+        env={"OMP_NUM_THREADS": "1", "CUDA_VISIBLE_DEVICES": ""},
+        text=True,
+    )
+    assert log.splitlines()[-1] == reference.splitlines()[-1]
+    machines = [rack.machine_path(node) for node in nodes]
+    of_four = Witness(machines, allowed_watts=rack.allowed_watts, since_seconds=joined_seconds)
+    for verdict in (rack.verdict(), of_four.conclude()):
+        assert verdict.instants > 0
+        assert verdict.over == 0, verdict
+
+
+def test_torchrun_workers_save_and_resume_after_a_migration(rack):
+    launcher = ("python", "-m", "torch.distributed.run", "--standalone", "--nproc-per-node=2")
+    options = ("--name=train", "--checkpoint=ckpt", "--env=GLOO_SOCKET_IFNAME=lo")
+    job = submit(
+        rack,
+        ONE,
+        *options,
+        "--",
+        *launcher,
+        "--local-addr=127.0.0.1",
+        "train.py",
+        "--steps=1000000",
+    )
+    wait_for_attempts(rack, job, 1)
+
+    assert "progress" not in rack.run("migrate", "train", "--to", TWO)
+    wait_for_attempts(rack, job, 2)
+    assert rack.run("job", "stop", "train").endswith(f"is stopped on {TWO}\n")
+
+    steps = steps_of(rack.run("job", "logs", "train", "--tail", "all"))
+    assert steps == list(range(1, len(steps) + 1))

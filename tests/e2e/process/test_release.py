@@ -1,0 +1,221 @@
+"""`esnode release`: the agent lets go of the GPUs, says honestly whether it did, and comes back.
+
+The device files are real names under a /dev of the agent's own, so that the process table shows
+what it would show on a machine with GPUs.
+"""
+
+import re
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.support.fakes.nvml_library.library import NvmlLibrary
+from tests.support.harness.agents import (
+    AgentProcess,
+    clean_environment,
+    esnode_command,
+    needs_root,
+    private_mounts,
+    run_esnode,
+    wait_until,
+)
+from tests.support.harness.nvml_agents import agent_over, gpus, source, wait_for_ups
+
+pytestmark = [pytest.mark.process, needs_root]
+
+
+def own_devices(folder: Path) -> tuple[str, ...]:
+    """Run what follows with a /dev that has GPUs."""
+    devices = folder / "dev"
+    devices.mkdir()
+    return private_mounts(
+        f"mount -t tmpfs none {devices}"
+        f" && cp -a /dev/null /dev/zero /dev/full /dev/random /dev/urandom {devices}"
+        f" && touch {devices}/nvidiactl {devices}/nvidia0 {devices}/nvidia1"
+        f" && mount --move {devices} /dev"
+    )
+
+
+@pytest.fixture
+def library(tmp_path: Path) -> NvmlLibrary:
+    library = NvmlLibrary(tmp_path)
+    library.change({"device_folder": "/dev"})
+    return library
+
+
+@pytest.fixture
+def agent(library: NvmlLibrary, tmp_path: Path) -> Iterator[AgentProcess]:
+    with agent_over(library, tmp_path, within=own_devices(tmp_path)) as agent:
+        wait_for_ups(agent, True, True)
+        wait_until(lambda: len(open_files(agent)) == 3, seconds=10, why="all are open")
+        yield agent
+
+
+def open_files(agent: AgentProcess) -> set[str]:
+    """The GPUs' device files that the agent has open."""
+    links = Path(f"/proc/{agent.pid}/fd").iterdir()
+    names = {link.readlink().name for link in links if link.is_symlink()}
+    return {name for name in names if name.startswith("nvidia")}
+
+
+def among(agent: AgentProcess, *command: str) -> list[str]:
+    """A command that sees the agent's /dev."""
+    return ["nsenter", f"--target={agent.pid}", "--mount", *command]
+
+
+def release(agent: AgentProcess, *arguments: str) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(
+        among(agent, *esnode_command("release", f"--state-dir={agent.state_dir}", *arguments)),
+        cwd=agent.state_dir,
+        env=clean_environment(agent.state_dir),
+        capture_output=True,
+        text=True,
+        timeout=30,
+        check=False,
+    )
+
+
+def esnode(agent: AgentProcess, *arguments: str) -> str:
+    done = run_esnode(agent.state_dir, f"--state-dir={agent.state_dir}", *arguments)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def test_nothing_stays_open_until_it_is_told_to_come_back(agent: AgentProcess) -> None:
+    done = release(agent)
+
+    assert (done.returncode, done.stderr) == (0, "")
+    assert done.stdout.startswith(
+        "let go: the agent has no GPU open, until `esnode release --resume`\n"
+    )
+    assert open_files(agent) == set()
+    wait_for_ups(agent, False, False)
+    assert "let go by an operator" in str(source(agent)["reason"])
+    assert "let go by an operator" in str(gpus(agent)["0"]["reason"])
+    assert agent.value("esnode_memory_available_bytes")
+    assert open_files(agent) == set()
+
+    done = release(agent, "--resume")
+
+    assert (done.returncode, done.stdout) == (0, "the agent takes the GPUs up again\n")
+    wait_for_ups(agent, True, True)
+
+
+def test_it_comes_back_by_itself_after_the_time_that_was_given(agent: AgentProcess) -> None:
+    done = release(agent, "--for", "3s")
+
+    # What is left of it by then: a slow machine has used some.
+    assert re.match(r"let go: the agent has no GPU open, for [0-3] s\n", done.stdout), done.stdout
+    assert open_files(agent) == set()
+    wait_for_ups(agent, True, True)
+
+
+def test_an_agent_that_is_restarted_meanwhile_keeps_its_hands_off(
+    library: NvmlLibrary, tmp_path: Path
+) -> None:
+    with agent_over(library, tmp_path) as agent:
+        wait_for_ups(agent, True, True)
+        assert release(agent).returncode == 0
+        agent.end()
+
+    with agent_over(library, tmp_path) as agent:
+        wait_until(lambda: source(agent)["state"] == "failed", seconds=10, why="it says why")
+        assert "let go by an operator" in str(source(agent)["reason"])
+        assert "libnvidia-ml" not in Path(f"/proc/{agent.pid}/maps").read_text()
+
+        assert release(agent, "--resume").returncode == 0
+        wait_for_ups(agent, True, True)
+        agent.end()
+
+    with agent_over(library, tmp_path) as agent:
+        wait_for_ups(agent, True, True)
+
+
+def test_an_upgrade_meanwhile_needs_no_restart(agent: AgentProcess, library: NvmlLibrary) -> None:
+    for version in ("595.10", "600.20"):
+        assert release(agent).returncode == 0
+        library.install(version)
+        library.load_module(version)
+        assert release(agent, "--resume").returncode == 0
+
+        wait_for_ups(agent, True, True)
+        both = f'driver_version="{version}",library_version="13.{version}"'
+        wait_until(
+            lambda both=both: both in str(agent.samples("esnode_gpu_driver_info")),
+            seconds=10,
+            why="the upgraded driver and its library",
+        )
+
+
+def test_a_call_that_hangs_keeps_it_open_and_that_is_said(
+    agent: AgentProcess, library: NvmlLibrary
+) -> None:
+    library.hang(1, "nvmlDeviceGetUtilizationRates")
+    wait_for_ups(agent, True, False)
+
+    done = release(agent)
+
+    assert done.returncode == 1
+    assert done.stdout.startswith("NOT let go yet: the agent still has /dev/nvidia0, ")
+    assert open_files(agent)
+
+    library.resume(1, "nvmlDeviceGetUtilizationRates")
+    wait_until(lambda: not open_files(agent), seconds=10, why="the call is back, all is closed")
+
+
+def test_others_who_have_gpus_open_are_named(agent: AgentProcess) -> None:
+    holder = subprocess.Popen(among(agent, "sh", "-c", "exec sleep 60 9</dev/nvidia0"))
+    try:
+        wait_until(
+            lambda: b"sleep" in Path(f"/proc/{holder.pid}/comm").read_bytes(),
+            seconds=10,
+            why="somebody has a GPU open",
+        )
+        done = release(agent)
+    finally:
+        holder.kill()
+        holder.wait()
+
+    assert done.returncode == 0
+    assert "others have GPUs open, so the driver cannot be unloaded yet:" in done.stdout
+    assert f"  pid {holder.pid:<8} sleep\n" in done.stdout
+
+
+def test_a_wrong_time_is_one_line(agent: AgentProcess) -> None:
+    done = release(agent, "--for", "soon")
+
+    assert done.returncode == 2
+    assert done.stderr.count("\n") == 1
+    assert "--for: 'soon'" in done.stderr
+    assert len(open_files(agent)) == 3
+
+
+def test_a_configuration_without_gpus_closes_them_all(library: NvmlLibrary, tmp_path: Path) -> None:
+    import signal
+
+    file = tmp_path / "esnode.toml"
+    file.write_text("enable_gpu = true\n")
+    flags = f"--config={file}"
+    with agent_over(library, tmp_path, flags, within=own_devices(tmp_path)) as agent:
+        wait_for_ups(agent, True, True)
+        file.write_text("enable_gpu = false\n")
+        agent.process.send_signal(signal.SIGHUP)
+
+        agent.wait_for_event("reload_applied")
+        wait_until(lambda: not open_files(agent), seconds=10, why="nothing is open")
+
+
+def test_a_job_waits_until_the_gpus_are_taken_up_again(agent: AgentProcess) -> None:
+    assert release(agent).returncode == 0
+    wait_for_ups(agent, False, False)
+
+    def jobs() -> str:
+        return esnode(agent, "job", "list", "--all")
+
+    esnode(agent, "job", "submit", "--name", "waits", "--gpus", "1", "--", "true")
+    wait_until(lambda: "2 do not answer" in jobs(), seconds=10, why="it says what it waits for")
+
+    assert release(agent, "--resume").returncode == 0
+    wait_until(lambda: "succeeded" in jobs(), seconds=20, why="it runs")

@@ -1,0 +1,55 @@
+"""What a rack says of a machine whose GPUs were let go: that nothing is known to hold it."""
+
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.support.harness.agents import wait_until
+from tests.support.harness.power_racks import PowerRack
+
+pytestmark = pytest.mark.process
+
+NAMES = ("gpu-01", "gpu-02")
+
+
+@pytest.fixture
+def rack(tmp_path: Path) -> Iterator[PowerRack]:
+    with ExitStack() as stack:
+        rack = PowerRack(tmp_path, stack, names=NAMES)
+        rack.form()
+        rack.found()
+        wait_until(lambda: grades(rack) == {"A"}, seconds=30, why="the rack is protected")
+        yield rack
+
+
+def grades(rack: PowerRack) -> set[str]:
+    """What its members say of the rack."""
+    return {rack.power(name)["currencies"][0]["grade"] for name in NAMES}
+
+
+def test_a_rack_is_unprotected_while_a_machine_has_let_go_of_its_gpus(rack: PowerRack) -> None:
+    rack.run("release")
+
+    wait_until(lambda: grades(rack) == {"C"}, seconds=20, why="both say so")
+    wait_until(
+        lambda: rack.power("gpu-01")["cap"]["in_force_watts"] is None,
+        seconds=10,
+        why="it does not know its cap",
+    )
+    assert not rack.power("gpu-01")["gate"]["is_open"]
+    wait_until(
+        lambda: rack.power("gpu-02")["currencies"][0]["caps_watts"] is None,
+        seconds=10,
+        why="nobody adds up caps without it",
+    )
+    seen = rack.power("gpu-02")
+    assert seen["currencies"][0]["grade_reason"] == "unprotected: nothing is known to hold u01"
+    assert seen["gate"]["is_open"]
+
+    rack.run("release", "--resume")
+
+    wait_until(lambda: grades(rack) == {"A"}, seconds=30, why="the rack is protected again")
+    wait_until(lambda: rack.power("gpu-01")["gate"]["is_open"], seconds=20, why="work may start")
+    assert rack.verdict().over == 0

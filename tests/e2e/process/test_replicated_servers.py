@@ -1,0 +1,88 @@
+"""Real agents move a model server that may serve twice: at no instant does nobody answer."""
+
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.support.harness.agents import wait_until
+from tests.support.harness.later import later
+from tests.support.harness.netns import missing
+from tests.support.harness.serving_pairs import ServingPair
+
+pytestmark = [pytest.mark.process, pytest.mark.skipif(bool(missing()), reason=missing() or "-")]
+
+GIVER = [("submitted", "after"), ("handed", "before"), ("handed", "after"), ("released", "after"),
+         ("stop", "before"), ("stop", "after"), ("ended", "before")]  # fmt: skip
+TAKER = [("submitted", "before"), ("submitted", "after"), ("starting", "after")]
+TELLING = [("handed", "after"), ("starting", "after")]
+"""The second copy is on its way, and has begun unseen."""
+
+
+@pytest.fixture
+def pair(tmp_path: Path) -> Iterator[ServingPair]:
+    with ExitStack() as stack:
+        yield ServingPair(tmp_path, stack)
+
+
+def test_a_server_that_may_serve_twice_goes_on_until_its_second_copy_answers(
+    pair: ServingPair,
+) -> None:
+    first = pair.begin()
+
+    pair.migrate(first, "n1", "n2")
+    wait_until(lambda: len(pair.live()) == 1 and pair.answering() == ["n2"], seconds=40, why="n2")
+
+    wait_until(
+        lambda: (
+            [(one["job"], one["stage"], one["to_name"]) for one in pair.replacements("n1")]
+            == [(first, "replaced", "n2")]
+        ),
+        seconds=10,
+        why="it is told",
+    )
+    (old,) = [one for one in pair.jobs("n1") if one["id"] == first]
+    assert old["state"] == "stopped"
+    assert "serves at n2 in its place" in old["reason"]
+    assert any(len(who) == 2 for who in pair.rounds())
+    pair.judge()
+
+
+def test_the_first_copy_stays_where_the_second_fails(pair: ServingPair) -> None:
+    first = pair.begin()
+    pair.broken.touch()
+
+    pair.migrate(first, "n1", "n2")
+    wait_until(
+        lambda: [one["stage"] for one in pair.replacements("n1")] == ["given up"],
+        seconds=40,
+        why="it has failed",
+    )
+
+    assert pair.live() == [("n1", first)]
+    assert pair.answering() == ["n1"]
+    pair.judge()
+
+
+@pytest.mark.parametrize("records", [TELLING, *later([(*GIVER, *TAKER)])], ids=("some", "all"))
+def test_killing_either_agent_at_any_record_leaves_a_server_that_answers(
+    pair: ServingPair, records: Sequence[tuple[str, str]]
+) -> None:
+    pair.begin()
+
+    for kind, when in records:
+        ((giver, job),) = pair.live()
+        taker = "n2" if giver == "n1" else "n1"
+        victim = pair.machines[giver if (kind, when) in GIVER else taker]
+        fault = pair.arm(victim.name, kind, when)
+        pair.migrate_until_death(job, giver, taker, victim)
+        assert not fault.exists()
+        victim.kill()
+        victim.start()
+        wait_until(
+            pair.is_settled,
+            seconds=60,
+            why=f"one copy after {kind} {when}: {pair.live()}",
+        )
+        pair.judge()

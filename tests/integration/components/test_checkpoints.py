@@ -1,0 +1,151 @@
+"""A checkpoint between two nodes of a cluster, over real mutual TLS on loopback."""
+
+from pathlib import Path
+
+import pytest
+import trio
+import trio.lowlevel
+
+from cluster.base.files import node_folder
+from cluster.gossip.messages import Address
+from cluster.transport.addresses import split_address
+from cluster.transport.connection import Conversation, StreamTraffic
+from cluster.transport.stream_frames import Hello, Request
+from cluster.transport.tls import client_context
+from esnode.migration.checkpoints.client import PullFailed
+from esnode.migration.checkpoints.fetch_state import FetchSettings
+from esnode.migration.checkpoints.requests import Piece, Pieces, Question, encode_question
+from esnode.migration.checkpoints.server import NO_SUCH_OFFER
+from esnode.migration.checkpoints.transport import CarryRefused
+from tests.support.builders.checkpoint_trees import (
+    MIB,
+    Hooked,
+    bytes_of,
+    content_of,
+    make_tree,
+    some_tree,
+)
+from tests.support.harness.checkpoint_ends import BadWay, Ends, StreamCarrier, both_ends
+from tests.support.harness.hosts import until
+
+PATIENT = FetchSettings(retry_seconds_min=0.01, retry_seconds_max=0.1, stall_seconds=20.0)
+
+
+async def test_a_checkpoint_comes_whole_over_the_cluster_s_streams(tmp_path: Path) -> None:
+    source = some_tree(tmp_path / "source")
+
+    async with both_ends(tmp_path, source) as ends:
+        staged = await ends.bench.pull(ends.carrier(), PATIENT).run()
+
+    assert content_of(staged.folder / "tree") == content_of(source)
+
+
+async def test_it_comes_whole_where_one_connection_in_five_is_cut(tmp_path: Path) -> None:
+    files = {"big": bytes_of(1, 60 * MIB), "small/one": b"1", "small/two": bytes_of(2, 70_000)}
+    source = make_tree(tmp_path / "source", files)
+
+    async with both_ends(tmp_path, source) as ends:
+        way = BadWay(ends.giver.address)
+        async with way.running() as address:
+            staged = await ends.bench.pull(ends.carrier(address), PATIENT).run()
+
+    assert content_of(staged.folder / "tree") == content_of(source)
+    assert way.cut_count >= 3
+    assert way.connections_count > way.cut_count
+
+
+async def test_a_member_without_the_right_token_gets_nothing(tmp_path: Path) -> None:
+    source = some_tree(tmp_path / "source")
+
+    async with both_ends(tmp_path, source) as ends:
+        passage, token = ends.bench.ticket.passage, bytearray(ends.bench.ticket.token)
+        token[-1] ^= 1
+        wanted = Pieces(pieces=(Piece(entry=0, chunk=0, offset_bytes=0, size_bytes=1),))
+        question = Question(passage=passage, token=bytes(token), wanted=wanted)
+        with pytest.raises(CarryRefused) as caught:
+            await ends.carrier().ask(encode_question(question))
+
+    assert str(caught.value).endswith(NO_SUCH_OFFER)
+
+
+async def test_a_giver_that_is_gone_is_given_up_and_the_next_try_goes_on(tmp_path: Path) -> None:
+    source = make_tree(tmp_path / "source", {"big": bytes_of(1, 40 * MIB)})
+    impatient = FetchSettings(retry_seconds_min=0.01, retry_seconds_max=0.1, stall_seconds=1.0)
+    nobody = Address("127.0.0.1:1")
+
+    async with both_ends(tmp_path, source) as ends:
+        serving = ends.bench.serving
+
+        def address() -> Address:
+            return nobody if serving.sent_bytes_total > 24 * MIB else ends.giver.address
+
+        with pytest.raises(PullFailed) as caught:
+            await ends.bench.pull(StreamCarrier(ends.taker.ask, address), impatient).run()
+        before_bytes = serving.sent_bytes_total
+        staged = await ends.bench.pull(ends.carrier(), PATIENT).run()
+
+    line = "no byte was verified for 1 s: 127.0.0.1:1: connection refused"
+    assert str(caught.value) == line
+    assert content_of(staged.folder / "tree") == content_of(source)
+    assert serving.sent_bytes_total - before_bytes <= 25 * MIB
+
+
+async def silent_reader(ends: Ends, question: bytes) -> None:
+    """Asks as the taker, and takes nothing of the answer."""
+    keys = ends.taker_machine.keys
+    stream = await trio.open_tcp_stream(*split_address(ends.giver.address))
+    conversation = Conversation(
+        stream,
+        client_context(node_folder(ends.taker_machine.folder), keys.authority),
+        peer_address=ends.giver.address,
+        is_server=False,
+        traffic=StreamTraffic(),
+    )
+    hello = Hello(
+        certificate=keys.chain[0].der,
+        issuer_certificate=keys.chain[1].der,
+        advertised=ends.taker.address,
+        seen=ends.giver.address,
+    )
+    try:
+        await conversation.begin(lambda _: hello)
+        await conversation.send(Request(kind="checkpoint", body=question))
+        await trio.sleep_forever()
+    finally:
+        await conversation.cut()
+
+
+async def test_who_does_not_take_its_answers_holds_a_few_of_them_and_nobody_else(
+    tmp_path: Path,
+) -> None:
+    source = make_tree(tmp_path / "source", {"big": bytes_of(1, 20 * MIB)})
+
+    async with both_ends(tmp_path, source) as ends, trio.open_nursery() as nursery:
+        ticket = ends.bench.ticket
+        wanted = Pieces(pieces=(Piece(entry=0, chunk=0, offset_bytes=0, size_bytes=4 * MIB),))
+        question = Question(passage=ticket.passage, token=ticket.token, wanted=wanted)
+        for _ in range(7):  # a member has eight places, and its agent needs one
+            nursery.start_soon(silent_reader, ends, encode_question(question))
+        serving = ends.bench.serving
+        await until(lambda: serving.refused_total == 3 and serving.sent_bytes_total == 16 * MIB)
+        nursery.cancel_scope.cancel()
+    (again := tmp_path / "again").mkdir()
+    async with both_ends(again, source) as ends:
+        staged = await ends.bench.pull(ends.carrier(), PATIENT).run()
+
+    assert staged.is_whole
+
+
+async def test_a_file_that_changes_meanwhile_is_named_to_the_taker(tmp_path: Path) -> None:
+    source = make_tree(tmp_path / "source", {"big": bytes_of(1, 40 * MIB)})
+
+    def change(number: int) -> None:
+        if number == 6:
+            with (source / "big").open("r+b") as file:
+                file.write(b"changed")
+
+    async with both_ends(tmp_path, source) as ends:
+        with pytest.raises(PullFailed) as caught:
+            await ends.bench.pull(Hooked(ends.carrier(), change), PATIENT).run()
+
+    assert "/big: has changed since the checkpoint was taken; take it again" in str(caught.value)

@@ -1,0 +1,30 @@
+"""What members ask can end neither the server of streams nor this node's part in its cluster."""
+
+from collections.abc import Iterable
+from pathlib import Path
+
+import pytest
+
+from cluster.identity.chains import NodeIdentity
+from cluster.transport.connection import StreamRefused
+from tests.support.harness.hosts import Cluster
+from tests.support.harness.peerings import agent, token_of
+
+
+async def broken(asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
+    raise RuntimeError("nobody foresaw this")
+
+
+async def test_an_answer_of_any_part_that_goes_wrong_is_one_line_for_who_asks(
+    tmp_path: Path,
+) -> None:
+    cluster = Cluster(tmp_path / "operator")
+    async with agent(tmp_path / "a") as first, agent(tmp_path / "b") as second:
+        first.more_answers["checkpoint"] = broken
+        await first.join(token_of(cluster, may_found=True), "n1")
+        address = first.running().address
+        await second.join(token_of(cluster, address), "n2")
+
+        for _ in range(2):
+            with pytest.raises(StreamRefused, match=r"a fault of this node: RuntimeError$"):
+                await second.running().ask(address, "checkpoint")

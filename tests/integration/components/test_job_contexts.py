@@ -1,0 +1,101 @@
+"""A job has not gone while the driver still lists a process of it on its GPUs."""
+
+import threading
+from pathlib import Path
+
+import trio
+from trio.testing import MockClock, wait_all_tasks_blocked
+
+from esnode.workloads.gpu_contexts import GpuContexts
+from esnode.workloads.job import Phase
+from esnode.workloads.records import Purpose
+from tests.support.harness.cooling_halls import MOVABLE, OWNER, CoolingHall
+
+PID = 4242
+
+
+async def test_the_driver_says_which_gpu_lists_a_process(tmp_path: Path):
+    hall = CoolingHall(tmp_path, MockClock())
+    contexts = GpuContexts(lambda: hall.driver)
+    hall.driver.set_load(hall.gpus[1], 1.0, owner_pid=PID)
+
+    assert await contexts.why_left(hall.gpus, [PID, 7]) == (
+        "GPU 1 still lists pid 4242, which has ended: if that lasts, reset the GPU"
+    )
+    assert await contexts.why_left(hall.gpus[:1], [PID]) == ""
+    assert await contexts.why_left(hall.gpus, [7]) == ""
+    assert await contexts.why_left(hall.gpus, []) == ""
+
+
+async def test_a_driver_that_hangs_is_no_proof_and_holds_one_thread(mock_clock: MockClock):
+    hangs, began = threading.Event(), []
+
+    def make():
+        began.append(None)
+        hangs.wait(20)
+        raise AssertionError("not reached in time")
+
+    contexts, lines = GpuContexts(make), []
+
+    async def ask():
+        lines.append(await contexts.why_left(["GPU-1"], [PID]))
+
+    try:
+        for _ in range(3):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(ask)
+                await wait_all_tasks_blocked()
+                while not began:
+                    await trio.lowlevel.checkpoint()
+                mock_clock.jump(5.1)
+    finally:
+        hangs.set()
+
+    assert lines == ["the driver of its GPUs has not answered for 5 s"] * 3
+    assert len(began) == 1
+
+
+async def test_a_job_stays_until_its_gpus_have_let_go(tmp_path: Path, mock_clock: MockClock):
+    hall = CoolingHall(tmp_path, mock_clock)
+    listed = {PID}
+    asked = []
+
+    async def why_left(gpus, pids):
+        asked.append((tuple(gpus), tuple(pids)))
+        await trio.lowlevel.checkpoint()
+        return f"GPU 0 still lists pid {PID}" if listed & set(pids) else ""
+
+    async with hall.life() as life:
+        life.work.means.why_left_on_gpus = why_left
+        job = await hall.submit()
+        gpus = life.work.find(job).gpus
+        await life.work.stop(job, Purpose.CANCEL, by="alice", reason="enough")
+        await hall.run(10)
+
+        assert life.work.find(job).phase is Phase.STOPPING
+        assert life.work.view(job).trouble == "it is not off its GPUs: GPU 0 still lists pid 4242"
+        assert set(asked) == {(gpus, (PID,))}
+
+        listed.clear()
+        await hall.run_until(lambda: life.work.find(job).phase is Phase.ENDED, 10)
+
+
+async def test_an_order_that_comes_while_the_journal_is_read_is_taken(
+    tmp_path: Path, mock_clock: MockClock
+):
+    hall = CoolingHall(tmp_path, mock_clock)
+    work = hall._make().work
+    taken = []
+
+    async def submit():
+        taken.append(await work.submit(MOVABLE, OWNER))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(submit)
+        await wait_all_tasks_blocked()
+        nursery.start_soon(work.run)
+        while not taken:
+            await trio.lowlevel.checkpoint()
+        nursery.cancel_scope.cancel()
+
+    assert taken[0].name == "movable"

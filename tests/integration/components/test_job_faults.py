@@ -1,0 +1,125 @@
+"""A fault that nobody foresaw in what is done for one job leaves the agent and all others alone."""
+
+import random
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import trio
+
+from cluster.base.ids import NodeId
+from esnode.migration import outbound_manager as moving
+from esnode.migration.outbound import CheckpointOf, Trip
+from esnode.migration.outbound_manager import Mover
+from esnode.power.gate import Gate
+from esnode.workloads import manager
+from esnode.workloads.decisions import Decided
+from esnode.workloads.dependencies import WorkMeans
+from esnode.workloads.journal import JobJournal
+from esnode.workloads.manager import Workloads
+from esnode.workloads.metering import JobMeter
+from esnode.workloads.records import Purpose, StopAsked
+from tests.support.builders.job_records import JOB, NOW, starting, submitted
+from tests.support.fakes.memory_jobs import MemoryJobs
+from tests.support.harness.hosts import until
+
+OTHER = NodeId(b"o" * 16)
+
+
+@asynccontextmanager
+async def working(folder: Path, placer: Any) -> AsyncIterator[Workloads]:
+    """The work of a node with one job, that waits."""
+    unused: Any = None
+    journal = JobJournal(folder, lambda: NOW)
+    journal.load()
+    await journal.add(submitted())
+    means = WorkMeans(
+        journal=journal,
+        adapter=MemoryJobs(),
+        placer=placer,
+        gate=Gate(reason=""),
+        room_rules=unused,
+        meter=JobMeter(),
+        drain=unused,
+        unix_clock=lambda: NOW,
+        rng=random.Random(1),
+        read_boot_id=lambda: "b1",
+    )
+    work = Workloads(means)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(work.run)
+        with trio.fail_after(10):
+            await work.begun.wait()
+            yield work
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_fault_in_placement_is_told_and_tried_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(manager, "READ_AGAIN_SECONDS", 0.1)
+    faults = [ZeroDivisionError()]
+
+    def decide(*_: object) -> Decided:
+        if faults:
+            raise faults.pop()
+        return Decided(waits={JOB: ("there is no room",)})
+
+    async with working(tmp_path, SimpleNamespace(decide=decide)) as work:
+        await until(lambda: work.waits == {JOB: ("a fault of this agent: ZeroDivisionError",)})
+        await until(lambda: work.waits == {JOB: ("there is no room",)})
+
+
+async def test_a_hand_over_that_fails_is_gone_on_with_from_the_journal(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(moving, "FAULT_SECONDS", 0.01)
+    begun: list[Trip] = []
+
+    async def run(trip: Trip) -> None:
+        begun.append(trip)
+        if len(begun) == 1:
+            raise ZeroDivisionError
+        await trio.sleep_forever()
+
+    monkeypatch.setattr(Trip, "run", run)
+    journal = JobJournal(tmp_path, lambda: NOW)
+    journal.load()
+    moved = StopAsked(
+        job=JOB,
+        epoch=1,
+        at_unix_seconds=NOW,
+        purpose=Purpose.MOVE,
+        by="alice",
+        reason="to be elsewhere",
+        to_node=OTHER.hex(),
+        decision="d",
+    )
+    for record in (submitted(), starting(), moved):
+        await journal.add(record)
+    woken: list[None] = []
+    work: Any = SimpleNamespace(
+        book=journal.book, begun=trio.Event(), wake=lambda: woken.append(None), trouble=""
+    )
+    neighbours: Any = SimpleNamespace(name_of=lambda node: "n2")
+    mover = Mover(
+        work=work,
+        neighbours=neighbours,
+        clock=trio.current_time,
+        unix_clock=lambda: NOW,
+        checkpoint_of=CheckpointOf(),
+        tell=lambda *_: None,
+    )
+    work.begun.set()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(mover.run, work.begun)
+        with trio.fail_after(10):
+            await until(lambda: len(begun) == 2)
+        nursery.cancel_scope.cancel()
+
+    first, second = begun
+    assert first.reserved.is_set()
+    assert (second.departure.plan.to, mover.trips) == (OTHER, {JOB: second})

@@ -1,0 +1,104 @@
+"""The jobs of a cluster of which a part is silent."""
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from cluster.base.ids import NodeId
+from esnode.migration.listing import ALL_SECONDS, AT_ONCE, NODE_SECONDS, Listing
+from esnode.migration.peers import AskFailed, Neighbour
+from esnode.workloads.document import JobView
+from esnode.workloads.state import Book
+from tests.support.builders.job_records import JOB, OTHER, submitted
+
+
+def node(number: int, **more: Any) -> Neighbour:
+    return Neighbour(node_id=NodeId(bytes([number]) * 16), name=f"n{number:03}", rack="r", **more)
+
+
+class Members:
+    """All but the first, which asks: some answer, some never do."""
+
+    def __init__(self, *others: Neighbour, silent: tuple[Neighbour, ...] = ()) -> None:
+        self._others, self._silent = others, {one.node_id for one in silent}
+        self._there = listing(OTHER, self)
+        self.asked_count = 0
+        self.asked_at_once = 0
+        self._asking_count = 0
+
+    def own(self) -> Neighbour:
+        return node(0)
+
+    def others(self) -> tuple[Neighbour, ...]:
+        return self._others
+
+    async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
+        self.asked_count += 1
+        self._asking_count += 1
+        self.asked_at_once = max(self.asked_at_once, self._asking_count)
+        try:
+            await trio.sleep_forever() if node_id in self._silent else await trio.sleep(0.1)
+        finally:
+            self._asking_count -= 1
+        return self._there.answer(body)
+
+
+def listing(job: Any, neighbours: Any) -> Listing:
+    views = tuple(JobView(job=one) for one in Book([submitted(job)]))
+    work: Any = SimpleNamespace(views=lambda: views)
+    return Listing(work=work, neighbours=neighbours, clock=trio.current_time)
+
+
+async def test_a_silent_node_costs_seconds_and_is_named(autojump_clock: MockClock) -> None:
+    fine, silent, gone = node(1), node(2), node(3, is_here=False)
+    members = Members(gone, silent, fine, silent=(silent,))
+    began = trio.current_time()
+
+    found = await listing(JOB, members).look(is_all=False)
+
+    assert trio.current_time() - began == pytest.approx(NODE_SECONDS)
+    assert [(where, one.job) for where, one in found.jobs] == [
+        (node(0).node_id, JOB),
+        (fine.node_id, OTHER),
+    ]
+    assert [(one.node.name, one.trouble) for one in found.nodes] == [
+        ("n000", ""),
+        ("n001", ""),
+        ("n002", "no answer within 2 s"),
+        ("n003", "it takes no part in the cluster now"),
+    ]
+
+
+async def test_many_silent_nodes_cost_no_more(autojump_clock: MockClock) -> None:
+    others = tuple(node(number) for number in range(1, 101))
+    members = Members(*others, silent=others)
+    began = trio.current_time()
+
+    found = await listing(JOB, members).look(is_all=False)
+
+    assert trio.current_time() - began == pytest.approx(ALL_SECONDS)
+    assert members.asked_at_once == AT_ONCE
+    assert [one.node.name for one in found.nodes if not one.trouble] == ["n000"]
+
+
+async def test_who_looks_again_soon_asks_nobody(autojump_clock: MockClock) -> None:
+    members = Members(node(1))
+    here = listing(JOB, members)
+
+    first = await here.look(is_all=False)
+    again = await here.look(is_all=False)
+    await trio.sleep(1.5)
+    await here.look(is_all=False)
+
+    assert again is first
+    assert members.asked_count == 2
+
+
+async def test_a_node_in_no_cluster_says_so() -> None:
+    neighbours: Any = SimpleNamespace(own=lambda: None, why_not_now=lambda: "in no cluster")
+
+    with pytest.raises(AskFailed, match="in no cluster"):
+        await listing(JOB, neighbours).look(is_all=False)

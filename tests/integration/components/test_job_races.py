@@ -1,0 +1,79 @@
+"""Orders that come while another record of the same job is on its way to the disk."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import trio
+
+from esnode.workloads.dependencies import JobRefused
+from esnode.workloads.ids import JobId
+from esnode.workloads.job import Contradicted, Phase
+from esnode.workloads.journal import JobJournal
+from esnode.workloads.records import Purpose, Starting, Submitted
+from esnode.workloads.stopping import StopOrder, stop_record
+
+JOB = JobId("0" * 26)
+ORDER = StopOrder(purpose=Purpose.CANCEL, by="alice", reason="not wanted any more")
+STARTING = Starting(job=JOB, epoch=1, at_unix_seconds=2.0, attempt=1, boot_id="b")
+
+
+@pytest.fixture
+async def journal(tmp_path: Path) -> JobJournal:
+    journal = JobJournal(tmp_path, lambda: 1.0)
+    journal.load()
+    await journal.add(
+        Submitted(
+            job=JOB,
+            epoch=1,
+            at_unix_seconds=1.0,
+            spec='{"name": "work", "command": ["true"]}',
+            uid=1,
+            gid=1,
+            waits_since_unix_seconds=1.0,
+        )
+    )
+    return journal
+
+
+async def test_a_job_that_is_cancelled_while_its_start_is_kept_is_stopped_and_not_forgotten(
+    journal: JobJournal,
+) -> None:
+    async def cancel() -> None:
+        job = journal.book.get(JOB)
+        assert job is not None
+        assert job.phase is Phase.QUEUED  # as the order came
+        await journal.add_made(lambda: [stop_record(journal.book.get(JOB) or job, ORDER, 3.0)])
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(journal.add, STARTING)
+        await trio.testing.wait_all_tasks_blocked()
+        nursery.start_soon(cancel)
+
+    job = journal.book.get(JOB)
+    assert job is not None
+    assert job.phase is Phase.STOPPING
+
+
+async def test_a_job_that_may_not_run_again_and_began_meanwhile_is_not_stopped_to_be_moved(
+    journal: JobJournal,
+) -> None:
+    await journal.add(STARTING)
+    job = journal.book.get(JOB)
+    assert job is not None
+
+    with pytest.raises(JobRefused, match="would lose its work"):
+        stop_record(job, replace(ORDER, purpose=Purpose.MOVE), 3.0)
+
+
+async def test_a_start_of_a_job_that_was_cancelled_meanwhile_is_refused(
+    journal: JobJournal,
+) -> None:
+    job = journal.book.get(JOB)
+    assert job is not None
+    await journal.add_made(lambda: [stop_record(job, ORDER, 3.0)])
+
+    with pytest.raises(Contradicted):
+        await journal.add(STARTING)
+    with pytest.raises(JobRefused, match="there is nothing to stop here"):
+        stop_record(journal.book.get(JOB) or job, ORDER, 4.0)

@@ -1,0 +1,110 @@
+"""What a machine that has started anew has to hear before it acts on its rights."""
+
+from collections.abc import Sequence
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import trio
+
+from cluster.base.ids import NodeId
+from cluster.rack.migration.commands import Reclaim, WorkDecrees
+from esnode.migration import reclaim
+from esnode.migration.peers import Neighbour
+from esnode.migration.reclaim import ASKED_JOBS_MAX, Standing
+from esnode.workloads.ids import JobId
+from esnode.workloads.state import Book
+from tests.support.builders.job_records import submitted
+
+OWN, OTHER = NodeId(b"o" * 16), NodeId(b"x" * 16)
+JOBS = [JobId(f"01jd{number:022d}") for number in range(ASKED_JOBS_MAX + 1)]
+
+
+class Member:
+    """The other node, which has the operators' record already; ours has not."""
+
+    def __init__(self, reclaimed: Sequence[JobId]) -> None:
+        decrees = {
+            str(job): Reclaim(job=job, epoch=5, from_node=OWN, to_node=OTHER, evidence="")
+            for job in reclaimed
+        }
+        knows: Any = SimpleNamespace(decrees=lambda: WorkDecrees(reclaimed=decrees))
+        work: Any = SimpleNamespace(book=Book())
+        self._standing = Standing(
+            work=work, neighbours=knows, unix_clock=lambda: 0.0, tell=lambda *_: None
+        )
+
+    def own(self) -> Neighbour:
+        return Neighbour(node_id=OWN, name="n1", rack="r")
+
+    def others(self) -> tuple[Neighbour, ...]:
+        return (Neighbour(node_id=OTHER, name="n2", rack="r"),)
+
+    def has_others(self) -> bool:
+        return True
+
+    def decrees(self) -> WorkDecrees:
+        return WorkDecrees()
+
+    async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
+        return self._standing.answer(body)
+
+
+class Clock:
+    """Of a machine that has just started: nobody has set it yet."""
+
+    def __init__(self) -> None:
+        self.now = 0.0
+
+    def __call__(self) -> float:
+        self.now += 86_400.0
+        return self.now
+
+
+def begun(folder: Path, jobs: Sequence[JobId], member: Member) -> Standing:
+    event = trio.Event()
+    event.set()
+    work: Any = SimpleNamespace(
+        begun=event,
+        book=Book(map(submitted, jobs)),
+        wake=lambda: None,
+        means=SimpleNamespace(
+            read_boot_id=lambda: "this boot", journal=SimpleNamespace(folder=folder)
+        ),
+    )
+    neighbours: Any = member
+    return Standing(work=work, neighbours=neighbours, unix_clock=Clock(), tell=lambda *_: None)
+
+
+@pytest.fixture(autouse=True)
+def _look_often(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(reclaim, "LOOK_SECONDS", 0.01)
+
+
+async def is_cleared(of: Standing, within_seconds: float) -> bool:
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(of.run)
+        with trio.move_on_after(within_seconds):
+            await of.cleared.wait()
+        nursery.cancel_scope.cancel()
+    return of.cleared.is_set()
+
+
+async def test_a_reclaimed_job_is_heard_of_however_many_others_there_are(tmp_path: Path) -> None:
+    node = begun(tmp_path, JOBS, Member(reclaimed=JOBS[-1:]))
+
+    assert not await is_cleared(node, 0.3)
+    assert JOBS[-1] in node.why_waiting()
+
+
+async def test_a_clock_that_is_set_after_the_boot_makes_no_reclaim_old(tmp_path: Path) -> None:
+    node = begun(tmp_path, JOBS[:1], Member(reclaimed=JOBS[:1]))
+
+    assert not await is_cleared(node, 0.3)
+
+
+async def test_a_damaged_note_of_the_last_boot_is_none(tmp_path: Path) -> None:
+    (tmp_path / reclaim.BOOT).write_bytes(b"\xff\xfe")
+
+    assert await is_cleared(begun(tmp_path, JOBS[:1], Member(reclaimed=())), 10.0)

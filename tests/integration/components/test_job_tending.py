@@ -1,0 +1,309 @@
+"""What may happen to a job between the record of its start and the start itself."""
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from cluster.base.durable import DurableFailed
+from esnode.power.gate import Gate
+from esnode.workloads import local, retention, runner
+from esnode.workloads.adapters import Given, Seen
+from esnode.workloads.ids import JobId
+from esnode.workloads.job import Job, Phase
+from esnode.workloads.journal import JobJournal
+from esnode.workloads.local import LocalProcesses
+from esnode.workloads.metering import Use
+from esnode.workloads.records import AnyRecord, Overtaken, Purpose, Result
+from esnode.workloads.retention import forget_for_ever
+from esnode.workloads.runner import Tender, TendMeans
+from tests.support.builders.job_records import (
+    JOB,
+    NOW,
+    OTHER,
+    SPEC,
+    ended,
+    starting,
+    stop_asked,
+    submitted,
+)
+from tests.support.fakes.memory_jobs import MemoryJobs
+from tests.support.harness.hosts import until
+from tests.support.harness.job_processes import bench
+
+GIVEN = Given(boot_id="b1")
+ELSEWHERE = Overtaken(job=JOB, epoch=7, at_unix_seconds=NOW, to_node="ab" * 16, to_name="n2")
+
+
+@pytest.fixture
+async def journal(tmp_path: Path) -> JobJournal:
+    journal = JobJournal(tmp_path, lambda: NOW)
+    journal.load()
+    await journal.add(submitted())
+    await journal.add(starting())
+    return journal
+
+
+async def nothing(*_: object) -> None:
+    pass
+
+
+async def nobody(*_: object) -> str:
+    return ""
+
+
+def tender(
+    journal: JobJournal,
+    adapter: Any,
+    lay_out: Any = nothing,
+    gate: Gate | None = None,
+    job: JobId = JOB,
+) -> Tender:
+    means = TendMeans(
+        journal=journal,
+        adapter=adapter,
+        gate=gate or Gate(reason=""),
+        unix_clock=lambda: NOW,
+        read_boot_id=lambda: "b1",
+        drain=nothing,
+        lay_out=lay_out,
+        use_of=lambda job: Use(),
+        why_left_on_gpus=nobody,
+    )
+    return Tender(means, job)
+
+
+async def test_a_job_that_another_node_gets_while_it_is_laid_out_is_not_started_here(
+    journal: JobJournal,
+) -> None:
+    async def lay_out(job: Job) -> None:
+        await journal.add(ELSEWHERE)
+
+    jobs = MemoryJobs()
+    with trio.fail_after(10):
+        await tender(journal, jobs, lay_out).run(GIVEN)
+
+    assert jobs.starts == []
+
+
+class Overtaking(MemoryJobs):
+    """Another node gets the job in the very moment in which it is started."""
+
+    def __init__(self, journal: JobJournal) -> None:
+        super().__init__()
+        self.journal = journal
+
+    def start(self, job: Job, given: Given) -> Seen:
+        trio.from_thread.run(self.journal.add, ELSEWHERE)
+        return super().start(job, given)
+
+
+async def test_a_job_that_another_node_gets_while_it_is_started_is_ended_here(
+    journal: JobJournal,
+) -> None:
+    jobs = Overtaking(journal)
+    with trio.fail_after(10):
+        await tender(journal, jobs).run(GIVEN)
+
+    assert jobs.starts
+    assert not jobs.running()
+
+
+async def test_a_job_that_is_cancelled_while_it_is_laid_out_is_not_started(
+    journal: JobJournal,
+) -> None:
+    async def lay_out(job: Job) -> None:
+        await journal.add(stop_asked())
+
+    jobs = MemoryJobs()
+    with trio.fail_after(10):
+        await tender(journal, jobs, lay_out).run(GIVEN)
+
+    assert jobs.starts == []
+    job = journal.book.get(JOB)
+    assert job is not None
+    assert job.result is Result.STOPPED
+
+
+async def test_a_job_that_is_cancelled_on_a_full_disk_ends_and_the_order_is_kept_with_its_end(
+    journal: JobJournal, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(runner, "RETRY_SECONDS", 0.01)
+    add, is_full = journal.add, True
+
+    async def refuse(*records: AnyRecord) -> None:
+        if is_full:
+            raise DurableFailed("journal.log: No space left on device")
+        await add(*records)
+
+    monkeypatch.setattr(journal, "add", refuse)
+    jobs = MemoryJobs()
+    run = tender(journal, jobs)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(run.run, GIVEN)
+        with trio.fail_after(10):
+            await until(lambda: bool(jobs.running()))
+            is_done = run.end_unkept(stop_asked(), "No space left on device")
+            told = run.trouble
+            await until(lambda: not jobs.running() and "end is not kept yet" in run.trouble)
+            is_full = False
+
+    job = journal.book.get(JOB)
+    assert job is not None
+    assert is_done
+    assert told == "that it was asked to end is not kept yet: No space left on device"
+    assert (job.result, job.reason) == (Result.STOPPED, "enough (alice)")
+
+
+async def test_an_order_to_go_on_later_is_not_followed_before_it_is_kept(
+    journal: JobJournal,
+) -> None:
+    assert not tender(journal, MemoryJobs()).end_unkept(stop_asked(purpose=Purpose.REQUEUE), "full")
+
+
+async def test_nothing_is_started_whose_machine_lost_its_cap_while_it_was_laid_out(
+    journal: JobJournal,
+) -> None:
+    gate = Gate(reason="")
+
+    async def lay_out(job: Job) -> None:
+        gate.close("its power cap is not set")
+
+    jobs = MemoryJobs()
+    with trio.fail_after(10):
+        await tender(journal, jobs, lay_out, gate).run(GIVEN)
+
+    assert jobs.starts == []
+    job = journal.book.get(JOB)
+    assert job is not None
+    assert (job.phase, job.reason) == (Phase.QUEUED, "its power cap is not set")
+
+
+async def test_a_start_that_the_agents_end_prevented_costs_the_job_nothing(
+    journal: JobJournal,
+) -> None:
+    """It may not be run again, and it never ran: it waits for its start as before."""
+    with trio.fail_after(10):
+        await tender(journal, LocalProcesses(journal.folder)).run(None)
+
+    job = journal.book.get(JOB)
+    assert job is not None
+    assert (job.phase, job.reason) == (Phase.QUEUED, "nothing of it had been started yet")
+
+
+async def test_a_run_whose_supervisor_was_told_of_it_may_have_begun(
+    journal: JobJournal, tmp_path: Path
+) -> None:
+    with bench(journal.folder, "none") as made:
+        job = journal.book.get(JOB)
+        assert job is not None
+        made.prepare(job)
+        made.supervisor_command(job)  # written, and never called
+        with trio.fail_after(10):
+            await tender(journal, made.adapter).run(None)
+
+    job = journal.book.get(JOB)
+    assert job is not None
+    assert job.result is Result.INTERRUPTED
+
+
+async def test_a_supervisor_that_could_not_begin_in_time_costs_the_job_nothing(
+    journal: JobJournal, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """As on a disk that is silent for a while: it is tried again."""
+    slow = journal.folder / "slow.py"
+    slow.write_text("import time; time.sleep(60)")
+    monkeypatch.setattr(local, "SUPERVISOR", slow)
+    monkeypatch.setattr(local, "START_SECONDS", 0.2)
+    with bench(journal.folder, "none") as made, trio.fail_after(20):
+        await tender(journal, made.adapter).run(GIVEN)
+
+    job = journal.book.get(JOB)
+    assert job is not None
+    assert job.phase is Phase.QUEUED
+    assert "did not begin within 0.2 s" in job.reason
+
+
+async def test_when_a_job_has_saved_by_itself_is_followed(journal: JobJournal) -> None:
+    jobs = MemoryJobs(saved_at=NOW + 60.0)
+    spec = replace(SPEC, checkpoint="app")
+    await journal.add(submitted(OTHER, spec=spec))
+    await journal.add(starting(OTHER))
+    one = tender(journal, jobs, job=OTHER)
+
+    with trio.fail_after(10):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(one.run, GIVEN)
+            await until(lambda: one.saved_unix_seconds == NOW + 60.0)
+            nursery.cancel_scope.cancel()
+
+
+async def test_a_fault_in_the_care_for_one_job_ends_neither_the_agent_nor_that_care(
+    journal: JobJournal, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(runner, "FAULT_SECONDS", 0.01)
+    faults = [RuntimeError("dictionary changed size during iteration")] * 2
+
+    class Faulty(MemoryJobs):
+        def look(self, job: Job) -> Seen:
+            if self.starts and faults:
+                raise faults.pop()
+            return super().look(job)
+
+    jobs = Faulty()
+    with trio.fail_after(10):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(tender(journal, jobs).run, GIVEN)
+            await until(lambda: not faults)
+            jobs.runs[JOB].end = "exited"
+
+    assert len(jobs.starts) == 1
+    job = journal.book.get(JOB)
+    assert job is not None
+    assert job.phase is Phase.ENDED
+
+
+async def test_a_fault_after_a_job_was_queued_again_does_not_end_it(
+    journal: JobJournal, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(runner, "FAULT_SECONDS", 0.01)
+    cleaned: list[Phase] = []
+
+    class Faulty(MemoryJobs):
+        def clean(self, job: Job) -> None:
+            cleaned.append(job.phase)
+            if len(cleaned) == 1:
+                raise RuntimeError("can't start new thread")
+
+    jobs = Faulty()
+    with trio.fail_after(10):
+        async with trio.open_nursery() as nursery:
+            one = tender(journal, jobs)
+            nursery.start_soon(one.run, GIVEN)
+            await until(lambda: jobs.starts)
+            await journal.add(stop_asked(purpose=Purpose.REQUEUE))
+            one.wake()
+
+    assert len(cleaned) == 2
+    job = journal.book.get(JOB)
+    assert job is not None
+    assert job.phase is Phase.QUEUED
+
+
+async def test_a_job_is_not_forgotten_while_its_run_is_still_cleaned_up(
+    journal: JobJournal, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(retention, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(retention, "ENDED_KEPT_SECONDS", -1.0)
+    await journal.add(ended())
+    busy = {JOB: None}
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(forget_for_ever, journal, lambda: 2 * NOW, busy)
+        await trio.sleep(0.1)
+        assert journal.book.get(JOB) is not None
+        del busy[JOB]
+        await until(lambda: journal.book.get(JOB) is None)
+        nursery.cancel_scope.cancel()

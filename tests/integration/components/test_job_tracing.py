@@ -1,0 +1,92 @@
+"""A job is followed from node to node, as far as they answer."""
+
+from collections.abc import Mapping
+from types import SimpleNamespace
+from typing import Any
+
+from cluster.base.ids import NodeId
+from cluster.rack.migration.commands import WorkDecrees
+from esnode.migration.peers import AskFailed, Neighbour
+from esnode.migration.reclaim import Standing
+from esnode.migration.tracing import trace
+from esnode.workloads.records import Handed, Released
+from esnode.workloads.state import Book
+from tests.support.builders.job_records import JOB, NOW, ended, starting, submitted
+
+ONE, TWO, THREE = (NodeId(bytes([number]) * 16) for number in (1, 2, 3))
+NAMES = {ONE: "n1", TWO: "n2", THREE: "n3"}
+
+
+class Nodes:
+    """What one of them sees of the others, which answer from their own books."""
+
+    def __init__(self, own: NodeId, books: Mapping[NodeId, Book]) -> None:
+        self._own, self._books = own, books
+
+    def own(self) -> Neighbour:
+        return Neighbour(node_id=self._own, name=NAMES[self._own], rack="r")
+
+    def others(self) -> tuple[Neighbour, ...]:
+        return tuple(
+            Neighbour(node_id=one, name=name, rack="r")
+            for one, name in NAMES.items()
+            if one != self._own
+        )
+
+    def decrees(self) -> WorkDecrees:
+        return WorkDecrees()
+
+    async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
+        if node_id not in self._books:
+            raise AskFailed("no answer within 5 s")
+        return standing(node_id, self._books).answer(body)
+
+
+def standing(own: NodeId, books: Mapping[NodeId, Book]) -> Standing:
+    work: Any = SimpleNamespace(book=books[own])
+    nodes: Any = Nodes(own, books)
+    return Standing(work=work, neighbours=nodes, unix_clock=lambda: NOW, tell=lambda *_: None)
+
+
+def left(to: NodeId, epoch: int) -> Book:
+    """The book of a node from which the job has gone on."""
+    handed = Handed(
+        job=JOB, epoch=epoch + 1, at_unix_seconds=NOW, to_node=to.hex(), to_name=NAMES[to]
+    )
+    gone = Released(job=JOB, epoch=epoch + 1, at_unix_seconds=NOW)
+    return Book([submitted(epoch=epoch), handed, gone])
+
+
+async def test_a_job_that_went_on_twice_is_found_where_it_is() -> None:
+    books = {
+        ONE: left(TWO, 1),
+        TWO: left(THREE, 2),
+        THREE: Book([submitted(epoch=3), starting(epoch=3), ended(epoch=3)]),
+    }
+    job = books[ONE].get(JOB)
+    assert job is not None
+
+    found = await trace(job, standing(ONE, books))
+
+    assert (found.name, found.phase, found.result) == ("n3", "ended", "succeeded")
+    assert found.reason == "exit 0"
+
+
+async def test_a_silent_node_is_the_last_that_is_known_and_says_why() -> None:
+    books = {ONE: left(TWO, 1), TWO: left(THREE, 2)}
+    job = books[ONE].get(JOB)
+    assert job is not None
+
+    found = await trace(job, standing(ONE, books))
+
+    assert (found.name, found.phase, found.trouble) == ("n3", "", "no answer within 5 s")
+
+
+async def test_nodes_that_name_each_other_are_each_asked_once() -> None:
+    books = {ONE: left(TWO, 1), TWO: left(THREE, 2), THREE: left(TWO, 2)}
+    job = books[ONE].get(JOB)
+    assert job is not None
+
+    found = await trace(job, standing(ONE, books))
+
+    assert found.trouble

@@ -1,0 +1,123 @@
+"""Newcomers that come together are let in together, with one signature."""
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from cluster.base.files import node_folder
+from cluster.gossip.messages import Address
+from cluster.identity.admission import SignedAdmission
+from cluster.identity.operator_records import NodeRevoked, SignedRecord
+from cluster.membership.peer import Effect, PersistPapers
+from cluster.membership.records import Chain, Paper, PapersRequest, decode_papers, encode_request
+from cluster.node.factory import chain_of
+from cluster.node.host import PAPERS, Host
+from cluster.transport.connection import StreamRefused
+from cluster.transport.stream import StreamClient
+from cluster.transport.stream_frames import Hello
+from cluster.transport.tls import client_context
+from tests.support.harness.hosts import Cluster, Machine, boottime_seconds, until
+
+
+def slowly() -> float:
+    """Whoever is waited for has ten times as long, also on a machine that is busy."""
+    return boottime_seconds() / 10
+
+
+async def ask_for_all(machine: Machine, address: Address) -> tuple[Paper, ...]:
+    """As a newcomer that has nothing but its own certificates."""
+    chain = chain_of(machine.keys)
+
+    def introduce(seen: Address) -> Hello:
+        return Hello(
+            certificate=chain.node_der,
+            issuer_certificate=chain.issuer_der,
+            advertised=Address(""),
+            seen=seen,
+        )
+
+    context = client_context(node_folder(machine.folder), machine.keys.authority)
+    client = StreamClient(context=context, introduce=introduce)
+    answer = await client.ask(address, PAPERS, encode_request(PapersRequest()))
+    return decode_papers(answer.parts)
+
+
+async def test_who_may_not_come_is_told_so_without_waiting_for_others(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path)
+    first, late = cluster.enrol("n1", may_found=True), cluster.enrol("n2", needs_approval=True)
+
+    async with first.running(clock=lambda: 0.0) as founder:  # nobody's wait would ever end
+        with pytest.raises(StreamRefused, match="waits for an operator's approval"):
+            await ask_for_all(late, founder.address)
+
+
+async def test_each_of_a_crowd_learns_of_the_others_in_its_first_answer(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path)
+    first = cluster.enrol("n1", may_found=True)
+    alone, *crowd = (cluster.enrol(name) for name in ("n2", "n3", "n4", "n5"))
+    answers: dict[str, set[Chain]] = {}
+    signatures: dict[str, set[bytes]] = {}
+
+    async def ask(machine: Machine, founder: Host) -> None:
+        papers = await ask_for_all(machine, founder.address)
+        name = machine.keys.identity.name
+        answers[name] = {one for one in papers if isinstance(one, Chain)}
+        signatures[name] = {one.signature for one in papers if isinstance(one, SignedAdmission)}
+
+    async with first.running(clock=slowly) as founder:
+        await ask(alone, founder)
+        async with trio.open_nursery() as nursery:
+            for machine in crowd:
+                nursery.start_soon(ask, machine, founder)
+
+    everybody = {chain_of(machine.keys) for machine in (first, alone, *crowd)}
+    assert answers["n2"] == {chain_of(machine.keys) for machine in (first, alone)}
+    assert answers["n3"] == answers["n4"] == answers["n5"] == everybody
+    assert len(signatures["n5"]) == 3, "of the first, of n2, and of the other three together"
+
+
+async def test_who_is_withdrawn_while_its_answer_waits_is_told_that_alone(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path)
+    first = cluster.enrol("n1", may_found=True)
+    alone, victim = cluster.enrol("n2"), cluster.enrol("n3")
+    answers: list[Paper] = []
+
+    async def ask(founder: Host) -> None:
+        answers.extend(await ask_for_all(victim, founder.address))
+
+    async with first.running(clock=slowly) as founder:
+        await ask_for_all(alone, founder.address)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(ask, founder)
+            await until(lambda: founder.stream_server.connections_total["met"] == 2)
+            introduced = cluster.introduce_operator()
+            revoked = cluster.say(NodeRevoked(node_id=victim.keys.identity.node_id))
+            assert founder.hear_operator(introduced) is None
+            assert founder.hear_operator(revoked) is None
+            assert not answers
+
+    assert all(isinstance(one, SignedRecord) for one in answers)
+    assert set(answers) == {introduced, revoked}
+
+
+async def test_who_is_withdrawn_the_moment_it_was_let_in_is_told_that_alone(tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path)
+    first, victim = cluster.enrol("n1", may_found=True), cluster.enrol("n2")
+    victim_id = victim.keys.identity.node_id
+    said = [cluster.introduce_operator(), cluster.say(NodeRevoked(node_id=victim_id))]
+
+    class Operator(list[Effect]):
+        """Speaks as soon as the admission is there."""
+
+        def append(self, effect: Effect) -> None:
+            papers = effect.papers if isinstance(effect, PersistPapers) else ()
+            admissions = (one.record for one in papers if isinstance(one, SignedAdmission))
+            if any(one.node_id == victim_id for one in admissions):
+                assert [founder.hear_operator(one) for one in said] == [None, None]
+
+    first.heard = Operator()
+    async with first.running(clock=slowly) as founder:
+        answers = await ask_for_all(victim, founder.address)
+
+    assert set(answers) == set(said)

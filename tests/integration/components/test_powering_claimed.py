@@ -1,0 +1,62 @@
+"""A GPU that is held down for heat on a machine that has a share of its rack."""
+
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import pytest
+import trio
+
+from esnode.control.cooling.limits import HeldLimits
+from tests.integration.components.test_powering import Rack
+from tests.support.fakes.limit_devices import MemoryDevice
+from tests.support.harness.hosts import until
+
+
+@dataclass
+class RememberingDevice(MemoryDevice):
+    """It knows every limit that it was ever asked for."""
+
+    asked_watts: list[int] = field(default_factory=list)
+
+    def __setattr__(self, name: str, value: object) -> None:
+        super().__setattr__(name, value)
+        if name == "requested_watts" and "asked_watts" in self.__dict__:
+            self.asked_watts.append(self.requested_watts)
+
+
+@pytest.fixture
+def rack(tmp_path: Path) -> Rack:
+    return Rack(tmp_path)
+
+
+async def test_an_agent_that_goes_on_holding_a_hot_gpu_never_raises_it_above_the_share(
+    rack: Rack,
+) -> None:
+    device = rack.first.device = RememberingDevice()
+    async with rack.first.running() as node:
+        rack.sign(rack.genesis(150, node))
+        await until(lambda: node.state == "enforcing")
+        await until(lambda: node.device.requested_watts == 350)
+        assert node.host is not None
+        assert await node.host.kept() is None
+    assert device.requested_watts == 350
+    device.asked_watts.clear()
+
+    async with rack.first.running() as node, trio.open_nursery() as nursery:
+        assert node.powering is not None
+        limits = HeldLimits(node.powering)
+        limits.resume("gpu", 600, 700)
+
+        async def hold() -> None:
+            while True:
+                await limits.write()
+                await trio.sleep(0.02)
+
+        nursery.start_soon(hold)
+        await until(lambda: node.state == "enforcing")
+        await trio.sleep(2.5)  # a cap is divided anew each second
+        assert max(device.asked_watts, default=0) <= 350
+
+        limits.follow("gpu", 300)
+        await until(lambda: device.enforced_watts == 300)
+        nursery.cancel_scope.cancel()

@@ -1,0 +1,303 @@
+"""Machines that cannot keep their cap: held at the lowest, told to the rack, and found again."""
+
+from contextlib import AsyncExitStack
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import trio
+
+from cluster.rack.ledger.commands import BudgetSet
+from cluster.rack.model import NodeState
+from cluster.rack.wire import decode_node_state, encode_node_state
+from esnode.power import controller as driver_module
+from esnode.power import devices as devices_module
+from esnode.power.controller import Powering
+from esnode.power.dependencies import PowerTerms
+from esnode.power.limits import external_writers as foreign_module
+from esnode.power.status_rack import describe_power
+from esnode.power.view import known_of
+from esnode.readings.snapshot import Snapshot
+from tests.integration.components.test_powering import FLOOR_WATTS, RACK, SETTLE_SECONDS, Node, Rack
+from tests.support.fakes.limit_devices import MemoryDevice
+from tests.support.harness.hosts import until
+
+
+@pytest.fixture
+def rack(tmp_path: Path) -> Rack:
+    return Rack(tmp_path)
+
+
+@pytest.fixture(autouse=True)
+def _soon(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(driver_module, "DISCOVER_SOON_SECONDS", 0.3)
+
+
+def powering_of(node: Node) -> Powering:
+    assert node.powering is not None
+    return node.powering
+
+
+def slot_of(node: Node, name: str) -> dict[str, object]:
+    described = describe_power(known_of(powering_of(node)))
+    currencies = described["currencies"]
+    assert isinstance(currencies, list)
+    if not currencies:
+        return {}
+    slots = {slot["slot"]: slot for slot in currencies[0]["slots"]}
+    return {"grade": currencies[0]["grade"], **slots[name]}
+
+
+async def govern(rack: Rack, node: Node, shared_watts: int = 150) -> None:
+    """The node has held its share above its floor, and stops; then the machine starts anew."""
+    async with node.running():
+        rack.sign(rack.genesis(shared_watts, node))
+        await until(lambda: node.state == "enforcing")
+        await until(lambda: node.device.requested_watts > node.device.minimum_watts)
+        assert node.host is not None
+        assert await node.host.kept() is None
+    node.device.enforced_watts = node.device.requested_watts = 700
+
+
+def spoil(node: Node) -> None:
+    path = node.machine.folder / "power" / "ledger-rack:r01.log"
+    path.write_bytes(b"esnode power-ledger 2\nwhatever")
+
+
+async def test_an_unusable_ledger_holds_the_machine_at_its_lowest(rack: Rack) -> None:
+    node = rack.first
+    await govern(rack, node)
+    spoil(node)
+
+    async with node.running():
+        await until(lambda: node.state == "unavailable")
+        await until(lambda: node.device.enforced_watts == 200)
+        gate = powering_of(node).means.gate
+        reason = gate.reason
+        node.device.enforced_watts = node.device.requested_watts = 700  # a driver is loaded anew
+        await until(lambda: node.device.enforced_watts == 200)
+
+    assert not gate.is_open
+    assert "later version" in reason
+
+
+async def test_a_machine_without_an_identity_that_may_hold_watts_is_held_at_its_lowest(
+    rack: Rack, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = rack.first
+    await govern(rack, node)
+    monkeypatch.setattr(driver_module, "ALONE_SECONDS", 0.2)
+    monkeypatch.setattr(driver_module, "open_alone", lambda folder: None)
+
+    async with node.alone():
+        await until(lambda: node.device.enforced_watts == 200)
+
+        assert not powering_of(node).means.gate.is_open
+
+
+async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_are_found(
+    rack: Rack,
+) -> None:
+    async with AsyncExitStack() as stack:
+        await rack.enter(stack)
+        first, second = rack.nodes
+        rack.sign(rack.genesis(400, first, second))
+        await until(lambda: all(node.state == "enforcing" for node in rack.nodes))
+        await until(lambda: slot_of(first, "gpu-02").get("grade") == "B")
+        powering = powering_of(second)
+        second.device.is_lost = True
+        hardware = powering.hardware
+        powering.end()
+        host = second.host
+        assert host is not None
+        await until(lambda: powering.governed is None)
+        second.powering = again = second.make(PowerTerms(settle_seconds=SETTLE_SECONDS))
+        second.device.enforced_watts = second.device.requested_watts = 700  # a reboot
+        second.machine.heard.powering = again  # type: ignore[attr-defined]  # the ears of this test
+        async with trio.open_nursery() as nursery:
+            again.begin(host)
+            nursery.start_soon(again.run)
+            await until(lambda: second.state == "static")
+            gate = again.means.gate
+            await until(lambda: "keeps no cap" in gate.reason)
+            await until(lambda: slot_of(first, "gpu-02")["state"] == "missing")
+            during = (gate.is_open, slot_of(first, "gpu-02")["grade"])
+
+            second.device.is_lost = False
+            await until(lambda: second.state == "enforcing", seconds=20)
+            await until(lambda: slot_of(first, "gpu-02")["grade"] == "B")
+            await until(lambda: gate.is_open)
+            after = second.device.enforced_watts
+            again.end()
+            nursery.cancel_scope.cancel()
+
+    assert hardware is not again.hardware
+    assert during == (False, "C")
+    assert after == 400
+    assert any("keeps no cap" in line for line in second.told)
+
+
+async def test_an_observer_with_an_account_keeps_its_gate_shut_and_says_so(rack: Rack) -> None:
+    node = rack.first
+    await govern(rack, node)
+    terms = PowerTerms(settle_seconds=SETTLE_SECONDS, static_reason="observe", is_observing=True)
+
+    async with node.running(terms):
+        await until(lambda: "keeps no cap: observe" in powering_of(node).means.gate.reason)
+        state = powering_of(node).dress(NodeState(agent_version="0"))
+
+        assert state.is_power_unset
+        assert slot_of(node, "gpu-01")["grade"] == "C"
+        assert node.device.requested_watts == 700
+
+
+async def test_a_node_whose_gpu_somebody_keeps_raising_is_unprotected_and_lowers_it_on(
+    rack: Rack, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(devices_module, "SETTLE_SECONDS", 0.1)
+    monkeypatch.setattr(foreign_module, "LOWER_GIVEN_UP_SECONDS", 0.5)
+    async with rack.first.running() as node:
+        rack.sign(rack.genesis(150, node))
+        await until(lambda: slot_of(node, "gpu-01").get("grade") == "B")
+        held = node.device.enforced_watts
+
+        async def raise_it() -> None:
+            while True:
+                node.device.enforced_watts = node.device.requested_watts = 700
+                await trio.sleep(0.2)
+
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(raise_it)
+            await until(lambda: slot_of(node, "gpu-01")["grade"] == "C", seconds=20)
+            nursery.cancel_scope.cancel()
+        await until(lambda: node.device.enforced_watts == held)
+
+    assert any("find and stop it" in line for line in node.told)
+
+
+async def test_a_gpu_that_forgets_its_limit_without_its_agent_makes_the_rack_unprotected(
+    rack: Rack, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with rack.first.running() as node:
+        rack.sign(rack.genesis(150, node))
+        await until(lambda: slot_of(node, "gpu-01").get("grade") == "B")
+        plain = node.snapshot
+
+        def forgetting() -> Snapshot:
+            (gpu,) = (snapshot := plain()).gpus
+            assert gpu.reading is not None
+            reading = replace(gpu.reading, is_persistence_enabled=False)
+            return replace(snapshot, gpus=(replace(gpu, reading=reading),))
+
+        monkeypatch.setattr(node, "snapshot", forgetting)
+        await until(lambda: slot_of(node, "gpu-01")["grade"] == "C")
+        why = str(slot_of(node, "gpu-01")["why"])
+        monkeypatch.setattr(node, "snapshot", plain)
+        await until(lambda: slot_of(node, "gpu-01")["grade"] == "B")
+
+    assert "persistence mode is off" in why
+    assert "nvidia-smi -pm 1" in why
+    assert why in node.told
+
+
+async def test_a_gpu_that_was_silent_at_the_start_is_found_and_counted(rack: Rack) -> None:
+    node = rack.first
+    await govern(rack, node, 400)
+    node.others["gpu-b"] = other = MemoryDevice(is_lost=True)
+
+    async with node.running():
+        gate = powering_of(node).means.gate
+        await until(lambda: any("gpu-b" in line for line in node.told))
+        await trio.sleep(3 * SETTLE_SECONDS)
+        silent = (gate.is_open, slot_of(node, "gpu-01")["grade"])
+        other.is_lost = False
+        await until(lambda: gate.is_open, seconds=20)
+        await until(lambda: slot_of(node, "gpu-01")["grade"] == "B")
+        means = powering_of(node).means
+        await until(lambda: not any("gpu-b" in line for line in means.alarms), seconds=10)
+
+    assert silent == (False, "C")
+    assert node.device.enforced_watts + other.enforced_watts <= 600
+
+
+async def test_a_gpu_that_falls_silent_leaves_its_rack_unprotected_within_seconds(
+    rack: Rack,
+) -> None:
+    node = rack.first
+    await govern(rack, node, 400)
+    node.others["gpu-b"] = other = MemoryDevice()
+
+    async with node.running():
+        await until(lambda: slot_of(node, "gpu-01").get("grade") == "B", seconds=20)
+        other.is_gone = True
+        await until(lambda: slot_of(node, "gpu-01")["grade"] == "C", seconds=15)
+        await until(lambda: bool(known_of(powering_of(node)).alarms))
+        during = known_of(powering_of(node))
+        other.is_gone = False
+        await until(lambda: slot_of(node, "gpu-01")["grade"] == "B", seconds=20)
+        await until(lambda: not known_of(powering_of(node)).alarms, seconds=10)
+
+    assert any("gpu-b" in line for line in during.alarms)
+    assert "gpu-b" in during.detail
+
+
+async def test_a_device_that_takes_a_lower_limit_and_draws_on_has_not_complied(rack: Rack) -> None:
+    async with rack.first.running() as node:
+        rack.sign(rack.genesis(300, node))
+        await until(lambda: node.state == "enforcing")
+        node.has_meter = False
+        node.drawn_watts = 690.0
+        rack.sign(BudgetSet(currency=RACK, budget_watts=FLOOR_WATTS + 100))
+        await until(lambda: node.device.enforced_watts == 300)
+        await until(lambda: any("it counts at what it draws" in line for line in node.told))
+        await trio.sleep(1.0)
+        during = complied(node)
+        node.drawn_watts = None
+        await until(lambda: complied(node) == 3)
+
+    assert during == 2
+
+
+def complied(node: Node) -> int:
+    view = known_of(powering_of(node)).view
+    return 0 if view is None else view.ledgers[0].complied.sequence
+
+
+def test_a_state_says_whether_a_cap_is_set_and_older_agents_read_the_rest() -> None:
+    state = NodeState(agent_version="0", power_highest_watts=900.0, is_power_unset=True)
+
+    bytes_count = len(encode_node_state(state))
+
+    assert decode_node_state(encode_node_state(state)) == state
+    assert bytes_count == len(encode_node_state(replace(state, is_power_unset=False))) + 1
+
+
+async def test_a_lost_ledger_holds_nothing_without_its_cluster_either(rack: Rack) -> None:
+    async with rack.first.running() as node:
+        rack.sign(rack.genesis(150, node))
+        await until(lambda: node.state == "enforcing")
+        assert node.host is not None
+        assert await node.host.kept() is None
+    (node.machine.folder / "power" / "ledger-rack:r01.log").unlink()
+    node.device.enforced_watts = node.device.requested_watts = 700  # a reboot
+
+    async with node.alone():
+        await until(lambda: node.device.enforced_watts == 200)
+        assert node.powering is not None
+        assert not node.powering.means.gate.is_open
+
+
+async def test_whoever_speaks_to_a_life_that_has_just_ended_ends_nothing(rack: Rack) -> None:
+    async with AsyncExitStack() as stack:
+        await rack.enter(stack)
+        first, second = rack.nodes
+        rack.sign(rack.genesis(400, first, second))
+        await until(lambda: all(node.state == "enforcing" for node in rack.nodes))
+        assert first.powering is not None
+        ended = first.powering.governed
+        assert ended is not None
+        ended.end_life()
+        await until(lambda: first.powering.governed is not ended)  # type: ignore[union-attr]
+
+        first.wished_watts = 650.0  # news for the rack, which are sent twice
+        ended.tick(first.snapshot(), [])

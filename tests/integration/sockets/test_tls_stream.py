@@ -1,0 +1,54 @@
+"""One TLS connection over a real socket pair, with bytes that were changed on the way."""
+
+import ssl
+
+import pytest
+import trio
+import trustme
+
+from cluster.transport.tls_stream import TlsStream
+
+
+class Spoiled:
+    """A socket's stream whose last bytes change on their way in, once it is told so."""
+
+    def __init__(self, stream: trio.SocketStream) -> None:
+        self._stream = stream
+        self.is_spoiling = False
+
+    async def send_all(self, data: bytes) -> None:
+        await self._stream.send_all(data)
+
+    async def receive_some(self, count: int) -> bytes:
+        data = await self._stream.receive_some(count)
+        return data[:-1] + bytes([data[-1] ^ 1]) if self.is_spoiling else bytes(data)
+
+
+async def test_a_record_that_was_changed_is_an_error_also_behind_good_ones() -> None:
+    authority = trustme.CA()
+    serving, calling = (
+        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER),
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT),
+    )
+    authority.issue_cert("node").configure_cert(serving)
+    authority.configure_trust(calling)
+    calling.check_hostname = False
+    one, two = trio.socket.socketpair()
+    way_in = Spoiled(trio.SocketStream(one))
+    server = TlsStream(way_in, serving, server_side=True)  # type: ignore[arg-type]  # as a stream
+    client = TlsStream(trio.SocketStream(two), calling, server_side=False)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(server.do_handshake)
+        nursery.start_soon(client.do_handshake)
+
+    await client.send_all(b"good")
+    await client.send_all(b"changed")
+    await trio.sleep(0.05)  # both are there when the server looks
+    way_in.is_spoiling = True
+
+    assert await server.receive_some() == b"good"
+    for _ in range(2):
+        with pytest.raises(trio.BrokenResourceError):
+            await server.receive_some()
+    one.close()
+    two.close()

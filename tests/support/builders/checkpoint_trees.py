@@ -1,0 +1,198 @@
+"""Folder trees to make checkpoints of, and both ends of a transfer without a network."""
+
+import random
+from collections.abc import Awaitable, Callable, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import trio
+
+from cluster.base.errors import PeerFault
+from cluster.base.ids import NodeId
+from esnode.migration.checkpoints.blocking import Threads
+from esnode.migration.checkpoints.client import Pull, Ticket
+from esnode.migration.checkpoints.fetch_state import FetchSettings
+from esnode.migration.checkpoints.requests import Passage
+from esnode.migration.checkpoints.safe_open import Place
+from esnode.migration.checkpoints.server import Offer, Serving
+from esnode.migration.checkpoints.staging import Claim, Staging, StagingLimits
+from esnode.migration.checkpoints.transport import Carrier, CarryFailed, CarryRefused
+from esnode.migration.checkpoints.tree import Taken, take
+
+MIB = 1024 * 1024
+JOB = "j-0123456789ab"
+SECRET = bytes(range(32))
+TAKER = NodeId(bytes([7]) * 16)
+STRANGER = NodeId(bytes([8]) * 16)
+ROOMY = StagingLimits(budget_bytes=2**40, free_bytes_min=0)
+QUICK = FetchSettings(retry_seconds_min=0.002, retry_seconds_max=0.02, stall_seconds=5.0)
+"""The same rules, sooner."""
+
+
+def bytes_of(seed: int, size_bytes: int) -> bytes:
+    return random.Random(seed).randbytes(size_bytes)
+
+
+def make_tree(folder: Path, files: Mapping[str, bytes]) -> Path:
+    """Files with these contents, their folders, an empty folder, and a harmless link."""
+    folder.mkdir(parents=True)
+    for path, content in files.items():
+        (folder / path).parent.mkdir(parents=True, exist_ok=True)
+        (folder / path).write_bytes(content)
+    return folder
+
+
+def some_tree(folder: Path) -> Path:
+    """A little of everything that a checkpoint may hold; 17 MiB in a file of two chunks."""
+    make_tree(
+        folder,
+        {
+            "model/weights.bin": bytes_of(1, 17 * MIB),
+            "model/empty": b"",
+            **{f"optimizer/part-{number:02}": bytes_of(number, 3000) for number in range(40)},
+            "état d'âme": b"named in UTF-8",
+        },
+    )
+    (folder / "logs").mkdir(mode=0o750)
+    (folder / "latest").symlink_to("model/weights.bin")
+    (folder / "model" / "up").symlink_to("../optimizer")
+    (folder / "run.sh").write_bytes(b"#!/bin/sh\n")
+    (folder / "run.sh").chmod(0o755)
+    return folder
+
+
+def content_of(folder: Path) -> dict[str, object]:
+    """Names with what they are; modes aside."""
+    found: dict[str, object] = {}
+    for path in sorted(folder.rglob("*")):
+        name = str(path.relative_to(folder))
+        if path.is_symlink():
+            found[name] = f"-> {path.readlink()}"
+        else:
+            found[name] = path.read_bytes() if path.is_file() else None
+    return found
+
+
+@dataclass(frozen=True)
+class Asker:
+    """Who asks, without a certificate."""
+
+    node_id: NodeId
+
+
+@dataclass
+class ShortCut:
+    """A way between two nodes that is a function call, and that fails when it is told to."""
+
+    serving: Serving
+    asker: Asker = field(default_factory=lambda: Asker(TAKER))
+    before: Callable[[int], Awaitable[None]] | None = None
+    """Called with the number of each question; may raise `CarryFailed`."""
+    change: Callable[[int, tuple[bytes, ...]], tuple[bytes, ...]] = lambda _, parts: parts
+    stop: trio.CancelScope = field(default_factory=trio.CancelScope)
+    """Cancelled, as by a kill, with the first question after `stop_after_bytes`."""
+    stop_after_bytes: int | None = None
+    count: int = 0
+    carried_bytes: int = 0
+
+    async def ask(self, question: bytes) -> tuple[bytes, ...]:
+        self.count += 1
+        number = self.count
+        if self.stop_after_bytes is not None and self.carried_bytes > self.stop_after_bytes:
+            self.stop.cancel()
+            await trio.sleep_forever()
+        if self.before is not None:
+            await self.before(number)
+        try:
+            parts = tuple(await self.serving.answer(self.asker, question))
+        except PeerFault as fault:
+            raise CarryRefused(f"there: {fault}") from None
+        self.carried_bytes += sum(map(len, parts))
+        return self.change(number, parts)
+
+
+@dataclass
+class Hooked:
+    """A way on which something is done before each question."""
+
+    carrier: Carrier
+    before: Callable[[int], None]
+    count: int = 0
+
+    async def ask(self, question: bytes) -> tuple[bytes, ...]:
+        self.count += 1
+        self.before(self.count)
+        return await self.carrier.ask(question)
+
+
+def failing(*, every: int) -> Callable[[int], Awaitable[None]]:
+    async def before(number: int) -> None:
+        if number % every == 0:
+            raise CarryFailed("there: the connection broke")
+
+    return before
+
+
+@dataclass
+class Bench:
+    """A tree that is offered, and a place to take it to."""
+
+    taken: Taken
+    place: Place
+    serving: Serving
+    ticket: Ticket
+    staging: Staging
+    threads: Threads
+
+    def pull(self, carrier: Carrier | None = None, settings: FetchSettings = QUICK) -> Pull:
+        return Pull(
+            self.ticket,
+            carrier=carrier or ShortCut(self.serving),
+            staging=self.staging,
+            threads=self.threads,
+            clock=trio.current_time,
+            rng=random.Random(1),
+            settings=settings,
+        )
+
+
+def claim_of(taken: Taken) -> Claim:
+    return Claim(
+        digest=taken.digest,
+        manifest_bytes=len(taken.encoded),
+        content_bytes=taken.manifest.content_bytes,
+        entries_count=len(taken.manifest.entries),
+    )
+
+
+async def offered(
+    source: Path,
+    state: Path,
+    *,
+    limits: StagingLimits = ROOMY,
+    taker_id: NodeId = TAKER,
+    secret: bytes = SECRET,
+) -> Bench:
+    """Describe a tree and offer it."""
+    threads = Threads()
+    place = Place(base=source)
+    taken = await take(place, threads)
+    serving = Serving(secret=secret, threads=threads)
+    passage = Passage(job=JOB, epoch=2, digest=taken.digest)
+    offer = Offer(
+        passage=passage,
+        taker_id=taker_id,
+        place=place,
+        manifest=taken.manifest,
+        encoded=taken.encoded,
+        marks=taken.marks,
+    )
+    token = serving.offer(offer)
+    return Bench(
+        taken=taken,
+        place=place,
+        serving=serving,
+        ticket=Ticket(passage=passage, claim=claim_of(taken), token=token),
+        staging=Staging(state, limits),
+        threads=threads,
+    )

@@ -1,0 +1,103 @@
+"""A cluster as one agent knows it, for tests of the documents made from that."""
+
+from cluster.base.ids import NodeId, NodeName, RackId
+from cluster.gossip.effects import Status
+from cluster.gossip.messages import NEVER, Address, Version
+from cluster.gossip.view import GossipView, MemberView
+from cluster.membership.peer import PeerView
+from cluster.rack.model import NodeState
+from esnode.federation.status import ClusterKnown, Told
+from esnode.federation.status_warnings import Troubles
+from tests.support.builders.identities import NOW, Lab
+
+LAB = Lab()
+OWN = LAB.join(LAB.invite(), "n1").identity
+R01, R02 = RackId("r01"), RackId("r02")
+STATE = NodeState(
+    agent_version="0.2.0",
+    power_draw_watts=800.0,
+    power_draw_source="dcmi",
+    power_draw_age_seconds=1.0,
+    gpu_count=8,
+    gpu_healthy_count=8,
+    gpu_busy_count=3,
+)
+
+
+def node_id(number: int) -> NodeId:
+    return NodeId(bytes([number]) * 16)
+
+
+def member(number: int, status: Status = Status.ALIVE, rack: RackId = R01) -> MemberView:
+    return MemberView(
+        node_id=node_id(number),
+        name=NodeName(f"n{number}"),
+        rack=rack,
+        address=Address(f"10.0.0.{number}:7947"),
+        version=Version(epoch=2, sequence=1),
+        status=status,
+        status_age_seconds=4.0,
+        heard_age_seconds=0.25,
+        accusers=(OWN.node_id,) if status is Status.SUSPECT else (),
+        flaps_ratio=0.0,
+        is_quarantined=False,
+        round_trip_seconds=0.0004,
+        state=None,
+        state_age_seconds=None,
+        state_version=NEVER,
+    )
+
+
+def known(
+    *members: MemberView, told: dict[int, Told] | None = None, **troubles: object
+) -> ClusterKnown:
+    gossip = GossipView(
+        node_id=OWN.node_id,
+        version=Version(epoch=3, sequence=1),
+        members=members,
+        racks={},
+        digest=0xABCDEF,
+        health_score=0,
+        is_speaker=True,
+        is_isolated=False,
+        is_leaving=False,
+        is_contested=False,
+        checks_total=0,
+        views_equal_total=0,
+        views_different_total=0,
+    )
+    view = PeerView(
+        gossip=gossip,
+        identities={OWN.node_id: OWN},
+        withdrawn={},
+        shared_names={},
+        waiting=(),
+        forgotten=frozenset(),
+        alarms=(),
+        operator_records_count=0,
+        operator_records_waiting_count=0,
+    )
+    return ClusterKnown(
+        view=view,
+        own=OWN,
+        cluster_name="lab",
+        address="10.0.0.1:7947",
+        observed_address=None,
+        own_state=STATE,
+        told={node_id(number): one for number, one in (told or {}).items()},
+        summaries={},
+        troubles=Troubles(shared_names={}, now_unix_seconds=float(NOW)),
+        now_unix_seconds=float(NOW),
+    )
+
+
+def codes(document: dict[str, object]) -> list[str]:
+    warnings = document["warnings"]
+    assert isinstance(warnings, list)
+    return [one["code"] for one in warnings]
+
+
+def texts(document: dict[str, object]) -> list[str]:
+    warnings = document["warnings"]
+    assert isinstance(warnings, list)
+    return [one["text"] for one in warnings]

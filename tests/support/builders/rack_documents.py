@@ -1,0 +1,146 @@
+"""What a node knows of its rack's power, and the document that it makes of it."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from cluster.base.ids import NodeId
+from cluster.rack.actuator import ActuatorView
+from cluster.rack.ledger.commands import Founded, Slot, dynamic_watts
+from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.ledger import LedgerView
+from cluster.rack.power_effects import PowerView
+from cluster.rack.rows import Row, Wants
+from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, CurrencyId
+from esnode.power.status import DeviceFact, MateFact, PowerKnown, RowFact
+from esnode.power.status_rack import describe_power
+from esnode.readings.limits import LimitRange
+
+RACK = CurrencyId("rack:r01")
+A, B = NodeId(b"a" * 16), NodeId(b"b" * 16)
+HALF = SHARES_TOTAL // 2
+FOUNDED = Founded(
+    currency=RACK,
+    budget_watts=10_000,
+    margin_ppm=30_000,
+    slots=(
+        Slot(name="u01", floor_watts=1000, node_id=A),
+        Slot(name="u02", floor_watts=1000, node_id=B),
+        Slot(name="u03", floor_watts=300, is_static=True),
+        Slot(name="u04", floor_watts=500),
+    ),
+    shares=((A, HALF), (B, HALF)),
+)
+SHARED = dynamic_watts(FOUNDED, 10_000)
+VERSION = BudgetVersion(sequence=2, watts=SHARED)
+CHARTER = Charter(founded=FOUNDED, version=VERSION, budget_watts=10_000, budgets=(VERSION,))
+
+
+def row_of(node_id: NodeId, **more: Any) -> Row:
+    known: dict[str, Any] = {
+        "node_id": node_id,
+        "stamp": 1,
+        "epoch": FIRST_EPOCH,
+        "shares": HALF,
+        "version": VERSION,
+        "wants": Wants(demand_watts=2000, maximum_watts=4000),
+    }
+    return Row(**known | more)
+
+
+def mate(name: str, **more: Any) -> MateFact:
+    known: dict[str, Any] = {
+        "name": name,
+        "draw_watts": 2500.4,
+        "is_draw_estimated": False,
+        "cap_watts": 4000.0,
+        "age_seconds": 0.5,
+    }
+    return MateFact(**known | more)
+
+
+def view(**more: Any) -> PowerView:
+    ledger: dict[str, Any] = {
+        "currency": RACK,
+        "epoch": FIRST_EPOCH,
+        "members": (A, B),
+        "own_shares": HALF,
+        "reserved_shares": 0,
+        "sent": (),
+        "allowance_watts": SHARED // 2,
+        "own_watts": SHARED // 2,
+        "version": VERSION,
+        "complied": VERSION,
+        "bound_watts": 3000,
+        "is_refusing": False,
+        "is_closing": False,
+        "absent": (),
+        "quarantine": "",
+        "alarms": (),
+    }
+    return PowerView(
+        ledgers=(LedgerView(**ledger | more),),
+        actuator=ActuatorView(
+            wanted_watts=3000,
+            in_force_watts=2995,
+            bound_watts=2995,
+            is_gate_open=True,
+            is_refusing=False,
+            is_settled=True,
+        ),
+        wants=Wants(demand_watts=2000, maximum_watts=4000),
+        reason="shares of rack:r01",
+        cover_watts=0,
+        throttle_watts=0,
+        is_short=False,
+        is_parked=False,
+    )
+
+
+KNOWN = PowerKnown(
+    state="enforcing",
+    detail="",
+    node="gpu-01",
+    rack="r01",
+    node_id=A,
+    is_gate_open=True,
+    floor_watts=1000,
+    lowest_watts=950,
+    highest_watts=5000,
+    settle_seconds=2.0,
+    draw_watts=2500.4,
+    draw_source="dcmi",
+    view=view(),
+    devices=(
+        DeviceFact(
+            range=LimitRange(device="GPU-1", kind="gpu", minimum_watts=200, maximum_watts=700),
+            limit_watts=None,
+            draw_watts=None,
+            set_by="other",
+            is_given_up=False,
+            refusal="",
+        ),
+    ),
+    charters={RACK: CHARTER},
+    rows={
+        (RACK, A): RowFact(row=row_of(A), age_seconds=0.2),
+        (RACK, B): RowFact(row=row_of(B), age_seconds=0.9),
+    },
+    mates={A: mate("gpu-01"), B: mate("gpu-02")},
+)
+
+
+def document(known: PowerKnown = KNOWN) -> Mapping[str, Any]:
+    described: Mapping[str, Any] = json.loads(json.dumps(describe_power(known)))
+    return described
+
+
+def currency(known: PowerKnown = KNOWN) -> Mapping[str, Any]:
+    (described,) = document(known)["currencies"]
+    return described  # type: ignore[no-any-return]  # JSON
+
+
+def with_rows(*rows: Row, age_seconds: float = 0.5) -> PowerKnown:
+    facts = {(RACK, row.node_id): RowFact(row=row, age_seconds=age_seconds) for row in rows}
+    return replace(KNOWN, rows=facts)

@@ -1,0 +1,242 @@
+"""Compiles the library, and writes what it answers.
+
+A name is one value of NVML (`gpu.0.power_usage`), or says how a call goes: `code.FUNCTION`,
+`delay.FUNCTION` (seconds) and `hang.FUNCTION`, each also under `gpu.N.`, where N is the GPU's
+number and not its index. What is set holds from the next call on, in every process.
+"""
+
+import ctypes
+import functools
+import os
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+
+from tests.support.fakes.nvml import install
+
+SOURCES = Path(__file__).parent
+FILE_NAME = "libnvidia-ml.so.1"
+OWN_NAME = "libnvidia-ml-of-tests.so"
+LOST = 15
+"""NVML_ERROR_GPU_IS_LOST."""
+
+XID_EVENT = 0x8
+
+LINK_COUNT = 18
+_OF_EACH_LINK = {
+    "nvlink_state": 1,
+    "nvlink_version": 6,
+    "nvlink_remote_type": 2,
+    # Field values whose scope is the link: KiB sent and received (data, then raw), errors by kind,
+    # speed, state and version.
+    **dict.fromkeys(("field.138", "field.139", "field.140", "field.141"), 0),
+    **dict.fromkeys(("field.161", "field.162", "field.163"), 0),
+    "field.164": 26_562,
+    "field.165": 1,
+    "field.166": 6,
+}
+"""An H100's links into its switches, at rest."""
+
+Value = int | float | str | None
+"""``None`` takes a name away; what holds for every GPU (`gpu.NAME`) then holds for this one."""
+
+UNSUPPORTED = "-"
+"""A value that this device does not have, whatever the others have."""
+
+
+@functools.cache
+def compile_library(name: str = FILE_NAME) -> bytes:
+    """The library as a file's content: compiled once a process, and left nowhere.
+
+    With another `name` in it, a process that has loaded it does not take it for the vendor's.
+    """
+    compiler = shutil.which("cc") or shutil.which("gcc")
+    if compiler is None:
+        pytest.skip("no C compiler for the NVML library: apt-get install gcc libc6-dev")
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(folder) / FILE_NAME
+        done = subprocess.run(
+            [
+                *(compiler, "-std=gnu11", "-O1", "-Wall", "-Wextra", "-Werror"),
+                *("-shared", "-fPIC", "-fvisibility=hidden", "-pthread"),
+                *(f"-Wl,-soname,{name}", "-o", str(path)),
+                *map(str, sorted(SOURCES.glob("*.c"))),
+            ],
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+        if "stdio.h" in done.stderr:
+            pytest.skip("no C headers for the NVML library: apt-get install libc6-dev")
+        assert done.returncode == 0, done.stderr
+        return path.read_bytes()
+
+
+def uuid_of(gpu: int) -> str:
+    return f"GPU-{gpu:x}f3c2b1a-0d4e-4c6b-9a7f-1e2d3c4b5a60"
+
+
+class NvmlLibrary:
+    """A machine's driver: some alike H100s until a test says otherwise."""
+
+    def __init__(self, folder: Path, *, gpu_count: int = 2) -> None:
+        self._path = folder / "nvml-state.txt"
+        self._library_folder = folder / "nvml-library"
+        self._library_folder.mkdir()
+        self.install("590.48.01")
+        self._event_count = 0
+        self._path.write_text((SOURCES / "h100.txt").read_text())
+        self.change(
+            {
+                f"gpu.{name}.{link}": value
+                for link in range(LINK_COUNT)
+                for name, value in _OF_EACH_LINK.items()
+            }
+        )
+        self.bind(*range(gpu_count))
+        for gpu in range(gpu_count):
+            self.change(
+                {
+                    "uuid": uuid_of(gpu),
+                    "serial": f"165332301488{gpu}",
+                    "pci_bus_id": f"00000000:{gpu + 1:02X}:00.0",
+                    "minor_number": gpu,
+                    "numa_nodes": gpu % 2,
+                },
+                gpu=gpu,
+            )
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """What a process needs to find this library in place of the vendor's."""
+        return {
+            "LD_LIBRARY_PATH": str(self._library_folder),
+            "NVML_LIBRARY_STATE": str(self._path),
+        }
+
+    @contextmanager
+    def loaded_here(self) -> Iterator[None]:
+        """Let this process use it as well, through NVIDIA's binding."""
+        os.environ["NVML_LIBRARY_STATE"] = str(self._path)
+        path = self._library_folder / OWN_NAME
+        path.write_bytes(compile_library(OWN_NAME))
+        try:
+            with install(ctypes.CDLL(str(path))):
+                yield
+        finally:
+            del os.environ["NVML_LIBRARY_STATE"]
+
+    def change(self, values: Mapping[str, Value], *, gpu: int | None = None) -> None:
+        """Set values by name, all at once; with `gpu`, the names are of that GPU."""
+        scope = "" if gpu is None else f"gpu.{gpu}."
+        lines = [
+            f"{scope}{name} = {'' if value is None else value}\n" for name, value in values.items()
+        ]
+        with self._path.open("ab", buffering=0) as file:
+            file.write("".join(lines).encode())
+
+    def read(self, name: str) -> str | None:
+        """Give the value that holds now, which a process may have set (a power limit)."""
+        found = [
+            line.partition(" =")[2].strip()
+            for line in self._path.read_text().splitlines()
+            if line.partition(" =")[0] == name
+        ]
+        return (found[-1] or None) if found else None
+
+    def bind(self, *gpus: int) -> None:
+        """Say which GPUs the driver has: their order is that of their indices."""
+        self.change({"gpus": " ".join(map(str, gpus))})
+
+    def hang(self, gpu: int, function: str = "") -> None:
+        """Let every call for a GPU block, or those of one function, until `resume`."""
+        self.change({f"hang.{function}".rstrip("."): 1}, gpu=gpu)
+
+    def resume(self, gpu: int, function: str = "") -> None:
+        self.change({f"hang.{function}".rstrip("."): None}, gpu=gpu)
+
+    def lose(self, gpu: int, code: int = LOST) -> None:
+        """Let a GPU fall off the bus, until `find`."""
+        self.change({"lost": code}, gpu=gpu)
+
+    def find(self, gpu: int) -> None:
+        self.change({"lost": None}, gpu=gpu)
+
+    def fail(self, function: str, code: int | None, *, gpu: int | None = None) -> None:
+        """Let one function end with a code of NVML; ``None`` lets it answer again."""
+        self.change({f"code.{function}": code}, gpu=gpu)
+
+    def install(self, version: str) -> None:
+        """Replace the library's file by one of another version, as a package does."""
+        fresh = self._library_folder / "fresh"
+        fresh.write_bytes(compile_library())
+        (self._library_folder / "version").write_text(version)
+        fresh.replace(self._library_folder / FILE_NAME)
+
+    def load_module(self, version: str) -> None:
+        """Load the kernel module of a version."""
+        self.change({"driver_version": version})
+        self.reload()
+
+    def reload(self) -> None:
+        """Load the driver anew: every session and handle of before is void."""
+        self.change({"driver_generation": int(self.read("driver_generation") or 0) + 1})
+
+    def happen(self, gpu: int, event_type: int, data: int) -> None:
+        """Give an event to the sets that wait for its type, e.g. an XID with its number."""
+        self._event_count += 1
+        self.change({f"event.{self._event_count}": f"{gpu} {event_type} {data}"})
+
+    def switch_mig_on(self, gpu: int, *slices: int) -> None:
+        """Switch MIG on, with one device (one instance of each kind) for each number of slices.
+
+        Utilisation goes away, as it does on real parts.
+        """
+        values: dict[str, Value] = {
+            "mig_mode": 1,
+            "utilization_gpu": UNSUPPORTED,
+            "utilization_memory": UNSUPPORTED,
+        }
+        start = 0
+        for index, count in enumerate(slices):
+            profile = {1: 0, 2: 1, 3: 2}[count]
+            name, memory_mib = _read_profile(profile)
+            size = 4 if count == 3 else count
+            mig, instance = f"mig.{index}", f"gi.{index + 1}"
+            values |= {
+                f"{mig}.uuid": f"MIG-{gpu:x}{index:07x}-0000-4000-8000-000000000000",
+                f"{mig}.name": f"NVIDIA H100 80GB HBM3 MIG {name}",
+                f"{mig}.gpu_instance": index + 1,
+                f"{mig}.compute_instance": 0,
+                f"{mig}.gpu_instance_slices": count,
+                f"{mig}.compute_instance_slices": count,
+                f"{mig}.multiprocessors": {1: 16, 2: 32, 3: 60}[count],
+                f"{mig}.copy_engines": count,
+                f"{mig}.memory_total": memory_mib << 20,
+                f"{mig}.memory_used": 0,
+                f"{mig}.bar1_total": memory_mib << 20,
+                f"{mig}.bar1_used": 0,
+                f"{instance}.profile": {1: 19, 2: 14, 3: 9}[count],
+                f"{instance}.start": start,
+                f"{instance}.size": size,
+                f"{instance}.ci.0.profile": profile,
+                f"{instance}.ci.0.start": 0,
+                f"{instance}.ci.0.size": count,
+            }
+            start += size
+        self.change(values, gpu=gpu)
+
+    def switch_mig_off(self, gpu: int) -> None:
+        self.change({"mig_mode": 0, "utilization_gpu": None, "utilization_memory": None}, gpu=gpu)
+
+
+def _read_profile(number: int) -> tuple[str, int]:
+    text = (SOURCES / "h100.txt").read_text()
+    values = dict(line.split(" = ") for line in text.splitlines() if " = " in line)
+    prefix = f"gpu.gi_profile.{number}."
+    return values[f"{prefix}name"], int(values[f"{prefix}memory_mib"])

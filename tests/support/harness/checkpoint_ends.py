@@ -1,0 +1,125 @@
+"""Both ends of a transfer as real nodes of a cluster, and ways between them that break."""
+
+import random
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import trio
+
+from cluster.gossip.messages import Address
+from cluster.node.host import Host
+from cluster.transport.addresses import read_socket_address, split_address
+from cluster.transport.binding import open_tcp_socket
+from cluster.transport.connection import StreamFailed, StreamRefused
+from esnode.migration.checkpoints.requests import QUESTION
+from esnode.migration.checkpoints.staging import StagingLimits
+from esnode.migration.checkpoints.transport import CarryFailed, CarryRefused
+from tests.support.builders.checkpoint_trees import MIB, ROOMY, Bench, offered
+from tests.support.harness.hosts import Cluster, Machine, sees, until
+
+Ask = Callable[[Address, str, bytes], Awaitable[tuple[bytes, ...]]]
+
+
+class StreamCarrier:
+    """Over the cluster's streams."""
+
+    def __init__(self, ask: Ask, address: Callable[[], Address]) -> None:
+        """Ask by `ask` at `address`, which is looked up anew each time: nodes move."""
+        self._ask = ask
+        self._address = address
+
+    async def ask(self, question: bytes) -> tuple[bytes, ...]:
+        """The parts of the answer.
+
+        Raises:
+            CarryRefused: the other side says no.
+            CarryFailed: there is none.
+        """
+        try:
+            return await self._ask(self._address(), QUESTION, question)
+        except StreamRefused as error:
+            raise CarryRefused(str(error)) from None
+        except StreamFailed as error:
+            raise CarryFailed(str(error)) from None
+
+
+@dataclass(kw_only=True)
+class Ends:
+    """A giver with an offer, and the node that may take it."""
+
+    bench: Bench
+    giver: Host
+    taker: Host
+    taker_machine: Machine
+
+    def carrier(self, address: Address | None = None) -> StreamCarrier:
+        return StreamCarrier(self.taker.ask, lambda: address or self.giver.address)
+
+
+@asynccontextmanager
+async def both_ends(
+    folder: Path, source: Path, *, limits: StagingLimits = ROOMY, state: Path | None = None
+) -> AsyncIterator[Ends]:
+    cluster = Cluster(folder / "cluster")
+    first, second = cluster.enrol("giver", may_found=True), cluster.enrol("taker")
+    bench = await offered(
+        source,
+        state or folder / "state",
+        limits=limits,
+        taker_id=second.keys.identity.node_id,
+    )
+    async with first.running(answers={QUESTION: bench.serving.answer}) as giver:
+        second.seek(giver.address)
+        async with second.running() as taker:
+            await until(lambda: sees(giver) == {"taker": "alive"} and bool(sees(taker)))
+            yield Ends(bench=bench, giver=giver, taker=taker, taker_machine=second)
+
+
+@dataclass
+class BadWay:
+    """Relays connections, and cuts them: each, with one chance in five, once in a while."""
+
+    towards: Address
+    chance_ratio: float = 0.2
+    every_bytes: int = 2 * MIB
+    rng: random.Random = field(default_factory=lambda: random.Random(5))
+    connections_count: int = 0
+    cut_count: int = 0
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[Address]:
+        listener = open_tcp_socket("127.0.0.1", 0)
+        async with trio.open_nursery() as nursery:
+            listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(listener))]
+            nursery.start_soon(trio.serve_listeners, self._relay, listeners)
+            yield read_socket_address(listener.getsockname())
+            nursery.cancel_scope.cancel()
+
+    async def _relay(self, near: trio.SocketStream) -> None:
+        self.connections_count += 1
+        async with (
+            near,
+            await trio.open_tcp_stream(*split_address(self.towards)) as far,
+            trio.open_nursery() as nursery,
+        ):
+            nursery.start_soon(self._pump, near, far, nursery.cancel_scope)
+            nursery.start_soon(self._pump, far, near, nursery.cancel_scope)
+
+    async def _pump(
+        self, one: trio.SocketStream, other: trio.SocketStream, both: trio.CancelScope
+    ) -> None:
+        left_bytes = self.every_bytes
+        try:
+            while data := await one.receive_some(65_536):
+                await other.send_all(data)
+                left_bytes -= len(data)
+                if left_bytes <= 0:
+                    left_bytes = self.every_bytes
+                    if self.rng.random() < self.chance_ratio:
+                        self.cut_count += 1
+                        break
+        except (trio.BrokenResourceError, trio.ClosedResourceError):
+            pass
+        both.cancel()

@@ -1,0 +1,171 @@
+"""Two nodes between which a job's luggage travels: all real but the network and the other jobs."""
+
+import random
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import trio
+
+from cluster.base.errors import PeerFault
+from cluster.base.ids import NodeId
+from cluster.rack.migration.destination import Fetch
+from cluster.rack.migration.effects import Checkpoint
+from cluster.rack.migration.messages import Stage
+from esnode.migration.checkpoint_receiver import Luggage
+from esnode.migration.checkpoint_sender import Offers
+from esnode.migration.checkpoints.blocking import Threads
+from esnode.migration.checkpoints.server import Serving
+from esnode.migration.checkpoints.staging import Staging
+from esnode.migration.peers import AskFailed
+from esnode.runtime.clock import unix_seconds
+from esnode.workloads.ids import JobId, make_job_id
+from esnode.workloads.job import Job, Owner
+from esnode.workloads.journal import JobJournal
+from esnode.workloads.manager import Workloads
+from esnode.workloads.records import Starting, Submitted
+from esnode.workloads.spec import JobSpec
+from esnode.workloads.spec_parser import spec_of
+from esnode.workloads.state import kept_spec
+from tests.support.builders.checkpoint_trees import QUICK, ROOMY, SECRET, TAKER, Asker
+from tests.support.harness.hosts import until
+
+GIVER = NodeId(bytes([6]) * 16)
+NOBODY = Owner(uid=65534, gid=65534)
+ROOT = Owner(uid=0, gid=0)
+
+
+def job_id(number: int = 1) -> JobId:
+    return make_job_id(1_700_000_000.0, random.Random(number))
+
+
+@dataclass
+class Wire:
+    """Asks the giver as the taker."""
+
+    serving: Serving | None = None
+
+    async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
+        assert self.serving is not None
+        try:
+            return b"".join(await self.serving.answer(Asker(TAKER), body))
+        except PeerFault as fault:
+            raise AskFailed(str(fault), is_refused=True) from None
+
+
+@dataclass
+class Node:
+    """One node, as far as luggage goes."""
+
+    state: Path
+    wire: Wire = field(default_factory=Wire)
+    ahead_seconds: float = 0.0
+    """Its clocks, of what they would be."""
+    kept: dict[JobId, Job] = field(default_factory=dict)
+
+    def __post_init__(self) -> None:
+        self.state.mkdir(parents=True, exist_ok=True)
+        threads = Threads()
+        self.journal = JobJournal(self.state, self.unix)
+        self.journal.load()
+        means: Any = SimpleNamespace(journal=self.journal)
+        self.work = Workloads(means)
+        self.work.begun.set()
+        self.luggage = Luggage(
+            work=self.work,
+            neighbours=self.wire,
+            staging=Staging(self.state, ROOMY),
+            threads=threads,
+            clock=lambda: trio.current_time() + self.ahead_seconds,
+            unix_clock=self.unix,
+            rng=random.Random(1),
+            kept_job=self.kept.get,
+            settings=QUICK,
+        )
+        self.serving = Serving(secret=SECRET, threads=threads)
+        self.offers = Offers(self.work, self.serving, threads, self.luggage)
+
+    def unix(self) -> float:
+        return unix_seconds() + self.ahead_seconds
+
+    def take_in(
+        self,
+        spec: dict[str, Any],
+        *,
+        owner: Owner = ROOT,
+        digest: str = "",
+        epoch: int = 1,
+        number: int = 1,
+    ) -> Job:
+        """A job that is this node's; with a digest, it came with that checkpoint."""
+        submitted = Submitted(
+            job=job_id(number),
+            epoch=epoch,
+            at_unix_seconds=self.unix(),
+            spec=kept_spec(read(spec)),
+            uid=owner.uid,
+            gid=owner.gid,
+            from_node=GIVER.hex() if digest else "",
+            data_digest=digest,
+            waits_since_unix_seconds=self.unix(),
+        )
+        return self.journal.book.apply(submitted)
+
+    def start(self, job: Job) -> Job:
+        starting = Starting(
+            job=job.id, epoch=job.epoch, at_unix_seconds=self.unix(), attempt=1, boot_id="b1"
+        )
+        return self.journal.book.apply(starting)
+
+    def folder(self, job: Job) -> Path:
+        return self.work.folder_of(job.id)
+
+    async def offer(self, job: Job) -> Checkpoint | None:
+        plan = SimpleNamespace(job=job.id, epoch=job.epoch, to=TAKER)
+        trip: Any = SimpleNamespace(job=job.id, departure=SimpleNamespace(plan=plan))
+        return await self.offers(trip)
+
+    async def fetch(self, job: Job, checkpoint: Checkpoint) -> str:
+        """Fetch it from the giver; what was in the way, or nothing."""
+        self.luggage.fetch(fetch_of(job, checkpoint))
+        while True:
+            progress = self.luggage.progress_of(checkpoint.digest)
+            if progress.is_whole or progress.trouble:
+                return progress.trouble
+            await trio.sleep(0.002)
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.luggage.run)
+            await until(self.is_read)
+            yield
+            nursery.cancel_scope.cancel()
+
+    def is_read(self) -> bool:
+        try:
+            self.luggage.progress_of(bytes(32))
+        except PeerFault:
+            return False
+        return True
+
+
+def read(spec: dict[str, Any]) -> JobSpec:
+    return spec_of({"name": "counter", "command": ["true"], "checkpoint": {"class": "app"}} | spec)
+
+
+def fetch_of(job: Job, checkpoint: Checkpoint) -> Fetch:
+    stage = Stage(
+        job=job.id,
+        epoch=job.epoch,
+        digest=checkpoint.digest,
+        manifest_bytes=checkpoint.manifest_bytes,
+        data_bytes=checkpoint.data_bytes,
+        entries_count=checkpoint.entries_count,
+        token=checkpoint.token,
+        is_shared=checkpoint.is_shared,
+    )
+    return Fetch(giver=GIVER, stage=stage)

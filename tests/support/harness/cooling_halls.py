@@ -1,0 +1,271 @@
+"""One machine in virtual time: simulated GPUs in a file, real rules, audit, setter and cooling.
+
+Only the jobs are in memory. Threads run for real, so the clock is moved by hand, a second at a
+time, and everybody has looked before it is moved again.
+"""
+
+import random
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+import trio
+from trio.testing import (
+    MockClock,
+    active_thread_count,
+    wait_all_tasks_blocked,
+    wait_all_threads_completed,
+)
+
+from esnode.control.audit import Entry, read_entries
+from esnode.control.cooling.controller import Cooling
+from esnode.control.cooling.limits import HeldLimits
+from esnode.control.cooling.monitor import HeatWatch
+from esnode.control.cooling.policy import Settings
+from esnode.control.executor import Acting, Clocks
+from esnode.control.guardrails.types import PREEMPTION, SHARING, THERMAL, Mode
+from esnode.control.preemption import Yielding
+from esnode.drivers.limits.gpu import GpuLimits
+from esnode.drivers.simulated.machine import CoolingSet, Event
+from esnode.power.audit import PowerAudit
+from esnode.power.cap_writer import PowerHardware
+from esnode.power.controller import Powering
+from esnode.power.dependencies import Means, PowerTerms
+from esnode.power.devices import Devices
+from esnode.power.gate import Gate
+from esnode.power.ledger_store import PowerLogs
+from esnode.power.setter import Journal, PowerSetter
+from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.workloads.dependencies import WorkMeans
+from esnode.workloads.ids import JobId
+from esnode.workloads.job import Owner
+from esnode.workloads.journal import JobJournal
+from esnode.workloads.local_scheduler import LocalPlacer
+from esnode.workloads.machine import NodeName, PowerRoom
+from esnode.workloads.manager import Workloads
+from esnode.workloads.metering import JobMeter
+from esnode.workloads.simulated import OnSimulatedGpus
+from esnode.workloads.spec import JobSpec
+from tests.support.fakes.memory_jobs import MemoryJobs
+from tests.support.harness.simulated_world import World, happen
+
+MOVABLE = JobSpec(name="movable", command=("true",), gpu_count=1, is_preemptible=True)
+MOVABLE = replace(MOVABLE, checkpoint="app", checkpoint_timeout_seconds=2.0)
+OWNER = Owner(uid=1000, gid=1000, user="alice")
+QUICK = Settings(reset_seconds=20.0, penalty_min_seconds=10.0, raise_ratio=0.1, raise_seconds=5.0)
+"""Patience for tests: full power is back within minutes."""
+
+
+async def drained(job: object) -> None:
+    """An engine without requests."""
+
+
+@dataclass
+class Life:
+    """One life of the agent's part in it."""
+
+    acting: Acting
+    heat: HeatWatch
+    power: Powering
+    work: Workloads
+    cooling: Cooling
+
+
+@dataclass
+class CoolingHall:
+    """The machine, its disk, and the lives of agents on it."""
+
+    folder: Path
+    clock: MockClock
+    spec: str = "h100x2"
+    mode: Mode = Mode.ENFORCE
+    settings: Settings = QUICK
+    settling_seconds: float = 0.0
+    thermal_per_hour: int = 60
+    power_reason: str = ""
+    """Why no limit may be written."""
+    world: World = field(default_factory=lambda: World(now_seconds=1000.0))
+    jobs: MemoryJobs = field(default_factory=MemoryJobs)
+    told: list[str] = field(default_factory=list)
+    limits: list[tuple[float, int, int]] = field(default_factory=list)
+    """(when, which GPU, its requested limit), for each that changed."""
+    is_power_known: bool = True
+    """Whether rack power has said from the start that no share bounds this machine."""
+    blind: set[int] = field(default_factory=set)
+    """GPUs that are not read."""
+
+    def __post_init__(self) -> None:
+        (self.folder / "power").mkdir(exist_ok=True)
+        self.store = self.world.store(self.folder / "machine.json", self.spec)
+        self.driver = self.world.gpus(self.folder / "machine.json", self.spec)
+        self.gpus = [gpu.uuid for gpu in self.driver.discover().gpus]
+
+    # -- the machine ------------------------------------------------------------------------------
+
+    def happen(self, *events: Event) -> None:
+        happen(self.store, *events)
+
+    def cool(self, index: int, ratio: float) -> None:
+        self.happen(CoolingSet(gpu=self.gpus[index], cooling_ratio=ratio))
+
+    def requested_watts(self, index: int) -> int:
+        return self.driver.read_power_limit(self.driver.discover().gpus[index]).requested_watts or 0
+
+    def snapshot(self) -> Snapshot:
+        states = []
+        for identity in self.driver.discover().gpus:
+            if identity.index in self.blind:
+                continue
+            reading = replace(self.driver.read(identity), processes=())
+            states.append(
+                GpuState(
+                    uuid=identity.uuid,
+                    index=identity.index,
+                    is_up=True,
+                    age_seconds=0.2,
+                    reading=reading,
+                )
+            )
+        now = self.world.now_seconds
+        return Snapshot(taken_at_seconds=now, sequence=int(now), gpus=tuple(states))
+
+    # -- its agents -------------------------------------------------------------------------------
+
+    def entries(self, phase: str = "") -> list[Entry]:
+        found = read_entries(self.folder / "control")
+        return [one for one in found if phase in ("", one.text("phase"))]
+
+    def rules_done(self) -> list[str]:
+        """Which rules were carried out, in their order."""
+        return [one.text("rule") for one in self.entries("before")]
+
+    def _make(self) -> Life:
+        unix = self._unix
+        clocks = Clocks(boottime=self._now, monotonic=self._now, unix=unix)
+        acting = Acting(
+            (replace(THERMAL, per_hour_count=self.thermal_per_hour), PREEMPTION, SHARING),
+            {"thermal": self.mode, "preemption": self.mode, "sharing": self.mode},
+            self.folder,
+            clocks=clocks,
+            tell=self.told.append,
+            settling_seconds=self.settling_seconds,
+        )
+        heat = HeatWatch(acting.rules_line, self.told.append, self.settings)
+        power = self._make_power()
+        journal = JobJournal(self.folder, unix)
+        work = Workloads(
+            WorkMeans(
+                journal=journal,
+                adapter=OnSimulatedGpus(self.jobs, self.driver),
+                placer=LocalPlacer(
+                    node=lambda: NodeName(id="ab", name="n1", rack="r01"),
+                    power=PowerRoom,
+                    boot_id=lambda: "b1",
+                    refusals=heat.refusals,
+                    why_no_preemption=lambda: acting.rules_line("preemption"),
+                ),
+                gate=power.means.gate,
+                room_rules=Yielding(acting, interval_seconds=5.0, unix_clock=unix),
+                meter=JobMeter(),
+                drain=drained,
+                unix_clock=unix,
+                rng=random.Random(7),
+                read_boot_id=lambda: "b1",
+            )
+        )
+        cooling = Cooling(
+            acting=acting,
+            heat=heat,
+            limits=HeldLimits(power),
+            work=work,
+            interval_seconds=5.0,
+            unix_clock=unix,
+            tell=self.told.append,
+        )
+        return Life(acting, heat, power, work, cooling)
+
+    def _make_power(self) -> Powering:
+        devices = Devices(settle_seconds=2.0, rest_watts=100)
+        setter = PowerSetter([GpuLimits(self.driver)], Journal(self.folder / "power"))
+        hardware = PowerHardware(setter, devices, clock=self._now, tell=lambda told: None)
+        gate = Gate()
+        if self.is_power_known:
+            gate.open()
+        means = Means(
+            terms=PowerTerms(settle_seconds=2.0, static_reason=self.power_reason),
+            gate=gate,
+            logs=PowerLogs(self.folder, self.told.append),
+            audit=PowerAudit(self.folder, self._unix),
+            clock=self._now,
+            rng=random.Random(7),
+            read_boot_id=lambda: "b1",
+        )
+        return Powering(means, hardware)
+
+    def _now(self) -> float:
+        return self.world.now_seconds
+
+    def _unix(self) -> float:
+        return 1_800_000_000.0 + self.world.now_seconds
+
+    @asynccontextmanager
+    async def life(self) -> AsyncIterator[Life]:
+        """An agent that looks after it; it ends without a word, as a killed one does."""
+        life = self._make()
+        self.life_now = life
+        async with trio.open_nursery() as nursery:
+            await nursery.start(life.acting.run)
+            await nursery.start(life.cooling.run)
+            assert isinstance(life.power.hardware, PowerHardware)
+            await life.power.hardware.discover()
+            nursery.start_soon(life.work.run)
+            await life.work.begun.wait()
+            yield life
+            nursery.cancel_scope.cancel()
+
+    async def run(self, seconds: float) -> None:
+        """Let so much time pass."""
+        life = self.life_now
+        until = self.world.now_seconds + seconds
+        while self.world.now_seconds < until:
+            self.world.now_seconds += 1.0
+            snapshot = self.snapshot()
+            life.heat.tick(snapshot, self.world.now_seconds)
+            life.work.tick(snapshot)
+            looked = life.cooling.next_look
+            self.clock.jump(1.0)
+            await looked.wait()
+            await self._rest()
+            self._note_limits()
+
+    async def _rest(self) -> None:
+        """Until nothing goes on at this second: disks take real time, and the clock waits."""
+        await wait_all_tasks_blocked()
+        while active_thread_count():
+            await wait_all_threads_completed()
+            await wait_all_tasks_blocked()
+
+    async def run_until(self, what, seconds: float = 1200.0) -> float:
+        """Until something holds; how long that took."""
+        began = self.world.now_seconds
+        while not what():
+            assert self.world.now_seconds - began < seconds, "it never came to it"
+            await self.run(1.0)
+        return self.world.now_seconds - began
+
+    def _note_limits(self) -> None:
+        for index in range(len(self.gpus)):
+            watts = self.requested_watts(index)
+            before = [one for one in self.limits if one[1] == index]
+            if not before or before[-1][2] != watts:
+                self.limits.append((self.world.now_seconds, index, watts))
+
+    async def submit(self, spec: JobSpec = MOVABLE) -> JobId:
+        job = await self.life_now.work.submit(spec, OWNER)
+        await self.run_until(lambda: job.id in self.jobs.running(), 30)
+        return job.id
+
+    def on(self, job: JobId) -> int:
+        """On which GPU a job runs."""
+        return self.gpus.index(self.jobs.running()[job][0])

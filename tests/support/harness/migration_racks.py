@@ -1,0 +1,147 @@
+"""Racks of real agents that hand each other jobs, and a job that tells where it is."""
+
+import json
+import signal
+import sys
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack
+from itertools import pairwise
+from pathlib import Path
+from typing import Any
+
+from tests.support.harness.agents import AgentProcess, run_esnode, wait_until
+from tests.support.harness.job_agents import end_all
+from tests.support.harness.peer_processes import free_port
+from tests.support.harness.power_racks import NAMES, PowerRack
+from tests.support.programs.faulty_agent import arm
+
+FAULTY = (sys.executable, "-m", "tests.support.programs.faulty_agent")
+COUNTER = """
+import os, pathlib, signal, sys, time
+
+kept = pathlib.Path("count")
+count = int(kept.read_text()) if kept.exists() else 0
+epoch = os.environ["ESNODE_JOB_EPOCH"]
+
+def save(*_):
+    pathlib.Path("count.new").write_text(str(count))
+    os.replace("count.new", kept)
+    pathlib.Path("saved").write_text("")
+
+signal.signal(signal.SIGUSR1, save)
+while True:
+    count += 1
+    with open(sys.argv[1], "a") as output:
+        output.write(f"{epoch} {count} {os.getpid()} {time.monotonic():.3f}\\n")
+    time.sleep(0.05)
+"""
+
+
+class MovingRack(PowerRack):
+    """Agents that run jobs, each at an address that it keeps."""
+
+    def __init__(self, folder: Path, stack: ExitStack, flags: Sequence[str] = ()) -> None:
+        super().__init__(folder, stack, NAMES, ("--jobs-from-peers", "all", *flags))
+        self._ports = {name: free_port() for name in NAMES}
+        self.output = folder / "output"
+        """What the counting jobs write, wherever they run."""
+        (folder / "counter.py").write_text(COUNTER)
+        for name in NAMES:
+            stack.callback(end_all, self.state_dir(name))
+
+    def flags_of(self, name: str) -> tuple[str, ...]:
+        return (*super().flags_of(name), f"--cluster-bind=127.0.0.1:{self._ports.get(name, 0)}")
+
+    def start(self, name: str, **more: object) -> AgentProcess:
+        return super().start(name, **{"within": FAULTY} | more)
+
+    def submit(self, name: str, more: str = "") -> str:
+        """A job that counts, and goes on from where it was saved; its id."""
+        spec = self.folder / "counter.yaml"
+        command = [sys.executable, str(self.folder / "counter.py"), str(self.output)]
+        spec.write_text(
+            f"name: counter\ncommand: {json.dumps(command)}\ndevices: {{gpu: 1}}\n"
+            f"stop: {{grace: 2s}}\n{more}"
+            + ("" if "checkpoint" in more else "checkpoint: {class: app, ready: saved}\n")
+        )
+        return str(json.loads(self.run("job", "submit", "--json", str(spec), on=name))["id"])
+
+    def migrate_until_death(self, giver: str, taker: str, victim: str) -> None:
+        """Send the job away until an agent dies of it: one that is just back is refused first."""
+        dead = self.agents[victim]
+        told = ""
+        ends = time.perf_counter() + 60.0
+        while dead.process.poll() is None:
+            assert time.perf_counter() < ends, f"{victim} lives: {told}"
+            words = ("migrate", "counter", "--no-wait", "--to", taker)
+            done = run_esnode(self.folder, "--state-dir", str(self.state_dir(giver)), *words)
+            told = done.stdout + done.stderr
+            assert "Traceback" not in told
+            time.sleep(0.5)
+        assert dead.process.returncode == -signal.SIGKILL
+
+    def job(self, name: str, job: str) -> dict[str, Any]:
+        """What a node says of a job; empty where it never had it, or does not answer."""
+        try:
+            found: Any = self.agents[name].get("/v1/jobs").json()["jobs"]
+        except OSError:
+            return {}
+        return next((one for one in found if one["id"] == job), {})
+
+    def sees_all(self, name: str) -> bool:
+        """Whether a node counts all of them among those that take part."""
+        return self._members(name) == len(NAMES)
+
+    def running_at(self, job: str) -> list[str]:
+        up = [name for name in NAMES if self.agents[name].process.poll() is None]
+        return [name for name in up if self.job(name, job).get("state") == "running"]
+
+    def wait_for(self, job: str, *names: str, seconds: float = 30.0) -> str:
+        """Where it runs, once it does, at one of these nodes."""
+        wanted = names or NAMES
+        wait_until(
+            lambda: any(name in wanted for name in self.running_at(job)),
+            seconds=seconds,
+            why=f"the job runs at {wanted}; it is {[self.job(one, job) for one in NAMES]}",
+        )
+        (found,) = self.running_at(job)
+        return found
+
+    def power_off(self, name: str) -> None:
+        """The agent and all that runs for it are gone, and the next boot is another."""
+        self.agents[name].end(signal.SIGKILL)
+        end_all(self.state_dir(name))
+        (self.state_dir(name) / "jobs" / "boot").write_text("an earlier one\n")
+
+    def arm(self, name: str, kind: str, when: str) -> Path:
+        return arm(self.state_dir(name) / "jobs", kind, when)
+
+    def gaps_seconds(self) -> list[float]:
+        """How long nothing was written between one run and the next."""
+        lines = [line.split() for line in self.output.read_text().splitlines()]
+        return [
+            float(after[3]) - float(before[3])
+            for before, after in pairwise(lines)
+            if before[2] != after[2]
+        ]
+
+    def wait_for_runs(self, count: int, *, seconds: float = 30.0) -> None:
+        """Until so many runs have written: one that has begun takes a while to write."""
+        wait_until(lambda: len(self.judge()) >= count, seconds=seconds, why=f"{count} runs write")
+
+    def judge(self) -> list[tuple[int, int]]:
+        """The output: epochs go up, counts go on from what was saved; each run's epoch and end."""
+        runs: dict[tuple[int, int], list[int]] = {}
+        order: list[tuple[int, int]] = []
+        for line in self.output.read_text().splitlines():
+            epoch, count, pid = map(int, line.split()[:3])
+            if (epoch, pid) not in runs:
+                order.append((epoch, pid))
+            assert order[-1] == (epoch, pid), f"two copies wrote at once: {line}"
+            runs.setdefault((epoch, pid), []).append(count)
+        epochs = [epoch for epoch, _ in order]
+        assert epochs == sorted(epochs), "an epoch came back"
+        firsts = [runs[key][0] for key in order]
+        assert firsts == sorted(firsts), f"what was saved was lost: {runs}"
+        return [(key[0], runs[key][-1]) for key in order]

@@ -1,0 +1,45 @@
+"""Real agents over the NVML library of the tests, and what they say of their GPUs."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.support.fakes.nvml_library.library import NvmlLibrary
+from tests.support.harness.agents import AgentProcess, running_agent, wait_until
+
+QUICK = ("--scrape-interval=200ms", "--collect-deadline=400ms")
+
+
+@contextmanager
+def agent_over(
+    library: NvmlLibrary, folder: Path, *flags: str, within: tuple[str, ...] = (), **more: str
+) -> Iterator[AgentProcess]:
+    """An agent that reads its GPUs several times a second."""
+    environment = library.environment | more
+    with running_agent(folder, *QUICK, *flags, within=within, **environment) as agent:
+        yield agent
+
+
+def gpus(agent: AgentProcess) -> dict[str, dict[str, object]]:
+    """The GPUs of the status document by their index."""
+    listed = agent.status()["gpus"]
+    assert isinstance(listed, list)
+    return {str(gpu["gpu"]): gpu for gpu in listed}
+
+
+def ups(agent: AgentProcess) -> dict[str, bool]:
+    """Which GPUs answer, by index."""
+    return {index: bool(gpu["up"]) for index, gpu in gpus(agent).items()}
+
+
+def wait_for_ups(agent: AgentProcess, *expected: bool, seconds: float = 15.0) -> None:
+    """Wait until just these GPUs are there, in the order of their indices, up or down."""
+    wanted = {str(index): is_up for index, is_up in enumerate(expected)}
+    wait_until(lambda: ups(agent) == wanted, seconds=seconds, why=f"GPUs {wanted}")
+
+
+def source(agent: AgentProcess, name: str = "gpu") -> dict[str, object]:
+    """What the status document says of one collector as a whole."""
+    listed = agent.status()["sources"]
+    assert isinstance(listed, list)
+    return next(one for one in listed if one["collector"] == name and not one.get("target"))

@@ -1,0 +1,167 @@
+"""Two machines on a network of their own, a model server's stand-in on them, and who asks it."""
+
+import subprocess
+import sys
+import time
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+from tests.support.harness.agents import NotInTime, wait_until
+from tests.support.harness.job_agents import end_all
+from tests.support.harness.migration_racks import FAULTY
+from tests.support.harness.netns import Fleet, Machine
+from tests.support.programs.faulty_agent import arm
+
+PORT = 8000
+LOAD_SECONDS = 2.0
+"""As weights are loaded: it listens, and can't serve yet."""
+
+ENGINE = """
+import http.server, os, pathlib, signal, sys, time
+began = time.monotonic()
+broken = pathlib.Path(sys.argv[1])
+class Handler(http.server.BaseHTTPRequestHandler):
+    def do_GET(self):
+        is_loaded = time.monotonic() - began > float(sys.argv[2])
+        body = b'vllm:num_requests_running{model_name="m"} 0\\n'
+        self.send_response(200 if is_loaded else 503)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+    def log_message(self, *words):
+        pass
+if broken.exists():
+    time.sleep(1.0)
+    sys.exit("out of memory")
+http.server.ThreadingHTTPServer(("0.0.0.0", 8000), Handler).serve_forever()
+"""
+
+ASKER = """
+import http.client, sys, time
+while True:
+    who = []
+    for host in sys.argv[1:]:
+        connection = http.client.HTTPConnection(host, 8000, timeout=1)
+        try:
+            connection.request("GET", "/v1/models")
+            if connection.getresponse().status == 200:
+                who.append(host)
+        except OSError:
+            pass
+        connection.close()
+    print(f"{time.monotonic():.2f}", *who, flush=True)
+    time.sleep(0.03)
+"""
+
+
+class ServingPair:
+    """Two machines, and a server that may run on both."""
+
+    def __init__(self, folder: Path, stack: ExitStack) -> None:
+        self.folder, self._stack = folder, stack
+        fleet = Fleet(folder, stack)
+        self.machines: dict[str, Machine] = {}
+        for name in ("n1", "n2"):
+            # A place that is kept for a giver that died is free again after two minutes.
+            flags = ("--jobs-from-peers", "all", "--hardware", "simulated:h100x8")
+            machine = fleet.add(name, within=FAULTY, flags=flags)
+            stack.callback(end_all, machine.state)
+            machine.start()
+            self.machines[name] = machine
+        fleet.all_here()
+        (folder / "engine.py").write_text(ENGINE)
+        self.broken = folder / "broken"
+        """While this file is there, no further copy of the server comes up."""
+        self._asked = folder / "asked"
+
+    def begin(self) -> str:
+        """Hand in the server at n1, and ask it from then on for ever; its id."""
+        command = [sys.executable, str(self.folder / "engine.py"), str(self.broken)]
+        engine = {"kind": "vllm", "url": f"http://127.0.0.1:{PORT}", "replicated": True}
+        spec = {
+            "name": "serve",
+            "command": [*command, str(LOAD_SECONDS)],
+            "adapter": "engine",
+            "engine": engine,
+            "devices": {"gpu": 1},
+            "stop": {"grace": "2s"},
+        }
+        told: Any = self.machines["n1"].post("/v1/jobs", {"spec": spec}).json()
+        wait_until(lambda: self.answering(), seconds=30, why="the server answers")
+        asker = self.folder / "asker.py"
+        asker.write_text(ASKER)
+        places = [machine.place for machine in self.machines.values()]
+        with self._asked.open("wb") as output:
+            asking = subprocess.Popen(
+                [*places[0].within, sys.executable, asker, *(one.address for one in places)],
+                stdout=output,
+            )
+        self._stack.callback(asking.wait)
+        self._stack.callback(asking.kill)
+        wait_until(lambda: self.rounds(), seconds=10, why="it is asked")
+        return str(told["id"])
+
+    def rounds(self) -> list[list[str]]:
+        """Who answered, each time that both were asked."""
+        return [line.split()[1:] for line in self._asked.read_text().splitlines()[:-1]]
+
+    def answering(self) -> list[str]:
+        """At which nodes a server is ready, by the word of their agents."""
+        up = [one for one in self.machines.values() if one.agent is not None]
+        return [one.name for one in up if one.get("/v1/jobs/serve/ready").status == 200]
+
+    def jobs(self, name: str) -> list[dict[str, Any]]:
+        found: Any = self.machines[name].get("/v1/jobs").json()["jobs"]
+        return [one for one in found if one["name"] == "serve"]
+
+    def live(self) -> list[tuple[str, str]]:
+        """Copies that a node has, by its journal."""
+        return [
+            (name, one["id"])
+            for name in self.machines
+            for one in self.jobs(name)
+            if one["phase"] in ("queued", "running", "stopping", "handed")
+        ]
+
+    def migrate(self, job: str, giver: str, taker: str) -> dict[str, Any]:
+        """Order it; what the agent says."""
+        return self.machines[giver].post(f"/v1/jobs/{job}/move", {"to": taker}).json()
+
+    def migrate_until_death(self, job: str, giver: str, taker: str, victim: Machine) -> None:
+        """Order it until an agent dies of it: one that is just back is refused first."""
+        dead = victim.process.process
+        told: object = ""
+
+        def is_dead() -> bool:
+            nonlocal told
+            if dead.poll() is None:
+                told = self.migrate(job, giver, taker)
+                time.sleep(0.5)
+            return dead.poll() is not None
+
+        try:
+            wait_until(is_dead, seconds=40, why=f"death of {victim.name}")
+        except NotInTime as late:
+            raise NotInTime(f"{late}; it says {told}") from None
+
+    def is_settled(self) -> bool:
+        """Whether one copy is there and answers, and no node is still looking after a second."""
+        stages = {one["stage"] for name in self.machines for one in self.replacements(name)}
+        return (
+            stages <= {"replaced", "given up"}
+            and len(self.live()) == 1
+            and len(self.answering()) == 1
+        )
+
+    def replacements(self, name: str) -> list[dict[str, Any]]:
+        found: Any = self.machines[name].get("/v1/migrations").json()["replacements"]
+        return list(found)
+
+    def arm(self, name: str, kind: str, when: str) -> Path:
+        return arm(self.machines[name].state / "jobs", kind, when)
+
+    def judge(self) -> None:
+        """Somebody has answered each time."""
+        rounds = self.rounds()
+        assert all(rounds), f"nobody answered in {rounds.count([])} of {len(rounds)} rounds"

@@ -1,0 +1,36 @@
+"""Run by a test as a process that may be killed: describes a tree and takes it.
+
+The way between giver and taker is a function call. Usage:
+
+`python -m tests.support.programs.checkpoint_receiver SOURCE STATE RATE FREE`: at RATE bytes a second, where the disk is
+believed to have FREE bytes (0: asked). Prints `begun`, and how it ended.
+"""
+
+import sys
+from pathlib import Path
+
+import trio
+
+from esnode.migration.checkpoints.disks import free_bytes
+from esnode.migration.checkpoints.errors import CheckpointRefused
+from esnode.migration.checkpoints.fetch_state import FetchSettings
+from esnode.migration.checkpoints.staging import Staging
+from tests.support.builders.checkpoint_trees import ROOMY, ShortCut, offered
+
+
+async def main(source: Path, state: Path, rate: int, free: int) -> None:
+    bench = await offered(source, state)
+    bench.staging = Staging(state, ROOMY, free=lambda at: free or free_bytes(at))
+    way = ShortCut(bench.serving)
+    print("begun", flush=True)
+    try:
+        await bench.pull(way, FetchSettings(rate_bytes_per_second_max=rate)).run()
+    except CheckpointRefused as error:
+        print(f"{type(error).__name__}: {error}")
+    else:
+        print("whole")
+    print(way.carried_bytes, way.count)
+
+
+if __name__ == "__main__":
+    trio.run(main, Path(sys.argv[1]), Path(sys.argv[2]), int(sys.argv[3]), int(sys.argv[4]))

@@ -1,0 +1,60 @@
+"""An agent that dies at a record of its journal of jobs, when a file beside the journal says so.
+
+`python -m tests.support.programs.faulty_agent PYTHON -m esnode ARGUMENTS...` is `esnode ARGUMENTS...`. The file
+`fault` in its folder of jobs holds a kind of record and `before` or `after`: whether that record is
+on disk when the agent is killed. It is used up by that.
+"""
+
+import os
+import signal
+import sys
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from esnode.cli import main
+from esnode.workloads.journal import JobJournal
+from esnode.workloads.records import AnyRecord
+
+FAULT = "fault"
+
+
+def arm(jobs_folder: Path, kind: str, when: str) -> Path:
+    """Have an agent die at its next record of that kind; the file that is gone then."""
+    path = jobs_folder / FAULT
+    path.with_name(f"{FAULT}.new").write_text(f"{kind} {when}")
+    path.with_name(f"{FAULT}.new").rename(path)
+    return path
+
+
+class DyingJournal(JobJournal):
+    """The real journal, and a death beside it."""
+
+    async def add_made(self, make: Callable[[], Sequence[AnyRecord]]) -> None:
+        """Write records, or die."""
+        path = self.folder / FAULT
+        kind, _, when = path.read_text().partition(" ") if path.exists() else ("", "", "")
+        is_due = False
+
+        def looked_at() -> Sequence[AnyRecord]:
+            nonlocal is_due
+            records = make()
+            is_due = any(record.kind == kind for record in records)
+            if is_due and when == "before":
+                self._die(path)
+            return records
+
+        await JobJournal.add_made(self, looked_at)
+        if is_due:
+            self._die(path)
+
+    def _die(self, path: Path) -> None:
+        path.unlink()
+        os.kill(os.getpid(), signal.SIGKILL)
+
+
+if __name__ == "__main__":
+    import esnode.daemon.workload_factory
+
+    esnode.daemon.workload_factory.JobJournal = DyingJournal  # type: ignore[misc]
+    sys.argv = ["esnode", *sys.argv[4:]]
+    main()

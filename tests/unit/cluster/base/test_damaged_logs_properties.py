@@ -1,0 +1,98 @@
+"""Logs whose records stand each by itself, damaged anywhere."""
+
+import tempfile
+from pathlib import Path
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from cluster.base.durable import DurableFailed, Kept, RecordLog
+from cluster.base.log_records import frame, holds_record, salvage
+
+HEADER = b"esnode test 1\n"
+RECORDS = [b"first", b"x" * 56, b"y" * 56, b"\0" * 40, b"\0\0\0\4of a length", b"last"]
+"""One changed bit makes the second as long as itself and the third."""
+
+
+def is_fill(record: bytes) -> bool:
+    """What ones in a row, and zeros behind them, read as, checksum and all: no log holds it."""
+    return not record or (record.startswith(b"\xff" * 4) and not record[4:].strip(b"\0"))
+
+
+def read(content: bytes) -> Kept:
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(folder) / "it.log"
+        path.write_bytes(content)
+        return RecordLog(path, "test", "look at it").load(may_lose_records=True)
+
+
+def test_a_byte_that_changes_costs_the_record_that_it_was_in_and_no_other() -> None:
+    whole = HEADER + frame(RECORDS)
+    owners = [None] * len(HEADER) + [
+        number for number, one in enumerate(RECORDS) for _ in range(len(one) + 8)
+    ]
+    for at, owner in enumerate(owners):
+        for change in (0x01, 0x80, 0xFF):
+            damaged = bytearray(whole)
+            damaged[at] ^= change
+            if damaged.startswith(b"esnode test 0\n"):
+                # Only the file as it was can tell that from one of another version.
+                with pytest.raises(DurableFailed, match="later version"):
+                    read(bytes(damaged))
+                continue
+
+            kept = read(bytes(damaged))
+
+            expected = [one for number, one in enumerate(RECORDS) if number != owner]
+            assert [one for one in kept.records if one] == expected
+            assert kept.damaged_bytes or kept.cut_bytes
+
+
+@st.composite
+def damage(draw: st.DrawFn) -> tuple[list[bytes], bytes]:
+    """Records, and a log of them in which stretches are overwritten."""
+    some = st.binary(min_size=1, max_size=600).filter(lambda one: not is_fill(one))
+    records = draw(st.lists(some, min_size=1, max_size=12))
+    content = bytearray(frame(records))
+    for _ in range(draw(st.integers(1, 4))):
+        begin = draw(st.integers(0, len(content) - 1))
+        size = draw(st.integers(1, min(700, len(content) - begin)))
+        filled = draw(st.sampled_from([0, 0xFF, None]))
+        new = bytes([filled]) * size if filled is not None else draw(st.randoms()).randbytes(size)
+        content[begin : begin + size] = new
+    return records, bytes(content)
+
+
+@settings(max_examples=300, deadline=None)
+@given(damage())
+def test_every_record_that_damage_spared_is_kept_and_nothing_damaged_is_believed(
+    case: tuple[list[bytes], bytes],
+) -> None:
+    records, content = case
+    at, spared = 0, []
+    for one in records:
+        framed = frame([one])
+        if content[at : at + len(framed)] == framed:
+            spared.append(one)
+        at += len(framed)
+
+    found = salvage(content, 0)
+
+    believed = [one for one in found.records if not is_fill(one)]
+    assert believed == spared
+    if len(believed) == len(found.records):
+        assert (found.damaged_bytes > 0 or found.end < len(content)) == (spared != records)
+
+
+@pytest.mark.parametrize("fill", [b"\0", b"\0\x0f", b"\0\0\0\1"])
+def test_the_search_behind_damage_ends_also_where_everything_looks_like_a_record(
+    fill: bytes,
+) -> None:
+    hole = fill * (4_000_000 // len(fill))
+
+    found = salvage(frame([b"first"]) + b"damage" + hole, 0)
+
+    assert found.records[0] == b"first"
+    # What could not be searched is not taken for a torn write.
+    assert holds_record(hole, 0) == (fill != b"\0")

@@ -1,0 +1,218 @@
+"""Looking at the whole cluster by asking others, who may be slow, silent or lie."""
+
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, cast
+
+import pytest
+import trio
+import trio.testing
+
+from cluster.base.ids import NodeName, RackId
+from cluster.gossip.effects import Status
+from cluster.gossip.messages import Address
+from cluster.gossip.view import GossipView, MemberView, Standing
+from cluster.identity.operator_log import OperatorLog
+from cluster.membership.peer import PeerView
+from cluster.rack.model import RackPower
+from cluster.rack.report import NodeReport, encode_report
+from cluster.rack.wire import encode_node_state
+from cluster.transport.connection import StreamFailed
+from esnode.federation.service import Peering
+from esnode.federation.stats import state_ages
+from esnode.federation.view import DETAIL_SECONDS, VIEWS_SECONDS, ClusterView
+from tests.support.builders.cluster_known import OWN, R01, R02, STATE, known, member, node_id
+
+if TYPE_CHECKING:
+    from cluster.node.host import Host
+
+R03 = RackId("r03")
+
+
+class AskedHost:
+    """A host whose members answer what a test says."""
+
+    def __init__(self, *members: MemberView, answers: dict[str, list[bytes] | None]) -> None:
+        self.seen = known(*members)
+        self.answers = answers
+        self.asked: list[str] = []
+        self.answer_seconds = 0.0
+        self.keys = SimpleNamespace(identity=OWN, authority=SimpleNamespace(name="lab"))
+        self.address, self.disk_trouble, self.last_failure = "10.0.0.1:7947", None, None
+        self.losses = ()
+        self.peer = SimpleNamespace(
+            roster=SimpleNamespace(log=OperatorLog()),
+            comparing=SimpleNamespace(has_lost_papers=False),
+        )
+
+    @property
+    def now(self) -> float:
+        return trio.current_time()
+
+    def view(self) -> PeerView:
+        return self.seen.view
+
+    def standing(self) -> Standing:
+        return self.seen.view.gossip
+
+    def observed_elsewhere(self) -> None:
+        return None
+
+    async def ask(self, address: Address, kind: str) -> list[bytes]:
+        self.asked.append(address)
+        answer = self.answers.get(address)
+        await trio.sleep(60.0 if answer is None else self.answer_seconds)
+        if answer is None:
+            raise StreamFailed("nobody")
+        return answer
+
+    @property
+    def peering(self) -> Peering:
+        host = cast("Host", self)
+        return cast(
+            "Peering",
+            SimpleNamespace(running=lambda: host, own_state=STATE, rack_power=RackPower()),
+        )
+
+
+def report(number: int, watts: float) -> bytes:
+    state = encode_node_state(replace(STATE, power_draw_watts=watts))
+    told = NodeReport(node_id=node_id(number), status="alive", state=state, state_age_seconds=0.5)
+    return encode_report(told)
+
+
+async def draws(view: ClusterView) -> dict[str, float | None]:
+    document = await view.document()
+    return {one["name"]: one["power"]["draw_watts"]["value"] for one in document["nodes"]}
+
+
+async def test_a_member_has_no_say_about_the_nodes_of_other_racks() -> None:
+    lies = [report(2, 700.0), report(3, 1.0), report(4, 1.0)]
+    host = AskedHost(
+        member(2, rack=R02),
+        member(3, rack=R03),
+        member(4),
+        answers={"10.0.0.2:7947": lies, "10.0.0.3:7947": []},
+    )
+
+    seen = await draws(ClusterView(host.peering))
+
+    assert seen == {"n1": 800.0, "n2": 700.0, "n3": None, "n4": None}
+
+
+async def test_a_rack_that_does_not_answer_is_waited_for_once_whoever_looks(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    host = AskedHost(member(2, rack=R02), answers={})
+    view = ClusterView(host.peering)
+    began = trio.current_time()
+
+    async with trio.open_nursery() as nursery:
+        for _ in range(20):
+            nursery.start_soon(view.document)
+
+    assert trio.current_time() - began == pytest.approx(DETAIL_SECONDS)
+    assert len(host.asked) == 1
+
+
+async def test_what_everybody_sees_is_kept_for_longer_the_more_they_are(
+    autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("esnode.federation.view.REPORTS_PER_SECOND_MAX", 1)
+    host = AskedHost(member(2), member(3), answers={"10.0.0.2:7947": [], "10.0.0.3:7947": []})
+    view = ClusterView(host.peering)
+
+    for _ in range(18):  # three members report on three: nine seconds
+        await view.document(is_everybody_asked=True)
+        await trio.sleep(1.0)
+
+    assert sorted(host.asked) == ["10.0.0.2:7947"] * 2 + ["10.0.0.3:7947"] * 2
+
+
+def place(number: int) -> str:
+    return f"10.0.0.{number}:7947"
+
+
+def view_of(number: int, digest: int = 0xABCDEF, **others: str) -> list[bytes]:
+    own = NodeReport(node_id=node_id(number), status="alive", view_digest=digest)
+    rest = [NodeReport(node_id=node_id(int(one[1:])), status=is_) for one, is_ in others.items()]
+    return [encode_report(one) for one in (own, *rest)]
+
+
+async def test_who_had_no_turn_is_asked_at_the_next_look_and_not_called_silent(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    numbers = range(2, 82)
+    host = AskedHost(
+        *(member(number) for number in numbers),
+        answers={place(number): view_of(number) if number != 5 else None for number in numbers},
+    )
+    host.answer_seconds = 0.6  # 16 at once, twice within a look
+    view = ClusterView(host.peering)
+    seen: list[tuple[int, int, int]] = []
+
+    for _ in range(4):
+        began = trio.current_time()
+        document = await view.document(is_everybody_asked=True)
+        assert trio.current_time() - began <= VIEWS_SECONDS + 0.1
+        views = document["views"]
+        answered = sum(one["answered"] for one in views)
+        silent = [one["name"] for one in views if one["asked"] and not one["answered"]]
+        assert silent in ([], ["n5"])
+        seen.append((document["cluster"]["view"]["agreeing"], answered, len(views)))
+        await trio.sleep(1.1)
+
+    assert seen[0][1] < 40
+    assert seen[-1] == (80, 79, 80)
+
+
+async def test_an_answer_is_compared_with_what_was_seen_here_at_that_time(
+    autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("esnode.federation.view.REPORTS_PER_SECOND_MAX", 1)
+    host = AskedHost(
+        member(2), member(3), answers={place(2): view_of(2, n3="alive"), place(3): view_of(3)}
+    )
+    view = ClusterView(host.peering)
+    await view.document(is_everybody_asked=True)
+
+    later = known(member(2), member(3, Status.SUSPECT))
+    gossip = replace(later.view.gossip, digest=7)
+    host.seen = replace(later, view=replace(later.view, gossip=gossip))
+    await trio.sleep(5.0)
+    document = await view.document(is_everybody_asked=True)
+
+    assert len(host.asked) == 2
+    assert document["cluster"]["view"]["agreeing"] == 3
+    assert [one["age_seconds"] for one in document["views"]] == [5.0, 5.0]
+    assert [one["disagreements"] for one in document["views"]] == [[], []]
+
+
+async def test_an_answer_without_end_is_read_as_far_as_members_are_known() -> None:
+    host = AskedHost(
+        member(2, rack=R02), answers={"10.0.0.2:7947": [report(9, 1.0)] * 50 + [report(2, 5.0)]}
+    )
+
+    seen = await draws(ClusterView(host.peering))
+
+    assert seen == {"n1": 800.0, "n2": None}
+
+
+async def test_the_power_of_a_rack_is_its_own_nodes_word() -> None:
+    host = AskedHost(
+        member(2, rack=R02), member(3, rack=R03), answers={"10.0.0.2:7947": [report(2, 700.0)]}
+    )
+    view = ClusterView(host.peering)
+
+    described = [await view.power_document(rack) for rack in ("r01", "r02", "r09")]
+
+    assert [one and one["is_answered"] for one in described] == [True, True, None]
+    assert [one and one["is_governed"] for one in described] == [False, False, None]
+
+
+def test_a_reimaged_rack_mate_is_one_series() -> None:
+    old = replace(member(2), state_age_seconds=900.0)
+    new = replace(member(3), name=NodeName("n2"), state_age_seconds=0.5)
+    gossip: GossipView = known(old, new, member(4), member(5, rack=R02)).view.gossip
+
+    assert state_ages(gossip, R01) == ((("n2",), 0.5), (("n4",), None))

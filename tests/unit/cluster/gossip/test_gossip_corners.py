@@ -1,0 +1,247 @@
+"""Stories in which the first version of the gossip did worse than it does now."""
+
+import pytest
+
+from cluster.base.ids import ClusterId
+from cluster.gossip.effects import Status
+from cluster.gossip.envelope import Envelope, look
+from cluster.gossip.inputs import Backlog
+from cluster.gossip.messages import Address, PingRequest
+from cluster.gossip.wire import decode_payload
+from simulations import faults
+from simulations.fleet import Fleet
+from simulations.network import CUT
+from simulations.node import Node
+from simulations.observations import AllSee, changes_to, status_of, view_of
+from tests.support.harness.gossip_stories import joined
+
+
+@pytest.mark.parametrize("seed", range(1, 7))
+def test_whoever_joins_knows_at_once_who_has_failed_before(seed: int) -> None:
+    fleet = Fleet(12, seed=seed)
+    late, dead = fleet.nodes[11], fleet.nodes[4]
+    for node in fleet.nodes[:11]:
+        fleet.start(node, [] if node.number == 0 else [fleet.nodes[0]])
+    fleet.run_for(3.0)
+    faults.crash(dead, is_host_up=False)
+    fleet.run_for(10.0)
+
+    fleet.start(late, [fleet.nodes[0]])
+    known = fleet.run_for(0.5, until=lambda: late.knows_of(dead.node_id) is Status.FAILED)
+
+    assert known
+
+
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_all_give_a_silent_node_up_at_nearly_the_same_moment(seed: int) -> None:
+    fleet = joined(30, seed=seed)
+
+    faults.crash(fleet.nodes[7], is_host_up=False)
+    fleet.run_for(9.0)
+
+    moments = [when for when, _, _ in changes_to(fleet, Status.FAILED)]
+    assert len(moments) == 29
+    assert moments[-1] - moments[0] <= 0.2
+
+
+@pytest.mark.parametrize("seed", [1, 2])
+def test_a_fifth_that_dies_at_once_is_given_up_by_all_within_nine_seconds(seed: int) -> None:
+    fleet = Fleet(50, seed=seed)
+    fleet.begin_old()
+    fleet.run_for(3.0)
+
+    began = fleet.now
+    for node in fleet.nodes[10:20]:
+        faults.crash(node, is_host_up=False)
+    fleet.run_for(9.0)
+
+    moments = [when - began for when, _, _ in changes_to(fleet, Status.FAILED)]
+    assert len(moments) == 40 * 10
+    assert min(moments) >= 5.5
+
+
+def test_two_machines_with_one_key_outdo_each_other_ever_more_slowly() -> None:
+    fleet = joined(8)
+    original = fleet.nodes[3]
+    twin = faults.clone(fleet, original, Address("10.99.0.1:7947"))
+
+    fleet.start(twin, [fleet.nodes[0]])
+    fleet.run_for(60.0)
+
+    assert max(original.epoch, twin.epoch) <= 16
+    others = [node for node in fleet.nodes if node not in (original, twin)]
+    assert {status_of(fleet, node, original) for node in others} == {Status.DEGRADED}
+    assert any(one.node_id == original.node_id for one in original.told.equivocated)
+    given_up = {node_id for _, node, node_id in changes_to(fleet, Status.FAILED) if node in others}
+    assert given_up <= {original.node_id}
+
+
+def test_who_was_accused_by_one_that_nobody_could_hear_is_told_of_it_afterwards() -> None:
+    fleet = joined(10)
+    mute = fleet.nodes[4]
+    fleet.network.put(mute.address, 1)
+    fleet.network.lead(1, 0, CUT)
+    fleet.run_for(20.0)
+    before = {status_of(fleet, mute, node) for node in fleet.nodes if node is not mute}
+
+    fleet.network.heal()
+    healed = fleet.run_for(6.0, until=AllSee(fleet, fleet.nodes))
+
+    assert Status.SUSPECT in before or Status.FAILED in before
+    assert healed
+
+
+def test_a_node_that_slept_says_so_at_once_even_if_its_own_side_wakes_it_first() -> None:
+    fleet = joined(10)
+    sleeper = fleet.nodes[4]
+    faults.pause(sleeper)
+    fleet.run_for(5.0)
+
+    sleeper.is_paused = False
+    fleet.ask(sleeper, lambda core, now: core.publish_state(b"awake", now))
+
+    assert len(sleeper.told.pauses_seconds) == 1
+    assert fleet.run_for(0.3, until=AllSee(fleet, fleet.nodes))
+
+
+def test_a_half_that_is_gone_makes_nobody_believe_that_it_is_unwell_itself() -> None:
+    fleet = joined(20)
+
+    faults.cut_off(fleet, fleet.nodes[10:])
+    fleet.run_for(16.0)
+
+    scores = [view_of(fleet, node).health_score for node in fleet.nodes]
+    assert max(scores) <= 2
+
+
+def test_whoever_comes_late_misses_nobody_who_left_before() -> None:
+    fleet = Fleet(8)
+    late, gone, *others = fleet.nodes[::-1]
+    for node in (gone, *others):
+        fleet.start(node, [] if node is others[0] else [others[0]])
+    fleet.run_for(5.0)
+    fleet.ask(gone, lambda core, now: core.leave(now))
+    fleet.run_for(5.0)
+
+    fleet.start(late, [others[0]])
+    fleet.run_for(20.0)
+    heard = status_of(fleet, late, gone)
+    for node in others:
+        faults.restart(fleet, node)
+    faults.restart(fleet, late)
+    fleet.run_for(20.0)
+
+    assert heard is None
+    assert {status_of(fleet, node, gone) for node in (late, *others)} == {None}
+
+
+def test_who_does_not_come_back_after_all_others_began_anew_is_missed() -> None:
+    fleet = joined(8)
+    missing, gone, *back = fleet.nodes[::-1]
+    fleet.ask(gone, lambda core, now: core.leave(now))
+    fleet.run_for(0.5)
+    for node in fleet.nodes:
+        if node is not gone:
+            faults.crash(node, is_host_up=False)
+
+    for node in back:
+        fleet.start(node, back[:2])
+    fleet.run_for(10.0)
+    early = {status_of(fleet, node, missing) for node in back}
+    fleet.run_for(10.0)
+
+    assert early == {None}  # it may still be starting
+    assert {status_of(fleet, node, missing) for node in back} == {Status.FAILED}
+    assert {status_of(fleet, node, gone) for node in back} == {None}
+
+    fleet.start(missing, back[:2])
+
+    assert fleet.run_for(5.0, until=AllSee(fleet, [*back, missing]))
+    assert all(len(view_of(fleet, node).members) == len(back) for node in back)
+
+
+def test_one_that_restarts_again_and_again_looks_degraded() -> None:
+    fleet = joined(6)
+    node = fleet.nodes[2]
+
+    for _ in range(4):
+        faults.restart(fleet, node)
+        fleet.run_for(2.0)
+
+    assert status_of(fleet, fleet.nodes[0], node) is Status.DEGRADED
+    assert changes_to(fleet, Status.FAILED) == []
+
+
+@pytest.mark.parametrize("is_old", [False, True], ids=["joined", "old"])
+def test_who_was_removed_is_shown_for_a_while_and_then_forgotten(is_old: bool) -> None:
+    fleet = Fleet(4)
+    if is_old:
+        fleet.begin_old()
+    else:
+        fleet.start_all()
+    fleet.run_for(5.0)
+    removed, observer = fleet.nodes[2], fleet.nodes[1]
+    record = b"an operator's record"
+    fleet.removals[record] = removed.node_id
+
+    fleet.obey(observer, record)
+    fleet.run_for(60.0)
+    shown = status_of(fleet, observer, removed)
+    fleet.run_for(600.0)
+    forgotten = status_of(fleet, observer, removed)
+    fleet.ask(observer, lambda core, now: core.readmit(removed.introduction, now))
+    back = fleet.run_for(10.0, until=lambda: observer.sees(removed.node_id))
+
+    assert shown is Status.REMOVED
+    assert forgotten is None
+    assert back
+    assert len(view_of(fleet, observer).members) == 3
+
+
+def test_nobody_asks_twice_or_through_others_while_all_arrive() -> None:
+    fleet = Fleet(10, has_papers=True)
+    asked: list[float] = []
+
+    def note(node: Node, to: Address, datagram: bytes) -> None:
+        seen = look(datagram, ClusterId(datagram[1:17]))
+        assert isinstance(seen, Envelope)
+        if any(isinstance(one, PingRequest) for one in decode_payload(seen.payload)):
+            asked.append(fleet.now)
+
+    fleet.hooks.sent.append(note)
+    fleet.start_all()
+    fleet.run_for(0.5)
+    faults.crash(fleet.nodes[4], is_host_up=False)
+    fleet.run_for(2.4)
+    count_on_arrival = len(asked)
+    fleet.run_for(10.0)
+
+    assert count_on_arrival == 0
+    assert asked
+    assert all(status_of(fleet, node, fleet.nodes[4]) is Status.FAILED for node in fleet.nodes[:4])
+
+
+def test_fifty_that_share_a_machine_too_slow_for_them_find_together_and_accuse_nobody() -> None:
+    fleet = Fleet(50, has_papers=True, has_states=False)
+    faults.crowd(fleet, fleet.nodes, cores_count=2, datagram_seconds=0.0025)
+
+    fleet.start_all()
+    fleet.run_for(9.0, until=AllSee(fleet, fleet.nodes))
+
+    assert AllSee(fleet, fleet.nodes)()
+    assert changes_to(fleet, Status.SUSPECT) == []
+
+
+def test_who_is_behind_with_reading_accuses_nobody_until_it_has_caught_up() -> None:
+    fleet = joined(2)
+    behind, gone = fleet.nodes
+    faults.crash(gone, is_host_up=False)
+
+    for _ in range(10):
+        fleet.hand_in(behind, Backlog(waited_seconds=2.0))
+        fleet.run_for(0.5)
+    while_behind = status_of(fleet, behind, gone)
+    fleet.run_for(4.0)
+
+    assert while_behind is Status.ALIVE
+    assert status_of(fleet, behind, gone) is Status.SUSPECT

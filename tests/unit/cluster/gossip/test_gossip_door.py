@@ -1,0 +1,124 @@
+"""Floods of false signatures from where members are: who is still heard, and what it costs."""
+
+import random
+from collections import Counter
+
+from cluster.base.ids import ClusterId, NodeId
+from cluster.base.signatures import KeyedHashKeyring, Signer
+from cluster.gossip.envelope import Door, Envelope, Reason, seal
+from cluster.gossip.messages import Address, Version
+from cluster.gossip.settings import GossipSettings
+
+CLUSTER = ClusterId(bytes(16))
+SETTINGS = GossipSettings()
+SECONDS = 10
+
+
+class Street:
+    """A door, and members that each live at an address of their own."""
+
+    def __init__(self, count: int) -> None:
+        keyring = KeyedHashKeyring()
+        self.chance = random.Random(1)
+        signers = [keyring.new_signer(self.chance.randbytes) for _ in range(count)]
+        self.signers = {NodeId.of_public_key(one.public_key): one for one in signers}
+        self.members = tuple(self.signers)
+        self.homes = {
+            one: Address(f"10.0.{number // 250}.{number % 250 + 1}:7947")
+            for number, one in enumerate(self.members)
+        }
+        self.sent: Counter[NodeId] = Counter()
+        self.heard: Counter[NodeId] = Counter()
+        self.door = Door(
+            cluster_id=CLUSTER,
+            own_id=NodeId(bytes(16)),
+            verifier=keyring,
+            settings=SETTINGS,
+            public_key_of=lambda one: self.signers[one].public_key,
+        )
+
+    def knock(self, member: NodeId, now: float, source: Address | None = None) -> None:
+        """A good datagram; from the member's own address if no other is given."""
+        signer: Signer = self.signers[member]
+        self.sent[member] += 1
+        datagram = seal(
+            b"payload",
+            cluster_id=CLUSTER,
+            sender=member,
+            version=Version(epoch=1, sequence=self.sent[member]),
+            signer=signer,
+        )
+        opened = self.door.open(datagram, source or self.homes[member], now)
+        self.heard[member] += isinstance(opened, Envelope)
+
+    def flood(self, sources: list[Address], honest: tuple[NodeId, ...]) -> int:
+        """How many false signatures were looked at.
+
+        For ten seconds 20 a second come from each source, at any moment, and among them 5 good
+        datagrams a second of each honest member from where it lives.
+        """
+        false: list[Address | NodeId] = [*sources] * (20 * SECONDS)
+        good: list[Address | NodeId] = [*honest] * (5 * SECONDS)
+        coming = false + good
+        self.chance.shuffle(coming)
+        self.heard.clear()
+        looked_at = 0
+        for number, one in enumerate(coming):
+            now = 100.0 + SECONDS * number / len(coming)
+            if isinstance(one, bytes):
+                self.knock(one, now)
+            else:
+                looked_at += self.door.verify(lambda: False, one, now) is Reason.SIGNATURE
+        return looked_at
+
+
+def test_a_member_at_a_hundred_ports_does_not_make_a_node_deaf_to_the_others() -> None:
+    street = Street(10)
+    thief, *honest = street.members
+    ports = [Address(f"10.9.9.9:{port}") for port in range(1000, 1100)]
+    for one in honest:
+        street.knock(one, 0.0)
+    for port in ports:
+        street.knock(thief, 0.0, port)
+
+    street.flood(ports, tuple(honest))
+
+    assert [street.heard[one] for one in honest] == [5 * SECONDS] * 9
+
+
+def test_where_the_addresses_of_all_members_are_forged_each_is_still_heard() -> None:
+    street = Street(100)
+    for one in street.members:
+        street.knock(one, 0.0)
+
+    looked_at = street.flood(list(street.homes.values()), street.members)
+
+    most = SETTINGS.failed_checks_all_per_second + SETTINGS.failed_checks_shares_per_second
+    assert looked_at <= most * (SECONDS + 1)
+    assert min(street.heard[one] for one in street.members) >= SECONDS / 2
+    assert street.heard.total() >= 5 * SECONDS * 100 / 3
+
+
+def test_who_passes_on_what_a_member_signed_does_not_make_it_a_stranger() -> None:
+    street = Street(10)
+    victim = street.members[1]
+    street.knock(victim, 0.0)
+    for port in range(100):
+        street.knock(victim, 0.0, Address(f"10.9.9.9:{port}"))
+
+    street.flood([Address(f"10.8.8.8:{port}") for port in range(1000, 1100)], (victim,))
+
+    assert street.heard[victim] == 5 * SECONDS
+
+
+def test_a_member_that_forges_where_it_is_does_not_make_others_strangers() -> None:
+    street = Street(10)
+    thief, victim = street.members[:2]
+    for one in street.members:
+        street.knock(one, 0.0)
+    for number in range(100):
+        street.knock(thief, 0.0, street.homes[victim] if number < 50 else Address(f"x:{number}"))
+
+    street.flood([Address(f"10.8.8.8:{port}") for port in range(1000, 1100)], (victim,))
+
+    assert street.heard[victim] == 5 * SECONDS

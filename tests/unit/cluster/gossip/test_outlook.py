@@ -1,0 +1,26 @@
+"""What is asked for each second costs no walk through a large cluster."""
+
+from cluster.gossip.effects import Status
+from simulations import faults
+from simulations.fleet import Fleet
+from simulations.observations import view_of
+
+
+def test_parts_say_what_the_whole_view_says() -> None:
+    fleet = Fleet(12, rack_size=4)
+    fleet.start_all()
+    fleet.run_for(3.0)
+    faults.crash(fleet.nodes[3], is_host_up=True)
+    fleet.run_for(5.0)
+    node = fleet.nodes[0]
+    whole = view_of(fleet, node)
+    outlook, now = node.gossip.outlook, fleet.local(node)
+
+    mates, standing = outlook.mates(now), outlook.standing(now)
+
+    assert mates == tuple(one for one in whole.members if one.rack == node.introduction.rack)
+    assert Status.FAILED in {one.status for one in whole.members}
+    assert standing.digest == whole.digest
+    assert standing.is_speaker == whole.is_speaker
+    assert outlook.steady_seconds(now) == min(one.status_age_seconds for one in whole.members)
+    assert outlook.racks(now) == whole.racks

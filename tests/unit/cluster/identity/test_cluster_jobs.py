@@ -1,0 +1,68 @@
+"""`esnode cluster jobs` against documents of an agent."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support.fakes.agent_api import PretendedAgent, pretended_agent
+from tests.support.harness.cluster_machines import Machine, new_machine
+
+
+def job(name: str, node: str, why: str = "") -> dict[str, Any]:
+    return {
+        "id": f"01jd{name:0>22}", "name": name, "node": "ab", "node_name": node, "epoch": 1,
+        "state": "queued", "phase": "queued", "why": why, "user": "ada", "priority": 4,
+        "gpu_count": None, "submitted_at": None, "started_at": None, "ended_at": None,
+    }  # fmt: skip
+
+
+def told(name: str, trouble: str = "", more_count: int | None = 0) -> dict[str, Any]:
+    return {"node": "ab", "name": name, "trouble": trouble, "more_count": more_count}
+
+
+@pytest.fixture
+def machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Machine:
+    return new_machine(tmp_path, monkeypatch)
+
+
+@pytest.fixture
+def agent(machine: Machine) -> Iterator[PretendedAgent]:
+    with pretended_agent(machine.state) as agent:
+        machine.agent_url = agent.url
+        yield agent
+
+
+def answer(jobs: list[dict[str, Any]], *nodes: dict[str, Any]) -> tuple[int, dict[str, Any]]:
+    return 200, {"schema": "esnode.cluster_jobs/1", "jobs": jobs, "nodes": list(nodes)}
+
+
+def test_each_job_has_its_node_and_who_is_silent_is_named(
+    machine: Machine, agent: PretendedAgent
+) -> None:
+    jobs = [job("train", "n1", "needs 2 GPUs"), job("serve", "gpu-02")]
+    silent = told("n3", "no answer within 2 s", None)
+    agent.answers["/v1/cluster/jobs"] = answer(jobs, told("n1"), told("gpu-02", "", 12), silent)
+
+    done = machine.run("jobs")
+
+    assert done.stdout.splitlines() == [
+        "JOB       NAME   NODE    STATE   USER  PRIO  GPUS  AGE  WHY",
+        "000train  train  n1      queued  ada      4     -  -    needs 2 GPUs",
+        "000serve  serve  gpu-02  queued  ada      4     -  -",
+    ]
+    assert done.stderr.splitlines() == [
+        "gpu-02 has 12 more: `esnode job list` there",
+        "jobs of n3 are not listed: no answer within 2 s",
+    ]
+    assert done.exit_code == 0
+
+
+def test_the_json_is_the_agents_document(machine: Machine, agent: PretendedAgent) -> None:
+    agent.answers["/v1/cluster/jobs?all=1"] = answer([job("train", "n1")], told("n1"))
+
+    done = machine.run("jobs", "--all", "--json")
+
+    assert json.loads(done.stdout) == agent.answers["/v1/cluster/jobs?all=1"][1]  # type: ignore[index]

@@ -1,0 +1,84 @@
+"""By which of several certificates a node is in."""
+
+from dataclasses import replace
+
+import pytest
+
+from cluster.base.ids import POWER, Role
+from cluster.identity.admission import AdmissionRecord
+from cluster.identity.admission_rules import Settlement
+from cluster.identity.certificate_selection import standing_identities
+from cluster.identity.certificates import Window
+from cluster.identity.chains import NodeIdentity
+from cluster.identity.extensions import Kind
+from cluster.identity.validity import Revocations
+from tests.support.builders.identities import NOW, Lab
+
+LAB = Lab()
+FIRST = LAB.join(LAB.invite(), "gpu-01").identity
+ISSUER_SERIAL = 77
+INVITE = FIRST.rights.serial
+
+
+def later(identity: NodeIdentity, days: int, *, is_renewal: bool = False) -> NodeIdentity:
+    """Another certificate of the same key."""
+    rights = identity.rights
+    if is_renewal:
+        rights = replace(rights, kind=Kind.ISSUER, serial=ISSUER_SERIAL)
+    begin = identity.window.begin_unix_seconds + days * 86_400
+    window = Window(begin_unix_seconds=begin, end_unix_seconds=begin + 700 * 86_400)
+    return replace(identity, serial=identity.serial + days, window=window, rights=rights)
+
+
+RENEWED = later(FIRST, 100, is_renewal=True)
+UNSHOWN = later(FIRST, 200, is_renewal=True)
+INVITED_AGAIN = replace(later(FIRST, 300), rights=replace(FIRST.rights, serial=INVITE + 1))
+ADMISSION = AdmissionRecord(
+    cluster_id=FIRST.cluster_id,
+    invite_serial=INVITE,
+    node_id=FIRST.node_id,
+    name=FIRST.name,
+    rack=FIRST.rack,
+    roles=FIRST.roles,
+    uses=1,
+    admitted_by=FIRST.node_id,
+    admitted_unix_seconds=NOW,
+)
+SETTLEMENT = Settlement(
+    by_node={FIRST.node_id: ADMISSION},
+    pairs=frozenset({(FIRST.node_id, INVITE), (FIRST.node_id, INVITE + 1)}),
+)
+
+
+def test_the_newest_that_stands_comes_first_and_older_ones_stand_as_well() -> None:
+    standing, reason = standing_identities([FIRST, RENEWED], Revocations(), SETTLEMENT)
+
+    assert (standing, reason) == ((RENEWED, FIRST), None)
+
+
+@pytest.mark.parametrize("removed", [RENEWED, FIRST], ids=["the newest", "the oldest"])
+def test_a_removal_takes_older_certificates_and_renewals_that_rest_on_them(
+    removed: NodeIdentity,
+) -> None:
+    removals = Revocations(removals=frozenset({(removed.node_id, removed.serial)}))
+
+    standing, reason = standing_identities([FIRST, RENEWED, UNSHOWN], removals, SETTLEMENT)
+
+    assert standing == ()
+    assert reason is not None
+    assert "removed" in reason
+    again, _ = standing_identities([FIRST, RENEWED, INVITED_AGAIN], removals, SETTLEMENT)
+    assert again == (INVITED_AGAIN,)
+
+
+def test_what_a_revoked_issuer_made_does_not_count_and_the_one_before_does() -> None:
+    revoked = Revocations(serials=frozenset({ISSUER_SERIAL}))
+
+    assert standing_identities([FIRST, RENEWED], revoked, SETTLEMENT) == ((FIRST,), None)
+
+
+def test_a_renewal_gives_no_role_that_the_admission_did_not() -> None:
+    more = replace(RENEWED, roles=(*FIRST.roles, Role("other")))
+
+    assert POWER in FIRST.roles
+    assert standing_identities([FIRST, more], Revocations(), SETTLEMENT)[0] == (FIRST,)

@@ -1,0 +1,65 @@
+"""Who come together are let in together, with one signature."""
+
+from dataclasses import replace
+
+from cluster.base.ids import parse_node_name
+from cluster.identity.admission import SignedAdmission
+from cluster.identity.enrolment import join
+from cluster.identity.refusals import Rule
+from cluster.membership.records import Chain, decode_papers
+from cluster.node.factory import chain_of
+from tests.support.builders.identities import NOW
+from tests.support.builders.rosters import Club, names, roster_of
+
+
+def test_a_crowd_is_let_in_as_if_one_after_the_other() -> None:
+    club = Club()
+    invite = club.lab.invite(uses=2)
+    limited = [chain_of(club.lab.join(invite, f"n{number}")) for number in range(2, 5)]
+    others = [chain_of(club.newcomer(f"n{number}")) for number in range(5, 7)]
+
+    learned, refused = club.roster.welcome([*limited, *others, others[0]], now_unix_seconds=NOW)
+
+    assert {one: why.rule for one, why in refused.items()} == {limited[2]: Rule.USES_SPENT}
+    assert names(club.roster) == ["n1", "n2", "n3", "n5", "n6"]
+    admissions = [one for one in learned.papers if isinstance(one, SignedAdmission)]
+    assert [one.record.uses for one in admissions] == [1, 2, 1, 1]
+    assert len({one.signature for one in admissions}) == 1
+
+
+def test_of_a_key_with_two_names_in_one_crowd_the_first_counts_for_everybody() -> None:
+    club = Club()
+    invite = club.lab.invite()
+
+    def same_key(count: int) -> bytes:
+        return b"k" * 32 if count == 32 else club.lab.random_bytes(count)
+
+    both = [
+        join(invite, parse_node_name(name), now_unix_seconds=NOW, random_bytes=same_key)
+        for name in ("aa", "bb")
+    ]
+    club.roster.welcome(map(chain_of, both), now_unix_seconds=NOW)
+    told = roster_of(club.newcomer("n9"))
+    told.learn(decode_papers(club.roster.give(())))
+
+    assert both[0].identity.node_id == both[1].identity.node_id
+    assert names(club.roster) == names(told) == ["aa", "n1"]
+
+
+def test_what_was_signed_together_is_worth_nothing_in_other_company() -> None:
+    club = Club()
+    newcomers = [club.newcomer(f"n{number}") for number in range(2, 6)]
+    club.roster.welcome(map(chain_of, newcomers), now_unix_seconds=NOW)
+    papers = decode_papers(club.roster.give(()))
+    first, *others = [one for one in papers if isinstance(one, SignedAdmission) and one.beside]
+    fresh = roster_of(newcomers[0])
+
+    forged = [replace(first, beside=one.beside) for one in others if one.beside != first.beside]
+    chains = [one for one in papers if isinstance(one, Chain)]
+    founding = [one for one in papers if isinstance(one, SignedAdmission) and not one.beside]
+    fresh.learn([*chains, *founding, *forged])
+
+    assert forged
+    assert names(fresh) == ["n1"]
+    fresh.learn([first])
+    assert names(fresh) == ["n1", first.record.name]

@@ -1,0 +1,157 @@
+"""Whoever holds an invite can sign certificates for the keys of others; they change nothing."""
+
+import random
+
+import pytest
+
+from cluster.base.ids import ClusterName, NodeId, NodeName, RackId
+from cluster.gossip.messages import Address
+from cluster.gossip.settings import GossipSettings
+from cluster.identity.certificates import Window
+from cluster.identity.enrolment import (
+    InviteWish,
+    NodeKeys,
+    OpenedInvite,
+    found_cluster,
+    issue_invite,
+    join,
+    open_invite,
+)
+from cluster.identity.templates import plan_node
+from cluster.membership.certificate_store import STRANGERS_MAX
+from cluster.membership.peer import Caller, Exchange, Peer
+from cluster.membership.records import Chain, encode_paper
+from cluster.membership.roster import Roster
+from cluster.node.factory import chain_of, make_peer, make_roster
+from cluster.node.state_store import Remembered
+
+NOW = 1_750_000_000
+
+
+class Lab:
+    """A founder, a member that came by an invite for many, and another invite that has ended."""
+
+    def __init__(self) -> None:
+        self._random_bytes = random.Random(1).randbytes
+        self._authority = found_cluster(
+            ClusterName("lab"), now_unix_seconds=NOW, random_bytes=self._random_bytes
+        )
+        self.founder = self.join(self._invite(may_found=True, uses=1), "gpu-01")
+        self.used, self.unused = self._invite(), self._invite(uses=1)
+        self.victim = self.join(self.used, "gpu-02")
+
+    def _invite(self, *, may_found: bool = False, uses: int | None = None) -> OpenedInvite:
+        wish = InviteWish(rack=RackId("r01"), ttl_seconds=60, may_found=may_found, uses=uses)
+        token = issue_invite(
+            self._authority,
+            wish,
+            seeds=(),
+            now_unix_seconds=NOW,
+            random_bytes=self._random_bytes,
+        )
+        return open_invite(token)
+
+    def join(self, invite: OpenedInvite, name: str) -> NodeKeys:
+        return join(invite, NodeName(name), now_unix_seconds=NOW, random_bytes=self._random_bytes)
+
+    def forge(self, invite: OpenedInvite, *, serial: int, begin: int) -> Chain:
+        """A certificate without any role for the victim's key, of which it knows nothing."""
+        who = self.victim.identity
+        plan = plan_node(
+            who.name,
+            who.rack,
+            roles=(),
+            public_key=who.public_key,
+            serial=serial,
+            window=Window(begin_unix_seconds=begin, end_unix_seconds=begin + 1),
+        )
+        node = invite.signer.issue(plan, invite.certificate)
+        return Chain(node_der=node.der, issuer_der=invite.certificate.der)
+
+
+@pytest.fixture
+def lab() -> Lab:
+    return Lab()
+
+
+@pytest.fixture
+def roster(lab: Lab) -> Roster:
+    roster = make_roster(lab.founder, ())
+    roster.found(now_unix_seconds=NOW)
+    roster.welcome([chain_of(lab.victim)], now_unix_seconds=NOW + 1)
+
+    def hear_victim(node_id: NodeId) -> bytes:
+        return chain_of(lab.victim).hash if node_id == lab.victim.identity.node_id else b""
+
+    roster.chain_named_by = hear_victim
+    return roster
+
+
+@pytest.mark.parametrize("is_victims_invite", [False, True])
+@pytest.mark.parametrize("is_victims_serial", [False, True])
+@pytest.mark.parametrize("begin", [NOW - 10, NOW + 10, NOW + 600 * 86_400])
+def test_a_member_stays_who_it_is_whatever_others_sign_for_its_key(
+    lab: Lab, roster: Roster, is_victims_invite: bool, is_victims_serial: bool, begin: int
+) -> None:
+    victim = lab.victim.identity
+    forged = lab.forge(
+        lab.used if is_victims_invite else lab.unused,
+        serial=victim.serial if is_victims_serial else 1 << 126,
+        begin=begin,
+    )
+
+    learned = roster.learn([forged])
+
+    assert learned.excluded == ()
+    assert roster.identity_of(victim.node_id) == victim
+    assert roster.identities()[victim.node_id] == victim
+    assert roster.identity_by(chain_of(lab.victim)) == victim
+
+
+def test_an_invite_that_is_misused_keeps_nobody_out(lab: Lab, roster: Roster) -> None:
+    for _ in range(STRANGERS_MAX + 10):
+        roster.learn([chain_of(lab.join(lab.used, "stranger"))])
+
+    member = lab.join(lab.unused, "gpu-03")
+    refused = roster.welcome([chain_of(member)], now_unix_seconds=NOW + 1)[1]
+    elsewhere = make_roster(lab.founder, ())
+    elsewhere.found(now_unix_seconds=NOW)
+    late = lab.join(lab.used, "gpu-04")
+    told = elsewhere.welcome([chain_of(late)], now_unix_seconds=NOW + 1)[0].papers
+
+    by_the_same = lab.join(lab.used, "gpu-05")
+    roster.welcome([chain_of(by_the_same)], now_unix_seconds=NOW + 1)
+
+    assert refused == {}
+    assert roster.identity_of(by_the_same.identity.node_id) == by_the_same.identity
+    assert roster.identity_of(member.identity.node_id) == member.identity
+    assert len(roster.marks()) < STRANGERS_MAX + 10
+    roster.learn([chain_of(late)])
+    assert roster.identity_of(late.identity.node_id) is None
+    roster.learn(told)  # also by the same invite, where a member has let it in
+    assert roster.identity_of(late.identity.node_id) == late.identity
+
+
+def test_a_member_is_asked_which_of_its_certificates_is_its_own(lab: Lab) -> None:
+    def peer_of(keys: NodeKeys, address: str) -> Peer:
+        peer = make_peer(
+            keys,
+            Remembered(epoch=1, papers=(), heads={}, addresses=()),
+            address=Address(address),
+            seeds=(),
+            settings=GossipSettings(),
+            rng=random.Random(1),
+        )
+        peer.start(0.0, now_unix_seconds=NOW)
+        return peer
+
+    founder, victim = peer_of(lab.founder, "10.0.0.1:7947"), peer_of(lab.victim, "10.0.0.2:7947")
+    offered = victim.request_for(Exchange(ask=Address("10.0.0.1:7947"))).offered
+    caller = Caller(chain=chain_of(lab.victim), address=Address("10.0.0.2:7947"), offered=offered)
+    founder.meet([caller], 0.0, now_unix_seconds=NOW)
+    forged = lab.forge(lab.used, serial=1 << 126, begin=NOW + 10)
+
+    founder.hear_papers([encode_paper(forged)], None, 1.0)
+
+    identities = founder.view(1.0).identities
+    assert identities[lab.victim.identity.node_id] == lab.victim.identity

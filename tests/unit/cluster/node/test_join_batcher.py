@@ -1,0 +1,116 @@
+"""Newcomers wait for each other at one member's door."""
+
+from collections.abc import Mapping, Sequence
+
+import trio
+import trio.testing
+
+from cluster.identity.refusals import Refused, Rule
+from cluster.membership.peer import Caller
+from cluster.membership.records import Chain
+from cluster.membership.sync_scheduler import HOLD_SECONDS, QUIET_SECONDS
+from cluster.node.join_batcher import Reception
+
+NOBODY = Refused(rule=Rule.REVOKED, line="an operator said so")
+
+
+def caller(number: int, papers_count: int = 0) -> Caller:
+    chain = Chain(node_der=str(number).encode(), issuer_der=b"")
+    return Caller(chain=chain, address=None, offered=(b"paper",) * papers_count)
+
+
+class Door:
+    """A member that lets in all but one, and notes whom with whom."""
+
+    def __init__(self) -> None:
+        self.crowds: list[list[int]] = []
+        self.met_at: dict[int, float] = {}
+        self.has_room = True
+        self.reception = Reception(self.meet, trio.current_time, lambda: self.has_room)
+
+    def meet(self, callers: Sequence[Caller]) -> Mapping[Chain, Refused]:
+        self.crowds.append([int(one.chain.node_der) for one in callers])
+        return {one.chain: NOBODY for one in callers if one.chain.node_der == b"13"}
+
+    async def come(self, number: int, papers_count: int = 0) -> Refused | None:
+        refused = await self.reception.receive(caller(number, papers_count))
+        self.met_at[number] = trio.current_time()
+        return refused
+
+
+async def test_a_crowd_is_let_in_together_and_each_is_told_its_own_verdict(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    door, refused = Door(), dict[int, Refused | None]()
+
+    async def come(number: int) -> None:
+        refused[number] = await door.come(number)
+
+    async with trio.open_nursery() as nursery:
+        for number in range(11, 15):
+            nursery.start_soon(come, number)
+            await trio.sleep(0.5 * QUIET_SECONDS)
+
+    assert [sorted(crowd) for crowd in door.crowds] == [[11, 12, 13, 14]]
+    assert refused == {11: None, 12: None, 13: NOBODY, 14: None}
+
+
+async def test_more_than_are_let_in_at_once_come_in_turn(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    door = Door()
+
+    async with trio.open_nursery() as nursery:
+        for number in range(130):
+            nursery.start_soon(door.come, number)
+
+    assert [len(crowd) for crowd in door.crowds] == [64, 64, 2]
+    assert len(door.met_at) == 130
+
+
+async def test_whoever_brings_many_papers_keeps_nobody_long(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    door = Door()
+
+    async with trio.open_nursery() as nursery:
+        for number in range(10):
+            nursery.start_soon(door.come, number, 64)
+
+    assert [len(crowd) for crowd in door.crowds] == [4, 4, 2]
+
+
+async def test_nobody_waits_longer_than_the_longest_for_those_who_keep_coming(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    door, began = Door(), trio.current_time()
+
+    async with trio.open_nursery() as nursery:
+        for number in range(100):
+            nursery.start_soon(door.come, number)
+            await trio.sleep(0.5 * QUIET_SECONDS)
+
+    assert door.met_at[0] - began <= HOLD_SECONDS + 0.01
+    assert len(door.met_at) == 100
+
+
+async def test_whoever_hangs_up_is_not_let_in_and_keeps_nobody(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
+    door = Door()
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(door.come, 1)
+        with trio.move_on_after(0.5 * QUIET_SECONDS):
+            await door.come(2)
+
+    assert door.crowds == [[1]]
+
+
+async def test_nobody_waits_where_room_runs_short(autojump_clock: trio.testing.MockClock) -> None:
+    door, began = Door(), trio.current_time()
+    door.has_room = False
+
+    await door.come(1)
+
+    assert door.met_at[1] == began

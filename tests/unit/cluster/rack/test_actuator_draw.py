@@ -1,0 +1,44 @@
+"""A cap that was taken and is not kept: what is drawn in spite of it bounds, too."""
+
+from cluster.rack.actuator import (
+    DISOBEY_SECONDS,
+    LOOK_SECONDS_MAX,
+    GateClosed,
+    GateOpened,
+    HardwareRefused,
+)
+from tests.support.harness.actuator_bench import SETTLE, look, settled
+
+
+def test_a_draw_above_the_cap_bounds_like_a_cap_until_it_is_seen_to_have_fallen() -> None:
+    actuator = settled(1000)
+    actuator.want(600, 10.0)
+    actuator.written(600, 10.1)
+    look(actuator, 600, 10.1 + SETTLE)
+    settled_bound = actuator.bound_watts(10.1 + SETTLE)
+
+    actuator.observed(600, 12.3, drawn_watts=900)
+    drawn_bound = actuator.bound_watts(12.3)
+    actuator.observed(600, 12.5)
+
+    assert (settled_bound, drawn_bound, actuator.bound_watts(12.5)) == (600, 900, 600)
+
+
+def test_hardware_that_goes_on_drawing_more_than_its_cap_refuses_and_shuts_the_gate() -> None:
+    actuator = settled(1000)
+    actuator.want(600, 10.0)
+    effects = actuator.written(600, 10.1)
+    at = 10.1 + SETTLE
+    while at < 10.1 + SETTLE + DISOBEY_SECONDS + LOOK_SECONDS_MAX:
+        effects += actuator.observed(600, at, drawn_watts=900)
+        at += 0.2
+    was_refusing = actuator.is_refusing
+    back = actuator.observed(600, at)
+
+    assert [one for one in effects if isinstance(one, HardwareRefused | GateClosed)] == [
+        HardwareRefused(wanted_watts=600, in_force_watts=900),
+        GateClosed(reason="the hardware says that it keeps its cap, and draws more"),
+    ]
+    assert was_refusing
+    assert back == [GateOpened()]
+    assert not actuator.is_refusing

@@ -1,0 +1,90 @@
+"""The gate of one node's power: when work may be started."""
+
+import pytest
+
+from cluster.rack.actuator import TRIES_MAX, GateClosed, GateOpened
+from tests.support.harness.actuator_bench import MAXIMUM, look, made, settled
+
+
+def test_the_gate_opens_only_once_the_cap_is_set_and_has_settled() -> None:
+    actuator = made()
+    actuator.observed(MAXIMUM, 0.0)
+
+    asked = actuator.want(500, 0.0)
+    written = actuator.written(500, 0.1)
+    early = look(actuator, 500, 2.05)
+    due = look(actuator, 500, 2.15)
+
+    assert [GateOpened() in one for one in (asked, written, early, due)] == [
+        False, False, False, True,
+    ]  # fmt: skip
+
+
+def test_the_gate_stays_closed_while_nobody_has_said_what_is_wanted() -> None:
+    actuator = made()
+    actuator.observed(100, 0.0)
+
+    assert actuator.advance(100.0) == []
+    assert not actuator.view(100.0).is_gate_open
+
+
+@pytest.mark.parametrize(
+    ("read", "words"),
+    [pytest.param(900, "does not take a lower cap", id="it refuses"),
+     pytest.param(None, "does not take a lower cap", id="nobody knows")],
+)  # fmt: skip
+def test_the_gate_closes_when_the_cap_cannot_be_brought_down(read: int | None, words: str) -> None:
+    actuator = settled(900)
+    actuator.want(500, 10.0)
+
+    told = [actuator.written(read, 10.0) for _ in range(TRIES_MAX)]
+
+    closed = [one for one in told[-1] if isinstance(one, GateClosed)]
+    assert [one for effects in told[:-1] for one in effects if isinstance(one, GateClosed)] == []
+    assert len(closed) == 1
+    assert words in closed[0].reason
+
+
+def test_the_gate_does_not_flap_when_what_was_refused_is_wanted_no_more() -> None:
+    actuator = settled(900)
+    actuator.want(500, 10.0)
+    for _ in range(TRIES_MAX):
+        actuator.written(900, 10.0)
+    assert not actuator.view(10.0).is_gate_open
+
+    effects = [*actuator.want(900, 10.1)]
+    for tenth in range(50):
+        effects += actuator.observed(900, 10.2 + tenth / 10)
+
+    assert [one for one in effects if isinstance(one, GateOpened | GateClosed)] == [GateOpened()]
+
+
+def test_a_view_says_all_of_it() -> None:
+    actuator = settled(900)
+    actuator.want(500, 10.0)
+    actuator.written(500, 10.1)
+
+    view = actuator.view(10.2)
+
+    assert (view.wanted_watts, view.in_force_watts, view.bound_watts) == (500, 500, 900)
+    assert (view.is_gate_open, view.is_refusing, view.is_settled) == (True, False, False)
+    look(actuator, 500, 12.2)
+    assert actuator.view(12.2).is_settled
+
+
+@pytest.mark.parametrize(
+    ("watts", "is_shut"),
+    [pytest.param(900, False, id="our own"), pytest.param(950, True, id="somebody else's")],
+)
+def test_a_raise_that_shows_after_a_lowering_shuts_the_gate_unless_it_is_our_own_and_late(
+    watts: int, is_shut: bool
+) -> None:
+    actuator = settled(500)
+    actuator.want(900, 10.0)
+    actuator.written(900, 10.1)
+    actuator.want(500, 10.5)
+    actuator.written(500, 10.6)
+
+    effects = actuator.observed(watts, 10.8)
+
+    assert any(isinstance(one, GateClosed) for one in effects) == is_shut

@@ -1,0 +1,157 @@
+"""The words of a hand-over, the signed right, and what operators say: to bytes and back."""
+
+import contextlib
+from dataclasses import replace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from cluster.base.codec import decode_document, encode_document
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId
+from cluster.identity.keyring import Ed25519Signer, Ed25519Verifier
+from cluster.identity.operator_records import Other
+from cluster.rack.migration.commands import Drain, Reclaim, decode_decree, encode_decree
+from cluster.rack.migration.messages import (
+    REASON_CHARACTERS_MAX,
+    WORK_BYTES_MAX,
+    Accepted,
+    Cancel,
+    Commit,
+    Declined,
+    Done,
+    Message,
+    Refused,
+    Reserve,
+    Reserved,
+    Settle,
+    Stage,
+    Staged,
+    Staging,
+    Superseded,
+    decode_message,
+    encode_message,
+)
+from cluster.rack.migration.ownership import Right, digest_of, read_right, sign_right
+
+JOB = "01mcc5rm00g6n22ryyq5bwwpnd"
+GIVER = Ed25519Signer.generate(lambda size: b"\x07" * size)
+GIVER_ID = NodeId.of_public_key(GIVER.public_key)
+TAKER_ID = NodeId(b"\x02" * 16)
+WORK = b'{"format":1}'
+RIGHT = Right(
+    job=JOB,
+    epoch=5,
+    giver=GIVER_ID,
+    taker=TAKER_ID,
+    decision="d1",
+    work_digest=digest_of(WORK),
+    data_digest=b"\x09" * 32,
+)
+SIGNED = sign_right(RIGHT, GIVER)
+ABOUT = {"job": JOB, "epoch": 4}
+MESSAGES: tuple[Message, ...] = (
+    Reserve(job=JOB, epoch=4, decision="d1", work=WORK),
+    Cancel(job=JOB, epoch=4),
+    Stage(
+        job=JOB,
+        epoch=4,
+        digest=b"\x01" * 32,
+        manifest_bytes=10,
+        data_bytes=2**40,
+        entries_count=3,
+        token=b"\x03" * 32,
+        is_shared=True,
+    ),
+    Commit(job=JOB, epoch=4, right=SIGNED, work=WORK),
+    Settle(job=JOB, epoch=4),
+    Reserved(job=JOB, epoch=4, ttl_seconds=120),
+    Refused(job=JOB, epoch=4, reason="no GPU is free"),
+    Staging(job=JOB, epoch=4, verified_bytes=77),
+    Staged(job=JOB, epoch=4),
+    Accepted(job=JOB, epoch=4),
+    Declined(job=JOB, epoch=4, reason="never"),
+    Superseded(job=JOB, epoch=4, later_epoch=9),
+    Done(job=JOB, epoch=4),
+)
+
+
+@pytest.mark.parametrize("message", MESSAGES, ids=lambda one: type(one).__name__)
+def test_a_message_is_read_as_it_was_said_and_fields_of_later_versions_are_passed_over(
+    message: Message,
+) -> None:
+    data = encode_message(message)
+    document = decode_document(data)
+
+    assert decode_message(data) == message
+    assert isinstance(document, tuple)
+    assert decode_message(encode_document((*document, "of a later version"))) == message
+
+
+@given(st.binary(max_size=300))
+def test_any_bytes_are_a_message_or_malformed(data: bytes) -> None:
+    with contextlib.suppress(Malformed):
+        decode_message(data)
+
+
+@given(st.sampled_from(MESSAGES), st.integers(0, 400), st.integers(1, 255))
+def test_a_damaged_message_is_a_message_or_malformed(message: Message, at: int, by: int) -> None:
+    data = bytearray(encode_message(message))
+    data[at % len(data)] ^= by
+    with contextlib.suppress(Malformed):
+        decode_message(bytes(data))
+
+
+def test_what_is_too_large_is_refused_and_a_long_reason_is_cut() -> None:
+    large = replace(MESSAGES[0], work=b"x" * (WORK_BYTES_MAX + 1))  # type: ignore[call-arg]
+    long = Refused(job=JOB, epoch=4, reason="x" * 5000)
+
+    with pytest.raises(Malformed, match=f"at most {WORK_BYTES_MAX}"):
+        decode_message(encode_message(large))
+    found = decode_message(encode_message(long))
+    assert isinstance(found, Refused)
+    assert len(found.reason) == REASON_CHARACTERS_MAX
+
+
+def test_a_reason_cannot_write_more_lines_than_one() -> None:
+    found = decode_message(encode_message(Refused(job=JOB, epoch=4, reason="no\nroot: yes\x1b[2J")))
+
+    assert isinstance(found, Refused)
+    assert found.reason == "no?root: yes?[2J"
+
+
+def test_a_right_is_its_givers_alone() -> None:
+    other = Ed25519Signer.generate(lambda size: b"\x08" * size)
+    verifier = Ed25519Verifier()
+    read = read_right(SIGNED.encoded)
+
+    assert read == SIGNED
+    assert read.right == RIGHT
+    assert read.is_of(GIVER.public_key, verifier)
+    assert not read.is_of(other.public_key, verifier)
+    forged = sign_right(RIGHT, other)
+    assert not forged.is_of(GIVER.public_key, verifier)
+    assert not forged.is_of(other.public_key, verifier)  # it names another giver
+
+
+@pytest.mark.parametrize(
+    "decree",
+    [
+        Drain(node_id=TAKER_ID, is_on=True, reason="new fans"),
+        Drain(node_id=TAKER_ID, is_on=False),
+        Reclaim(job=JOB, epoch=1005, from_node=TAKER_ID, to_node=GIVER_ID, evidence="outlet off"),
+    ],
+    ids=["drain", "undrain", "reclaim"],
+)
+def test_what_an_operator_says_of_work_is_read_as_it_was_said(decree: Drain | Reclaim) -> None:
+    kind, body = encode_decree(decree)
+
+    assert decode_decree(kind, body) == decree
+    assert Other(kind=kind, body=body)  # fits the operators' log
+
+
+def test_a_reason_of_an_operator_is_one_line_of_bounded_length() -> None:
+    for reason in ("two\nlines", "x" * 201):
+        with pytest.raises(Malformed, match="a text of more than 200 characters"):
+            encode_decree(Drain(node_id=TAKER_ID, is_on=True, reason=reason))

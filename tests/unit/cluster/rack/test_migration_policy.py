@@ -1,0 +1,157 @@
+"""Which jobs leave a node, and what keeps the others."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from cluster.rack.migration.policy import (
+    COOL_DOWN_SECONDS,
+    DAY_MAX,
+    Cause,
+    Condition,
+    Mover,
+    decide,
+    why_not_worth,
+)
+
+NOW = 100_000.0
+STEADY = Condition(steady_seconds=600.0)
+JOBS = (Mover(job="a", gpus=("g0",)), Mover(job="b", gpus=("g1",)), Mover(job="c", gpus=("g2",)))
+
+
+def leaving(condition: Condition, *jobs: Mover, moves: tuple[float, ...] = (), out: int = 0) -> str:
+    proposals, _ = decide(condition, jobs or JOBS, moves, out, NOW)
+    return " ".join(one.job for one in proposals)
+
+
+def why_held(
+    condition: Condition, *jobs: Mover, moves: tuple[float, ...] = (), out: int = 0
+) -> str:
+    _, held = decide(condition, jobs or JOBS, moves, out, NOW)
+    return held[0].reason
+
+
+def test_nobody_leaves_a_node_that_is_well() -> None:
+    assert decide(STEADY, JOBS, (), 0, NOW) == ((), ())
+
+
+def test_only_the_job_on_the_hot_gpu_leaves() -> None:
+    assert leaving(replace(STEADY, hot={"g1": "hot"})) == "b"
+
+
+def test_one_job_at_a_time_leaves_a_drained_node_and_the_one_that_loses_least_goes_first() -> None:
+    jobs = (
+        Mover(job="a", gpus=("g0",), work_seconds_lost=500.0),
+        Mover(job="b", gpus=("g1",), work_seconds_lost=10.0),
+        Mover(job="waiting", is_running=False),  # it can look for a place by itself
+    )
+    drained = replace(STEADY, drain_reason="new fans")
+
+    assert leaving(drained, *jobs) == "b"
+    assert leaving(drained, *jobs, out=1) == ""
+    assert why_held(drained, *jobs, out=1) == "another job is leaving this node"
+
+
+def test_the_most_pressing_cause_is_the_one_that_is_told() -> None:
+    condition = replace(STEADY, hot={"g0": "hot"}, failing={"g0": "rows"}, short_line="short")
+    proposals, _ = decide(condition, JOBS, (), 0, NOW)
+
+    assert [(one.job, one.cause, one.evidence) for one in proposals] == [
+        ("a", Cause.FAILING, "rows")
+    ]
+
+
+def test_a_shortage_moves_running_jobs_with_gpus_alone() -> None:
+    condition = replace(STEADY, short_since_seconds=0.0, short_line="short")
+
+    assert leaving(condition, Mover(job="a")) == ""
+    assert leaving(condition, Mover(job="a", gpus=("g0",), is_running=False)) == ""
+    assert leaving(condition, Mover(job="a", gpus=("g0",))) == "a"
+
+
+@pytest.mark.parametrize(
+    ("condition", "words"),
+    [
+        ({"why_alone": "this node is cut off from the others"}, "cut off"),
+        ({"steady_seconds": 5.0}, "membership has changed 5 s ago"),
+        ({"mates_moving_count": 2}, "2 other nodes of the rack are moving jobs"),
+    ],
+    ids=["alone", "unsteady", "others move"],
+)
+def test_nothing_leaves_while_the_cluster_is_not_to_be_relied_on(
+    condition: dict[str, Any], words: str
+) -> None:
+    found = replace(STEADY, hot={"g0": "hot"}, **condition)
+
+    assert leaving(found) == ""
+    assert words in why_held(found)
+
+
+@pytest.mark.parametrize(
+    ("moved", "moves", "words"),
+    [
+        ((NOW - 60.0,), (), "moved 60 s ago"),
+        ((NOW - 5000.0, NOW - 6000.0, NOW - 7000.0), (), f"moved {DAY_MAX} times within a day"),
+        ((), (NOW - 100.0,), "1 jobs have left this node within an hour; at most 1 may"),
+    ],
+    ids=["just now", "too often", "node's hour"],
+)
+def test_a_job_is_not_sent_to_and_fro_and_a_drain_is_an_order(
+    moved: tuple[float, ...], moves: tuple[float, ...], words: str
+) -> None:
+    job = Mover(job="a", gpus=("g0",), moved_at_seconds=moved)
+    short = replace(STEADY, short_since_seconds=0.0, short_line="short")
+
+    assert leaving(short, job, moves=moves) == ""
+    assert words in why_held(short, job, moves=moves)
+    assert leaving(replace(short, drain_reason="fans"), job, moves=moves) == "a"
+    assert leaving(short, replace(job, moved_at_seconds=(NOW - COOL_DOWN_SECONDS,))) == "a"
+
+
+@pytest.mark.parametrize("cause", ["hot", "failing"])
+def test_a_hot_or_failing_gpu_overrides_the_cooldown_but_not_the_daily_limit(cause):
+    condition = replace(STEADY, **{cause: {"g0": cause}})
+    job = Mover(job="a", gpus=("g0",), moved_at_seconds=(NOW - 60.0,))
+
+    assert leaving(condition, job, moves=(NOW - 30.0,)) == "a"
+    assert leaving(condition, replace(job, moved_at_seconds=(NOW - 60.0,) * DAY_MAX)) == ""
+
+
+def test_a_job_that_cannot_be_moved_says_why() -> None:
+    pinned = Mover(job="a", gpus=("g0",), why_fixed="it is pinned")
+
+    assert why_held(replace(STEADY, drain_reason="fans"), pinned) == "it is pinned"
+
+
+@pytest.mark.parametrize(
+    ("speed_here", "speed_there", "short_seconds", "words"),
+    [
+        (1.0, 2.0, 100.0, "it counts after 150 s"),
+        (None, 2.0, 600.0, "not known"),
+        (1.0, None, 600.0, "not known"),
+        (1.0, 1.1, 600.0, "would gain 10%"),
+        (1.0, 2.0, 600.0, ""),
+    ],
+    ids=["too short", "speed here unknown", "speed there unknown", "little gain", "worth it"],
+)
+def test_leaving_for_power_has_to_pay(
+    speed_here: float | None, speed_there: float | None, short_seconds: float, words: str
+) -> None:
+    found = why_not_worth(
+        speed_here=speed_here,
+        speed_there=speed_there,
+        job=Mover(job="a", move_seconds=30.0),
+        short_seconds=short_seconds,
+    )
+
+    assert words in found
+    assert bool(words) == bool(found)
+
+
+def test_a_move_that_throws_away_hours_of_work_does_not_pay() -> None:
+    job = Mover(job="a", move_seconds=30.0, work_seconds_lost=7200.0)
+
+    found = why_not_worth(speed_here=1.0, speed_there=1.5, job=job, short_seconds=600.0)
+
+    assert "it would lose as much by moving" in found

@@ -1,0 +1,305 @@
+"""The document of rack power: what is claimed of a rack, and that unknown is never 0."""
+
+from dataclasses import replace
+
+import pytest
+
+from cluster.base.ids import NodeId
+from cluster.rack.ledger.commands import Retired
+from cluster.rack.ledger.state import NO_VERSION
+from cluster.rack.rows import Promise
+from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, CurrencyId, Epoch
+from esnode.power.limits.settling import SettleSeen
+from esnode.power.status import SCHEMA, PowerKnown, RowFact
+from esnode.power.status_rack import slots_of
+from tests.support.builders.rack_documents import (
+    CHARTER,
+    FOUNDED,
+    HALF,
+    KNOWN,
+    RACK,
+    SHARED,
+    VERSION,
+    A,
+    B,
+    currency,
+    document,
+    mate,
+    row_of,
+    view,
+    with_rows,
+)
+
+
+def test_the_node_is_told_in_watts_of_the_whole_machine() -> None:
+    described = document()
+
+    assert described["schema"] == SCHEMA
+    assert described["cap"] == {
+        "floor_watts": 1000,
+        "lowest_watts": 950,
+        "highest_watts": 5000,
+        "wanted_watts": 4000,
+        "in_force_watts": 3995,
+        "bound_watts": 3995,
+        "bound_source": "modelled",
+        "draw_watts": 2500,
+        "draw_source": "dcmi",
+        "demand_watts": 3000,
+        "reason": "shares of rack:r01",
+        "cover_watts": 0,
+        "throttle_watts": 0,
+        "settle_seconds": 2.0,
+        "settle_seen": None,
+        "is_settled": True,
+        "is_refusing": False,
+    }
+    assert described["devices"][0]["limit_watts"] is None
+    assert described["devices"][0]["draw_watts"] is None
+
+
+@pytest.mark.parametrize(
+    ("at_least_seconds", "alarms"),
+    [
+        pytest.param(1.9, [], id="soon enough"),
+        pytest.param(
+            2.4,
+            ["power_settle is 2 s, and draws took 2.4 s and more to fall after a lowering (99th of "
+             "100, by 40 seen): set it to 3s"],
+            id="too late",
+        ),
+    ],
+)  # fmt: skip
+def test_a_settle_time_that_is_too_short_is_told(
+    at_least_seconds: float, alarms: list[str]
+) -> None:
+    seen = SettleSeen(
+        at_least_seconds=at_least_seconds,
+        at_most_seconds=at_least_seconds + 0.5,
+        lowerings_count=40,
+    )
+
+    described = document(replace(KNOWN, settle_seen=seen))
+
+    assert described["alarms"] == alarms
+    assert described["cap"]["settle_seen"]["lowerings_count"] == 40
+
+
+def test_a_rack_that_is_enforced_and_metered() -> None:
+    described = currency()
+
+    assert described["grade"] == "A"
+    assert described["floors_watts"] == 2800
+    assert described["shared_watts"] == SHARED == 6900
+    assert described["stranded_watts"] == 0
+    assert described["caps_watts"] == 4000 + 4000 + 300 + 500
+    assert described["draw_known_count"] == 2
+    assert [slot["state"] for slot in described["slots"]] == [
+        "enforcing",
+        "enforcing",
+        "static",
+        "empty",
+    ]
+    assert described["slots"][0]["share_watts"] == 1000 + SHARED // 2
+
+
+C = NodeId(b"c" * 16)
+FEED = CurrencyId("feed-a:r01")
+
+
+@pytest.mark.parametrize(
+    ("age_seconds", "grade", "outside"),
+    [
+        pytest.param(0.5, "C", ["gpu-09"], id="heard now"),
+        pytest.param(70.0, "A", [], id="not heard for long"),
+    ],
+)
+def test_a_live_machine_of_the_rack_in_no_slot_is_named(
+    age_seconds: float, grade: str, outside: list[str]
+) -> None:
+    mates = {**KNOWN.mates, C: mate("gpu-09", age_seconds=age_seconds)}
+
+    described = currency(replace(KNOWN, mates=mates))
+
+    assert (described["grade"], described["outside_nodes"]) == (grade, outside)
+    assert described["missing_slots"] == []
+    more_watts = described["draw_watts"] - currency(KNOWN)["draw_watts"]
+    assert more_watts == (int(mates[C].draw_watts or 0) if outside else 0)
+    assert ("gpu-09 stands in no slot" in described["grade_reason"]) == bool(outside)
+
+
+def test_a_retired_machine_that_is_heard_is_not_off() -> None:
+    retired = Retired(
+        currency=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
+    )
+
+    described = currency(replace(KNOWN, charters={RACK: replace(CHARTER, retired=(retired,))}))
+
+    assert (described["grade"], described["outside_nodes"]) == ("C", ["gpu-02"])
+
+
+def test_a_feed_need_not_feed_every_machine_of_the_rack() -> None:
+    mates = {**KNOWN.mates, C: mate("gpu-09")}
+    feed = replace(CHARTER, founded=replace(FOUNDED, currency=FEED))
+    rows = {(FEED, one): fact for (_, one), fact in KNOWN.rows.items()}
+
+    described = currency(replace(KNOWN, mates=mates, rows=rows, charters={FEED: feed}))
+
+    assert (described["grade"], described["outside_nodes"]) == ("A", [])
+
+
+def test_what_an_ended_epoch_held_says_nothing_of_who_is_stranded() -> None:
+    epoch = Epoch(2, 0)
+    rows = {
+        (RACK, A): RowFact(row=row_of(A, epoch=epoch, shares=SHARES_TOTAL), age_seconds=0.1),
+        (RACK, B): RowFact(row=row_of(B), age_seconds=0.5),
+    }
+    known = replace(KNOWN, rows=rows, view=view(epoch=epoch, members=(A, B)))
+
+    assert currency(known)["stranded_watts"] is None
+
+
+def test_who_is_retired_strands_nothing_in_the_next_epoch() -> None:
+    epoch = Epoch(2, 0)
+    rows = {
+        (RACK, A): RowFact(row=row_of(A, epoch=epoch, shares=SHARES_TOTAL), age_seconds=0.1),
+        (RACK, B): RowFact(row=row_of(B), age_seconds=0.5),
+    }
+    known = replace(KNOWN, rows=rows, view=view(epoch=epoch, members=(A,)))
+
+    assert currency(known)["stranded_watts"] == 0
+
+
+def test_modelled_draws_are_grade_b() -> None:
+    mates = {A: mate("gpu-01"), B: mate("gpu-02", is_draw_estimated=True)}
+
+    assert currency(replace(KNOWN, mates=mates))["grade"] == "B"
+
+
+@pytest.mark.parametrize(
+    ("known", "state", "grade"),
+    [
+        pytest.param(with_rows(row_of(A)), "missing", "C", id="never heard"),
+        pytest.param(
+            with_rows(row_of(A), row_of(B, version=NO_VERSION)),
+            "missing",
+            "C",
+            id="not settled yet",
+        ),
+        pytest.param(
+            with_rows(row_of(A), row_of(B, is_refusing=True)), "refusing", "A", id="refusing"
+        ),
+        pytest.param(with_rows(row_of(A), row_of(B, is_frozen=True)), "closing", "A", id="closing"),
+    ],
+)
+def test_a_slot_in_a_word(known: PowerKnown, state: str, grade: str) -> None:
+    described = currency(known)
+
+    assert described["slots"][1]["state"] == state
+    assert described["grade"] == grade
+    assert described["missing_slots"] == (["u02"] if grade == "C" else [])
+
+
+def test_a_node_that_keeps_no_cap_by_its_own_word_holds_nothing() -> None:
+    mates = {A: mate("gpu-01"), B: mate("gpu-02", is_unset=True)}
+
+    described = currency(replace(KNOWN, mates=mates))
+
+    assert (described["grade"], described["missing_slots"]) == ("C", ["u02"])
+    assert described["slots"][1]["state"] == "missing"
+    assert described["slots"][1]["why"] == "it says itself that nothing bounds its draw"
+
+
+@pytest.mark.parametrize(
+    ("age_seconds", "state", "grade"),
+    [pytest.param(0.5, "unread", "B", id="now"), pytest.param(30.0, "enforcing", "A", id="once")],
+)
+def test_a_cap_that_cannot_be_read_is_not_claimed_to_be_enforced(
+    age_seconds: float, state: str, grade: str
+) -> None:
+    mates = {**KNOWN.mates, B: mate("gpu-02", cap_watts=None, age_seconds=age_seconds)}
+
+    described = currency(replace(KNOWN, mates=mates))
+
+    assert (described["slots"][1]["state"], described["grade"]) == (state, grade)
+
+
+def test_a_budget_below_the_floors_protects_nothing() -> None:
+    charter = replace(CHARTER, budget_watts=2800, version=replace(VERSION, watts=0))
+
+    described = currency(replace(KNOWN, charters={RACK: charter}))
+
+    assert described["grade"] == "C"
+    assert "below the floors of the slots" in described["grade_reason"]
+
+
+def test_draws_that_agree_with_the_limits_make_the_bound_a_measured_one() -> None:
+    assert document(replace(KNOWN, is_draw_measured=True))["cap"]["bound_source"] == "measured"
+
+
+def test_who_is_silent_keeps_its_watts_and_they_are_stranded() -> None:
+    rows = dict(KNOWN.rows)
+    rows[(RACK, B)] = RowFact(row=row_of(B), age_seconds=70.0)
+    known = replace(
+        KNOWN, rows=rows, mates={A: mate("gpu-01"), B: mate("gpu-02", age_seconds=70.0)}
+    )
+
+    described = currency(known)
+
+    assert described["slots"][1]["state"] == "silent"
+    assert described["slots"][1]["cap_watts"] is None
+    assert described["caps_watts"] is None
+    assert described["stranded_watts"] == SHARED // 2
+    assert "not heard for long" in described["grade_reason"]
+    assert described["grade"] == "B"
+
+
+def test_what_is_under_way_between_the_living_is_not_stranded() -> None:
+    promised = Promise(to=B, sequence=1, shares=HALF // 2)
+    rows = (row_of(A, shares=HALF // 2, promises=(promised,)), row_of(B))
+
+    assert currency(with_rows(*rows))["stranded_watts"] == 0
+
+
+def test_a_quarantined_node_says_why() -> None:
+    known = replace(KNOWN, view=view(quarantine="it is an old copy"))
+
+    slot = currency(known)["slots"][0]
+
+    assert (slot["state"], slot["why"]) == ("quarantined", "it is an old copy")
+
+
+def test_an_open_retirement_names_who_is_waited_for() -> None:
+    retired = Retired(
+        currency=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
+    )
+    known = replace(
+        KNOWN,
+        charters={RACK: replace(CHARTER, retired=(retired,))},
+        view=view(is_closing=True, absent=(A,)),
+    )
+
+    described = currency(known)
+
+    assert described["closing"] == {"rank": 0, "absent": ["gpu-01"]}
+    assert described["slots"][1]["state"] == "off"
+
+
+def test_a_node_outside_of_everything_claims_nothing() -> None:
+    described = document(PowerKnown(state="ungoverned", detail="no budget"))
+
+    assert described["currencies"] == []
+    assert described["cap"]["in_force_watts"] is None
+    assert described["cap"]["draw_watts"] is None
+    assert described["cap"]["demand_watts"] is None
+
+
+def test_who_stands_in_a_slot_draws_on_the_budget_until_it_is_retired() -> None:
+    retired = Retired(
+        currency=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
+    )
+
+    before, after = slots_of(CHARTER), slots_of(replace(CHARTER, retired=(retired,)))
+
+    assert (before.holders, after.holders) == ({A, B}, {A})
+    assert before.unmetered_watts == 300

@@ -1,0 +1,70 @@
+"""The sum of a rack's accounts: too much is told, and what is on its way is not too much."""
+
+from cluster.rack.conservation import SURE_SECONDS, Sum
+from cluster.rack.rows import Row
+from cluster.rack.units import FIRST_EPOCH, Epoch
+from tests.support.builders.rack_rows import SHARES_PER_WATT, nodes, promise, row
+
+MEMBERS = nodes(3)
+
+
+def told(*rounds: tuple[float, list[Row]]) -> list[int]:
+    """What is too much after each of these, in watts."""
+    added = Sum()
+    found: list[int] = []
+    for now, rows in rounds:
+        for one in rows:
+            added.hear(one, now)
+        found.append(added.excess_shares(MEMBERS, FIRST_EPOCH, now) // SHARES_PER_WATT)
+    return found
+
+
+def each_second(seconds: int, *rows: Row) -> list[tuple[float, list[Row]]]:
+    return [(float(second), list(rows)) for second in range(seconds)]
+
+
+def test_the_whole_is_not_too_much() -> None:
+    assert set(told(*each_second(40, row(1, 5000), row(2, 3000), row(3, 2000)))) == {0}
+
+
+def test_more_than_the_whole_is_told_once_it_is_sure() -> None:
+    found = told(*each_second(40, row(1, 5000), row(2, 3000), row(3, 2500)))
+
+    assert set(found[: int(SURE_SECONDS)]) == {0}
+    assert found[-1] == 500
+
+
+def test_a_gift_that_one_side_has_not_told_yet_is_not_too_much() -> None:
+    before, after = row(1, 5000), row(1, 4000, promises=(promise(2, 1000),))
+    rounds = each_second(20, before, row(2, 3000), row(3, 2000))
+    rounds += [(20.0 + second, [row(2, 4000), row(3, 2000)]) for second in range(6)]
+    rounds += [(26.0 + second, [after, row(2, 4000), row(3, 2000)]) for second in range(30)]
+
+    assert set(told(*rounds)) == {0}
+
+
+def test_watts_that_are_passed_round_all_the_time_are_not_too_much() -> None:
+    rounds = []
+    for second in range(60):
+        shift = 1000 if second % 2 else 0
+        # The second's row is always a second late.
+        late = 0 if second % 2 else 1000
+        rounds.append((float(second), [row(1, 5000 - shift), row(2, 3000 + late), row(3, 2000)]))
+
+    assert set(told(*rounds)) == {0}
+
+
+def test_what_was_sent_to_somebody_who_is_silent_counts() -> None:
+    giving = row(1, 6000, promises=(promise(3, 2000),))
+
+    assert told(*each_second(40, giving, row(2, 2500)))[-1] == 500
+
+
+def test_an_account_of_another_epoch_does_not_count() -> None:
+    other = row(3, 9000, epoch=Epoch(2, 0))
+
+    assert set(told(*each_second(40, row(1, 5000), row(2, 3000), other))) == {0}
+
+
+def test_who_is_no_member_does_not_count() -> None:
+    assert set(told(*each_second(40, row(1, 5000), row(2, 5000), row(4, 5000)))) == {0}

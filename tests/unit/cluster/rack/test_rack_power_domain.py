@@ -1,0 +1,153 @@
+"""One constraint at one node: whose measurements it follows, and what it covers for the silent."""
+
+import random
+from dataclasses import replace
+
+import pytest
+
+from cluster.base.ids import NodeId
+from cluster.rack.ledger.messages import Excess
+from cluster.rack.power_domain import Part
+from cluster.rack.power_effects import Effect, EmergencyChanged, PowerAlarm
+from cluster.rack.units import SHARES_TOTAL
+from tests.support.harness.ledger_bench import (
+    CURRENCY,
+    NOW,
+    A,
+    B,
+    BenchNode,
+    C,
+    budget,
+    founded_log,
+    opened,
+)
+
+FIRST, SECOND, THIRD = sorted((A, B, C))
+
+
+class Bench:
+    """The part of one node, and two members beside it."""
+
+    def __init__(self, own: NodeId) -> None:
+        self.log = founded_log()
+        self.node = opened(own, self.log)
+        self.effects: list[Effect] = []
+        self.part = Part(
+            CURRENCY, self.node.ledger, effects=self.effects, rng=random.Random(1), now=NOW
+        )
+        self.part.hear_charter(self.log.charter, NOW)
+
+    def hear_row(self, member: BenchNode, now: float) -> None:
+        row = member.ledger.row(now)
+        assert row is not None
+        self.part.market.hear(row, now)
+
+    def cut_to(self, watts: int, now: float) -> int:
+        """The cover, long after a budget was heard that no other has confirmed."""
+        self.log.sign(budget(watts))
+        self.part.hear_charter(self.log.charter, now)
+        self.part.cover(now + 60.0)
+        return self.part.cover_watts
+
+
+@pytest.mark.parametrize(
+    ("witness", "silent", "is_followed"),
+    [
+        pytest.param(FIRST, (), True, id="the first that is alive"),
+        pytest.param(SECOND, (), True, id="the second"),
+        pytest.param(THIRD, (), False, id="the third, whose turn it is not"),
+        pytest.param(THIRD, (SECOND,), True, id="the third, once another is silent"),
+        pytest.param(NodeId(bytes(16)), (), False, id="no member"),
+    ],
+)
+def test_only_those_whose_turn_it_is_to_read_the_meter_are_followed(
+    witness: NodeId, silent: tuple[NodeId, ...], is_followed: bool
+) -> None:
+    own = FIRST if witness != FIRST else THIRD
+    bench = Bench(own)
+    for member in (FIRST, SECOND, THIRD):
+        if member != own and member not in silent:
+            bench.hear_row(opened(member, bench.log), NOW)
+
+    bench.part.hear_excess(witness, Excess(stamp=1 << 40, cut_ppm=100_000), NOW + 1)
+
+    changes = [one for one in bench.effects if isinstance(one, EmergencyChanged)]
+    assert bool(changes) == is_followed
+
+
+@pytest.mark.parametrize(
+    ("is_another_alive", "is_believed"),
+    [
+        pytest.param(False, True, id="nobody else to ask"),
+        pytest.param(True, False, id="another reads the meter and says nothing"),
+    ],
+)
+def test_the_only_member_that_is_alive_believes_its_meter_for_as_long_as_it_is_too_much(
+    is_another_alive: bool, is_believed: bool
+) -> None:
+    bench = Bench(FIRST)
+    other = opened(SECOND, bench.log)
+    assert bench.part.charter is not None
+    cuts = []
+    for second in range(1500):
+        now = NOW + second
+        if is_another_alive:
+            bench.hear_row(other, now)
+        bench.part.measured(1.05 * bench.part.charter.budget_watts, 0.0, now)
+        bench.part.advance(now)
+        cuts.append(bench.part.emergency.view(now).cut_parts_per_million)
+
+    assert (min(cuts) > 0) == is_believed
+    assert any(isinstance(one, PowerAlarm) for one in bench.effects) != is_believed
+
+
+def test_accounts_that_add_up_to_too_much_are_told_for_as_long_as_they_do() -> None:
+    bench = Bench(A)
+    honest = opened(B, bench.log).ledger.row(NOW)
+    assert honest is not None
+    told = []
+    for second in range(60):
+        is_false = second < 40
+        row = replace(
+            honest,
+            stamp=honest.stamp + second + 1,
+            shares=SHARES_TOTAL if is_false else honest.shares,
+        )
+        bench.part.hear_row(row, NOW + second)
+        before = len(bench.effects)
+        bench.part.trade(NOW + second, settle_seconds=1.0)
+        told.append(any(isinstance(one, PowerAlarm) for one in bench.effects[before:]))
+
+    assert told[30:40] == [True] * 10
+    assert not any(told[50:])
+
+
+def test_the_cover_for_the_silent_lags_by_no_watt_and_is_given_back_by_degrees() -> None:
+    bench = Bench(A)  # it owns a half, and hears nobody
+
+    covers = [
+        bench.cut_to(900, NOW),
+        bench.cut_to(896, NOW + 100),
+        bench.cut_to(898, NOW + 200),
+        bench.cut_to(960, NOW + 300),
+    ]
+
+    assert covers == [50, 52, 52, 20]
+
+
+@pytest.mark.parametrize(
+    ("ratio", "seconds", "is_emergency"),
+    [
+        pytest.param(0.97, 2, False, id="the meter lags behind the cut"),
+        pytest.param(1.05, 2, True, id="above the old budget too"),
+        pytest.param(0.97, 30, True, id="the cut never took effect"),
+    ],
+)
+def test_a_planned_cut_has_time_to_take_effect(ratio, seconds, is_emergency):
+    bench = Bench(FIRST)
+    before = bench.part.charter.budget_watts
+    bench.cut_to(bench.part.charter.version.watts // 2, NOW)
+
+    bench.part.measured(ratio * before, 0.0, NOW + seconds)
+
+    assert any(isinstance(one, EmergencyChanged) for one in bench.effects) == is_emergency

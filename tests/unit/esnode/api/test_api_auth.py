@@ -1,0 +1,31 @@
+"""Who is let in with a token."""
+
+import pytest
+
+from esnode.api.auth import Door
+from esnode.api.web import Request
+
+
+@pytest.mark.parametrize(
+    ("given", "code"),
+    [
+        ("Bearer sesame", None),
+        ("bearer sesame", None),
+        ("BEARER sesame", None),
+        ("Bearer  sesame", 401),
+        ("Bearer sesame2", 401),
+        ("Bearer", 401),
+        ("Basic sesame", 401),
+        ("sesame", 401),
+        ("", 401),
+    ],
+)
+def test_the_token_is_asked_for_whatever_the_case_of_its_scheme(
+    given: str, code: int | None
+) -> None:
+    headers = [(b"host", b"localhost"), (b"authorization", given.encode())]
+    request = Request({"type": "http", "client": ("127.0.0.1", 1), "headers": headers})
+
+    refusal = Door(token="sesame").refusal(request)
+
+    assert (None if refusal is None else refusal.status_code) == code

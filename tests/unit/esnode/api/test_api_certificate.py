@@ -1,0 +1,80 @@
+"""HTTPS with certificates that are renewed while the agent runs."""
+
+import ssl
+from pathlib import Path
+
+import pytest
+import structlog
+import trio
+import trustme
+
+from esnode.api.certificate import Certificate
+from esnode.api.server import Server
+from tests.support.fakes.http_servers import Connect, serving
+
+LOOK_SECONDS = 0.05
+
+
+class Files:
+    """A chain and its key where they are renewed."""
+
+    def __init__(self, folder: Path) -> None:
+        self.authority = trustme.CA()
+        self.chain, self.key = folder / "chain.pem", folder / "key.pem"
+        self.renew()
+
+    def renew(self) -> None:
+        made = self.authority.issue_cert("node")
+        made.private_key_pem.write_to_path(self.key)
+        made.cert_chain_pems[0].write_to_path(self.chain)
+
+
+async def shown(files: Files, connect: Connect) -> object:
+    """The serial number of the certificate that a new client is shown."""
+    context = ssl.create_default_context()
+    files.authority.configure_trust(context)
+    stream = trio.SSLStream(await connect(), context, server_hostname="node")
+    with trio.fail_after(5):
+        await stream.do_handshake()
+    found = stream.getpeercert()
+    assert found is not None
+    return found["serialNumber"]
+
+
+async def test_a_renewed_certificate_is_shown_to_who_comes_after(tmp_path: Path) -> None:
+    files = Files(tmp_path)
+    certificate = Certificate(str(files.chain), str(files.key), look_seconds=LOOK_SECONDS)
+    async with serving(Server(nothing, certificate=certificate)) as connect:
+        before = await shown(files, connect)
+        assert await shown(files, connect) == before
+        files.renew()
+
+        with trio.fail_after(5):
+            while await shown(files, connect) == before:  # noqa: ASYNC110  # nobody is told
+                await trio.sleep(LOOK_SECONDS)
+
+
+@pytest.mark.parametrize("text", [None, "no certificate"], ids=["gone", "nonsense"])
+async def test_a_bad_new_certificate_leaves_the_old_one_and_warns_once(
+    tmp_path: Path, text: str | None
+) -> None:
+    files = Files(tmp_path)
+    certificate = Certificate(str(files.chain), str(files.key), look_seconds=LOOK_SECONDS)
+    with structlog.testing.capture_logs() as lines:
+        async with serving(Server(nothing, certificate=certificate)) as connect:
+            before = await shown(files, connect)
+            if text is None:
+                files.chain.unlink()
+            else:
+                files.chain.write_text(text)
+            await trio.sleep(6 * LOOK_SECONDS)
+
+            assert await shown(files, connect) == before
+
+    assert [line["event"] for line in lines if line["log_level"] == "warning"] == [
+        "certificate_unusable"
+    ]
+
+
+async def nothing(scope: object, receive: object, send: object) -> None:
+    """Answer nobody."""

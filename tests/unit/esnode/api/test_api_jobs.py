@@ -1,0 +1,39 @@
+"""What the routes of jobs answer to people who know a job's name, and to mistakes in an order."""
+
+from types import SimpleNamespace
+from typing import Any
+
+import httpx
+
+from esnode.api.jobs import add_job_views
+from esnode.api.request_body import BadOrder, order_of
+from esnode.api.web import App, Request, Response
+
+
+def client_of(app: App) -> httpx.AsyncClient:
+    return httpx.AsyncClient(transport=httpx.ASGITransport(app=app), base_url="http://node")
+
+
+async def test_a_balancer_that_asks_for_a_server_where_it_is_not_hears_so() -> None:
+    app, workloads = App(), SimpleNamespace(views=lambda: ())
+    stands_in: Any = workloads
+    add_job_views(app, stands_in)
+
+    answer = await client_of(app).get("/v1/jobs/serve/ready")
+
+    assert (answer.status_code, answer.json()["code"]) == (404, "no-such-job")
+    assert answer.json()["error"] == "no job 'serve' is at this node"
+
+
+async def test_an_order_in_which_a_key_stands_twice_is_refused_as_in_yaml() -> None:
+    app = App()
+
+    @app.post("/order")
+    async def order(request: Request) -> Response:
+        return Response(str(await order_of(request)))
+
+    app.explain(BadOrder, lambda error: Response(str(error), 400))
+
+    answer = await client_of(app).post("/order", content=b'{"spec": {"name": "a", "name": "b"}}')
+
+    assert (answer.status_code, answer.text) == (400, "the body: duplicate key 'name'; keep one")

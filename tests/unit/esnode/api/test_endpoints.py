@@ -1,0 +1,30 @@
+"""What the state folder refuses when an agent begins is done once it takes it."""
+
+from pathlib import Path
+
+import pytest
+import trio
+
+from esnode.api import endpoints
+from esnode.api.endpoints import announce
+from esnode.runtime.state_dir import StateFolder, announced_address
+
+
+async def test_the_address_is_left_in_the_folder_once_there_is_room(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(endpoints, "AGAIN_SECONDS", 0.01)
+    in_the_way = tmp_path / "agent.json"
+    in_the_way.mkdir()
+    state = StateFolder(tmp_path)
+
+    async with trio.open_nursery() as nursery:
+        with trio.fail_after(5):
+            await nursery.start(announce, state, ["http://127.0.0.1:9100"])
+        before = announced_address(tmp_path)
+        in_the_way.rmdir()
+        nursery.cancel_scope.deadline = trio.current_time() + 5
+    after = announced_address(tmp_path)
+    state.close()
+
+    assert (before, after) == (None, "http://127.0.0.1:9100")

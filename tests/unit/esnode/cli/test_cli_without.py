@@ -1,0 +1,83 @@
+"""What commands do without: a whole configuration, an agent in the folder that is named."""
+
+import json
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+from esnode.api.status import describe
+from esnode.cli import cli
+from esnode.readings.snapshot import Snapshot
+from esnode.telemetry.scheduler import Collection
+from tests.support.fakes.agent_api import pretended_agent
+
+STATUS = describe(
+    Snapshot(taken_at_seconds=1.0, sequence=1),
+    hostname="node-07",
+    unix_seconds=1_800_000_000.0,
+    uptime_seconds=90061.0,
+)
+
+
+@pytest.fixture(autouse=True)
+def _own_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """No file and no variable of the machine that runs the tests is read."""
+    (tmp_path / "empty.toml").touch()
+    monkeypatch.setenv("ESNODE_CONFIG", str(tmp_path / "empty.toml"))
+    monkeypatch.delenv("ESNODE_AGENT", raising=False)
+
+
+def run(*words: str, **environment: str) -> Result:
+    return CliRunner().invoke(cli, list(words), env=environment, prog_name="esnode")
+
+
+@pytest.mark.parametrize(
+    ("text", "told"),
+    [
+        pytest.param("scrape_intervall = '5s'", "unknown key 'scrape_intervall'", id="unknown-key"),
+        pytest.param("scrape_interval: 5s", "is not valid TOML", id="not-toml"),
+        pytest.param("hardware = 'simulatd:h100x8'", "is not auto or simulated", id="bad-value"),
+    ],
+)
+def test_a_mistake_in_the_file_keeps_nobody_from_a_running_agent(
+    tmp_path: Path, text: str, told: str
+) -> None:
+    file = tmp_path / "wrong.toml"
+    file.write_text(f"{text}\n")
+
+    with pretended_agent(tmp_path / "state", answers={"/status": (200, dict(STATUS))}) as agent:
+        at = {"ESNODE_LISTEN_ADDRESS": agent.url.removeprefix("http://")}
+        asked = run("status", "--config", str(file), **at)
+        begun = run("agent", "--config", str(file), **at)
+
+    assert asked.exit_code == 0, asked.output
+    assert asked.stderr.startswith("esnode: passed over: ")
+    assert asked.stderr.count("\n") == 1
+    assert told in asked.stderr
+    assert begun.exit_code == 2
+
+
+def test_what_is_right_in_the_file_counts_beside_a_mistake(tmp_path: Path) -> None:
+    file = tmp_path / "wrong.toml"
+
+    with pretended_agent(tmp_path / "state", answers={"/status": (200, dict(STATUS))}) as agent:
+        address = agent.url.removeprefix("http://")
+        file.write_text(f"listen_address = '{address}'\nlisten = 3\n")
+        asked = run("status", "--config", str(file))
+
+    assert asked.exit_code == 0, asked.output
+
+
+def test_diagnostics_need_no_agent_in_the_folder_that_is_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    nothing_read = Collection(clock=lambda: 0.0).reading()
+    monkeypatch.setattr("esnode.cli.diagnostics.read_once", lambda _: nothing_read)
+
+    result = run("diagnostics", "--json", "--state-dir", str(tmp_path))
+
+    agent, *others = json.loads(result.stdout)["checks"]
+    assert agent["state"] == "note"
+    assert f"no agent runs in {tmp_path}" in agent["detail"]
+    assert others

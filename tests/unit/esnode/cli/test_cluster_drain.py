@@ -1,0 +1,49 @@
+"""`esnode cluster drain` says at once how many jobs are there, and what keeps them."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from cluster.identity.credentials import load_operator
+from esnode.cli.cluster import drain
+from tests.support.builders.cluster_documents import node, status_document
+from tests.support.fakes.agent_api import Answer, of_cluster, pretended_agent
+from tests.support.harness.cluster_machines import new_machine
+
+ID = "bbbbbb00" + "3" * 24
+ONE_RUNS = {"running": 1, "migrating": 0, "held": 0, "queued": 0}
+WHY = "it can neither save its state nor be run again"
+
+
+def test_what_keeps_a_job_is_told_at_once_and_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(drain, "FOLLOW_SECONDS", 0.01)
+    machine = new_machine(tmp_path, monkeypatch)
+    assert machine.run("init", "lab", "--keys-only").exit_code == 0
+    keys = load_operator(machine.keys).authority_keys
+    assert keys is not None
+    flags = iter([[], [], ["draining"], ["draining"], ["draining"], ["drained"]])
+
+    def status() -> Answer:
+        drained = node("n3", id=ID) | {"flags": next(flags, ["drained"]), "jobs": ONE_RUNS}
+        return 200, of_cluster(keys, status_document(drained))
+
+    stays = {"job": "01jd00000000000000009f10d7", "name": "fixed", "reason": WHY}
+    held = {"schema": "esnode.jobs_that_stay/1", "node": ID, "jobs": [stays]}
+    answers: dict[str, Any] = {
+        "/v1/cluster": status,
+        f"/v1/migrations/held/{ID}": (200, held),
+    }
+    with pretended_agent(machine.state, answers=answers, authority=keys.authority):
+        result = machine.run("drain", "n3")
+
+    assert result.exit_code == 0, result.output
+    assert "Could not check whether jobs lost progress" in result.stderr  # an older agent
+    assert result.stderr.splitlines()[-5:-1] == [
+        "n3 has not heard of it yet",
+        "n3 has jobs: 1 running",
+        f"  fixed (009f10d7) is still there: {WHY}",
+        "n3: no job is on it, nor on its way from it",
+    ]

@@ -1,0 +1,26 @@
+"""The demo passes only if the job really resumed from its checkpoint."""
+
+import pytest
+
+from esnode.cli.demo.cluster import DemoFailed
+from esnode.cli.demo.tour import resumed_step
+
+SAVED = [("start", 0), ("step", 1), ("checkpoint", 1), ("step", 2)]
+
+
+def test_a_job_that_continues_from_its_checkpoint_passes():
+    assert resumed_step([*SAVED, ("start", 1), ("step", 2), ("step", 3)]) == 1
+
+
+@pytest.mark.parametrize(
+    "after",
+    [
+        pytest.param([], id="never moved"),
+        pytest.param([("start", 0), ("step", 1)], id="lost its progress"),
+        pytest.param([("start", 1)], id="stalled"),
+        pytest.param([("start", 1), ("step", 3), ("step", 2)], id="two copies"),
+    ],
+)
+def test_any_other_outcome_fails(after):
+    with pytest.raises(DemoFailed):
+        resumed_step([*SAVED, *after])

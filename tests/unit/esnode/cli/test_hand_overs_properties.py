@@ -1,0 +1,56 @@
+"""Any order of events that hypothesis thinks of: more deaths and refusals than can be explored."""
+
+from hypothesis import HealthCheck, given, settings
+from hypothesis import strategies as st
+
+from simulations.migration.bounded_model import Plan, SmallState, SmallWorld
+
+PLAN = Plan(
+    name="any",
+    summary="three moves among three nodes while all of it fails often",
+    nodes=3,
+    moves=((0, 1), (1, 2), (2, 0)),
+    crashes=12,
+    reboots=6,
+    refusals=6,
+    declines=3,
+    waits=12,
+)
+WORLD = SmallWorld(PLAN)
+
+
+@given(st.lists(st.integers(min_value=0, max_value=10_000), max_size=250))
+@settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+def test_no_run_makes_two_copies_or_loses_the_job(choices: list[int]) -> None:
+    state = WORLD.first()
+    happened = []
+    for choice in choices:
+        events = list(WORLD.events(state))
+        event = events[choice % len(events)]
+        state = WORLD.happen(state, event)
+        happened.append(event)
+
+        assert WORLD.broken(state) == "", happened
+
+
+@given(st.lists(st.integers(min_value=0, max_value=10_000), max_size=120))
+@settings(max_examples=100, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+def test_once_all_is_well_every_hand_over_ends(choices: list[int]) -> None:
+    state = WORLD.first()
+    for choice in choices:
+        events = list(WORLD.events(state))
+        state = WORLD.happen(state, events[choice % len(events)])
+
+    for _ in range(12):
+        state = _after_a_calm_round(state)
+
+    assert [trip.departure.step for node in state.nodes for trip in node.trips.values()] == []
+
+
+def _after_a_calm_round(state: SmallState) -> SmallState:
+    """Everybody is up, every message arrives once more, disks keep what they are given."""
+    for what in ("restart", "write", "end", "stage", "arrive"):
+        for event in [one for one in WORLD.events(state) if one[0] == what]:
+            if event in WORLD.events(state):
+                state = WORLD.happen(state, event)
+    return state

@@ -1,0 +1,282 @@
+"""Commands about a job that was handed in here and has gone on to other nodes since."""
+
+import datetime
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner, Result
+
+from cluster.rack.migration.source import RESERVE_SECONDS
+from esnode import client
+from esnode.api.jobs import REFUSED
+from esnode.cli import cli
+from esnode.cli.job import migrate, submit, views
+from esnode.client import Door
+from esnode.migration.cluster_peers import ASK_SECONDS
+from esnode.runtime.clock import unix_seconds
+from esnode.workloads import ids
+from tests.support.fakes.agent_api import Answer, PretendedAgent, pretended_agent
+
+JOB = "01jd0000000000000000000000"
+GONE = {
+    "schema": "esnode.job/1",
+    "id": JOB,
+    "name": "counter",
+    "phase": "gone",
+    "state": "gone",
+    "result": None,
+    "reason": "moved by root",
+    "to_node": "n2",
+}
+
+
+def traced(phase: str, result: str | None = None, reason: str = "") -> Answer:
+    """It has gone on from n2, to which this node gave it."""
+    return 200, {
+        "schema": "esnode.job_trace/1",
+        "job": JOB,
+        "name": "counter",
+        "node": "c" * 32,
+        "node_name": "n3",
+        "phase": phase,
+        "result": result,
+        "reason": reason,
+        "trouble": "",
+    }
+
+
+@pytest.fixture
+def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[PretendedAgent]:
+    (tmp_path / "empty.toml").touch()
+    monkeypatch.setenv("ESNODE_CONFIG", str(tmp_path / "empty.toml"))
+    monkeypatch.setenv("ESNODE_STATE_DIR", str(tmp_path / "state"))
+    refused = (409, {"error": "it has gone to n2", "code": REFUSED})
+    answers: Any = {
+        "/v1/jobs": (200, {"schema": "esnode.jobs/1", "jobs": [GONE]}),
+        f"/v1/jobs/{JOB}": (200, GONE),
+        f"/v1/jobs/{JOB}/trace": traced("running"),
+        f"/v1/jobs/{JOB}/move": refused,
+        f"/v1/jobs/{JOB}/stop": refused,
+    }
+    with pretended_agent(tmp_path / "state", answers=answers) as agent:
+        yield agent
+
+
+def job_file(folder: Path) -> str:
+    file = folder / "counter.yaml"
+    file.write_text("name: counter\ncommand: [sleep, '9']\n")
+    return str(file)
+
+
+def run(*words: str) -> Result:
+    return CliRunner().invoke(cli, list(words))
+
+
+@pytest.mark.parametrize(
+    ("end", "told", "code"),
+    [
+        pytest.param(("ended", "succeeded", "exit 0"), "succeeded, exit 0", 0, id="succeeded"),
+        pytest.param(("ended", "failed", "exit 7"), "failed, exit 7", 1, id="failed"),
+        pytest.param(("forgotten", None, "not known"), "lost, not known", 1, id="forgotten"),
+    ],
+)
+def test_submit_waits_for_a_job_that_goes_to_other_nodes(
+    agent: PretendedAgent,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    end: tuple[str, str | None, str],
+    told: str,
+    code: int,
+) -> None:
+    monkeypatch.setattr(submit, "WATCH_ELSEWHERE_SECONDS", 0.01)
+    monkeypatch.setattr(ids, "make_job_id", lambda *_: JOB)
+    steps = iter([traced("running"), traced("handed"), traced(*end)])
+    agent.answers["/v1/jobs"] = (200, GONE)
+    agent.answers[f"/v1/jobs/{JOB}/trace"] = lambda: next(steps)
+
+    done = run("job", "submit", "--wait", job_file(tmp_path))
+
+    assert done.exit_code == code
+    assert done.stderr.splitlines() == ["runs at n3 ...", "is on its way from n3 ..."]
+    assert done.stdout == f"counter ({JOB}): {told}\n"
+
+
+@pytest.mark.parametrize(
+    ("order", "hint"),
+    [
+        pytest.param("migrate counter --to n1", f": `esnode migrate {JOB} --to n1` there", id="on"),
+        pytest.param("migrate counter --to n3", "", id="already-there"),
+        pytest.param("job stop counter", f": `esnode job stop {JOB}` there", id="stop"),
+        pytest.param(
+            "job stop --requeue counter", f": `esnode job stop --requeue {JOB}` there", id="requeue"
+        ),
+        pytest.param("job cancel counter", f": `esnode job cancel {JOB}` there", id="cancel"),
+    ],
+)
+def test_an_order_says_where_it_is_to_be_given_and_how(
+    agent: PretendedAgent, order: str, hint: str
+) -> None:
+    done = run(*order.split())
+
+    assert done.exit_code == 1
+    assert done.stderr == f"esnode: job {JOB} (counter) runs at n3{hint}\n"
+
+
+def test_there_is_nothing_to_order_where_a_job_has_ended(agent: PretendedAgent) -> None:
+    agent.answers[f"/v1/jobs/{JOB}/trace"] = traced("ended", "succeeded")
+
+    assert run("job", "stop", "counter").stderr.endswith("(counter) has ended at n3\n")
+
+
+def test_logs_name_the_node_where_it_is_now(agent: PretendedAgent) -> None:
+    piece = {"text": "1\n", "cursor": "", "is_more": False, "has_gap": False, "is_live": False}
+    logs = {"schema": "esnode.job_logs/1", **piece, "phase": "gone", "to_node": "n2"}
+    agent.answers[f"/v1/jobs/{JOB}/logs?tail=65536"] = (200, logs)
+
+    done = run("job", "logs", "counter")
+
+    assert done.stdout == "1\n"
+    hint = f"`esnode job logs {JOB}` there"
+    assert done.stderr == f"it runs at n3: {hint}; each node has what it wrote there\n"
+
+
+def test_a_job_that_is_not_taken_in_is_no_wrong_usage(
+    agent: PretendedAgent, tmp_path: Path
+) -> None:
+    refused = {"error": "not taken in: No space left on device", "code": REFUSED}
+    agent.answers["/v1/jobs"] = (409, refused)
+
+    done = run("job", "submit", job_file(tmp_path))
+
+    assert done.exit_code == 1
+    assert done.stderr == "esnode: not taken in: No space left on device\n"
+
+
+@pytest.mark.parametrize(
+    ("order", "path", "bound_seconds"),
+    [
+        pytest.param(("migrate", "counter"), "move", 3 * RESERVE_SECONDS, id="three-targets"),
+        pytest.param(("job", "where", "counter"), "whereabouts", ASK_SECONDS, id="everybody"),
+    ],
+)
+def test_who_has_other_nodes_asked_waits_longer_than_the_agent_does(
+    agent: PretendedAgent,
+    monkeypatch: pytest.MonkeyPatch,
+    order: tuple[str, ...],
+    path: str,
+    bound_seconds: float,
+) -> None:
+    def listen(door: Door, path: str, **options: Any) -> dict[str, Any]:
+        waits[path.rpartition("/")[2]] = options.get("timeout_seconds", client.TIMEOUT_SECONDS)
+        return ask(door, path, **options)
+
+    ask, waits = client.ask, dict[str, float]()
+    monkeypatch.setattr(client, "ask", listen)
+
+    run(*order)
+
+    assert waits[path] > bound_seconds
+
+
+def trip(**more: Any) -> dict[str, Any]:
+    began_at = datetime.datetime.fromtimestamp(unix_seconds() - 45, datetime.UTC).isoformat()
+    return {
+        "job": JOB, "name": "counter", "decision": "d", "epoch": 1, "to_name": "n2",
+        "step": "staging", "outcome": None, "reason": "moved by root", "detail": "",
+        "began_at": began_at, "step_seconds": {"reserving": 1.0},
+        "checkpoint_bytes": None, "verified_bytes": None, **more,
+    }  # fmt: skip
+
+
+def moves(*trips: dict[str, Any]) -> Answer:
+    schema = {"schema": "esnode.migrations/1"}
+    return 200, {**schema, "migrations": list(trips), "places": [], "held": []}
+
+
+def test_a_move_that_is_stuck_shows_since_when_it_goes_on(agent: PretendedAgent) -> None:
+    agent.answers["/v1/migrations"] = moves(trip(detail="Connection refused"))
+
+    done = run("migrations")
+
+    assert "staging  45 s" in done.stdout
+    assert "Connection refused" in done.stdout
+
+
+def test_who_follows_a_move_is_told_what_holds_it_up(
+    agent: PretendedAgent, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(migrate, "LOOK_SECONDS", 0.01)
+    steps = iter([trip(detail="Connection refused"), trip(outcome="aborted", detail="gone")])
+    agent.answers[f"/v1/jobs/{JOB}/move"] = moves(trip())
+    agent.answers["/v1/migrations"] = lambda: moves(next(steps))
+
+    done = run("migrate", "counter", "--to", "n2")
+
+    assert done.stderr.splitlines()[:2] == [
+        "counter: staging",
+        "counter: staging: n2 does not fetch its data: Connection refused",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("order", "line"),
+    [
+        pytest.param(
+            ("job", "submit", "--wait"), f"job {JOB} (counter) goes on: `esnode job logs -f {JOB}`",
+            id="submit",
+        ),
+        pytest.param(
+            ("migrate", "counter"), "counter goes on to n2: `esnode migrations` shows how far",
+            id="migrate",
+        ),
+    ],
+)  # fmt: skip
+def test_who_stops_waiting_is_told_what_goes_on(
+    agent: PretendedAgent,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    order: tuple[str, ...],
+    line: str,
+) -> None:
+    monkeypatch.setattr(time, "sleep", interrupt)
+    agent.answers[f"/v1/jobs/{JOB}/move"] = moves(trip())
+    if "--wait" in order:
+        agent.answers["/v1/jobs"] = (200, GONE)
+        order = (*order, job_file(tmp_path))
+
+    done = run(*order)
+
+    assert done.exit_code == 1
+    assert line in done.stderr
+    assert "Aborted" not in done.stderr
+
+
+def interrupt(_: float) -> None:
+    raise KeyboardInterrupt
+
+
+@pytest.mark.parametrize(
+    "order",
+    [
+        pytest.param(("job", "logs", "-f", "counter"), id="logs"),
+        pytest.param(("job", "top"), id="top"),
+        pytest.param(("audit", "tail", "--follow"), id="audit"),
+    ],
+)
+def test_who_stops_following_has_not_failed(
+    agent: PretendedAgent, monkeypatch: pytest.MonkeyPatch, order: tuple[str, ...]
+) -> None:
+    monkeypatch.setattr(time, "sleep", interrupt)
+    monkeypatch.setattr(views, "fetch_jobs", lambda _: interrupt(0))
+    piece = {"text": "1\n", "cursor": "c", "is_more": False, "has_gap": False, "is_live": True}
+    agent.answers[f"/v1/jobs/{JOB}/logs?tail=65536"] = (
+        200,
+        {"schema": "esnode.job_logs/1", **piece},
+    )
+
+    done = run(*order)
+
+    assert (done.exit_code, "Aborted" in done.output) == (0, False)

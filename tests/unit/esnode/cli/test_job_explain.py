@@ -1,0 +1,100 @@
+"""`esnode job explain`: its lines agree with each other, whatever state the job is in."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner
+
+from esnode.cli import cli
+from tests.support.fakes.agent_api import PretendedAgent, pretended_agent
+
+JOB = "01jd0000000000000000000000"
+GPUS = ["GPU-a6a1f2b0-1111-2222-3333-444455556666", "GPU-00000000-1111-2222-3333-444455556666"]
+TERM = {
+    "node": "this machine", "term": "thermal margin", "raw": 53.0, "unit": "C", "ratio": 1.0,
+    "weight": 0.2, "contribution": 0.2,
+}  # fmt: skip
+HOT = {
+    "feature": "thermal", "action": "lower its power limit", "target": f"gpu {GPUS[0]}",
+    "word": "would", "ticket": "", "line": "would lower its power limit", "about": [JOB],
+}  # fmt: skip
+
+
+def job(**more: Any) -> dict[str, Any]:
+    return {
+        "schema": "esnode.job/1", "id": JOB, "name": "train", "phase": "running",
+        "state": "running", "waits": [], "reason": "", "trouble": "", "promised_by": None,
+        "to_node": None, "gpu_count": 1, **more,
+    }  # fmt: skip
+
+
+def explained(*margins: float, **more: Any) -> dict[str, Any]:
+    gpus = [
+        {
+            "gpu": uuid, "index": index, "is_its": index == 0, "refusal": "",
+            "margin_celsius": margin,
+        }
+        for index, (uuid, margin) in enumerate(zip(GPUS, margins, strict=True))
+    ]  # fmt: skip
+    return {"schema": "esnode.job_explained/1", "terms": [], "filters": [], "gpus": gpus, **more}
+
+
+@pytest.fixture
+def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[PretendedAgent]:
+    (tmp_path / "empty.toml").touch()
+    monkeypatch.setenv("ESNODE_CONFIG", str(tmp_path / "empty.toml"))
+    monkeypatch.setenv("ESNODE_STATE_DIR", str(tmp_path / "state"))
+    indices = {uuid: index for index, uuid in enumerate(GPUS)}
+    answers: Any = {
+        "/v1/jobs": (200, {"schema": "esnode.jobs/1", "jobs": [job()]}),
+        f"/v1/jobs/{JOB}/options": (200, {"schema": "esnode.migration_options/1", "options": []}),
+        "/v1/control/rules": (
+            200,
+            {"schema": "esnode.control/1", "decisions": [HOT], "gpu_indices": indices},
+        ),
+    }
+    with pretended_agent(tmp_path / "state", answers=answers) as agent:
+        yield agent
+
+
+def explain(agent: PretendedAgent, found: dict[str, Any], why: dict[str, Any]) -> list[str]:
+    agent.answers[f"/v1/jobs/{JOB}"] = (200, found)
+    agent.answers[f"/v1/jobs/{JOB}/explain"] = (200, why)
+    done = CliRunner().invoke(cli, ["job", "explain", "train"])
+    assert done.exit_code == 0, done.output
+    return done.stdout.splitlines()
+
+
+def test_points_of_a_job_that_runs_say_for_which_gpus_they_are(agent: PretendedAgent) -> None:
+    elsewhere = explain(agent, job(), explained(36.0, 53.0, terms=[TERM], gpus_now=[GPUS[1]]))
+    same = explain(agent, job(), explained(36.0, 53.0, terms=[TERM], gpus_now=[GPUS[0]]))
+
+    head = "  this machine has 0.20 points for it, as if it were placed now"
+    assert f"{head} on GPU 1:" in elsewhere
+    assert f"{head}:" in same
+
+
+def test_a_job_that_runs_on_a_hot_gpu_does_not_need_one(agent: PretendedAgent) -> None:
+    refused = [{"rule": "gpu", "line": "needs 1 GPU, and 0 of 2 are free"}]
+
+    assert explain(agent, job(), explained(-2.0, 5.0, filters=refused)) == [
+        f"train ({JOB}) is running.",
+        "  queued now, it would wait: needs 1 GPU, and 0 of 2 are free",
+        "    GPU 0 has this job, 2 C above its limit",
+        "    GPU 1 is free, 5 C below its limit",
+        "  rules: thermal: lower its power limit: GPU 0  "
+        "dry run, no action taken (control_thermal is in observe mode)",
+    ]
+
+
+def test_what_might_have_been_done_is_not_told_of_a_job_that_is_over(
+    agent: PretendedAgent,
+) -> None:
+    over = job(phase="ended", state="succeeded", reason="ended with code 0")
+
+    assert explain(agent, over, {}) == [
+        f"train ({JOB}) has ended: succeeded.",
+        "  last:  ended with code 0",
+    ]

@@ -1,0 +1,77 @@
+"""Handing in a job: afterwards one knows whether it was taken in, or that one does not know."""
+
+import json
+import socket
+import tempfile
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+from esnode.cli import cli
+from esnode.client import AgentUnreachable, ask, socket_door
+from tests.support.fakes.agent_api import pretended_agent
+
+
+@contextmanager
+def agent_killed_while_it_answers(state_dir: Path) -> Iterator[None]:
+    """Takes one order on the control socket of this folder, and is gone before it says so."""
+
+    def take() -> None:
+        with listener:
+            listener.accept()[0].close()  # a client knocks first
+            connection, _ = listener.accept()
+            connection.recv(1 << 16)
+        connection.close()
+
+    with tempfile.TemporaryDirectory() as short:  # paths of sockets are
+        listener = socket.create_server(str(Path(short) / "s"), family=socket.AF_UNIX)
+        (state_dir / "agent.sock").symlink_to(Path(short) / "s")
+        thread = threading.Thread(target=take)
+        thread.start()
+        yield
+        thread.join(5)
+
+
+def submit(state_dir: Path, **more: str) -> Result:
+    job = state_dir / "job.json"
+    job.write_text(json.dumps({"name": "j", "command": ["true"], **more}))
+    return CliRunner().invoke(cli, ["job", "submit", "--state-dir", str(state_dir), str(job)])
+
+
+def test_an_agent_that_dies_over_an_order_leaves_it_unknown_whether_the_job_was_taken_in(
+    tmp_path: Path,
+) -> None:
+    with agent_killed_while_it_answers(tmp_path):
+        result = submit(tmp_path)
+
+    assert result.exit_code == 3
+    assert "was taken in is not known: `esnode job list` will tell" in result.output
+
+
+def test_a_job_that_was_handed_to_nobody_is_not_called_unknown(tmp_path: Path) -> None:
+    result = submit(tmp_path)
+
+    assert result.exit_code == 3
+    assert f"start one with `esnode agent --state-dir {tmp_path}`" in result.output
+    assert "not known" not in result.output
+
+
+def test_an_order_over_which_the_agent_breaks_off_may_still_be_done(tmp_path: Path) -> None:
+    with (
+        agent_killed_while_it_answers(tmp_path),
+        pytest.raises(AgentUnreachable, match=r"broke off .*what was ordered may still be done"),
+    ):
+        ask(socket_door(tmp_path / "agent.sock"), "/order", schema="x", order={})
+
+
+def test_who_hands_in_a_job_that_cannot_start_is_told_as_by_lint(tmp_path: Path) -> None:
+    taken = {"schema": "esnode.job/1", "id": "01jd", "name": "j", "state": "waiting"}
+    with pretended_agent(tmp_path, answers={"/v1/jobs": (200, taken)}):
+        result = submit(tmp_path, workdir="runs/a")
+
+    assert result.stderr == "note: workdir: 'runs/a' does not begin at /, so it cannot be started\n"
+    assert result.stdout == "job 01jd (j) is waiting\n"

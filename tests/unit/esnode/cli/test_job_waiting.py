@@ -1,0 +1,31 @@
+"""Waiting for the end of a job from outside."""
+
+import time
+from typing import Any
+
+import pytest
+
+from esnode.cli.job import submit
+from esnode.client import AgentUnreachable, Door
+
+
+def test_who_waits_is_told_once_that_the_agent_does_not_answer(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def fetch(door: Door, job_id: str) -> dict[str, Any]:
+        if answers:
+            return {"phase": answers.pop(), "state": "running"}
+        raise AgentUnreachable
+
+    def pause(seconds: float) -> None:
+        pauses.append(seconds)
+        if len(pauses) == 4:
+            answers.append("ended")
+
+    answers, pauses = ["running"], list[float]()
+    monkeypatch.setattr(submit, "fetch_job", fetch)
+    monkeypatch.setattr(time, "sleep", pause)
+
+    submit._wait(Door(base_url="http://localhost"), "j")
+
+    assert capsys.readouterr().err == "running ...\nthe agent does not answer ...\n"

@@ -1,0 +1,57 @@
+"""What somebody who joins a machine to a rack under a budget is told."""
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from esnode.cli.shared.slot_advice import place_line
+from tests.support.fakes.agent_api import joined_answer, pretended_agent
+from tests.support.harness.cluster_machines import Machine, found, new_machine, token_of
+
+FULL = [
+    {"slot": "u01", "node_id": "a" * 32, "state": "silent"},
+    {"slot": "u40", "node_id": None, "state": "static"},
+]
+
+
+def power(*slots: dict[str, Any]) -> dict[str, Any]:
+    return {
+        "schema": "esnode.power/1",
+        "currencies": [{"currency": "rack:r01", "slots": [*FULL, *slots]}],
+    }
+
+
+def node(**more: str) -> dict[str, str]:
+    return {"id": "9" * 32, "name": "gpu-04", "rack": "r01", **more}
+
+
+@pytest.mark.parametrize("state", ["empty", "off"])
+def test_a_free_slot_is_named_with_the_order_that_gives_it(state: str) -> None:
+    line = place_line(power({"slot": "u07", "node_id": None, "state": state}), node())
+
+    assert line.endswith("`esnode power join gpu-04 --slot u07`")
+
+
+def test_a_full_rack_suggests_a_new_slot() -> None:
+    assert place_line(power(), node()).endswith("`esnode power join gpu-04 --slot u02`")
+
+
+def test_nothing_is_said_to_who_has_a_slot_or_needs_none() -> None:
+    assert place_line(power(), node(id="a" * 32)) == ""
+    assert place_line(power(), node(rack="r02")) == ""
+    assert place_line({"currencies": []}, node()) == ""
+
+
+def test_join_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    token = token_of(found(new_machine(tmp_path, monkeypatch)))
+    second = Machine(tmp_path / "second")
+    answers: Any = {
+        "/v1/control/cluster/join": joined_answer("gpu-04"),
+        "/v1/power": (200, power()),
+    }
+    with pretended_agent(second.state, answers=answers):
+        result = second.run("join", "--name", "gpu-04", typed=token)
+
+    assert result.exit_code == 0, result.output
+    assert "rack r01 has a power budget, and gpu-04 runs no jobs" in result.stdout

@@ -1,0 +1,180 @@
+"""Limits that an earlier agent held down for heat, in the hands of the next one."""
+
+import random
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from esnode.control.cooling.limits import HeldLimits
+from esnode.control.cooling.policy import Kept
+from esnode.power.audit import PowerAudit
+from esnode.power.cap_writer import PowerHardware
+from esnode.power.controller import Powering
+from esnode.power.dependencies import Means, PowerTerms
+from esnode.power.devices import Devices
+from esnode.power.gate import Gate
+from esnode.power.ledger_store import PowerLogs
+from esnode.power.setter import Journal, PowerSetter
+from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
+
+
+@dataclass
+class Bench:
+    """A GPU of 700 W that was held at 600 W for heat, and the agent that has just begun."""
+
+    backend: MemoryDevices
+    power: Powering
+    limits: HeldLimits
+    clock: list[float]
+
+    @property
+    def gate(self) -> Gate:
+        return self.power.means.gate
+
+    async def write(self) -> list[int]:
+        """Every limit that was written by now."""
+        await self.limits.write()
+        return [watts for _, watts in self.backend.writes]
+
+
+async def begin(folder: Path, device: MemoryDevice) -> Bench:
+    backend, clock = MemoryDevices({"gpu0": device}), [100.0]
+    setter = PowerSetter([backend], Journal(folder))
+    devices = Devices(settle_seconds=2.0, rest_watts=100)
+    hardware = PowerHardware(setter, devices, clock=lambda: clock[0], tell=lambda told: None)
+    means = Means(
+        terms=PowerTerms(settle_seconds=2.0),
+        gate=Gate(),
+        logs=PowerLogs(folder, lambda line: None),
+        audit=PowerAudit(folder, lambda: 0.0),
+        clock=lambda: clock[0],
+        rng=random.Random(7),
+        read_boot_id=lambda: "b1",
+    )
+    power = Powering(means, hardware)
+    await hardware.discover()
+    limits = HeldLimits(power)
+    limits.resume("gpu0", 600, 700)
+    return Bench(backend, power, limits, clock)
+
+
+def kept_watts(bench: Bench) -> int | None:
+    """The ceiling that the next agent reads."""
+    kept = Kept(
+        gpu="gpu0",
+        level="hot",
+        ceiling_watts=None,
+        flap_count=0,
+        left_age_seconds=0.0,
+        penalty_seconds=0.0,
+    )
+    return bench.limits.dress([kept])[0].ceiling_watts
+
+
+def found(watts: int) -> MemoryDevice:
+    return MemoryDevice(enforced_watts=watts, requested_watts=watts)
+
+
+@pytest.mark.parametrize("watts", [350, 700])
+async def test_nothing_is_written_before_it_is_known_whether_a_share_bounds_the_machine(
+    tmp_path: Path, watts: int
+) -> None:
+    bench = await begin(tmp_path, found(watts))
+
+    assert await bench.write() == []
+
+    bench.gate.close("it has an account", is_governed=True)
+    assert await bench.write() == []
+
+
+@pytest.mark.parametrize(
+    ("watts", "held", "back"),
+    [
+        pytest.param(350, [], [], id="somebody went lower: it stays there"),
+        pytest.param(600, [], [700], id="as it was left"),
+        pytest.param(700, [600], [600, 700], id="the machine has started anew"),
+    ],
+)
+async def test_what_an_earlier_agent_held_lowers_and_never_raises(
+    tmp_path: Path, watts: int, held: list[int], back: list[int]
+) -> None:
+    bench = await begin(tmp_path, found(watts))
+    bench.gate.open()
+
+    assert await bench.write() == held
+
+    bench.limits.follow("gpu0", None)  # it is cool again
+    assert await bench.write() == back
+    await bench.write()
+    assert bench.limits.holds == {}
+
+
+async def test_a_way_back_that_began_before_the_first_look_ends_at_what_was_found(
+    tmp_path: Path,
+) -> None:
+    bench = await begin(tmp_path, found(350))
+    bench.limits.follow("gpu0", None)
+    await bench.write()
+
+    bench.gate.open()
+
+    assert await bench.write() == []
+    assert bench.limits.holds == {}
+
+
+async def test_a_limit_that_only_the_baseboard_holds_lower_is_no_other_before(
+    tmp_path: Path,
+) -> None:
+    bench = await begin(tmp_path, MemoryDevice(enforced_watts=350, requested_watts=600))
+    bench.gate.open()
+
+    await bench.write()
+
+    assert bench.limits.befores == {"gpu0": 700}
+
+
+async def test_a_gpu_that_does_not_say_what_it_obeys_is_left_alone_until_it_does(
+    tmp_path: Path,
+) -> None:
+    device = found(700)
+    bench = await begin(tmp_path, device)
+    device.is_lost = True
+    bench.gate.open()
+
+    assert await bench.write() == []
+
+    device.is_lost = False
+    assert await bench.write() == [600]
+
+
+async def test_a_raise_that_a_device_refuses_is_no_limit_of_somebody_else_for_the_next_agent(
+    tmp_path: Path,
+) -> None:
+    device = found(600)
+    bench = await begin(tmp_path, device)
+    bench.gate.open()
+    await bench.write()
+    device.refuses = True
+
+    bench.limits.follow("gpu0", 650)
+    await bench.write()
+
+    assert kept_watts(bench) == 600
+
+
+@pytest.mark.parametrize("watts", [600, 700])
+async def test_a_limit_that_somebody_lowers_stays_and_the_next_agent_can_tell_it_from_a_cut(
+    tmp_path: Path, watts: int
+) -> None:
+    device = found(watts)
+    bench = await begin(tmp_path, device)
+    bench.gate.open()
+    await bench.write()
+    device.enforced_watts = device.requested_watts = 350
+
+    bench.clock[0] += 10.0
+    await bench.write()
+
+    assert device.requested_watts == 350
+    assert kept_watts(bench) == 600

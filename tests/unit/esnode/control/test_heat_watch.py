@@ -1,0 +1,66 @@
+"""What the agent does about hot GPUs: nothing where it may not, no new work where it may."""
+
+from esnode.control.cooling.monitor import HeatWatch
+from tests.unit.esnode.workloads.test_job_local_scheduler import gpu, machine
+
+
+def watched(rules: str, *, margin: float) -> tuple[HeatWatch, list[str]]:
+    told: list[str] = []
+    watch = HeatWatch(lambda feature: rules, told.append)
+    for second in range(12):
+        hot = machine(
+            gpu(0, temperature_margin_celsius=margin), gpu(1, temperature_margin_celsius=40.0)
+        )
+        watch.tick(hot, 100.0 + second)
+    return watch, told
+
+
+def test_a_hot_gpu_gets_no_new_work_and_the_others_do():
+    watch, told = watched("", margin=3.0)
+
+    refusals = watch.refusals()
+
+    assert list(refusals) == ["GPU-0"]
+    assert "hot" in refusals["GPU-0"]
+    assert any("GPU-0 is hot" in line for line in told)
+
+
+def test_while_it_is_only_observed_it_is_told_and_nothing_is_done():
+    watch, told = watched("control_thermal is observe", margin=3.0)
+
+    assert watch.refusals() == {}
+    assert any("nothing is done: control_thermal is observe" in line for line in told)
+
+
+def test_cool_gpus_are_not_talked_about():
+    watch, told = watched("", margin=40.0)
+
+    assert (watch.refusals(), told) == ({}, [])
+
+
+def migration_only():
+    return HeatWatch(lambda feature: "" if feature == "migration" else "observe", lambda line: None)
+
+
+def run(watch, seconds, margin):
+    """GPU 0 has the given margin; GPU 1 is warm, which is no reason to evacuate it."""
+    gpus = gpu(0, temperature_margin_celsius=margin), gpu(1, temperature_margin_celsius=6.0)
+    for _ in range(seconds):
+        watch.tick(machine(*gpus), (watch.now or 0.0) + 1)
+
+
+def test_an_evacuated_gpu_stays_excluded_after_it_cools_and_across_a_restart():
+    watch = migration_only()
+    run(watch, 5, margin=-2.0)
+    assert list(watch.refusals()) == ["GPU-0"]
+
+    watch.exclude(["GPU-0", "GPU-1"])
+    run(watch, 400, margin=40.0)
+    assert list(watch.refusals()) == ["GPU-0"]
+
+    restarted = migration_only()
+    restarted.begin(watch.keep())
+    run(restarted, 490, margin=40.0)
+    assert "GPU-0" in restarted.refusals()
+    run(restarted, 20, margin=40.0)
+    assert "GPU-0" not in restarted.refusals()

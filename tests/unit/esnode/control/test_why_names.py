@@ -1,0 +1,118 @@
+"""`esnode why` and `control plan` take and say the names that people use."""
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner, Result
+
+from esnode.cli import cli
+from esnode.cli.shared.gpu_names import named_gpus
+from esnode.control.audit import AuditJournal
+from esnode.control.audit.entries import entry_would
+from esnode.control.guardrails.types import Evidence, Mode, Proposal, Would
+from esnode.control.status import describe_control
+from tests.support.builders.acting_cases import rules
+from tests.support.fakes.agent_api import PretendedAgent, pretended_agent
+
+JOB = "01jd0000000000000000000000"
+HOT = "GPU-a6a1f2b0-1111-2222-3333-444455556666"
+OTHER = "GPU-00000000-1111-2222-3333-444455556666"
+
+
+def less_power(watts: int) -> Proposal:
+    return Proposal(
+        feature="cooling",
+        rule="less-power",
+        target=f"gpu {HOT}",
+        action=f"lower its power limit to {watts} W",
+        evidence=(
+            Evidence(
+                what="margin to limit",
+                value=3.0,
+                unit="C",
+                age_seconds=1.0,
+                interval_seconds=5.0,
+                source=f"gpu {HOT}",
+            ),
+        ),
+        expects="it cools",
+        about=(HOT, JOB),
+    )
+
+
+@pytest.fixture
+def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[PretendedAgent]:
+    (tmp_path / "empty.toml").touch()
+    monkeypatch.setenv("ESNODE_CONFIG", str(tmp_path / "empty.toml"))
+    monkeypatch.setenv("ESNODE_STATE_DIR", str(tmp_path / "state"))
+    judged = rules(Mode.OBSERVE)
+    judged.judge(less_power(493), 100.0)
+    judged.judge(less_power(205), 101.0)
+    document = describe_control(judged, (), trouble="", now=102.0) | {"gpu_indices": {HOT: 0}}
+    jobs = {"schema": "esnode.jobs/1", "jobs": [{"id": JOB, "name": "counter", "phase": "ended"}]}
+    answers = {"/v1/control/rules": (200, document), "/v1/jobs": (200, jobs)}
+    with pretended_agent(tmp_path / "state", answers=answers) as agent:
+        yield agent
+
+
+def run(*words: str) -> Result:
+    return CliRunner().invoke(cli, list(words))
+
+
+@pytest.mark.parametrize("what", ["counter", JOB[-8:], "GPU-a6a", "GPU 0", "0"])
+def test_why_says_each_deed_and_its_gpu_once(
+    agent: PretendedAgent, tmp_path: Path, what: str
+) -> None:
+    audit = AuditJournal(tmp_path / "state" / "control", lambda: 1_800_000_000.0)
+    audit.add(entry_would(less_power(493), Would(line="would lower its power limit to 493 W")))
+
+    known = run("why", what)
+
+    assert known.exit_code == 0, known.output
+    assert known.stdout.splitlines() == [
+        "now  cooling: lower its power limit to 205 W: GPU 0  "
+        "dry run, no action taken (control_cooling is in observe mode)"
+        "  because margin to limit 3 C (1 s ago)  by rule less-power",
+        "2027-01-15T08:00:00Z  would  cooling: lower its power limit to 493 W: GPU 0"
+        "  so that it cools  because margin to limit 3.0 C  by rule less-power",
+    ]
+
+
+def test_why_is_a_document_for_programs(agent: PretendedAgent, tmp_path: Path) -> None:
+    audit = AuditJournal(tmp_path / "state" / "control", lambda: 1_800_000_000.0)
+    audit.add(entry_would(less_power(493), Would(line="would lower its power limit to 493 W")))
+
+    known = json.loads(run("why", "counter", "--json").stdout)
+
+    assert (known["schema"], known["means"]) == ("esnode.why/1", ["counter", JOB])
+    assert [one["target"] for one in (*known["now"], *known["before"])] == [f"gpu {HOT}"] * 2
+
+
+def test_a_job_about_which_nothing_was_decided_is_explained_elsewhere(
+    agent: PretendedAgent,
+) -> None:
+    quiet = {"id": JOB[:-1] + "9", "name": "quiet", "phase": "ended"}
+    agent.answers["/v1/jobs"] = (200, {"schema": "esnode.jobs/1", "jobs": [quiet]})
+
+    told = run("why", "quiet")
+
+    assert told.exit_code == 1
+    assert told.stderr.endswith("; `esnode job explain quiet` says why it is where it is\n")
+
+
+def test_a_plan_has_one_figure_the_latest(agent: PretendedAgent) -> None:
+    planned = run("control", "plan")
+
+    assert planned.exit_code == 1
+    assert planned.stdout.splitlines() == [
+        "cooling: lower its power limit to 205 W: GPU 0",
+        "  dry run, no action taken (control_cooling is in observe mode)",
+        "  so that it cools",
+        "  because margin to limit 3 C (1 s ago)",
+    ]
+
+
+def test_a_gpu_that_is_not_known_here_keeps_its_first_letters() -> None:
+    assert named_gpus(f"gpu {HOT} and {OTHER}", {OTHER: 1}) == "GPU-a6a1f2b0 and GPU 1"

@@ -1,0 +1,68 @@
+"""Writing to kernel files: a refusal is told in the words of the driver behind the file."""
+
+import os
+import re
+from pathlib import Path
+
+import pytest
+
+from esnode.drivers.base import PowerLimitRefused
+from esnode.drivers.drm import Amd, DrmDriver
+from esnode.drivers.files import read_text, read_written_text, write_text
+from esnode.drivers.limits.rapl import RaplLimits
+from tests.support.builders.drm_trees import write_amd
+from tests.support.builders.host_trees import write_tree
+
+FORBIDDEN = "/proc/self/uid_map"
+"""May be opened by its process, and takes nothing once it is set, not even from root (EPERM)."""
+
+
+def point_at_forbidden(path: Path) -> None:
+    path.unlink()
+    path.symlink_to(FORBIDDEN)
+
+
+def test_a_value_that_the_driver_does_not_know_is_told_as_such() -> None:
+    failure = write_text("/proc/self/oom_score_adj", "much\n")
+
+    assert failure is not None
+    assert failure.reason == "/proc/self/oom_score_adj does not take this value"
+
+
+def test_a_processor_whose_limit_is_locked_is_told_so(tmp_path: Path) -> None:
+    zone = "class/powercap/intel-rapl:0"
+    write_tree(
+        tmp_path,
+        {
+            f"{zone}/name": "package-0\n",
+            f"{zone}/enabled": "1\n",
+            f"{zone}/constraint_0_name": "long_term\n",
+            f"{zone}/constraint_0_power_limit_uw": "350000000\n",
+        },
+    )
+    point_at_forbidden(tmp_path / zone / "constraint_0_power_limit_uw")
+
+    with pytest.raises(PowerLimitRefused, match="is locked: the firmware keeps this limit"):
+        RaplLimits(str(tmp_path)).set_limit("intel-rapl:0", 200)
+
+
+def test_a_gpu_that_takes_no_limit_now_is_not_said_to_be_locked_by_firmware(tmp_path: Path) -> None:
+    write_amd(tmp_path, 0)
+    (cap,) = tmp_path.glob("sys/class/drm/card0/device/hwmon/*/power1_cap")
+    watts = cap.read_text()
+    point_at_forbidden(cap)
+    vendor = Amd(
+        sysfs=tmp_path / "sys",
+        read=lambda path: watts if path == str(cap) else read_text(path),
+    )
+    driver = DrmDriver(vendor, sysfs=tmp_path / "sys")
+
+    said = re.escape(f"{cap} takes no limit now: the driver resets the card")
+    with pytest.raises(PowerLimitRefused, match=said):
+        driver.set_power_limit(driver.discover().gpus[0], 400)
+
+
+def test_a_pipe_that_somebody_put_among_the_files_is_not_waited_for(tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "pipe")
+
+    assert read_written_text(str(tmp_path / "pipe")) == ""

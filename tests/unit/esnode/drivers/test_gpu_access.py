@@ -1,0 +1,115 @@
+"""The switch before all GPU drivers of a process, and who has device files open."""
+
+import math
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from esnode.drivers.access import GpuAccess, SwitchedGpus
+from esnode.drivers.base import DriverUnavailable, PowerLimitRefused
+from esnode.drivers.device_files import Holder, find_holders
+from esnode.drivers.nvml import NvmlDriver
+from tests.support.fakes.nvml import StandInNvml, install
+from tests.support.fakes.nvml_gpu import make_gpus
+
+
+@pytest.fixture
+def library() -> Iterator[StandInNvml]:
+    library = StandInNvml(make_gpus(2))
+    with install(library):
+        yield library
+
+
+class Clock:
+    def __init__(self) -> None:
+        self.now = 100.0
+
+    def __call__(self) -> float:
+        return self.now
+
+
+def test_letting_go_closes_every_driver_and_refuses_whatever_is_asked(library: StandInNvml) -> None:
+    access = GpuAccess()
+    drivers = [SwitchedGpus(NvmlDriver(), access) for _ in range(2)]
+    gpu, _ = (driver.discover().gpus[0] for driver in drivers)
+    assert library.open_count == 2
+
+    access.let_go(math.inf)
+    access.close()
+
+    assert library.open_count == 0
+    for driver in drivers:
+        with pytest.raises(DriverUnavailable, match="let go by an operator"):
+            driver.discover()
+        with pytest.raises(DriverUnavailable, match="let go by an operator"):
+            driver.read_power_limit(gpu)
+        with pytest.raises(PowerLimitRefused, match="let go by an operator"):
+            driver.set_power_limit(gpu, 400)
+    assert library.open_count == 0
+
+    access.take_up()
+    assert drivers[0].discover().gpus[0] == gpu
+
+
+def test_they_are_allowed_again_once_the_time_is_over(library: StandInNvml) -> None:
+    clock = Clock()
+    access = GpuAccess(clock=clock)
+    driver = SwitchedGpus(NvmlDriver(), access)
+    access.let_go(60.0)
+
+    clock.now += 59.0
+    assert access.left_seconds == 1.0
+    with pytest.raises(DriverUnavailable):
+        driver.discover()
+    clock.now += 1.0
+
+    assert access.left_seconds is None
+    assert len(driver.discover().gpus) == 2
+
+
+def test_what_a_call_opened_while_the_switch_was_turned_is_closed_after_it(
+    library: StandInNvml,
+) -> None:
+    access = GpuAccess()
+    driver = NvmlDriver()
+
+    with access.admitted(driver):
+        access.let_go(60.0)
+        access.close()
+        driver.discover()
+        assert library.open_count == 1
+
+    assert library.open_count == 0
+
+
+def test_a_configuration_without_gpus_opens_none(library: StandInNvml) -> None:
+    access = GpuAccess()
+    access.is_wanted = False
+
+    with pytest.raises(DriverUnavailable, match="enable_gpu is off"):
+        SwitchedGpus(NvmlDriver(), access).discover()
+
+    assert library.sessions == 0
+
+
+def test_holders_of_device_files_are_found_by_the_process_table(tmp_path: Path) -> None:
+    for pid, name, files in (
+        (12, "python", ["/dev/nvidia0", "/dev/nvidiactl", "/dev/null", "/dev/nvidia0"]),
+        (7, "nvidia-persiste", ["/dev/nvidia1 (deleted)"]),
+        (8, "bash", ["/dev/tty"]),
+        (9, "esnode", ["/dev/nvidia0"]),
+    ):
+        (tmp_path / str(pid) / "fd").mkdir(parents=True)
+        (tmp_path / str(pid) / "comm").write_text(f"{name}\n")
+        for number, file in enumerate(files):
+            (tmp_path / str(pid) / "fd" / str(number)).symlink_to(file)
+    (tmp_path / "13").mkdir()  # it ends while it is looked at
+
+    holders = find_holders(9, tmp_path)
+
+    assert holders.found == (
+        Holder(pid=7, name="nvidia-persiste", files=("/dev/nvidia1",)),
+        Holder(pid=12, name="python", files=("/dev/nvidia0", "/dev/nvidiactl")),
+    )
+    assert holders.unseen_count == 0

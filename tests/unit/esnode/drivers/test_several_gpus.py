@@ -1,0 +1,128 @@
+"""One machine, cards of several vendors: one list, and each driver's faults are its own."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from esnode.api.status.gpu import describe_gpu
+from esnode.drivers.base import DriverUnavailable, GpuDriver
+from esnode.drivers.composite import SeveralGpus
+from esnode.drivers.drm import Amd, DrmDriver
+from esnode.drivers.nvml import NvmlDriver
+from esnode.metrics import View
+from esnode.readings.gpu import GpuInventory
+from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.telemetry.collectors.gpu import GpuCollector
+from tests.support.builders.drm_trees import write_amd
+from tests.support.builders.expositions import series, served
+from tests.support.fakes.nvml import StandInNvml, install
+from tests.support.fakes.nvml_gpu import make_gpus
+
+
+def amd(root: Path, count: int = 2) -> DrmDriver:
+    for number in range(count):
+        write_amd(root, number)
+    return DrmDriver(Amd(sysfs=root / "sys"), sysfs=root / "sys", procfs=root / "proc")
+
+
+class Broken:
+    """A driver that can be switched off."""
+
+    name = "nvml"
+
+    def __init__(self, driver: GpuDriver, *, is_absent: bool = False) -> None:
+        self._driver = driver
+        self._is_absent = is_absent
+        self.is_off = True
+
+    def __getattr__(self, name: str) -> object:
+        return getattr(self._driver, name)
+
+    def discover(self) -> GpuInventory:
+        if self.is_off:
+            raise DriverUnavailable("the module is not loaded", is_absent=self._is_absent)
+        return self._driver.discover()
+
+
+def test_nvidias_come_first_and_each_index_is_given_once(tmp_path: Path) -> None:
+    with install(StandInNvml(make_gpus(2))):
+        inventory = SeveralGpus((NvmlDriver(procfs_path=tmp_path), amd(tmp_path))).discover()
+
+    assert [(gpu.index, gpu.vendor) for gpu in inventory.gpus] == [
+        (0, "nvidia"),
+        (1, "nvidia"),
+        (2, "amd"),
+        (3, "amd"),
+    ]
+    assert (inventory.driver, inventory.found_count) == ("nvml+amdgpu", 4)
+    assert [part.driver_version for part in inventory.parts] == ["590.48.01", "6.12.0"]
+
+
+def test_each_card_is_told_with_its_own_drivers_version(tmp_path: Path) -> None:
+    with install(StandInNvml(make_gpus(1))):
+        driver = SeveralGpus((NvmlDriver(procfs_path=tmp_path), amd(tmp_path, 1)))
+        inventory = driver.discover()
+        states = [
+            GpuState(uuid=gpu.uuid, is_up=True, index=gpu.index, reading=driver.read(gpu))
+            for gpu in inventory.gpus
+        ]
+    snapshot = Snapshot(
+        taken_at_seconds=0.0, sequence=1, gpu_inventory=inventory, gpus=tuple(states)
+    )
+
+    identities = [describe_gpu(state, inventory)["identity"] for state in states]
+    samples = served(View(snapshot=snapshot))
+
+    assert [one["driver_version"] for one in identities] == ["590.48.01", "6.12.0"]  # type: ignore[index]
+    none = {"library_version": "", "cuda_version": ""}
+    info = series("esnode_gpu_driver_info", driver="amdgpu", driver_version="6.12.0", **none)
+    assert samples[info] == 1
+
+
+def test_one_vendor_alone_is_as_if_there_were_no_others(tmp_path: Path) -> None:
+    driver = amd(tmp_path)
+    nvidia = Broken(driver, is_absent=True)
+
+    inventory = SeveralGpus((nvidia, driver)).discover()  # type: ignore[arg-type]  # by getattr
+
+    assert inventory == driver.discover()
+
+
+def test_a_driver_that_goes_leaves_its_cards_missed_and_the_others_in_place(
+    tmp_path: Path,
+) -> None:
+    nvidia = Broken(amd(tmp_path / "a"))
+    nvidia.is_off = False
+    driver = SeveralGpus((nvidia, amd(tmp_path / "b")))  # type: ignore[arg-type]  # by getattr
+    collector = GpuCollector(driver)
+    before = collector.discover()
+
+    nvidia.is_off = True
+    after = collector.discover()
+
+    assert after.targets == before.targets
+    assert [loss.what for loss in after.part.lost] == ["gpu:0", "gpu:1"]
+    assert {loss.reason for loss in after.part.lost} == {"the module is not loaded"}
+    assert [gpu.index for gpu in after.part.gpus] == [2, 3]
+    assert after.part.found_count == 4
+
+
+def test_a_driver_that_never_worked_is_named_and_nothing_is_missed(tmp_path: Path) -> None:
+    driver = amd(tmp_path)
+
+    inventory = SeveralGpus((Broken(driver), driver)).discover()  # type: ignore[arg-type]
+
+    assert inventory.lost == ()
+    assert [one.what for one in inventory.absent] == ["driver:nvml"]
+    assert replace(inventory, absent=()) == driver.discover()
+
+
+def test_a_machine_without_any_says_why_for_each(tmp_path: Path) -> None:
+    nowhere = DrmDriver(Amd(sysfs=tmp_path), sysfs=tmp_path)
+
+    with pytest.raises(DriverUnavailable, match="no graphics cards") as caught:
+        SeveralGpus((Broken(nowhere, is_absent=True), nowhere)).discover()  # type: ignore[arg-type]
+
+    assert caught.value.is_absent
+    assert "the module is not loaded" in str(caught.value)

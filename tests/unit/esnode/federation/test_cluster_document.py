@@ -1,0 +1,358 @@
+"""The cluster document, made from what one agent knows."""
+
+from dataclasses import replace
+
+import pytest
+
+from cluster.base.ids import NodeName, RackId
+from cluster.gossip.effects import Status
+from cluster.rack.model import NodeState, RackPower, RackState, Total
+from esnode.federation.status import (
+    OtherView,
+    Told,
+    describe_cluster,
+    describe_one_rack,
+    disagreements,
+)
+from esnode.federation.status_warnings import Troubles
+from esnode.power.status import Slots
+from tests.support.builders.cluster_known import (
+    OWN,
+    R01,
+    R02,
+    STATE,
+    codes,
+    known,
+    member,
+    node_id,
+    texts,
+)
+from tests.support.builders.identities import DAY, NOW
+
+
+def test_a_healthy_cluster_says_so_and_adds_up() -> None:
+    told = {2: Told(state=STATE, age_seconds=0.5)}
+
+    document = describe_cluster(known(member(2), told=told))
+
+    assert document["schema"] == "esnode.cluster_status/1"
+    assert document["generated_at"] == "2027-01-15T08:00:00Z"
+    cluster = document["cluster"]
+    assert cluster["state"] == "healthy"
+    assert cluster["nodes"]["total"] == 2
+    assert cluster["versions"] == {"0.2.0": 2}
+    assert cluster["power"]["draw_watts"] == {
+        "value": 1600.0,
+        "age_seconds": 1.5,
+        "source": "nodes",
+        "estimated": False,
+    }
+    assert cluster["gpus"] == {"total": 16, "busy": 6, "idle": 10, "unhealthy": 0}
+    assert document["warnings"] == []
+
+
+def test_what_nobody_told_is_null_everywhere() -> None:
+    document = describe_cluster(replace(known(member(2)), own_state=NodeState(agent_version="")))
+
+    nodes = {node["name"]: node for node in document["nodes"]}
+    for quantity in (
+        nodes["n2"]["power"]["draw_watts"],
+        nodes["n1"]["power"]["draw_watts"],
+        document["racks"][0]["power"]["draw_watts"],
+        document["cluster"]["power"]["draw_watts"],
+    ):
+        assert quantity["value"] is None
+    assert document["cluster"]["gpus"]["total"] is None
+    assert document["cluster"]["jobs"]["running"] is None
+
+
+def test_a_sum_over_a_part_of_the_nodes_is_an_estimate_and_says_of_how_many() -> None:
+    document = describe_cluster(known(member(2), member(3, Status.FAILED)))
+
+    draw = document["racks"][0]["power"]["draw_watts"]
+    assert draw["value"] == 800.0
+    assert draw["estimated"]
+    assert draw["source"] == "nodes 1/3"
+
+
+@pytest.mark.parametrize(
+    ("status", "code"),
+    [
+        pytest.param(Status.SUSPECT, "node-suspect", id="suspect"),
+        pytest.param(Status.FAILED, "node-failed", id="failed"),
+        pytest.param(Status.DEGRADED, "node-degraded", id="degraded"),
+    ],
+)
+def test_a_node_in_trouble_degrades_the_cluster_and_is_named(status: Status, code: str) -> None:
+    document = describe_cluster(known(member(2), member(3), member(4, status)))
+
+    assert document["cluster"]["state"] == "degraded"
+    assert code in codes(document)
+
+
+@pytest.mark.parametrize("status", [Status.LEFT, Status.REMOVED])
+def test_who_has_gone_in_order_is_no_trouble_and_not_part_of_the_total(status: Status) -> None:
+    document = describe_cluster(known(member(2), member(3, status)))
+
+    assert document["cluster"]["state"] == "healthy"
+    assert document["cluster"]["nodes"]["total"] == 2
+    assert document["cluster"]["nodes"][str(status)] == 1
+
+
+def test_the_smaller_side_of_a_cut_knows_that_it_is_isolated() -> None:
+    gone = [member(number, Status.FAILED) for number in range(3, 7)]
+
+    document = describe_cluster(known(member(2), *gone))
+
+    assert document["cluster"]["state"] == "isolated"
+
+
+def test_a_rack_without_a_reachable_node_is_dark() -> None:
+    document = describe_cluster(known(member(2), member(3, Status.FAILED, R02)))
+
+    racks = {rack["id"]: rack for rack in document["racks"]}
+    assert racks["r02"]["state"] == "dark"
+    assert "rack-dark" in codes(document)
+
+
+def test_a_rack_that_did_not_answer_is_shown_by_what_its_speaker_told() -> None:
+    summary = RackState(
+        rack=R02,
+        power_draw_watts=Total(value=5000.0, known_count=1, age_seconds=1.0),
+        gpu_count=8,
+        versions=(("0.1.0", 1),),
+    )
+    seen = replace(
+        known(member(2), member(3, rack=R02)), summaries={R02: (node_id(3), summary, 4.0)}
+    )
+
+    document = describe_cluster(seen)
+
+    rack = {one["id"]: one for one in document["racks"]}["r02"]
+    assert rack["source"] == "summary"
+    assert rack["speaker"] == "n3"
+    assert rack["power"]["draw_watts"]["value"] == 5000.0
+    assert rack["power"]["draw_watts"]["age_seconds"] == 5.0
+    assert document["cluster"]["versions"] == {"0.1.0": 1, "0.2.0": 1}
+
+
+def test_a_rack_that_stopped_answering_is_shown_by_what_its_speaker_told_since() -> None:
+    summary = RackState(rack=R02, power_draw_watts=Total(value=650.0, known_count=1))
+    before = known(member(2, rack=R02), told={2: Told(state=STATE, age_seconds=900.0)})
+    seen = replace(before, summaries={R02: (node_id(2), summary, 4.0)})
+
+    document = describe_cluster(seen)
+
+    rack = document["racks"][1]
+    assert rack["source"] == "summary"
+    assert rack["power"]["draw_watts"]["value"] == 650.0
+    assert rack["age_seconds"] == 4.0
+
+
+def test_a_budget_gives_headroom_only_when_every_node_told() -> None:
+    summary = RackState(
+        rack=R02,
+        power_draw_watts=Total(value=5000.0, known_count=1),
+        power=RackPower(budget_watts=9000.0),
+    )
+    whole = replace(known(member(3, rack=R02)), summaries={R02: (node_id(3), summary, 0.0)})
+    part = replace(
+        known(member(3, rack=R02), member(4, rack=R02)),
+        summaries={R02: (node_id(3), summary, 0.0)},
+    )
+
+    headrooms = [
+        {one["id"]: one for one in describe_cluster(seen)["racks"]}["r02"]["power"][
+            "headroom_watts"
+        ]["value"]
+        for seen in (whole, part)
+    ]
+
+    assert headrooms == [4000.0, None]
+
+
+@pytest.mark.parametrize(
+    ("slots", "headroom"),
+    [
+        pytest.param(Slots(holders=frozenset({node_id(3)})), None, id="it stands in a slot"),
+        pytest.param(Slots(), 8200.0, id="it was retired"),
+        pytest.param(Slots(unmetered_watts=400), 7800.0, id="a switch draws as well"),
+    ],
+)
+def test_who_left_may_draw_on_the_budget_until_it_is_retired(
+    slots: Slots, headroom: float | None
+) -> None:
+    seen = replace(
+        known(member(3, Status.LEFT)), power=RackPower(budget_watts=9000.0), slots={R01: slots}
+    )
+
+    document = describe_cluster(seen)
+
+    for power in (document["cluster"]["power"], document["racks"][0]["power"]):
+        assert power["headroom_watts"]["value"] == headroom
+        assert power["draw_watts"]["estimated"] == (headroom is None)
+
+
+def test_a_rack_whose_budget_is_not_held_is_degraded() -> None:
+    seen = replace(known(member(2)), power=RackPower(budget_watts=9000.0, grade="C"))
+
+    assert describe_cluster(seen)["racks"][0]["state"] == "degraded"
+
+
+@pytest.mark.parametrize(
+    ("seconds", "severity", "says"),
+    [
+        pytest.param(2.0, "warning", "its agent was stopped or starts anew", id="just now"),
+        pytest.param(90.0, "critical", "`esnode cluster remove` if it is gone", id="for long"),
+    ],
+)
+def test_an_agent_that_was_only_just_stopped_is_not_given_up(
+    seconds: float, severity: str, says: str
+) -> None:
+    gone = replace(member(3, Status.FAILED), status_age_seconds=seconds)
+
+    warnings = describe_cluster(known(member(2), gone))["warnings"]
+
+    warning = next(one for one in warnings if one["code"] == "node-failed")
+    assert warning["severity"] == severity
+    assert says in warning["text"]
+
+
+def test_where_others_see_it_otherwise_is_told() -> None:
+    views = [
+        OtherView(
+            node_id=node_id(2),
+            name="n2",
+            digest=0xABCDEF,
+            is_same=True,
+            sees={"suspect": 1, "alive": 1},
+            disagreements=disagreements(
+                {node_id(3): "suspect", OWN.node_id: "alive", node_id(9): "failed"},
+                {node_id(3): "alive", OWN.node_id: "alive"},
+            ),
+            age_seconds=0.5,
+        ),
+        OtherView(node_id=node_id(3), name="n3", age_seconds=0.5),
+        OtherView(node_id=node_id(4), name="n4"),
+    ]
+
+    document = describe_cluster(known(member(2), member(3)), views)
+
+    assert document["cluster"]["view"]["agreeing"] == 2
+    assert document["cluster"]["view"]["asked"] == 3
+    assert document["views"][0]["disagreements"] == [
+        {"subject": "n3", "state": "suspect", "here": "alive"}
+    ]
+    assert [one["asked"] for one in document["views"]] == [True, True, False]
+    assert [one["answered"] for one in document["views"]] == [True, False, False]
+
+
+def test_a_certificate_that_ends_soon_is_told_in_time() -> None:
+    late = float(NOW + 720 * DAY)
+    seen = replace(
+        known(member(2)),
+        now_unix_seconds=late,
+        troubles=Troubles(shared_names={}, now_unix_seconds=late),
+    )
+
+    document = describe_cluster(seen)
+
+    assert "certificate-ending" in codes(document)
+    own = next(node for node in document["nodes"] if node["is_asked"])
+    assert own["certificate"]["validity"] == "ending"
+    assert document["cluster"]["state"] == "healthy"
+
+
+@pytest.mark.parametrize(
+    ("flaps_ratio", "text"),
+    [
+        pytest.param(0.0, "hard to reach: it has not answered lately", id="silent-now"),
+        pytest.param(
+            9.2,
+            "unsteady: restarted or suspected 9 times lately; a crash loop, a bad link, or a "
+            "cloned disk",
+            id="restarts",
+        ),
+    ],
+)
+def test_a_degraded_node_is_said_to_be_what_it_is(flaps_ratio: float, text: str) -> None:
+    unwell = replace(member(4, Status.DEGRADED), flaps_ratio=flaps_ratio)
+
+    assert text in texts(describe_cluster(known(member(2), unwell)))
+
+
+def test_two_live_machines_of_one_name_are_a_conflict() -> None:
+    twin = replace(member(9), name=OWN.name)
+    seen = replace(
+        known(member(2), twin),
+        troubles=Troubles(
+            shared_names={OWN.name: (OWN.node_id, twin.node_id)}, now_unix_seconds=float(NOW)
+        ),
+    )
+
+    document = describe_cluster(seen)
+
+    assert "name-conflict" in codes(document)
+    assert any("join anew under another --name" in text for text in texts(document))
+
+
+def test_a_forgotten_key_is_not_shown_once_it_is_gone() -> None:
+    seen = known(member(2), member(3, Status.FAILED))
+    forgotten = frozenset({(NodeName("n3"), node_id(3)), (NodeName("n2"), node_id(2))})
+    seen = replace(seen, view=replace(seen.view, forgotten=forgotten))
+
+    document = describe_cluster(seen)
+
+    assert [node["name"] for node in document["nodes"]] == ["n1", "n2"]
+
+
+def test_one_rack_has_its_own_nodes_and_warnings() -> None:
+    seen = known(member(2), member(3, Status.FAILED, R02), member(4, rack=R02))
+
+    document = describe_one_rack(seen, R02)
+
+    assert document is not None
+    assert [node["name"] for node in document["nodes"]] == ["n3", "n4"]
+    assert codes(document) == ["node-failed"]
+    assert describe_one_rack(seen, RackId("r99")) is None
+
+
+def test_agents_far_apart_in_version_are_told() -> None:
+    told = {2: Told(state=replace(STATE, agent_version="0.5.1"), age_seconds=0.1)}
+
+    assert "version-skew" in codes(describe_cluster(known(member(2), told=told)))
+
+
+def test_a_mate_that_answers_but_does_not_tell_is_stale() -> None:
+    told = {2: Told(state=STATE, age_seconds=25.0)}
+
+    assert "node-stale" in codes(describe_cluster(known(member(2), told=told)))
+
+
+def test_a_key_that_two_machines_use_is_told_where_it_is_noticed() -> None:
+    troubles = Troubles(shared_names={}, is_contested=True, now_unix_seconds=float(NOW))
+
+    document = describe_cluster(replace(known(member(2)), troubles=troubles))
+
+    assert "key-contested" in codes(document)
+    assert document["cluster"]["state"] == "degraded"
+
+
+@pytest.mark.parametrize(
+    ("has_answer", "state"), [pytest.param(False, "degraded"), pytest.param(True, "healthy")]
+)
+def test_what_a_disk_has_lost_is_a_warning_until_a_member_has_answered(
+    has_answer: bool, state: str
+) -> None:
+    troubles = Troubles(
+        shared_names={},
+        losses=("operator.log: 99 bytes were damaged",),
+        has_answer_since_loss=has_answer,
+        now_unix_seconds=float(NOW),
+    )
+
+    document = describe_cluster(replace(known(member(2)), troubles=troubles))
+
+    assert "records-lost" in codes(document)
+    assert "operator.log: 99 bytes were damaged" in texts(document)
+    assert document["cluster"]["state"] == state

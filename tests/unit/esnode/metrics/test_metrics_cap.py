@@ -1,0 +1,79 @@
+"""A family with too many series is cut, always alike, and never silently."""
+
+from dataclasses import replace
+
+from esnode.api.status import describe
+from esnode.metrics import METRICS, Dropped, Renderer, View, served_metrics
+from esnode.readings.snapshot import Snapshot
+from tests.support.builders.expositions import Series, by_name, samples_of, series
+from tests.support.builders.snapshots import mounted, rich_snapshot, rich_view
+
+FAMILY = "esnode_filesystem_size_bytes"
+DROPPED = "esnode_metrics_series_dropped_total"
+
+
+def with_mounts(*names: str) -> View:
+    mounts = tuple(mounted(f"/mnt/{name}") for name in names)
+    return rich_view(replace(Snapshot(taken_at_seconds=0.0, sequence=1), filesystems=mounts))
+
+
+def served_mounts(renderer: Renderer, *names: str) -> set[str]:
+    samples = samples_of(renderer.render(with_mounts(*names)).body().decode())
+    return {
+        dict(labels)["mountpoint"].removeprefix("/mnt/")
+        for name, labels in samples
+        if name == FAMILY
+    }
+
+
+def test_series_that_were_served_go_on_and_new_ones_get_the_room_that_is_left() -> None:
+    renderer = Renderer(METRICS, series_max=3)
+
+    assert served_mounts(renderer, "b", "c", "d", "e") == {"b", "c", "d"}
+    assert served_mounts(renderer, "a", "b", "c", "d", "e") == {"b", "c", "d"}
+    assert served_mounts(renderer, "a", "b", "d", "e") == {"b", "d", "a"}
+    assert served_mounts(renderer, "e", "d", "b", "a") == {"b", "d", "a"}
+    assert served_mounts(renderer, "e") == {"e"}
+
+
+def test_what_is_left_out_is_counted_in_the_same_body() -> None:
+    dropped = Dropped()
+    renderer = Renderer(served_metrics(("dcgm",), is_kubernetes=False), series_max=3)
+
+    def counted(*names: str) -> dict[Series, float]:
+        view = replace(with_mounts(*names), dropped=dropped)
+        return samples_of(renderer.render(view).body().decode())
+
+    assert counted(*"abcde")[series(DROPPED, family=FAMILY)] == 2
+    assert counted(*"abcde")[series(DROPPED, family=FAMILY)] == 4
+    assert dropped.now[FAMILY] == 2
+    assert counted("a")[series(DROPPED, family=FAMILY)] == 4
+    assert FAMILY not in dropped.now
+
+
+def test_the_aliases_of_a_family_are_counted_as_well() -> None:
+    table = served_metrics(("esnode-core", "dcgm"), is_kubernetes=False)
+
+    body = Renderer(table, series_max=6).render(rich_view()).body().decode()
+
+    assert samples_of(body)[series(DROPPED, family="DCGM_FI_DEV_GPU_TEMP")] == 1
+
+
+def test_a_machine_with_few_series_has_no_word_of_it() -> None:
+    view = replace(rich_view(), dropped=Dropped())
+
+    samples = samples_of(Renderer(METRICS).render(view).body().decode())
+
+    assert by_name(samples, DROPPED) == []
+
+
+def test_the_status_names_the_family() -> None:
+    document = describe(
+        rich_snapshot(),
+        hostname="x",
+        unix_seconds=1.0,
+        uptime_seconds=1.0,
+        dropped_series={FAMILY: 2},
+    )
+
+    assert document["dropped_series"] == {FAMILY: 2}

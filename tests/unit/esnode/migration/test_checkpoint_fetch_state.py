@@ -1,0 +1,257 @@
+"""What is asked next, and when a transfer is given up: time is handed in."""
+
+import random
+from collections.abc import Collection
+
+import pytest
+
+from esnode.migration.checkpoints.fetch_state import (
+    RANGE_BYTES_FIRST,
+    RANGE_BYTES_MIN,
+    Ask,
+    Chunk,
+    Fetching,
+    FetchSettings,
+    Finished,
+    GivenUp,
+    Wait,
+)
+from esnode.migration.checkpoints.manifest import CHUNK_BYTES, FileEntry, Manifest, chunks_of
+from esnode.migration.checkpoints.requests import RANGE_BYTES_MAX
+
+KIB = 1024
+
+
+def fetching(
+    *sizes_bytes: int, verified: Collection[Chunk] = (), settings: FetchSettings | None = None
+) -> Fetching:
+    entries = tuple(
+        FileEntry(
+            path=f"f{number}",
+            mode=0o600,
+            size_bytes=size,
+            hashes=bytes(32 * chunks_of(size)),
+        )
+        for number, size in enumerate(sizes_bytes)
+    )
+    return Fetching(
+        Manifest(entries=entries),
+        verified,
+        settings=settings or FetchSettings(),
+        rng=random.Random(1),
+        now=100.0,
+    )
+
+
+def ask(of: Fetching, now: float = 100.0) -> Ask:
+    step = of.next(now)
+    assert isinstance(step, Ask), step
+    return step
+
+
+def store(of: Fetching, question: Ask, now: float, *, wrong: Collection[Chunk] = ()) -> None:
+    complete = of.stored(question.number)
+    of.checked(complete, [one for one in complete if one in wrong], now)
+
+
+def ranges(of: Ask) -> list[tuple[int, int, int, int]]:
+    return [(one.entry, one.chunk, one.offset_bytes, one.size_bytes) for one in of.pieces]
+
+
+def test_nothing_to_carry_is_finished_at_once() -> None:
+    assert fetching(0, 0).next(100.0) == Finished()
+    assert fetching().next(100.0) == Finished()
+
+
+def test_chunks_that_are_here_are_not_asked_for() -> None:
+    one = fetching(10, CHUNK_BYTES + 10, verified=[(0, 0), (1, 0)])
+
+    assert ranges(ask(one)) == [(1, 1, 0, 10)]
+    assert one.progress(100.0).verified_bytes == CHUNK_BYTES + 10
+
+
+def test_small_files_are_asked_for_together_and_a_large_one_alone() -> None:
+    one = fetching(10, 20, 2 * RANGE_BYTES_FIRST)
+
+    assert ranges(ask(one)) == [(0, 0, 0, 10), (1, 0, 0, 20)]
+    assert ranges(ask(one)) == [(2, 0, 0, RANGE_BYTES_FIRST)]
+
+
+def test_a_chunk_goes_on_where_it_was() -> None:
+    one = fetching(CHUNK_BYTES)
+
+    first, second = ask(one), ask(one)
+    store(one, first, 100.0)
+
+    assert ranges(second) == [(0, 0, RANGE_BYTES_FIRST, RANGE_BYTES_FIRST)]
+    assert ranges(ask(one)) == [(0, 0, 2 * RANGE_BYTES_FIRST, RANGE_BYTES_FIRST)]
+
+
+def test_a_chunk_is_complete_however_its_pieces_come() -> None:
+    one = fetching(3 * RANGE_BYTES_FIRST, settings=FetchSettings(window_count=3))
+    first, second, third = ask(one), ask(one), ask(one)
+
+    one.failed(first.number, "gone", 100.0)
+    assert one.stored(third.number) == one.stored(second.number) == ()
+    left = [ask(one, 101.0), ask(one, 101.0)]
+
+    assert [ranges(question) for question in left] == [
+        [(0, 0, 0, RANGE_BYTES_FIRST // 2)],
+        [(0, 0, RANGE_BYTES_FIRST // 2, RANGE_BYTES_FIRST // 2)],
+    ]
+    assert one.stored(left[1].number) == ()
+    assert one.stored(left[0].number) == ((0, 0),)
+    assert isinstance(one.next(101.0), Wait)
+    one.checked([(0, 0)], [], 101.0)
+    assert one.next(101.0) == Finished()
+
+
+def test_only_so_many_questions_are_under_way() -> None:
+    one = fetching(*[CHUNK_BYTES] * 5)
+    ask(one)
+    ask(one)
+
+    assert one.next(100.0) == Wait(until_seconds=160.0)
+
+
+def test_quick_answers_make_larger_questions_and_slow_ones_smaller() -> None:
+    one = fetching(*[CHUNK_BYTES] * 50)
+    sizes = []
+
+    for took_seconds in (0.1, 0.1, 0.5, 5.0, 5.0):
+        question = ask(one)
+        sizes.append(question.size_bytes)
+        one.arrived(took_seconds)
+        store(one, question, 100.0)
+
+    mib = 1024 * KIB
+    assert sizes == [mib, 2 * mib, 4 * mib, 4 * mib, 2 * mib]
+    assert max(sizes) == RANGE_BYTES_MAX
+
+
+def test_waits_after_failures_double_up_to_a_bound_and_start_anew_after_an_answer() -> None:
+    one = fetching(CHUNK_BYTES, settings=FetchSettings(stall_seconds=1000.0))
+    now, waits = 100.0, []
+
+    for _ in range(8):
+        question = ask(one, now)
+        one.failed(question.number, "gone", now)
+        step = one.next(now)
+        assert isinstance(step, Wait)
+        waits.append(step.until_seconds - now)
+        now = step.until_seconds
+    again = ask(one, now)
+    one.arrived(0.1)
+    store(one, again, now)
+    last = ask(one, now)
+    one.failed(last.number, "gone", now)
+    step = one.next(now)
+
+    assert again.size_bytes == RANGE_BYTES_MIN
+    assert all(0.125 * 2**n <= wait <= 0.25 * 2**n for n, wait in enumerate(waits[:6]))
+    assert all(5.0 <= wait <= 10.0 for wait in waits[6:])
+    assert isinstance(step, Wait)
+    assert step.until_seconds - now <= 0.25
+
+
+def test_a_failed_piece_is_asked_for_again_from_where_it_was() -> None:
+    one = fetching(CHUNK_BYTES)
+    first = ask(one)
+    one.arrived(0.5)
+    store(one, first, 100.0)
+    second = ask(one)
+    one.failed(second.number, "gone", 100.0)
+
+    third = ask(one, 101.0)
+
+    assert ranges(third) == [(0, 0, RANGE_BYTES_FIRST, RANGE_BYTES_FIRST // 2)]
+
+
+def test_a_minute_without_a_verified_byte_is_the_end_however_much_comes() -> None:
+    one = fetching(CHUNK_BYTES)
+    now = 100.0
+
+    while now < 159.0:
+        question = ask(one, now)
+        one.arrived(3.0)
+        store(one, question, now)
+        now += 3.0
+
+    assert one.next(160.0) == GivenUp(
+        line="no byte was verified for 60 s; the other node is too slow"
+    )
+    assert isinstance(one.next(161.0), GivenUp)
+
+
+def test_a_verified_chunk_starts_the_minute_anew() -> None:
+    one = fetching(10, CHUNK_BYTES, settings=FetchSettings(window_count=1))
+    question = ask(one)
+    store(one, question, 150.0)
+
+    assert isinstance(one.next(205.0), Ask)
+    assert isinstance(one.next(210.0), GivenUp)
+
+
+def test_refusals_in_a_row_are_the_end_with_the_words_of_the_other() -> None:
+    one = fetching(10)
+    now = 100.0
+
+    for _ in range(5):
+        question = ask(one, now)
+        one.failed(question.number, "there: not for you", now, is_refused=True)
+        step = one.next(now)
+        now = step.until_seconds if isinstance(step, Wait) else now
+
+    assert one.next(now) == GivenUp(line="there: not for you")
+
+
+def test_a_wrong_chunk_begins_anew_and_three_times_is_the_end() -> None:
+    one = fetching(10)
+
+    for _ in range(3):
+        question = ask(one)
+        assert ranges(question) == [(0, 0, 0, 10)]
+        store(one, question, 100.0, wrong=[(0, 0)])
+
+    step = one.next(100.0)
+    assert isinstance(step, GivenUp)
+    assert step.line.startswith("f0: chunk 0 came 3 times with other content")
+    assert one.progress(100.0).verified_bytes == 0
+
+
+@pytest.mark.parametrize("mib_per_second", [1, 8, 100])
+def test_a_pace_is_not_exceeded_by_more_than_a_burst(mib_per_second: int) -> None:
+    rate = mib_per_second * 1024 * KIB
+    settings = FetchSettings(rate_bytes_per_second_max=rate)
+    one = fetching(*[CHUNK_BYTES] * 100, settings=settings)
+    now, asked_bytes = 100.0, 0
+
+    while now < 110.0:
+        step = one.next(now)
+        if isinstance(step, Wait):
+            now = step.until_seconds
+            continue
+        assert isinstance(step, Ask)
+        asked_bytes += step.size_bytes
+        allowed_bytes = rate * (now - 100.0 + 0.05) + max(RANGE_BYTES_MIN, rate * 0.05)
+        assert asked_bytes <= allowed_bytes + 1
+        one.arrived(0.01)
+        store(one, step, now)
+
+    assert asked_bytes >= min(rate * 9.5, 100 * CHUNK_BYTES)
+
+
+def test_progress_tells_the_rate_of_the_last_ten_seconds_and_not_before_there_is_one() -> None:
+    one = fetching(*[10 * KIB] * 40, settings=FetchSettings(window_count=1))
+    assert one.progress(100.0).rate_bytes_per_second is None
+    assert one.progress(100.0).left_seconds is None
+
+    first = ask(one)
+    store(one, first, 104.0)
+
+    seen = one.progress(105.0)
+    assert (seen.verified_bytes, seen.total_bytes) == (400 * KIB, 400 * KIB)
+    assert seen.rate_bytes_per_second == 80 * KIB
+    assert seen.left_seconds == 0.0
+    assert one.progress(130.0).rate_bytes_per_second == 0.0
+    assert fetching(10).progress(130.0).left_seconds is None

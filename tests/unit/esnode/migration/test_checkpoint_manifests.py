@@ -1,0 +1,123 @@
+"""What a manifest may say, and what its digest is."""
+
+import pytest
+
+from cluster.base.codec import encode_document
+from cluster.base.errors import Malformed
+from esnode.migration.checkpoints.errors import shown
+from esnode.migration.checkpoints.manifest import (
+    CHUNK_BYTES,
+    CONTENT_BYTES_MAX,
+    Entry,
+    FileEntry,
+    FolderEntry,
+    LinkEntry,
+    Manifest,
+    check_entries,
+    decode_manifest,
+    digest_of,
+    encode_manifest,
+)
+
+
+def file(path: str, size_bytes: int = 0, hashes: bytes = b"", mode: int = 0o644) -> FileEntry:
+    return FileEntry(path=path, mode=mode, size_bytes=size_bytes, hashes=hashes)
+
+
+def folder(path: str) -> FolderEntry:
+    return FolderEntry(path=path, mode=0o755)
+
+
+@pytest.mark.parametrize(
+    ("entries", "line"),
+    [
+        pytest.param([file("../up")], "its path is not relative to the folder", id="climbing"),
+        pytest.param([file("/etc/shadow")], "its path is not relative", id="absolute"),
+        pytest.param([file("a/./b")], "its path is not relative", id="a-dot"),
+        pytest.param([file("a//b")], "its path is not relative", id="an-empty-name"),
+        pytest.param([file("")], "its name is empty", id="no-name"),
+        pytest.param([file("a\nb")], "line end", id="a-line-end"),
+        pytest.param([file("a\0b")], "control character", id="a-zero"),
+        pytest.param([file("a" * 256)], "longer than 255 bytes", id="a-long-name"),
+        pytest.param([file("/".join("a" * 65))], "folders deep", id="too-deep"),
+        pytest.param([file("a/b")], "lies in no folder", id="no-folder-above"),
+        pytest.param([file("a"), file("a/b")], "lies in no folder", id="below-a-file"),
+        pytest.param(
+            [LinkEntry(path="a", target="b"), file("a/b")], "lies in no folder", id="below-a-link"
+        ),
+        pytest.param([file("a"), file("a")], "stands twice", id="twice"),
+        pytest.param([file("a"), folder("a")], "stands twice", id="twice-of-two-kinds"),
+        pytest.param([file("b"), file("a")], "out of order", id="out-of-order"),
+        pytest.param([LinkEntry(path="a", target="/b")], "an absolute path", id="link-absolute"),
+        pytest.param([LinkEntry(path="a", target="../b")], "out of the folder", id="link-up"),
+        pytest.param([LinkEntry(path="a", target="")], "which is no path", id="link-nowhere"),
+        pytest.param(
+            [folder("d"), LinkEntry(path="d/a", target="../b/../../c")],
+            "cannot be followed safely",
+            id="link-up-later",
+        ),
+        pytest.param([file("a", mode=0o4755)], "its mode", id="setuid"),
+        pytest.param([file("a", -1)], "its size", id="a-negative-size"),
+        pytest.param([file("a", CONTENT_BYTES_MAX + 1)], "its size", id="a-size-beyond-all"),
+        pytest.param([file("a", 5)], "its hashes", id="too-few-hashes"),
+        pytest.param([file("a", 5, bytes(64))], "its hashes", id="too-many-hashes"),
+    ],
+)
+def test_what_breaks_a_rule_is_refused_with_its_path(entries: list[Entry], line: str) -> None:
+    with pytest.raises(Malformed) as caught:
+        check_entries(entries)
+
+    assert line in str(caught.value)
+    assert "\n" not in str(caught.value)
+
+
+def test_files_that_together_are_too_much_are_refused() -> None:
+    half_bytes = CONTENT_BYTES_MAX // 2 + 1
+    hashes = bytes(32 * -(-half_bytes // CHUNK_BYTES))
+
+    with pytest.raises(Malformed, match="bytes of content; at most"):
+        check_entries([file("a", half_bytes, hashes), file("b", half_bytes, hashes)])
+
+
+def test_a_link_may_lead_up_and_down_within_the_tree() -> None:
+    check_entries([folder("d"), folder("d/e"), LinkEntry(path="d/e/l", target="../../x/y")])
+    check_entries([LinkEntry(path="l", target="not-there")])
+
+
+def test_the_digest_is_that_of_the_bytes() -> None:
+    encoded = encode_manifest(Manifest(entries=(folder("d"), file("d/f", 3, bytes(32)))))
+
+    assert digest_of(encoded).hex() == (
+        "3cccb353962bf394c112832dcc9ea2ea0a9ac2431b54508da4b104c600115e58"
+    )
+    assert encoded[4:].startswith(encode_document((1, "checkpoint", CHUNK_BYTES, 2, 3)))
+
+
+def test_a_file_of_many_chunks_is_told_in_several_documents() -> None:
+    size_bytes = 3000 * CHUNK_BYTES - 1
+    manifest = Manifest(entries=(file("big", size_bytes, bytes(range(32)) * 3000),))
+
+    assert decode_manifest(encode_manifest(manifest)) == manifest
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        pytest.param(lambda data: data[:-1], id="cut"),
+        pytest.param(lambda data: data + data[-30:], id="more"),
+        pytest.param(lambda data: data + b"\0", id="a-byte-more"),
+        pytest.param(lambda data: b"", id="nothing"),
+        pytest.param(lambda data: data.replace(b"checkpoint", b"checkp0int"), id="other-format"),
+        pytest.param(lambda data: data[: data.index(b"folder") - 6], id="fewer-entries"),
+    ],
+)
+def test_bytes_that_are_no_manifest_are_refused(change) -> None:  # type: ignore[no-untyped-def]  # a table
+    encoded = encode_manifest(Manifest(entries=(folder("d"), file("d/f", 3, bytes(32)))))
+
+    with pytest.raises(Malformed):
+        decode_manifest(change(encoded))
+
+
+def test_a_name_that_a_stranger_chose_cannot_draw_on_a_screen() -> None:
+    assert shown("a\n\x1b[2Jb\u202e") == "a\\n\\x1b[2Jb\\u202e"
+    assert len(shown("a" * 1000)) < 200

@@ -1,0 +1,262 @@
+"""A checkpoint is carried from one node to another, over a way that is a function call."""
+
+import os
+import stat
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import trio
+
+from esnode.migration.checkpoints.client import PullFailed
+from esnode.migration.checkpoints.errors import CheckpointRefused
+from esnode.migration.checkpoints.fetch_state import FetchSettings
+from esnode.migration.checkpoints.manifest import CHUNK_BYTES
+from esnode.migration.checkpoints.server import NO_SUCH_OFFER
+from esnode.migration.checkpoints.staging import StagingLimits
+from esnode.migration.checkpoints.transport import CarryFailed
+from tests.support.builders.checkpoint_trees import (
+    MIB,
+    STRANGER,
+    Asker,
+    ShortCut,
+    bytes_of,
+    content_of,
+    failing,
+    make_tree,
+    offered,
+    some_tree,
+)
+
+
+async def test_a_tree_comes_whole_and_is_closed_to_others(tmp_path: Path) -> None:
+    source = some_tree(tmp_path / "source")
+    bench = await offered(source, tmp_path / "state")
+    pull = bench.pull()
+
+    staged = await pull.run()
+
+    assert staged.is_whole
+    assert staged.folder == tmp_path / "state/checkpoints" / bench.taken.digest.hex()
+    assert content_of(staged.folder / "tree") == content_of(source)
+    for path in [staged.folder, *staged.folder.rglob("*")]:
+        if not path.is_symlink():
+            assert stat.S_IMODE(path.stat().st_mode) == (0o700 if path.is_dir() else 0o600)
+    progress = pull.progress()
+    assert progress is not None
+    assert progress.verified_bytes == progress.total_bytes == bench.taken.manifest.content_bytes
+    assert progress.left_seconds == 0.0
+
+
+async def test_small_files_come_together_in_few_questions(tmp_path: Path) -> None:
+    files = {f"d/{number}": bytes_of(number, 100) for number in range(300)}
+    bench = await offered(make_tree(tmp_path / "source", files), tmp_path / "state")
+    way = ShortCut(bench.serving)
+
+    await bench.pull(way).run()
+
+    assert way.count <= 5
+
+
+async def test_what_is_here_already_is_not_asked_for_again(tmp_path: Path) -> None:
+    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
+    await bench.pull().run()
+    way = ShortCut(bench.serving)
+
+    staged = await bench.pull(way).run()
+
+    assert staged.is_whole
+    assert way.count == 0
+
+
+async def test_a_way_that_fails_every_third_time_is_gone_over_to_the_end(tmp_path: Path) -> None:
+    source = some_tree(tmp_path / "source")
+    bench = await offered(source, tmp_path / "state")
+
+    staged = await bench.pull(ShortCut(bench.serving, before=failing(every=3))).run()
+
+    assert content_of(staged.folder / "tree") == content_of(source)
+
+
+async def test_a_second_try_goes_on_from_the_first_chunk_that_is_not_right(tmp_path: Path) -> None:
+    source = make_tree(tmp_path / "source", {"big": bytes_of(1, 40 * MIB)})
+    bench = await offered(source, tmp_path / "state")
+
+    first = ShortCut(bench.serving, stop_after_bytes=25 * MIB)
+    with first.stop:
+        await bench.pull(first).run()
+    (part,) = (tmp_path / "state/checkpoints").iterdir()
+    assert part.suffix == ".part"
+    assert (part / "tree/big").stat().st_size > CHUNK_BYTES
+    way = ShortCut(bench.serving)
+    staged = await bench.pull(way).run()
+
+    assert content_of(staged.folder / "tree") == content_of(source)
+    assert way.carried_bytes < 25 * MIB
+
+
+async def test_a_byte_that_was_damaged_on_disk_between_two_tries_is_fetched_again(
+    tmp_path: Path,
+) -> None:
+    source = make_tree(tmp_path / "source", {"big": bytes_of(1, 40 * MIB)})
+    bench = await offered(source, tmp_path / "state")
+
+    first = ShortCut(bench.serving, stop_after_bytes=18 * MIB)
+    with first.stop:
+        await bench.pull(first).run()
+    (part,) = (tmp_path / "state/checkpoints").iterdir()
+    assert part.suffix == ".part"
+    descriptor = os.open(part / "tree/big", os.O_WRONLY)
+    os.pwrite(descriptor, b"damaged", 12345)
+    os.close(descriptor)
+    staged = await bench.pull().run()
+
+    assert content_of(staged.folder / "tree") == content_of(source)
+
+
+async def test_an_answer_that_was_changed_on_its_way_is_asked_for_again(tmp_path: Path) -> None:
+    source = make_tree(tmp_path / "source", {"one": bytes_of(1, 5000)})
+    bench = await offered(source, tmp_path / "state")
+
+    def flip(number: int, parts: tuple[bytes, ...]) -> tuple[bytes, ...]:
+        return (bytes(5000),) if number == 2 else parts
+
+    way = ShortCut(bench.serving, change=flip)
+    staged = await bench.pull(way).run()
+
+    assert content_of(staged.folder / "tree") == content_of(source)
+    assert way.count == 3
+
+
+async def test_a_giver_whose_bytes_are_always_wrong_is_given_up(tmp_path: Path) -> None:
+    bench = await offered(make_tree(tmp_path / "source", {"one": bytes(5000)}), tmp_path / "state")
+
+    def flip(number: int, parts: tuple[bytes, ...]) -> tuple[bytes, ...]:
+        return (b"x" * 5000,) if number > 1 else parts
+
+    with pytest.raises(PullFailed) as caught:
+        await bench.pull(ShortCut(bench.serving, change=flip)).run()
+
+    assert str(caught.value) == (
+        "one: chunk 0 came 3 times with other content than described; the file has changed, or"
+        " the disk it lies on is broken"
+    )
+
+
+@pytest.mark.parametrize("length", [0, 4999, 5001])
+async def test_an_answer_of_another_length_is_none(length: int, tmp_path: Path) -> None:
+    bench = await offered(make_tree(tmp_path / "source", {"one": bytes(5000)}), tmp_path / "state")
+
+    def cut(number: int, parts: tuple[bytes, ...]) -> tuple[bytes, ...]:
+        return (bytes(length),) if number > 1 else parts
+
+    settings = FetchSettings(retry_seconds_min=0.01, retry_seconds_max=0.02, stall_seconds=0.3)
+    with pytest.raises(PullFailed) as caught:
+        await bench.pull(ShortCut(bench.serving, change=cut), settings).run()
+
+    assert f"an answer of {length} bytes, not of 5000" in str(caught.value)
+
+
+async def test_nobody_but_the_taker_gets_a_byte(tmp_path: Path) -> None:
+    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
+    way = ShortCut(bench.serving, asker=Asker(STRANGER))
+
+    with pytest.raises(PullFailed) as caught:
+        await bench.pull(way).run()
+
+    assert str(caught.value) == f"no manifest came: there: {NO_SUCH_OFFER}"
+    assert bench.serving.sent_bytes_total == 0
+
+
+async def test_after_a_withdrawal_nothing_is_given(tmp_path: Path) -> None:
+    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
+    bench.serving.withdraw(bench.ticket.passage)
+
+    with pytest.raises(PullFailed):
+        await bench.pull().run()
+
+    assert bench.serving.refused_total == 5
+
+
+async def test_a_file_that_changes_meanwhile_ends_the_transfer_with_its_name(
+    tmp_path: Path,
+) -> None:
+    source = make_tree(tmp_path / "source", {"big": bytes_of(1, 20 * MIB)})
+    bench = await offered(source, tmp_path / "state")
+
+    async def change(number: int) -> None:
+        if number == 6:
+            with (source / "big").open("r+b") as file:
+                file.write(b"changed")
+
+    with pytest.raises(PullFailed) as caught:
+        await bench.pull(ShortCut(bench.serving, before=change)).run()
+
+    assert str(caught.value) == (
+        f"there: {source}/big: has changed since the checkpoint was taken; take it again"
+    )
+
+
+async def test_a_file_that_changes_unseen_is_found_by_its_hash(tmp_path: Path) -> None:
+    source = make_tree(tmp_path / "source", {"one": bytes(5000)})
+    bench = await offered(source, tmp_path / "state")
+    before = (source / "one").stat()
+    with (source / "one").open("r+b") as file:
+        file.write(b"x")
+    os.utime(source / "one", ns=(before.st_atime_ns, before.st_mtime_ns))
+
+    with pytest.raises(PullFailed, match="other content than described"):
+        await bench.pull().run()
+
+
+async def test_a_silent_giver_is_given_up_after_a_while(tmp_path: Path) -> None:
+    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
+
+    async def fail(number: int) -> None:
+        if number > 3:
+            raise CarryFailed("there: no answer within 10 s")
+
+    settings = FetchSettings(retry_seconds_min=0.01, retry_seconds_max=0.05, stall_seconds=0.3)
+    with pytest.raises(PullFailed) as caught:
+        await bench.pull(ShortCut(bench.serving, before=fail), settings).run()
+
+    assert str(caught.value) == "no byte was verified for 0.3 s: there: no answer within 10 s"
+
+
+async def test_without_room_no_question_is_asked(tmp_path: Path) -> None:
+    limits = StagingLimits(budget_bytes=MIB, free_bytes_min=0)
+    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state", limits=limits)
+    way = ShortCut(bench.serving)
+
+    with pytest.raises(CheckpointRefused, match="checkpoints may take 1048576 more of 1048576"):
+        await bench.pull(way).run()
+
+    assert way.count == 0
+    assert not (tmp_path / "state/checkpoints").exists()
+
+
+async def test_a_pace_is_kept(tmp_path: Path) -> None:
+    source = make_tree(tmp_path / "source", {"one": bytes_of(1, 4 * MIB)})
+    bench = await offered(source, tmp_path / "state")
+    began = trio.current_time()
+
+    settings = FetchSettings(rate_bytes_per_second_max=4 * MIB)
+    await bench.pull(settings=settings).run()
+
+    assert 0.8 < trio.current_time() - began < 3.0
+
+
+@pytest.mark.parametrize("change", [{"manifest_bytes": 2**40}, {"entries_count": -(2**40)}])
+async def test_of_a_description_larger_than_any_not_a_byte_is_asked_for(
+    change: dict[str, int], tmp_path: Path
+) -> None:
+    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
+    bench.ticket = replace(bench.ticket, claim=replace(bench.ticket.claim, **change))
+    way = ShortCut(bench.serving)
+
+    with pytest.raises(CheckpointRefused, match="at most"):
+        await bench.pull(way).manifest()
+    with pytest.raises(CheckpointRefused, match="at most"):
+        await bench.pull(way).run()
+
+    assert way.count == 0

@@ -1,0 +1,358 @@
+"""What a job takes along: two nodes, their disks, and users who mean harm."""
+
+import os
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from cluster.rack.migration.effects import Checkpoint
+from esnode.migration import checkpoint_receiver as luggage_module
+from esnode.migration.checkpoints.manifest import MANIFEST_BYTES_MAX
+from esnode.migration.outbound import NoCheckpoint
+from esnode.workloads.adapters import AdapterFailed
+from esnode.workloads.job import Job, Owner
+from esnode.workloads.records import Ended, Forgotten, Result
+from tests.support.builders.checkpoint_trees import content_of
+from tests.support.harness.agents import needs_root
+from tests.support.harness.checkpoint_nodes import NOBODY, ROOT, Node, Wire, fetch_of, read
+from tests.support.harness.hosts import until
+
+BELOW = {"checkpoint": {"class": "app", "path": "a/b"}}
+
+
+def owned(folder: Path, owner: Owner) -> None:
+    for path in (folder, *folder.rglob("*")):
+        os.chown(path, owner.uid, owner.gid, follow_symlinks=False)
+
+
+def saved(node: Node, job: Job, files: dict[str, str], owner: Owner = ROOT) -> Path:
+    """What a job has left in its work folder."""
+    work = node.folder(job) / "work"
+    for name, text in files.items():
+        (work / name).parent.mkdir(parents=True, exist_ok=True)
+        (work / name).write_text(text)
+    owned(work, owner)
+    return work
+
+
+async def moved(
+    tmp_path: Path, spec: dict[str, Any], files: dict[str, str], owner: Owner = ROOT
+) -> tuple[Node, Job]:
+    """The taker, with the job and its fetched checkpoint, not laid out yet."""
+    giver = Node(tmp_path / "giver")
+    job = giver.start(giver.take_in(spec, owner=owner))
+    saved(giver, job, files, owner)
+    checkpoint = await giver.offer(job)
+    assert checkpoint is not None
+    taker = Node(tmp_path / "taker", wire=Wire(giver.serving))
+    taker.kept[job.id] = job
+    async with taker.running():
+        assert await taker.fetch(job, checkpoint) == ""
+    return taker, taker.take_in(spec, owner=owner, digest=checkpoint.digest.hex(), epoch=2)
+
+
+async def test_a_job_finds_what_it_saved_once_and_then_keeps_its_own(tmp_path: Path) -> None:
+    taker, job = await moved(tmp_path, {}, {"counter": "41", "logs/one": "a line"})
+
+    await taker.luggage.lay_out(job)
+    work = taker.folder(job) / "work"
+    assert content_of(work) == {"counter": b"41", "logs": None, "logs/one": b"a line"}
+    (work / "counter").write_text("42")
+    await taker.luggage.lay_out(job)
+
+    assert (work / "counter").read_text() == "42"
+    assert sorted(path.name for path in taker.folder(job).iterdir()) == ["laid", "work"]
+
+
+async def test_nothing_is_laid_out_into_a_folder_that_a_peer_names(tmp_path: Path) -> None:
+    machine = tmp_path / "machine"
+    (machine / "etc").mkdir(parents=True)
+    (machine / "etc/passwd").write_text("root")
+    taker, job = await moved(tmp_path, {}, {"passwd": "intruder"})
+    spec = read({"workdir": str(machine), "checkpoint": {"class": "app", "path": "etc"}})
+
+    with pytest.raises(AdapterFailed, match="leave workdir out"):
+        await taker.luggage.lay_out(replace(job, spec=spec))
+
+    assert content_of(machine) == {"etc": None, "etc/passwd": b"root"}
+
+
+async def test_a_checkpoint_in_a_workdir_of_its_own_node_is_neither_given_nor_taken(
+    tmp_path: Path,
+) -> None:
+    line = "what it saves lies in a folder of its node: say checkpoint.shared, or leave workdir out"
+    apart = {"workdir": str(tmp_path)}
+    giver = Node(tmp_path / "giver")
+    job = giver.start(giver.take_in({}))
+    saved(giver, job, {"counter": "41"})
+    checkpoint = await giver.offer(job)
+    assert checkpoint is not None
+    taker = Node(tmp_path / "taker", wire=Wire(giver.serving))
+    taker.kept[job.id] = replace(job, spec=read(apart))
+
+    async with taker.running():
+        assert await taker.fetch(job, checkpoint) == line
+    with pytest.raises(NoCheckpoint, match=line):
+        await giver.offer(giver.start(giver.take_in(apart, number=2)))
+
+
+async def test_a_link_in_the_work_folder_of_a_job_that_comes_back_is_not_followed(
+    tmp_path: Path,
+) -> None:
+    taker, job = await moved(tmp_path, BELOW, {"a/b/counter": "41"})
+    (tmp_path / "precious/b").mkdir(parents=True)
+    (tmp_path / "precious/b/file").write_text("precious")
+    work = saved(taker, job, {"notes": "of its first time here"})
+    (work / "a").symlink_to(tmp_path / "precious")
+
+    await taker.luggage.lay_out(job)
+
+    assert content_of(tmp_path / "precious") == {"b": None, "b/file": b"precious"}
+    assert content_of(work) == {"a": None, "a/b": None, "a/b/counter": b"41"}
+    old = content_of(taker.folder(job) / "work.old")
+    assert old == {"a": f"-> {tmp_path}/precious", "notes": b"of its first time here"}
+
+
+@needs_root
+async def test_the_folders_above_a_checkpoint_are_the_owners_as_well(tmp_path: Path) -> None:
+    taker, job = await moved(tmp_path, BELOW, {"a/b/counter": "41"}, NOBODY)
+
+    await taker.luggage.lay_out(job)
+
+    work = taker.folder(job) / "work"
+    for path in (work, work / "a", work / "a/b", work / "a/b/counter"):
+        assert (path.stat().st_uid, path.stat().st_gid) == (NOBODY.uid, NOBODY.gid)
+
+
+class Killed(BaseException):
+    """The agent, before it changes something on its disk."""
+
+
+class Death:
+    """Lets so many changes of the disk happen, and none after that."""
+
+    def __init__(self, patch: pytest.MonkeyPatch) -> None:
+        self.left_count = 10_000
+        for name in ("rename", "replace", "unlink", "mkdir", "rmdir", "chown"):
+            patch.setattr(os, name, self._before(getattr(os, name)))
+
+    def _before(self, change: Any) -> Any:
+        def changed(*args: Any, **kwargs: Any) -> Any:
+            self.left_count -= 1
+            if self.left_count < 0:
+                raise Killed
+            return change(*args, **kwargs)
+
+        return changed
+
+
+async def test_an_agent_that_is_killed_at_any_step_goes_on_and_loses_neither_work(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    taker, job = await moved(tmp_path, BELOW, {"a/b/counter": "41"})
+    folder, death, steps_count = taker.folder(job), Death(monkeypatch), 0
+    is_over = False
+
+    while not is_over:
+        death.left_count = 10_000
+        for name in ("laid", "laying"):
+            (folder / name).unlink(missing_ok=True)
+        for name in ("work", "work.old", "work.new", ".work.new.new", ".gone"):
+            if (folder / name).exists():
+                (folder / name).rename(tmp_path / f"{steps_count}{name}")
+        saved(taker, job, {"notes": "of its last time here"})
+        (folder / "work.old").mkdir()
+        death.left_count = steps_count
+        try:
+            await taker.luggage.lay_out(job)
+            is_over = True
+        except Killed:
+            death.left_count = 10_000
+            await taker.luggage.lay_out(job)
+        steps_count += 1
+
+        assert content_of(folder / "work") == {"a": None, "a/b": None, "a/b/counter": b"41"}
+        assert content_of(folder / "work.old") == {"notes": b"of its last time here"}
+        assert not (folder / "work.new").exists()
+    assert steps_count > 10
+
+
+async def test_a_checkpoint_stays_until_ten_minutes_after_it_was_laid_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(luggage_module, "COLLECT_SECONDS", 0.01)
+    taker, job = await moved(tmp_path, {}, {"counter": "41"})
+    staged = taker.state / "checkpoints" / job.data_digest
+    job = taker.start(job)  # the start is on disk, and the copying takes an hour
+
+    async with taker.running():
+        taker.ahead_seconds += 3600.0
+        await trio.sleep(0.1)
+        assert staged.exists()
+        taker.ahead_seconds = 0.0  # files have the machine's own time
+        await taker.luggage.lay_out(job)
+        taker.ahead_seconds += 590.0
+        await trio.sleep(0.1)
+        assert staged.exists()
+        taker.ahead_seconds += 20.0
+        await until(lambda: not staged.exists())
+
+    assert (taker.folder(job) / "work/counter").read_text() == "41"
+
+
+async def test_how_far_a_checkpoint_is_is_said_without_a_look_at_the_disk(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    taker, job = await moved(tmp_path, {}, {"counter": "41"})
+    again = Node(taker.state)
+    digest = bytes.fromhex(job.data_digest)
+
+    async with again.running():
+
+        def hang() -> None:
+            raise AssertionError("the disk was asked")
+
+        monkeypatch.setattr(again.luggage.staging, "held", hang)
+        assert again.luggage.progress_of(digest).is_whole
+        assert not again.luggage.progress_of(bytes(32)).is_whole
+
+
+async def test_a_checkpoint_that_nobody_asks_about_again_gives_its_room_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(luggage_module, "COLLECT_SECONDS", 0.01)
+    giver = Node(tmp_path / "giver")
+    job = giver.start(giver.take_in({}))
+    work = saved(giver, job, {"counter": "41"})
+    checkpoint = await giver.offer(job)
+    assert checkpoint is not None
+    (work / "counter").write_text("changed meanwhile")
+    taker = Node(tmp_path / "taker", wire=Wire(giver.serving))
+    taker.kept[job.id] = job
+    part = taker.state / "checkpoints" / f"{checkpoint.digest.hex()}.part"
+
+    async with taker.running():
+        assert "has changed" in await taker.fetch(job, checkpoint)
+        taker.luggage.fetch(fetch_of(job, checkpoint))  # and its trouble is never heard
+        await trio.sleep(0.3)
+        assert part.exists()
+        taker.ahead_seconds += 610.0
+        await until(lambda: not part.exists())
+
+
+@needs_root
+async def test_a_job_takes_nothing_along_that_is_somebody_elses(tmp_path: Path) -> None:
+    secrets = tmp_path / "secrets"
+    secrets.mkdir()
+    (secrets / "key").write_text("root's")
+    shared = {"workdir": str(secrets), "checkpoint": {"class": "app", "shared": True}}
+    giver = Node(tmp_path / "giver")
+
+    job = giver.start(giver.take_in(shared, owner=NOBODY))
+    with pytest.raises(NoCheckpoint) as caught:
+        await giver.offer(job)
+    os.chown(secrets, NOBODY.uid, NOBODY.gid)
+    with pytest.raises(NoCheckpoint, match="secrets/key: belongs to user 0"):
+        await giver.offer(job)
+
+    assert str(caught.value) == (
+        f"what it has saved cannot be taken along: {secrets}: belongs to user 0, and the job is"
+        " user 65534's; give it to him, or save to a folder of his own"
+    )
+
+
+@needs_root
+async def test_a_peer_is_not_told_what_lies_in_a_folder_that_is_not_the_users(
+    tmp_path: Path,
+) -> None:
+    shared, away = tmp_path / "shared", tmp_path / "away"
+    shared.mkdir()
+    (shared / "counter").write_text("41")
+    owned(shared, NOBODY)
+    spec = {"workdir": str(shared), "checkpoint": {"class": "app", "shared": True}}
+    giver = Node(tmp_path / "giver")
+    job = giver.start(giver.take_in(spec, owner=NOBODY))
+    checkpoint = await giver.offer(job)
+    assert checkpoint is not None
+    taker = Node(tmp_path / "taker", wire=Wire(giver.serving))
+    taker.kept[job.id] = job
+
+    async with taker.running():
+        shared.rename(away)
+        shared.mkdir()
+        (shared / "of-root").write_text("secret")
+        told = await taker.fetch(job, checkpoint)
+        assert told.startswith(f"{shared}: belongs to user 0")
+        (shared / "of-root").unlink()
+        shared.rmdir()
+        away.rename(shared)
+        assert await taker.fetch(job, checkpoint) == ""
+
+
+async def test_the_folder_of_a_job_goes_after_the_job_is_forgotten(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(luggage_module, "COLLECT_SECONDS", 0.01)
+    node = Node(tmp_path)
+    known, forgotten = node.take_in({}), node.take_in({}, number=2)
+    for job in (known, forgotten):
+        saved(node, job, {"counter": "41"})
+    node.ahead_seconds += 8 * 86_400.0
+
+    async with node.running():
+        await trio.sleep(0.1)
+        assert node.folder(forgotten).exists()
+        ended = {"job": forgotten.id, "epoch": 1, "at_unix_seconds": node.unix()}
+        node.journal.book.apply(Ended(**ended, result=Result.STOPPED, reason="asked"))
+        node.journal.book.apply(Forgotten(**ended))
+        await until(lambda: not node.folder(forgotten).exists())
+
+    assert (node.folder(known) / "work/counter").read_text() == "41"
+    assert node.journal.folder.is_dir()
+
+
+async def test_a_shared_checkpoint_that_was_proved_is_still_known_after_a_restart(
+    tmp_path: Path,
+) -> None:
+    (tmp_path / "shared").mkdir()
+    (tmp_path / "shared" / "counter").write_text("41")
+    spec = {
+        "workdir": str(tmp_path / "shared"),
+        "checkpoint": {"class": "app", "shared": True},
+    }
+    giver = Node(tmp_path / "giver")
+    taker = Node(tmp_path / "taker", wire=Wire(giver.serving))
+    job = giver.start(giver.take_in(spec))
+    taker.kept[job.id] = job
+    checkpoint = await giver.offer(job)
+    assert checkpoint is not None
+    async with taker.running():
+        assert await taker.fetch(job, checkpoint) == ""
+
+    anew = Node(tmp_path / "taker")
+
+    async with anew.running():
+        assert anew.luggage.progress_of(checkpoint.digest).is_whole
+
+
+async def test_descriptions_of_checkpoints_are_held_up_to_a_bound_in_all(tmp_path: Path) -> None:
+    giver = Node(tmp_path / "giver")
+    taker = Node(tmp_path / "taker", wire=Wire(giver.serving))
+    job = giver.start(giver.take_in({}))
+    largest = Checkpoint(
+        digest=bytes(32),
+        manifest_bytes=MANIFEST_BYTES_MAX,
+        data_bytes=1,
+        entries_count=1,
+        token=bytes(32),
+    )
+    taker.kept[job.id] = job
+    async with taker.running():
+        for number in range(3):
+            taker.luggage.fetch(fetch_of(job, replace(largest, digest=bytes([number]) * 32)))
+
+        assert "try again" in taker.luggage.progress_of(bytes([2]) * 32).trouble
+        assert not taker.luggage.progress_of(bytes([1]) * 32).trouble

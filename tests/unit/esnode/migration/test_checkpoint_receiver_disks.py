@@ -1,0 +1,58 @@
+"""What a job takes along, on disks that are silent for a while."""
+
+from collections.abc import Container
+from pathlib import Path
+
+import pytest
+
+from esnode.migration import checkpoint_receiver as luggage_module
+from esnode.migration import verified_checkpoints
+from esnode.migration.checkpoints.blocking import DiskSilent
+from tests.support.harness.checkpoint_nodes import Node, Wire
+from tests.support.harness.hosts import until
+from tests.unit.esnode.migration.test_checkpoint_receiver import saved
+
+
+async def test_a_disk_that_is_silent_at_the_start_is_asked_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    silent = [DiskSilent("jobs: the disk has not answered")]
+
+    def read_proved(path: Path) -> frozenset[bytes]:
+        if silent:
+            raise silent.pop()
+        return frozenset()
+
+    monkeypatch.setattr(verified_checkpoints, "_read", read_proved)
+    monkeypatch.setattr(luggage_module, "COLLECT_SECONDS", 0.01)
+
+    async with Node(tmp_path).running():
+        assert not silent
+
+
+async def test_a_thread_that_was_given_up_removes_nothing_that_came_since(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A disk was silent for longer than anybody waits, and goes on with what it was asked."""
+    monkeypatch.setattr(luggage_module, "COLLECT_SECONDS", 0.01)
+    giver = Node(tmp_path / "giver")
+    job = giver.start(giver.take_in({}))
+    saved(giver, job, {"counter": "41"})
+    checkpoint = await giver.offer(job)
+    assert checkpoint is not None
+    taker = Node(tmp_path / "taker", wire=Wire(giver.serving))
+    taker.kept[job.id] = job
+    needed: list[Container[bytes]] = []
+
+    def collect(referenced: Container[bytes]) -> tuple[str, ...]:
+        needed.append(referenced)
+        return ()
+
+    monkeypatch.setattr(taker.luggage.staging, "collect", collect)
+    async with taker.running():
+        await until(lambda: len(needed) > 1)
+        assert await taker.fetch(job, checkpoint) == ""
+        count = len(needed)
+        await until(lambda: len(needed) > count + 1)
+
+    assert checkpoint.digest in needed[0]

@@ -1,0 +1,136 @@
+"""What a giver answers, and to whom."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from cluster.base.errors import PeerFault
+from esnode.migration.checkpoints.manifest import Digest
+from esnode.migration.checkpoints.requests import (
+    ManifestRange,
+    Passage,
+    Piece,
+    Pieces,
+    Question,
+    encode_question,
+    is_token,
+    make_token,
+)
+from esnode.migration.checkpoints.server import NO_SUCH_OFFER, Offer
+from tests.support.builders.checkpoint_trees import (
+    SECRET,
+    STRANGER,
+    TAKER,
+    Asker,
+    Bench,
+    bytes_of,
+    make_tree,
+    offered,
+)
+
+CONTENT = bytes_of(1, 100_000)
+PASSAGE = Passage(job="j-1", epoch=2, digest=Digest(bytes(32)))
+
+
+@pytest.fixture
+async def bench(tmp_path: Path) -> Bench:
+    source = make_tree(tmp_path / "source", {"d/f": CONTENT})
+    return await offered(source, tmp_path / "state")
+
+
+def piece(**other: int) -> Pieces:
+    one = Piece(entry=1, chunk=0, offset_bytes=10, size_bytes=90_000)
+    return Pieces(pieces=(replace(one, **other),))
+
+
+async def ask(
+    bench: Bench,
+    wanted: ManifestRange | Pieces,
+    *,
+    passage: Passage | None = None,
+    asker: Asker | None = None,
+) -> bytes:
+    ticket = bench.ticket
+    question = Question(passage=passage or ticket.passage, token=ticket.token, wanted=wanted)
+    parts = await bench.serving.answer(asker or Asker(TAKER), encode_question(question))
+    return b"".join(parts)
+
+
+async def test_exactly_the_bytes_asked_for_are_given(bench: Bench) -> None:
+    assert await ask(bench, piece()) == CONTENT[10:90_010]
+    two = Pieces(pieces=piece(size_bytes=5).pieces + piece(offset_bytes=50, size_bytes=7).pieces)
+    assert await ask(bench, two) == CONTENT[10:15] + CONTENT[50:57]
+    part = ManifestRange(offset_bytes=3, size_bytes=20)
+    assert await ask(bench, part) == bench.taken.encoded[3:23]
+
+
+async def test_of_shared_files_the_description_alone_is_given(bench: Bench) -> None:
+    offer = Offer(
+        passage=bench.ticket.passage,
+        taker_id=TAKER,
+        place=bench.place,
+        manifest=bench.taken.manifest,
+        encoded=bench.taken.encoded,
+        marks=bench.taken.marks,
+        is_shared=True,
+    )
+    bench.serving.offer(offer)
+
+    with pytest.raises(PeerFault, match="the files are shared"):
+        await ask(bench, piece())
+
+    part = ManifestRange(offset_bytes=3, size_bytes=20)
+    assert await ask(bench, part) == bench.taken.encoded[3:23]
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        pytest.param({"entry": 0}, id="a-folder"),
+        pytest.param({"entry": 2}, id="no-entry"),
+        pytest.param({"chunk": 1}, id="no-chunk"),
+        pytest.param({"size_bytes": 100_000}, id="behind-the-end"),
+    ],
+)
+async def test_what_there_is_not_is_refused(other: dict[str, int], bench: Bench) -> None:
+    with pytest.raises(PeerFault, match="a question for a"):
+        await ask(bench, piece(**other))
+
+
+async def test_a_token_is_for_one_node_job_epoch_and_checkpoint(bench: Bench) -> None:
+    passage = bench.ticket.passage
+    others = [
+        replace(passage, epoch=3),
+        replace(passage, job="j-other"),
+        replace(passage, digest=Digest(bytes(32))),
+    ]
+
+    for other in others:
+        with pytest.raises(PeerFault, match=NO_SUCH_OFFER):
+            await ask(bench, piece(), passage=other)
+    with pytest.raises(PeerFault, match=NO_SUCH_OFFER):
+        await ask(bench, piece(), asker=Asker(STRANGER))
+    assert bench.serving.refused_total == 4
+
+
+def test_a_token_depends_on_the_secret_and_on_all_that_it_says() -> None:
+    token = make_token(SECRET, PASSAGE, TAKER)
+
+    assert is_token(token, SECRET, PASSAGE, TAKER)
+    assert not is_token(token, bytes(32), PASSAGE, TAKER)
+    assert not is_token(token, SECRET, PASSAGE, STRANGER)
+    assert not is_token(token, SECRET, replace(PASSAGE, epoch=3), TAKER)
+    assert not is_token(token[:-1], SECRET, PASSAGE, TAKER)
+
+
+async def test_answers_that_nobody_takes_are_counted_until_they_are_dropped(bench: Bench) -> None:
+    ticket = bench.ticket
+    question = encode_question(Question(passage=ticket.passage, token=ticket.token, wanted=piece()))
+    held = [await bench.serving.answer(Asker(TAKER), question) for _ in range(4)]
+
+    with pytest.raises(PeerFault, match="too many answers are not taken yet"):
+        await bench.serving.answer(Asker(TAKER), question)
+    held.pop()
+
+    assert await ask(bench, piece()) == CONTENT[10:90_010]

@@ -1,0 +1,125 @@
+"""Checkpoints that both nodes see, and checkpoints that are laid out for a job."""
+
+import os
+import stat
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from esnode.migration.checkpoints.blocking import Threads
+from esnode.migration.checkpoints.errors import CheckpointRefused, NotTheSame
+from esnode.migration.checkpoints.manifest import CHUNK_BYTES, Digest, FileEntry, Manifest
+from esnode.migration.checkpoints.restore import Owner, lay_out
+from esnode.migration.checkpoints.safe_open import Place
+from esnode.migration.checkpoints.shared_storage import prove, put_on_disk, sample
+from esnode.migration.checkpoints.tree import take
+from tests.support.builders.checkpoint_trees import content_of, offered, some_tree
+
+DIGEST = Digest(bytes(32))
+
+
+async def test_who_sees_the_same_files_proves_it_by_reading_them(tmp_path: Path) -> None:
+    threads = Threads()
+    place = Place(base=some_tree(tmp_path / "shared"))
+    await put_on_disk(place, threads)
+    taken = await take(place, threads)
+
+    proof = await prove(place, taken.manifest, taken.digest, threads)
+
+    assert not proof.is_sampled
+    assert proof.checked_bytes == taken.manifest.content_bytes
+
+
+@pytest.mark.parametrize(
+    ("change", "line"),
+    [
+        pytest.param(
+            lambda at: (at / "optimizer/part-07").write_bytes(bytes(3000)),
+            "part-07: chunk 0",
+            id="a",
+        ),
+        pytest.param(lambda at: (at / "run.sh").unlink(), "run.sh: is missing", id="missing"),
+        pytest.param(lambda at: (at / "more").touch(), "more: is a file of 0 bytes", id="more"),
+        pytest.param(lambda at: (at / "latest").unlink(), "latest: is missing", id="no-link"),
+    ],
+)
+async def test_who_sees_other_files_is_told_which(
+    change: Callable[[Path], object], line: str, tmp_path: Path
+) -> None:
+    threads = Threads()
+    taken = await take(Place(base=some_tree(tmp_path / "giver")), threads)
+    place = Place(base=some_tree(tmp_path / "taker"))
+    change(place.base)
+
+    with pytest.raises(NotTheSame) as caught:
+        await prove(place, taken.manifest, taken.digest, threads)
+
+    assert line in str(caught.value)
+
+
+def huge(chunk_count: int) -> Manifest:
+    size_bytes = chunk_count * CHUNK_BYTES
+    file = FileEntry(path="f", mode=0o600, size_bytes=size_bytes, hashes=bytes(32 * chunk_count))
+    return Manifest(entries=(file,))
+
+
+def test_of_much_data_the_digest_chooses_what_is_read() -> None:
+    manifest = huge(7000)
+
+    chosen = sample(manifest, DIGEST)
+
+    assert len(set(chosen)) == 1024
+    assert chosen == sample(manifest, DIGEST)
+    assert set(chosen) != set(sample(manifest, Digest(b"1" * 32)))
+    assert len(sample(huge(5000), DIGEST)) == 5000
+
+
+async def test_a_staged_checkpoint_is_laid_out_with_modes_and_owner(tmp_path: Path) -> None:
+    source = some_tree(tmp_path / "source")
+    bench = await offered(source, tmp_path / "state")
+    staged = await bench.pull().run()
+    owner = Owner(user_id=12345, group_id=23456) if os.geteuid() == 0 else None
+
+    await lay_out(staged, tmp_path / "work", owner, bench.threads)
+
+    assert content_of(tmp_path / "work") == content_of(source)
+    for path in (tmp_path / "work").rglob("*"):
+        original = source / path.relative_to(tmp_path / "work")
+        status = path.lstat()
+        assert owner is None or (status.st_uid, status.st_gid) == (12345, 23456)
+        if not path.is_symlink():
+            assert stat.S_IMODE(status.st_mode) == stat.S_IMODE(original.stat().st_mode)
+
+
+async def test_what_a_job_does_to_its_files_does_not_reach_the_staged_ones(tmp_path: Path) -> None:
+    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
+    staged = await bench.pull().run()
+    await lay_out(staged, tmp_path / "work", None, bench.threads)
+    (tmp_path / "work/run.sh").write_bytes(b"changed")
+
+    await lay_out(staged, tmp_path / "again", None, bench.threads)
+
+    assert content_of(tmp_path / "again") == content_of(tmp_path / "source")
+
+
+async def test_a_laying_out_that_was_killed_begins_anew(tmp_path: Path) -> None:
+    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
+    staged = await bench.pull().run()
+    (tmp_path / ".work.new/model").mkdir(parents=True)
+    (tmp_path / ".work.new/left").touch()
+
+    await lay_out(staged, tmp_path / "work", None, bench.threads)
+
+    assert content_of(tmp_path / "work") == content_of(tmp_path / "source")
+    with pytest.raises(CheckpointRefused, match="work: is there already; move it away first"):
+        await lay_out(staged, tmp_path / "work", None, bench.threads)
+
+
+async def test_a_damaged_manifest_is_not_believed(tmp_path: Path) -> None:
+    bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
+    staged = await bench.pull().run()
+    (staged.folder / "manifest").write_bytes(b"damaged")
+
+    with pytest.raises(CheckpointRefused, match="is damaged; remove"):
+        await lay_out(staged, tmp_path / "work", None, bench.threads)

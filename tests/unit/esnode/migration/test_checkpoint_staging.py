@@ -1,0 +1,191 @@
+"""Room for checkpoints, and what is removed."""
+
+import os
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from esnode.migration.checkpoints.errors import CheckpointRefused, NoRoom, NotTheSame
+from esnode.migration.checkpoints.manifest import (
+    Digest,
+    FileEntry,
+    FolderEntry,
+    Manifest,
+    digest_of,
+    encode_manifest,
+)
+from esnode.migration.checkpoints.staging import Claim, Staged, Staging, StagingLimits
+from esnode.migration.checkpoints.writer import Filling
+
+GIB = 2**30
+LIMITS = StagingLimits(budget_bytes=10 * GIB, free_bytes_min=5 * GIB)
+
+
+def claim(number: int, content_bytes: int = GIB) -> Claim:
+    digest = Digest(bytes([number]) * 32)
+    return Claim(digest=digest, manifest_bytes=100, content_bytes=content_bytes, entries_count=1)
+
+
+def staging(folder: Path, free_bytes: int = 100 * GIB) -> Staging:
+    return Staging(folder, LIMITS, free=lambda _: free_bytes)
+
+
+def test_room_is_taken_and_found_again_after_a_restart(tmp_path: Path) -> None:
+    first = staging(tmp_path).claim(claim(1))
+    again = staging(tmp_path)
+
+    assert first.folder == tmp_path / "checkpoints" / f"{'01' * 32}.part"
+    assert again.held() == (first,)
+    assert again.claim(claim(1)) == first
+    assert again.find(claim(1).digest) == first
+    assert again.find(claim(2).digest) is None
+    assert not first.is_whole
+
+
+def test_claims_share_one_budget(tmp_path: Path) -> None:
+    place = staging(tmp_path)
+    place.claim(claim(1, 6 * GIB))
+
+    with pytest.raises(NoRoom) as caught:
+        place.claim(claim(2, 4 * GIB))
+
+    assert str(caught.value) == (
+        "checkpoint 020202020202 needs 4294971492 bytes and checkpoints may take 4294963100 more"
+        " of 10737418240; wait until one is released, or allow more"
+    )
+    assert [one.claim for one in place.held()] == [claim(1, 6 * GIB)]
+
+
+def test_some_of_the_disk_stays_free_also_of_what_is_only_promised(tmp_path: Path) -> None:
+    place = staging(tmp_path, free_bytes=8 * GIB)
+    place.claim(claim(1, 2 * GIB))
+
+    with pytest.raises(NoRoom) as caught:
+        place.claim(claim(2, GIB))
+
+    assert "of which 5368709120 stay free; free some of the disk" in str(caught.value)
+
+
+@pytest.mark.parametrize("size_bytes", [-1, 2**60])
+def test_a_claim_of_no_size_is_refused(size_bytes: int, tmp_path: Path) -> None:
+    with pytest.raises(CheckpointRefused, match="a checkpoint of"):
+        staging(tmp_path).claim(claim(1, size_bytes))
+
+
+def test_only_what_nobody_speaks_of_is_removed_whatever_its_age(tmp_path: Path) -> None:
+    place = staging(tmp_path)
+    for number in (1, 2, 3):
+        place.claim(claim(number))
+    place.settle(place.claim(claim(3)))
+    (place.folder / "notes of somebody").write_text("stay")
+    (place.folder / f".gone-{'09' * 32}").mkdir()
+    for one in place.folder.iterdir():
+        os.utime(one, (0, 0))
+
+    gone = place.collect([claim(1).digest])
+
+    assert sorted(gone) == sorted(
+        [
+            f".gone-{'09' * 32}",
+            f"{'02' * 32}.part",
+            "03" * 32,
+        ]
+    )
+    assert sorted(one.name for one in place.folder.iterdir()) == sorted(
+        [f"{'01' * 32}.part", "notes of somebody"]
+    )
+    assert place.collect([claim(1).digest]) == ()
+
+
+def test_what_is_removed_is_not_followed_out_of_the_folder(tmp_path: Path) -> None:
+    place = staging(tmp_path)
+    staged = place.claim(claim(1))
+    (tmp_path / "precious").mkdir()
+    (tmp_path / "precious/file").write_text("precious")
+    (staged.folder / "tree").symlink_to(tmp_path / "precious")
+
+    place.collect([])
+
+    assert (tmp_path / "precious/file").read_text() == "precious"
+
+
+def test_a_folder_without_a_claim_is_not_held_and_is_begun_anew(tmp_path: Path) -> None:
+    place = staging(tmp_path)
+    staged = place.claim(claim(1))
+    (staged.folder / "claim").unlink()
+    (staged.folder / "left").touch()
+
+    assert place.held() == ()
+    assert place.claim(claim(1)) == staged
+    assert [one.name for one in staged.folder.iterdir()] == ["claim"]
+
+
+MANIFEST = Manifest(
+    entries=(
+        FolderEntry(path="d", mode=0o755),
+        FileEntry(path="d/f", mode=0o644, size_bytes=3, hashes=bytes(32)),
+    )
+)
+
+
+def filling(folder: Path, **other: int) -> Filling:
+    encoded = encode_manifest(MANIFEST)
+    sizes = {"manifest_bytes": len(encoded), "content_bytes": 3, "entries_count": 2} | other
+    staged = staging(folder).claim(Claim(digest=digest_of(encoded), **sizes))
+    return Filling(staged, MANIFEST)
+
+
+@pytest.mark.parametrize("field", ["manifest_bytes", "content_bytes", "entries_count"])
+def test_a_manifest_that_is_not_what_was_claimed_is_refused(field: str, tmp_path: Path) -> None:
+    with pytest.raises(CheckpointRefused, match="as was claimed"):
+        filling(tmp_path, **{field: 7}).prepare()
+
+
+def test_the_manifest_of_another_checkpoint_is_refused(tmp_path: Path) -> None:
+    staged = staging(tmp_path).claim(claim(1))
+
+    with pytest.raises(CheckpointRefused, match="the manifest is that of another"):
+        Filling(staged, MANIFEST).prepare()
+
+
+def put_link(staged: Staged) -> None:
+    (staged.folder / "tree/d/f").unlink()
+    (staged.folder / "tree/d/f").symlink_to("/etc/hostname")
+
+
+def put_folder_link(staged: Staged) -> None:
+    (staged.folder / "tree/d/f").unlink()
+    (staged.folder / "tree/d").rmdir()
+    (staged.folder / "tree/d").symlink_to("/tmp")
+
+
+@pytest.mark.parametrize("trick", [put_link, put_folder_link])
+def test_nothing_is_written_through_a_link(trick: Callable[[Staged], None], tmp_path: Path) -> None:
+    one = filling(tmp_path)
+    one.prepare()
+    trick(one.staged)
+
+    with pytest.raises(CheckpointRefused):
+        one.prepare()
+
+
+@pytest.mark.parametrize(
+    ("change", "line"),
+    [
+        pytest.param(lambda at: (at / "more").touch(), "should be missing", id="one-too-many"),
+        pytest.param(lambda at: (at / "d/f").unlink(), "is missing and should be", id="one-gone"),
+        pytest.param(lambda at: (at / "d/f").write_bytes(b"12"), "of 2 bytes", id="a-length"),
+    ],
+)
+def test_a_tree_with_other_names_or_lengths_is_not_finished(
+    change: Callable[[Path], object], line: str, tmp_path: Path
+) -> None:
+    one = filling(tmp_path)
+    one.prepare()
+    (one.staged.folder / "tree/d/f").write_bytes(b"123")
+    one.finish()
+    change(one.staged.folder / "tree")
+
+    with pytest.raises(NotTheSame, match=line):
+        one.finish()

@@ -1,0 +1,176 @@
+"""What a checkpoint may hold, as it is found on a disk."""
+
+import os
+import socket
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from esnode.migration.checkpoints.blocking import DiskSilent, Threads
+from esnode.migration.checkpoints.errors import CheckpointRefused
+from esnode.migration.checkpoints.manifest import (
+    FileEntry,
+    FolderEntry,
+    LinkEntry,
+    decode_manifest,
+    digest_of,
+)
+from esnode.migration.checkpoints.safe_open import Place
+from esnode.migration.checkpoints.tree import Taken, survey, take
+from tests.support.builders.checkpoint_trees import MIB, bytes_of, make_tree, some_tree
+
+
+async def taken(folder: Path) -> Taken:
+    return await take(Place(base=folder), Threads())
+
+
+async def test_a_tree_is_described_with_modes_links_and_hashes(tmp_path: Path) -> None:
+    found = await taken(some_tree(tmp_path / "source"))
+
+    by_path = {one.path: one for one in found.manifest.entries}
+    assert by_path["logs"] == FolderEntry(path="logs", mode=0o750)
+    assert by_path["latest"] == LinkEntry(path="latest", target="model/weights.bin")
+    assert by_path["model/empty"] == FileEntry(
+        path="model/empty", mode=0o644, size_bytes=0, hashes=b""
+    )
+    weights = by_path["model/weights.bin"]
+    assert isinstance(weights, FileEntry)
+    assert (weights.chunk_count, weights.chunk_bytes(1)) == (2, MIB)
+    run = by_path["run.sh"]
+    assert isinstance(run, FileEntry)
+    assert run.mode == 0o755
+    assert found.digest == digest_of(found.encoded)
+    assert decode_manifest(found.encoded) == found.manifest
+
+
+async def test_the_same_tree_has_the_same_digest_wherever_it_lies(tmp_path: Path) -> None:
+    one = await taken(some_tree(tmp_path / "one"))
+    two = await taken(some_tree(tmp_path / "two"))
+
+    assert one.digest == two.digest
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        pytest.param(lambda at: (at / "run.sh").write_bytes(b"#!/bin/sH\n"), id="a-byte"),
+        pytest.param(lambda at: (at / "run.sh").chmod(0o744), id="a-mode"),
+        pytest.param(lambda at: (at / "run.sh").rename(at / "run"), id="a-name"),
+        pytest.param(lambda at: (at / "more").mkdir(), id="an-empty-folder"),
+        pytest.param(lambda at: os.truncate(at / "run.sh", 9), id="a-length"),
+    ],
+)
+async def test_whatever_differs_the_digest_does(
+    change: Callable[[Path], object], tmp_path: Path
+) -> None:
+    one = await taken(some_tree(tmp_path / "one"))
+    two_folder = some_tree(tmp_path / "two")
+    change(two_folder)
+
+    assert (await taken(two_folder)).digest != one.digest
+
+
+def listen(path: Path) -> None:
+    with socket.socket(socket.AF_UNIX) as one:
+        one.bind(str(path))
+
+
+def outside(at: Path) -> None:
+    (at.parent / "secret").write_bytes(b"secret")
+    os.link(at.parent / "secret", at / "x")
+
+
+@pytest.mark.parametrize(
+    ("make", "line"),
+    [
+        pytest.param(
+            lambda at: os.mkfifo(at / "x"), "is neither file, folder nor link", id="a-pipe"
+        ),
+        pytest.param(
+            lambda at: listen(at / "x"), "is neither file, folder nor link", id="a-socket"
+        ),
+        pytest.param(lambda at: (at / "x").symlink_to("/etc/shadow"), "absolute", id="absolute"),
+        pytest.param(lambda at: (at / "x").symlink_to("../secret"), "out of the", id="climbing"),
+        pytest.param(
+            lambda at: (at / "x").symlink_to("a/../b"), "cannot be followed safely", id="up-later"
+        ),
+        pytest.param(outside, "has a second name outside the folder", id="a-hard-link-out"),
+        pytest.param(lambda at: (at / "x\ny").touch(), "line end", id="a-line-end"),
+        pytest.param(
+            lambda at: os.close(os.open(os.fsencode(at) + b"/x\xff", os.O_CREAT | os.O_WRONLY)),
+            "is not UTF-8",
+            id="no-utf-8",
+        ),
+        pytest.param(
+            lambda at: os.makedirs(at / "/".join(["d"] * 65)), "folders deep", id="too-deep"
+        ),
+        pytest.param(
+            lambda at: os.makedirs(at / "/".join(["d" * 250] * 5)), "longer than 1024", id="long"
+        ),
+    ],
+)
+async def test_what_no_checkpoint_holds_is_refused_in_one_line(
+    make: Callable[[Path], object], line: str, tmp_path: Path
+) -> None:
+    folder = make_tree(tmp_path / "source", {"a": b"1"})
+    make(folder)
+
+    with pytest.raises(CheckpointRefused) as caught:
+        await taken(folder)
+
+    assert line in str(caught.value)
+    assert str(folder) in str(caught.value)
+    assert "\n" not in str(caught.value)
+
+
+async def test_two_names_of_one_file_within_the_folder_are_two_files(tmp_path: Path) -> None:
+    folder = make_tree(tmp_path / "source", {"a": b"1"})
+    os.link(folder / "a", folder / "b")
+
+    found = await taken(folder)
+
+    assert [one.path for one in found.manifest.entries] == ["a", "b"]
+
+
+async def test_a_folder_that_a_job_chose_may_be_no_link(tmp_path: Path) -> None:
+    make_tree(tmp_path / "elsewhere", {"secret": b"1"})
+    (tmp_path / "work").mkdir()
+    (tmp_path / "work/checkpoint").symlink_to(tmp_path / "elsewhere")
+
+    with pytest.raises(CheckpointRefused, match="work/checkpoint"):
+        await take(Place(base=tmp_path / "work", within="checkpoint"), Threads())
+
+
+async def test_a_missing_folder_is_one_line(tmp_path: Path) -> None:
+    with pytest.raises(CheckpointRefused, match="nothing: No such file or directory"):
+        await taken(tmp_path / "nothing")
+
+
+async def test_a_file_that_grows_while_it_is_described_is_refused(tmp_path: Path) -> None:
+    folder = make_tree(tmp_path / "source", {"a": bytes_of(1, 100), "b": b"2"})
+
+    class Growing(Threads):
+        async def run(self, what, work, *, seconds=None):  # type: ignore[no-untyped-def]  # as its base
+            if isinstance(work, partial) and work.func is not survey:
+                with (folder / "a").open("ab") as file:
+                    file.write(b"more")
+            return await super().run(what, work, seconds=seconds)
+
+    with pytest.raises(CheckpointRefused, match="has changed since the checkpoint was taken"):
+        await take(Place(base=folder), Growing())
+
+
+async def test_a_disk_that_does_not_answer_is_not_waited_for() -> None:
+    read, write = os.pipe()
+    threads = Threads(seconds=0.1)
+
+    try:
+        with pytest.raises(DiskSilent) as caught:
+            await threads.run("/data", lambda: os.read(read, 1))
+    finally:
+        os.write(write, b"x")
+    os.close(write)
+
+    assert str(caught.value) == "/data: the disk has not answered for 0.1 s; see the kernel's log"

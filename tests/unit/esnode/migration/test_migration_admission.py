@@ -1,0 +1,65 @@
+"""What makes a node decline a job for ever, and what is only so for the moment."""
+
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+from cluster.base.ids import NodeId
+from esnode.migration.admission import TAKES_ALL, Account, MachineJudge, at_its_best
+from esnode.migration.job_wire import encode_work
+from esnode.workloads.job import Job, Owner, Phase
+from esnode.workloads.machine import NodeName
+from esnode.workloads.scheduler.filters import GIB, usable_gpus
+from esnode.workloads.scheduler.request import Need
+from esnode.workloads.spec import JobSpec
+from esnode.workloads.state import Book
+from tests.support.builders.job_records import JOB, NOW
+from tests.support.builders.placing_places import gpu, machine
+
+GIVER = NodeId(b"g" * 16)
+SPEC = JobSpec(name="train", command=("true",))
+NEED = Need(job="a", gpu_count=1, gpu_models=("h100",), gpu_memory_bytes=40 * GIB)
+
+
+def test_a_gpu_that_is_silent_or_hot_for_a_moment_does_not_have_a_job_declined() -> None:
+    silent = replace(gpu(0), is_up=False, model="", memory_total_bytes=None)
+    hot = replace(gpu(1), margin_celsius=0.0)
+    away = replace(gpu(2), is_taking_work=False)
+    place = replace(machine(), gpus=(silent, hot, away))
+
+    assert usable_gpus(NEED, place) == ()
+    assert len(usable_gpus(NEED, at_its_best(place, NEED))) == 3
+
+
+def test_a_gpu_that_could_never_have_it_is_still_none() -> None:
+    small = replace(gpu(0), memory_total_bytes=16 * GIB)
+    other = replace(gpu(1), model="NVIDIA A10")
+    place = replace(machine(), gpus=(small, other))
+
+    assert usable_gpus(NEED, at_its_best(place, NEED)) == ()
+
+
+async def test_what_a_machine_lacked_once_is_looked_for_again(tmp_path: Path) -> None:
+    """Somebody mounts the folder, and the job comes again with the same words."""
+    data = tmp_path / "data"
+    job = Job(id=JOB, epoch=1, phase=Phase.QUEUED, spec=SPEC, owner=Owner(uid=0, gid=0))
+    work = encode_work(job, NOW, (str(data),))
+    workloads: Any = SimpleNamespace(trouble="", snapshot=object(), book=Book())
+    placer: Any = SimpleNamespace(node=NodeName)
+    judge = MachineJudge(
+        work=workloads,
+        placer=placer,
+        account=Account(own_uid=0, name_of=lambda uid: "root"),
+        takes=TAKES_ALL,
+        unix_clock=lambda: NOW,
+        why_closed=lambda: "",
+        check_room=lambda size_bytes: None,
+    )
+
+    await judge.look_for_files(work)
+    assert "there is no" in judge.why_never(GIVER, work)
+    data.mkdir()
+    await judge.look_for_files(work)
+
+    assert judge.why_never(GIVER, work) == ""

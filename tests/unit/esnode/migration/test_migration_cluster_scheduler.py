@@ -1,0 +1,299 @@
+"""Whom the search for a better place asks."""
+
+import random
+from dataclasses import dataclass, field, replace
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import trio
+import trio.testing
+
+from cluster.base.ids import NodeId
+from cluster.rack.model import NodeState
+from esnode.migration import cluster_scheduler
+from esnode.migration.cluster_scheduler import Seeker
+from esnode.migration.machine_wire import encode_machine
+from esnode.migration.peers import AskFailed, Neighbour
+from esnode.workloads.dependencies import JobRefused
+from esnode.workloads.scheduler.machine import MachinePlace
+from esnode.workloads.spec import JobSpec
+from esnode.workloads.state import Book
+from tests.support.builders.job_records import JOB, NOW, SPEC, declined, submitted
+from tests.support.builders.placing_places import gpus, machine, running, with_jobs
+from tests.support.harness.hosts import until
+
+
+async def test_no_place_is_looked_for_for_a_job_that_is_not_known_here() -> None:
+    """It was declined, and an operator asks where it could go."""
+    unused: Any = None
+    neighbours: Any = SimpleNamespace(own=object)
+    seeker = Seeker(
+        work=unused,
+        placer=unused,
+        neighbours=neighbours,
+        mover=unused,
+        clock=lambda: 0.0,
+        unix_clock=lambda: 0.0,
+        rng=random.Random(1),
+        why_closed=lambda: "",
+    )
+    job = Book([declined()]).get(JOB)
+    assert job is not None
+
+    assert await seeker.look(job) == []
+
+
+@dataclass
+class Bench:
+    """A node with a job that waits, beside one that can be asked."""
+
+    spec: JobSpec
+    there: MachinePlace
+    here: MachinePlace
+    now: float = NOW + 60.0
+    free_count: int = 0
+    asked_count: int = 0
+    is_silent: bool = False
+    is_ready: bool = True
+    more: tuple[MachinePlace, ...] = ()
+    """Of further nodes."""
+    is_refused_there: bool = False
+    """Rather than not sent at all."""
+    sent: list[bool] = field(default_factory=list)
+    """For each time that the job was sent away, whether room was wanted."""
+    sent_to: list[int] = field(default_factory=list)
+    """To which node each time, by its first byte."""
+
+    async def begin(
+        self, _: object, to: NodeId, *, is_room_wanted: bool = False, **__: object
+    ) -> Any:
+        self.sent.append(is_room_wanted)
+        self.sent_to.append(to[0])
+        if not self.is_refused_there:
+            raise JobRefused("only tried")
+        reserved = trio.Event()
+        reserved.set()
+        return SimpleNamespace(reserved=reserved, departure=SimpleNamespace(is_over=True))
+
+    async def ask(self, node_id: NodeId, *_: object) -> bytes:
+        self.asked_count += 1
+        if self.is_silent:
+            raise AskFailed("it does not answer")
+        return encode_machine((self.there, *self.more)[node_id[0] - 2])
+
+    def others(self) -> tuple[Neighbour, ...]:
+        state = NodeState(agent_version="1", gpu_count=8, gpu_busy_count=8 - self.free_count)
+        return tuple(
+            Neighbour(node_id=NodeId(bytes([number]) * 16), name=name, rack="r1", state=state)
+            for number, name in enumerate(("other", "third", "fourth")[: 1 + len(self.more)], 2)
+        )
+
+    def seeker(self) -> Seeker:
+        own = Neighbour(node_id=NodeId(b"\x01" * 16), name="own", rack="r1")
+        begun = trio.Event()
+        begun.set()
+        book = Book([submitted(spec=self.spec)])
+        work: Any = SimpleNamespace(book=book, snapshot=object(), trouble="", begun=begun, waits={})
+        work.wake = lambda: None
+        neighbours: Any = SimpleNamespace(
+            own=lambda: own,
+            others=self.others,
+            has_others=lambda: True,
+            why_not_now=lambda: "",
+            ask=self.ask,
+        )
+        placer: Any = SimpleNamespace(machine_with_yields=lambda *_: self.here)
+        mover: Any = SimpleNamespace(
+            why_not=lambda job: "", begin=self.begin, is_ready=self.is_ready
+        )
+        return Seeker(
+            work=work,
+            placer=placer,
+            neighbours=neighbours,
+            mover=mover,
+            clock=lambda: self.now,
+            unix_clock=lambda: self.now,
+            rng=random.Random(1),
+            why_closed=lambda: "",
+        )
+
+
+PATIENT = replace(SPEC, gpu_count=1, load="compute", patience_seconds=600.0)
+SLOW = machine((b"\x01" * 16).hex(), gpus(model="NVIDIA L40S"))
+FAST = machine("n2", gpus(model="NVIDIA B200"))
+
+
+@pytest.mark.parametrize(
+    "there",
+    [
+        pytest.param(with_jobs(FAST, running("a", *range(8))), id="they are busy"),
+        pytest.param(FAST, id="they are free, and another job gets them"),
+    ],
+)
+async def test_it_is_known_how_much_faster_a_patient_job_could_go_elsewhere(
+    there: MachinePlace,
+) -> None:
+    bench = Bench(spec=PATIENT, there=there, here=SLOW)
+    seeker = bench.seeker()
+    assert "are asked" in seeker.why_held_back()[JOB]  # before anything is known
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(seeker.run)
+        await until(lambda: not seeker.why_held_back())
+        pace = seeker.pace_elsewhere(JOB)
+        assert (pace.work > 0.0, pace.name) == (True, "other")
+
+        bench.is_silent = True  # for a moment
+        bench.now += 30.0
+        asked_count = bench.asked_count
+        seeker.wake()
+        await until(lambda: bench.asked_count > asked_count)
+        await trio.testing.wait_all_tasks_blocked()
+        assert seeker.pace_elsewhere(JOB) == pace
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_patient_job_does_not_wait_long_for_nodes_that_are_not_heard() -> None:
+    bench = Bench(spec=PATIENT, there=FAST, here=SLOW)
+    seeker = bench.seeker()
+    assert JOB in seeker.why_held_back()
+
+    bench.now += 15.0
+
+    assert not seeker.why_held_back()
+
+
+async def test_a_patient_job_waits_for_its_first_look_however_late_jobs_may_leave() -> None:
+    """A machine that has started anew first asks what its rights are worth."""
+    bench = Bench(spec=PATIENT, there=FAST, here=SLOW, is_ready=False)
+    seeker = bench.seeker()
+    bench.now += 120.0
+    assert JOB in seeker.why_held_back()
+
+    seeker.mover.is_ready = True  # type: ignore[misc]
+
+    assert JOB in seeker.why_held_back()
+    bench.now += 15.0
+    assert not seeker.why_held_back()
+
+
+async def test_who_refuses_to_make_room_after_all_is_not_the_only_one_that_is_asked() -> None:
+    full = with_jobs(machine("n2"), running("a", *range(8)))
+    there, third, fourth = (
+        replace(full, gpus=tuple(replace(gpu, yields_above=above) for gpu in full.gpus))
+        for above in (0, 1, 2)
+    )
+    bench = Bench(
+        spec=replace(SPEC, gpu_count=1, priority=5),
+        there=there,
+        more=(third, fourth),
+        here=with_jobs(machine((b"\x01" * 16).hex()), running("b", *range(8))),
+        is_refused_there=True,
+    )
+    seeker = bench.seeker()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(seeker.run)
+        await until(lambda: seeker.looked_for(JOB) is not None)
+        bench.now += 10.0
+        seeker.wake()
+        await until(lambda: len(bench.sent_to) == 3)
+        nursery.cancel_scope.cancel()
+
+    assert bench.sent_to == [2, 3, 4]
+
+
+async def test_only_nodes_that_were_asked_are_told_by_name() -> None:
+    full = with_jobs(machine("n2"), running("a", *range(8)))
+    bench = Bench(spec=replace(SPEC, gpu_count=1), there=full, here=full, is_silent=True)
+    seeker = bench.seeker()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(seeker.run)
+        await until(lambda: seeker.looked_for(JOB) is not None)
+        first = seeker.looked_for(JOB)
+        bench.free_count = 1
+        seeker.wake()
+        await until(lambda: seeker.looked_for(JOB) is not first)
+        then = seeker.looked_for(JOB)
+        nursery.cancel_scope.cancel()
+
+    assert first is not None
+    assert then is not None
+    assert (first.silent, first.not_asked_count) == ((), 1)
+    assert (then.silent, then.not_asked_count) == (("other",), 0)
+
+
+async def test_a_job_is_looked_a_place_for_as_soon_as_gpus_are_free_elsewhere() -> None:
+    """And not only when its turn comes again, by a clock that stands still here."""
+    full = with_jobs(machine("n2"), running("a", *range(8)))
+    bench = Bench(spec=replace(SPEC, gpu_count=1), there=full, here=full)
+    seeker = bench.seeker()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(seeker.run)
+        await until(lambda: seeker.looked_for(JOB) is not None)
+        assert bench.asked_count == 0  # it tells that it is full
+
+        bench.free_count = 1
+        seeker.wake()
+        await until(lambda: bench.asked_count == 1)
+
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize(
+    ("yields", "priority", "is_sent"),
+    [
+        pytest.param((2, None), 5, True, id="it comes first there"),
+        pytest.param((2, None), 2, False, id="it comes no sooner"),
+        pytest.param((None, None), 9, False, id="nobody would go"),
+        pytest.param((2, 2), 5, False, id="somebody here makes room"),
+    ],
+)
+async def test_a_job_without_a_place_goes_where_others_make_room_for_it(
+    yields: tuple[int | None, int | None], priority: int, is_sent: bool
+) -> None:
+    there, here = (
+        replace(one, gpus=tuple(replace(gpu, yields_above=above) for gpu in one.gpus))
+        for one, above in zip(
+            (
+                with_jobs(machine("n2"), running("a", *range(8))),
+                with_jobs(machine((b"\x01" * 16).hex()), running("b", *range(8))),
+            ),
+            yields,
+            strict=True,
+        )
+    )
+    bench = Bench(spec=replace(SPEC, gpu_count=1, priority=priority), there=there, here=here)
+    seeker = bench.seeker()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(seeker.run)
+        await until(lambda: seeker.looked_for(JOB) is not None)
+        assert not bench.sent  # others may have a free place for it
+        bench.now += 10.0
+        seeker.wake()
+        await until(lambda: bench.asked_count == 1)
+        await trio.testing.wait_all_tasks_blocked()
+        nursery.cancel_scope.cancel()
+
+    assert bench.sent == ([True] if is_sent else [])
+
+
+async def test_a_fault_in_the_search_for_one_job_ends_no_search(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """As by what another node says of itself."""
+    bench = Bench(spec=replace(SPEC, gpu_count=1), there=FAST, here=SLOW, free_count=8)
+    seeker = bench.seeker()
+
+    def fail(*_: object) -> None:
+        raise ZeroDivisionError
+
+    async with trio.open_nursery() as nursery:
+        with monkeypatch.context() as broken:
+            broken.setattr(cluster_scheduler, "rank", fail)
+            nursery.start_soon(seeker.run)
+            await until(lambda: bench.asked_count == 1)
+            await until(lambda: not seeker.why_held_back())
+        bench.now += 10.0
+        seeker.wake()
+        await until(lambda: seeker.looked_for(JOB) is not None)
+        nursery.cancel_scope.cancel()

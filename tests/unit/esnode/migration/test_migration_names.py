@@ -1,0 +1,43 @@
+"""How an operator names the node to which a job is to go."""
+
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+
+from cluster.base.ids import NodeId
+from esnode.migration.peers import Neighbour
+from esnode.migration.service import Moves
+from esnode.workloads.dependencies import JobRefused
+
+C1 = Neighbour(node_id=NodeId(bytes.fromhex("ab" * 16)), name="c1", rack="r")
+C2 = Neighbour(node_id=NodeId(bytes.fromhex("c1" * 16)), name="c2", rack="r")
+
+
+@pytest.fixture
+def moves() -> Moves:
+    neighbours: Any = SimpleNamespace(others=lambda: (C1, C2), own=lambda: None)
+    unused: Any = None
+    return Moves(
+        mover=unused,
+        seeker=unused,
+        answering=unused,
+        evacuator=unused,
+        luggage=unused,
+        standing=unused,
+        replacer=unused,
+        staying=unused,
+        listing=unused,
+        neighbours=neighbours,
+        is_sending=False,
+    )
+
+
+def test_a_name_means_its_node_although_anothers_id_begins_like_it(moves: Moves) -> None:
+    assert moves.find_node("c1") is C1
+
+
+def test_the_beginning_of_an_id_is_enough(moves: Moves) -> None:
+    assert moves.find_node("C1C1") is C2
+    with pytest.raises(JobRefused, match="known: c1, c2"):
+        moves.find_node("c3")

@@ -1,0 +1,80 @@
+"""Whom a node asks for a place, where there are more than can be asked at once."""
+
+from cluster.base.ids import NodeId
+from cluster.rack.model import NodeState
+from esnode.migration.node_selection import ASKED_MAX, HEAR_SECONDS, FreeGpus, candidates
+from esnode.migration.peers import Neighbour
+from tests.support.builders.placing_places import need
+
+OWN = Neighbour(node_id=NodeId(b"\x00" * 16), name="own", rack="r0")
+
+
+def node(number: int, rack: int, free: int | None) -> Neighbour:
+    """Its rack is our own if that is 0."""
+    state = NodeState(agent_version="1", gpu_count=8, gpu_busy_count=8 - (free or 0))
+    return Neighbour(
+        node_id=NodeId(bytes([number, rack]) + bytes(14)),
+        name=f"n{number}",
+        rack=f"r{rack}",
+        state=state if rack == 0 else None,
+        free_gpus_of_rack=None if rack == 0 else free,
+    )
+
+
+def cluster(free_racks: tuple[int, ...], racks: int = 9) -> list[Neighbour]:
+    """Ten nodes a rack, of which only some racks have free GPUs; our own has none."""
+    return [
+        node(number, rack, 2 if rack in free_racks else 0)
+        for rack in range(racks)
+        for number in range(1, 11)
+    ]
+
+
+def test_free_gpus_of_any_rack_are_found_by_a_job_that_has_waited() -> None:
+    for free in range(1, 9):
+        for turn in range(256):
+            asked = candidates(need(), OWN, cluster((free,)), turn, are_full_asked=True)
+            assert f"r{free}" in [one.rack for one in asked]
+            assert len(asked) == ASKED_MAX
+
+
+def test_full_racks_are_asked_in_turn_whether_others_have_free_gpus_or_not() -> None:
+    for free in ((), (2, 5), (1, 2, 3, 4, 5)):
+        others = cluster(free)
+        asked = [
+            one.rack
+            for turn in range(256)
+            for one in candidates(need(), OWN, others, turn, are_full_asked=True)
+        ]
+        assert set(asked) == {f"r{rack}" for rack in range(9)}
+
+
+def test_who_is_full_by_what_is_told_is_not_asked_at_first() -> None:
+    asked = candidates(need(), OWN, cluster((3,)), 7)
+
+    assert {one.rack for one in asked} == {"r3"}
+
+
+def test_the_node_that_is_known_to_be_fast_is_asked_each_time() -> None:
+    others = cluster((1, 2, 3))
+    known = others[-1]
+
+    for turn in range(256):
+        asked = candidates(need(), OWN, others, turn, known=known.node_id.hex())
+        assert known in asked
+        assert len(asked) == len({one.node_id for one in asked}) == ASKED_MAX
+
+
+def test_a_gpu_that_becomes_free_right_after_another_is_heard_of_a_little_later() -> None:
+    def free(*counts: int) -> list[Neighbour]:
+        return [node(number, 0, count) for number, count in enumerate(counts, start=1)]
+
+    heard = FreeGpus()
+
+    assert not heard.are_more(free(0, 0), 100.0)
+    assert heard.are_more(free(1, 0), 101.0)
+    assert not heard.are_more(free(1, 1), 102.0)
+    assert not heard.are_more(free(0, 1), 103.0)
+    assert heard.are_more(free(0, 1), 101.0 + HEAR_SECONDS)
+    assert not heard.are_more(free(0, 1), 200.0)
+    assert heard.are_more(free(1, 1), 201.0)

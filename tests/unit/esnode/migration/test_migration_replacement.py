@@ -1,0 +1,309 @@
+"""The second copy of a server takes the place of the first, or the first stays as it was."""
+
+import random
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import trio
+
+from cluster.base.codec import decode_document, encode_document
+from cluster.base.ids import NodeId
+from esnode.migration.outbound import CheckpointOf
+from esnode.migration.outbound_manager import Mover
+from esnode.migration.peers import AskFailed
+from esnode.migration.replacement import Replacer, Stage
+from esnode.migration.replicas import Copies
+from esnode.workloads.dependencies import JobRefused
+from esnode.workloads.job import Job, Owner, Phase
+from esnode.workloads.journal import JobJournal
+from esnode.workloads.manager import Workloads
+from esnode.workloads.records import Ended, Handed, Released, Result, Starting
+from esnode.workloads.spec_parser import spec_of
+
+OTHER = NodeId(b"o" * 16)
+NOW = 1_800_000_000.0
+SPEC = spec_of(
+    {
+        "name": "serve",
+        "command": ["serve"],
+        "adapter": "engine",
+        "engine": {"kind": "vllm", "url": "http://127.0.0.1:8000", "replicated": True},
+    }
+)
+
+
+@pytest.fixture(autouse=True)
+def _write_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A clock that jumps does not wait for threads: the journal is written without one."""
+
+    async def run_here(function: Callable[..., object], *args: object, **_: object) -> object:
+        await trio.lowlevel.checkpoint()
+        return function(*args)
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", run_here)
+
+
+class Pair:
+    """The first copy's node, and what the other node says of the second."""
+
+    def __init__(self, folder: Path) -> None:
+        journal = JobJournal(folder, lambda: NOW)
+        journal.load()
+        self.drained = trio.Event()
+        means: Any = SimpleNamespace(
+            journal=journal,
+            unix_clock=lambda: NOW,
+            rng=random.Random(1),
+            tell=lambda *_: None,
+            drain=self._drain,
+        )
+        self.work = Workloads(means)
+        self.work.trouble = ""
+        self.work.begun.set()
+        self.says: tuple[str, str] | None = ("running", "status 503")
+        """The phase of the second copy and why it is silent; None for no answer."""
+        self.heirs: dict[str, str] = {}
+        """Who has taken the place of a second copy, by its id."""
+        self.copies = Copies(work=self.work, unix_clock=lambda: NOW)
+        self.replacer = Replacer(
+            work=self.work,
+            neighbours=self,  # type: ignore[arg-type]
+            copies=self.copies,
+            is_leaving=lambda job: False,
+            unix_clock=lambda: NOW,
+            tell=lambda *_: None,
+        )
+
+    async def _drain(self, job: Job) -> None:
+        await self.drained.wait()
+
+    def own(self) -> object:
+        return self
+
+    def name_of(self, node_id: NodeId) -> str:
+        return "n2"
+
+    async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
+        if self.says is None:
+            raise AskFailed("no answer")
+        match decode_document(body):
+            case (1, str() as name, *_) if name in self.heirs:
+                return encode_document((1, "ended", "", OTHER, self.heirs[name]))
+        return encode_document((1, *self.says, b""))
+
+    async def run_first(self) -> Job:
+        """A first copy that runs here."""
+        first = await self.work.submit(SPEC, Owner(uid=0, gid=0))
+        starting = Starting(job=first.id, epoch=1, attempt=1, boot_id="b", at_unix_seconds=NOW)
+        await self.work.means.journal.add(starting)
+        first = self.work.find(first.id)
+        tender: Any = SimpleNamespace(stage="", job=first, wake=lambda: None, seen=None)
+        self.work.tenders[first.id] = tender
+        return first
+
+    async def begin(self, *, is_away: bool = True, is_confirmed: bool = True) -> tuple[Job, Job]:
+        """A first copy that runs here, and a second that is at the other node, or still here."""
+        first = await self.run_first()
+        add, about = self.work.means.journal.add, {"at_unix_seconds": NOW}
+        copy = await self.copies.make(first)
+        if not is_away:
+            return first, copy
+        await add(Handed(job=copy.id, epoch=2, to_node=OTHER.hex(), to_name="n2", **about))
+        if is_confirmed:
+            await add(Released(job=copy.id, epoch=2, **about))
+        return first, self.work.find(copy.id)
+
+    async def end(self, job: Job, result: Result) -> None:
+        ended = Ended(job=job.id, epoch=1, at_unix_seconds=NOW, result=result, reason="")
+        await self.work.means.journal.add(ended)
+
+    def mover(self) -> Mover:
+        return Mover(
+            work=self.work,
+            neighbours=self,  # type: ignore[arg-type]
+            clock=trio.current_time,
+            unix_clock=lambda: NOW,
+            checkpoint_of=CheckpointOf(),
+            tell=lambda *_: None,
+        )
+
+    def stage(self) -> Stage | None:
+        known = list(self.replacer.known.values())
+        return known[0].stage if known else None
+
+    def phase(self, job: Job) -> Phase:
+        return self.work.find(job.id).phase
+
+
+async def test_the_first_is_stopped_only_once_the_second_answers_and_it_is_drained(
+    tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
+    pair, cleared = Pair(tmp_path), trio.Event()
+    first, _ = await pair.begin()
+    cleared.set()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(pair.replacer.run, cleared)
+        await trio.sleep(30)
+        assert (pair.stage(), pair.phase(first)) == (Stage.STARTING, Phase.RUNNING)
+
+        pair.says = ("running", "")
+        await trio.sleep(30)
+        assert (pair.stage(), pair.phase(first)) == (Stage.DRAINING, Phase.RUNNING)
+        assert pair.work.tenders[first.id].stage == "draining"
+
+        pair.drained.set()
+        await trio.sleep(5)
+        assert (pair.stage(), pair.phase(first)) == (Stage.STOPPING, Phase.STOPPING)
+        nursery.cancel_scope.cancel()
+
+
+async def test_the_first_takes_requests_again_if_the_second_falls_silent_meanwhile(
+    tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
+    pair, cleared = Pair(tmp_path), trio.Event()
+    first, _ = await pair.begin()
+    pair.says = ("running", "")
+    cleared.set()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(pair.replacer.run, cleared)
+        await trio.sleep(10)
+        assert pair.stage() is Stage.DRAINING
+
+        pair.says = None
+        await trio.sleep(10)
+
+        assert (pair.stage(), pair.phase(first)) == (Stage.STARTING, Phase.RUNNING)
+        assert pair.work.tenders[first.id].stage == ""
+        nursery.cancel_scope.cancel()
+
+
+async def test_a_second_that_has_ended_is_given_up_and_the_next_waits_a_while(
+    tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
+    pair, cleared = Pair(tmp_path), trio.Event()
+    first, copy = await pair.begin()
+    assert f"job {copy.id}, is at n2 already" in pair.copies.why_not(first)
+    pair.says = ("ended", "ended with code 1")
+    cleared.set()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(pair.replacer.run, cleared)
+        await trio.sleep(10)
+        nursery.cancel_scope.cancel()
+
+    assert (pair.stage(), pair.phase(first)) == (Stage.GIVEN_UP, Phase.RUNNING)
+    assert pair.copies.why_not(first) == ""
+    assert "ended with code 1" in pair.copies.why_paused(first.id)
+
+
+async def test_a_second_that_waits_is_not_started_once_the_first_was_stopped(
+    tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
+    pair, cleared = Pair(tmp_path), trio.Event()
+    first, copy = await pair.begin(is_away=False)
+    await pair.end(first, Result.STOPPED)
+
+    assert copy.id in pair.copies.why_waiting()
+    cleared.set()
+    async with trio.open_nursery() as nursery:  # also by an agent that starts only now
+        nursery.start_soon(pair.replacer.run, cleared)
+        await trio.sleep(5)
+        nursery.cancel_scope.cancel()
+
+    assert pair.phase(copy) is Phase.ENDED
+
+
+async def test_a_second_that_waits_goes_on_here_if_the_first_has_failed(tmp_path: Path) -> None:
+    pair = Pair(tmp_path)
+    first, copy = await pair.begin(is_away=False)
+
+    await pair.end(first, Result.FAILED)
+
+    assert copy.id not in pair.copies.why_waiting()
+
+
+@pytest.mark.parametrize("is_confirmed", [True, False])
+async def test_another_second_may_be_made_once_the_node_of_the_last_is_silent_for_minutes(
+    tmp_path: Path, autojump_clock: trio.testing.MockClock, is_confirmed: bool
+) -> None:
+    pair, cleared = Pair(tmp_path), trio.Event()
+    first, _ = await pair.begin(is_confirmed=is_confirmed)
+    pair.says = None
+    cleared.set()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(pair.replacer.run, cleared)
+        await trio.sleep(290)
+        early = pair.copies.why_not(first)
+        await trio.sleep(20)
+        nursery.cancel_scope.cancel()
+
+    assert "is at n2 already" in early
+    assert pair.copies.why_not(first) == ""
+    assert (pair.stage(), pair.phase(first)) == (Stage.GIVEN_UP, Phase.RUNNING)
+
+
+async def test_a_second_that_was_replaced_itself_is_followed_to_its_heir(
+    tmp_path: Path, autojump_clock: trio.testing.MockClock
+) -> None:
+    pair, cleared = Pair(tmp_path), trio.Event()
+    first, copy = await pair.begin()
+    pair.heirs[copy.id] = "heir"
+    pair.says = ("running", "")
+    pair.drained.set()
+    cleared.set()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(pair.replacer.run, cleared)
+        await trio.sleep(10)
+        assert (pair.stage(), pair.phase(first)) == (Stage.STOPPING, Phase.STOPPING)
+        nursery.cancel_scope.cancel()
+
+    # Whoever waits for this first copy, as a second of its own, is told where to look.
+    await pair.end(first, Result.STOPPED)
+    answer = await pair.replacer.answer(encode_document((1, first.id)))
+    assert decode_document(answer) == (1, "ended", "", OTHER, copy.id)
+
+
+async def test_two_who_send_a_server_away_at_once_have_one_second_copy(tmp_path: Path) -> None:
+    pair = Pair(tmp_path)
+    first, mover = await pair.run_first(), pair.mover()
+    refusals = []
+
+    async def send() -> None:
+        try:
+            await mover.begin(first, OTHER, cause="operator", reason="moved")
+        except JobRefused as refused:
+            refusals.append(str(refused))
+
+    cleared = trio.Event()
+    cleared.set()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(mover.run, cleared)
+        await trio.testing.wait_all_tasks_blocked()
+        async with trio.open_nursery() as orders:
+            orders.start_soon(send)
+            orders.start_soon(send)
+        nursery.cancel_scope.cancel()
+
+    assert [one.replaces for one in pair.work.book].count(first.id) == 1
+    assert len(refusals) == 1
+
+
+async def test_a_server_that_began_while_a_place_was_looked_for_is_not_stopped_to_be_moved(
+    tmp_path: Path,
+) -> None:
+    pair = Pair(tmp_path)
+    first, mover = await pair.run_first(), pair.mover()
+    as_it_waited = replace(first, phase=Phase.QUEUED)
+
+    cleared = trio.Event()
+    cleared.set()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(mover.run, cleared)
+        await trio.testing.wait_all_tasks_blocked()
+        trip = await mover.begin(as_it_waited, OTHER, cause="operator", reason="moved")
+        nursery.cancel_scope.cancel()
+
+    assert pair.work.find(trip.job).replaces == first.id

@@ -1,0 +1,111 @@
+"""What nodes tell each other of jobs and machines: read as it was said, or refused in one line."""
+
+import contextlib
+import json
+from dataclasses import replace
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from cluster.base.errors import Malformed
+from esnode.migration.job_wire import decode_owner, decode_work, encode_owner, encode_work
+from esnode.migration.machine_wire import decode_machine, encode_machine
+from esnode.workloads.ids import JobId
+from esnode.workloads.job import Job, Owner, Phase
+from esnode.workloads.spec_parser import spec_of
+from tests.support.builders.placing_places import gpu, machine
+
+OWNER = Owner(uid=1000, gid=1000, groups=(4, 27), user="alice")
+JOB = Job(
+    id=JobId("0" * 26),
+    epoch=3,
+    phase=Phase.RUNNING,
+    spec=spec_of({"name": "train", "command": ["python", "train.py"], "devices": {"gpu": 2}}),
+    owner=OWNER,
+    waits_since_unix_seconds=1_800_000_000.0,
+    attempt=1,
+    moved_unix_seconds=(1_800_000_100.0,),
+)
+
+HUGE = {"name": "x", "command": ["x"], "devices": {"gpu_memory": "9" * 400 + "TB"}}
+
+
+def test_a_job_travels_with_its_owner_its_age_and_its_moves() -> None:
+    work = decode_work(encode_work(JOB, 1_800_000_500.0, saved_bytes=7))
+
+    assert work.spec == JOB.spec
+    assert work.saved_bytes == 7
+    assert work.owner == OWNER
+    assert work.waits_since_unix_seconds == 1_800_000_000.0
+    assert work.moved_unix_seconds == (1_800_000_100.0, 1_800_000_500.0)
+
+
+def test_a_job_that_never_ran_was_not_moved_by_going_elsewhere() -> None:
+    waiting = replace(JOB, attempt=0, moved_unix_seconds=())
+
+    assert decode_work(encode_work(waiting, 1_800_000_500.0)).moved_unix_seconds == ()
+
+
+@pytest.mark.parametrize(
+    ("change", "words"),
+    [
+        ({"format": 2}, "a later version"),
+        ({"uid": -1}, "not the id of a user"),
+        ({"uid": True}, "not the id of a user"),
+        ({"user": "a\nb"}, "not the name of a user"),
+        ({"spec": {"command": ["x"]}}, "its spec is refused here"),
+        ({"waits_since": float("inf")}, "a time that cannot be"),
+        ({"groups": None}, "not a job"),
+        ({"saved_bytes": -1}, "not a size"),
+        ({"uid": 10**400}, "not the id of a user"),
+        ({"spec": HUGE}, "its spec is refused here"),
+    ],
+    ids=lambda one: str(one)[:40],
+)
+def test_a_job_that_cannot_be_is_refused_in_one_line(change: dict[str, object], words: str) -> None:
+    document = json.loads(encode_work(JOB, 1.0)) | change
+
+    with pytest.raises(Malformed, match=words):
+        decode_work(json.dumps(document).encode())
+
+
+def test_whose_work_is_asked_about_is_read_back() -> None:
+    assert decode_owner(encode_owner(OWNER)) == Owner(uid=1000, gid=0, user="alice")
+    with pytest.raises(Malformed, match="not a user"):
+        decode_owner(b"")
+
+
+def test_a_machine_is_read_as_it_was_told_without_its_jobs() -> None:
+    told = machine("n1", (gpu(0, foreign="python3 (pid 9)"), gpu(1, margin_celsius=None)))
+
+    assert decode_machine(encode_machine(told)) == told
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"power": {"supply_efficiency_ratio": 0}},
+        {"power": {"draw_watts": 10**400}},
+        {"flap_score": -1},
+        {"gpus": [{"uuid": "a", "index": 0, "model": "H100", "highest_watts": 0}]},
+    ],
+    ids=str,
+)
+def test_a_machine_with_figures_that_cannot_be_is_refused(change: dict[str, object]) -> None:
+    document = json.loads(encode_machine(machine("n1", ()))) | change
+
+    with pytest.raises(Malformed, match="a value that cannot be"):
+        decode_machine(json.dumps(document).encode())
+
+
+def test_what_a_later_version_adds_to_a_machine_is_passed_over() -> None:
+    document = json.loads(encode_machine(machine("n1", ()))) | {"lasers": 3}
+
+    assert decode_machine(json.dumps(document).encode()) == machine("n1", ())
+
+
+@given(st.binary(max_size=200) | st.from_regex(r'\{"node":("n1"|3|null)(,"gpus":\[\{?\}?\])?\}'))
+def test_any_bytes_are_a_machine_or_malformed(data: bytes | str) -> None:
+    with contextlib.suppress(Malformed):
+        decode_machine(data if isinstance(data, bytes) else data.encode())

@@ -1,0 +1,61 @@
+"""Of all that hold a device down the lowest wins, and a claim never raises."""
+
+import pytest
+
+from esnode.power.limits.arbiter import Claim, Source, arbitrate, narrow
+from esnode.readings.limits import LimitRange
+
+RANGE = LimitRange(
+    device="gpu0", kind="gpu", minimum_watts=200, maximum_watts=700, default_watts=700
+)
+
+
+def claim(source: Source, watts: int) -> Claim:
+    return Claim(source=source, watts=watts)
+
+
+@pytest.mark.parametrize(
+    ("claims", "watts", "source"),
+    [
+        pytest.param([(Source.THERMAL, 500)], 500, Source.THERMAL, id="one"),
+        pytest.param(
+            [(Source.OTHER, 400), (Source.THERMAL, 500)], 400, Source.OTHER, id="the-lowest"
+        ),
+        pytest.param(
+            [(Source.DEVICE, 400), (Source.THERMAL, 400)],
+            400,
+            Source.THERMAL,
+            id="of-two-alike-the-first-by-rank",
+        ),
+    ],
+)
+def test_the_lowest_claim_binds_in_whatever_order_they_come(
+    claims: list[tuple[Source, int]], watts: int, source: Source
+) -> None:
+    for order in (claims, claims[::-1]):
+        binding = arbitrate([claim(*one) for one in order])
+
+        assert binding is not None
+        assert (binding.watts, binding.source) == (watts, source)
+
+
+def test_without_claims_the_range_stays_as_it_is() -> None:
+    assert arbitrate([]) is None
+    assert narrow(RANGE, None) is RANGE
+
+
+@pytest.mark.parametrize(
+    ("watts", "least", "most"),
+    [
+        pytest.param(900, 200, 700, id="above-the-range-changes-nothing"),
+        pytest.param(450, 200, 450, id="within"),
+        pytest.param(150, 150, 150, id="below-the-range"),
+        pytest.param(-5, 0, 0, id="less-than-nothing"),
+    ],
+)
+def test_a_claim_lowers_the_end_of_a_range_and_never_raises_it(
+    watts: int, least: int, most: int
+) -> None:
+    left = narrow(RANGE, claim(Source.THERMAL, watts))
+
+    assert (left.minimum_watts, left.maximum_watts) == (least, most)

@@ -1,0 +1,105 @@
+"""Whether devices keep their limits, by what they draw, also while limits move."""
+
+import pytest
+
+from esnode.power.limits.compliance import WAIT_SECONDS, Obedience
+
+SETTLE_SECONDS = 2.0
+
+
+def play(
+    limits: list[tuple[float, int | None]],
+    draws: list[tuple[float, float]],
+    until: float,
+) -> tuple[Obedience, list[str]]:
+    """A GPU at 700 W takes these limits, and draws so much, each at its time."""
+    obedience, lines = Obedience(SETTLE_SECONDS), []
+    obedience.limited("gpu0", 700, -100.0)
+    events = sorted([(at, 0, watts) for at, watts in limits] + [(at, 1, w) for at, w in draws])
+    for at, is_draw, watts in events:
+        if at > until:
+            break
+        if is_draw:
+            lines += obedience.drew({"gpu0": (watts, 0.0)}, at)
+        else:
+            obedience.limited("gpu0", watts, at)
+    return obedience, lines
+
+
+def each(seconds: float, watts: float, since: float, until: float) -> list[tuple[float, float]]:
+    return [
+        (since + seconds * number, watts) for number in range(1 + int((until - since) / seconds))
+    ]
+
+
+@pytest.mark.parametrize(
+    ("limits", "expected"),
+    [
+        pytest.param([(0.0, 350)], 600, id="one limit"),
+        pytest.param([(0.0, 350), (0.6, 370)], 600, id="a little more meanwhile"),
+        pytest.param([(0.0, 350), (0.6, 370), (1.9, 340)], 600, id="it moves all the time"),
+        pytest.param([(0.0, 350), (0.6, 700)], None, id="allowed again"),
+        pytest.param([(0.0, 350), (0.6, 700), (0.8, 350)], None, id="allowed in between"),
+        pytest.param([(0.0, 350), (0.6, None), (0.8, 350)], None, id="unknown in between"),
+    ],
+)
+def test_a_limit_that_moves_gives_no_new_time_to_a_device_that_keeps_none(limits, expected):
+    obedience, _ = play(limits, each(0.2, 600.0, -1.0, 2.0), 2.0)
+
+    assert obedience.drawn_watts("gpu0", 2.0) == expected
+
+
+def test_a_reading_from_before_a_small_move_still_counts():
+    obedience, _ = play([(0.0, 350), (1.9, 370)], [(1.8, 600.0)], 2.0)
+
+    assert obedience.drawn_watts("gpu0", 2.0) == 600
+    assert obedience.drawn_watts("gpu0", 2.1 + WAIT_SECONDS) is None
+
+
+def test_a_device_that_follows_limits_which_go_down_all_the_time_keeps_them():
+    limits = [(0.5 * step, 700 - 20 * step) for step in range(1, 16)]
+    draws = [(at + 1.9, float(watts)) for at, watts in limits]  # slow, and in time
+
+    for until in (at for at, _ in draws):
+        obedience, lines = play(limits, draws, until)
+        assert obedience.drawn_watts("gpu0", until) is None
+        assert lines == []
+
+
+def test_a_device_that_keeps_no_limit_is_told_of_once_however_its_limit_moves():
+    limits = [(float(second), 350 + second % 7) for second in range(600)]
+
+    _, lines = play(limits, each(0.2, 600.0, 0.1, 600.0), 600.0)
+
+    assert len(lines) == 1
+    assert lines[0].startswith("gpu0: draws 600 W, ")
+
+
+@pytest.mark.parametrize(
+    ("between", "expected"),
+    [
+        pytest.param((10.0, 700, 600.0), 1, id="a higher limit lets it be"),
+        pytest.param((10.0, 350, 340.0), 2, id="it kept it for some time"),
+    ],
+)
+def test_who_has_obeyed_meanwhile_is_told_of_again(between, expected):
+    at, watts, draw = between
+    limits = [(0.0, 350), (at, watts), (20.0, 350)]
+    draws = [
+        *each(0.2, 600.0, 0.1, 9.9),
+        *each(0.2, draw, 10.1, 19.9),
+        *each(0.2, 600.0, 20.1, 30.0),
+    ]
+
+    _, lines = play(limits, draws, 30.0)
+
+    assert len(lines) == expected
+
+
+def test_what_was_read_before_a_limit_says_nothing_of_it():
+    obedience, _ = play([(0.0, 350)], [(-0.1, 340.0)], 1.0)
+    assert not obedience.is_measured("gpu0")
+
+    obedience.drew({"gpu0": (340.0, 0.0)}, 1.0)
+
+    assert obedience.is_measured("gpu0")

@@ -1,0 +1,78 @@
+"""What operators should look at, and for how long."""
+
+import random
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from esnode.power.audit import PowerAudit
+from esnode.power.dependencies import ALARMS_MAX, SHOWN_SECONDS, Means, PowerTerms
+from esnode.power.gate import Gate
+from esnode.power.ledger_store import PowerLogs
+
+
+@dataclass
+class Clock:
+    """A time that a test sets."""
+
+    now: float = 100.0
+
+    def __call__(self) -> float:
+        return self.now
+
+
+@pytest.fixture
+def clock() -> Clock:
+    return Clock()
+
+
+@pytest.fixture
+def told() -> list[str]:
+    return []
+
+
+@pytest.fixture
+def means(tmp_path: Path, clock: Clock, told: list[str]) -> Means:
+    return Means(
+        terms=PowerTerms(settle_seconds=1.0),
+        gate=Gate(),
+        logs=PowerLogs(tmp_path, told.append),
+        audit=PowerAudit(tmp_path, clock),
+        clock=clock,
+        rng=random.Random(1),
+        read_boot_id=lambda: "boot",
+        tell=told.append,
+    )
+
+
+def test_what_stands_is_told_once_and_gone_soon_after_its_cause(
+    means: Means, clock: Clock, told: list[str]
+) -> None:
+    seen = []
+    for _ in range(60):
+        means.alarm("gpu:1 does not answer", is_standing=True)
+        seen.append(means.alarms)
+        clock.now += 1.0
+    clock.now += 10.0
+
+    assert set(seen) == {("gpu:1 does not answer",)}
+    assert told == ["gpu:1 does not answer"]
+    assert means.alarms == ()
+
+
+def test_what_has_happened_is_shown_for_an_hour(means: Means, clock: Clock) -> None:
+    means.alarm("the machine has started anew")
+    clock.now += SHOWN_SECONDS - 1.0
+    before = means.alarms
+    clock.now += 1.0
+
+    assert (before, means.alarms) == (("the machine has started anew",), ())
+
+
+def test_the_latest_alarms_are_kept(means: Means) -> None:
+    lines = [f"line {number}" for number in range(ALARMS_MAX + 3)]
+    for line in lines:
+        means.alarm(line)
+
+    assert means.alarms == tuple(lines[3:])

@@ -1,0 +1,232 @@
+"""Draws of one moment: what teaches the rest of a machine, and what the whole machine draws."""
+
+from dataclasses import replace
+
+import pytest
+
+from esnode.power.demand_estimator import Wishes
+from esnode.power.devices import Devices
+from esnode.power.draws import DeviceLoad
+from esnode.power.limits.split import NodePart
+from esnode.power.limits.supply import Efficiency
+from esnode.power.limits.uncapped_load import Rest
+from esnode.power.loads import (
+    Learning,
+    device_loads,
+    gpus_without_limit,
+    held_back_watts,
+    node_draw,
+)
+from esnode.readings.gpu import GpuIdentity, GpuReading
+from esnode.readings.host import Absence
+from esnode.readings.limits import EnforcedLimit, LimitRange
+from esnode.readings.snapshot import GpuState, NodePower, PowerState, RaplZoneState, Snapshot
+
+EXACT = Efficiency(points=((0, 1.0),))
+
+
+def snapshot(
+    gpu_watts: float | None,
+    meter_watts: float | None,
+    *,
+    reasons: tuple[str, ...] | None = (),
+    meter_age_seconds: float = 0.1,
+    gpu_age_seconds: float = 0.1,
+    is_estimated: bool = False,
+) -> Snapshot:
+    identity = GpuIdentity(uuid="gpu", index=0, name="a GPU", vendor="nobody")
+    reading = GpuReading(identity=identity, power_average_watts=gpu_watts, throttle_reasons=reasons)
+    node = None
+    if meter_watts is not None:
+        node = NodePower(
+            power_watts=meter_watts,
+            source="dcmi",
+            is_estimated=is_estimated,
+            age_seconds=meter_age_seconds,
+        )
+    return Snapshot(
+        taken_at_seconds=0.0,
+        sequence=1,
+        gpus=(
+            GpuState(uuid="gpu", is_up=True, index=0, reading=reading, age_seconds=gpu_age_seconds),
+        ),
+        power=PowerState(node=node),
+    )
+
+
+def learned(*seen: tuple[Snapshot, float | None]) -> int:
+    rest, learning = Rest(100), Learning()
+    for second, (one, devices_watts) in enumerate(seen, 1):
+        learning.observe(rest, one, devices_watts, kept=None, efficiency=EXACT, now=float(second))
+    return rest.watts
+
+
+def test_a_machine_that_holds_still_teaches_its_rest() -> None:
+    assert learned((snapshot(500, 900), 500.0), (snapshot(501, 902), 501.0)) > 400
+
+
+@pytest.mark.parametrize(
+    "seen",
+    [
+        pytest.param([(snapshot(100, 900), 100.0)], id="one look alone"),
+        pytest.param(
+            [(snapshot(100, 300), 100.0), (snapshot(300, 1200), 300.0)], id="both on their way"
+        ),
+        pytest.param(
+            [(snapshot(500, 900), 500.0), (snapshot(501, 902), None)],
+            id="a device that says nothing",
+        ),
+        pytest.param(
+            [
+                (snapshot(500, 900), 500.0),
+                (snapshot(501, 902, meter_age_seconds=30.0), 501.0),
+            ],
+            id="an old meter",
+        ),
+        pytest.param(
+            [
+                (snapshot(500, 900), 500.0),
+                (snapshot(501, 902, is_estimated=True), 501.0),
+            ],
+            id="a model",
+        ),
+        pytest.param(
+            [
+                (snapshot(500, 900), 500.0),
+                (snapshot(501, 902, gpu_age_seconds=5.0), 501.0),
+            ],
+            id="an old device",
+        ),
+    ],
+)
+def test_nothing_is_learned_from(seen: list[tuple[Snapshot, float | None]]) -> None:
+    assert learned(*seen) == 100
+
+
+def test_the_meter_speaks_for_the_machine_and_else_its_devices_do() -> None:
+    rest = Rest(100)
+
+    metered = node_draw(snapshot(500, 900), 500.0, rest, EXACT)
+    modelled = node_draw(snapshot(500, None), 500.0, rest, EXACT)
+    estimated = node_draw(snapshot(500, 900, is_estimated=True), 500.0, rest, EXACT)
+    unknown = node_draw(snapshot(None, None), None, rest, EXACT)
+
+    assert (metered.watts, metered.source, metered.is_estimated) == (900, "dcmi", False)
+    assert (modelled.watts, modelled.is_estimated) == (600, True)
+    assert (estimated.watts, estimated.is_estimated) == (600, True)
+    assert unknown.watts is None
+
+
+def test_processors_are_loads_by_the_name_of_their_zone() -> None:
+    zone = RaplZoneState(
+        path="intel-rapl:0", zone="package", socket=0, power_watts=90.0, energy_joules_total=1.0
+    )
+    one = replace(snapshot(500, 900), power=PowerState(zones=(zone,)))
+
+    assert device_loads(one)["intel-rapl:0"] == DeviceLoad(draw_watts=90.0, is_capped=None)
+
+
+@pytest.mark.parametrize(
+    ("reasons", "limit_watts", "room_watts"),
+    [
+        pytest.param(("sw_power_cap",), 450, 250.0, id="held back"),
+        pytest.param(("sw_power_cap",), 700, 0.0, id="held back at the highest that there is"),
+        pytest.param((), 450, 0.0, id="free"),
+        pytest.param(None, 450, None, id="says nothing"),
+    ],
+)
+def test_a_device_that_is_held_back_could_draw_what_its_limit_keeps_from_it(
+    reasons: tuple[str, ...] | None, limit_watts: int, room_watts: float | None
+) -> None:
+    limits = LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)
+    part = NodePart(range=limits, demand_watts=None, is_settable=True, enforced_watts=limit_watts)
+    loads = device_loads(snapshot(500, 900, reasons=reasons))
+
+    assert held_back_watts(loads, [part], EXACT) == room_watts
+
+
+def test_wishes_are_told_above_the_floor_and_never_beyond_the_hardware() -> None:
+    devices = Devices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
+    devices.found([LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)])
+    wishes = Wishes(priority=2)
+    busy = snapshot(650, 750, reasons=("sw_power_cap",))
+
+    wishes.take(busy, devices, is_settled=False, now=1.0)
+    wants = wishes.wants(devices, 300, is_short=False, now=1.0)
+
+    assert (wants.maximum_watts, wants.minimum_watts, wants.priority) == (500, 0, 2)
+    assert wants.demand_watts == 500
+    assert wishes.draw.watts == 750
+
+
+def test_what_work_was_promised_is_asked_of_the_rack_also_while_nothing_draws_it() -> None:
+    devices = Devices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
+    devices.found([LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)])
+    idle = snapshot(60, 160)
+    wants = []
+    for promised in (0, 150):
+        wishes = Wishes(promised_watts=lambda promised=promised: promised)
+        wishes.take(idle, devices, is_settled=False, now=1.0)
+        wants.append(wishes.wants(devices, 300, is_short=False, now=1.0))
+
+    assert [one.minimum_watts for one in wants] == [0, 150]
+    assert wants[0].demand_watts < 150
+    assert wants[1].demand_watts == 150
+
+
+@pytest.mark.parametrize(
+    ("age_seconds", "surplus_watts"),
+    [
+        pytest.param(0.2, 50, id="read after the cap had settled"),
+        pytest.param(0.9, 0, id="read before"),
+    ],
+)
+def test_what_was_drawn_before_a_cap_had_settled_is_no_excess_over_it(
+    age_seconds: float, surplus_watts: int
+) -> None:
+    rest, learning = Rest(100), Learning()
+    seen = snapshot(500, 750, meter_age_seconds=age_seconds)
+
+    for now in (10.0, 10.5):
+        learning.observe(rest, seen, 500.0, kept=(650, 10.0), efficiency=EXACT, now=now)
+
+    assert rest.surplus_watts == surplus_watts
+
+
+def test_a_cap_counts_as_kept_from_when_it_was_known_to_have_settled() -> None:
+    devices = Devices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
+    devices.found([LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)])
+    devices.cap_watts = 600
+    devices.seen([EnforcedLimit(device="gpu", enforced_watts=500, requested_watts=500)], 0.0)
+    wishes = Wishes()
+    over = snapshot(500, 700, meter_age_seconds=0.5)
+    surplus: list[int] = []
+
+    for now, is_settled in ((1.0, False), (2.0, True), (3.0, True), (4.0, True)):
+        wishes.take(over, devices, is_settled=is_settled, now=now)
+        surplus.append(devices.rest.surplus_watts)
+
+    assert surplus[:2] == [0, 0]
+    assert surplus[2] > 0
+
+
+@pytest.mark.parametrize(
+    ("absent", "takes_none"),
+    [
+        pytest.param((), False, id="nothing is said"),
+        pytest.param((Absence(what="power_limit_max_watts", reason="no"),), True, id="it says so"),
+        pytest.param(
+            (Absence(what="power_limit_max_watts", reason="a time-out", is_passing=True),),
+            False,
+            id="an error of the moment",
+        ),
+    ],
+)
+def test_a_gpu_takes_no_limit_by_its_own_word_alone(
+    absent: tuple[Absence, ...], takes_none: bool
+) -> None:
+    (gpu,) = snapshot(500, 900).gpus
+    assert gpu.reading is not None
+    gpu = replace(gpu, reading=replace(gpu.reading, absent=absent))
+
+    assert gpus_without_limit(replace(snapshot(500, 900), gpus=(gpu,))) == {"gpu": takes_none}

@@ -1,0 +1,121 @@
+"""Under one cap, what all devices may draw together stays below it, whatever their drivers do."""
+
+import random
+from dataclasses import dataclass, field
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from esnode.power.devices import Devices
+from esnode.power.draws import DeviceLoad
+from esnode.power.limits.supply import Efficiency
+from esnode.readings.limits import (
+    EnforcedLimit,
+    Limit,
+    LimitOutcome,
+    LimitRange,
+    LimitRefused,
+    LimitWritten,
+)
+
+SETTLE_SECONDS = 2.0
+REST_WATTS = 100
+LOWEST_WATTS = 200
+STEP_SECONDS = 0.05
+
+
+@dataclass
+class Gpu:
+    """One device: what it obeyed since when, and an order that its driver still has."""
+
+    limits: list[tuple[float, int]] = field(default_factory=lambda: [(-10.0, LOWEST_WATTS)])
+    coming: tuple[float, int] | None = None
+
+    def go_on(self, now: float) -> None:
+        if self.coming is not None and self.coming[0] <= now:
+            self.limits.append(self.coming)
+            self.coming = None
+
+    def may_draw_watts(self, now: float) -> int:
+        """The highest limit that it had within the settle time."""
+        ends = [at for at, _ in self.limits[1:]] + [now + 1.0]
+        showing = zip(self.limits, ends, strict=True)
+        return max(watts for (_, watts), end in showing if end > now - SETTLE_SECONDS)
+
+
+class Machine:
+    """Devices whose drivers are slow, hang, or do not say what is in force."""
+
+    def __init__(self, rng: random.Random) -> None:
+        self.rng, self.now = rng, 0.0
+        self.gpus = {f"gpu{place}": Gpu() for place in range(rng.randint(2, 4))}
+        self.cap_watts = REST_WATTS + rng.randint(250, 600) * len(self.gpus)
+        self.devices = Devices(
+            settle_seconds=SETTLE_SECONDS,
+            rest_watts=REST_WATTS,
+            efficiency=Efficiency(points=((0, 1.0),)),
+        )
+        self.devices.found(
+            LimitRange(device=name, kind="gpu", minimum_watts=LOWEST_WATTS, maximum_watts=700)
+            for name in self.gpus
+        )
+        self.look()
+        self.devices.cap_watts = self.cap_watts
+
+    def wait(self, seconds: float) -> None:
+        end = self.now + seconds
+        while self.now < end:
+            self.now = min(end, self.now + STEP_SECONDS)
+            for gpu in self.gpus.values():
+                gpu.go_on(self.now)
+            together = REST_WATTS + sum(one.may_draw_watts(self.now) for one in self.gpus.values())
+            assert together <= self.cap_watts
+
+    def look(self) -> None:
+        seen = []
+        for name, gpu in self.gpus.items():
+            is_silent = gpu.coming is not None or (self.now > 0.0 and self.rng.random() < 0.08)
+            watts = None if is_silent else gpu.limits[-1][1]
+            seen.append(EnforcedLimit(device=name, enforced_watts=watts, requested_watts=watts))
+        self.devices.seen(seen, self.now)
+
+    def write(self) -> None:
+        plan = self.devices.plan(self.now)
+        self.devices.asked(plan, self.now)
+        seconds = self.rng.choice((0.02, 0.1, 0.3, 1.0, 2.0))
+        outcomes = [self._order(one, seconds) for one in plan]
+        self.wait(seconds if plan else 0.0)
+        self.devices.answered(outcomes, self.now)
+
+    def _order(self, limit: Limit, seconds: float) -> LimitOutcome:
+        gpu, watts = self.gpus[limit.device], limit.watts
+        if gpu.coming is None and self.rng.random() > 0.08:
+            gpu.coming = (self.now + self.rng.uniform(0.0, seconds), watts)
+            return LimitWritten(
+                device=limit.device, asked_watts=watts, before_watts=None, enforced_watts=watts
+            )
+        gpu.coming = gpu.coming or (self.now + seconds + self.rng.uniform(0.0, 3.0), watts)
+        return LimitRefused(
+            device=limit.device, asked_watts=watts, enforced_watts=None, reason="no answer"
+        )
+
+    def work(self) -> None:
+        draws = self.rng.choices((80.0, 300.0, 650.0), k=len(self.gpus))
+        loads = {
+            name: DeviceLoad(draw_watts=watts, is_capped=None)
+            for name, watts in zip(self.gpus, draws, strict=True)
+        }
+        self.devices.loaded(loads, self.now)
+
+
+@settings(max_examples=40, deadline=None)
+@given(st.integers(0, 2**32))
+def test_the_cap_holds_while_it_is_divided_anew(seed: int) -> None:
+    machine = Machine(random.Random(seed))
+    for _ in range(150):
+        machine.wait(machine.rng.uniform(0.05, 0.4))
+        if machine.rng.random() < 0.1:
+            machine.work()
+        machine.look()
+        if machine.rng.random() < 0.5:
+            machine.write()

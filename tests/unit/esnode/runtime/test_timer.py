@@ -1,0 +1,31 @@
+"""Tasks that look at their own pace come to look together."""
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from esnode.runtime.timer import sleep_to_beat
+
+
+async def test_looks_that_began_at_different_times_are_taken_together(
+    autojump_clock: MockClock,
+) -> None:
+    looks: list[list[float]] = []
+
+    async def look(first: float) -> None:
+        await trio.sleep(first)
+        own: list[float] = [trio.current_time()]
+        looks.append(own)
+        for _ in range(3):
+            await sleep_to_beat(2.0)
+            own.append(trio.current_time())
+
+    async with trio.open_nursery() as nursery:
+        for first in (0.0, 0.7, 1.3):
+            nursery.start_soon(look, first)
+
+    assert looks == [
+        pytest.approx([0.0, 2.0, 4.0, 6.0]),
+        pytest.approx([0.7, 2.0, 4.0, 6.0]),
+        pytest.approx([1.3, 4.0, 6.0, 8.0]),
+    ]

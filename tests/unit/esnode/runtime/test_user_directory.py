@@ -1,0 +1,36 @@
+"""A directory of users that may be silent."""
+
+import threading
+from functools import partial
+
+import pytest
+import trio
+
+from esnode.runtime.user_directory import DirectorySilent, ask_directory, name_of
+
+
+async def test_users_have_names_and_strangers_numbers() -> None:
+    assert await name_of(0) == "root"
+    assert await name_of(4_000_000_001) == "4000000001"
+
+
+async def test_a_directory_that_hangs_holds_up_nobody() -> None:
+    wakes = threading.Event()
+    beats = 0
+    async with trio.open_nursery() as nursery:
+
+        async def beat() -> None:
+            nonlocal beats
+            while True:
+                await trio.sleep(0.01)
+                beats += 1
+
+        nursery.start_soon(beat)
+        for _ in range(6):  # more than there are threads for it
+            with pytest.raises(DirectorySilent):
+                await ask_directory(partial(wakes.wait, 30.0), deadline_seconds=0.05)
+        nursery.cancel_scope.cancel()
+    wakes.set()
+
+    assert beats > 6
+    assert await ask_directory(lambda: "back") == "back"

@@ -1,0 +1,147 @@
+"""From devices' many names and several sources to who has which GPU."""
+
+from dataclasses import replace
+
+import pytest
+
+from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuProcess, Keeper
+from esnode.readings.gpu_detail import ComputeInstance, GpuDetail, GpuInstance
+from esnode.readings.sample import Reading
+from esnode.readings.snapshot import GpuJobs, GpuState
+from esnode.readings.work import Allocation, AllocationReading, WorkReading
+from esnode.telemetry.derive.allocations import KEEP_SECONDS, find_gpu, fold_gpu_jobs
+from tests.support.builders.samples import bare_gpu, sample
+
+UUID = "GPU-5a1e3f00-0000-0000-0000-00000000000"
+GPUS = tuple(
+    GpuIdentity(uuid=f"{UUID}{n}", index=n, minor_number=7 - n, name="H100", vendor="nvidia")
+    for n in range(4)
+)
+INVENTORY = sample(GpuInventory(driver="nvml", gpus=GPUS), 0.0)
+
+
+@pytest.mark.parametrize(
+    ("device", "uuid"),
+    [
+        pytest.param(f"{UUID}1", f"{UUID}1", id="uuid"),
+        pytest.param(f"{UUID}1::3", f"{UUID}1", id="time slicing"),
+        pytest.param(f"MIG-{UUID}2/1/0", f"{UUID}2", id="MIG before driver 470"),
+        pytest.param("MIG-265a219d-a49f", f"{UUID}3", id="MIG"),
+        pytest.param("MIG-unknown", None, id="no such MIG instance"),
+        pytest.param("nvidia7", f"{UUID}0", id="GKE"),
+        pytest.param("nvidia7/gi1", f"{UUID}0", id="GKE, MIG"),
+        pytest.param("nvidia7/vgpu2", f"{UUID}0", id="GKE, shared"),
+        pytest.param("gpu-6", f"{UUID}1", id="DRA"),
+        pytest.param("gpu-6-mig-19-0-1", f"{UUID}1", id="DRA, MIG"),
+        pytest.param("2", f"{UUID}2", id="DCGM"),
+        pytest.param("2.1", f"{UUID}2", id="DCGM, MIG"),
+        pytest.param("9", None, id="no such index"),
+        pytest.param("nvidia0", None, id="no such device file"),
+        pytest.param("tpu0", None, id="none of ours"),
+    ],
+)
+def test_a_device_is_known_by_all_its_names(device: str, uuid: str | None) -> None:
+    assert find_gpu(device, GPUS, {"MIG-265a219d-a49f": f"{UUID}3"})[0] == uuid
+
+
+def on_gpu(index: int, *keepers: Keeper) -> GpuState:
+    processes = tuple(
+        GpuProcess(
+            pid=100 + at, kind="compute", name="x", memory_used_bytes=1, keeper=keeper, user="1000"
+        )
+        for at, keeper in enumerate(keepers)
+    )
+    reading = bare_gpu(index, processes=processes)
+    return GpuState(uuid=f"{UUID}{index}", is_up=True, reading=reading, age_seconds=1.0)
+
+
+def pods(*given: tuple[str, str], at: float = 0.0) -> Reading:
+    allocations = tuple(
+        Allocation(device=device, kind="kubernetes", namespace="team-a", pod=pod, container="main")
+        for device, pod in given
+    )
+    reading = AllocationReading(allocations=allocations)
+    return Reading(gpu=INVENTORY, kubelet=sample(reading, at))
+
+
+def who(jobs: GpuJobs) -> list[tuple[str, str, str]]:
+    return [(one.uuid[-1], one.kind, one.pod or one.job_id) for one in jobs.jobs]
+
+
+def test_all_pods_that_share_a_device_are_listed() -> None:
+    reading = pods((f"{UUID}0::0", "a"), (f"{UUID}0::1", "b"), (f"{UUID}1", "c"))
+
+    found = fold_gpu_jobs(reading, (), now=1.0)
+
+    assert who(found) == [
+        ("0", "kubernetes", "a"),
+        ("0", "kubernetes", "b"),
+        ("1", "kubernetes", "c"),
+    ]
+
+
+def test_the_last_word_of_a_silent_kubelet_stays_with_its_age_for_a_while() -> None:
+    reading = pods(("nvidia7", "a"))
+
+    late = fold_gpu_jobs(reading, (), now=600.0)
+
+    assert [one.age_seconds for one in late.jobs] == [600.0]
+    assert fold_gpu_jobs(reading, (), now=KEEP_SECONDS + 1).jobs == ()
+
+
+def test_the_process_table_tells_of_those_whom_no_scheduler_names() -> None:
+    pod = Keeper(kind="kubernetes", name="3f2a9c1e-7b1d")
+    service = Keeper(kind="systemd", name="vllm.service")
+
+    found = fold_gpu_jobs(
+        pods((f"{UUID}0", "a")), (on_gpu(0, pod), on_gpu(1, pod, service, service)), now=1.0
+    )
+
+    # The kubelet has a better name for the pod on GPU 0, and says nothing of GPU 1.
+    assert who(found) == [
+        ("0", "kubernetes", "a"),
+        ("1", "kubernetes", "3f2a9c1e-7b1d"),
+        ("1", "systemd", "vllm.service"),
+    ]
+
+
+def test_a_pod_that_only_its_processes_tell_of_still_has_its_name() -> None:
+    work = WorkReading(pods=(("3f2a9c1e-7b1d", "team-a", "llama-0"),))
+    reading = Reading(gpu=INVENTORY, work=sample(work, 0.0))
+
+    (job,) = fold_gpu_jobs(
+        reading, (on_gpu(0, Keeper(kind="kubernetes", name="3f2a9c1e-7b1d")),), now=1.0
+    ).jobs
+
+    assert (job.namespace, job.pod, job.job_id) == ("team-a", "llama-0", "3f2a9c1e-7b1d")
+
+
+def test_a_slurm_job_that_is_known_twice_is_shown_once_with_its_user() -> None:
+    files = tuple(Allocation(device=str(gpu), kind="hpc", job="4711") for gpu in (0, 1))
+    reading = Reading(gpu=INVENTORY, job_files=sample(AllocationReading(allocations=files), 0.0))
+
+    found = fold_gpu_jobs(reading, (on_gpu(0, Keeper(kind="slurm", name="4711")),), now=1.0)
+
+    assert who(found) == [("0", "slurm", "4711"), ("1", "hpc", "4711")]
+    assert found.jobs[0].user == "1000"
+
+
+def test_a_device_that_fits_no_gpu_is_told_and_not_guessed() -> None:
+    reading = replace(pods(("nvidia7", "a")), gpu=None)
+
+    found = fold_gpu_jobs(reading, (), now=1.0)
+
+    assert (found.jobs, found.unplaced) == ((), ("nvidia7",))
+
+
+def test_a_mig_instance_is_shown_with_the_gpu_that_it_is_a_part_of() -> None:
+    compute = ComputeInstance(compute_instance=0, uuid="MIG-1", profile="1g.10gb")
+    instance = GpuInstance(gpu_instance=7, profile="1g.10gb", compute_instances=(compute,))
+    detail = GpuDetail(uuid=f"{UUID}0", instances=(instance,))
+
+    found = fold_gpu_jobs(
+        pods(("MIG-1", "a"), ("MIG-2", "b")), (replace(on_gpu(0), detail=detail),), now=1.0
+    )
+
+    assert [(one.uuid, one.mig_uuid, one.pod) for one in found.jobs] == [(f"{UUID}0", "MIG-1", "a")]
+    assert found.unplaced == ("MIG-2",)

@@ -1,0 +1,87 @@
+"""Two sources tell of the same faults, in any order: each fault is counted once."""
+
+from itertools import permutations
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from esnode.telemetry.events.deduplication import WINDOW_SECONDS
+from esnode.telemetry.events.reports import DRIVER, KERNEL_LOG, Report
+from esnode.telemetry.events.state import EventBook
+
+GPU = "GPU-11111111-2222-3333-4444-555555555555"
+ADDRESS = "0000:18:00"
+
+FAULTS = st.lists(
+    st.tuples(
+        st.floats(0, 1000, allow_nan=False),
+        st.sampled_from([31, 79, 119]),
+        st.floats(0, WINDOW_SECONDS / 3),
+        st.floats(0, WINDOW_SECONDS / 3),
+    ),
+    max_size=30,
+)
+"""(when, what, how late the driver tells of it, how late the log does)."""
+
+
+def told(source: str, code: int, at: float, *, is_echo: bool = False) -> Report:
+    device = GPU if source == DRIVER else ADDRESS
+    return Report(
+        source=source, kind="xid", at_unix_seconds=at, device=device, code=code, is_echo=is_echo
+    )
+
+
+def counted(book: EventBook) -> dict[int | None, int]:
+    return {one.code: one.events_total for one in book.counts()}
+
+
+def book_that_knows_the_gpu() -> EventBook:
+    book = EventBook()
+    book.name(ADDRESS, GPU)
+    return book
+
+
+@given(FAULTS)
+def test_what_both_sources_tell_of_is_counted_once(
+    faults: list[tuple[float, int, float, float]],
+) -> None:
+    heard = [
+        (at + late, told(source, code, at + late))
+        for at, code, *lateness in faults
+        for source, late in zip((DRIVER, KERNEL_LOG), lateness, strict=True)
+    ]
+    book = book_that_knows_the_gpu()
+
+    for now, report in sorted(heard, key=lambda one: one[0]):
+        book.take([report], now)
+
+    codes = [code for _, code, _, _ in faults]
+    assert counted(book) == {code: codes.count(code) for code in codes}
+
+
+@given(FAULTS)
+def test_what_one_source_tells_of_is_never_merged(
+    faults: list[tuple[float, int, float, float]],
+) -> None:
+    book = book_that_knows_the_gpu()
+
+    for at, code, _, _ in sorted(faults):
+        book.take([told(KERNEL_LOG, code, at)], at)
+
+    assert sum(counted(book).values()) == len(faults)
+
+
+def test_the_order_of_the_reports_of_one_fall_does_not_matter() -> None:
+    reports = [
+        told(DRIVER, 79, 100.2),
+        told(KERNEL_LOG, 79, 100.0),
+        told(KERNEL_LOG, 79, 100.1, is_echo=True),
+        told(KERNEL_LOG, 79, 100.3, is_echo=True),
+    ]
+
+    for order in permutations(reports):
+        book = book_that_knows_the_gpu()
+        book.take(order, 101.0)
+        assert counted(book) == {79: 1}, order
+        (event,) = book.events()
+        assert sorted(event.sources) == [DRIVER, KERNEL_LOG]

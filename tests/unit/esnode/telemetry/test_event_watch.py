@@ -1,0 +1,227 @@
+"""What the watch keeps on disk, and what it does when the disk will not have it."""
+
+import contextlib
+import json
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import trio
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from esnode.runtime.clock import monotonic_seconds
+from esnode.telemetry.event_watch import EventWatch
+from esnode.telemetry.event_watch.flight_files import FILES_MAX, keep_flight, newest_id, read_flight
+from esnode.telemetry.event_watch.kernel_log import LogClocks, Position
+from esnode.telemetry.event_watch.state_store import (
+    FILE,
+    FOLDER,
+    BadMemory,
+    LaterMemory,
+    Memory,
+    keep_memory,
+    read_memory,
+)
+from esnode.telemetry.event_watch.watch import WatchMeans
+from esnode.telemetry.events.flight_recorder import AFTER_SECONDS, Flight, FlightRecorder
+from esnode.telemetry.events.kernel_text import read_message
+from esnode.telemetry.events.reports import KERNEL_LOG, Naming, Report
+from esnode.telemetry.events.state import EventBook
+from tests.support.builders.snapshots import gpu_uuid, rich_snapshot
+
+XID = "NVRM: Xid (PCI:0000:f1:00): {code}, something\n"
+
+
+def a_memory() -> Memory:
+    book = EventBook()
+    reports = [
+        Report(source=KERNEL_LOG, kind="xid", code=79, device="0000:18:00", at_unix_seconds=5.0),
+        Report(source=KERNEL_LOG, kind="oom_kill", text="Killed", at_unix_seconds=6.0),
+    ]
+    book.take([*reports, Naming(address="0000:18:00", uuid=gpu_uuid(0))], 7.0)
+    return Memory(
+        boot_id="boot-a",
+        position=Position(log="boot-a", number=7, offset_seconds=1.5),
+        gaps_total=1,
+        lost_messages_total=9,
+        book=book.keep(),
+    )
+
+
+def test_what_is_kept_is_read_back(tmp_path: Path) -> None:
+    keep_memory(tmp_path, a_memory())
+
+    assert read_memory(tmp_path) == a_memory()
+    assert (tmp_path / FILE).stat().st_mode & 0o777 == 0o600
+
+
+def test_a_flood_of_wide_texts_on_every_gpu_is_read_back(tmp_path: Path) -> None:
+    book = EventBook()
+    codes = (13, 31, 43, 45, 48, 94, 95, 63)
+    for gpu in range(16):
+        for code in codes:
+            line = f"NVRM: Xid (PCI:0000:{gpu:02x}:00): {code}, " + "\U0001f525" * 2000
+            report = read_message(line, 1000.0)
+            assert isinstance(report, Report)
+            book.take([replace(report, at_unix_seconds=1000 + i / 100) for i in range(600)], 1010.0)
+    flood = Memory(book=book.keep())
+
+    keep_memory(tmp_path, flood)
+
+    assert read_memory(tmp_path) == flood
+
+
+DAMAGE = (
+    st.none()
+    | st.text(max_size=3)
+    | st.lists(
+        st.integers() | st.dictionaries(st.text(max_size=3), st.integers(), max_size=2), min_size=1
+    )
+)
+
+
+@settings(deadline=None)
+@given(st.data())
+def test_a_damaged_file_is_refused_as_such_or_read(
+    tmp_path_factory: pytest.TempPathFactory, data: st.DataObject
+) -> None:
+    folder = tmp_path_factory.mktemp("events")
+    keep_memory(folder, a_memory())
+    document = json.loads((folder / FILE).read_text())
+    document[data.draw(st.sampled_from(sorted(document)))] = data.draw(DAMAGE)
+    (folder / FILE).write_text(json.dumps(document))
+
+    with contextlib.suppress(BadMemory):
+        read_memory(folder)
+
+
+def watch_over(folder: Path, log: Path, told: list[str] | None = None) -> EventWatch:
+    return EventWatch(
+        WatchMeans(
+            folder=folder,
+            kernel_log_path=str(log),
+            driver=None,
+            read_host_boot_id=lambda: "boot-a",
+            read_boot_id=lambda: "boot-a",
+            clocks=LogClocks(unix_seconds=lambda: 1e9, monotonic_seconds=monotonic_seconds),
+            tell=(told if told is not None else []).append,
+        )
+    )
+
+
+async def run_until(watch: EventWatch, is_so: Callable[[], bool]) -> None:
+    with trio.fail_after(20):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(watch.run, True)
+            while not is_so():  # noqa: ASYNC110  # it tells nobody
+                await trio.sleep(0.02)
+            nursery.cancel_scope.cancel()
+
+
+def total(watch: EventWatch) -> int:
+    return sum(one.events_total for one in watch.stats().counts)
+
+
+async def test_a_serious_event_is_told_with_what_to_do(tmp_path: Path) -> None:
+    log = tmp_path / "log"
+    log.write_text(XID.format(code=31) + XID.format(code=79))
+    told: list[str] = []
+    watch = watch_over(tmp_path, log, told)
+
+    await run_until(watch, lambda: total(watch) == 2)
+
+    assert len(told) == 1
+    assert "reboot" in told[0]
+
+
+async def test_a_file_of_a_later_version_is_left_alone_and_events_are_still_served(
+    tmp_path: Path,
+) -> None:
+    log = tmp_path / "log"
+    log.write_text(XID.format(code=31))
+    (tmp_path / FOLDER).mkdir()
+    later = json.dumps({"schema": "esnode.events_kept/2", "what": "nobody knows"})
+    (tmp_path / FOLDER / FILE).write_text(later)
+    watch = watch_over(tmp_path, log)
+
+    with pytest.raises(LaterMemory):
+        read_memory(tmp_path / FOLDER)
+    await run_until(watch, lambda: total(watch) == 1)
+
+    assert (tmp_path / FOLDER / FILE).read_text() == later
+
+
+async def test_a_damaged_file_is_set_aside(tmp_path: Path) -> None:
+    log = tmp_path / "log"
+    log.write_text(XID.format(code=31))
+    (tmp_path / FOLDER).mkdir()
+    (tmp_path / FOLDER / FILE).write_text('{"schema": "esnode.events_kept/1", "bo')
+    watch = watch_over(tmp_path, log)
+
+    await run_until(watch, lambda: total(watch) == 1)
+
+    assert (tmp_path / FOLDER / f"{FILE}.unreadable").exists()
+    assert [one.code for one in read_memory(tmp_path / FOLDER).book.events] == [31]
+
+
+async def test_a_disk_that_refuses_costs_what_is_kept_and_not_what_is_served(
+    tmp_path: Path,
+) -> None:
+    log = tmp_path / "log"
+    log.write_text(XID.format(code=31))
+    (tmp_path / FOLDER).write_text("a file where the folder belongs")
+    watch = watch_over(tmp_path, log)
+
+    await run_until(watch, lambda: total(watch) == 1)
+
+    assert watch.trouble
+
+
+async def test_a_log_full_of_garbage_does_not_end_the_reader(tmp_path: Path) -> None:
+    log = tmp_path / "log"
+    garbage = bytes(range(256)) * 4000 + b"\n" + b"x" * 300_000 + b"\nNVRM: Xid (PCI:" + b"(" * 9000
+    log.write_bytes(garbage + b"\n" + XID.format(code=48).encode())
+    watch = watch_over(tmp_path, log)
+
+    await run_until(watch, lambda: total(watch) == 1)
+
+    assert [event.code for event in watch.after(0)] == [48]
+
+
+def test_a_flight_has_the_minute_before_and_the_minute_after() -> None:
+    recorder = FlightRecorder()
+    uuid = gpu_uuid(0)
+    snapshot = rich_snapshot()
+
+    def tick(now: float) -> tuple[Flight, ...]:
+        gpus = tuple(
+            replace(gpu, reading=gpu.reading and replace(gpu.reading), age_seconds=0.0)
+            for gpu in snapshot.gpus
+        )
+        return recorder.tick(replace(snapshot, gpus=gpus), now)
+
+    for second in range(300):
+        assert tick(float(second)) == ()
+    begun = recorder.begin(1, uuid, 299.0)
+    assert begun is not None
+    assert [begun.samples[0].at_unix_seconds, len(begun.samples)] == [239.0, 61]
+    assert recorder.begin(2, uuid, 299.5) is None
+    ended = [flight for second in range(300, 400) for flight in tick(float(second))]
+
+    (flight,) = ended
+    assert (flight.event_id, flight.also, flight.is_over) == (1, (2,), True)
+    assert flight.samples[0].at_unix_seconds == 239.0
+    assert flight.samples[-1].at_unix_seconds == 299.0 + AFTER_SECONDS
+    assert flight.samples[0].node_power_watts is not None
+
+
+def test_old_flights_make_room_for_new_ones(tmp_path: Path) -> None:
+    for event_id in range(1, FILES_MAX + 6):
+        keep_flight(tmp_path, Flight(event_id=event_id, gpu="GPU-1", began_at_unix_seconds=1.0))
+
+    assert newest_id(tmp_path) == FILES_MAX + 5
+    assert read_flight(tmp_path, 5) is None
+    assert read_flight(tmp_path, 6) is not None
+    assert len(list((tmp_path / "flights").iterdir())) == FILES_MAX

@@ -1,0 +1,223 @@
+"""The log read from where it was left: numbers, gaps, rotation, and what cannot be read."""
+
+import errno
+import os
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
+from pathlib import Path
+
+import pytest
+
+from esnode.telemetry.event_watch.kernel_log import (
+    MESSAGES_AT_ONCE,
+    DeviceLog,
+    KernelLogUnavailable,
+    LogClocks,
+    Position,
+    open_log,
+)
+from esnode.telemetry.events.reports import Report
+
+CLOCKS = LogClocks(unix_seconds=lambda: 1_000_500.0, monotonic_seconds=lambda: 500.0)
+XID = "NVRM: Xid (PCI:0000:18:00): {code}, something"
+
+
+def record(sequence: int, text: str, seconds: float = 400.0) -> bytes:
+    return f"3,{sequence},{int(seconds * 1e6)},-;{text}\n SUBSYSTEM=pci\n".encode()
+
+
+def device(*answers: bytes | int, position: Position | None = None) -> DeviceLog:
+    """A log that gives these records, or fails with these errors, and then has no more."""
+    left: Iterator[bytes | int] = iter((*answers, errno.EAGAIN))
+
+    def read(handle: int, size: int) -> bytes:
+        answer = next(left, errno.EAGAIN)
+        if isinstance(answer, int):
+            raise OSError(answer, os.strerror(answer))
+        return answer
+
+    return DeviceLog("/dev/kmsg", -1, "boot-a", position, CLOCKS, read=read)
+
+
+def codes(log: DeviceLog) -> list[int | None]:
+    return [one.code for one in log.read().findings if isinstance(one, Report)]
+
+
+def test_a_log_is_read_on_behind_what_was_read_of_it() -> None:
+    before = Position(log="boot-a", number=11)
+    records = [record(number, XID.format(code=number)) for number in (10, 11, 12, 13)]
+
+    assert codes(device(*records, position=before)) == [12, 13]
+    assert codes(device(*records, position=Position(log="boot-b", number=11))) == [10, 11, 12, 13]
+
+
+def test_where_the_boot_is_not_known_the_whole_log_is_read() -> None:
+    before = Position(log="", number=11)
+    log = DeviceLog("/dev/kmsg", -1, "", before, CLOCKS, read=lambda handle, size: b"")
+
+    assert log.position is None
+
+
+def test_what_was_overwritten_is_a_gap_of_known_size() -> None:
+    log = device(record(10, "one"), errno.EPIPE, record(60, "two"), record(61, "three"))
+
+    batch = log.read()
+
+    assert (batch.gaps_count, batch.lost_count) == (1, 49)
+    assert log.position == Position(log="boot-a", number=61, offset_seconds=1_000_000.0)
+
+
+def test_a_record_that_is_too_long_is_passed_over() -> None:
+    assert codes(device(errno.EINVAL, record(1, XID.format(code=48)))) == [48]
+
+
+def test_a_message_of_before_has_its_own_time_and_one_of_now_has_the_present() -> None:
+    log = device(
+        record(1, XID.format(code=48), 400.0), errno.EAGAIN, record(2, XID.format(code=62), 499.0)
+    )
+
+    (old,) = log.read().findings
+    (new,) = log.read().findings
+
+    assert isinstance(old, Report)
+    assert isinstance(new, Report)
+    assert (old.at_unix_seconds, new.at_unix_seconds) == (1_000_400.0, 1_000_500.0)
+
+
+def test_a_flood_is_read_in_steps() -> None:
+    log = device(*(record(number, "noise") for number in range(2 * MESSAGES_AT_ONCE)))
+
+    assert log.read().is_more
+    assert log.position is not None
+    assert log.position.number == MESSAGES_AT_ONCE - 1
+
+
+def test_a_file_is_followed_through_rotation(tmp_path: Path) -> None:
+    path = tmp_path / "kern.log"
+    path.write_text(f"[    1.0] {XID.format(code=31)}\n[    2.0] {XID.format(code=48)}")
+    log = open_log(str(path), "", None, CLOCKS)
+
+    assert [one.code for one in log.read().findings if isinstance(one, Report)] == [31]
+    with path.open("a") as file:
+        file.write("\n")
+    path.rename(tmp_path / "kern.log.1")
+    path.write_text(f"[    3.0] {XID.format(code=62)}\n")
+    found = [one.code for _ in range(3) for one in log.read().findings if isinstance(one, Report)]
+
+    assert found == [48, 62]
+    position = log.position
+    log.close()
+    again = open_log(str(path), "", position, CLOCKS)
+    assert again.read().findings == ()
+    again.close()
+
+
+def reports_of(path: Path, *, clocks: LogClocks = CLOCKS) -> list[Report]:
+    log = open_log(str(path), "", None, clocks)
+    found = [one for one in log.read().findings if isinstance(one, Report)]
+    log.close()
+    return found
+
+
+@pytest.mark.parametrize(
+    ("form", "is_exact"),
+    [
+        pytest.param("%b %e %H:%M:%S n1 kernel: [900000.5] ", True, id="rfc-3164"),
+        pytest.param("%Y-%m-%dT%H:%M:%S.250+00:00 n1 kernel: [900000.5] ", False, id="rfc-3339"),
+        pytest.param("%Y-%m-%dT%H:%M:%S+0000 n1 kernel: ", True, id="iso-without-a-clock"),
+        pytest.param("[%a %b %e %H:%M:%S %Y] ", True, id="dmesg-T"),
+    ],
+)
+def test_a_line_of_a_file_has_the_time_that_stands_before_it(
+    tmp_path: Path, form: str, *, is_exact: bool
+) -> None:
+    now = datetime(2026, 1, 3, 12, tzinfo=UTC).timestamp()
+    then = datetime(2025, 12, 30, 10, 30, 5, tzinfo=UTC)
+    written = (then if "+00" in form else then.astimezone()).strftime(form)
+    path = tmp_path / "kern.log"
+    path.write_text(f"{written}{XID.format(code=79)}\n")
+    clocks = LogClocks(unix_seconds=lambda: now, monotonic_seconds=lambda: 1000.0)
+
+    (report,) = reports_of(path, clocks=clocks)
+
+    assert report.at_unix_seconds == then.timestamp() + (0.0 if is_exact else 0.25)
+
+
+def test_a_line_of_this_boot_has_the_time_of_the_kernels_clock(tmp_path: Path) -> None:
+    path = tmp_path / "kern.log"
+    path.write_text(f"1970-01-12T13:54:00+00:00 n1 kernel: [  400.5] {XID.format(code=79)}\n")
+
+    assert [one.at_unix_seconds for one in reports_of(path)] == [1_000_400.5]
+
+
+def test_a_message_of_several_lines_is_one(tmp_path: Path) -> None:
+    path = tmp_path / "dmesg.log"
+    path.write_text(
+        "[  43.3] NVRM: The NVIDIA GPU 0000:b3:00.0\n"
+        "               NVRM: (PCI ID: 10de:26b5) installed in this system has\n"
+        "               NVRM: fallen off the bus and is not responding to commands.\n"
+    )
+
+    assert [(one.code, one.device) for one in reports_of(path)] == [(79, "0000:b3:00")]
+
+
+def test_another_file_in_the_place_of_one_that_was_read_is_read_from_its_beginning(
+    tmp_path: Path,
+) -> None:
+    path = tmp_path / "kern.log"
+    path.write_text(f"[    1.0] {XID.format(code=31)}\n")
+    log = open_log(str(path), "", None, CLOCKS)
+    log.read()
+    position = log.position
+    log.close()
+
+    # The same inode, as a new file has it that was made when the old one was deleted.
+    path.write_text("".join(f"[    2.0] {XID.format(code=code)}\n" for code in (48, 62, 63)))
+    again = open_log(str(path), "", position, CLOCKS)
+    batch = again.read()
+    again.close()
+
+    assert [one.code for one in batch.findings if isinstance(one, Report)] == [48, 62, 63]
+    assert batch.gaps_count == 1
+
+
+@pytest.mark.parametrize(
+    ("make", "hint"),
+    [
+        pytest.param(lambda path: None, "kernel_log_path", id="missing"),
+        pytest.param(Path.mkdir, "neither", id="folder"),
+        pytest.param(os.mkfifo, "neither", id="pipe"),
+    ],
+)
+def test_what_is_no_log_is_told_in_one_line(
+    tmp_path: Path, make: Callable[[Path], None], hint: str
+) -> None:
+    path = tmp_path / "log"
+    make(path)
+
+    with pytest.raises(KernelLogUnavailable) as caught:
+        open_log(str(path), "", None, CLOCKS)
+
+    assert hint in str(caught.value)
+    assert str(path) in str(caught.value)
+    assert "\n" not in str(caught.value)
+
+
+def test_a_file_that_opens_and_does_not_read_is_told_in_one_line_and_closed() -> None:
+    before = len(os.listdir("/proc/self/fd"))
+
+    with pytest.raises(KernelLogUnavailable, match="/proc/self/mem"):
+        open_log("/proc/self/mem", "", None, CLOCKS)
+
+    assert len(os.listdir("/proc/self/fd")) == before
+
+
+@pytest.mark.skipif(not os.access("/dev/kmsg", os.R_OK), reason="/dev/kmsg may not be read")
+def test_the_log_of_this_machine_is_read_to_its_end() -> None:
+    log = open_log("/dev/kmsg", "boot", None, CLOCKS)
+
+    while log.read().is_more:
+        pass
+
+    assert log.position is not None
+    log.close()

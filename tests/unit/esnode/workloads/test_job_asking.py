@@ -1,0 +1,52 @@
+"""Whoever hangs takes nobody's time to end well."""
+
+from typing import Any
+
+import pytest
+
+from esnode.workloads.supervisor import loop
+from esnode.workloads.supervisor.loop import Keeper
+
+LAUNCH: dict[str, Any] = {
+    "job": "j",
+    "epoch": 1,
+    "attempt": 1,
+    "uid": 0,
+    "cgroup": {"kind": "none", "paths": []},
+    "stop": {"signal": "TERM", "grace_seconds": 30.0},
+    "restart": {},
+    "logs": {"bytes_max": 1000, "files": 1},
+    "gid": 0,
+}
+
+
+def test_a_job_hears_its_signal_before_strangers_are_asked_and_has_its_whole_grace(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    clock = [100.0]
+    done: list[tuple[str, list[int]]] = []
+
+    def named(*arguments: Any) -> dict[int, int]:
+        clock[0] += 20.0  # some of them hang
+        done.append(("asked", list(arguments[-1])))
+        return {8: 1}
+
+    monkeypatch.setattr(loop, "monotonic_seconds", lambda: clock[0])
+    monkeypatch.setattr(loop, "descendants", lambda: {7: 1})
+    monkeypatch.setattr(loop, "named", named)
+    monkeypatch.setattr(
+        loop, "signal_each", lambda found, number: done.append((number.name, list(found)))
+    )
+    one = Keeper(LAUNCH)
+    monkeypatch.setattr(one, "keep", lambda: None)
+
+    one.end("stopped")
+
+    assert done == [
+        ("SIGTERM", [7]),
+        ("SIGCONT", [7]),
+        ("asked", [7]),
+        ("SIGTERM", [8]),
+        ("SIGCONT", [8]),
+    ]
+    assert one.kill_at == 150.0

@@ -1,0 +1,58 @@
+"""Before any job is started, what runs here without a right is ended."""
+
+import errno
+import os
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+import trio
+
+from esnode.workloads import manager
+from esnode.workloads.ids import JobId
+from esnode.workloads.journal import JobJournal
+from esnode.workloads.manager import Workloads
+
+
+class Crowded:
+    """A machine on which nothing more can be opened, for a while."""
+
+    def __init__(self, note: Callable[[], None]) -> None:
+        self.refusals = 3
+        self.note = note
+
+    def prepare(self) -> None:
+        pass
+
+    def sweep(self, owned: Mapping[JobId, int]) -> tuple[str, ...]:
+        self.note()
+        if self.refusals:
+            self.refusals -= 1
+            raise OSError(errno.EMFILE, os.strerror(errno.EMFILE), "/sys/fs/cgroup")
+        return ()
+
+
+async def test_a_machine_that_cannot_be_looked_at_delays_jobs_and_ends_nobody(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(manager, "READ_AGAIN_SECONDS", 0.01)
+    troubles = []
+    adapter = Crowded(lambda: troubles.append(work.trouble))
+    means: Any = SimpleNamespace(
+        journal=JobJournal(tmp_path, trio.current_time),
+        adapter=adapter,
+        meter=None,
+        unix_clock=trio.current_time,
+    )
+    work = Workloads(means)
+
+    with trio.fail_after(20):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(work.run)
+            await work.begun.wait()
+            nursery.cancel_scope.cancel()
+
+    assert "Too many open files" in troubles[-1]
+    assert work.trouble == ""

@@ -1,0 +1,92 @@
+"""Output that an old copy of a job can no longer write."""
+
+import io
+import resource
+import threading
+from pathlib import Path
+
+import pytest
+
+from esnode.workloads.fencing import Fenced, Run, append, replace
+from tests.support.harness.agents import run_esnode
+
+FIRST, SECOND = Run(job="01a", epoch=1), Run(job="01a", epoch=2)
+
+
+def test_an_old_copy_is_refused_once_a_later_one_has_written(tmp_path: Path) -> None:
+    path = tmp_path / "results"
+    append(path, FIRST, io.BytesIO(b"one\n"))
+    append(path, SECOND, io.BytesIO(b"two\n"))
+
+    with pytest.raises(Fenced, match="epoch 2 has written: the job goes on elsewhere"):
+        append(path, FIRST, io.BytesIO(b"stale\n"))
+    with pytest.raises(Fenced):
+        replace(path, FIRST, io.BytesIO(b"stale\n"))
+
+    assert path.read_bytes() == b"one\ntwo\n"
+    assert sorted(one.name for one in tmp_path.iterdir()) == ["results", "results.fence"]
+
+
+def test_a_disk_that_refuses_a_new_fence_leaves_the_old_one(tmp_path: Path) -> None:
+    path = tmp_path / "results"
+    append(path, SECOND, io.BytesIO(b"two\n"))
+    before = resource.getrlimit(resource.RLIMIT_FSIZE)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (0, before[1]))
+    try:
+        with pytest.raises(OSError, match="File too large"):
+            append(path, Run(job="01a", epoch=3), io.BytesIO(b"three\n"))
+    finally:
+        resource.setrlimit(resource.RLIMIT_FSIZE, before)
+
+    with pytest.raises(Fenced):
+        append(path, FIRST, io.BytesIO(b"stale\n"))
+
+
+@pytest.mark.parametrize("text", ["01a", "01a \n", "01a x", f"01a {'9' * 5000}", "\xff"])
+def test_a_fence_that_cannot_be_read_lets_nobody_through(tmp_path: Path, text: str) -> None:
+    (tmp_path / "results.fence").write_text(text, encoding="latin-1")
+
+    with pytest.raises(Fenced, match="is no fence; remove it"):
+        append(tmp_path / "results", SECOND, io.BytesIO(b"two\n"))
+
+
+def test_a_file_is_replaced_whole(tmp_path: Path) -> None:
+    path = tmp_path / "best"
+    replace(path, FIRST, io.BytesIO(b"a" * 3_000_000))
+    replace(path, SECOND, io.BytesIO(b"b"))
+
+    assert path.read_bytes() == b"b"
+
+
+def test_another_job_does_not_write_into_the_output_by_mistake(tmp_path: Path) -> None:
+    path = tmp_path / "results"
+    append(path, FIRST, io.BytesIO(b"one\n"))
+
+    with pytest.raises(Fenced, match="is the output of job 01a; remove"):
+        append(path, Run(job="01b", epoch=9), io.BytesIO(b"other\n"))
+
+
+def test_several_writers_leave_whole_lines(tmp_path: Path) -> None:
+    path = tmp_path / "results"
+    lines = b"".join(b"%06d\n" % number for number in range(5000))
+    writers = [
+        threading.Thread(target=append, args=(path, FIRST, io.BufferedReader(io.BytesIO(lines))))
+        for _ in range(3)
+    ]
+    for one in writers:
+        one.start()
+    for one in writers:
+        one.join()
+
+    written = path.read_bytes().splitlines()
+    assert len(written) == 15_000
+    assert {len(line) for line in written} == {6}
+
+
+def test_outside_of_a_job_it_says_so(tmp_path: Path) -> None:
+    done = run_esnode(tmp_path, "job", "output", "results")
+
+    assert done.returncode == 2
+    assert done.stderr == (
+        "esnode: this is no job: ESNODE_JOB_ID and ESNODE_JOB_EPOCH are not set\n"
+    )

@@ -1,0 +1,31 @@
+"""The predecessor's tasks as jobs."""
+
+import pytest
+
+from esnode.api.jobs import job_id_of_key
+from esnode.workloads.ids import is_job_id
+from esnode.workloads.legacy_tasks import job_spec_of, read_task
+
+
+@pytest.mark.parametrize(
+    ("task", "name"),
+    [
+        ("Night run/42", "night-run-42"),
+        ("__", "task"),
+        pytest.param(f"{'a' * 62}-b", "a" * 62, id="cut at a hyphen"),
+    ],
+)
+def test_every_id_of_a_task_gives_a_name_that_a_job_may_have(task: str, name: str) -> None:
+    body = {"id": task, "est_flops": 1.0, "command": ["true"]}
+
+    spec = job_spec_of(body, read_task(body))
+
+    assert spec is not None
+    assert spec.name == name
+
+
+def test_every_id_of_a_task_gives_a_job_an_id_of_its_own() -> None:
+    ids = {job_id_of_key(f"task 0 {task}") for task in ("", "a", "\ud800", "\ud801")}
+
+    assert len(ids) == 4
+    assert all(map(is_job_id, ids))

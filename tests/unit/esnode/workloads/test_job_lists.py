@@ -1,0 +1,101 @@
+"""What a node tells the others of its jobs, and the one list that comes of it."""
+
+import pytest
+
+from cluster.base.codec import encode_document
+from cluster.base.errors import Malformed
+from cluster.base.structs import replace
+from esnode.migration.listing_wire import (
+    TOLD_BYTES_MAX,
+    ListedJob,
+    decode_told,
+    describe_listed,
+    each_once,
+    encode_told,
+    listed,
+    select,
+)
+from esnode.workloads.document import JobView, summarize
+from esnode.workloads.ids import JobId
+from esnode.workloads.state import Book
+from tests.support.builders.job_records import JOB, NOW, OTHER, ended, handed, starting, submitted
+
+THIRD = JobId("01jd0000000000000000000002")
+
+
+def views(*records: object, **more: object) -> list[JobView]:
+    return [JobView(job=job, **more) for job in Book(records)]  # type: ignore[arg-type]
+
+
+def one(**more: object) -> ListedJob:
+    (view,) = views(submitted())
+    return replace(listed(view), **more)  # type: ignore[arg-type]
+
+
+def test_no_more_is_told_than_everybody_may_see() -> None:
+    (view,) = views(submitted(), starting(), waits=("needs 2 GPUs",))
+
+    told = describe_listed(listed(view))
+
+    assert told.pop("why") == "needs 2 GPUs"
+    shown = summarize(view)
+    assert told == {key: shown[key] for key in told}
+    assert "true" not in repr(told)  # its command
+
+
+def test_an_answer_is_read_as_it_was_told() -> None:
+    told = [one(), one(priority=None, gpu_count=None, started_unix_seconds=int(NOW))]
+
+    assert decode_told(encode_told(told, 7)) == (told, 7)
+
+
+def test_those_that_run_come_first_and_those_that_are_over_only_if_wanted() -> None:
+    known = views(
+        submitted(), starting(), ended(), submitted(OTHER), submitted(THIRD), starting(THIRD)
+    )
+
+    assert [told.job for told in select(known, is_all=False)[0]] == [THIRD, OTHER]
+    assert [told.job for told in select(known, is_all=True)[0]] == [THIRD, OTHER, JOB]
+
+
+def test_what_does_not_fit_in_an_answer_is_counted() -> None:
+    (view,) = views(submitted(), waits=("ü" * 300,))
+
+    told, more_count = select([view] * 500, is_all=False)
+
+    assert len(encode_told(told, more_count)) <= TOLD_BYTES_MAX + 100
+    assert len(told) > 50
+    assert len(told) + more_count == 500
+
+
+def test_a_job_on_its_way_is_listed_once_where_it_is() -> None:
+    (given,) = views(submitted(), handed())
+    giver = listed(given)
+    taker = one(epoch=giver.epoch)
+    before = one(epoch=giver.epoch - 1, phase="running")
+
+    assert each_once({"n1": [giver], "n2": [taker]}) == [("n2", taker)]
+    assert each_once({"n2": [taker], "n1": [giver]}) == [("n2", taker)]
+    assert each_once({"n1": [giver]}) == [("n1", giver)]
+    assert each_once({"n2": [taker], "n1": [before]}) == [("n2", taker)]
+
+
+@pytest.mark.parametrize(
+    "document",
+    [
+        pytest.param((2, (), 0), id="another-format"),
+        pytest.param((1, ("job",), 0), id="no-row"),
+        pytest.param((1, (), -1), id="less-than-none"),
+        pytest.param(
+            (1, ((JOB, 1, "running", "running", "a", "b", "", 4, 1, 2**60, None, None),), 0),
+            id="a-time-that-is-no-date",
+        ),
+        pytest.param(
+            (1, ((JOB, 1, "running", "running", "a", "b", "", True, 1, 5, None, None),), 0),
+            id="a-truth-for-a-number",
+        ),
+    ],
+)
+def test_an_answer_that_is_none_is_refused(document: tuple[object, ...]) -> None:
+    with pytest.raises(Malformed):
+        decode_told(encode_document(document))  # type: ignore[arg-type]

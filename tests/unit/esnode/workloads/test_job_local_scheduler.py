@@ -1,0 +1,405 @@
+"""What placement is told of a machine and its jobs, and what is done with its answer."""
+
+from dataclasses import replace
+
+import pytest
+
+from esnode.readings.gpu import GpuIdentity, GpuProcess, GpuReading
+from esnode.readings.gpu_detail import GpuDetail, GpuNeighbour
+from esnode.readings.host import CpuReading, CpuTimes
+from esnode.readings.snapshot import CpuUsage, GpuState, Snapshot
+from esnode.workloads.decisions import Leave
+from esnode.workloads.ids import JobId
+from esnode.workloads.job import Phase
+from esnode.workloads.local_scheduler import LocalPlacer
+from esnode.workloads.machine import NodeName, PowerRoom, extra_watts
+from esnode.workloads.records import Purpose
+from esnode.workloads.scheduler.patience import Pace
+from esnode.workloads.scheduler.preemption import Policy, Preemption
+from esnode.workloads.state import Book
+from tests.support.builders.job_records import (
+    JOB,
+    NOW,
+    OTHER,
+    SPEC,
+    ended,
+    starting,
+    stopped,
+    submitted,
+)
+
+WAITER = replace(SPEC, name="waiter", priority=8)
+VICTIM = replace(SPEC, name="victim", priority=2, is_preemptible=True, is_idempotent=True)
+
+
+def gpu(number: int, **more) -> GpuState:
+    identity = GpuIdentity(
+        uuid=f"GPU-{number}", index=number, name="NVIDIA H100 80GB HBM3", vendor="nvidia"
+    )
+    given = {
+        "memory_total_bytes": 80 << 30,
+        "memory_used_bytes": 0,
+        "utilization_ratio": 0.0,
+        "power_limit_min_watts": 200.0,
+        "power_limit_max_watts": 700.0,
+        "processes": (),
+        **more,
+    }
+    return GpuState(
+        uuid=identity.uuid,
+        index=number,
+        is_up=True,
+        age_seconds=1.0,
+        reading=GpuReading(identity=identity, **given),
+    )
+
+
+def machine(*gpus: GpuState) -> Snapshot:
+    return Snapshot(taken_at_seconds=0.0, sequence=1, gpus=gpus)
+
+
+def placer(*, power: PowerRoom | None = None, **more) -> LocalPlacer:
+    return LocalPlacer(
+        node=lambda: NodeName(id="ab", name="n1", rack="r01"),
+        power=lambda: power or PowerRoom(),
+        boot_id=lambda: "b1",
+        **more,
+    )
+
+
+def book(*records) -> Book:
+    return Book(records)
+
+
+def waits_of(decided, job=JOB) -> str:
+    return "; ".join(decided.waits[job])
+
+
+def test_a_free_gpu_is_given_to_one_of_two_that_want_it():
+    decided = placer().decide(book(submitted(), submitted(OTHER)), machine(gpu(0)), NOW)
+
+    assert [(one.job, one.given.gpus) for one in decided.starts] == [(JOB, ("GPU-0",))]
+    assert "GPU" in waits_of(decided, OTHER)
+
+
+def test_a_gpu_that_somebody_else_uses_is_not_free_whatever_the_journal_says():
+    process = GpuProcess(pid=812, kind="compute", name="python3", memory_used_bytes=1)
+    decided = placer().decide(book(submitted()), machine(gpu(0, processes=(process,))), NOW)
+
+    assert "python3 (pid 812)" in waits_of(decided)
+
+
+@pytest.mark.parametrize("why_not", ["", "control_preemption is observe"])
+def test_a_place_that_is_kept_for_another_nodes_job_is_asked_of_nobody(why_not):
+    made = placer(why_no_preemption=lambda: why_not, policy=Policy())
+    coming = book(submitted(spec=VICTIM, at=NOW - 5000)).get(JOB)
+    assert made.keep_place(coming, book(), machine(gpu(0)), NOW) == ()
+
+    decided = made.decide(book(submitted(OTHER, spec=WAITER)), machine(gpu(0)), NOW)
+
+    assert (decided.starts, decided.rooms) == ((), ())
+    assert "is held by victim" in waits_of(decided, OTHER)
+
+
+def test_a_gpu_is_not_taken_for_free_because_the_clock_was_set_back():
+    process = GpuProcess(pid=812, kind="compute", name="python3", memory_used_bytes=1)
+    made = placer()
+    made.freed(["GPU-0"], NOW + 3600)
+
+    decided = made.decide(book(submitted()), machine(gpu(0, processes=(process,))), NOW)
+
+    assert "python3 (pid 812)" in waits_of(decided)
+
+
+def test_a_job_does_not_wait_for_a_time_of_before_the_clock_was_set_back():
+    records = (submitted(), starting(), stopped(not_before_unix_seconds=NOW + 3600))
+
+    decided = placer().decide(book(*records), machine(gpu(0)), NOW)
+
+    assert [one.job for one in decided.starts] == [JOB]
+
+
+def test_a_gpu_that_the_journal_gave_away_is_not_free_whatever_is_seen():
+    decided = placer().decide(
+        book(submitted(), starting(gpus=("GPU-0",)), submitted(OTHER)), machine(gpu(0)), NOW
+    )
+
+    assert decided.starts == ()
+    assert "is held by ticker" in waits_of(decided, OTHER)
+
+
+def test_a_gpu_that_does_not_answer_is_given_to_nobody():
+    silent = GpuState(uuid="GPU-0", index=0, is_up=False, reason="lost")
+
+    assert "not answer" in waits_of(placer().decide(book(submitted()), machine(silent), NOW))
+
+
+def test_a_job_whose_minimum_cannot_be_had_waits_for_watts_and_one_that_needs_less_starts():
+    room = PowerRoom(cap_watts=1000, lowest_watts=900)
+    hungry = submitted(spec=replace(SPEC, minimum_watts=600))
+    modest = submitted(OTHER, spec=replace(SPEC, minimum_watts=250))
+
+    decided = placer(power=room).decide(book(hungry, modest), machine(gpu(0), gpu(1)), NOW)
+
+    assert "W" in waits_of(decided)
+    assert [one.job for one in decided.starts] == [OTHER]
+
+
+def test_what_a_running_job_was_promised_is_not_promised_again():
+    room = PowerRoom(cap_watts=1200, lowest_watts=900)
+    spec = replace(SPEC, minimum_watts=400)
+    records = (submitted(spec=spec), starting(gpus=("GPU-0",)), submitted(OTHER, spec=spec))
+
+    decided = placer(power=room).decide(book(*records), machine(gpu(0), gpu(1)), NOW)
+
+    assert decided.starts == ()
+    assert "W" in waits_of(decided, OTHER)
+
+
+PREEMPTING = (
+    submitted(spec=VICTIM, at=NOW - 5000),
+    starting(gpus=("GPU-0",), at=NOW - 4000),
+    submitted(OTHER, spec=WAITER),
+)
+
+
+def preempting(why_not: str):
+    made = placer(why_no_preemption=lambda: why_not, policy=Policy())
+    return made.decide(book(*PREEMPTING), machine(gpu(0)), NOW)
+
+
+def test_a_job_that_may_run_again_makes_room_and_is_promised_to_be_on_again():
+    decided = preempting("")
+
+    (room,) = decided.rooms
+    (making,) = room.makings
+    assert (room.for_job, room.level) == (OTHER, "L6")
+    assert (making.job, making.purpose) == (JOB, Purpose.REQUEUE)
+    assert "waiter" in making.reason
+    assert making.promised_by_unix_seconds > NOW
+    assert "lost work: all" in making.line
+
+
+def test_what_would_be_done_is_worked_out_where_it_is_only_observed_and_the_rules_are_asked():
+    (room,) = preempting("control_preemption is observe").rooms
+
+    assert room.told(Leave(why_not="it is observed")).startswith("would have victim")
+
+
+def test_where_nobody_may_be_asked_at_all_nothing_is_worked_out():
+    assert preempting("control_preemption is off").rooms == ()
+
+
+def test_who_made_room_is_spared_and_the_place_is_for_whom_it_was_made():
+    made = placer(why_no_preemption=lambda: "", policy=Policy())
+    (room,) = made.decide(book(*PREEMPTING), machine(gpu(0)), NOW).rooms
+
+    made.made_room(room, NOW)
+
+    assert made.decide(book(*PREEMPTING), machine(gpu(0)), NOW + 1).rooms == ()
+
+
+def test_a_job_that_could_go_much_faster_elsewhere_does_not_start_here_while_it_has_patience():
+    patient = submitted(spec=replace(SPEC, gpu_count=1, load="compute", patience_seconds=600.0))
+    made = placer(pace_elsewhere=lambda _: Pace(work=1e6, node="cd", name="fast"))
+
+    def starts(at):
+        return [one.job for one in made.decide(book(patient), machine(gpu(0)), at).starts]
+
+    assert "times as fast on fast" in waits_of(
+        made.decide(book(patient), machine(gpu(0)), NOW + 599)
+    )
+    assert (starts(NOW + 599), starts(NOW + 600)) == ([], [JOB])
+    assert starts(NOW - 3600) == [JOB]  # a clock that was ahead makes nobody wait longer
+
+
+def test_only_a_job_that_comes_for_a_kept_place_goes_before_those_that_wait_here():
+    """One that was promised that others make room is subject to the rules, which may refuse."""
+    made = placer(why_no_preemption=lambda: "", policy=Policy())
+    coming = replace(Book([submitted()]).get(JOB), phase=Phase.RUNNING)
+    started = starting(OTHER, gpus=("GPU-0",), at=NOW - 5000)
+    running = book(submitted(OTHER, spec=VICTIM, at=NOW - 5000), started)
+    first = submitted(OTHER, spec=WAITER)
+
+    def starts_first():
+        made.drop_place(JOB)
+        decided = made.decide(book(submitted(), first), machine(gpu(0)), NOW)
+        return [one.job for one in decided.starts]
+
+    assert made.promise_room(coming, running, machine(gpu(0)), NOW) == ()
+    made.expect(JOB)
+    assert starts_first() == [OTHER]
+
+    assert made.keep_place(coming, book(), machine(gpu(0)), NOW) == ()
+    made.expect(JOB)
+    assert starts_first() == [JOB]
+
+
+def test_room_is_no_longer_for_a_job_that_waits_here_no_more():
+    made = placer()
+    coming = replace(Book([submitted()]).get(JOB), phase=Phase.RUNNING)
+    made.keep_place(coming, book(), machine(gpu(0)), NOW)
+    made.expect(JOB)
+
+    made.decide(book(), machine(gpu(0)), NOW)
+
+    assert made._room_for == {}
+
+
+def test_others_are_told_what_it_takes_to_have_somebody_make_room_here():
+    made = placer(why_no_preemption=lambda: "", policy=Policy(preemptions_per_hour=1))
+    aged = book(submitted(spec=VICTIM, at=NOW - 3600), starting(gpus=("GPU-0",), at=NOW - 1200))
+
+    def told(at):
+        return [
+            one.yields_above for one in made.machine_with_yields(aged, machine(gpu(0)), at).gpus
+        ]
+
+    assert told(NOW) == [6]  # it was started as that, for its age
+    made.preemptions.append(Preemption(job=OTHER, node="ab", at_seconds=NOW))
+    assert told(NOW + 60) == [None]
+    assert told(NOW + 3600) == [6]
+
+
+def test_a_job_gets_gpus_that_are_linked_to_each_other():
+    """Bridged in pairs: 0 with 3, and 1 with 2; all of them are on one NUMA node."""
+
+    def linked(number):
+        ways = tuple(
+            GpuNeighbour(uuid=f"GPU-{other}", path="NODE", has_nvlink=other == 3 - number)
+            for other in range(4)
+            if other != number
+        )
+        return replace(gpu(number), detail=GpuDetail(uuid=f"GPU-{number}", neighbours=ways))
+
+    pair = submitted(spec=replace(SPEC, gpu_count=2))
+    (start,) = placer().decide(book(pair), machine(*map(linked, range(4))), NOW).starts
+
+    assert start.given.gpus == ("GPU-0", "GPU-3")
+
+
+@pytest.mark.parametrize(
+    ("busy_ratio", "wanted", "is_started"),
+    [
+        pytest.param(0.05, 8, True, id="all of them, of an idle machine"),
+        pytest.param(0.6, 4, True, id="what is left"),
+        pytest.param(0.6, 5, False, id="more than is left"),
+        pytest.param(None, 8, True, id="use is not known"),
+    ],
+)
+def test_processors_that_are_busy_are_not_given_away_whoever_has_them(
+    busy_ratio, wanted, is_started
+):
+    seen = replace(
+        machine(),
+        cpu=CpuReading(cpu_mode_seconds=tuple((number, CpuTimes()) for number in range(8))),
+        cpu_usage=CpuUsage(utilization_ratio=busy_ratio),
+    )
+    job = submitted(spec=replace(SPEC, gpu_count=0, cpu_count=wanted))
+
+    decided = placer().decide(book(job), seen, NOW)
+
+    assert bool(decided.starts) == is_started
+
+
+def test_who_has_just_saved_makes_room_before_who_would_lose_hours():
+    saving = replace(VICTIM, checkpoint="app")
+    running = book(
+        submitted(spec=saving, at=NOW - 8000),
+        starting(gpus=("GPU-0",), at=NOW - 8000),
+        submitted(OTHER, spec=saving, at=NOW - 7000),
+        starting(OTHER, gpus=("GPU-1",), at=NOW - 7000),
+        submitted(JobId(OTHER[:-1] + "2"), spec=WAITER),
+    )
+
+    def goes(**saved_at):
+        made = placer(
+            why_no_preemption=lambda: "",
+            policy=Policy(),
+            saved_at=lambda job: saved_at.get("of_first") if job == JOB else None,
+        )
+        (room,) = made.decide(running, machine(gpu(0), gpu(1)), NOW).rooms
+        (making,) = room.makings
+        return making.job, making.lost_gpu_seconds
+
+    assert goes() == (OTHER, 7000.0)
+    assert goes(of_first=NOW - 60) == (JOB, 60.0)
+
+
+def test_the_same_room_is_promised_to_one_job_of_other_nodes_alone():
+    made = placer(why_no_preemption=lambda: "", policy=Policy())
+    running = book(submitted(spec=VICTIM, at=NOW - 5000), starting(gpus=("GPU-0",), at=NOW - 5000))
+    first, second = (
+        replace(Book([submitted(one, spec=WAITER)]).get(one), phase=Phase.RUNNING)
+        for one in (OTHER, JobId(OTHER[:-1] + "2"))
+    )
+
+    assert made.promise_room(first, running, machine(gpu(0)), NOW) == ()
+    refused = made.promise_room(second, running, machine(gpu(0)), NOW)
+    made.drop_place(first.id)
+
+    assert refused == ("nobody there would make room for it now",)
+    assert made.promise_room(second, running, machine(gpu(0)), NOW) == ()
+    paused = placer(why_no_preemption=lambda: "it is paused")
+    assert paused.promise_room(first, running, machine(gpu(0)), NOW) == ("it is paused",)
+
+
+def test_a_gpu_is_free_once_its_job_is_proved_gone_whatever_an_older_reading_shows():
+    process = GpuProcess(pid=812, kind="compute", name="python3", memory_used_bytes=1 << 30)
+    busy = gpu(0, processes=(process,), memory_used_bytes=60 << 30, utilization_ratio=1.0)
+    made = placer()
+    before = made.decide(book(submitted()), machine(busy), NOW)
+
+    made.freed(("GPU-0",), NOW - 0.5)
+    freed = made.decide(book(submitted()), machine(busy), NOW)
+    later = made.decide(book(submitted()), machine(busy), NOW + 10)
+
+    assert [one.starts == () for one in (before, freed, later)] == [True, False, True]
+
+
+def test_a_job_that_was_queued_again_a_moment_ago_is_not_tried_at_once():
+    records = (submitted(), starting(), stopped(not_before_unix_seconds=NOW + 10))
+
+    decided = placer().decide(book(*records), machine(gpu(0)), NOW)
+
+    assert decided.starts == ()
+    assert "tried again in 10 s" in waits_of(decided)
+
+
+def test_the_rack_is_asked_for_what_jobs_need_beyond_the_lowest_limits_also_for_those_that_wait():
+    hungry = replace(SPEC, minimum_watts=380, gpu_count=2)
+    records = (submitted(spec=hungry), submitted(OTHER, spec=replace(SPEC, minimum_watts=150)))
+
+    asked = extra_watts(book(*records), machine(gpu(0), gpu(1)))
+    after = extra_watts(book(submitted(spec=hungry), starting(), ended()), machine(gpu(0)))
+
+    assert asked == round(2 * 180 / 0.9)
+    assert after == 0
+    assert extra_watts(book(*records), None) == 0
+
+
+def test_a_job_behind_one_for_whom_a_place_is_kept_is_explained_by_that():
+    wide = replace(SPEC, name="wide", gpu_count=2)
+    third = JobId("01jd0000000000000000000002")
+    known = book(submitted(JOB), starting(JOB, gpus=("GPU-0",)), submitted(OTHER, spec=wide),
+                 submitted(third))  # fmt: skip
+    seen, here = machine(gpu(0), gpu(1)), placer()
+    here.decide(known, seen, NOW)
+
+    def refusals(job):
+        return [one["refusal"] for one in here.explain(known.get(job), known, seen, NOW)["gpus"]]
+
+    assert refusals(OTHER) == ["is held by ticker", ""]
+    assert refusals(third) == ["is held by ticker", "is kept for wide"]
+    assert here.explain(known.get(third), known, seen, NOW)["terms"] == []
+
+
+def test_a_job_too_large_for_a_machine_waits_for_nobody_there():
+    wide, huge = (replace(SPEC, name=f"for-{count}", gpu_count=count) for count in (2, 3))
+    third = JobId("01jd0000000000000000000002")
+    known = book(submitted(JOB), starting(JOB, gpus=("GPU-0",)), submitted(OTHER, spec=wide),
+                 submitted(third, spec=huge))  # fmt: skip
+
+    decided = placer().decide(known, machine(gpu(0), gpu(1)), NOW)
+
+    assert decided.waits[third] == ("needs 3 GPUs of one machine, which has 2",)

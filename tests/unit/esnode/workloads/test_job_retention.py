@@ -1,0 +1,103 @@
+"""An ended job is kept for a week that this node has seen pass, whatever its clock says."""
+
+import json
+
+import pytest
+import trio
+
+from esnode.workloads import retention
+from esnode.workloads.journal import JobJournal
+from esnode.workloads.retention import NAME, Seen, forget_for_ever, old_ends
+from esnode.workloads.state import Book
+from tests.support.builders.job_records import JOB, NOW, ended, submitted
+
+HOUR, DAY = 3600.0, 86_400.0
+
+
+def looked(seen, days, *, now=None):
+    """A node that has looked once an hour for so many days, from `now` on."""
+    begun = seen.last_unix_seconds if now is None else now
+    for hour in range(int(days * 24) + 1):
+        seen = seen.at(begun + hour * HOUR, [JOB])
+    return seen
+
+
+def forgets(seen, ended_at=NOW):
+    book = Book([submitted(at=ended_at), ended(at=ended_at)])
+    return [one.job for one in old_ends(book, seen)] == [JOB]
+
+
+@pytest.fixture
+def first():
+    """The look at which the job is first seen to be over."""
+    return Seen(last_unix_seconds=NOW).at(NOW, [JOB])
+
+
+def test_an_end_is_forgotten_after_a_week(first):
+    assert not forgets(looked(first, 6.9))
+    assert forgets(looked(first, 7.1))
+
+
+@pytest.mark.parametrize(
+    "jump",
+    [pytest.param(30 * 365 * DAY, id="ahead"), pytest.param(-30 * 365 * DAY, id="back")],
+)
+def test_a_clock_that_jumps_makes_nothing_old_and_keeps_nothing_for_ever(first, jump):
+    """As after a boot without a battery: 1970 until somebody tells the time."""
+    after = first.at(NOW + jump, [JOB])
+
+    assert not forgets(looked(after, 6.9))
+    assert forgets(looked(after, 7.1))
+
+
+def test_a_machine_that_is_off_every_weekend_forgets_as_well(first):
+    one_week = looked(first, 4.5)
+    second = looked(one_week, 2.4, now=NOW + 7 * DAY)
+
+    assert not forgets(second)
+    assert forgets(looked(second, 0.3))
+
+
+def test_a_machine_that_was_off_for_a_month_still_shows_how_its_jobs_ended(first):
+    assert not forgets(looked(first, 1).at(NOW + 31 * DAY, [JOB]))
+
+
+@pytest.mark.parametrize(
+    "kept",
+    [
+        pytest.param(None, id="no file"),
+        pytest.param("{", id="torn"),
+        pytest.param('{"last": [], "total_seconds": 1, "ended_at": {}}', id="no number"),
+        pytest.param('{"last": 1, "total_seconds": 1e999, "ended_at": {}}', id="without an end"),
+        pytest.param('{"since": 1, "last": 1}', id="of an earlier version"),
+    ],
+)
+async def test_what_cannot_be_read_was_never_seen(tmp_path, monkeypatch, kept):
+    monkeypatch.setattr(retention, "LOOK_SECONDS", 0.01)
+    journal = JobJournal(tmp_path, lambda: NOW)
+    journal.load()
+    await journal.add(submitted(at=DAY))
+    await journal.add(ended(at=DAY))
+    if kept is not None:
+        (journal.folder / NAME).write_text(kept)
+
+    with trio.move_on_after(0.2):
+        await forget_for_ever(journal, lambda: NOW, {})
+
+    assert journal.book.get(JOB) is not None
+
+
+async def test_for_how_long_it_has_looked_outlives_the_agent(tmp_path, monkeypatch):
+    monkeypatch.setattr(retention, "LOOK_SECONDS", 0.01)
+    journal = JobJournal(tmp_path, lambda: NOW)
+    journal.load()
+    await journal.add(submitted(at=NOW))
+    await journal.add(ended(at=NOW))
+    kept = {"last": NOW + 7.5 * DAY, "total_seconds": 8 * DAY, "ended_at": {JOB: DAY}}
+    (journal.folder / NAME).write_text(json.dumps(kept))
+
+    with trio.move_on_after(0.5):
+        await forget_for_ever(journal, lambda: NOW + 8 * DAY, {})
+
+    assert journal.book.get(JOB) is None
+    assert json.loads((journal.folder / NAME).read_text())["total_seconds"] == 8.5 * DAY

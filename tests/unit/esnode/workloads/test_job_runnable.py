@@ -1,0 +1,34 @@
+"""Whether a job that runs here would find its files elsewhere."""
+
+from pathlib import Path
+
+from esnode.workloads.runnable import named_paths, why_not_runnable
+from esnode.workloads.spec import JobSpec
+from esnode.workloads.spec_parser import spec_of
+
+
+def spec(*command: str, **more: object) -> JobSpec:
+    return spec_of({"name": "train", "command": list(command), **more})
+
+
+def test_what_the_command_names_and_is_here_is_needed_elsewhere(tmp_path: Path) -> None:
+    program, data = tmp_path / "train.py", tmp_path / "data"
+    program.write_text("")
+    data.mkdir()
+
+    found = named_paths(
+        spec("python3", str(program), f"--data={data}", f"--out={tmp_path}/made-later")
+    )
+
+    assert found == (str(program), str(data))
+
+
+def test_a_machine_without_the_program_or_a_file_says_what_is_missing(tmp_path: Path) -> None:
+    missing = str(tmp_path / "train.py")
+
+    assert why_not_runnable(spec("sh", missing), ()) == ""
+    assert why_not_runnable(spec("sh", missing), (missing,)) == f"there is no {missing} there"
+    assert why_not_runnable(spec("no-such-program"), ()) == (
+        "the job's program is not on its PATH there"
+    )
+    assert why_not_runnable(spec("mine", environment={"PATH": str(tmp_path)}), ()) != ""

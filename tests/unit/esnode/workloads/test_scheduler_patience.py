@@ -1,0 +1,73 @@
+"""A job waits for much faster GPUs where it says for how long, and no longer."""
+
+from dataclasses import replace
+
+import pytest
+
+from esnode.migration.node_selection import why_patient
+from esnode.workloads.scheduler.decide import Placed, Waiting, decide
+from esnode.workloads.scheduler.machine import MachinePlace
+from esnode.workloads.scheduler.preemption import History
+from tests.support.builders.placing_places import gpus, machine, need, running, with_jobs
+
+NOW = 50_000.0
+SLOW = machine("n1", gpus(model="NVIDIA L40S"), name="slow")
+FAST = machine("n2", gpus(model="NVIDIA B200"), name="fast")
+BUSY = with_jobs(FAST, running("other", *range(8), is_preemptible=False))
+
+
+def decided(*machines: MachinePlace, waited: float = 60.0, **values: object) -> Placed | Waiting:
+    one = need(patience_seconds=600.0, waiting_since_seconds=NOW - waited, load="compute")
+    (made,) = decide([replace(one, **values)], machines, History(), NOW)  # type: ignore[arg-type]
+    assert isinstance(made, Placed | Waiting)
+    return made
+
+
+def test_it_waits_for_them_and_says_so():
+    made = decided(SLOW, BUSY)
+
+    assert isinstance(made, Waiting)
+    (line,) = made.lines
+    assert line == (
+        "would go 6.2 times as fast on fast as on the GPUs that are free, and waits up to 9 min "
+        "more for such (placement.patience)"
+    )
+
+
+def test_what_is_fast_and_free_is_taken_whatever_else_speaks_for_the_other():
+    cold = tuple(replace(gpu, highest_watts=100.0, lowest_watts=50.0) for gpu in SLOW.gpus)
+
+    made = decided(replace(SLOW, gpus=cold), FAST)
+
+    assert isinstance(made, Placed)
+    assert made.node == "n2"
+
+
+@pytest.mark.parametrize(
+    ("machines", "values"),
+    [
+        pytest.param((SLOW, BUSY), {"patience_seconds": 0.0}, id="no patience"),
+        pytest.param((SLOW, BUSY), {"waited": 600.0}, id="no more patience"),
+        pytest.param((SLOW, BUSY), {"gpu_models": ("l40s",)}, id="it wants these"),
+        pytest.param((SLOW, BUSY), {"nodes": ("slow",)}, id="it may not go there"),
+        pytest.param((SLOW, replace(BUSY, is_draining=True)), {}, id="nothing comes free there"),
+        pytest.param((SLOW,), {}, id="there are no others"),
+        pytest.param((machine("n1", name="slow"), BUSY), {}, id="hardly faster"),
+        pytest.param((machine("n1", gpus(model="X9")), BUSY), {}, id="nobody knows how slow"),
+        pytest.param((SLOW, BUSY), {"gpu_count": 0}, id="it needs none"),
+    ],
+)
+def test_else_it_takes_what_there_is(machines, values):
+    made = decided(*machines, **values)
+
+    assert isinstance(made, Placed)
+    assert made.node == "n1"
+
+
+def test_the_search_of_a_node_leaves_out_what_is_too_slow():
+    one = need(patience_seconds=600.0, waiting_since_seconds=NOW - 60.0, load="compute")
+
+    assert why_patient(one, SLOW, [FAST], NOW) == (frozenset({"n1"}), "")
+    too_slow, why = why_patient(one, SLOW, [BUSY], NOW)
+    assert (too_slow, "6.2 times as fast on fast" in why) == (frozenset({"n1"}), True)
+    assert why_patient(one, None, [], NOW) == (frozenset(), "")

@@ -1,0 +1,235 @@
+"""A process that hangs so that it cannot be looked at keeps no job waiting.
+
+Its environment is a pipe without a writer here: whoever opens that is stuck, as with a process
+whose memory is locked by a page fault that does not end.
+"""
+
+import _thread
+import json
+import os
+import threading
+import time
+
+import pytest
+
+from esnode.workloads import processes
+from esnode.workloads.cgroups import Cgroups
+from esnode.workloads.leftovers import Remains, Runs
+from esnode.workloads.supervisor import processes as by_supervisor
+from esnode.workloads.supervisor.processes import Environments
+from tests.support.builders.job_records import JOB
+from tests.support.harness.agents import wait_until
+
+STAT = "7 (a) S 1 " + "0 " * 15 + "1 0 500 0"
+RUNS = Runs(job=JOB, highest=2)
+
+
+@pytest.fixture
+def proc(tmp_path, monkeypatch):
+    """Processes 7, 8 and 9 of a job, of which 8 hangs."""
+    monkeypatch.setattr(by_supervisor, "SILENT_SECONDS", 0.05)
+    folder = tmp_path / "proc"
+    for pid in (7, 8, 9):
+        (folder / str(pid)).mkdir(parents=True)
+        (folder / str(pid) / "stat").write_text(STAT)
+        path = folder / str(pid) / "environ"
+        if pid == 8:
+            os.mkfifo(path)
+        else:
+            path.write_text(f"ESNODE_JOB_ID={JOB}\0")
+    yield folder
+    with os.fdopen(os.open(folder / "8" / "environ", os.O_RDWR | os.O_NONBLOCK), "wb") as end:
+        end.write(b"A=b\0")  # whoever still waits for it may go
+        end.flush()
+        time.sleep(0.05)
+
+
+def found(proc, environments):
+    return sorted(one.pid for one in processes.look_for_named(environments, proc).named)
+
+
+def silent(proc, environments):
+    return processes.look_for_named(environments, proc).silent
+
+
+def answers_late(proc):
+    """Process 8 tells whose it is."""
+    with (proc / "8" / "environ").open("w") as end:
+        end.write(f"ESNODE_JOB_ID={JOB}\0")
+
+
+def thread_count():
+    return len(os.listdir("/proc/self/task"))
+
+
+def test_who_hangs_is_left_out_and_the_others_are_found(proc):
+    environments = Environments()
+
+    assert found(proc, environments) == [7, 9]
+    assert silent(proc, environments) == {8: 500}
+
+
+def test_who_hangs_is_asked_by_one_thread_alone(proc):
+    environments = Environments()
+    before = thread_count()
+
+    for _ in range(5):
+        found(proc, environments)
+
+    wait_until(lambda: thread_count() <= before + 1, seconds=5, why="only one to be stuck")
+
+
+def test_who_was_only_slow_is_found_later(proc):
+    environments = Environments()
+    found(proc, environments)
+
+    answers_late(proc)
+    wait_until(lambda: not environments._silent, seconds=5, why="its answer")
+    (proc / "8" / "environ").unlink()
+    (proc / "8" / "environ").write_text(f"ESNODE_JOB_ID={JOB}\0")
+
+    assert found(proc, environments) == [7, 8, 9]
+    (proc / "8" / "environ").unlink()
+    os.mkfifo(proc / "8" / "environ")
+
+
+def test_another_process_with_the_pid_of_one_that_hung_is_asked(proc):
+    environments = Environments()
+    found(proc, environments)
+
+    (proc / "8" / "stat").write_text(STAT.replace("500", "501"))
+
+    assert silent(proc, environments) == {8: 501}
+
+
+def test_without_another_thread_it_is_waited_for(proc, monkeypatch):
+    def none_left(*_):
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(by_supervisor._thread, "start_new_thread", none_left)
+
+    answers, left_out = Environments().read([7, 9], str(proc))
+
+    assert (list(answers), left_out) == ([7, 9], {})
+
+
+def only_who_hangs(proc, monkeypatch):
+    """Of all processes of this machine 8 is the only one that lives."""
+    for pid in (7, 9):
+        (proc / str(pid) / "environ").write_text("")
+        (proc / str(pid) / "stat").write_text(STAT.replace(" S ", " Z "))
+    monkeypatch.setattr(processes.look_for_named, "__defaults__", (proc,))
+    monkeypatch.setattr(processes.owner_of, "__defaults__", (proc,))
+
+
+def keep_state(folder, begun_at_ticks):
+    (folder / "work").mkdir(parents=True)
+    if begun_at_ticks is not None:
+        supervisor = {"pid": 1, "start_ticks": begun_at_ticks, "boot_id": "b"}
+        state = {"schema": "esnode.job_state/1", "epoch": 2, "phase": "ended", "main": None}
+        state |= {"supervisor": supervisor, "restarts": 0, "exit": None, "is_proved_empty": True}
+        (folder / "state.json").write_text(json.dumps(state))
+
+
+@pytest.mark.parametrize(
+    ("kind", "begun_at_ticks", "is_in_doubt"),
+    [
+        pytest.param("none", 400, True, id="begun after the job, and nothing else tells"),
+        pytest.param("none", 600, False, id="older than the job"),
+        pytest.param("none", None, False, id="the job never ran here"),
+        pytest.param("v2", 400, False, id="in no group of the job"),
+    ],
+)
+def test_a_job_is_not_held_up_by_strangers_that_hang(
+    proc, tmp_path, monkeypatch, kind, begun_at_ticks, is_in_doubt
+):
+    only_who_hangs(proc, monkeypatch)
+    keep_state(tmp_path / "jobs" / JOB, begun_at_ticks)
+    parents = (tmp_path / "groups",) if kind == "v2" else ()
+
+    line = Remains(tmp_path / "jobs", Cgroups(kind=kind, parents=parents)).why_not_dead(RUNS)
+
+    wanted = "process 8 may be of it, and hangs so that it cannot be looked at"
+    assert line == (wanted if is_in_doubt else "")
+
+
+def test_who_answers_right_after_the_look_is_in_doubt_all_the_same(proc, tmp_path, monkeypatch):
+    """It was not found, so nothing says that it is not of the job."""
+    only_who_hangs(proc, monkeypatch)
+    keep_state(tmp_path / "jobs" / JOB, 400)
+    read = Environments.read
+
+    def read_then_answer(environments, *arguments):
+        seen = read(environments, *arguments)
+        if environments._silent:
+            answers_late(proc)
+            wait_until(lambda: not environments._silent, seconds=5, why="its answer")
+        return seen
+
+    monkeypatch.setattr(Environments, "read", read_then_answer)
+
+    line = Remains(tmp_path / "jobs", Cgroups(kind="none")).why_not_dead(RUNS)
+
+    assert line == "process 8 may be of it, and hangs so that it cannot be looked at"
+
+
+def test_who_forks_and_ends_before_it_is_asked_is_found_by_its_child(proc, monkeypatch):
+    read = by_supervisor.environment_of
+
+    def fork_away(pid, folder):
+        if pid == 7 and (proc / "7").exists():
+            (proc / "7").rename(proc / "10")
+        return read(pid, folder)
+
+    monkeypatch.setattr(by_supervisor, "environment_of", fork_away)
+
+    assert found(proc, Environments()) == [9, 10]
+
+
+def test_many_that_hang_cost_no_more_time_than_one(proc, monkeypatch):
+    monkeypatch.setattr(by_supervisor, "SILENT_SECONDS", 0.5)
+    for pid in range(20, 40):
+        (proc / str(pid)).mkdir()
+        (proc / str(pid) / "stat").write_text(STAT)
+        os.mkfifo(proc / str(pid) / "environ")
+    environments = Environments()
+    begun = time.monotonic()  # noqa: TID251  # a test's own watch
+
+    seen = processes.look_for_named(environments, proc)
+
+    assert time.monotonic() - begun < 5.0  # noqa: TID251  # one after another: 10 s at least
+    assert sorted(one.pid for one in seen.named) == [7, 9]
+    assert sorted(seen.silent) == [8, *range(20, 40)]
+    for pid in range(20, 40):
+        (proc / str(pid) / "environ").open("w").close()
+
+
+def test_several_that_look_at_once_wait_for_one_answer(proc):
+    environments = Environments()
+    before = thread_count()
+    seen = []
+    lookers = [
+        threading.Thread(target=lambda: seen.append(found(proc, environments))) for _ in range(4)
+    ]
+    for one in lookers:
+        one.start()
+    for one in lookers:
+        one.join(10)
+
+    assert seen == [[7, 9]] * 4
+    wait_until(lambda: thread_count() <= before + 1, seconds=5, why="only one to be stuck")
+
+
+def test_who_was_never_asked_is_not_taken_for_silent(proc, monkeypatch):
+    class Late:
+        """Threads that begin long after they were asked for, as on a machine that is too full."""
+
+        allocate_lock = staticmethod(_thread.allocate_lock)
+
+        @staticmethod
+        def start_new_thread(call, args):
+            threading.Timer(0.2, call, args).start()
+
+    monkeypatch.setattr(by_supervisor, "_thread", Late)
+
+    assert found(proc, Environments()) == [7, 9]
