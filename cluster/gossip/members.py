@@ -23,7 +23,7 @@ from dataclasses import field
 from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass
 from cluster.gossip.effects import Head, MemberChanged, Status
-from cluster.gossip.member_identity import Introduction
+from cluster.gossip.member_identity import Introduction as Introduction
 from cluster.gossip.messages import NEVER, Address, MemberRecord, Statement, Version
 from cluster.gossip.sampling import Roll
 from cluster.gossip.settings import GossipSettings

@@ -14,7 +14,8 @@ from urllib.parse import urlsplit
 
 from esnode.inputs import quantities
 from esnode.inputs.documents import unique_keys
-from esnode.inputs.errors import BadDocument, BadValue, shortened
+from esnode.inputs.errors import BadDocument, shortened
+from esnode.inputs.errors import BadValue as BadValue
 
 MINIMUM_INTERVAL_SECONDS = 0.1
 """Shorter intervals are mistakes more often than wishes (an exporter read ``3`` as 3 ms and used

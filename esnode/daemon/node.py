@@ -276,7 +276,7 @@ class Node:
         reading = self.events.dress(self._collection.reading())
         tick = self._agent.tick(reading, now=now)
         for change in tick.changes:
-            log_setup.tell_change(change)
+            tell_change(change)
         newest = max((s.last_success_at_seconds or 0.0 for s in reading.sources), default=0.0)
         if newest > self._last_read_at or tick.changes:
             self._last_read_at = newest
