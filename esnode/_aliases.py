@@ -13,6 +13,7 @@ MODULES = {
     "esnode.admittance": "esnode.federation.admission",
     "esnode.agent": "esnode.telemetry.pipeline",
     "esnode.api.answers": "esnode.api.responses",
+    "esnode.api.conversation": "esnode.api._conversation",
     "esnode.api.door": "esnode.api.auth",
     "esnode.api.front": "esnode.api.metrics",
     "esnode.api.moves": "esnode.api.migrations",
@@ -347,6 +348,7 @@ MODULES = {
 }
 
 NAMES: dict[str, dict[str, str]] = {
+    "esnode.api.request_body": {"BODY_BYTES_MAX": "esnode.api.web:BODY_BYTES_MAX"},
     "esnode.api.status.gpu": {
         "Document": "esnode.runtime.documents:Document",
     },

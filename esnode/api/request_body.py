@@ -7,11 +7,9 @@ import base64
 import binascii
 from collections.abc import Mapping
 
-from esnode.api.web import HTTPException, Request
+from esnode.api.web import Request
 from esnode.inputs.documents import BadSyntax, decode_text, parse_json
 from esnode.inputs.errors import BadDocument
-
-BODY_BYTES_MAX = 256 * 1024
 
 
 class BadOrder(Exception):
@@ -25,11 +23,7 @@ async def order_of(request: Request) -> dict[str, object]:
         BadOrder: there is none.
         HTTPException: the body is too long.
     """
-    body = b""
-    async for piece in request.stream():
-        body += piece
-        if len(body) > BODY_BYTES_MAX:
-            raise HTTPException(413)
+    body = await request.body()
     try:
         document = parse_json(decode_text(body))
     except BadSyntax as error:

@@ -10,17 +10,15 @@ import resource
 import socket
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING
+from functools import lru_cache
 
 import structlog
 import trio
 
-from cluster.base.structs import dataclass
 from esnode.api.certificate import Certificate
-from esnode.api.conversation import HEAD_BYTES_MAX, Client, Connection, Conversation, client_of
-
-if TYPE_CHECKING:
-    from esnode.api.web import ASGIApp
+from esnode.api.connection import Client, Connection, HttpConnection, client_of
+from esnode.api.responses import problem
+from esnode.api.web import ASGIApp, Receive, Scope, Send
 
 log = structlog.get_logger("esnode.server")
 
@@ -50,33 +48,13 @@ KEEP_ALIVE_SECONDS = 75.0
 FULL_SECONDS = 600.0
 """Between two lines that say so: strangers decide how often it happens."""
 
-_FORBIDDEN_BODY = (
-    b'{"error": "only root, the user of the agent and the group esnode may ask here", '
-    b'"code": "not-allowed"}\n'
-)
-_FORBIDDEN = (
-    b"HTTP/1.1 403 Forbidden\r\nContent-Type: application/json\r\nConnection: close\r\n"
-    b"Content-Length: %d\r\n\r\n%s" % (len(_FORBIDDEN_BODY), _FORBIDDEN_BODY)
-)
-
-
-@dataclass(slots=True, eq=False)
-class _Place:
-    """What is known of an open connection."""
-
-    holder: str
-    """Whose it is, as far as its address tells."""
-    since_seconds: float
-    is_asking: bool = False
-    """Whether it is being answered; idle otherwise."""
-
 
 class Server:
     """One application on some listening sockets."""
 
     def __init__(
         self,
-        application: "ASGIApp",
+        application: ASGIApp,
         *,
         certificate: Certificate | None = None,
         keep_alive_seconds: float = KEEP_ALIVE_SECONDS,
@@ -95,8 +73,7 @@ class Server:
         self._keep_alive_seconds = keep_alive_seconds
         self._certificate = certificate
         self._places = connections_max() if places is None else places
-        self._open: dict[Connection, _Place] = {}
-        self._is_closing = False
+        self._open: dict[Connection, HttpConnection] = {}
         self._accepting = trio.CancelScope()
         self._all_gone = trio.Event()
         self._told_full_seconds: float | None = None
@@ -122,9 +99,8 @@ class Server:
     async def close(self, *, grace_seconds: float) -> None:
         """Accept no more, let answers in flight end for so long, then cut what is still open."""
         self._accepting.cancel()
-        self._is_closing = True
-        for connection in [one for one, place in self._open.items() if not place.is_asking]:
-            await _cut(connection)
+        for connection, http in list(self._open.items()):
+            await (http.finish() if http.requests_count else _cut(connection))
         if self._open:
             self._all_gone = trio.Event()
             with trio.move_on_after(grace_seconds):
@@ -136,15 +112,17 @@ class Server:
         """Serve one connection; whatever goes wrong in it ends it alone."""
         client, connection = client_of(stream), self._secure(stream)
         least = self._find_least() if len(self._open) >= self._places else None
-        place = self._open[connection] = _Place(_holder_of(client), trio.current_time())
+        http = self._open[connection] = HttpConnection(
+            connection, self._application, client=client, idle_seconds=self._keep_alive_seconds
+        )
         try:
             if least is not None:
                 del self._open[least]
                 await _cut(least)
-            if await self._may_ask(stream):
-                await self._converse(connection, place, client)
-            else:
-                await _forbid(connection)
+            if not await self._may_ask(stream):
+                http = HttpConnection(connection, _forbid, client=client, idle_seconds=1.0)
+                await http.finish()
+            await http.run(self._state_of(connection))
         except* trio.ClosedResourceError:
             pass  # we closed it: the server ends, or its place was needed
         except* Exception as errors:  # per request: one of three places where this is legal
@@ -164,28 +142,13 @@ class Server:
         if told is None or now - told >= FULL_SECONDS:
             log.warning("connections_full", connections=len(self._open))
             self._told_full_seconds = now
-        held = Counter(place.holder for place in self._open.values())
+        held = Counter(_holder_of(http.client) for http in self._open.values())
 
         def weight(connection: Connection) -> tuple[int, bool, float]:
-            place = self._open[connection]
-            return -held[place.holder], place.is_asking, place.since_seconds
+            http = self._open[connection]
+            return -held[_holder_of(http.client)], http.requests_count > 0, http.since_seconds
 
         return min(self._open, key=weight)
-
-    async def _converse(self, connection: Connection, place: _Place, client: Client) -> None:
-        conversation = Conversation(
-            connection,
-            self._application,
-            client=client,
-            patience_seconds=self._keep_alive_seconds,
-            state=self._state_of(connection),
-        )
-        while not self._is_closing:
-            place.is_asking, place.since_seconds = False, trio.current_time()
-            asked = await conversation.wait()
-            place.is_asking, place.since_seconds = True, trio.current_time()
-            if asked is None or not await conversation.answer(asked):
-                return
 
     def _secure(self, stream: trio.SocketStream) -> Connection:
         if self._certificate is None:
@@ -204,6 +167,7 @@ class Server:
         return await self._is_allowed(stream.socket)  # type: ignore[arg-type]  # trio's wraps it
 
 
+@lru_cache(maxsize=2 * CONNECTIONS_MAX)
 def _holder_of(client: Client) -> str:
     """An address; of IPv6 its network, as each machine has as many addresses as it likes."""
     host = "" if client is None else client[0].partition("%")[0]
@@ -213,11 +177,9 @@ def _holder_of(client: Client) -> str:
     return str(address.ipv4_mapped or ipaddress.IPv6Network((address, 64), strict=False))
 
 
-async def _forbid(connection: Connection) -> None:
-    """Tell whoever may not ask that it is so, if it listens."""
-    with trio.move_on_after(1.0):
-        await connection.receive_some(HEAD_BYTES_MAX)
-        await connection.send_all(_FORBIDDEN)
+async def _forbid(scope: Scope, receive: Receive, send: Send) -> None:
+    message = "only root, the user of the agent and the group esnode may use this socket"
+    await problem(message, 403, "not-allowed")(scope, receive, send)
 
 
 async def _cut(connection: Connection) -> None:

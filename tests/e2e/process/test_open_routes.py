@@ -21,7 +21,11 @@ def tcp_routes(monkeypatch, config):
     monkeypatch.setattr(endpoints, "with_metrics", lambda board, app: apps.append(app))
     components = SimpleNamespace(**{field.name: object() for field in fields(endpoints.Doors)})
     endpoints.Doors.make_server(components, config)
-    routes = {(method, route.path) for route in apps[0].routes for method in route.methods}
+    routes = {
+        (method, rule.rule.replace("<", "{").replace(">", "}"))
+        for rule in apps[0].quart.url_map.iter_rules()
+        for method in rule.methods
+    }
     return {route for route in routes if route[0] != "HEAD"} | {("GET", "/metrics")}
 
 

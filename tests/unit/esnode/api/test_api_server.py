@@ -7,7 +7,7 @@ import pytest
 import structlog
 import trio
 
-from esnode.api.conversation import Client
+from esnode.api.connection import Client
 from esnode.api.metrics import Receive, Scope, Send, with_metrics
 from esnode.api.node import make_app
 from esnode.api.server import Server, _holder_of
@@ -56,7 +56,10 @@ async def answer(scope: Scope, receive: Receive, send: Send) -> None:
 async def ask(client: trio.SocketStream) -> bytes:
     with trio.fail_after(5):
         await client.send_all(ASK)
-        return bytes(await client.receive_some())
+        response = b""
+        while b"ok" not in response and (data := await client.receive_some()):
+            response += data
+        return response
 
 
 async def test_whoever_comes_gets_the_place_that_was_idle_for_longest() -> None:

@@ -8,6 +8,7 @@ import pytest
 import structlog
 import trio
 
+from esnode.api.auth import Door, Guarded
 from esnode.api.request_body import order_of
 from esnode.api.server import Server
 from esnode.api.web import App, Request, Response, event_stream
@@ -104,3 +105,59 @@ async def test_who_never_sends_the_rest_is_told_so() -> None:
         await client.send_all(ORDER + b"Content-Length: 9\r\n\r\n{")
 
         assert (await all_of(client)).startswith(b"HTTP/1.1 400")
+
+
+async def test_an_event_stream_outlives_every_timeout(mock_clock):
+    mock_clock.rate = 1
+    async with serving(server_of()) as connect:
+        client = await connect()
+        await client.send_all(STREAM + b"\r\n")
+        for _ in range(10):
+            assert await client.receive_some() not in (b"", b"0\r\n\r\n")
+            mock_clock.jump(600)
+
+
+@pytest.mark.parametrize("header", [b"", b"Upgrade: h2c\r\nConnection: Upgrade\r\n"])
+async def test_a_client_that_half_closes_gets_its_response_in_http_1(header):
+    async with serving(server_of()) as connect:
+        client = await connect()
+        await client.send_all(b"GET /none HTTP/1.1\r\nHost: x\r\n" + header + b"\r\n")
+        await client.send_eof()
+        assert (await all_of(client)).startswith(b"HTTP/1.1 404")
+
+
+async def test_a_post_completes_after_its_client_disconnects():
+    app, disconnected, applied = App(), trio.Event(), trio.Event()
+
+    @app.post("/order")
+    async def order(request):
+        await disconnected.wait()
+        await trio.sleep(0.05)
+        applied.set()
+        return Response()
+
+    async with serving(Server(app)) as connect:
+        client = await connect()
+        await client.send_all(ORDER + b"\r\n")
+        await client.send_eof()
+        await all_of(client)
+        disconnected.set()
+        with trio.fail_after(10):
+            await applied.wait()
+
+
+@pytest.mark.parametrize(
+    "path", ["/v1/jobs/a", "//v1/jobs/a", "/v1//jobs/a", "/v1%2Fjobs/a", "http://x/v1/jobs/a"]
+)
+async def test_no_spelling_of_a_path_bypasses_the_token(path):
+    app = App()
+    app.add_middleware(Guarded, door=Door(token="secret"))
+
+    @app.get("/v1/jobs/{job}")
+    async def job(request):
+        return Response()
+
+    async with serving(Server(app)) as connect:
+        client = await connect()
+        await client.send_all(f"GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n".encode())
+        assert (await all_of(client))[9:12] in (b"401", b"404")
