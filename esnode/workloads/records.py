@@ -6,12 +6,12 @@ known (an end). What a run right is: the design's section on work. It must not k
 """
 
 import json
-from collections.abc import Mapping
-from dataclasses import asdict, fields
+from dataclasses import asdict
 from enum import StrEnum
-from typing import Any, ClassVar, TypeAlias
+from typing import ClassVar, TypeAlias, get_args
 
 from cluster.base.structs import base_dataclass, dataclass
+from esnode.runtime.decoding import convert
 from esnode.workloads.ids import BadJobId, JobId, parse_job_id
 
 
@@ -239,27 +239,7 @@ AnyRecord: TypeAlias = (
     | Forgotten
     | Kept
 )
-_KINDS: dict[str, type[Any]] = {
-    one.kind: one
-    for one in (
-        Submitted,
-        Starting,
-        StopAsked,
-        Stopped,
-        Ended,
-        Resumed,
-        Handed,
-        Released,
-        Reowned,
-        Reclaimed,
-        Overtaken,
-        Declined,
-        Settled,
-        Forgotten,
-        Kept,
-    )
-}
-_ENUMS: dict[str, type[StrEnum]] = {"result": Result, "purpose": Purpose}
+_KINDS: dict[str, type[AnyRecord]] = {record.kind: record for record in get_args(AnyRecord)}
 
 
 def encode_record(record: AnyRecord) -> bytes:
@@ -278,24 +258,11 @@ def decode_record(data: bytes) -> AnyRecord:
         kind = _KINDS[document.pop("kind")]
     except (ValueError, KeyError, TypeError, AttributeError):
         raise BadRecord("a record that this version does not know") from None
-    return _built(kind, document)
-
-
-def _built(kind: type[Any], document: Mapping[str, Any]) -> AnyRecord:
-    """Names that a later version added are left out: what they add, this one does not do."""
-    values: dict[str, Any] = {}
     try:
-        for one in fields(kind):
-            if one.name not in document:
-                continue
-            value = document[one.name]
-            if one.name in _ENUMS:
-                value = _ENUMS[one.name](value)
-            values[one.name] = tuple(value) if isinstance(value, list) else value
-        parse_job_id(document["job"])
-        if not isinstance(document["epoch"], int) or document["epoch"] < 1:
-            raise BadRecord(f"a record of epoch {document['epoch']!r}")
-        record: AnyRecord = kind(**values)
-    except (KeyError, TypeError, ValueError, BadJobId) as error:
+        record = convert(document, kind, ValueError)
+        parse_job_id(record.job)
+    except (ValueError, BadJobId) as error:
         raise BadRecord(f"a damaged record of kind {kind.kind!r}: {error}") from None
+    if record.epoch < 1:
+        raise BadRecord(f"a record of epoch {record.epoch}")
     return record

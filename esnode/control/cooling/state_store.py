@@ -7,13 +7,16 @@ cut outlives its reason for longer than there is no agent. It must not know what
 
 import contextlib
 import json
-import math
 from collections.abc import Iterable, Mapping
 from pathlib import Path
+from typing import Annotated
+
+import msgspec
 
 from cluster.base.files import replace_file
 from cluster.base.structs import dataclass
 from esnode.control.cooling.policy import Kept
+from esnode.runtime.decoding import convert, parse_object
 
 FILE = "heat.json"
 """In the folder of `esnode control`."""
@@ -44,22 +47,17 @@ def read_heat(folder: Path, unix_seconds: float) -> HeatMemory:
         text = (folder / FILE).read_bytes()
     except FileNotFoundError:
         return HeatMemory()
-    try:
-        document = json.loads(text)
-    except (ValueError, RecursionError):
-        raise BadHeatMemory("it is no JSON") from None
-    if not isinstance(document, dict) or document.get("schema") != SCHEMA:
+    document = parse_object(text, BadHeatMemory)
+    if document.get("schema") != SCHEMA:
         raise BadHeatMemory(f"schema: {SCHEMA} is needed")
-    gpus = document.get("gpus")
-    if not isinstance(gpus, list) or not all(isinstance(one, dict) for one in gpus):
-        raise BadHeatMemory("gpus: a list of objects is needed")
-    elapsed = max(0.0, unix_seconds - _number(document, "saved_at_unix_seconds"))
-    befores = [
-        (_text(one, "gpu"), int(_number(one, "before_watts")))
-        for one in gpus
-        if one.get("before_watts") is not None
-    ]
-    return HeatMemory(kept=tuple(_kept(one, elapsed) for one in gpus), befores=tuple(befores))
+    stored = convert(document, _StoredState, BadHeatMemory)
+    elapsed = max(0.0, unix_seconds - stored.saved_at_unix_seconds)
+    return HeatMemory(
+        kept=tuple(_kept(gpu, elapsed) for gpu in stored.gpus),
+        befores=tuple(
+            (gpu.gpu, int(gpu.before_watts)) for gpu in stored.gpus if gpu.before_watts is not None
+        ),
+    )
 
 
 def set_aside(folder: Path) -> None:
@@ -97,29 +95,31 @@ def keep_heat(
     replace_file(folder / FILE, json.dumps(document).encode() + b"\n")
 
 
-def _kept(one: Mapping[str, object], elapsed_seconds: float) -> Kept:
-    ceiling = None if one.get("ceiling_watts") is None else int(_number(one, "ceiling_watts"))
+_Name = Annotated[str, msgspec.Meta(min_length=1)]
+_NonNegative = Annotated[float, msgspec.Meta(ge=0)]
+
+
+class _StoredGpu(msgspec.Struct):
+    gpu: _Name
+    level: _Name
+    flap_count: _NonNegative
+    left_age_seconds: _NonNegative
+    penalty_seconds: _NonNegative
+    ceiling_watts: _NonNegative | None = None
+    before_watts: _NonNegative | None = None
+
+
+class _StoredState(msgspec.Struct):
+    saved_at_unix_seconds: _NonNegative
+    gpus: list[_StoredGpu]
+
+
+def _kept(stored: _StoredGpu, elapsed_seconds: float) -> Kept:
     return Kept(
-        gpu=_text(one, "gpu"),
-        level=_text(one, "level"),
-        ceiling_watts=ceiling,
-        flap_count=int(_number(one, "flap_count")),
-        left_age_seconds=_number(one, "left_age_seconds") + elapsed_seconds,
-        penalty_seconds=max(0.0, _number(one, "penalty_seconds") - elapsed_seconds),
+        gpu=stored.gpu,
+        level=stored.level,
+        ceiling_watts=None if stored.ceiling_watts is None else int(stored.ceiling_watts),
+        flap_count=int(stored.flap_count),
+        left_age_seconds=stored.left_age_seconds + elapsed_seconds,
+        penalty_seconds=max(0.0, stored.penalty_seconds - elapsed_seconds),
     )
-
-
-def _text(of: Mapping[str, object], name: str) -> str:
-    value = of.get(name)
-    if not isinstance(value, str) or not value:
-        raise BadHeatMemory(f"{name}: a text is needed")
-    return value
-
-
-def _number(of: Mapping[str, object], name: str) -> float:
-    value = of.get(name)
-    if isinstance(value, bool) or not isinstance(value, int | float) or not math.isfinite(value):
-        raise BadHeatMemory(f"{name}: a number is needed")
-    if value < 0:
-        raise BadHeatMemory(f"{name}: {value:g} is below 0")
-    return float(value)

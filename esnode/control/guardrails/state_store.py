@@ -5,11 +5,13 @@ only added to. Times are written as ages, since a clock may begin anew with the 
 know where the object is kept.
 """
 
-import math
 from collections.abc import Mapping, Sequence
+
+import msgspec
 
 from esnode.control.guardrails.leases import Lease, LeaseKind
 from esnode.control.guardrails.rules import HOUR_SECONDS, OWNER_SECONDS, Condition, Memory, Pause
+from esnode.runtime.decoding import Finite, convert
 
 SCHEMA = "esnode.control_memory/1"
 
@@ -71,84 +73,63 @@ def decode_memory(
     Raises:
         BadMemory: it is not what `encode_memory` makes.
     """
-    whole = _object(document, "the file")
-    if whole.get("schema") != SCHEMA:
+    if not isinstance(document, Mapping) or document.get("schema") != SCHEMA:
         raise BadMemory(f"schema: {SCHEMA} is needed")
+    stored = convert(document, _StoredState, BadMemory)
     then = now - max(0.0, elapsed_seconds)
-    memory = Memory(last_number=int(_number(whole, "last_number")))
-    for name, value in _object(whole.get("pauses"), "pauses").items():
-        pause = _object(value, f"pauses.{name}")
-        memory.pauses[name] = Pause(
-            reason=_text(pause, "reason"),
-            by=_text(pause, "by"),
-            at_unix_seconds=_number(pause, "at_unix_seconds"),
-        )
-    tripped = _object(whole.get("tripped"), "tripped")
-    memory.tripped = {name: _text(tripped, name) for name in tripped}
-    for name, ages in _object(whole.get("spent_ages_seconds"), "spent_ages_seconds").items():
-        spent = [then - _finite(age, name) for age in _list(ages, name)]
-        memory.spent[name] = [at for at in spent if now - at < HOUR_SECONDS]
-    memory.owner = _text(whole, "owner")
-    if whole.get("owner_age_seconds") is not None:
-        at = then - _number(whole, "owner_age_seconds")
+    memory = Memory(last_number=stored.last_number, tripped=stored.tripped, owner=stored.owner)
+    for name, pause in stored.pauses.items():
+        memory.pauses[name] = Pause(**msgspec.structs.asdict(pause))
+    for name, ages in stored.spent_ages_seconds.items():
+        memory.spent[name] = [then - age for age in ages if now - (then - age) < HOUR_SECONDS]
+    if stored.owner_age_seconds is not None:
+        at = then - stored.owner_age_seconds
         memory.owner_at_seconds = at if now - at < OWNER_SECONDS else None
-    for value in _list(whole.get("conditions"), "conditions"):
-        _take_condition(memory, _object(value, "conditions"), now=now, then=then)
-    leases = _list(whole.get("leases"), "leases")
-    return memory, tuple(_lease(_object(one, "leases"), then) for one in leases)
-
-
-def _take_condition(memory: Memory, one: Mapping[str, object], *, now: float, then: float) -> None:
-    key = (_text(one, "feature"), _text(one, "rule"), _text(one, "target"))
-    memory.conditions[key] = Condition(
-        since_seconds=now,
-        seen_at_seconds=now,
-        acted_at_seconds=then - _number(one, "acted_age_seconds"),
-        ineffective_count=int(_number(one, "ineffective_count")),
-        ticket=_text(one, "ticket"),
+    for condition in stored.conditions:
+        memory.conditions[condition.feature, condition.rule, condition.target] = Condition(
+            since_seconds=now,
+            seen_at_seconds=now,
+            acted_at_seconds=then - condition.acted_age_seconds,
+            ineffective_count=condition.ineffective_count,
+            ticket=condition.ticket,
+        )
+    return memory, tuple(
+        Lease(until_seconds=then + fields.pop("left_seconds"), **fields)
+        for fields in map(msgspec.structs.asdict, stored.leases)
     )
 
 
-def _lease(one: Mapping[str, object], then: float) -> Lease:
-    try:
-        kind = LeaseKind(_text(one, "kind"))
-    except ValueError:
-        raise BadMemory(f"leases: no kind {_text(one, 'kind')[:40]!r}") from None
-    return Lease(
-        id=_text(one, "id"),
-        feature=_text(one, "feature"),
-        kind=kind,
-        target=_text(one, "target"),
-        original=_text(one, "original"),
-        changed=_text(one, "changed"),
-        until_seconds=then + _number(one, "left_seconds"),
-    )
+class _StoredPause(msgspec.Struct):
+    reason: str
+    by: str
+    at_unix_seconds: Finite
 
 
-def _object(value: object, what: str) -> Mapping[str, object]:
-    if not isinstance(value, Mapping):
-        raise BadMemory(f"{what}: an object is needed")
-    return value
+class _StoredCondition(msgspec.Struct):
+    feature: str
+    rule: str
+    target: str
+    acted_age_seconds: Finite
+    ineffective_count: int
+    ticket: str
 
 
-def _list(value: object, what: str) -> Sequence[object]:
-    if not isinstance(value, list):
-        raise BadMemory(f"{what}: a list is needed")
-    return value
+class _StoredLease(msgspec.Struct):
+    id: str
+    feature: str
+    kind: LeaseKind
+    target: str
+    original: str
+    changed: str
+    left_seconds: Finite
 
 
-def _text(of: Mapping[str, object], name: str) -> str:
-    value = of.get(name)
-    if not isinstance(value, str):
-        raise BadMemory(f"{name}: a text is needed")
-    return value
-
-
-def _number(of: Mapping[str, object], name: str) -> float:
-    return _finite(of.get(name), name)
-
-
-def _finite(value: object, name: str) -> float:
-    if isinstance(value, bool) or not isinstance(value, int | float) or not math.isfinite(value):
-        raise BadMemory(f"{name}: a number is needed")
-    return float(value)
+class _StoredState(msgspec.Struct):
+    last_number: int
+    pauses: dict[str, _StoredPause]
+    tripped: dict[str, str]
+    spent_ages_seconds: dict[str, list[Finite]]
+    owner: str
+    conditions: list[_StoredCondition]
+    leases: list[_StoredLease]
+    owner_age_seconds: Finite | None = None

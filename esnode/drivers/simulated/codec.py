@@ -6,15 +6,14 @@ know where the text lies.
 """
 
 import json
-import math
-import types
-from collections.abc import Callable, Mapping
-from dataclasses import fields, is_dataclass
-from functools import lru_cache
-from typing import TypeVar, Union, cast, get_args, get_origin, get_type_hints
+from collections.abc import Mapping
+from typing import TypeVar, cast
+
+import msgspec
 
 from cluster.base.structs import dataclass
 from esnode.drivers.simulated.machine import EVENT_NAMES, Event, Machine
+from esnode.runtime.decoding import convert, parse_object
 
 FORMAT_VERSION = 1
 """Of the state and of the history. A reader refuses what it does not know."""
@@ -57,7 +56,7 @@ class HistoryLine:
 
 def encode_state(state: SavedState) -> bytes:
     """The whole state file."""
-    document = {"format_version": FORMAT_VERSION, "state": _plain(state)}
+    document = {"format_version": FORMAT_VERSION, "state": msgspec.to_builtins(state)}
     return json.dumps(document, allow_nan=False).encode() + b"\n"
 
 
@@ -68,7 +67,7 @@ def decode_state(text: bytes) -> SavedState:
         UnknownFormat: another version wrote it.
         Undecodable: it is damaged.
     """
-    document = _parse(text)
+    document = parse_object(text, Undecodable)
     _check_version(document)
     return _decode(SavedState, document.get("state"), "state")
 
@@ -97,7 +96,7 @@ def decode_line(text: bytes) -> HistoryLine:
         UnknownFormat: another version wrote it.
         Undecodable: it is damaged.
     """
-    document = _parse(text)
+    document = parse_object(text, Undecodable)
     _check_version(document)
     name = document.get("change")
     kind = EVENT_NAMES.get(name) if isinstance(name, str) else None
@@ -119,16 +118,6 @@ def describe_event(event: Event) -> dict[str, object]:
     return cast("dict[str, object]", _plain(event))
 
 
-def _parse(text: bytes) -> Mapping[str, object]:
-    try:
-        document = json.loads(text)
-    except (ValueError, RecursionError) as error:
-        raise Undecodable(f"not JSON ({error})") from None
-    if not isinstance(document, dict):
-        raise Undecodable("not a JSON object")
-    return document
-
-
 def _check_version(document: Mapping[str, object]) -> None:
     version = document.get("format_version")
     if version != FORMAT_VERSION:
@@ -136,52 +125,14 @@ def _check_version(document: Mapping[str, object]) -> None:
 
 
 def _plain(value: object) -> object:
-    if is_dataclass(value) and not isinstance(value, type):
-        return {field.name: _plain(getattr(value, field.name)) for field in fields(value)}
-    if isinstance(value, tuple):
-        return [_plain(item) for item in value]
-    return value
-
-
-@lru_cache(maxsize=64)
-def _hints(kind: type) -> Mapping[str, object]:
-    return get_type_hints(kind)
+    return json.loads(json.dumps(value, default=msgspec.to_builtins))
 
 
 def _decode(kind: type[Value], value: object, where: str) -> Value:
-    return cast("Value", _checked(kind, value, where))
-
-
-def _checked(kind: object, value: object, where: str) -> object:
-    """The value as the annotation wants it, or `Undecodable`."""
-    origin = get_origin(kind)
-    if origin in (Union, types.UnionType):
-        present = [option for option in get_args(kind) if option is not type(None)]
-        return None if value is None else _checked(present[0], value, where)
-    if origin is tuple:
-        if not isinstance(value, list):
-            raise Undecodable(f"{where} is not a list")
-        item_kind = get_args(kind)[0]
-        return tuple(_checked(item_kind, item, f"{where}[{i}]") for i, item in enumerate(value))
-    if isinstance(kind, type) and is_dataclass(kind):
-        return _checked_record(kind, value, where)
-    if kind is float and isinstance(value, int | float) and not isinstance(value, bool):
-        if not math.isfinite(value):
-            raise Undecodable(f"{where} is not finite")
-        return float(value)
-    if isinstance(kind, type) and type(value) is kind:
-        return value
-    raise Undecodable(f"{where} is {value!r}"[:120])
-
-
-def _checked_record(kind: type, value: object, where: str) -> object:
-    if not isinstance(value, dict):
-        raise Undecodable(f"{where} is not an object")
-    hints = _hints(kind)
-    names = {field.name for field in fields(kind)}
-    missing = sorted(names - value.keys())
-    unknown = sorted(str(name) for name in value.keys() - names)
-    if missing or unknown:
-        raise Undecodable(f"{where} lacks {missing} and has unknown {unknown}"[:200])
-    build = cast("Callable[..., object]", kind)
-    return build(**{name: _checked(hints[name], value[name], f"{where}.{name}") for name in names})
+    try:
+        decoded = convert(value, kind, Undecodable)
+    except Undecodable as error:
+        raise Undecodable(f"{where}: {error}") from None
+    if _plain(decoded) != value:  # every field is always written, so a default would hide damage
+        raise Undecodable(f"{where} has missing or unknown fields")
+    return decoded

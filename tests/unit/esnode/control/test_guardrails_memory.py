@@ -88,10 +88,10 @@ def test_what_was_being_done_is_told_as_unknown_and_may_be_tried_again() -> None
         pytest.param({"schema": "other/1"}, "schema", id="schema"),
         pytest.param({"last_number": "3"}, "last_number", id="number"),
         pytest.param({"pauses": []}, "pauses", id="pauses"),
-        pytest.param({"tripped": {"a": 1}}, "a: a text", id="tripped"),
-        pytest.param({"spent_ages_seconds": {"a": [float("nan")]}}, "a: a number", id="nan"),
+        pytest.param({"tripped": {"a": 1}}, "`str`.*tripped", id="tripped"),
+        pytest.param({"spent_ages_seconds": {"a": [float("nan")]}}, "spent_ages", id="nan"),
         pytest.param({"conditions": [{}]}, "feature", id="condition"),
-        pytest.param({"leases": [{"kind": "power-limit"}]}, "no kind 'power-limit'", id="power"),
+        pytest.param({"leases": [{"kind": "power-limit"}]}, "value 'power-limit'", id="power"),
     ],
 )
 def test_a_memory_that_is_none_is_refused_in_one_line(change: dict[str, object], line: str) -> None:

@@ -95,7 +95,7 @@ def test_a_machine_is_read_as_it_was_told_without_its_jobs() -> None:
 def test_a_machine_with_figures_that_cannot_be_is_refused(change: dict[str, object]) -> None:
     document = json.loads(encode_machine(machine("n1", ()))) | change
 
-    with pytest.raises(Malformed, match="a value that cannot be"):
+    with pytest.raises(Malformed, match="out of range"):
         decode_machine(json.dumps(document).encode())
 
 
