@@ -74,7 +74,9 @@ def add_move_orders(app: App, moves: Moves, workloads: Workloads) -> None:
         by = await may_order(request, found.owner)
         if is_dry_run:
             only = None if to is None else moves.find_node(to).node_id.hex()
-            options = [one for one in await moves.look(found) if only in (None, one.node)]
+            options = [
+                one for one in await moves.look(found, only or "") if only in (None, one.node)
+            ]
             return answer(describe_options(found.id, options, moves.mover.why_not(found)))
         trip = await moves.send(found, to, by=by)
         return answer({"schema": MOVES_SCHEMA, "migrations": [_describe(trip, workloads)]})

@@ -163,11 +163,11 @@ class Seeker:
                 with trio.move_on_at(next_beat(LOOK_SECONDS)):
                     await self._woken.wait()
 
-    async def look(self, job: Job) -> list[Option]:
+    async def look(self, job: Job, *, with_full: bool = False, include: str = "") -> list[Option]:
         """Every machine that could be asked about a job, the best first."""
         if job.spec is None:  # what was declined here is not known here
             return []
-        asked = await self._ask_about(job)
+        asked = await self._ask_about(job, are_full_asked=with_full, known=include)
         return rank(need_of(job), asked.own, asked.others, self.unix_clock())
 
     async def destinations(self, job: Job) -> tuple[MachinePlace, ...]:

@@ -235,6 +235,9 @@ class Trip:
         """Beside the trip, which keeps its place meanwhile."""
         plan = self.departure.plan
         before = self.means.work.book.get(self.job)
+        if self.cause == "placement" and before is not None and before.is_live:
+            self._come(Dropped(reason="the job has started on this node"))
+            return
         if not await self._has_saved():
             self.is_unsaved = True
             self._come(Dropped(reason=SAVE_TIMED_OUT))

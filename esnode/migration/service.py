@@ -112,9 +112,9 @@ class Moves:
         """What is kept here for jobs of others."""
         return tuple(self.answering.arrivals.places.values())
 
-    async def look(self, job: Job) -> list[Option]:
+    async def look(self, job: Job, include: str = "") -> list[Option]:
         """Every machine that could be asked about a job, the best first."""
-        return await self.seeker.look(job)
+        return await self.seeker.look(job, with_full=True, include=include)
 
     def find_node(self, text: str) -> Neighbour:
         """A node by name or id.

@@ -6,7 +6,6 @@ It must not know why a job is to end, nor what else runs.
 """
 
 from collections.abc import Awaitable, Callable, Collection
-from pathlib import PurePath
 from typing import TypeVar
 
 import structlog
@@ -256,7 +255,7 @@ class Tender:
                         return False
                     self.waiting_for = (
                         f"waiting up to {timeout_seconds:g} s for the job to write "
-                        f"{PurePath(job.spec.checkpoint_ready).name} or exit"
+                        f"{job.spec.checkpoint_ready} or exit"
                     )
                     await trio.sleep(SAVED_LOOK_SECONDS)
                 self._saved_at_seconds = trio.current_time()

@@ -4,6 +4,7 @@ An unhandled checkpoint signal kills the process, so it is only sent to processe
 """
 
 import contextlib
+import re
 import signal
 from collections.abc import Iterator, Sequence
 
@@ -11,6 +12,7 @@ from cluster.base.structs import dataclass
 from esnode.workloads.processes import PROC, start_ticks
 
 _NEVER_HANDLED_ON_PURPOSE = signal.SIGVTALRM
+_SCRIPT_BYTES_MAX = 1 << 20
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,8 +75,29 @@ def _handled(pid: int, status: dict[str, str]) -> frozenset[int]:
         if "sigtimedwait" in (PROC / str(pid) / "wchan").read_text():
             return frozenset(signal.Signals)
     caught, blocked = _signals(status["SigCgt"]), _signals(status["SigBlk"])
+    if _NEVER_HANDLED_ON_PURPOSE in caught and signal.SIGTERM in (traps := _bash_traps(pid)):
+        return traps
     # Blocked signals are read with signalfd(2). But libc briefly blocks all of them to fork.
     return caught if _NEVER_HANDLED_ON_PURPOSE in blocked else caught | blocked
+
+
+def _bash_traps(pid: int) -> frozenset[int]:
+    """Return the signals that a bash process names in its command line or script.
+
+    With an EXIT trap, bash catches every fatal signal, so its masks do not show its other traps.
+    """
+    folder = PROC / str(pid)
+    try:
+        if (folder / "exe").readlink().name != "bash":
+            return frozenset()
+        text = (folder / "cmdline").read_bytes()
+        if (folder / "fd/255").is_file():  # where bash keeps its script open
+            with (folder / "fd/255").open("rb") as script:
+                text += script.read(_SCRIPT_BYTES_MAX)
+    except OSError:
+        return frozenset()
+    words = set(re.findall(r"(?:SIG)?(\w+)", text.decode(errors="replace").upper()))
+    return frozenset(number for number in signal.Signals if number.name[3:] in words)
 
 
 def _signals(mask: str) -> frozenset[int]:

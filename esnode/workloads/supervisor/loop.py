@@ -19,6 +19,7 @@ from esnode.workloads.supervisor.processes import (
     Environments,
     Found,
     descendants,
+    is_log_filter,
     kill_everyone,
     named,
     signal_each,
@@ -256,7 +257,9 @@ class Keeper:
 
     def ask(self, found: Found) -> None:
         """Have these end by themselves."""
-        signal_each(found, self.stop_signal)
+        # In `train | tee log`, stopping tee would kill the trainer with SIGPIPE while it saves.
+        workers = {pid: ticks for pid, ticks in found.items() if not is_log_filter(pid)}
+        signal_each(workers, self.stop_signal)
         signal_each(found, signal.SIGCONT)
 
     def kill(self) -> None:

@@ -28,6 +28,7 @@ SILENT_SECONDS = 1.0
 """So long processes may take to tell their environments: one takes microseconds."""
 STUCK_SECONDS = 0.05
 """After so long without an answer the others are asked beside whoever was."""
+_LOG_FILTERS = (b"tee", b"cat", b"ts", b"grep", b"sed", b"awk", b"logger", b"gzip")
 _KERNEL_THREAD = 0x00200000
 """Source: PF_KTHREAD in linux/sched.h."""
 Found = dict[int, int]
@@ -329,6 +330,16 @@ def _pids_of(uid: int) -> list[int]:
             if is_theirs:
                 found.append(int(name))
     return found
+
+
+def is_log_filter(pid: int) -> bool:
+    """Return whether a process only filters a pipe, and will exit when its writer does."""
+    try:
+        with open(f"/proc/{pid}/comm", "rb") as file:
+            name = file.read().strip()
+        return name in _LOG_FILTERS and os.readlink(f"/proc/{pid}/fd/0").startswith("pipe:")
+    except OSError:
+        return False
 
 
 def signal_each(found: Found, number: int) -> None:

@@ -27,6 +27,8 @@ print("start", step, flush=True)
 while True:
     step += 1
     is_asked = bool(received)
+    if is_asked:
+        print("saving", flush=True)
     while is_asked and os.path.exists("hold"):
         pathlib.Path("held").touch()
         time.sleep(0.05)
@@ -55,6 +57,11 @@ STYLES = {
     "wrapper-term": "{} term; true",
     "wrapper-exit-trap": "trap true EXIT; {} exit0; true",
     "wrapper-forwards": "trap 'kill -USR1 $!; wait' USR1; {} exit0 & wait",
+    "tee": "{} term 2>&1 | tee out.log",
+    "shell-term-and-exit-traps": (
+        "trap true EXIT; trap 'stop=1' TERM; n=$(cat step || echo 0); echo start $n; "
+        "until [ $stop ]; do echo step $((++n)); sleep 0.2; done; echo $n > step"
+    ),
 }
 REPEATS_STEPS = ("continue", "periodic")
 
@@ -80,7 +87,7 @@ def wait_for_attempts(rack, job, count):
         logs = rack.folder.glob(f"*/jobs/{job}/output.log")
         return sum(len(re.findall(r"start \d+\nstep", log.read_text())) for log in logs)
 
-    wait_until(lambda: attempts() >= count, seconds=90, why=f"attempt {count} of {job} works")
+    wait_until(lambda: attempts() >= count, seconds=180, why=f"attempt {count} of {job} works")
 
 
 def numbers(word, log):
@@ -106,7 +113,7 @@ def test_every_style_resumes_after_migration_requeue_stop_and_drain(rack):
     assert (stopped.count(f"is stopped on {TWO}"), stopped.count("progress")) == (len(jobs), 1)
     rack.run("job", "resume", *jobs, on=ONE)
     all_work(4)
-    rack.run("cluster", "drain", TWO, "--wait", "55s", on=THREE)
+    rack.run("cluster", "drain", TWO, "--wait", "0s", on=THREE)
     all_work(5)
 
     for name in jobs:

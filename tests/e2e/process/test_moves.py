@@ -74,6 +74,7 @@ def test_a_job_for_which_there_is_no_room_goes_where_there_is(rack: MovingRack) 
 
     went_to = [rack.wait_for(job, TWO, THREE) for job in jobs]
     assert sorted(went_to) == [TWO, TWO, THREE, THREE]
+    assert "GPU" in rack.run("migrate", jobs[0], "--to", ONE, "--dry-run")  # full, and says so
     for job, name in zip(jobs, went_to, strict=True):
         told = [
             run_esnode(rack.folder, "--state-dir", str(rack.state_dir(ONE)), "job", verb, job)
