@@ -17,7 +17,7 @@ import zlib
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from cluster.base.files import sync_folder
+from cluster.base.files import atomic_write, sync_folder
 from cluster.base.log_records import frame, holds_record, salvage, split
 from cluster.base.structs import dataclass
 
@@ -149,17 +149,9 @@ class RecordLog:
 
     def _begin(self, data: bytes) -> None:
         """Write a whole file aside, and give it the log's name."""
-        aside = self.path.with_name(f".{self.path.name}.new")
         whole = self._header + data
         with _lines_for(self.path):
-            with contextlib.suppress(FileNotFoundError):
-                aside.unlink()  # of a run that was killed
-            descriptor = os.open(aside, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
-            try:
-                _write_at(descriptor, whole, 0)
-            finally:
-                os.close(descriptor)
-            aside.replace(self.path)
+            atomic_write(self.path, whole)
             # The new file is the log from here on; appended records count once its name is on disk.
             self._end_bytes, self._is_named = len(whole), False
             sync_folder(self.path.parent)

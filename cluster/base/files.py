@@ -74,18 +74,28 @@ def replace_file(path: Path, content: bytes) -> None:
     Raises:
         IdentityUnusable: it cannot be written. Nothing has changed.
     """
-    aside = path.with_name(f".{path.name}.new")
     with _lines_for(path):
-        with contextlib.suppress(FileNotFoundError):
-            aside.unlink()  # of a run that was killed
-        try:
-            _write_new(aside, content)
-            aside.replace(path)
-        except BaseException:
-            with contextlib.suppress(OSError):
-                aside.unlink()
-            raise
+        atomic_write(path, content)
         sync_folder(path.parent)
+
+
+def atomic_write(path: Path, content: bytes, *, mode: int = FILE_MODE, fsync: bool = True) -> None:
+    """Replace a file by renaming a temporary file over it. Allows one writer per path at a time.
+
+    The rename survives a power loss only after `sync_folder`.
+
+    Raises:
+        OSError: the file is unchanged.
+    """
+    temporary = path.with_name(f".{path.name}.new")
+    temporary.unlink(missing_ok=True)  # left by a crash
+    try:
+        _write_new(temporary, content, mode=mode, fsync=fsync)
+        temporary.replace(path)
+    except BaseException:
+        with contextlib.suppress(OSError):
+            temporary.unlink()
+        raise
 
 
 def write_whole(descriptor: int, data: bytes) -> None:
@@ -156,11 +166,12 @@ def _check_private(path: Path, status: os.stat_result, wanted: int, owner: int) 
         raise IdentityUnusable(line)
 
 
-def _write_new(path: Path, content: bytes) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, FILE_MODE)
+def _write_new(path: Path, content: bytes, *, mode: int = FILE_MODE, fsync: bool = True) -> None:
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
     try:
         write_whole(descriptor, content)
-        os.fsync(descriptor)
+        if fsync:
+            os.fsync(descriptor)
     finally:
         os.close(descriptor)
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import trio
 
-from cluster.base.files import write_whole
+from cluster.base.files import atomic_write, write_whole
 from esnode.power.gate import FILE as GATE_FILE
 from esnode.power.gate import Gate, gate_document
 from esnode.runtime.times import utc_text
@@ -92,15 +92,10 @@ async def keep_gate_file(gate: Gate, folder: Path, read_boot_id: Callable[[], st
 
 def _write_gate(folder: Path, text: str) -> bool:
     """Replace the file; where the disk refuses, what is there is taken away: unknown is shut."""
-    path, aside = folder / GATE_FILE, folder / f".{GATE_FILE}.new"
+    path = folder / GATE_FILE
     try:
         folder.mkdir(mode=0o700, exist_ok=True)
-        descriptor = os.open(aside, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, _MODE)
-        try:
-            write_whole(descriptor, text.encode())
-        finally:
-            os.close(descriptor)
-        aside.replace(path)
+        atomic_write(path, text.encode(), fsync=False)
     except OSError:
         with contextlib.suppress(OSError):
             path.write_text("")

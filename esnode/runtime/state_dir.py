@@ -10,6 +10,8 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+from cluster.base.files import atomic_write
+
 LOCK_NAME = "agent.lock"
 ADDRESS_NAME = "agent.json"
 SCHEMA = "esnode.agent/1"
@@ -67,15 +69,13 @@ class StateFolder:
             "version": version,
             "addresses": list(addresses),
         }
-        temporary = self.path / f".{ADDRESS_NAME}.new"
+        path = self.path / ADDRESS_NAME
         try:
-            temporary.write_text(json.dumps(document) + "\n")
-            temporary.replace(self.path / ADDRESS_NAME)
+            atomic_write(path, json.dumps(document).encode() + b"\n", mode=0o644, fsync=False)
         except OSError as error:
             # What an agent before this one left there would send commands astray.
-            for left in (temporary, self.path / ADDRESS_NAME):
-                with contextlib.suppress(OSError):
-                    left.unlink()
+            with contextlib.suppress(OSError):
+                path.unlink()
             raise StateUnusable(f"{self.path}: {error.strerror}") from None
 
     def close(self) -> None:

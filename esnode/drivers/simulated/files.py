@@ -14,6 +14,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
+from cluster.base.files import atomic_write
+
 LOCK_ATTEMPTS = 500
 LOCK_PAUSE_SECONDS = 0.01
 """A change takes milliseconds; a writer that waits 5 s is waiting for a stopped process."""
@@ -106,8 +108,4 @@ def append_durably(path: Path, text: bytes, *, at: int) -> None:
 
 def replace_whole(path: Path, text: bytes) -> None:
     """Replace a file in one step. Not forced to disk: the history can make it again."""
-    temporary = path.with_name(path.name + ".new")
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-    with os.fdopen(descriptor, "wb") as file:
-        file.write(text)
-    os.replace(temporary, path)
+    atomic_write(path, text, fsync=False)

@@ -261,13 +261,13 @@ def test_files_that_cannot_be_believed_are_refused_in_one_line(world, path, spoi
 
 def test_a_state_that_cannot_be_replaced_leaves_the_change_in_the_history(world, path) -> None:
     store = world.store(path)
-    path.with_name("machine.json.new").mkdir()
+    path.with_name(".machine.json.new").mkdir()
 
     happen(store, InletSet(inlet_celsius=42.0))
 
     assert Store(path).read().inlet_celsius == 42.0
     assert "its history holds the change" in store.repairs[0]
-    path.with_name("machine.json.new").rmdir()
+    path.with_name(".machine.json.new").rmdir()
     happen(store, InletSet(inlet_celsius=43.0))
     assert [line.sequence for line in store.history()] == [1, 2, 3]
     assert Store(path).read().inlet_celsius == 43.0
