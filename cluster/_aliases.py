@@ -48,7 +48,7 @@ MODULES = {
     "cluster.keeping": "cluster.node.state_store",
     "cluster.keyring": "cluster.identity.keyring",
     "cluster.learned": "cluster.membership.roster_delta",
-    "cluster.likeness": "cluster.identity.certificate_cache",
+    "cluster.likeness": "cluster.identity._legacy",
     "cluster.log_records": "cluster.base.log_records",
     "cluster.papers": "cluster.membership.records",
     "cluster.peer": "cluster.membership.peer",

@@ -31,7 +31,7 @@ planned visit, not a monthly one."""
 BACKDATING_SECONDS = 3600
 """A clock that is an hour late still sees a new certificate as begun."""
 _SERIAL_BITS = 127
-"""The highest is always set, so that all are equally long: `likeness` compares certificates."""
+"""The highest bit is always set, so all serial numbers have the same length."""
 RACKS_PER_ISSUER_MAX = 64
 
 

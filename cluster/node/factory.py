@@ -13,7 +13,6 @@ from cluster.gossip.messages import Address
 from cluster.gossip.settings import GossipSettings
 from cluster.gossip.swim import Swim
 from cluster.identity import keyring
-from cluster.identity.certificate_cache import Likeness
 from cluster.identity.chains import KnownIssuers, NodeIdentity, judge_node
 from cluster.identity.enrolment import NodeKeys
 from cluster.identity.keyring import Ed25519Verifier
@@ -85,21 +84,12 @@ def judge_with(keys: NodeKeys) -> JudgeChain:
     authority, verifier = keys.authority, Ed25519Verifier()
     # One invite brings many nodes: its own certificate is read and judged once.
     read_issuer = lru_cache(maxsize=64)(keyring.read_certificate)
-    known, likeness = KnownIssuers(authority), Likeness(verifier)
-    # Its own was judged when it was read from disk, and those of its rack are like it.
-    own, own_issuer = keys.chain
-    known.keep(own_issuer, keys.identity.rights)
-    likeness.keep(own, own_issuer, keys.identity)
+    known = KnownIssuers(authority)
+    known.keep(keys.chain[1], keys.identity.rights)  # validated when it was loaded
 
     @lru_cache(maxsize=_NEWCOMERS_MAX)
     def judge(chain: Chain) -> NodeIdentity | Refused:
-        alike = likeness.judge(chain.node_der, chain.issuer_der)
-        if alike is not None:
-            return alike
         node, issuer = keyring.read_certificate(chain.node_der), read_issuer(chain.issuer_der)
-        judged = judge_node((node, issuer), authority, verifier, known=known)
-        if not isinstance(judged, Refused):
-            likeness.keep(node, issuer, judged)
-        return judged
+        return judge_node((node, issuer), authority, verifier, known=known)
 
     return judge
