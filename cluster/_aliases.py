@@ -88,4 +88,10 @@ MODULES = {
     "cluster.writing": "cluster.node.state_writer",
 }
 
-NAMES: dict[str, dict[str, str]] = {}
+NAMES: dict[str, dict[str, str]] = {
+    "cluster.gossip.fields": {
+        "U64_MAX": "cluster.base.fields:U64_MAX",
+        "read_array": "cluster.base.fields:read_array",
+        "read_bytes": "cluster.base.fields:read_bytes",
+    },
+}

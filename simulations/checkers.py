@@ -17,10 +17,10 @@ budget allows. Checkers change nothing, and ask the core only what everybody may
 
 from collections import Counter
 
+from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.gossip.effects import MemberChanged, Status
-from cluster.gossip.fields import DecodeError
 from cluster.gossip.messages import Address, Version
 from cluster.gossip.settings import DATAGRAM_BYTES_MAX
 from cluster.gossip.statements import read_member, read_state

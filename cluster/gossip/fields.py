@@ -8,18 +8,18 @@ from collections.abc import Sequence
 
 from cluster.base.codec import Value, decode_document
 from cluster.base.errors import Malformed
+from cluster.base.fields import (
+    DecodeError,
+    read_number,
+    read_text,
+)
 from cluster.base.ids import KEY_ID_BYTES, NodeId
 from cluster.gossip.messages import Address, Version
 
-U64_MAX = 2**64 - 1
 ADDRESS_CHARACTERS_MAX = 262
 """The longest DNS name, brackets, a colon and a port."""
 
 Fields = Sequence[Value]
-
-
-class DecodeError(Malformed):
-    """These bytes are no message of ours."""
 
 
 def read_body(body: bytes, count: int) -> Fields:
@@ -38,34 +38,6 @@ def take(fields: Fields, count: int, *defaults: Value) -> Fields:
     if missing > len(defaults):
         raise DecodeError(f"{len(fields)} fields where {count} are needed")
     return (*fields[:count], *defaults[len(defaults) - missing :])
-
-
-def read_number(value: Value) -> int:
-    """A whole number of 64 bits, without a sign."""
-    if isinstance(value, bool) or not isinstance(value, int) or not 0 <= value <= U64_MAX:
-        raise DecodeError("not a number of 64 bits")
-    return value
-
-
-def read_bytes(value: Value) -> bytes:
-    """Bytes."""
-    if not isinstance(value, bytes):
-        raise DecodeError("not bytes")
-    return value
-
-
-def read_text(value: Value) -> str:
-    """A text."""
-    if not isinstance(value, str):
-        raise DecodeError("not a text")
-    return value
-
-
-def read_array(value: Value, count_max: int) -> Fields:
-    """An array of bounded length."""
-    if not isinstance(value, tuple) or len(value) > count_max:
-        raise DecodeError(f"not an array of at most {count_max}")
-    return value
 
 
 def read_address(value: Value) -> Address:

@@ -9,12 +9,12 @@ must not know time-outs.
 import hashlib
 import math
 
+from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId
 from cluster.gossip.effects import Deliver, OperatorRecordHeard
 from cluster.gossip.entry import Slot
 from cluster.gossip.envelope import Envelope, Reason, look
 from cluster.gossip.failure_detector import Detector, claims
-from cluster.gossip.fields import DecodeError
 from cluster.gossip.graceful_leave import Farewell
 from cluster.gossip.messages import (
     Ack,

@@ -14,13 +14,13 @@ Claims are weighed by `doubts`. It must not know probes or timers.
 from collections.abc import Iterable, Iterator, Mapping
 
 from cluster.base.errors import Misuse
+from cluster.base.fields import DecodeError
 from cluster.base.ids import ClusterId, NodeId
 from cluster.base.signatures import Verifier
 from cluster.gossip.broadcast_queue import Urgency
 from cluster.gossip.effects import ChainsWanted, Equivocated, Head, MemberChanged, Status
 from cluster.gossip.entry import slot_of
 from cluster.gossip.envelope import Door, Reason
-from cluster.gossip.fields import DecodeError
 from cluster.gossip.local_node import Own
 from cluster.gossip.member_identity import Introduction
 from cluster.gossip.members import Member, missing_member

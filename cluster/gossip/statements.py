@@ -9,19 +9,10 @@ import struct
 
 from cluster.base.codec import encode_document
 from cluster.base.errors import Malformed, Misuse
+from cluster.base.fields import DecodeError, read_array, read_bytes, read_text
 from cluster.base.ids import ClusterId, NodeId, parse_node_name, parse_rack
 from cluster.base.signatures import SIGNATURE_BYTES, Purpose, Signer, Verifier
-from cluster.gossip.fields import (
-    DecodeError,
-    Fields,
-    read_address,
-    read_array,
-    read_body,
-    read_bytes,
-    read_node_id,
-    read_text,
-    read_version,
-)
+from cluster.gossip.fields import Fields, read_address, read_body, read_node_id, read_version
 from cluster.gossip.messages import (
     Claim,
     Evidence,

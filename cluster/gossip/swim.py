@@ -22,6 +22,7 @@ import math
 import random
 from collections.abc import Iterable, Mapping, Sequence
 
+from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer, Verifier
 from cluster.gossip.broadcast_queue import Urgency
@@ -29,7 +30,6 @@ from cluster.gossip.contacts import Contacts
 from cluster.gossip.effects import Effect, Head, Paused
 from cluster.gossip.envelope import Reason, claimed_sender
 from cluster.gossip.failure_detector import Detector
-from cluster.gossip.fields import DecodeError
 from cluster.gossip.graceful_leave import Farewell
 from cluster.gossip.handlers import Answers
 from cluster.gossip.high_water_marks import HeadsKept

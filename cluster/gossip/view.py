@@ -7,10 +7,10 @@ known.
 from collections.abc import Iterable, Mapping
 from dataclasses import field
 
+from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId, NodeName, RackId
 from cluster.base.structs import base_dataclass, dataclass
 from cluster.gossip.effects import Status
-from cluster.gossip.fields import DecodeError
 from cluster.gossip.local_node import Own
 from cluster.gossip.members import Member, Members
 from cluster.gossip.messages import Address, RackSummary, Version

@@ -10,17 +10,8 @@ from collections.abc import Callable, Iterable
 
 from cluster.base.codec import Value, decode_document, encode_document
 from cluster.base.errors import Malformed
-from cluster.gossip.fields import (
-    DecodeError,
-    Fields,
-    read_address,
-    read_array,
-    read_bytes,
-    read_node_id,
-    read_number,
-    read_version,
-    take,
-)
+from cluster.base.fields import DecodeError, read_array, read_bytes, read_number
+from cluster.gossip.fields import Fields, read_address, read_node_id, read_version, take
 from cluster.gossip.messages import (
     Ack,
     Application,

@@ -6,8 +6,8 @@ is in.
 
 from collections.abc import Iterable
 
+from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId
-from cluster.gossip.fields import DecodeError
 from cluster.gossip.messages import Statement
 from cluster.gossip.statements import read_statement
 from cluster.membership.records import OFFER_MAX, PapersRequest, read_words

@@ -13,6 +13,10 @@ from typing import TypeVar
 
 from cluster.base.codec import Value, decode_document, encode_document
 from cluster.base.errors import Malformed
+from cluster.base.fields import (
+    read_number,
+    read_printable,
+)
 from cluster.base.ids import parse_rack
 from cluster.base.structs import replace
 from cluster.rack.ledger.commands import read_currency
@@ -330,17 +334,11 @@ def _cut(text: str) -> str:
 
 
 def _read_number(value: Value) -> int | None:
-    if value is None:
-        return None
-    if isinstance(value, bool) or not isinstance(value, int) or abs(value) > _NUMBER_MAX:
-        raise Malformed("a state with a number that is none")
-    return value
+    return None if value is None else read_number(value, _NUMBER_MAX, at_least=-_NUMBER_MAX)
 
 
 def _read_text(value: Value) -> str:
-    if not isinstance(value, str) or len(value) > TEXT_CHARACTERS_MAX or not value.isprintable():
-        raise Malformed("a state with a text that is none")
-    return value
+    return read_printable(value, TEXT_CHARACTERS_MAX)
 
 
 def _read_count(value: Value) -> tuple[str, int]:

@@ -20,6 +20,7 @@ from cluster.base.codec import (
     put_behind,
 )
 from cluster.base.errors import Malformed, Misuse
+from cluster.base.fields import read_bytes, read_printable
 from cluster.base.structs import dataclass
 from cluster.gossip.fields import ADDRESS_CHARACTERS_MAX
 from cluster.gossip.messages import Address
@@ -108,17 +109,17 @@ def decode_frame(data: bytes) -> Frame | None:
     document = decode_document(data)
     if len(document) < 2 or document[0] is True or document[0] != FRAME_FORMAT:
         raise Malformed("a frame of an unknown format")
-    kind = _text(document[1], KIND_CHARACTERS_MAX)
+    kind = read_printable(document[1], KIND_CHARACTERS_MAX)
     fields = document[2:]
     match kind:
         case "hello":
             return _read_hello(fields)
         case "request":
             name, body = _take(fields, 2)
-            return Request(kind=_text(name, KIND_CHARACTERS_MAX), body=_bytes(body))
+            return Request(kind=read_printable(name, KIND_CHARACTERS_MAX), body=read_bytes(body))
         case "part":
             (body,) = _take(fields, 1)
-            return Part(body=_bytes(body))
+            return Part(body=read_bytes(body))
         case "end":
             return End()
         case "fault":
@@ -188,9 +189,9 @@ def _read_hello(fields: Document) -> Hello:
     return Hello(
         certificate=_certificate(certificate),
         issuer_certificate=_certificate(issuer),
-        advertised=Address(_text(advertised, ADDRESS_CHARACTERS_MAX)),
-        seen=Address(_text(seen, ADDRESS_CHARACTERS_MAX)),
-        agent_version=_text(version, VERSION_CHARACTERS_MAX),
+        advertised=Address(read_printable(advertised, ADDRESS_CHARACTERS_MAX)),
+        seen=Address(read_printable(seen, ADDRESS_CHARACTERS_MAX)),
+        agent_version=read_printable(version, VERSION_CHARACTERS_MAX),
     )
 
 
@@ -200,23 +201,11 @@ def _take(fields: Document, count: int) -> Document:
     return fields[:count]
 
 
-def _bytes(value: Value) -> bytes:
-    if not isinstance(value, bytes):
-        raise Malformed("a frame without bytes where they belong")
-    return value
-
-
 def _certificate(value: Value) -> bytes:
-    data = _bytes(value)
+    data = read_bytes(value)
     if not 0 < len(data) <= CERTIFICATE_BYTES_MAX:
         raise Malformed("a hello without a certificate")
     return data
-
-
-def _text(value: Value, characters_max: int) -> str:
-    if not isinstance(value, str) or len(value) > characters_max or not value.isprintable():
-        raise Malformed("a frame without a text where one belongs")
-    return value
 
 
 def _one_line(value: Value) -> str:

@@ -11,6 +11,7 @@ from typing import TypeAlias
 
 from cluster.base.codec import Document, Value, decode_document, encode_document
 from cluster.base.errors import Malformed
+from cluster.base.fields import read_array, read_printable
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.rack.units import SHARES_TOTAL, WATTS_MAX, CurrencyId, Epoch
@@ -309,17 +310,17 @@ def _decode(kind: str, document: Document) -> Decree:
                 currency=read_currency(name),
                 budget_watts=budget,
                 margin_ppm=margin,
-                slots=tuple(_read_slot(one) for one in _tuple(slots)),
-                shares=tuple(_read_share(one) for one in _tuple(shares)),
+                slots=tuple(_read_slot(one) for one in read_array(slots)),
+                shares=tuple(_read_share(one) for one in read_array(shares)),
             )
         case "power-budget", (str() as name, int() as budget, settles):
-            hashes = tuple(_read_hash(one) for one in _tuple(settles))
+            hashes = tuple(_read_hash(one) for one in read_array(settles))
             return BudgetSet(currency=read_currency(name), budget_watts=budget, settles=hashes)
         case "power-join", (str() as name, bytes() as node_id, str() as slot, epoch):
             return Joined(
                 currency=read_currency(name),
                 node_id=NodeId.from_wire(node_id),
-                slot=_read_text(slot, NAME_CHARACTERS_MAX),
+                slot=read_printable(slot, NAME_CHARACTERS_MAX),
                 epoch=read_epoch(epoch),
             )
         case "power-retire", (str() as name, epoch, int() as rank, members, out, added, evidence):
@@ -327,16 +328,18 @@ def _decode(kind: str, document: Document) -> Decree:
                 currency=read_currency(name),
                 epoch=read_epoch(epoch),
                 rank=rank,
-                members=tuple(NodeId.from_wire(one) for one in _tuple(members)),
-                out=tuple(NodeId.from_wire(one) for one in _tuple(out)),
-                added=tuple(_read_added(one) for one in _tuple(added)),
-                evidence=_read_text(evidence, TEXT_CHARACTERS_MAX),
+                members=tuple(NodeId.from_wire(one) for one in read_array(members)),
+                out=tuple(NodeId.from_wire(one) for one in read_array(out)),
+                added=tuple(_read_added(one) for one in read_array(added)),
+                evidence=read_printable(evidence, TEXT_CHARACTERS_MAX),
             )
         case "power-prepare", (str() as name, slots, removed, int() | None as new_margin):
             return ChangePrepared(
                 currency=read_currency(name),
-                slots=tuple(_read_slot(one) for one in _tuple(slots)),
-                removed=tuple(_read_text(one, NAME_CHARACTERS_MAX) for one in _tuple(removed)),
+                slots=tuple(_read_slot(one) for one in read_array(slots)),
+                removed=tuple(
+                    read_printable(one, NAME_CHARACTERS_MAX) for one in read_array(removed)
+                ),
                 margin_ppm=new_margin,
             )
         case "power-finish", (str() as name, str() as change_id, bool() as is_committed):
@@ -353,7 +356,7 @@ def read_currency(value: Value) -> CurrencyId:
     Raises:
         Malformed: it is none.
     """
-    return CurrencyId(_read_text(value, NAME_CHARACTERS_MAX))
+    return CurrencyId(read_printable(value, NAME_CHARACTERS_MAX))
 
 
 def read_epoch(value: Value) -> Epoch:
@@ -373,7 +376,7 @@ def _read_slot(value: Value) -> Slot:
     match value:
         case (str() as name, int() as floor, bytes() | None as node_id, bool() as is_static):
             return Slot(
-                name=_read_text(name, NAME_CHARACTERS_MAX),
+                name=read_printable(name, NAME_CHARACTERS_MAX),
                 floor_watts=floor,
                 node_id=None if node_id is None else NodeId.from_wire(node_id),
                 is_static=is_static,
@@ -393,7 +396,7 @@ def _read_share(value: Value) -> tuple[NodeId, int]:
 def _read_added(value: Value) -> tuple[NodeId, str]:
     match value:
         case (bytes() as node_id, str() as slot):
-            return NodeId.from_wire(node_id), _read_text(slot, NAME_CHARACTERS_MAX)
+            return NodeId.from_wire(node_id), read_printable(slot, NAME_CHARACTERS_MAX)
         case _:
             raise Malformed("a newcomer is a node and its slot")
 
@@ -401,16 +404,4 @@ def _read_added(value: Value) -> tuple[NodeId, str]:
 def _read_hash(value: Value) -> bytes:
     if not isinstance(value, bytes) or len(value) != HASH_BYTES:
         raise Malformed(f"a hash has {HASH_BYTES} bytes")
-    return value
-
-
-def _read_text(value: Value, characters_max: int) -> str:
-    if not isinstance(value, str) or len(value) > characters_max or not value.isprintable():
-        raise Malformed(f"not one line of at most {characters_max} characters")
-    return value
-
-
-def _tuple(value: Value) -> tuple[Value, ...]:
-    if not isinstance(value, tuple):
-        raise Malformed("a list was expected")
     return value

@@ -4,6 +4,7 @@ Its own file because rows travel in two ways, and both must cut and refuse alike
 which way a row came.
 """
 
+from cluster.base import fields
 from cluster.base.codec import Document, Value
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
@@ -118,9 +119,7 @@ def read_number(value: Value) -> int:
     Raises:
         Malformed: it is none.
     """
-    if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value < _NUMBER_MAX:
-        raise Malformed("a number of the power ledger that cannot be")
-    return value
+    return fields.read_number(value, _NUMBER_MAX - 1)
 
 
 def read_shares(value: Value) -> int:

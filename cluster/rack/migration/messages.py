@@ -11,6 +11,9 @@ from typing import TypeAlias
 
 from cluster.base.codec import Document, Value, decode_document, encode_document
 from cluster.base.errors import Malformed
+from cluster.base.fields import (
+    read_number,
+)
 from cluster.base.structs import base_dataclass, dataclass
 from cluster.rack.migration.ownership import (
     DIGEST_BYTES,
@@ -205,11 +208,15 @@ def _read(tag: int, job: str, epoch: int, fields: list[Value]) -> Message:
         case 5, _:
             return Settle(job=job, epoch=epoch)
         case 11, [int() as ttl_seconds, *_]:
-            return Reserved(job=job, epoch=epoch, ttl_seconds=_read_count(ttl_seconds))
+            return Reserved(
+                job=job, epoch=epoch, ttl_seconds=read_number(ttl_seconds, DATA_BYTES_MAX)
+            )
         case 12, [str() as reason, *_]:
             return Refused(job=job, epoch=epoch, reason=_read_reason(reason))
         case 13, [int() as verified_bytes, *_]:
-            return Staging(job=job, epoch=epoch, verified_bytes=_read_count(verified_bytes))
+            return Staging(
+                job=job, epoch=epoch, verified_bytes=read_number(verified_bytes, DATA_BYTES_MAX)
+            )
         case 14, _:
             return Staged(job=job, epoch=epoch)
         case 15, _:
@@ -239,9 +246,9 @@ def _read_stage(job: str, epoch: int, digest: bytes, fields: list[Value]) -> Sta
                 job=job,
                 epoch=epoch,
                 digest=digest,
-                manifest_bytes=_read_count(manifest_bytes),
-                data_bytes=_read_count(data_bytes),
-                entries_count=_read_count(entries_count),
+                manifest_bytes=read_number(manifest_bytes, DATA_BYTES_MAX),
+                data_bytes=read_number(data_bytes, DATA_BYTES_MAX),
+                entries_count=read_number(entries_count, DATA_BYTES_MAX),
                 token=token,
                 is_shared=is_shared,
             )
@@ -253,12 +260,6 @@ def _read_work(data: bytes) -> bytes:
     if len(data) > WORK_BYTES_MAX:
         raise Malformed(f"work of {len(data)} bytes; at most {WORK_BYTES_MAX} are taken")
     return data
-
-
-def _read_count(number: int) -> int:
-    if isinstance(number, bool) or not 0 <= number <= DATA_BYTES_MAX:
-        raise Malformed("a number that cannot be")
-    return number
 
 
 def _read_reason(text: str) -> str:

@@ -16,8 +16,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import field
 from typing import NewType, TypeAlias
 
-from cluster.base.codec import DOCUMENT_BYTES_MAX, Document, Value, decode_document, encode_document
+from cluster.base.codec import DOCUMENT_BYTES_MAX, Document, decode_document, encode_document
 from cluster.base.errors import Malformed
+from cluster.base.fields import read_bytes, read_number, read_text
 from cluster.base.structs import dataclass
 from esnode.migration.checkpoints.errors import shown
 from esnode.migration.checkpoints.paths import fault_of_link, fault_of_path, parent_of
@@ -236,37 +237,19 @@ def _read_entries(documents: Iterator[Document]) -> Iterator[Entry]:
         held = next(documents, None)
         match kind, fields:
             case "folder", [path, mode]:
-                yield FolderEntry(path=_text(path), mode=_whole(mode))
+                yield FolderEntry(path=read_text(path), mode=read_number(mode))
             case "link", [path, target]:
-                yield LinkEntry(path=_text(path), target=_text(target))
+                yield LinkEntry(path=read_text(path), target=read_text(target))
             case "file", [path, mode, size, hashes]:
-                gathered = bytearray(_bytes(hashes))
+                gathered = bytearray(read_bytes(hashes))
                 while held is not None and len(held) == 2 and held[0] == "more":
-                    gathered += _bytes(held[1])
+                    gathered += read_bytes(held[1])
                     held = next(documents, None)
                 yield FileEntry(
-                    path=_text(path),
-                    mode=_whole(mode),
-                    size_bytes=_whole(size),
+                    path=read_text(path),
+                    mode=read_number(mode),
+                    size_bytes=read_number(size),
                     hashes=bytes(gathered),
                 )
             case _:
                 raise Malformed("a manifest with an entry of an unknown kind")
-
-
-def _text(value: Value) -> str:
-    if not isinstance(value, str):
-        raise Malformed("a manifest without a text where one belongs")
-    return value
-
-
-def _bytes(value: Value) -> bytes:
-    if not isinstance(value, bytes):
-        raise Malformed("a manifest without bytes where they belong")
-    return value
-
-
-def _whole(value: Value) -> int:
-    if not isinstance(value, int) or isinstance(value, bool):
-        raise Malformed("a manifest without a number where one belongs")
-    return value

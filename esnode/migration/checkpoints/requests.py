@@ -14,6 +14,7 @@ from typing import TypeAlias
 
 from cluster.base.codec import Document, Value, decode_document, encode_document
 from cluster.base.errors import Malformed
+from cluster.base.fields import read_number
 from cluster.base.structs import dataclass
 from esnode.migration.checkpoints.manifest import (
     CHUNK_BYTES,
@@ -136,7 +137,7 @@ def decode_question(data: bytes) -> Question:
     if not isinstance(token, bytes) or len(token) != TOKEN_BYTES:
         raise Malformed("a question about a checkpoint without a token")
     return Question(
-        passage=Passage(job=job, epoch=_whole(epoch, EPOCH_MAX), digest=Digest(digest)),
+        passage=Passage(job=job, epoch=read_number(epoch, EPOCH_MAX), digest=Digest(digest)),
         token=token,
         wanted=_read_wanted(kind, rest),
     )
@@ -146,8 +147,8 @@ def _read_wanted(kind: Value, fields: Sequence[Value]) -> Wanted:
     match kind, fields:
         case "manifest", [offset, size, *_]:
             return ManifestRange(
-                offset_bytes=_whole(offset, MANIFEST_BYTES_MAX),
-                size_bytes=_whole(size, RANGE_BYTES_MAX, at_least=1),
+                offset_bytes=read_number(offset, MANIFEST_BYTES_MAX),
+                size_bytes=read_number(size, RANGE_BYTES_MAX, at_least=1),
             )
         case "pieces", [tuple(pieces), *_]:
             if not 0 < len(pieces) <= PIECES_MAX:
@@ -165,17 +166,11 @@ def _read_piece(value: Value) -> Piece:
         raise Malformed("a question with a piece that is none")
     entry, chunk, offset, size = value
     piece = Piece(
-        entry=_whole(entry, ENTRIES_MAX),
-        chunk=_whole(chunk, CONTENT_BYTES_MAX // CHUNK_BYTES),
-        offset_bytes=_whole(offset, CHUNK_BYTES),
-        size_bytes=_whole(size, RANGE_BYTES_MAX, at_least=1),
+        entry=read_number(entry, ENTRIES_MAX),
+        chunk=read_number(chunk, CONTENT_BYTES_MAX // CHUNK_BYTES),
+        offset_bytes=read_number(offset, CHUNK_BYTES),
+        size_bytes=read_number(size, RANGE_BYTES_MAX, at_least=1),
     )
     if piece.offset_bytes + piece.size_bytes > CHUNK_BYTES:
         raise Malformed("a question for a piece that reaches into the next chunk")
     return piece
-
-
-def _whole(value: Value, at_most: int, *, at_least: int = 0) -> int:
-    if not isinstance(value, int) or isinstance(value, bool) or not at_least <= value <= at_most:
-        raise Malformed("a question about a checkpoint with a number out of range")
-    return value

@@ -8,10 +8,14 @@ else. It must not know what the verbs do.
 """
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 from cluster.base.codec import Document, Value, decode_document, encode_document
 from cluster.base.errors import Malformed
+from cluster.base.fields import (
+    read_array,
+    read_number,
+    read_text,
+)
 from cluster.base.structs import dataclass
 from esnode.readings.host import Absence
 from esnode.readings.limits import (
@@ -263,9 +267,9 @@ def _read_absences(fields: Document, place: int) -> tuple[Absence, ...]:
 
 def _open(data: bytes) -> tuple[int, Document]:
     document = decode_document(data)
-    if _typed(_field(document, 0), int) != VERSION:
+    if read_number(_field(document, 0)) != VERSION:
         raise Malformed("a message of another version of the setter")
-    return _typed(_field(document, 1), int), document[2:]
+    return read_number(_field(document, 1)), document[2:]
 
 
 def _field(fields: Document, place: int) -> Value:
@@ -274,39 +278,16 @@ def _field(fields: Document, place: int) -> Value:
     return fields[place]
 
 
-_Plain = TypeVar("_Plain", int, str)
-
-
-def _typed(value: Value, kind: type[_Plain]) -> _Plain:
-    if not isinstance(value, kind) or isinstance(value, bool):
-        raise Malformed(f"a {type(value).__name__} where a {kind.__name__} belongs")
-    return value
-
-
 def _items(fields: Document, place: int) -> tuple[Document, ...]:
-    items = _field(fields, place)
-    if not isinstance(items, tuple) or len(items) > DEVICES_MAX:
-        raise Malformed(f"no list of at most {DEVICES_MAX} entries")
-    rows: list[Document] = []
-    for item in items:
-        if not isinstance(item, tuple):
-            raise Malformed("an entry that is not an array")
-        rows.append(item)
-    return tuple(rows)
+    return tuple(map(read_array, read_array(_field(fields, place), DEVICES_MAX)))
 
 
 def _text(fields: Document, place: int, most: int) -> str:
-    text = _typed(_field(fields, place), str)
-    if len(text) > most:
-        raise Malformed(f"a text of {len(text)} characters; at most {most} are read")
-    return text
+    return read_text(_field(fields, place), most)
 
 
 def _watts(fields: Document, place: int) -> int:
-    watts = _typed(_field(fields, place), int)
-    if not 0 <= watts <= WATTS_MAX:
-        raise Malformed(f"{watts} W are no limit")
-    return watts
+    return read_number(_field(fields, place), WATTS_MAX)
 
 
 def _optional_watts(fields: Document, place: int) -> int | None:

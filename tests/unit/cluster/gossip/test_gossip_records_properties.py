@@ -5,11 +5,11 @@ import random
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from cluster.base.fields import DecodeError
 from cluster.base.ids import ClusterId, NodeId, NodeName, RackId
 from cluster.base.signatures import KeyedHashKeyring
 from cluster.gossip.entry import Held, hold, merge
 from cluster.gossip.envelope import Reason, look, seal
-from cluster.gossip.fields import DecodeError
 from cluster.gossip.messages import (
     Ack,
     Address,
