@@ -81,7 +81,7 @@ MODULES = {
     "cluster.stream_frames": "cluster.transport.stream_frames",
     "cluster.structs": "cluster.base.structs",
     "cluster.tls": "cluster.transport.tls",
-    "cluster.tls_stream": "cluster.transport.tls_stream",
+    "cluster.tls_stream": "cluster.transport._legacy",
     "cluster.traffic": "cluster.transport.traffic",
     "cluster.udp": "cluster.transport.udp",
     "cluster.wishes": "cluster.membership.sync_scheduler",

@@ -8,7 +8,7 @@ Deadlines are the caller's. It must not know what is asked, nor whether the peer
 
 import ssl
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import trio
 
@@ -16,7 +16,6 @@ from cluster.base.errors import Malformed
 from cluster.base.structs import dataclass
 from cluster.gossip.messages import Address
 from cluster.transport.stream_frames import Frame, FrameReader, Hello, decode_frame, encode_frame
-from cluster.transport.tls_stream import TlsStream
 
 Introduce = Callable[[Address], Hello]
 """What this node says of itself to whom it sees at an address."""
@@ -63,7 +62,7 @@ class Conversation:
         traffic: StreamTraffic,
     ) -> None:
         # Nobody waits for the other's good-bye: each answer ends with a frame that says so.
-        self._stream = TlsStream(stream, context, server_side=is_server)
+        self._stream = trio.SSLStream(stream, context, server_side=is_server, https_compatible=True)
         self._peer_address = peer_address
         self._traffic = traffic
         self._reader = FrameReader()
@@ -77,14 +76,14 @@ class Conversation:
         """
         own = introduce(self._peer_address)
         with _one_line():
-            await self._stream.do_handshake()
+            await handshake(self._stream)
         await self.send(own)
         hello = await self.receive()
         if hello is None:
             raise StreamFailed("closed before it said who it is")
         if not isinstance(hello, Hello):
             raise Malformed("a first frame that is no hello")
-        if self._stream.peer_certificate != hello.certificate:
+        if self._stream.getpeercert(binary_form=True) != hello.certificate:
             raise Malformed("a hello with another certificate than that of the connection")
         return PeerHello(hello=hello, source=self._peer_address)
 
@@ -137,12 +136,23 @@ class Conversation:
                     raise StreamFailed("closed within a frame")
                 return None
             self._traffic.received_bytes_total += len(data)
-            self._reader.feed(data)
+            self._reader.feed(bytes(data))
 
     async def cut(self) -> None:
         """Close at once; also when the caller is being cancelled."""
         with trio.CancelScope(shield=True):
-            await self._stream.aclose()
+            await trio.aclose_forcefully(self._stream)
+
+
+async def handshake(stream: trio.SSLStream[trio.SocketStream]) -> None:
+    """Perform the TLS handshake. On failure, send the alert that gives the peer the reason."""
+    try:
+        await stream.do_handshake()
+    except trio.BrokenResourceError:
+        # trio leaves the alert in a private buffer; without it the peer sees only a disconnect.
+        with suppress(trio.BrokenResourceError, AttributeError):
+            await stream.transport_stream.send_all(stream._outgoing.read())
+        raise
 
 
 @contextmanager

@@ -6,7 +6,7 @@ import pytest
 import trio
 import trustme
 
-from cluster.transport.tls_stream import TlsStream
+from cluster.transport._legacy import TlsStream
 
 
 class Spoiled:
@@ -19,7 +19,7 @@ class Spoiled:
     async def send_all(self, data: bytes) -> None:
         await self._stream.send_all(data)
 
-    async def receive_some(self, count: int) -> bytes:
+    async def receive_some(self, count: int | None = None) -> bytes:
         data = await self._stream.receive_some(count)
         return data[:-1] + bytes([data[-1] ^ 1]) if self.is_spoiling else bytes(data)
 
