@@ -7,23 +7,22 @@ renamed to `.1`, in the place of the one before. It must not know why anything w
 
 import contextlib
 import json
-import os
 from collections import deque
 from collections.abc import Callable
 from pathlib import Path
 
 import trio
 
-from cluster.base.files import atomic_write, write_whole
+from cluster.base.files import atomic_write
 from esnode.power.gate import FILE as GATE_FILE
 from esnode.power.gate import Gate, gate_document
+from esnode.runtime.json_lines import append_lines
 from esnode.runtime.times import utc_text
 
 NAME = "audit.jsonl"
 BYTES_MAX = 4 << 20
 WAITING_MAX = 1000
 GATE_RETRY_SECONDS = 1.0
-_MODE = 0o600
 
 
 class PowerAudit:
@@ -62,15 +61,7 @@ class PowerAudit:
     def _write(self, lines: list[bytes]) -> bool:
         try:
             self._folder.mkdir(mode=0o700, exist_ok=True)
-            with contextlib.suppress(FileNotFoundError):
-                if self.path.stat().st_size > BYTES_MAX:
-                    self.path.replace(self.path.with_name(f"{NAME}.1"))
-            flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW
-            descriptor = os.open(self.path, flags, _MODE)
-            try:
-                write_whole(descriptor, b"".join(lines))
-            finally:
-                os.close(descriptor)
+            append_lines(self.path, b"".join(lines), fsync=False, bytes_max=BYTES_MAX)
         except OSError:
             return False
         return True

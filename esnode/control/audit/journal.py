@@ -7,22 +7,18 @@ the oldest are taken away. One process writes: the agent, which holds the state 
 know what actions are.
 """
 
-import contextlib
 import os
-import stat
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
-from cluster.base.files import sync_folder, write_whole
 from esnode.control.audit.chain import FIRST, NAMES, hash_of, lines_of, make_line, read_line
 from esnode.control.audit.files import file_of, files_in
+from esnode.runtime.json_lines import append_lines, is_full, open_log
 from esnode.runtime.times import utc_text
 
 BYTES_MAX = 8 << 20
 FILES_MAX = 16
 _CUT_SHOWN_BYTES = 400
-_MODE = 0o600
-_FLAGS = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK
 
 
 class AuditFailed(Exception):
@@ -71,37 +67,16 @@ class AuditJournal:
         number = self._number + 1
         line = make_line(whole, number=number, previous=self._previous)
         self._make_room(len(line) + 1)
-        self._append(file_of(self.folder, self._file_number), line + b"\n")
+        append_lines(file_of(self.folder, self._file_number), line + b"\n", fsync=True)
         self._number, self._previous = number, hash_of(line)
         return self._previous
 
     def _make_room(self, more: int) -> None:
-        path = file_of(self.folder, self._file_number)
-        try:
-            size = path.lstat().st_size
-        except FileNotFoundError:
-            return
-        if not size or size + more <= self._bytes_max:
+        if not is_full(file_of(self.folder, self._file_number), more, self._bytes_max):
             return
         self._file_number += 1
         for _, old in files_in(self.folder)[: -self._files_max + 1]:
             old.unlink()
-
-    def _append(self, path: Path, data: bytes) -> None:
-        descriptor = _open(path)
-        try:
-            size = os.fstat(descriptor).st_size
-            try:
-                write_whole(descriptor, data)
-                os.fsync(descriptor)
-                if not size:
-                    sync_folder(self.folder)
-            except OSError:
-                with contextlib.suppress(OSError):
-                    os.ftruncate(descriptor, size)
-                raise
-        finally:
-            os.close(descriptor)
 
     # -- where it ends ----------------------------------------------------------------------------
 
@@ -140,17 +115,9 @@ def _number_of(last: Mapping[str, object] | None) -> int:
     return number if isinstance(number, int) else 0
 
 
-def _open(path: Path) -> int:
-    descriptor = os.open(path, _FLAGS, _MODE)
-    if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-        os.close(descriptor)
-        raise OSError(0, f"{path.name} is not a file")
-    return descriptor
-
-
 def _cut_torn(path: Path) -> bytes:
     """Cut off what follows the last whole line, and return it."""
-    descriptor = _open(path)
+    descriptor = open_log(path)
     try:
         data = os.pread(descriptor, os.fstat(descriptor).st_size, 0)
         whole = data.rfind(b"\n") + 1
