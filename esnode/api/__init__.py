@@ -1,1 +1,1 @@
-"""HTTP: what is served, and how. Its bytes are h11's business, which stays inside this folder."""
+"""The HTTP API, served by hypercorn and Quart-Trio over TCP and on the control socket."""

@@ -6,11 +6,16 @@ from collections.abc import Mapping
 import trio
 
 from esnode.api.connection import (
+    BLOCK_BYTES,
+    HEAD_BYTES_MAX,
     Client,
     Connection,
     HttpConnection,
+    client_of,
 )
 from esnode.api.web import ASGIApp, Receive, Scope, Send
+
+__all__ = ["BLOCK_BYTES", "HEAD_BYTES_MAX", "Client", "Connection", "Conversation", "client_of"]
 
 LEFT_OVER_BYTES_MAX = 1 << 20
 LEFT_OVER_SECONDS = 1.0

@@ -1,10 +1,7 @@
-"""Who may give orders over TCP: whoever has the token, from this machine unless an operator allows
-more.
+"""Bearer-token authentication for control requests over TCP.
 
-Its own file because it is the whole of that decision. Without a token in the configuration there
-are no orders over TCP at all. On loopback a token is needed, too: every user of a login node is
-there. A page in somebody's browser is kept out by its Origin, and by the name that it believes to
-be talking to. It must not know what is ordered.
+Without a configured token, control over TCP is disabled. Loopback also needs the token, because any
+local user can connect. Origin and Host checks keep browsers out.
 """
 
 import hmac
@@ -26,32 +23,41 @@ _LOCAL_NAMES = ("localhost", "localhost.localdomain", "ip6-localhost")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Door:
-    """What an operator has configured."""
+    """The configured token and access policy."""
 
     token: str | None = None
     is_public: bool = False
     user: str | None = None
-    """As whom jobs run that come through it."""
+    """The user that jobs submitted with the token run as."""
 
     def refusal(self, request: Request) -> Response | None:
-        """Why a request may give no order; None where it may."""
+        """Return the error response for a request that is not authorized, else None."""
         if not self.token:
             return problem(
-                "no orders over TCP: set orchestrator.token, or use the control socket",
+                "control over TCP is disabled: set orchestrator.token, or use the control socket",
                 403,
                 "no-token",
             )
         if not self.is_public and not _is_loopback(request.client.host if request.client else ""):
             return problem(
-                "orders are taken from this machine alone; orchestrator.allow_public changes that",
+                "control requests are accepted from loopback only; set orchestrator.allow_public "
+                "to change that",
                 403,
                 "not-local",
             )
         if "Origin" in request.headers:
-            return problem("orders from web pages are not taken", 403, "foreign-origin")
+            return problem(
+                "control requests from browsers (with an Origin header) are rejected",
+                403,
+                "foreign-origin",
+            )
         host = request.headers.get("Host", "")
         if not self.is_public and not _is_local_name(host):
-            return problem(f"this is not {host[:60]!r}", 403, "foreign-host")
+            return problem(
+                f"Host header {host[:60]!r} is not a loopback name; use localhost",
+                403,
+                "foreign-host",
+            )
         if not self._is_right(request.headers.get("Authorization", "")):
             response = problem("the token is missing or wrong", 401, "bad-token")
             response.headers["WWW-Authenticate"] = "Bearer"
@@ -61,27 +67,27 @@ class Door:
     def _is_right(self, given: str) -> bool:
         assert self.token is not None
         scheme, _, token = given.partition(" ")
-        if scheme.lower() != BEARER:  # in any case: RFC 9110, 11.1
+        if scheme.lower() != BEARER:  # case-insensitive: RFC 9110, 11.1
             return False
         return hmac.compare_digest(token.encode(), self.token.encode())
 
     async def caller(self) -> Caller | str:
-        """As whom jobs of this door run; a line where nobody is named who could be meant."""
+        """Return the identity that token holders act as, or an error message."""
         if self.user is None:
             if os.geteuid() == 0:
-                return "set orchestrator.user: jobs that come with the token run as this user"
+                return "set orchestrator.user: jobs submitted with the token run as this user"
             return Caller(pid=0, uid=os.geteuid(), gid=os.getegid())
         try:
             entry = await ask_directory(partial(pwd.getpwnam, self.user))
         except KeyError:
-            return f"orchestrator.user: this machine knows no user {self.user!r}"
+            return f"orchestrator.user: user {self.user!r} does not exist on this node"
         except DirectorySilent as error:
             return f"orchestrator.user: {error}"
         return Caller(pid=0, uid=entry.pw_uid, gid=entry.pw_gid)
 
 
 def door_of(config: Config) -> Door | None:
-    """The door that a configuration opens; None where it opens none."""
+    """Return the configured policy, or None if control over TCP is disabled."""
     if not config.orchestrator_enabled or not config.orchestrator_token:
         return None
     return Door(
@@ -92,7 +98,6 @@ def door_of(config: Config) -> Door | None:
 
 
 def _is_loopback(address: str) -> bool:
-    """As the server tells it: an address, maybe with its scope."""
     try:
         parsed = ipaddress.ip_address(address.partition("%")[0])
     except ValueError:
@@ -102,21 +107,21 @@ def _is_loopback(address: str) -> bool:
 
 
 def _is_local_name(host: str) -> bool:
-    """Whether a Host header names this machine as only itself can: no name of a stranger's DNS."""
+    """Return whether a Host header is a loopback name, which rules out DNS rebinding."""
     name = host.rpartition(":")[0] if host.rpartition(":")[2].isdecimal() else host
     name = name.strip("[]").lower()
     return name in _LOCAL_NAMES or _is_loopback(name)
 
 
 class Guarded:
-    """An application behind a door: asked before every order, and before what only some may see."""
+    """ASGI middleware that authenticates control requests and reads of private data."""
 
     def __init__(self, app: ASGIApp, door: Door) -> None:
         self._app = app
         self._door = door
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Let a request in, or answer why not."""
+        """Pass the request on, or reject it."""
         if scope["type"] == "http" and _is_guarded(scope["method"], scope["path"]):
             refusal = self._door.refusal(Request(scope))
             if refusal is not None:
@@ -127,7 +132,7 @@ class Guarded:
 
 
 def _is_guarded(method: str, path: str) -> bool:
-    """What a job is and writes may hold secrets; whether it is ready, a balancer has to see."""
+    """Job specs and logs may hold secrets; readiness stays public for load balancers."""
     is_order = method not in ("GET", "HEAD", "OPTIONS")
     is_of_job = path.startswith("/v1/jobs/") and path.split("/")[4:] != ["ready"]
     return is_order or is_of_job or path.startswith("/orchestrator/")

@@ -1,4 +1,4 @@
-"""The routes that show the cluster: everybody may read them, at either door."""
+"""Public, read-only routes for cluster and rack status."""
 
 import base64
 import json
@@ -22,7 +22,7 @@ KEEP_ALIVE_SECONDS = 15.0
 
 
 def add_cluster_routes(app: App, peering: Peering, view: ClusterView) -> None:
-    """Let an application answer for the whole cluster."""
+    """Add the cluster, rack, event and operator log routes."""
 
     @app.get("/v1/cluster")
     async def cluster(request: Request) -> Response:
@@ -34,7 +34,7 @@ def add_cluster_routes(app: App, peering: Peering, view: ClusterView) -> None:
         rack = fold_name(request.path_params["rack"])
         document = await view.rack_document(rack)
         if document is None:
-            return problem(f"no rack {rack[:40]!r} is known here", 404, "no-rack")
+            return problem(f"unknown rack {rack[:40]!r}", 404, "no-rack")
         return answer(document)
 
     @app.get("/v1/racks/{rack}/power")
@@ -42,7 +42,7 @@ def add_cluster_routes(app: App, peering: Peering, view: ClusterView) -> None:
         rack = fold_name(request.path_params["rack"])
         document = await view.power_document(rack)
         if document is None:
-            return problem(f"no rack {rack[:40]!r} is known here", 404, "no-rack")
+            return problem(f"unknown rack {rack[:40]!r}", 404, "no-rack")
         return answer(document)
 
     @app.get("/v1/cluster/events")
@@ -61,10 +61,10 @@ def add_cluster_routes(app: App, peering: Peering, view: ClusterView) -> None:
 
 
 def describe_log(peering: Peering) -> Document:
-    """What operators have said, as this node has it.
+    """Return this node's copy of the operator log.
 
     Raises:
-        NotInCluster: there is no cluster.
+        NotInCluster: the node has not joined a cluster.
     """
     log = peering.running().peer.roster.log
     voids = {one.hash for one in log.links}
@@ -88,7 +88,7 @@ def describe_log(peering: Peering) -> Document:
 
 
 async def follow(events: ClusterEvents, after: int) -> AsyncGenerator[bytes, None]:
-    """Server-sent events: those kept after a number, then each new one as it comes."""
+    """Yield the stored events after an id, then new ones, as server-sent events."""
     yield b"retry: 2000\n\n"
     while True:
         new: Sequence[Document] = ()

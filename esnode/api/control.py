@@ -1,7 +1,6 @@
-"""The routes that change something. They are served on the control socket alone.
+"""The control socket's application, including the routes that change cluster membership.
 
-Whoever can open that socket, and is who may (see `esnode.api.control_socket`), may give any of these
-orders. Each is done when it is answered, or the answer says that it is not.
+`control_socket` authorizes callers. A request has taken effect when it returns 200.
 """
 
 import structlog
@@ -32,7 +31,7 @@ def make_control_app(
     power: Powering | None = None,
     workloads: Workloads | None = None,
 ) -> App:
-    """The application behind the control socket."""
+    """Build the application for the control socket."""
     app = App()
     add_cluster_routes(app, peering, view)
     if power is not None:
@@ -116,10 +115,10 @@ def _joined(peering: Peering, keys: NodeKeys, *, is_admitted: bool) -> Document:
     }
 
 
-def _not_yet(peering: Peering, what: str = "let it in") -> str:
-    """Why nobody has accepted a certificate so far."""
+def _not_yet(peering: Peering, what: str = "admitted this node") -> str:
+    """Explain why no member has accepted this node's certificate yet."""
     host = peering.host
     if peering.trouble:
         return peering.trouble
     why = "" if host is None or host.last_failure is None else f": {host.last_failure}"
-    return f"no member has {what} yet{why}; the agent goes on trying"
+    return f"no member has {what} yet{why}; the agent keeps retrying"

@@ -1,7 +1,6 @@
-"""The unix socket in the state folder through which this machine's operators give orders.
+"""The unix control socket in the state directory.
 
-Its own file because who may give orders is decided here, by the kernel's word about the caller:
-root, the agent's own user, or a member of the group `esnode`. It must not know what is ordered.
+Callers are identified by SO_PEERCRED. Root, the agent's user and the group `esnode` are allowed.
 """
 
 import contextlib
@@ -31,20 +30,20 @@ _PATH_BYTES_MAX = 107
 
 
 class ControlSocketUnusable(Exception):
-    """The socket cannot be had; one line."""
+    """The control socket cannot be created."""
 
 
 def open_control_socket(folder: Path) -> socket.socket:
-    """A listening socket in a folder that this process holds; what an agent before left goes.
+    """Listen in a state directory that this process has locked, replacing a stale socket.
 
     Raises:
-        ControlSocketUnusable: it cannot be made.
+        ControlSocketUnusable: the socket cannot be created.
     """
     path = folder / NAME
     if len(os.fsencode(path)) > _PATH_BYTES_MAX:
         raise ControlSocketUnusable(
-            f"{path}: is longer than a unix socket's name may be ({_PATH_BYTES_MAX} bytes); choose "
-            "a shorter --state-dir"
+            f"{path}: exceeds the {_PATH_BYTES_MAX}-byte limit for unix socket paths; choose a "
+            "shorter --state-dir"
         )
     opened = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
@@ -63,7 +62,7 @@ def open_control_socket(folder: Path) -> socket.socket:
 
 
 def close_control_socket(opened: socket.socket, folder: Path) -> None:
-    """Close it and take its name away."""
+    """Close the socket and remove its file."""
     opened.close()
     with contextlib.suppress(OSError):
         (folder / NAME).unlink()
@@ -71,7 +70,7 @@ def close_control_socket(opened: socket.socket, folder: Path) -> None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Caller:
-    """Who is at the other end, by the kernel's word."""
+    """The peer credentials of a connection."""
 
     pid: int
     uid: int
@@ -79,17 +78,14 @@ class Caller:
 
 
 def caller_of(connection: socket.socket) -> Caller:
-    """Who opened a connection."""
+    """Return the peer credentials of a connection."""
     data = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _CREDENTIALS.size)
     pid, uid, gid = _CREDENTIALS.unpack(data)
     return Caller(pid=pid, uid=uid, gid=gid)
 
 
 async def is_allowed(connection: socket.socket) -> bool:
-    """Whether whoever is at the other end may give orders.
-
-    Members of the group alone depend on the machine's directory of users, which may be silent.
-    """
+    """Return whether the caller may use the socket; a failed group look-up denies access."""
     caller = caller_of(connection)
     if caller.uid in (0, os.geteuid()):
         return True

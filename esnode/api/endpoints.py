@@ -1,8 +1,4 @@
-"""Where others come in: the server for everybody, and the control socket.
-
-Its own file because it is where routes meet what they are about. It must not know what is
-collected, nor when.
-"""
+"""Connects the routes to the agent's components, for the TCP server and the control socket."""
 
 import socket
 from collections.abc import Sequence
@@ -48,14 +44,14 @@ from esnode.workloads.manager import Workloads
 log = structlog.get_logger("esnode")
 
 AGAIN_SECONDS = 5.0
-"""After the state folder has refused something."""
+"""Retry interval after a failed write to the state directory."""
 SOCKET_WAIT_SECONDS = 5.0
 """How long a hung group look-up for the control socket may delay metrics at start-up."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Doors:
-    """The doors of one agent."""
+    """The agent's two HTTP endpoints."""
 
     board: Board
     peering: Peering
@@ -81,10 +77,10 @@ class Doors:
         self._forwarded = serve_peers(app, self.moves, self.peering)
 
     def make_server(self, config: Config) -> Server:
-        """The server for everybody.
+        """Build the TCP server.
 
         Raises:
-            ListenError: its certificate or key cannot be used.
+            ListenError: the TLS certificate or key cannot be loaded.
         """
         view = ClusterView(self.peering)
         app = make_app(self.board, self.peering, view, self.power, self.work, door_of(config))
@@ -128,13 +124,13 @@ class Doors:
 
 
 async def _control_socket(state: StateFolder, attempted: trio.Event) -> socket.socket:
-    """Once it can be had: a disk that is full now has room later."""
+    """Open the socket, retrying until it succeeds: a full disk may recover."""
     told = ""
     while True:
         try:
             return await trio.to_thread.run_sync(
                 open_control_socket, state.path, abandon_on_cancel=True
-            )  # it asks for a group
+            )  # the group look-up may block
         except ControlSocketUnusable as error:
             if str(error) != told:
                 log.warning("control_socket_unusable", detail=str(error))
@@ -150,9 +146,9 @@ async def announce(
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
-    """Leave word in the state folder of where this agent listens, as soon as the disk takes it.
+    """Write the listen addresses to the state directory, retrying until that succeeds.
 
-    Ready after the first try.
+    Reports started after the first attempt.
     """
     told = ""
     while True:
@@ -171,11 +167,6 @@ async def announce(
 
 
 def _certificate(config: Config) -> Certificate | None:
-    """What to serve HTTPS with; None where no certificate is configured.
-
-    Raises:
-        ListenError: it cannot be used.
-    """
     if config.tls_certificate_path is None:
         return None
     try:
@@ -188,7 +179,7 @@ def _certificate(config: Config) -> Certificate | None:
 
 
 def url_of(one: socket.socket, config: Config) -> str:
-    """Where a listening socket is reached."""
+    """Return the base URL of a listening socket."""
     host, port = one.getsockname()[:2]
     scheme = "https" if config.tls_certificate_path else "http"
     return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"

@@ -1,4 +1,4 @@
-"""The routes of what GPUs and the kernel reported."""
+"""Routes for GPU and kernel events."""
 
 import json
 from collections.abc import AsyncGenerator, Sequence
@@ -19,7 +19,7 @@ KEEP_ALIVE_SECONDS = 15.0
 
 
 def add_event_views(app: App, watch: EventWatch) -> None:
-    """Everybody may look."""
+    """Add the public event routes."""
 
     @app.get("/v1/events")
     async def reported(request: Request) -> Response:
@@ -37,13 +37,13 @@ def add_event_views(app: App, watch: EventWatch) -> None:
         event = next((one for one in watch.after(number - 1) if one.id == number), None)
         flight = await watch.flight(number)
         if event is None and flight is None:
-            return problem(f"no event {text[:20]!r} is kept", 404, "no-event")
+            return problem(f"event {text[:20]!r} does not exist or has expired", 404, "no-event")
         described = None if event is None else describe_event(event)
         return answer({"schema": SCHEMA, "event": described, "flight": flight})
 
 
 def add_event_orders(app: App, watch: EventWatch) -> None:
-    """Whoever may give orders may say that a GPU is well again."""
+    """Add the control route that clears a GPU fault."""
 
     @app.post("/v1/control/events/resolve")
     async def resolve_trouble(request: Request) -> Response:
@@ -53,12 +53,12 @@ def add_event_orders(app: App, watch: EventWatch) -> None:
         except AmbiguousGpu as error:
             raise BadOrder(f"gpu: {error}") from None
         if not resolved:
-            return problem(f"{gpu[:60]} waits for nothing", 404, "no-trouble")
+            return problem(f"{gpu[:60]} has no unresolved fault", 404, "no-trouble")
         return answer({"schema": SCHEMA, "resolved": resolved})
 
 
 async def _follow(watch: EventWatch, after: int) -> AsyncGenerator[bytes, None]:
-    """Server-sent events: those kept after a number, then each new one as it comes."""
+    """Yield the stored events after an id, then new ones, as server-sent events."""
     yield b"retry: 2000\n\n"
     while True:
         new: Sequence[Event] = ()

@@ -1,7 +1,4 @@
-"""Letting go of the GPUs, and taking them up again: on the control socket alone.
-
-Its own file because it is the one order about hardware that is neither power nor work.
-"""
+"""Control routes that close and reopen the GPUs, so that their driver can be unloaded."""
 
 import math
 import os
@@ -15,7 +12,7 @@ PATH = "/v1/control/gpus"
 
 
 def add_gpu_orders(app: App, releasing: Releasing) -> None:
-    """Let an application take orders about them."""
+    """Add the GPU release routes."""
 
     @app.get(PATH)
     async def gpus_held(request: Request) -> Response:
@@ -27,7 +24,9 @@ def add_gpu_orders(app: App, releasing: Releasing) -> None:
         if seconds is None:
             seconds = math.inf
         if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not seconds > 0:
-            raise BadOrder("seconds: a number above 0, or nothing for until they are taken up")
+            raise BadOrder(
+                "seconds: must be above 0; omit it to release the GPUs until they are resumed"
+            )
         return answer(_document(await releasing.let_go(seconds)))
 
     @app.post(f"{PATH}/resume")

@@ -1,7 +1,4 @@
-"""What this node does by itself: everybody may read it; it is paused and resumed at the socket.
-
-Its own file because it is one subject at two doors. It must not know rules.
-"""
+"""Routes that show, pause, resume and undo the automatic controllers."""
 
 from esnode.api.control_socket import Caller
 from esnode.api.request_body import BadOrder, optional_of, order_of
@@ -15,7 +12,7 @@ PATH = "/v1/control/rules"
 
 
 def add_rules_view(app: App, acting: Acting) -> None:
-    """Let an application say what this node does by itself."""
+    """Add the public controller status route."""
 
     @app.get(PATH)
     async def rules(request: Request) -> Response:
@@ -23,7 +20,7 @@ def add_rules_view(app: App, acting: Acting) -> None:
 
 
 def add_rules_orders(app: App, acting: Acting) -> None:
-    """Let an application take orders about it."""
+    """Add the pause, resume and undo routes."""
 
     @app.post(f"{PATH}/pause")
     async def pause(request: Request) -> Response:
@@ -42,9 +39,9 @@ def add_rules_orders(app: App, acting: Acting) -> None:
     async def undo(request: Request) -> Response:
         lease = optional_of(await order_of(request), "lease")
         if lease is not None and lease not in {one.id for one in acting.leases.all}:
-            raise BadOrder(f"lease: none {lease[:40]!r} is held")
+            raise BadOrder(f"lease: {lease[:40]!r} is not an active lease")
         held = await acting.undo(lease, by=await _caller(request))
-        trouble = "; ".join(f"could not be put back yet: {one.line}" for one in held)
+        trouble = "; ".join(f"not reverted yet: {one.line}" for one in held)
         return _answer(acting, trouble)
 
 
@@ -62,11 +59,11 @@ def _answer(acting: Acting, trouble: str) -> Response:
 
 
 def _feature_of(acting: Acting, order: dict[str, object]) -> str:
-    """Which feature is meant; none means everything."""
+    """Return the controller that a request names; empty means all."""
     feature = optional_of(order, "feature") or ""
     if feature and feature not in acting.rules.features:
         known = ", ".join(acting.rules.features)
-        raise BadOrder(f"feature: none {feature[:40]!r}; there are {known}")
+        raise BadOrder(f"feature: unknown controller {feature[:40]!r}; choose from {known}")
     return feature
 
 

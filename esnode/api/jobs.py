@@ -1,7 +1,6 @@
-"""The routes of jobs. Everybody may see that there are jobs; orders and output are for the socket.
+"""Job routes. The job list is public; specs, logs and changes require authorization.
 
-A job runs as whoever submitted it, by the kernel's word about the caller. Each order is on disk
-when it is answered, and the same order twice is one.
+A job runs as the authenticated caller. A change is persisted before the response is sent.
 """
 
 import hashlib
@@ -29,18 +28,17 @@ from esnode.workloads.spec_parser import SpecRefused, read_spec, submitted_spec
 READY_SCHEMA = "esnode.job_ready/1"
 LOGS_SCHEMA = "esnode.job_logs/1"
 REFUSED = "job-refused"
-"""The code of an order that cannot be followed as things are: nobody used it wrongly."""
+"""The error code of a valid request that the job's state does not allow."""
 AUTHORIZED_AS = "esnode.authorized_as"
 """ASGI scope key: the caller of a forwarded request, already authorized for the job in its path."""
 IDEMPOTENCY_KEY = "Idempotency-Key"
 _DIGITS_MAX = 18
-"""Python reads no number of thousands of digits, and no file is so long."""
 ORDERED = (Purpose.CANCEL, Purpose.REQUEUE, Purpose.END)
-"""For what a job can be stopped; moving it has a route of its own."""
+"""The purposes of the stop route; migration has its own route."""
 
 
 def add_job_views(app: App, workloads: Workloads) -> None:
-    """Let an application tell which jobs there are."""
+    """Add the public job routes."""
 
     @app.get("/v1/jobs")
     async def jobs(request: Request) -> Response:
@@ -50,11 +48,11 @@ def add_job_views(app: App, workloads: Workloads) -> None:
 
     @app.get("/v1/jobs/{job}/ready")
     async def ready(request: Request) -> Response:
-        """By name as well: a server that has moved has another node, and may have another id."""
+        """Accepts a name too, because a replicated server gets a new id when it migrates."""
         job: str = request.path_params["job"]
         views = [one for one in workloads.views() if one.job.is_held and one.job.name == job]
-        if not views and not is_job_id(job.lower()):  # a balancer asks every node by name
-            raise JobRefused(f"no job {job[:40]!r} is at this node", is_unknown=True)
+        if not views and not is_job_id(job.lower()):  # load balancers probe every node
+            raise JobRefused(f"no job {job[:40]!r} on this node", is_unknown=True)
         views = views or [workloads.view(id_of(job))]
         whys = [await workloads.means.health.why_not_ready(one) for one in views]
         is_ready = "" in whys
@@ -70,7 +68,7 @@ def add_job_views(app: App, workloads: Workloads) -> None:
 
 
 def add_job_orders(app: App, workloads: Workloads) -> None:
-    """Let an application take orders about jobs."""
+    """Add the job routes that require authorization."""
 
     @app.post("/v1/jobs")
     async def submit(request: Request) -> Response:
@@ -98,7 +96,7 @@ def add_job_orders(app: App, workloads: Workloads) -> None:
         order = await order_of(request)
         wanted = text_of(order, "purpose")
         if wanted not in ORDERED:
-            raise BadOrder(f"purpose: one of {', '.join(ORDERED)}")
+            raise BadOrder(f"purpose: must be one of {', '.join(ORDERED)}")
         purpose = Purpose(wanted)
         found = workloads.find(id_of(job))
         by = await may_order(request, found.owner)
@@ -116,10 +114,6 @@ def add_job_orders(app: App, workloads: Workloads) -> None:
         await workloads.resume(found.id, by=by, may_restart=may_restart)
         return answer(describe_job(workloads.view(found.id)))
 
-    _add_logs(app, workloads)
-
-
-def _add_logs(app: App, workloads: Workloads) -> None:
     @app.get("/v1/jobs/{job}/logs")
     async def logs(request: Request) -> Response:
         job: str = request.path_params["job"]
@@ -128,14 +122,14 @@ def _add_logs(app: App, workloads: Workloads) -> None:
         cursor = request.query_params.get("cursor", "")
         tail = request.query_params.get("tail", str(PIECE_BYTES_MAX))
         if not (tail.isdecimal() and len(tail) <= _DIGITS_MAX):
-            raise BadOrder("tail: a number of bytes")
+            raise BadOrder("tail: must be a number of bytes")
         folder = workloads.folder_of(found.id)
         try:
             output = await trio.to_thread.run_sync(
                 lambda: read_output(folder, cursor, tail_bytes=int(tail), is_growing=found.is_live)
             )
         except OSError as error:
-            return problem(f"its output cannot be read: {error.strerror}", 500, "unreadable")
+            return problem(f"cannot read the job's log: {error.strerror}", 500, "unreadable")
         return answer(
             {
                 "schema": LOGS_SCHEMA,
@@ -151,16 +145,14 @@ def _add_logs(app: App, workloads: Workloads) -> None:
             }
         )
 
-    _add_explaining(app, workloads)
-
-
-def _add_explaining(app: App, workloads: Workloads) -> None:
     @app.get("/v1/jobs/{job}/explain")
     async def explain(request: Request) -> Response:
         job: str = request.path_params["job"]
         means, found = workloads.means, workloads.find(id_of(job))
         if not found.is_held:
-            raise JobRefused(f"job {found.id} is {found.phase}: it has no place here any more")
+            raise JobRefused(
+                f"job {found.id} is {found.phase} and no longer scheduled on this node"
+            )
         now = means.unix_clock()
         document = means.placer.explain(found, workloads.book, workloads.snapshot, now)
         return answer(document | {"power_cap": describe_power_cap(workloads, found)})
@@ -197,7 +189,7 @@ def _add_error_handlers(app: App) -> None:
 
 
 class NotAllowed(Exception):
-    """The caller may not do this; one line."""
+    """The caller is not authorized."""
 
 
 def _spec_of(value: object) -> JobSpec:
@@ -205,10 +197,10 @@ def _spec_of(value: object) -> JobSpec:
 
 
 def id_of(text: str) -> JobId:
-    """The id in a path or an order.
+    """Parse a job id from a request.
 
     Raises:
-        BadJobId: it is none.
+        BadJobId: the text is not a job id.
     """
     try:
         return parse_job_id(text)
@@ -217,30 +209,30 @@ def id_of(text: str) -> JobId:
 
 
 def caller_at_hand(request: Request) -> Caller:
-    """Who gives the order: by the kernel's word on the socket, by the configuration over TCP.
+    """Return the socket's peer, or over TCP the configured user.
 
     Raises:
-        NotAllowed: nobody is known who could be meant.
+        NotAllowed: the caller cannot be identified.
     """
     caller: object = request.scope.get("state", {}).get("caller")
     if isinstance(caller, str):
         raise NotAllowed(caller)
     if not isinstance(caller, Caller):
-        raise NotAllowed("orders about jobs are taken on the control socket alone")
+        raise NotAllowed("job requests are accepted on the control socket only")
     return caller
 
 
 def job_id_of_key(key: str) -> JobId:
-    """The same id for the same key: who repeats an order means the same job."""
-    digest = hashlib.sha256(key.encode(errors="surrogatepass")).digest()  # JSON can hold them
+    """Derive a job id from an idempotency key."""
+    digest = hashlib.sha256(key.encode(errors="surrogatepass")).digest()  # JSON allows surrogates
     return make_job_id(0.0, random.Random(int.from_bytes(digest)))
 
 
 async def owner_of(caller: Caller) -> Owner:
-    """As whom a caller's job runs.
+    """Return the user and groups that the caller's job runs as.
 
     Raises:
-        NotAllowed: this agent cannot run jobs as the caller, or cannot learn what the caller may.
+        NotAllowed: the agent cannot switch to that user, or the group look-up timed out.
     """
     own_uid = os.geteuid()
     if own_uid not in (0, caller.uid):
@@ -257,14 +249,14 @@ async def owner_of(caller: Caller) -> Owner:
 
 
 async def may_order(request: Request, owner: Owner) -> str:
-    """Who the caller is, if the job is theirs or they may order everybody's.
+    """Authorize the job's user, root or the agent's user, and return the caller's name.
 
     Raises:
-        NotAllowed: it is somebody else's.
+        NotAllowed: the job belongs to another user.
     """
     if authorized := request.scope.get(AUTHORIZED_AS):
         return str(authorized)
     caller = caller_at_hand(request)
     if caller.uid in (0, os.geteuid(), owner.uid):
         return await name_of(caller.uid)
-    raise NotAllowed(f"this is a job of {owner.user or owner.uid}")
+    raise NotAllowed(f"permission denied: the job belongs to {owner.user or owner.uid}")

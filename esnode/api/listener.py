@@ -1,4 +1,4 @@
-"""The agent's listening sockets, and a line that helps when they cannot be had."""
+"""Opens the TCP listening sockets and explains bind errors."""
 
 import errno
 import os
@@ -9,23 +9,22 @@ from esnode.config.values import Address
 BACKLOG = 512
 
 WRITE_STALL_SECONDS = 30
-"""How long a client may leave what it asked for unread. Then the kernel drops the connection, so
-clients that hang do not gather; one that is alive comes back."""
+"""The kernel drops a connection whose client has not read for this long."""
 
 
 _NOT_HERE = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
-"""One address of a name that has several may be missing: ``localhost`` where IPv6 is off."""
+"""Tolerated for some addresses of a name, such as ``localhost`` with IPv6 disabled."""
 
 
 class ListenError(Exception):
-    """The address cannot be listened on; one line that says why and what to do."""
+    """The agent cannot listen on the configured address."""
 
 
 def open_sockets(address: Address) -> list[socket.socket]:
-    """Listening sockets for every address that the host stands for.
+    """Listen on every address that the host resolves to.
 
     Raises:
-        ListenError: the port is taken, needs privilege, or the host is not ours.
+        ListenError: the port is in use or privileged, or the address is not local.
     """
     try:
         infos = socket.getaddrinfo(
@@ -61,7 +60,7 @@ def _open_one(family: int, kind: int, protocol: int, where: object) -> socket.so
         # Accepted connections inherit it.
         one.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, WRITE_STALL_SECONDS * 1000)
         if family == socket.AF_INET6:
-            # Both families for [::]: an operator who writes it means "everywhere".
+            # Make [::] accept IPv4 too.
             one.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         one.bind(where)  # type: ignore[arg-type]  # as getaddrinfo gave it
         one.listen(BACKLOG)
@@ -73,7 +72,7 @@ def _open_one(family: int, kind: int, protocol: int, where: object) -> socket.so
 
 
 def explain(error: OSError, address: Address) -> str:
-    """The line about a socket that could not be opened."""
+    """Return a message with the cause and remedy of a bind error."""
     if error.errno == errno.EADDRINUSE:
         holder = port_holder(address.port)
         who = f"is held by {holder}" if holder else "is in use by another process"
@@ -93,7 +92,7 @@ def explain(error: OSError, address: Address) -> str:
 
 
 def port_holder(port: int) -> str | None:
-    """``NAME (pid N)`` of the process that listens on a TCP port, when we may know."""
+    """Return ``NAME (pid N)`` of the process that listens on a TCP port, if it is visible."""
     import psutil
 
     try:

@@ -1,8 +1,4 @@
-"""The outermost ASGI application: `/metrics` answered at once, everything else by routes.
-
-Scrapes are what this server does most.
-A scrape never triggers collection: it gets the body of the latest tick.
-"""
+"""Serves `/metrics` ahead of the router. A scrape reads the latest snapshot and never collects."""
 
 from esnode.api.negotiate import BadQuery, parse_selection, wants_gzip, wants_openmetrics
 from esnode.api.snapshot_cache import Board
@@ -11,7 +7,7 @@ from esnode.metrics import OPENMETRICS, TEXT
 
 
 def with_metrics(board: Board, rest: ASGIApp) -> ASGIApp:
-    """`rest`, with `/metrics` in front of it."""
+    """Return an application that serves `/metrics` and passes other requests to `rest`."""
 
     async def application(scope: Scope, receive: Receive, send: Send) -> None:
         if "path" in scope:
@@ -25,7 +21,7 @@ def with_metrics(board: Board, rest: ASGIApp) -> ASGIApp:
 
 
 async def answer_metrics(board: Board, scope: Scope, send: Send) -> None:
-    """One scrape."""
+    """Serve one scrape."""
     if scope["method"] not in ("GET", "HEAD"):
         await _answer(send, 405, b"only GET and HEAD\n", [(b"allow", b"GET, HEAD")])
         return
@@ -56,7 +52,7 @@ async def answer_metrics(board: Board, scope: Scope, send: Send) -> None:
 
 
 def _path(target: str) -> str:
-    """The path of a request's target, which may name our host as well (RFC 9112, 3.2.2)."""
+    """Return the path of a request target, which may be an absolute URL (RFC 9112, 3.2.2)."""
     if target.startswith("/"):
         return target
     _, scheme_end, rest = target.partition("://")
@@ -64,7 +60,7 @@ def _path(target: str) -> str:
 
 
 def _header(scope: Scope, wanted: bytes) -> str:
-    """One header; when it comes several times, as if it had come in one line (RFC 9110, 5.3)."""
+    """Return a header, with repeated fields joined (RFC 9110, 5.3)."""
     return ",".join(value.decode("latin-1") for name, value in scope["headers"] if name == wanted)
 
 

@@ -1,7 +1,4 @@
-"""The routes about jobs that go from node to node.
-
-Everybody may see which are on their way; sending one away is an order for the control socket.
-"""
+"""Migration routes. Status is public; starting a migration requires the control socket."""
 
 from dataclasses import asdict
 
@@ -34,7 +31,7 @@ DRAIN_PLAN_SCHEMA = "esnode.drain_plan/1"
 
 
 def add_move_views(app: App, moves: Moves, workloads: Workloads) -> None:
-    """Let an application tell what is on its way."""
+    """Add the public routes for migrations and the cluster-wide job list."""
 
     @app.get("/v1/migrations")
     async def migrations(request: Request) -> Response:
@@ -51,7 +48,7 @@ def add_move_views(app: App, moves: Moves, workloads: Workloads) -> None:
 
     @app.get("/v1/cluster/jobs")
     async def cluster_jobs(request: Request) -> Response:
-        """Everybody may look: no node tells another more of its jobs than `/v1/jobs` shows."""
+        """Public, because peers return no more than their `/v1/jobs` shows."""
         try:
             found = await moves.listing.look(is_all=request.query_params.get("all") == "1")
         except AskFailed as failed:
@@ -60,7 +57,7 @@ def add_move_views(app: App, moves: Moves, workloads: Workloads) -> None:
 
 
 def add_move_orders(app: App, moves: Moves, workloads: Workloads) -> None:
-    """Let an application send jobs away."""
+    """Add the control routes for migration."""
 
     @app.post("/v1/jobs/{job}/move")
     async def move(request: Request) -> Response:
@@ -69,7 +66,7 @@ def add_move_orders(app: App, moves: Moves, workloads: Workloads) -> None:
         to = optional_of(order, "to")
         is_dry_run = order.get("dry_run", False)
         if not isinstance(is_dry_run, bool):
-            raise BadOrder("dry_run: true or false")
+            raise BadOrder("dry_run: must be true or false")
         found = workloads.find(id_of(job))
         by = await may_order(request, found.owner)
         if is_dry_run:
@@ -105,11 +102,10 @@ def add_move_orders(app: App, moves: Moves, workloads: Workloads) -> None:
 
 
 def _add_questions(app: App, moves: Moves, workloads: Workloads) -> None:
-    """What other nodes are asked for on behalf of who asks here."""
+    """Add the routes that query other nodes."""
 
     @app.get("/v1/migrations/held/{node}")
     async def staying(request: Request) -> Response:
-        """At any node: whoever has one drained is rarely on it."""
         node = _node_of(request.path_params["node"])
         try:
             found = await moves.staying.at(node)

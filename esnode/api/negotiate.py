@@ -1,4 +1,4 @@
-"""What a request asks for: format, encoding and selection, from its headers and query. Pure."""
+"""Content negotiation and query parsing for `/metrics`."""
 
 from urllib.parse import parse_qsl
 
@@ -8,7 +8,7 @@ MAXIMUM_QUERY_BYTES = 2048
 
 
 class BadQuery(Exception):
-    """The query string is not understood; one line that says what would be."""
+    """The query string is invalid."""
 
 
 def wants_openmetrics(accept: str) -> bool:
@@ -25,7 +25,7 @@ def wants_openmetrics(accept: str) -> bool:
 
 
 def wants_gzip(accept_encoding: str) -> bool:
-    """Whether the client takes gzip (RFC 9110, 12.5.3): what it says of gzip goes before ``*``."""
+    """Whether the client accepts gzip; an explicit entry overrides ``*`` (RFC 9110, 12.5.3)."""
     qualities = {}
     for part in accept_encoding.split(","):
         coding, _, parameters = part.strip().partition(";")
@@ -45,10 +45,10 @@ def _quality(parameters: str) -> float:
 
 
 def parse_selection(query: bytes) -> Selection:
-    """`collect[]=GROUP` or `exclude[]=GROUP` (any number), and `profile=NAME`.
+    """Parse `collect[]=GROUP` or `exclude[]=GROUP` (repeatable), and `profile=NAME`.
 
     Raises:
-        BadQuery: anything else, and the first two together, as with node_exporter.
+        BadQuery: a parameter is unknown, or both `collect[]` and `exclude[]` are given.
     """
     if not query:
         return EVERYTHING
@@ -75,7 +75,7 @@ def parse_selection(query: bytes) -> Selection:
             )
     wanted, unwanted = named.values()
     if wanted and unwanted:
-        raise BadQuery("collect[] and exclude[] do not go together: name what you want, or not")
+        raise BadQuery("collect[] and exclude[] cannot be combined; use one of them")
     if not wanted and not unwanted:
         return profile
     chosen = frozenset(wanted or GROUPS) - frozenset(unwanted)

@@ -1,4 +1,4 @@
-"""The routes that only read: status, events, health. Everything comes from the board."""
+"""The TCP application: node status, status stream and health checks, from the snapshot cache."""
 
 from collections.abc import AsyncGenerator
 
@@ -23,7 +23,7 @@ KEEP_ALIVE_SECONDS = 15.0
 """Proxies close a silent stream after 30 to 60 s."""
 
 TICK_LATE_SECONDS = 5.0
-"""The control tick is 1 s: from here on the agent itself is in trouble."""
+"""The agent ticks every second; beyond this age, `/healthz` fails."""
 
 INDEX = f"""esnode {__version__}
 
@@ -33,21 +33,21 @@ INDEX = f"""esnode {__version__}
               ?profile=basic|gpu-only|power-only
 /status       the node as JSON (also /v1/status)
 /events       the same as a stream of server-sent events
-/healthz      whether the agent works
-/readyz       whether its data is fresh
-/v1/cluster   every rack and node as this one knows them (?view=all asks everybody)
+/healthz      liveness
+/readyz       readiness: the data is fresh
+/v1/cluster   every rack and node (?view=all queries every node)
 /v1/racks/ID  one rack (/v1/racks/ID/power: its budget and its slots)
 /v1/power     this node's cap, and the power of its rack
 /v1/jobs      the jobs of this node
-/v1/cluster/jobs  those of all nodes (?all=1 also those that have ended)
-/v1/cluster/events  what happened (?follow=1 as a stream)
-/v1/events    what GPUs and the kernel reported (?follow=1 as a stream)
-/v1/events/ID one of them, and what its GPU did around it
+/v1/cluster/jobs  jobs of all nodes (?all=1 includes ended jobs)
+/v1/cluster/events  cluster events (?follow=1 as a stream)
+/v1/events    GPU and kernel events (?follow=1 as a stream)
+/v1/events/ID one event, with GPU readings before and after
 """
 
 
 def _add_jobs(app: App, workloads: Workloads, door: Door | None) -> None:
-    """Everybody may look; with a door, whoever passes it gives orders."""
+    """Add the public job routes, and the control routes if a token is configured."""
     add_job_views(app, workloads)
     if door is not None:
         app.add_middleware(Guarded, door=door)
@@ -63,7 +63,7 @@ def make_app(
     workloads: Workloads | None = None,
     door: Door | None = None,
 ) -> App:
-    """The application for everybody."""
+    """Build the application for the TCP server."""
     app = App()
     add_cluster_routes(app, peering, view)
     if power is not None:
@@ -121,10 +121,7 @@ def _explain_problems(app: App) -> None:
 
 
 def stale_sources(posted: Posted) -> list[str]:
-    """Collectors of this machine whose data is older than may be shown, or that never answered.
-
-    One hung mount or GPU does not count: the rest of its collector is fresh.
-    """
+    """Return the collectors with stale or no data. A single hung mount or GPU does not count."""
     snapshot = posted.snapshot
     stale = []
     for status in snapshot.sources:
@@ -144,7 +141,7 @@ def _tick_age(board: Board) -> float | None:
 
 
 async def stream(board: Board, last_event_id: str | None) -> AsyncGenerator[bytes, None]:
-    """Server-sent events: what was missed since `Last-Event-ID`, then each new one as it comes."""
+    """Yield the snapshots since `Last-Event-ID`, then new ones, as server-sent events."""
     board.event_clients += 1
     try:
         yield b"retry: 2000\n\n"

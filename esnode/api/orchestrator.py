@@ -1,8 +1,6 @@
-"""The predecessor's control routes, with its shapes: register a device, submit a task, see both.
+"""The predecessor's `/orchestrator` routes, kept for compatibility.
 
-Its own file because it is kept for compatibility alone. A task that names a command really runs, as
-a job of this node, and is answered once it is on disk; one that names none is placed and answered,
-as it always was.
+A task with a command runs as a job. A task without one is only assigned a device.
 """
 
 from esnode.api.jobs import caller_at_hand, job_id_of_key, owner_of
@@ -21,7 +19,7 @@ from esnode.workloads.manager import Workloads
 
 
 def add_orchestrator_routes(app: App, workloads: Workloads) -> None:
-    """Let an application answer as the predecessor did."""
+    """Add the register, submit and metrics routes."""
 
     @app.post("/orchestrator/register")
     async def register_device(request: Request) -> Response:

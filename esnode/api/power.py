@@ -1,4 +1,4 @@
-"""The route that shows rack power: everybody may read it, at either door."""
+"""The public route for rack power status."""
 
 from esnode.api.responses import answer
 from esnode.api.web import App, Request, Response
@@ -8,7 +8,7 @@ from esnode.power.view import known_of
 
 
 def add_power_routes(app: App, powering: Powering) -> None:
-    """Let an application answer for rack power."""
+    """Add `GET /v1/power`."""
 
     @app.get("/v1/power")
     async def power(request: Request) -> Response:

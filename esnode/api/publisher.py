@@ -1,8 +1,4 @@
-"""From a snapshot to what is posted: the metrics and the status document of one tick.
-
-Its own file because it changes with the configuration (alias sets, per-core series) and the node's
-loops do not. It knows nothing of HTTP.
-"""
+"""Publishes each snapshot to the cache, as metrics and as a status document."""
 
 import os
 import platform
@@ -36,7 +32,7 @@ PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 @dataclass(slots=True)
 class Counts:
-    """What the node's edges count."""
+    """Tick and reload counters of the agent."""
 
     tick_lateness_seconds: float = 0.0
     ticks_skipped_total: int = 0
@@ -46,7 +42,7 @@ class Counts:
 
 
 class Serving:
-    """Makes the bodies of each tick, as one configuration wants them."""
+    """Renders snapshots according to the current configuration."""
 
     def __init__(
         self,
@@ -59,7 +55,7 @@ class Serving:
         count_control: Callable[[], ControlStats | None] = lambda: None,
         count_events: Callable[[], EventStats | None] = lambda: None,
     ) -> None:
-        """Prepare; those that count are asked when somebody scrapes."""
+        """The `count_*` callbacks are called during a scrape."""
         self._count_power = count_power
         self._count_jobs = count_jobs
         self._count_control = count_control
@@ -74,14 +70,14 @@ class Serving:
         self._renderer = self._make_renderer()
 
     def change(self, config: Config) -> None:
-        """Serve as another configuration wants, from the next tick on."""
+        """Apply a new configuration from the next tick on."""
         self._config = config
         self._renderer = self._make_renderer()
 
     def post(
         self, snapshot: Snapshot, *, number: int, conditions: Sequence[NodeCondition] = ()
     ) -> None:
-        """Put one tick on the board; bodies are made when somebody asks for them."""
+        """Publish a snapshot; response bodies are rendered on first use."""
         wall = unix_seconds()
         self._board.post(
             Posted(
@@ -146,7 +142,7 @@ class Serving:
 
 
 def resident_memory_bytes() -> int | None:
-    """Of this process, from the kernel."""
+    """Return this process's resident memory, or None if it cannot be read."""
     try:
         with open("/proc/self/statm", "rb") as statm:
             return int(statm.read().split()[1]) * PAGE_BYTES

@@ -1,7 +1,4 @@
-"""The bodies of orders: JSON objects, read name by name, each mistake in one line.
-
-Its own file because every route that changes something begins with it.
-"""
+"""Parses and validates JSON request bodies."""
 
 import base64
 import binascii
@@ -13,15 +10,14 @@ from esnode.inputs.errors import BadDocument
 
 
 class BadOrder(Exception):
-    """The body of a request is not what the route takes; one line."""
+    """The request's body or parameters are invalid."""
 
 
 async def order_of(request: Request) -> dict[str, object]:
-    """The object in a request's body.
+    """Return the JSON object in a request body.
 
     Raises:
-        BadOrder: there is none.
-        HTTPException: the body is too long.
+        BadOrder: the body is not a JSON object.
     """
     body = await request.body()
     try:
@@ -36,20 +32,20 @@ async def order_of(request: Request) -> dict[str, object]:
 
 
 def text_of(order: Mapping[str, object], name: str) -> str:
-    """A text that must be there."""
+    """Return a required, non-empty string field."""
     value = order.get(name)
     if not isinstance(value, str) or not value:
-        raise BadOrder(f"{name}: a text is needed")
+        raise BadOrder(f"{name}: must be a non-empty string")
     return value
 
 
 def optional_of(order: Mapping[str, object], name: str) -> str | None:
-    """A text that may be missing."""
+    """Return an optional string field."""
     return None if order.get(name) is None else text_of(order, name)
 
 
 def bytes_of(order: Mapping[str, object], name: str) -> bytes:
-    """Bytes in base64."""
+    """Return a required base64 field, decoded."""
     try:
         return base64.b64decode(text_of(order, name), validate=True)
     except (binascii.Error, ValueError):

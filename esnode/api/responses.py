@@ -1,4 +1,4 @@
-"""JSON answers and one-line errors, alike at both doors."""
+"""JSON responses."""
 
 import json
 
@@ -7,12 +7,12 @@ from esnode.runtime.documents import Document
 
 
 def answer(document: Document, code: int = 200) -> Response:
-    """A document."""
+    """Return a JSON response."""
     body = json.dumps(document, separators=(",", ":"), allow_nan=False) + "\n"
     return Response(body, code, media_type="application/json")
 
 
 def problem(message: str, code: int, word: str = "") -> Response:
-    """What went wrong, in one line for people and a word for programs."""
+    """Return an error response with a message and an optional machine-readable code."""
     document: Document = {"error": message, "code": word} if word else {"error": message}
     return answer(document, code)

@@ -1,8 +1,7 @@
-"""The HTTP server: who may connect, how many, for how long, and an end in good order.
+"""Accepts, limits and closes HTTP connections.
 
-Its own file because it guards the agent against its clients: one that breaks its request, never
-reads, never asks or never leaves costs its own connection alone. When all places are taken, whoever
-comes gets one of those who have most: so nobody shuts others out. It knows no routes.
+A misbehaving client affects only its own connection. At the limit, a new connection evicts one of
+the client with the most connections, so no client can lock others out.
 """
 
 import ipaddress
@@ -25,11 +24,11 @@ log = structlog.get_logger("esnode.server")
 CONNECTIONS_MAX = 512
 """Half of the usual limit of open files, so that collectors can always open theirs."""
 OWN_FILES = 44
-"""Kept for them also where few may be open: on a busy machine many sources read at once."""
+"""File descriptors reserved for collectors when the open-file limit is low."""
 
 
 def connections_max() -> int:
-    """How many connections may be open: fewer where fewer files may be."""
+    """Return the connection limit, scaled to the open-file limit."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     is_unlimited = soft == resource.RLIM_INFINITY
     return (
@@ -40,17 +39,17 @@ def connections_max() -> int:
 
 
 CONTROL_PLACES_MAX = 32
-"""Of the control socket, apart from those: whoever fills the port leaves orders alone."""
+"""A separate limit, so that a full TCP port does not block the control socket."""
 
 KEEP_ALIVE_SECONDS = 75.0
 """Longer than the usual scrape interval; also how long a request may take to be sent."""
 
 FULL_SECONDS = 600.0
-"""Between two lines that say so: strangers decide how often it happens."""
+"""The minimum interval between warnings about the connection limit."""
 
 
 class Server:
-    """One application on some listening sockets."""
+    """Serves one ASGI application on listening sockets."""
 
     def __init__(
         self,
@@ -62,11 +61,7 @@ class Server:
         is_allowed: Callable[[socket.socket], Awaitable[bool]] | None = None,
         caller_of: Callable[[socket.socket], object] | None = None,
     ) -> None:
-        """Prepare to serve, over TLS when there is a certificate, and only to whom `is_allowed`.
-
-        What `caller_of` says of a connection stands in the state of its requests as `caller`.
-        `places` is how many connections may be open.
-        """
+        """`places` is the connection limit; `caller_of` sets `caller` in the ASGI state."""
         self._is_allowed = is_allowed
         self._caller_of = caller_of
         self._application = application
@@ -97,7 +92,7 @@ class Server:
                     )
 
     async def close(self, *, grace_seconds: float) -> None:
-        """Accept no more, let answers in flight end for so long, then cut what is still open."""
+        """Stop accepting, give responses in progress a grace period, then close all connections."""
         self._accepting.cancel()
         for connection, http in list(self._open.items()):
             await (http.finish() if http.requests_count else _cut(connection))
@@ -109,7 +104,6 @@ class Server:
             await _cut(connection)
 
     async def _serve_one(self, stream: trio.SocketStream) -> None:
-        """Serve one connection; whatever goes wrong in it ends it alone."""
         client, connection = client_of(stream), self._secure(stream)
         least = self._find_least() if len(self._open) >= self._places else None
         http = self._open[connection] = HttpConnection(
@@ -124,8 +118,8 @@ class Server:
                 await http.finish()
             await http.run(self._state_of(connection))
         except* trio.ClosedResourceError:
-            pass  # we closed it: the server ends, or its place was needed
-        except* Exception as errors:  # per request: one of three places where this is legal
+            pass  # closed by shutdown or eviction
+        except* Exception as errors:  # one connection must not stop the server
             log.debug("connection_failed", errors=[repr(error) for error in errors.exceptions])
         finally:
             self._open.pop(connection, None)
@@ -134,10 +128,7 @@ class Server:
             await _cut(connection)
 
     def _find_least(self) -> Connection:
-        """Who has to go: of those who hold most places, whoever has been idle for longest.
-
-        Where none is idle it is whoever has been answered for longest, which is a stream.
-        """
+        """Choose the connection to evict: the busiest client's oldest, preferring idle ones."""
         now, told = trio.current_time(), self._told_full_seconds
         if told is None or now - told >= FULL_SECONDS:
             log.warning("connections_full", connections=len(self._open))
@@ -169,7 +160,7 @@ class Server:
 
 @lru_cache(maxsize=2 * CONNECTIONS_MAX)
 def _holder_of(client: Client) -> str:
-    """An address; of IPv6 its network, as each machine has as many addresses as it likes."""
+    """Identify a client by its IPv4 address or IPv6 /64, since a host can use a whole /64."""
     host = "" if client is None else client[0].partition("%")[0]
     if ":" not in host:
         return host
@@ -183,7 +174,7 @@ async def _forbid(scope: Scope, receive: Receive, send: Send) -> None:
 
 
 async def _cut(connection: Connection) -> None:
-    """Close at once. Whoever waits on it, even under a shield, is woken with an error."""
+    """Close immediately, waking any blocked task with an error."""
     with trio.CancelScope(shield=True) as scope:
         scope.cancel()
         await connection.aclose()

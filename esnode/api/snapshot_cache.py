@@ -1,7 +1,6 @@
-"""Where each tick is posted once and read by many: scrapers, /status, /events.
+"""Caches the latest snapshots for `/metrics`, `/status` and `/events`.
 
-A slow reader never holds up the agent or another reader: it is handed the latest tick when it asks
-for the next, and the ones between are skipped.
+A slow reader skips snapshots; it never blocks the agent or other readers.
 """
 
 import json
@@ -14,11 +13,11 @@ from esnode.metrics import Exposition
 from esnode.readings.snapshot import Snapshot
 
 KEPT_EVENTS = 30
-"""Events that a client can resume after a break: two and a half minutes at the default interval."""
+"""Snapshots that a reconnecting client can replay: 2.5 minutes at the default interval."""
 
 
 class Posted:
-    """One tick as it is served. Bodies are made when first asked for."""
+    """A published snapshot, with response bodies rendered on first use."""
 
     def __init__(
         self,
@@ -30,7 +29,7 @@ class Posted:
         describe: Callable[[], dict[str, object]],
     ) -> None:
         self.number = number
-        """Counts events; ticks in which nothing new was read share the number before."""
+        """The event number; it does not advance on ticks without new readings."""
         self.snapshot = snapshot
         self.unix_seconds = unix_seconds
         self._expose = expose
@@ -46,7 +45,7 @@ class Posted:
         return self._exposition
 
     def withdraw_metrics(self) -> None:
-        """Let go of the bodies: scrapers get the latest tick, and events are kept for minutes."""
+        """Free the rendered metrics, which are served for the latest snapshot only."""
         self._exposition = None
 
     @property
@@ -59,11 +58,11 @@ class Posted:
 
 
 class Board:
-    """The latest tick, and the last few events."""
+    """The latest snapshot and a short history for the event stream."""
 
     def __init__(self, *, run_id: str) -> None:
         self.run_id = run_id
-        """Tells this run's event ids from those of a run before."""
+        """Distinguishes event ids across agent restarts."""
         self.latest: Posted | None = None
         self.posted_at_seconds: float | None = None
         """When the latest tick was posted, by trio's clock."""
@@ -71,14 +70,14 @@ class Board:
         self.event_clients = 0
         self._events: deque[Posted] = deque(maxlen=KEPT_EVENTS)
         self._posts_unheard = KEPT_EVENTS
-        """How many ticks have been posted since a client of events was there."""
+        """Ticks since an event stream client was last connected."""
         self._changed = trio.Event()
 
     def post(self, posted: Posted) -> None:
-        """Make this the latest tick."""
+        """Publish a snapshot and wake waiting readers."""
         self._posts_unheard = 0 if self.event_clients else self._posts_unheard + 1
         if self._posts_unheard > KEPT_EVENTS:
-            self._events.clear()  # nobody can come back for them, and each holds a whole reading
+            self._events.clear()  # no client can resume any more; free the memory
         if not self._events or posted.number != self._events[-1].number:
             self._events.append(posted)
         if self.latest is not None:
@@ -89,18 +88,18 @@ class Board:
         changed.set()
 
     def close(self) -> None:
-        """End all waiting: the agent is going."""
+        """Wake all readers for shutdown."""
         self.is_closed = True
         self._changed.set()
 
     async def first(self) -> Posted | None:
-        """The latest tick, waiting for the first; ``None`` when the agent is going."""
+        """Return the latest snapshot, waiting for the first; None during shutdown."""
         while self.latest is None and not self.is_closed:
             await self._changed.wait()
         return self.latest
 
     async def newer(self, number: int) -> Posted | None:
-        """The latest event after `number`, waiting for it; ``None`` when the agent is going."""
+        """Return the latest event after `number`, waiting for one; None during shutdown."""
         while not self.is_closed:
             if self._events and self._events[-1].number > number:
                 return self._events[-1]
@@ -112,10 +111,7 @@ class Board:
         return f"{self.run_id}-{posted.number}"
 
     def number_of(self, event_id: str) -> int | None:
-        """The number of an event by the id that a client sent; ``None`` when it is of another run.
-
-        An event that this run has not had yet is none of its own either.
-        """
+        """Parse a client's event id; None unless this agent process issued it."""
         run_id, _, text = event_id.rpartition("-")
         if run_id != self.run_id or not (text.isascii() and text.isdigit() and len(text) < 20):
             return None
@@ -123,5 +119,5 @@ class Board:
         return number if self._events and number <= self._events[-1].number else None
 
     def after(self, number: int) -> tuple[Posted, ...]:
-        """Kept events after one of this run."""
+        """Return the cached events after `number`."""
         return tuple(event for event in self._events if event.number > number)

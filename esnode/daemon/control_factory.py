@@ -1,8 +1,4 @@
-"""Builds the rules of what this machine does by itself from the configuration.
-
-Its own file because it is the one place that knows every feature and its keys. It must not know
-what a feature does.
-"""
+"""Builds the action executor with each controller's configured mode and rate limit."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -19,7 +15,7 @@ def make_acting(
     state_folder: Path,
     tell: Callable[[str], None],
 ) -> Acting:
-    """The rules of this machine, as the configuration has them; nothing is opened or written."""
+    """Build the action executor, without I/O."""
     return Acting(
         (
             replace(THERMAL, per_hour_count=config.control_thermal_per_hour),

@@ -1,7 +1,4 @@
-"""Builds the watch over events from the configuration: which log, which driver, whose boot.
-
-Its own file because a simulated machine has GPUs and boots of its own under the kernel of this one.
-"""
+"""Builds the hardware event watcher from the configuration."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -22,7 +19,7 @@ def make_events(
     power: Powering,
     tell: Callable[[str], None],
 ) -> EventWatch:
-    """The watch; nothing is opened or read before it runs."""
+    """Build the event watcher, without I/O."""
     boot_id = Path(config.procfs_path) / "sys/kernel/random/boot_id"
 
     def read_host_boot_id() -> str:
@@ -33,7 +30,7 @@ def make_events(
 
     log_path = config.kernel_log_path if config.enable_gpu_events else ""
     if hardware.is_simulated and log_path == KEYS["kernel_log_path"].default:
-        log_path = ""  # what the kernel tells of this machine's GPUs is not about simulated ones
+        log_path = ""  # the host's kernel log says nothing about simulated GPUs
     return EventWatch(
         WatchMeans(
             folder=state_folder,

@@ -1,7 +1,4 @@
-"""Builds what moves jobs between this node and others, from the configuration.
-
-Its own file because it is where work meets the cluster. It must not know HTTP.
-"""
+"""Builds the migration service and registers its peer RPCs."""
 
 import os
 import pwd
@@ -61,7 +58,7 @@ def make_moves(
     state_folder: Path,
     tell: Callable[[str, JobId, str], None],
 ) -> Moves:
-    """What moves jobs; nothing is asked before it runs."""
+    """Build the migration service, without I/O."""
     placer = work.means.placer
     assert isinstance(placer, LocalPlacer)
     neighbours = ClusterNeighbours(peering, state_folder)
@@ -243,7 +240,7 @@ def _answers(
     staying: Staying,
     listing: Listing,
 ) -> dict[str, MemberAnswer]:
-    """What members may ask, by kind."""
+    """Return the peer RPC handlers by kind."""
 
     async def job(asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
         return [await answering.answer_job(asker.node_id, body)]

@@ -1,7 +1,8 @@
-"""The composition root: everything is built here from the configuration, and run in one nursery.
+"""The agent process: builds every component and runs them in one nursery.
 
-One tick is a paragraph: collect (in its own loops) -> `Agent.tick` -> post. The rest is the server,
-the signals and an orderly end.
+Collectors run in their own loops. Each second, a tick derives a snapshot, passes it to the
+controllers and publishes it. Controllers act in their own loops, so lowering a cap never waits for
+a tick.
 """
 
 import gc
@@ -25,6 +26,7 @@ from esnode.control.cooling.monitor import HeatWatch
 from esnode.control.stats import count_control
 from esnode.control.status_conditions import NodeCondition, controller_conditions, gpu_conditions
 from esnode.daemon.control_factory import make_acting
+from esnode.daemon.controller import Controller
 from esnode.daemon.event_factory import make_events
 from esnode.daemon.migration_factory import make_moves
 from esnode.daemon.power_factory import make_powering
@@ -53,18 +55,18 @@ log = structlog.get_logger("esnode")
 
 TICK_SECONDS = 1.0
 FIRST_TICK_SECONDS = 0.15
-"""By then every healthy source has answered once."""
+"""Time for healthy collectors to return their first reading."""
 STOP_SECONDS = 1.5
-"""All of an orderly end must fit, since supervisors and operators wait for it."""
+"""The deadline for a graceful shutdown."""
 
 QUICK_SECONDS = 60.0
-"""For so long after the last reason to it, draws and GPUs are still read often."""
+"""Fast power and GPU polling continues this long after it was last needed."""
 
 GRACE_SECONDS = 0.2
-"""Lets streams and scrapes in flight end by themselves."""
+"""Time for responses in progress to finish during shutdown."""
 
 Show = Callable[[Sequence[str], bytes], None]
-"""(addresses, status document as JSON): draws them somewhere."""
+"""Displays the listen addresses and the JSON status document."""
 
 
 class Node:
@@ -82,12 +84,12 @@ class Node:
     ) -> None:
         self.config = loaded.config
         self.addresses: list[str] = []
-        """Where it listens, once it does: base URLs."""
+        """The base URLs, once the sockets are bound."""
         self._reload = reload
         self._show = show
         self._state_path = state_directory(loaded.config, environment)
-        self._board = Board(run_id=f"{int(unix_seconds() * 1000):x}")
-        self._agent = Agent(settings_of(loaded.config))
+        self._cache = Board(run_id=f"{int(unix_seconds() * 1000):x}")
+        self._pipeline = Agent(settings_of(loaded.config))
         self._collection = collection or Collection(
             clock=clock, before_beat_seconds=FIRST_TICK_SECONDS
         )
@@ -101,10 +103,10 @@ class Node:
         self._asked: tuple[bool, tuple[str, ...]] = (False, ())
         self._quick_until = 0.0
         self.power = make_powering(
-            loaded.config, self._hardware, self._state_path, partial(self._tell, "power")
+            loaded.config, self._hardware, self._state_path, partial(self._emit, "power")
         )
         self.events = make_events(
-            loaded.config, self._hardware, self._state_path, self.power, partial(self._tell, "gpu")
+            loaded.config, self._hardware, self._state_path, self.power, partial(self._emit, "gpu")
         )
         self.peering = Peering(
             state_folder=self._state_path,
@@ -112,28 +114,56 @@ class Node:
             agent_version=__version__,
             power=self.power,
         )
-        self.acting = make_acting(loaded.config, self._state_path, partial(self._tell, "control"))
-        self.heat = HeatWatch(self.acting.rules_line, partial(self._tell, "heat"))
+        self.acting = make_acting(loaded.config, self._state_path, partial(self._emit, "control"))
+        self.heat = HeatWatch(self.acting.rules_line, partial(self._emit, "heat"))
         self.work = make_workloads(
             loaded.config, self._hardware, self._state_path, self.power,
-            self.acting, self.heat, self._tell_work,
+            self.acting, self.heat, self._emit_job_event,
         )  # fmt: skip
         self.own_acts = make_own_acts(
             loaded.config, self.acting, self.heat, self.power, self.work,
-            partial(self._tell, "heat"),
+            partial(self._emit, "heat"),
         )  # fmt: skip
         self.moves = make_moves(
             loaded.config, self.work, self.peering, self.acting, self.heat, self.power,
-            self._state_path, self._tell_move,
+            self._state_path, self._emit_migration_event,
         )  # fmt: skip
         self._conditions: tuple[NodeCondition, ...] = ()
         self.acting.more["conditions"] = lambda: [found.describe() for found in self._conditions]
-        self._doors = self._make_doors()
-        self._serving = self._make_serving()
+        self._controllers = self._make_controllers()
+        self._endpoints = self._make_endpoints()
+        self._publisher = self._make_publisher()
 
-    def _make_doors(self) -> Doors:
+    def _make_controllers(self) -> dict[str, Controller]:
+        """Return all controllers, in the order in which they start and observe."""
+        return {
+            "control": Controller(  # guardrails, cooling and priority throttling
+                run=self.own_acts.run,
+                observe=self._observe_conditions,
+                status=lambda: count_control(self.acting.rules, self.acting.now),
+                reports_started=True,
+            ),
+            "power": Controller(
+                run=self.power.run,
+                observe=self.power.tick,
+                status=lambda: count_power(self.power),
+            ),
+            "jobs": Controller(
+                run=self.work.run,
+                observe=self.work.tick,
+                status=lambda: count_jobs(self.work, self.moves),
+            ),
+            "migration": Controller(run=self.moves.run),
+            "cluster": Controller(
+                run=self.peering.run,
+                observe=lambda snapshot: self.peering.publish(partial(self._own_state, snapshot)),
+                status=lambda: count_cluster(self.peering),
+            ),
+        }
+
+    def _make_endpoints(self) -> Doors:
         return Doors(
-            board=self._board,
+            board=self._cache,
             peering=self.peering,
             power=self.power,
             work=self.work,
@@ -142,31 +172,31 @@ class Node:
             events=self.events,
             releasing=Releasing(
                 self._hardware.access, self._state_path, self.power.means.read_boot_id,
-                partial(self._tell, "gpu"),
+                partial(self._emit, "gpu"),
             ),
         )  # fmt: skip
 
-    def _make_serving(self) -> Serving:
+    def _make_publisher(self) -> Serving:
         return Serving(
             self.config,
             self._counts,
-            self._board,
-            lambda: count_cluster(self.peering),
-            lambda: count_power(self.power),
-            lambda: count_jobs(self.work, self.moves),
-            lambda: count_control(self.acting.rules, self.acting.now),
+            self._cache,
+            self._controllers["cluster"].status,
+            self._controllers["power"].status,
+            self._controllers["jobs"].status,
+            self._controllers["control"].status,
             self.events.stats,
         )
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Serve until told to stop. Ready when the addresses are bound.
+        """Serve until stopped; reports started once the sockets are bound.
 
         Raises:
-            ListenError: the address cannot be had.
-            StateInUse: another agent has the state folder.
+            ListenError: the listen address cannot be bound.
+            StateInUse: another agent has locked the state directory.
         """
         state = self._take_state_folder()
-        self._doors.releasing.recall()
+        self._endpoints.releasing.recall()
         try:
             await self._run(open_sockets(self.config.listen_address), state, task_status)
         finally:
@@ -189,7 +219,7 @@ class Node:
         state: StateFolder | None,
         task_status: trio.TaskStatus[None],
     ) -> None:
-        server = self._doors.make_server(self.config)
+        server = self._endpoints.make_server(self.config)
         async with trio.open_nursery() as nursery:
             await nursery.start(self._watch_signals)
             nursery.start_soon(self._collect)
@@ -199,21 +229,18 @@ class Node:
             self.addresses = [url_of(one, self.config) for one in sockets]
             ready = trio.Event()
             if state is not None:  # commands must find the agent as soon as /healthz answers
-                await nursery.start(self._doors.serve_control, state, ready)
+                await nursery.start(self._endpoints.serve_control, state, ready)
                 await nursery.start(announce, state, self.addresses)
             await nursery.start(server.run, sockets)
             if state is not None:
-                await nursery.start(self.own_acts.run)
-                nursery.start_soon(self.power.run)
-                nursery.start_soon(self.peering.run)
-                nursery.start_soon(self.work.run)
-                nursery.start_soon(self.moves.run)
+                for controller in self._controllers.values():
+                    await controller.start(nursery)
             ready.set()
             log.info("agent_started", version=__version__, addresses=self.addresses)
             task_status.started()
             await self._stop.wait()
             nursery.cancel_scope.deadline = trio.current_time() + STOP_SECONDS
-            self._board.close()
+            self._cache.close()
             self.peering.events.close()
             self.events.close()
             await server.close(grace_seconds=GRACE_SECONDS)
@@ -223,18 +250,16 @@ class Node:
         log.info("agent_stopped")
 
     def stop(self) -> None:
-        """Begin an orderly end."""
+        """Begin a graceful shutdown."""
         self._stop.set()
 
     @property
     def is_stopping(self) -> bool:
-        """Whether an orderly end has begun."""
+        """Whether shutdown has begun."""
         return self._stop.is_set()
 
-    # -- collecting -------------------------------------------------------------------------------
-
     async def _collect(self) -> None:
-        """Run the plan; start anew with the next one when the configuration changes."""
+        """Run the collectors, restarting them when the configuration changes."""
         while True:
             replan = self._replan = trio.Event()
             is_quick, job_urls = self._asked
@@ -254,8 +279,6 @@ class Node:
                 self._hardware.release, abandon_on_cancel=True, limiter=trio.CapacityLimiter(1)
             )
 
-    # -- ticking ----------------------------------------------------------------------------------
-
     async def _tick_for_ever(self) -> None:
         due = self._clock() + FIRST_TICK_SECONDS
         is_in_step = False
@@ -268,41 +291,36 @@ class Node:
             missed = int((self._clock() - due) / TICK_SECONDS)
             self._counts.ticks_skipped_total += missed
             due += (missed + 1) * TICK_SECONDS
-            if not is_in_step:  # from now on at each beat, with what was read just before
+            if not is_in_step:  # align later ticks with the collectors
                 due = self._clock() + next_beat(TICK_SECONDS) - trio.current_time()
                 is_in_step = True
 
     def _tick(self, now: float) -> None:
         reading = self.events.dress(self._collection.reading())
-        tick = self._agent.tick(reading, now=now)
+        tick = self._pipeline.tick(reading, now=now)
         for change in tick.changes:
             tell_change(change)
         newest = max((s.last_success_at_seconds or 0.0 for s in reading.sources), default=0.0)
         if newest > self._last_read_at or tick.changes:
             self._last_read_at = newest
             self._event_number += 1
-        self.heat.tick(tick.snapshot, self._clock())
-        self._conditions = self._find_conditions(tick.snapshot)
-        self._serving.post(tick.snapshot, number=self._event_number, conditions=self._conditions)
+        for controller in self._controllers.values():
+            controller.observe(tick.snapshot)
+        self._publisher.post(tick.snapshot, number=self._event_number, conditions=self._conditions)
         self.events.tick(tick.snapshot)
-        self._tell_rack(tick.snapshot)
+        self._adjust_polling()
 
-    def _find_conditions(self, snapshot: Snapshot) -> tuple[NodeCondition, ...]:
+    def _observe_conditions(self, snapshot: Snapshot) -> None:
+        self.heat.tick(snapshot, self._clock())
         is_observed = (
             self.config.power_control == "observe"
             and self.peering.rack_power.budget_watts is not None
         )
         rules, now = self.acting.rules, self.acting.now
-        return (
+        self._conditions = (
             *gpu_conditions(snapshot, self.heat.cares, self.moves.seeker.placer.refusals()),
             *controller_conditions(rules, now, is_budget_observed=is_observed),
         )
-
-    def _tell_rack(self, snapshot: Snapshot) -> None:
-        self.power.tick(snapshot)
-        self.work.tick(snapshot)
-        self._pace()
-        self.peering.publish(partial(self._own_state, snapshot))
 
     def _own_state(self, snapshot: Snapshot) -> NodeState:
         lag_seconds = self._counts.tick_lateness_seconds
@@ -315,8 +333,8 @@ class Node:
             flags=(*self.moves.flags(), *conditions, *state.flags),
         )
 
-    def _pace(self) -> None:
-        """Read draws and GPUs often while rack power governs or jobs are here; ask jobs, too."""
+    def _adjust_polling(self) -> None:
+        """Poll faster while the node has a power budget or jobs, and scrape the jobs' metrics."""
         now = self._clock()
         if self.power.means.gate.is_governed or self.work.is_any_held:
             self._quick_until = now + QUICK_SECONDS
@@ -325,25 +343,23 @@ class Node:
             self._asked = asked
             self._replan.set()
 
-    def _tell(self, kind: str, line: str) -> None:
+    def _emit(self, kind: str, line: str) -> None:
         self.peering.events.add(kind, kind, reason=line)
 
-    def _tell_work(self, kind: str, job: Job, line: str) -> None:
+    def _emit_job_event(self, kind: str, job: Job, line: str) -> None:
         self.peering.events.add("job", job.name, reason=f"{kind}: {line}")
         self.moves.hear(kind)
 
-    def _tell_move(self, kind: str, job_id: JobId, line: str) -> None:
+    def _emit_migration_event(self, kind: str, job_id: JobId, line: str) -> None:
         job = self.work.book.get(job_id)
         name = job_id if job is None else job.name or job_id
         self.peering.events.add("job", name, reason=f"{kind}: {line}")
         self.moves.hear(kind)
 
     def _show_latest(self) -> None:
-        latest = self._board.latest
+        latest = self._cache.latest
         if self._show is not None and latest is not None:
             self._show(self.addresses, latest.status)
-
-    # -- signals ----------------------------------------------------------------------------------
 
     async def _watch_signals(
         self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
@@ -358,7 +374,7 @@ class Node:
                     self._stop.set()
 
     def _apply_new_configuration(self) -> None:
-        """Load the configuration again; a bad one is refused whole and the old one stays."""
+        """Reload the configuration; if it is invalid, keep the current one."""
         try:
             loaded = self._reload()
         except ConfigError as error:
@@ -372,9 +388,9 @@ class Node:
             log.warning("reload_needs_restart", key=name)
         self.config = replace(loaded.config, **{name: getattr(self.config, name) for name in kept})
         log_setup.configure(self.config.log_level, is_json=self.config.log_format == "json")
-        self._agent.settings = settings_of(self.config)
+        self._pipeline.settings = settings_of(self.config)
         self._hardware.access.is_wanted = self.config.enable_gpu
-        self._serving.change(self.config)
+        self._publisher.change(self.config)
         self._counts.reloads_total += 1
         self._counts.is_last_reload_successful = True
         self._replan.set()
@@ -404,20 +420,18 @@ def run_agent(
     for warning in loaded.warnings:
         log.warning("variable_ignored", detail=warning)
     node = Node(loaded, reload=reload, environment=environment, show=show)
-    # What start-up made stays, so that collections need not walk it again. Half a MiB of it is
-    # garbage, which is less than a look for it costs.
+    # Exclude start-up objects from garbage collection, at the cost of about 0.5 MiB.
     gc.freeze()
-    gc.enable()  # `esnode agent` has it off while it imports
+    gc.enable()  # `esnode agent` disables it during imports
     run_outlasting_signals(node.run, is_stopping=lambda: node.is_stopping)
 
 
-def tell_change(change: "Change") -> None:
-    """Log something that became so, as loud as it deserves."""
-    log = structlog.get_logger("esnode")
+def tell_change(change: Change) -> None:
+    """Log a state change at a level that matches its severity."""
     if change.after in ("failed", "stalled", "raised", "off"):
         emit = log.warning
     elif change.before == "pending" and change.after == "ok":
-        emit = log.debug  # as expected
+        emit = log.debug
     else:
         emit = log.info
     emit(

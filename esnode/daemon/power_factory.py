@@ -1,8 +1,4 @@
-"""Builds rack power for this machine from the configuration: devices, setter, terms.
-
-Its own file because it is where it is decided that a machine never trades: no permission, no
-device, an operator's wish, or a disk that forgets. It must not know the cluster.
-"""
+"""Builds the power controller, and decides whether this node can exchange power shares."""
 
 import contextlib
 import os
@@ -32,7 +28,7 @@ BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 def make_powering(
     config: Config, hardware: Hardware, state_folder: Path, tell: Callable[[str], None]
 ) -> Powering:
-    """Rack power at this machine; nothing is opened or written before it runs."""
+    """Build the power controller, without I/O."""
     audit = PowerAudit(state_folder / FOLDER, unix_seconds)
     means = Means(
         terms=PowerTerms(
@@ -56,15 +52,15 @@ def make_powering(
 
 
 def _static_reason(config: Config, hardware: Hardware, state_folder: Path) -> str:
-    """Why this machine never trades; empty where it may."""
+    """Return why this node's allocation is static; empty if it can exchange shares."""
     if config.power_control != "enforce":
         return f"power_control = {config.power_control}: nothing is written to the hardware"
     if not config.enable_gpu:
         return "enable_gpu is off: no device is opened"
     if hardware.is_simulated:
-        return ""  # a simulated machine is forgotten with the disk that it lies on
+        return ""  # simulated hardware is lost together with its state directory
     if os.geteuid() != 0:
-        return "this agent may not set power limits: run it as root"
+        return "this agent cannot set power limits: run it as root"
     return fleeting_line(state_folder) or ""
 
 
@@ -96,15 +92,15 @@ def _make_hardware(
 
 
 def _boot_id_reader(hardware: Hardware) -> Callable[[], str]:
-    """The boot of the machine whose power it is; of a simulated one, its own."""
+    """Return a function that reads the boot id of the real or simulated machine."""
     driver = hardware.simulated() if hardware.is_simulated else None
     last = ""
 
     def read() -> str:
         nonlocal last
         if driver is None and last:
-            return last  # no process sees two boots, and a file that cannot be opened is none
-        with contextlib.suppress(DriverUnavailable, OSError):  # its limits are not known either
+            return last  # a real boot id cannot change while the process runs
+        with contextlib.suppress(DriverUnavailable, OSError):  # keep the last known id
             last = BOOT_ID.read_text("ascii").strip() if driver is None else driver.boot_id()
         return last
 

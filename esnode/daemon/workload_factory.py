@@ -1,8 +1,4 @@
-"""Builds the work of this machine from the configuration: its journal, its adapter, its placer.
-
-Its own file because it is where work meets rack power and the hardware: whose gate holds jobs back,
-which watts they may count on, and who puts work on simulated GPUs. It must not know HTTP.
-"""
+"""Builds the workload manager and the local controllers that act on jobs."""
 
 import random
 import secrets
@@ -48,7 +44,7 @@ def make_workloads(
     heat: HeatWatch,
     tell: Callable[[str, Job, str], None],
 ) -> Workloads:
-    """The work of this machine; nothing is opened or written before it runs."""
+    """Build the workload manager, without I/O."""
     journal = JobJournal(state_folder, unix_seconds)
     placer = LocalPlacer(
         node=partial(_node_name, power),
@@ -87,7 +83,7 @@ def make_own_acts(
     work: Workloads,
     tell: Callable[[str], None],
 ) -> OwnActs:
-    """All that this machine does by itself; nothing is read or written before it runs."""
+    """Build the cooling and priority throttling controllers, without I/O."""
     limits = HeldLimits(power)
     cooling = Cooling(
         acting=acting,
@@ -124,7 +120,7 @@ def _node_name(power: Powering) -> NodeName:
 
 
 def _power_room(power: Powering) -> PowerRoom:
-    """Unbounded while no operator has put this rack under a budget; the gate says the rest."""
+    """Return the power available to jobs; unlimited if the rack has no budget."""
     if power.governed is None or isinstance(power.hardware, Hardwareless):
         return PowerRoom()
     devices = power.hardware.devices

@@ -1,7 +1,6 @@
-"""The status document: one node for people and programs, made from one snapshot.
+"""Builds the node status document from a snapshot.
 
-It keeps the predecessor's field names (`StatusSnapshot`), so its clients read it, and adds what
-they lacked. A field that is unknown is left out or null, never 0.
+It keeps the predecessor's field names. An unknown value is omitted or null, never 0.
 """
 
 from collections.abc import Mapping
@@ -17,8 +16,8 @@ from esnode.runtime.documents import Document
 SCHEMA = "esnode.status/1"
 
 NO_NODE_POWER = (
-    "no meter of the whole machine answers, and for an estimate the processors' load or the draw "
-    "of a GPU is not known"
+    "no node power meter is available, and the CPU load or GPU draw needed for an estimate is "
+    "unknown"
 )
 
 
@@ -30,7 +29,7 @@ def describe(
     uptime_seconds: float | None,
     dropped_series: Mapping[str, int] = MappingProxyType({}),
 ) -> Document:
-    """The whole document. `dropped_series` are those that /metrics had no room for, by family."""
+    """Return the document. `dropped_series` counts series over the limit, by metric family."""
     return {
         "schema": SCHEMA,
         "agent_version": __version__,
@@ -61,7 +60,7 @@ def describe(
 
 
 def is_healthy(snapshot: Snapshot) -> bool:
-    """Whether every source and GPU that this machine has answers; degradation is told apart."""
+    """Return whether every collector and GPU responds; degradation is reported separately."""
     if snapshot.gpu_inventory is not None and snapshot.gpu_inventory.lost:
         return False
     return all(status.state not in ("failed", "stalled") for status in snapshot.sources)
@@ -163,7 +162,7 @@ def _health(snapshot: Snapshot) -> Document:
 
 
 def _any_raised(snapshot: Snapshot, part: object, *kinds: str) -> bool | None:
-    """Whether a flag is raised; ``None`` when what it is judged by is not known."""
+    """Return whether any of the flags is raised; None if the underlying reading is missing."""
     return None if part is None else any(snapshot.health.has(kind) for kind in kinds)
 
 
@@ -310,7 +309,7 @@ def _absences(snapshot: Snapshot) -> dict[str, list[Document]]:
                 {"what": status.collector, "reason": status.reason}
             )
     if snapshot.gpu_jobs.unplaced:
-        reason = "given to a job or pod, and the name of no GPU that is known"
+        reason = "allocated to a job or pod, but matches no known GPU"
         found["gpu_jobs"] = [{"what": d, "reason": reason} for d in snapshot.gpu_jobs.unplaced]
     if snapshot.power.node is None:
         found["node_power"] = [{"what": "node_power", "reason": NO_NODE_POWER}]

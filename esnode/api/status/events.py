@@ -1,4 +1,4 @@
-"""Events and what they mean as documents, for `/v1/events`, `esnode events` and `esnode xid`."""
+"""JSON documents for hardware events and Xid codes."""
 
 from esnode.runtime.documents import Document
 from esnode.runtime.times import utc_text
@@ -10,7 +10,7 @@ XID_SCHEMA = "esnode.xid/1"
 
 
 def describe_meaning(meaning: Meaning) -> Document:
-    """What a code means, and what to do."""
+    """Describe an error code and its remedy."""
     return {
         "code": meaning.code,
         "name": meaning.name,
@@ -22,7 +22,7 @@ def describe_meaning(meaning: Meaning) -> Document:
 
 
 def describe_event(event: Event) -> Document:
-    """One event."""
+    """Describe an event."""
     meaning = event.meaning
     return {
         "id": event.id,

@@ -8,12 +8,12 @@ from esnode.runtime.documents import Document
 
 
 def describe_absence(absence: Absence) -> Document:
-    """One thing that is missing, and why."""
+    """Describe a missing value and the reason."""
     return {"what": absence.what, "reason": absence.reason}
 
 
 def describe_driver(snapshot: Snapshot) -> Document | None:
-    """The GPU driver, and the devices that it counts and cannot open."""
+    """Describe the GPU driver, including devices that it lists but cannot open."""
     inventory = snapshot.gpu_inventory
     if inventory is None:
         return None

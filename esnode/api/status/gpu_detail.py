@@ -1,4 +1,4 @@
-"""What GPUs tell seldom, as the status document has it: sums, and the parts that are not well."""
+"""The slow GPU readings in the status document: totals, faulty links and MIG instances."""
 
 from esnode.readings.gpu_detail import ACTIVE, GpuDetail, GpuInstance, GpuLink
 from esnode.readings.host import Absence
@@ -8,7 +8,7 @@ Document = dict[str, object]
 
 
 def describe_detail(told: GpuDetail | None) -> Document:
-    """Fields of a GPU's document; the same ones, empty, where nothing has been told."""
+    """Return the detail fields of a GPU; they are null before the first slow reading."""
     if told is None:
         return {"activity": None, "pcie": None, "nvlink": None, "fabric": None, "mig_tree": None}
     return {
@@ -42,7 +42,7 @@ def describe_detail(told: GpuDetail | None) -> Document:
 
 
 def absences_of(told: GpuDetail | None) -> tuple[Absence, ...]:
-    """What the slow reading could not have."""
+    """Return the values missing from a slow reading."""
     return told.absent if told is not None else ()
 
 

@@ -134,7 +134,7 @@ def test_a_fault_that_a_person_injects_is_told_with_what_to_do(tmp_path: Path) -
         gpu = str(events(agent)[-1]["gpu"])
         assert run_esnode(tmp_path, "events", "resolve", gpu, folder).returncode == 0
         again = run_esnode(tmp_path, "events", "resolve", gpu, folder)
-        assert (again.returncode, "waits for nothing" in again.stderr) == (2, True)
+        assert (again.returncode, "has no unresolved fault" in again.stderr) == (2, True)
         run_esnode(tmp_path, "simulated", "fault", "--path", machine, "1", "clear")
         wait_until(lambda: not flags(agent), seconds=15, why="it is well")
 

@@ -22,7 +22,7 @@ async def test_a_balancer_that_asks_for_a_server_where_it_is_not_hears_so() -> N
     answer = await client_of(app).get("/v1/jobs/serve/ready")
 
     assert (answer.status_code, answer.json()["code"]) == (404, "no-such-job")
-    assert answer.json()["error"] == "no job 'serve' is at this node"
+    assert answer.json()["error"] == "no job 'serve' on this node"
 
 
 async def test_an_order_in_which_a_key_stands_twice_is_refused_as_in_yaml() -> None:

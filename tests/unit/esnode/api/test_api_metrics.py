@@ -206,7 +206,7 @@ async def test_a_selection_of_nothing_is_an_empty_body() -> None:
         ),
         pytest.param(
             "collect[]=cpu&exclude[]=gpu",
-            "collect[] and exclude[] do not go together: name what you want, or not",
+            "collect[] and exclude[] cannot be combined; use one of them",
             id="wanted-and-unwanted",
         ),
         pytest.param("collect[]", "the query is not NAME=VALUE pairs", id="no-value"),

@@ -1,0 +1,30 @@
+"""The interface through which the agent runs its controllers."""
+
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Any
+
+import trio
+
+from esnode.readings.snapshot import Snapshot
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Controller:
+    """A control loop. To add one, list it in `Node._make_controllers`."""
+
+    run: Callable[..., Awaitable[None]]
+    """Runs until cancelled."""
+    observe: Callable[[Snapshot], None] = lambda snapshot: None
+    """Receives each snapshot. Must not block, and may be called before `run`."""
+    status: Callable[[], Any] = lambda: None
+    """Returns the controller's figures for `/metrics`, during a scrape."""
+    reports_started: bool = False
+    """`run` takes trio's `task_status`, and later controllers wait for it."""
+
+    async def start(self, nursery: trio.Nursery) -> None:
+        """Start the control loop."""
+        if self.reports_started:
+            await nursery.start(self.run)
+        else:
+            nursery.start_soon(self.run)
