@@ -4,9 +4,11 @@ Its own file because the command line and tests play alike. The wall clock is ha
 reported, nothing depends on it.
 """
 
-import traceback
 from collections.abc import Callable
 
+from simulations.driver import (
+    describe_exception,
+)
 from simulations.harness import Stage
 from simulations.report import Report
 from simulations.scenarios import Scenario
@@ -27,9 +29,7 @@ def play(
         scenario.tell(stage)
         stage.checkers.check_all()
     except Exception as error:
-        frame = traceback.extract_tb(error.__traceback__)[-1]
-        place = f"{frame.filename.rpartition('/')[2]}:{frame.lineno}"
-        stage.checkers.accuse("all", f"{type(error).__name__} at {place}: {error}")
+        stage.checkers.accuse("all", describe_exception(error))
     fleet, checkers = stage.fleet, stage.checkers
     return Report(
         scenario=scenario.name,

@@ -3,13 +3,22 @@
 import argparse
 import json
 import sys
-import traceback
 from collections.abc import Sequence
 from dataclasses import asdict
-from typing import NoReturn
+from functools import partial
 
 from esnode.runtime.clock import monotonic_seconds
 from simulations.checkers import Violation
+from simulations.driver import (
+    OK,
+    USAGE,
+    VIOLATED,
+    Parser,
+    describe_exception,
+    emit,
+    explore_plans,
+    run_all,
+)
 from simulations.migration.bounded_model import PLANS, SmallWorld
 from simulations.migration.chaos import Hall
 from simulations.migration.mutants import MISTAKES
@@ -19,9 +28,14 @@ from simulations.migration.shortage import compare
 from simulations.model_checker import Explorer
 from simulations.report import SCHEMA, Report
 
-OK, VIOLATED, USAGE = 0, 1, 2
 STATES_MAX = 300_000
 SHORT_RATIOS = (0.05, 0.15, 0.3, 0.45)
+SUMMARIES = {
+    "storm": "Migrate jobs under packet loss, partitions, crashes and budget changes.",
+    "mistakes": "Inject each known bug and verify that the checker detects it.",
+    "explore": "Model-check migration over every interleaving of small plans.",
+    "shortage": "Compare throughput in a power shortage with and without migration.",
+}
 
 DESCRIPTION = """\
 Jobs that are handed from node to node in virtual time: the real protocol and the real journal's
@@ -39,13 +53,6 @@ was kept (for `mistakes`: if each was caught), 1 if not, 2 for a wrong command l
 """
 
 
-class _Parser(argparse.ArgumentParser):
-    def error(self, message: str) -> NoReturn:
-        """Say it in one line."""
-        sys.stderr.write(f"simulations.migration: {message}; see --help\n")
-        sys.exit(USAGE)
-
-
 def play(
     nodes: int, seed: int, make: type[MovingNode] = MovingNode, *, has_power: bool = False
 ) -> Report:
@@ -58,9 +65,7 @@ def play(
     try:
         hall.play()
     except Exception as error:
-        frame = traceback.extract_tb(error.__traceback__)[-1]
-        place = f"{frame.filename.rpartition('/')[2]}:{frame.lineno}"
-        what = f"{type(error).__name__} at {place}: {error}"
+        what = describe_exception(error)
         hall.witness.violations.append(Violation(at_seconds=hall.world.now, node="all", what=what))
     return Report(
         scenario="migration",
@@ -78,7 +83,7 @@ def play(
 def main(arguments: Sequence[str] | None = None) -> int:
     """Do what the command line says."""
     options = _parser().parse_args(arguments)
-    for name in ("nodes", "seeds", "states"):
+    for name in ("nodes", "seeds", "states", "jobs"):
         if getattr(options, name) < (2 if name == "nodes" else 1):
             sys.stderr.write(f"simulations.migration: --{name} is too small\n")
             return USAGE
@@ -92,22 +97,28 @@ def main(arguments: Sequence[str] | None = None) -> int:
         case "mistakes":
             return _mistakes(options)
         case "explore":
-            return _explore(options)
+            return explore_plans(
+                lambda plan: Explorer(plan, SmallWorld(PLANS[plan])).explore(options.states),
+                PLANS,
+                options,
+                SCHEMA,
+            )
         case _:
             return _shortage(options)
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = _Parser(
+    parser = Parser(
         prog="python -m simulations.migration",
         description=DESCRIPTION,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    names = ("storm", "mistakes", "explore", "shortage")
+    names = tuple(SUMMARIES)
     parser.add_argument("what", choices=names, metavar="WHAT", help=", ".join(names))
     parser.add_argument("--nodes", type=int, default=6, metavar="N", help="how many (6)")
     parser.add_argument("--seed", type=int, default=1, metavar="S", help="which chance (1)")
     parser.add_argument("--seeds", type=int, default=1, metavar="K", help="so many, from S on (1)")
+    parser.add_argument("--jobs", type=int, default=1, metavar="J", help="storm processes (1)")
     parser.add_argument("--plan", default="", metavar="NAME", help="explore this one only")
     parser.add_argument(
         "--states", type=int, default=STATES_MAX, metavar="N", help=f"so many ({STATES_MAX})"
@@ -119,16 +130,15 @@ def _parser() -> argparse.ArgumentParser:
 def _storm(options: argparse.Namespace) -> int:
     broken = 0
     totals: dict[str, int] = {}
-    for seed in range(options.seed, options.seed + options.seeds):
-        report = play(options.nodes, seed, has_power=True)
+    seeds = range(options.seed, options.seed + options.seeds)
+    for report in run_all(partial(play, options.nodes, has_power=True), seeds, options.jobs):
         broken += not report.is_ok
         for name, value in report.figures.items():
             totals[name] = totals.get(name, 0) + int(value or 0)
         if options.json:
-            sys.stdout.write(json.dumps(report.document()) + "\n")
+            emit(json.dumps(report.document()))
         elif not report.is_ok or options.seeds == 1:
-            sys.stdout.write(report.table() + "\n")
-        sys.stdout.flush()
+            emit(report.table())
     if not options.json and options.seeds > 1:
         told = ", ".join(f"{value} {name.replace('_', ' ')}" for name, value in totals.items())
         sys.stdout.write(f"{options.seeds} seeds, {broken} with a violation: {told}\n")
@@ -147,32 +157,11 @@ def _mistakes(options: argparse.Namespace) -> int:
     return OK if is_each_caught else VIOLATED
 
 
-def _explore(options: argparse.Namespace) -> int:
-    is_ok = True
-    for plan in [PLANS[options.plan]] if options.plan else PLANS.values():
-        began = monotonic_seconds()
-        found = Explorer(plan.name, SmallWorld(plan)).explore(options.states)
-        is_ok = is_ok and not found.violations_total
-        if options.json:
-            sys.stdout.write(json.dumps({"schema": SCHEMA, **asdict(found)}) + "\n")
-            continue
-        covered = "all there are" if found.is_complete else "not all there are"
-        sys.stdout.write(
-            f"{plan.name}: {found.states_total} states ({covered}), {found.events_total} events, "
-            f"{found.violations_total} violations ({monotonic_seconds() - began:.0f} s)\n"
-        )
-        for what, events in found.violations[:1]:
-            steps = ", ".join(f"{name} {place}.{which}" for name, place, which in events)
-            sys.stdout.write(f"  ! {what}, after: {steps}\n")
-        sys.stdout.flush()
-    return OK if is_ok else VIOLATED
-
-
 def _shortage(options: argparse.Namespace) -> int:
     """Work in ten minutes, relative to the same with enough power."""
     for one in compare(SHORT_RATIOS):
         if options.json:
-            sys.stdout.write(json.dumps({"schema": SCHEMA, **asdict(one)}) + "\n")
+            emit(json.dumps({"schema": SCHEMA, **asdict(one)}))
             continue
         sys.stdout.write(
             f"short by {one.short_ratio:.0%}: capping alone {one.capping_ratio:.1%}, with "

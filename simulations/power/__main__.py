@@ -4,19 +4,25 @@ import argparse
 import json
 import sys
 from collections.abc import Sequence
-from dataclasses import asdict
-from typing import NoReturn
+from itertools import count
 
 from esnode.runtime.clock import monotonic_seconds
+from simulations.driver import (
+    OK,
+    USAGE,
+    VIOLATED,
+    Parser,
+    Progress,
+    emit,
+    explore_plans,
+)
 from simulations.power.explorer import PLANS, STATES_MAX, Explorer
 from simulations.power.mutants import MISTAKES
 from simulations.power.outcome import SCHEMA, Outcome, Summary
 from simulations.power.runner import Ticket, play_all
 from simulations.power.scenarios import SCENARIOS
 
-OK, VIOLATED, USAGE = 0, 1, 2
 NODES_MIN, NODES_MAX = 4, 200
-_LINE_SECONDS = 0.5
 
 DESCRIPTION = """\
 Racks under power faults in virtual time: the real ledger, and a checker that compares what the
@@ -33,6 +39,11 @@ A run is repeated exactly by its scenario, its number of nodes, its loss and its
 is 0 if every promise was kept (for `mistakes`: if each mistake was caught), 1 if not, 2 for a wrong
 command line.
 """
+SUMMARIES = {name: scenario.summary for name, scenario in SCENARIOS.items()} | {
+    "mistakes": "Inject each known bug and verify that the checker detects it.",
+    "explore": "Model-check the ledger over every interleaving of small plans.",
+    "bench": "Run the scenarios behind the published power figures.",
+}
 _BENCH = (
     ("shift", 16, 0.0),
     ("shift", 16, 0.2),
@@ -53,13 +64,6 @@ _BENCH = (
 """Scenario, nodes and loss."""
 
 
-class _Parser(argparse.ArgumentParser):
-    def error(self, message: str) -> NoReturn:
-        """Say it in one line."""
-        sys.stderr.write(f"simulations.power: {message}; see --help\n")
-        sys.exit(USAGE)
-
-
 def main(arguments: Sequence[str] | None = None) -> int:
     """Do what the command line says."""
     options = _parser().parse_args(arguments)
@@ -74,7 +78,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         case "mistakes":
             return _mistakes(options)
         case "explore":
-            return _explore(options)
+            return explore_plans(
+                lambda plan: Explorer(PLANS[plan]).explore(options.states), PLANS, options, SCHEMA
+            )
         case "bench":
             several = [_play(options, what, nodes, loss) for what, nodes, loss in _BENCH]
             return VIOLATED if any(one.broken for one in several) else OK
@@ -83,12 +89,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
 
 
 def _parser() -> argparse.ArgumentParser:
-    parser = _Parser(
+    parser = Parser(
         prog="python -m simulations.power",
         description=DESCRIPTION,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    names = ("list", *SCENARIOS, "mistakes", "explore", "bench")
+    names = ("list", *SUMMARIES)
     parser.add_argument("what", choices=names, metavar="WHAT", help=", ".join(names))
     parser.add_argument("--nodes", type=int, default=16, metavar="N", help="how many (16)")
     parser.add_argument("--seed", type=int, default=1, metavar="S", help="which chance (1)")
@@ -135,29 +141,6 @@ def _list() -> int:
     return OK
 
 
-def _explore(options: argparse.Namespace) -> int:
-    """Every interleaving of each plan, up to a number of states."""
-    is_ok = True
-    for plan in (PLANS[options.plan],) if options.plan else PLANS.values():
-        began = monotonic_seconds()
-        found = Explorer(plan).explore(options.states)
-        is_ok = is_ok and not found.violations_total
-        if options.json:
-            sys.stdout.write(json.dumps({"schema": SCHEMA, **asdict(found)}) + "\n")
-        else:
-            covered = "all there are" if found.is_complete else "not all there are"
-            sys.stdout.write(
-                f"{plan.name}: {found.states_total} states ({covered}), {found.events_total} "
-                f"events, {found.violations_total} violations "
-                f"({monotonic_seconds() - began:.0f} s)\n"
-            )
-            for what, events in found.violations[:1]:
-                steps = ", ".join(f"{name} {place}.{which}" for name, place, which in events)
-                sys.stdout.write(f"  ! {what}, after: {steps}\n")
-        sys.stdout.flush()
-    return OK if is_ok else VIOLATED
-
-
 def _play(
     options: argparse.Namespace, what: str, nodes: int, loss: float, mistake: str = ""
 ) -> Summary:
@@ -167,21 +150,19 @@ def _play(
         Ticket(scenario=what, nodes=nodes, seed=seed, loss_ratio=loss, mistake=mistake)
         for seed in seeds
     ]
-    progress = _Progress(mistake or what, len(tickets))
+    progress, done = Progress(mistake or what, f"of {len(tickets)} seeds"), count(1)
 
     def told(outcome: Outcome) -> None:
-        progress.show()
+        progress.show(next(done))
         if options.json:
             progress.clear()
-            sys.stdout.write(json.dumps(outcome.document()) + "\n")
-            sys.stdout.flush()
+            emit(json.dumps(outcome.document()))
 
     summary = play_all(tickets, jobs=options.jobs, wall_seconds=monotonic_seconds, told=told)
     progress.clear()
     if not mistake or options.mistake:
         text = json.dumps(summary.document()) if options.json else summary.table()
-        sys.stdout.write(text + "\n")
-        sys.stdout.flush()
+        emit(text)
     return summary
 
 
@@ -201,29 +182,6 @@ def _mistakes(options: argparse.Namespace) -> int:
             )
             sys.stdout.flush()
     return OK if is_each_caught else VIOLATED
-
-
-class _Progress:
-    """One line on a terminal that says how far it is."""
-
-    def __init__(self, what: str, total: int) -> None:
-        self._what, self._total, self._done = what, total, 0
-        self._is_terminal = sys.stderr.isatty()
-        self._written_seconds = monotonic_seconds()
-
-    def show(self) -> None:
-        """One more run is over."""
-        self._done += 1
-        now = monotonic_seconds()
-        if self._is_terminal and now - self._written_seconds >= _LINE_SECONDS:
-            self._written_seconds = now
-            sys.stderr.write(f"\r{self._what}: {self._done} of {self._total} seeds")
-            sys.stderr.flush()
-
-    def clear(self) -> None:
-        """Take the line away."""
-        if self._is_terminal:
-            sys.stderr.write("\x1b[2K\r")
 
 
 if __name__ == "__main__":

@@ -4,11 +4,13 @@ Its own file because the command line and whoever measures play alike. The wall 
 nothing depends on it.
 """
 
-import multiprocessing
-import traceback
 from collections.abc import Callable, Sequence
 
 from cluster.base.structs import dataclass, replace
+from simulations.driver import (
+    describe_exception,
+    run_all,
+)
 from simulations.power.checker import Violation
 from simulations.power.mutants import MISTAKES
 from simulations.power.outcome import Outcome, Summary
@@ -36,15 +38,13 @@ def play(ticket: Ticket) -> Outcome:
         outcome = SCENARIOS[ticket.scenario].play(run)
         return replace(outcome, mistake=ticket.mistake)
     except Exception as error:
-        frame = traceback.extract_tb(error.__traceback__)[-1]
-        place = f"{frame.filename.rpartition('/')[2]}:{frame.lineno}"
         return Outcome(
             scenario=ticket.scenario,
             nodes=ticket.nodes,
             seed=ticket.seed,
             loss_ratio=ticket.loss_ratio,
             mistake=ticket.mistake,
-            violations=(Violation(0.0, "error", f"{type(error).__name__} at {place}: {error}"),),
+            violations=(Violation(0.0, "error", describe_exception(error)),),
             violations_total=1,
             virtual_seconds=0.0,
             figures={},
@@ -61,15 +61,8 @@ def play_all(
     """All of them, in order; `told` hears of each as it comes."""
     began = wall_seconds()
     outcomes: list[Outcome] = []
-    if jobs == 1:
-        for ticket in tickets:
-            outcomes.append(play(ticket))
-            if told is not None:
-                told(outcomes[-1])
-    else:
-        with multiprocessing.Pool(jobs) as pool:
-            for outcome in pool.imap(play, tickets):
-                outcomes.append(outcome)
-                if told is not None:
-                    told(outcome)
+    for outcome in run_all(play, tickets, jobs):
+        outcomes.append(outcome)
+        if told is not None:
+            told(outcome)
     return Summary(outcomes=outcomes, wall_seconds=wall_seconds() - began)

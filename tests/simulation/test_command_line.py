@@ -35,7 +35,7 @@ def test_the_list_names_every_scenario_and_says_what_happens(
 
     lines = capsys.readouterr().out.splitlines()
     assert code == OK
-    assert [line.split()[0] for line in lines] == list(SCENARIOS)
+    assert {line.split()[0] for line in lines} > {*SCENARIOS, "power/chaos", "migration/storm"}
     assert all(len(line.split()) > 4 for line in lines)
 
 
@@ -150,3 +150,13 @@ def test_help_shows_what_to_type(capsys: pytest.CaptureFixture[str]) -> None:
 
     assert ended.value.code == OK
     assert "python -m simulations run crash" in capsys.readouterr().out
+
+
+@pytest.mark.parametrize("scenario", ["mass-join", "power/cut", "migration"])
+def test_run_covers_every_simulator(scenario, capsys):
+    code = main(["run", "--nodes", "4", scenario, "--seeds", "2", "--jobs", "2", "--json"])
+
+    runs = [json.loads(line) for line in capsys.readouterr().out.splitlines()[:2]]
+    name = scenario.rpartition("/")[2]
+    assert code == OK
+    assert [(run["scenario"], run["seed"]) for run in runs] == [(name, 1), (name, 2)]

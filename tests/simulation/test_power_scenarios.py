@@ -127,7 +127,7 @@ def test_a_plan_can_be_explored_from_the_command_line(capsys: pytest.CaptureFixt
     code = main(["explore", "--plan", "budget", "--states", "200"])
 
     assert code == OK
-    assert "states (not all there are)" in capsys.readouterr().out
+    assert "states (state limit reached)" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(
