@@ -348,6 +348,12 @@ MODULES = {
 }
 
 NAMES: dict[str, dict[str, str]] = {
+    "esnode.telemetry.event_watch.state_store": {
+        "T": "esnode.runtime.decoding:T",
+    },
+    "esnode.migration.machine_wire": {
+        "T": "esnode.runtime.decoding:T",
+    },
     "esnode.api.request_body": {"BODY_BYTES_MAX": "esnode.api.web:BODY_BYTES_MAX"},
     "esnode.api.status.gpu": {
         "Document": "esnode.runtime.documents:Document",

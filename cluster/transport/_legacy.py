@@ -22,7 +22,8 @@ class TlsStream:
     @property
     def peer_certificate(self) -> bytes | None:
         """The peer's certificate in DER, after the handshake."""
-        return self._stream.getpeercert(binary_form=True)
+        certificate: bytes | None = self._stream.getpeercert(binary_form=True)
+        return certificate
 
     async def do_handshake(self) -> None:
         await handshake(self._stream)

@@ -7,13 +7,12 @@ know who asks.
 
 import json
 from dataclasses import asdict
-from typing import TypeVar
 
 import msgspec
 
 from cluster.base.errors import Malformed
 from esnode.runtime.decoding import convert, parse_object
-from esnode.workloads.scheduler.machine import GpuPlace, MachinePlace, PowerPlace
+from esnode.workloads.scheduler.machine import MachinePlace
 
 _GPUS_MAX = 64
 _TEXT_CHARACTERS_MAX = 200
@@ -21,7 +20,6 @@ _NUMBER_MAX = 2.0**53
 _MAY_BE_NEGATIVE = ("margin_celsius",)
 _DIVISORS = ("supply_efficiency_ratio", "highest_watts")
 _SKIPPED = ("running", "labels", "resident")
-T = TypeVar("T", GpuPlace, PowerPlace, MachinePlace)
 
 
 def encode_machine(machine: MachinePlace) -> bytes:
