@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring, Signer
-from cluster.rack.ledger.messages import Grant
+from cluster.rack.ledger.messages import Grant, decode_message, encode_message
 from cluster.rack.ledger.state import Entry
 from cluster.rack.power import RackPower
 from cluster.rack.units import CurrencyId, Epoch
@@ -193,6 +193,8 @@ class Site:
     def _deliver(self, sender: NodeId, to: NodeId, datagram: Datagram) -> None:
         node = self.nodes.get(to)
         if node is not None and node.is_up:
+            if isinstance(datagram, tuple):  # ledger messages pass through the real wire format
+                datagram = decode_message(encode_message(*datagram))
             node.receive(sender, datagram)
 
     def cut(self, cut: Cut | None) -> None:
