@@ -1,8 +1,7 @@
-"""The client of an agent's HTTP interface, used by the command line.
+"""Synchronous client for an agent's HTTP API.
 
-An agent has two doors: its listen address, which anybody may read, and the unix socket in its state
-folder, which also takes orders. Whatever goes wrong at either becomes one line that says what to
-do. It must not know what the documents mean.
+An agent serves reads on its listen address, and both reads and control requests on the Unix socket
+in its state directory. Every failure is raised with a one-line message for the user.
 """
 
 import errno
@@ -26,78 +25,78 @@ TIMEOUT_SECONDS = 5.0
 FORWARD_PATH = "/v1/control/jobs/forward"
 FORWARD_SECONDS = 65.0
 STREAM_SILENT_SECONDS = 40.0
-"""An agent's streams say something at least every 15 s."""
+"""Agents send a keep-alive at least every 15 s."""
 _SOCKET_PATH_BYTES_MAX = 107
 """Source: unix(7), sun_path of 108 bytes with the NUL at its end."""
 _LINE_CHARACTERS_MAX = 400
 
 
 class AgentUnreachable(Exception):
-    """No agent answers there; one line that says what to do."""
+    """The agent did not respond."""
 
 
 class AgentStopped(AgentUnreachable):
-    """Nobody listens there: whatever was asked has certainly not been done."""
+    """Nothing is listening, so the request was certainly not executed."""
 
 
 class AgentRefused(Exception):
-    """The agent answered, and not with what was asked; one line."""
+    """The server returned an error or an unexpected response."""
 
     def __init__(self, line: str, *, status: int = 0, code: str = "") -> None:
         super().__init__(line)
         self.status = status
-        """Of HTTP; 0 where what answers is no agent of ours."""
+        """HTTP status; 0 if the response is not from an esnode agent."""
         self.code = code
-        """The agent's own word for the reason, or nothing."""
+        """Machine-readable error code, or empty."""
 
 
 class AgentForbids(AgentRefused):
-    """The caller may not do this; one line."""
+    """The caller lacks permission."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Door:
-    """Where to reach an agent."""
+    """The URL or Unix socket of an agent."""
 
     base_url: str
     socket_path: Path | None = None
-    """The unix socket to go through; the URL's host is then only a word in a header."""
+    """If set, the URL's host is used only for the Host header."""
     start: str = "esnode agent"
-    """What to type so that an agent answers there."""
+    """The command that starts this agent, for error messages."""
     wrap: Callable[[str, Mapping[str, object] | None], Mapping[str, object]] | None = None
     """Set to reach another node through this agent: builds the forwarded request."""
 
     @property
     def shown(self) -> str:
-        """As one may print it."""
+        """The address without credentials, for display."""
         return str(self.socket_path or without_credentials(self.base_url))
 
 
 def url_door(base_url: str) -> Door:
-    """The listen address of an agent."""
+    """Return the endpoint for an agent's listen address."""
     return Door(base_url=base_url)
 
 
 def socket_door(path: Path, *, options: str = "") -> Door:
-    """The control socket of an agent; `options` are those with which one starts there."""
+    """Return the endpoint for a control socket; `options` go into the suggested start command."""
     return Door(base_url="http://localhost", socket_path=path, start=f"esnode agent{options}")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ServedEvent:
-    """One event of a stream."""
+    """A server-sent event."""
 
     event_id: str
-    """Empty where it has none."""
+    """Empty if the event has no id."""
     data: str
 
 
 def fetch(base_url: str, path: str, **headers: str) -> httpx.Response:
-    """One GET.
+    """Send a GET request.
 
     Raises:
-        AgentUnreachable: nothing answers, or nothing in time.
-        AgentRefused: an answer other than 200.
+        AgentUnreachable: the connection failed or timed out.
+        AgentRefused: the status is not 200.
     """
     door = url_door(base_url)
     with _one_line_errors(door, TIMEOUT_SECONDS):
@@ -107,10 +106,10 @@ def fetch(base_url: str, path: str, **headers: str) -> httpx.Response:
 
 
 def fetch_status(base_url: str) -> dict[str, Any]:
-    """The status document.
+    """Fetch the node's status document.
 
     Raises:
-        AgentUnreachable, AgentRefused: as `fetch`; also when another program answers.
+        AgentUnreachable, AgentRefused: as `fetch`, or the server is not an agent.
     """
     return _read_document(url_door(base_url), fetch(base_url, "/status"), "esnode.status/")
 
@@ -123,13 +122,13 @@ def ask(
     order: Mapping[str, object] | None = None,
     timeout_seconds: float = TIMEOUT_SECONDS,
 ) -> dict[str, Any]:
-    """One document of this schema; with an order (a POST of it) the answer to that.
+    """GET `path`, or POST `order` to it, and return a document of the given schema.
 
     Raises:
-        AgentStopped: nobody listens there, so nothing has been done.
-        AgentUnreachable: no answer in time, or half of one.
-        AgentForbids: the caller may not.
-        AgentRefused: an answer other than 200, or of another program.
+        AgentStopped: nothing is listening, so the request was not executed.
+        AgentUnreachable: the response timed out or was incomplete.
+        AgentForbids: the caller lacks permission.
+        AgentRefused: the status is not 200, or the schema does not match.
     """
     is_order = order is not None
     if door.wrap is not None:
@@ -144,10 +143,10 @@ def ask(
 
 
 def follow(door: Door, path: str, *, last_event_id: str = "") -> Iterator[ServedEvent]:
-    """The events of a stream as they come, until it ends.
+    """Yield server-sent events until the stream ends.
 
     Raises:
-        AgentUnreachable, AgentRefused: as `ask`; also when the stream falls silent.
+        AgentUnreachable, AgentRefused: as `ask`, or the stream stalled.
     """
     headers = {"Accept": "text/event-stream"}
     if last_event_id:
@@ -184,11 +183,11 @@ def _send(
     headers: Mapping[str, str] | None = None,
     order: Mapping[str, object] | None = None,
 ) -> httpx.Response:
-    """Ask within one deadline for everything: a server that drips would else hold us for ever."""
+    """Send a request under one overall deadline, so that a slow response cannot block forever."""
     ends_at = monotonic_seconds() + timeout_seconds
     content = None
     if order is not None:
-        content = json.dumps(order)  # in ASCII: arguments may hold bytes that are no UTF-8
+        content = json.dumps(order)  # ASCII-escaped: arguments may not be valid UTF-8
         headers = {"Content-Type": "application/json", **(headers or {})}
     with _client(door, lambda: ends_at - monotonic_seconds()) as client:
         return client.request(method, door.base_url + path, headers=headers, content=content)
@@ -196,18 +195,18 @@ def _send(
 
 def _client(door: Door, remaining_seconds: Callable[[], float]) -> httpx.Client:
     try:
-        parse_url(door.base_url)  # httpx takes any port, and the kernel what is left of it
+        parse_url(door.base_url)  # an out-of-range port would pass httpx and wrap around
     except BadValue:
         raise httpx.UnsupportedProtocol(door.base_url) from None
     path = None if door.socket_path is None else _knock(door, door.socket_path, remaining_seconds())
     tls = _authorities() if door.base_url.startswith("https:") else None
     transport = DeadlineTransport(remaining_seconds, tls, path)
-    # An agent is asked directly: a proxy of the environment is for the world outside.
+    # Ignore proxy environment variables.
     return httpx.Client(transport=transport, trust_env=False)
 
 
 def _knock(door: Door, path: Path, timeout_seconds: float) -> str:
-    """Whether somebody listens at a socket; httpcore would leave ours open when nobody does."""
+    """Probe the Unix socket first, because httpcore leaks its socket if the connect fails."""
     if len(os.fsencode(path)) > _SOCKET_PATH_BYTES_MAX:
         raise AgentUnreachable(
             f"{path}: the path of a socket has at most {_SOCKET_PATH_BYTES_MAX} bytes; give the "
@@ -218,25 +217,25 @@ def _knock(door: Door, path: Path, timeout_seconds: float) -> str:
             trial.settimeout(max(0.1, timeout_seconds))
             trial.connect(str(path))
     except TimeoutError:
-        raise httpx.ConnectTimeout("nobody accepts") from None
+        raise httpx.ConnectTimeout("connection timed out") from None
     except PermissionError:
         raise AgentForbids(
-            f"{path}: not allowed; only root, the agent's user and the group esnode may (sudo, or "
-            "`usermod -aG esnode USER`)",
+            f"{path}: permission denied; access is limited to root, the agent's user and the "
+            "group esnode (use sudo, or `usermod -aG esnode USER`)",
             status=403,
         ) from None
     except OSError as error:
         raise AgentStopped(
             f"no agent answers at {path} ({error.strerror}); start one with `{door.start}`, or "
-            "name its folder with --state-dir"
+            "select another with --state-dir"
         ) from None
     return str(path)
 
 
 def _authorities() -> ssl.SSLContext:
-    """Whom this machine trusts: its own store, or `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+    """Use the system trust store, `SSL_CERT_FILE` and `SSL_CERT_DIR`.
 
-    httpx would look at neither when it is told to leave the environment's proxies alone.
+    httpx ignores all of them with ``trust_env=False``.
     """
     return ssl.create_default_context()
 
@@ -245,7 +244,7 @@ def _authorities() -> ssl.SSLContext:
 def _one_line_errors(
     door: Door, timeout_seconds: float, *, is_order: bool = False
 ) -> Iterator[None]:
-    later = "; what was ordered may still be done" if is_order else ""
+    later = "; the request may still take effect" if is_order else ""
     try:
         yield
     except httpx.TimeoutException:
@@ -264,7 +263,7 @@ def _what_happened(door: Door, error: httpx.HTTPError, later: str) -> AgentUnrea
     is_connected = not isinstance(error, httpx.ConnectError)
     if door.socket_path is not None or (is_connected and later):
         said = later if is_connected else ""
-        return AgentUnreachable(f"the agent at {door.shown} broke off ({error}){said}")
+        return AgentUnreachable(f"the agent at {door.shown} closed the connection ({error}){said}")
     cause = _system_error(error)
     is_refused = cause is not None and cause.errno == errno.ECONNREFUSED
     kind = AgentStopped if is_refused else AgentUnreachable
@@ -275,7 +274,7 @@ def _what_happened(door: Door, error: httpx.HTTPError, later: str) -> AgentUnrea
 
 
 def _system_error(error: BaseException) -> OSError | None:
-    """What the operating system said, below what the libraries made of it."""
+    """Return the first `OSError` in an exception chain."""
     at: BaseException | None = error
     while at is not None:
         if isinstance(at, OSError):
@@ -296,11 +295,11 @@ def _check_answer(door: Door, path: str, response: httpx.Response) -> None:
         text = response.text.strip().splitlines()[:1]
         said = f": {text[0][:200]}" if text else ""
         line = f"{door.shown}{path} answered {status}{said}"
-        if status == 404:  # which an agent says in JSON
+        if status == 404:  # an agent's 404 is JSON
             line = _another_program(door)
     else:
         line = "".join(c if c.isprintable() else " " for c in line)[:_LINE_CHARACTERS_MAX]
-        if not code:  # as the routes of the agent alone answer
+        if not code:  # single-node routes have no error code
             line = f"{door.shown}{path} answered {status}: {line}"
     if code == "node-unreachable":
         raise AgentUnreachable(line)
@@ -320,4 +319,4 @@ def _read_document(door: Door, response: httpx.Response, schema: str) -> dict[st
 
 
 def _another_program(door: Door) -> str:
-    return f"what answers at {door.shown} is not an esnode agent; name one with --agent URL"
+    return f"the server at {door.shown} is not an esnode agent; select one with --agent URL"

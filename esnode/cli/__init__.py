@@ -1,4 +1,4 @@
-"""The command line: arguments in, one call out. Each command's code is loaded when it is called."""
+"""The `esnode` command line. Commands are imported on first use."""
 
 import atexit
 import errno
@@ -39,61 +39,57 @@ COMMANDS = {
     "simulated": "esnode.cli.simulated:simulated",
     "completion": "esnode.cli.shared.completion:completion",
 }
-"""Where each command lives."""
 
 SUMMARIES = {
     "agent": "Run the agent: collect this machine's telemetry and serve it.",
-    "daemon": "The same as agent.",
-    "status": "Show what the agent says of this machine.",
-    "events": "List what GPUs and the kernel have reported; follow it.",
-    "xid": "Say what an NVIDIA error number means, and what to do.",
+    "daemon": "Alias for agent.",
+    "status": "Show the health and telemetry of this node.",
+    "events": "List or follow GPU and kernel error events.",
+    "xid": "Explain an NVIDIA Xid error code.",
     "metrics": "Print the metrics that the agent serves.",
-    "diagnostics": "Say what this machine offers, what is missing, and how to get it.",
+    "diagnostics": "Check drivers, permissions and collectors on this node.",
     "demo": "Run a local cluster on simulated GPUs and watch a job migrate.",
-    "config": "Show the configuration and where each value comes from; change it.",
+    "config": "Show or change the configuration.",
     "enable-metric-set": "Turn a set of collectors on in the configuration file.",
     "disable-metric-set": "Turn a set of collectors off in the configuration file.",
-    "profiles": "List the named selections of metrics.",
-    "cluster": "Make a cluster of several agents; see and run it from any of them.",
-    "power": "Keep a rack below its power budget; see and change how.",
-    "job": "Run work on this machine's GPUs, and follow it.",
-    "migrate": "Send a job to another node; it goes on there from where it saved itself.",
-    "migrations": "Show which jobs go, or went, from this node to others.",
-    "control": "See, pause and undo what this node does by itself.",
-    "release": "Let go of the GPUs, so that their driver can be unloaded.",
-    "why": "Say what was decided about a job, GPU, pid or unit, and on what evidence.",
-    "audit": "Read what this node did by itself; check that nobody changed it.",
-    "simulated": "Drive a simulated machine: load, heat, faults, reboots.",
+    "profiles": "List the metric profiles.",
+    "cluster": "Create, inspect and operate a cluster.",
+    "power": "Manage rack power budgets.",
+    "job": "Submit and operate jobs.",
+    "migrate": "Migrate a job to another node.",
+    "migrations": "List active and recent migrations from this node.",
+    "control": "Inspect, pause and undo automatic actions.",
+    "release": "Close all GPUs so that the driver can be unloaded.",
+    "why": "Explain automatic decisions about a job, GPU, pid or unit.",
+    "audit": "Read and verify the audit log of automatic actions.",
+    "simulated": "Inject load, heat and faults into simulated GPUs.",
     "completion": "Print the shell completion script.",
 }
 
 GUIDE = """\
 esnode {version}: telemetry of this machine, its GPUs and its power.
 
-  esnode agent                run it: metrics on http://0.0.0.0:9100/metrics
-  esnode status               what it says of this machine
-  esnode demo                 see it with simulated GPUs, nothing to install
-  esnode diagnostics          what is missing on this machine, and how to get it
-  esnode cluster              several agents as one: make it, join it, see it
-  esnode power                a budget for each rack, kept by its nodes
-  esnode job                  work on its GPUs: hand it in, follow it, stop it
+  esnode agent                run the agent: metrics on http://0.0.0.0:9100/metrics
+  esnode status               show the health of this node
+  esnode demo                 try a cluster on simulated GPUs
+  esnode diagnostics          check drivers, permissions and collectors
+  esnode cluster              create, join and inspect a cluster
+  esnode power                manage rack power budgets
+  esnode job                  submit and operate jobs
 
 `esnode --help` lists all commands, `esnode COMMAND --help` explains one.
 """
 
 
 class Program(LazyCommands):
-    """The commands of the program, which takes its own options wherever they stand."""
+    """The root command group."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Take our own options wherever they stand: `esnode status --agent URL` works too."""
+        """Accept global options before or after the command name."""
         return super().parse_args(ctx, self._own_options_first(ctx, args))
 
     def _own_options_first(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """`args` with the options of the whole program moved before the command.
-
-        An option that the command has under the same name stays the command's.
-        """
+        """Move global options before the command, unless it has an option of the same name."""
         ours = _options_of(self)
         moved: list[str] = []
         rest: list[str] = []
@@ -107,7 +103,7 @@ class Program(LazyCommands):
                 moved.append(word)
                 if ours[name] and not equals:
                     value = next(words, None)
-                    if value is None and ctx.resilient_parsing:  # a shell asks what may come
+                    if value is None and ctx.resilient_parsing:  # shell completion
                         break
                     if value is None:
                         raise click.BadOptionUsage(name, f"Option '{name}' requires an argument.")
@@ -122,7 +118,7 @@ class Program(LazyCommands):
 
 
 def _options_of(command: click.Command | None) -> dict[str, bool]:
-    """A command's options, and whether each takes a value; those that click adds are left out."""
+    """Map each declared option of a command to whether it takes a value."""
     options = [p for p in (command.params if command else ()) if isinstance(p, click.Option)]
     return {
         name: not option.is_flag
@@ -142,12 +138,12 @@ def _options_of(command: click.Command | None) -> dict[str, bool]:
 )
 @click.version_option(__version__, prog_name="esnode")
 @click.option("--config", "config_file", metavar="FILE", help="Configuration file to read.")
-@click.option("--agent", "agent_url", metavar="URL", help="Agent to ask (also ESNODE_AGENT).")
+@click.option("--agent", "agent_url", metavar="URL", help="Agent to query (also ESNODE_AGENT).")
 @click.option("--no-color", is_flag=True, help="No colours (also NO_COLOR).")
 @add_config_options(is_hidden=True)
 @click.pass_context
 def cli(ctx: click.Context, /, **options: Any) -> None:
-    """Telemetry, local control and power of a GPU node.
+    """Telemetry, power budgets and job scheduling for GPU nodes.
 
     Every configuration key is also an option, before or after the command, and an environment
     variable ESNODE_KEY; `esnode agent --help` lists them.
@@ -156,8 +152,8 @@ def cli(ctx: click.Context, /, **options: Any) -> None:
     esnode agent --scrape-interval 1s
     esnode status --agent http://node7:9100
 
-    Exit codes: 0 healthy, 1 degraded or failed, 2 wrong usage, 3 agent not reachable, 4 not
-    allowed, 5 this side of the cluster is cut off from the rest.
+    Exit codes: 0 healthy, 1 degraded or failed, 2 usage error, 3 agent unreachable, 4 permission
+    denied, 5 partitioned from the rest of the cluster.
     """
     remember_options(ctx, options)
     if ctx.invoked_subcommand is None:
@@ -166,15 +162,15 @@ def cli(ctx: click.Context, /, **options: Any) -> None:
 
 def main() -> None:
     """The `esnode` command."""
-    # Python ends with a look for garbage in all that there is: a tenth of a short command's time.
+    # Skip the garbage collection at exit, which takes a tenth of a short command's time.
     atexit.register(gc.freeze)
     _open_closed_streams()
     output = sys.stdout
     try:
         cli.main(prog_name="esnode", standalone_mode=True)
     except SystemExit:
-        # `esnode metrics | head`: the reader has seen enough. click calls that a failure, and has
-        # put a stream that is silent at the end in the place of this one.
+        # A broken pipe (`esnode metrics | head`) is not a failure. Click signals it by replacing
+        # sys.stdout.
         if sys.stdout is output:
             raise
         sys.exit(0)
@@ -182,12 +178,12 @@ def main() -> None:
         if error.errno not in (errno.ENOSPC, errno.EDQUOT, errno.EIO) or error.filename:
             raise
         print(f"esnode: the output cannot be written: {error.strerror}", file=sys.stderr)
-        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # what is left of it is written at the end
+        os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # discard the final flush
         sys.exit(EXIT_DEGRADED)
 
 
 def _open_closed_streams() -> None:
-    """Python has None for a stream that was closed before it began (`esnode status >&-`)."""
+    """Replace standard streams that were closed at start (`>&-`), which Python sets to None."""
     for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
         if getattr(sys, name) is None:
-            setattr(sys, name, open(os.devnull, mode, encoding="utf-8"))  # noqa: SIM115  # as long as we live
+            setattr(sys, name, open(os.devnull, mode, encoding="utf-8"))  # noqa: SIM115  # open until exit

@@ -20,7 +20,7 @@ from esnode.config.load import LoadedConfig
 
 
 @click.command()
-@click.option("--live", is_flag=True, help="Show what it reads in a live table (see `status`).")
+@click.option("--live", is_flag=True, help="Show telemetry in a live table (see `status`).")
 @add_config_options(is_hidden=False)
 @click.pass_context
 def agent(ctx: click.Context, /, live: bool, **options: Any) -> None:
@@ -30,15 +30,14 @@ def agent(ctx: click.Context, /, live: bool, **options: Any) -> None:
     esnode agent                                        everything, on port 9100
     esnode agent --live                                 and a live table here
     esnode agent --listen-address 127.0.0.1:9200        this machine only, another port
-    esnode agent --hardware simulated:h100x8            eight GPUs that do not exist
+    esnode agent --hardware simulated:h100x8            eight simulated GPUs
     esnode agent --enable-app true --app-metrics-url http://127.0.0.1:8000/metrics
 
-    SIGHUP loads the configuration again; SIGTERM and Ctrl-C end it within 2 seconds.
+    SIGHUP reloads the configuration. SIGTERM and Ctrl-C stop the agent within 2 seconds.
     """
     remember_options(ctx.find_root(), options)
     loaded = config_or_exit(ctx)
-    # Until it runs: nearly all that is made by then stays, and to look for garbage in it, again and
-    # again, took a sixth of the start.
+    # Nearly all objects created at start-up stay alive; collecting took a sixth of the start time.
     gc.disable()
     from esnode.api.listener import ListenError
     from esnode.daemon.node import run_agent
@@ -51,7 +50,7 @@ def agent(ctx: click.Context, /, live: bool, **options: Any) -> None:
         show = Screen(is_colored=wants_color(ctx)).show
 
     def as_shown(loaded: LoadedConfig) -> LoadedConfig:
-        # The live table shows what goes wrong; log lines would tear it.
+        # Log lines would corrupt the live table.
         quiet = replace(loaded.config, log_level="error")
         return replace(loaded, config=quiet) if live else loaded
 

@@ -1,7 +1,4 @@
-"""`esnode audit`: what this node did by itself, read from its files, with the agent up or down.
-
-Its own file because it rests on nothing but the files. It must not know who writes them.
-"""
+"""`esnode audit`: read the audit log from disk, with or without a running agent."""
 
 import contextlib
 import json
@@ -26,31 +23,33 @@ FOLLOW_SECONDS = 0.5
 
 @click.group()
 def audit() -> None:
-    """Read what this node did by itself, and why.
+    """Read and verify the audit log of this node's automatic actions.
 
-    Every action leaves two lines under one id: before, with its evidence, and after, with what came
-    of it. In observe mode there is one line: what would have been done. Each line carries the hash
-    of the one before it, so that a change shows.
+    Each action writes two entries with one id: `before` with its evidence, and `after` with its
+    result. Observe mode writes a single `would` entry. Entries are hash-chained, so modifications
+    are detectable.
 
     \b
       esnode audit tail -n 50
       esnode audit tail --about GPU-1a2b --follow
       esnode audit verify
 
-    Exit codes: 0 done, 1 the chain is broken or cannot be read, 2 wrong usage, 4 not allowed.
+    Exit codes: 0 success, 1 the log is corrupt or unreadable, 2 usage error, 4 permission denied.
     """
 
 
 @audit.command()
-@click.option("-n", "count", type=click.IntRange(0), default=20, show_default=True, help="Lines.")
-@click.option("--follow", "is_following", is_flag=True, help="Go on as lines are added.")
+@click.option(
+    "-n", "count", type=click.IntRange(0), default=20, show_default=True, help="Number of entries."
+)
+@click.option("--follow", "is_following", is_flag=True, help="Print new entries as they arrive.")
 @click.option("--about", "what", metavar="WHAT", help="A job, GPU, pid, unit, feature or id.")
-@click.option("--json", "as_json", is_flag=True, help="The lines as they are.")
+@click.option("--json", "as_json", is_flag=True, help="One JSON entry per line.")
 @click.pass_context
 def tail(
     ctx: click.Context, count: int, what: str | None, *, is_following: bool, as_json: bool
 ) -> None:
-    """Print the last lines of the audit.
+    """Print the latest audit log entries.
 
     \b
       esnode audit tail -n 50 --about thermal --follow
@@ -65,7 +64,7 @@ def tail(
     for entry in last:
         say(shown(entry, as_json=as_json))
     if not last and not is_following:
-        say(f"nothing in {folder}" + (f" about {what}" if what else ""), err=True)
+        say(f"no audit entries in {folder}" + (f" about {what}" if what else ""), err=True)
     with until_interrupted():
         while is_following:
             time.sleep(FOLLOW_SECONDS)
@@ -80,10 +79,10 @@ def tail(
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.audit_verified/1).")
 @click.pass_context
 def verify(ctx: click.Context, *, as_json: bool) -> None:
-    """Follow the chain from the oldest line to the last, and say where it breaks.
+    """Verify the hash chain of the audit log.
 
-    Lines that were taken off the end leave no trace in the files: note the head that is printed,
-    elsewhere, and compare.
+    Truncation cannot be detected from the files alone. Store the printed head hash elsewhere and
+    compare it later.
 
     \b
       esnode audit verify --json
@@ -106,20 +105,20 @@ def verify(ctx: click.Context, *, as_json: bool) -> None:
         }
         say(json.dumps(document))
     elif not found.broken:
-        say(f"whole: {found.line_count} lines in {found.file_count} files of {folder}")
+        say(f"intact: {found.line_count} lines in {found.file_count} files of {folder}")
         if found.first_number is not None and found.first_number > 1:
             say(f"begins at line {found.first_number}: older files were rotated away")
         say(f"head: {found.head}")
     if found.broken:
         fail(
-            f"the audit is broken at {folder}/{found.broken}; the {found.line_count} lines before "
-            "it are whole",
+            f"the audit log is corrupt at {folder}/{found.broken}; the {found.line_count} lines "
+            "before it are intact",
             code=EXIT_DEGRADED,
         )
 
 
 def audit_folder(ctx: click.Context) -> Path:
-    """Where the audit of this machine's agent lies."""
+    """Return the audit log directory of the local agent."""
     from esnode.control.audit.files import FOLDER
 
     return folder_of_agent(ctx) / FOLDER
@@ -127,7 +126,7 @@ def audit_folder(ctx: click.Context) -> Path:
 
 @contextlib.contextmanager
 def telling_unreadable(folder: Path) -> Iterator[None]:
-    """A folder that cannot be read is one line."""
+    """Exit with a one-line error if the directory cannot be read."""
     try:
         yield
     except PermissionError:
@@ -137,7 +136,7 @@ def telling_unreadable(folder: Path) -> Iterator[None]:
 
 
 def shown(entry: "Entry", *, as_json: bool = False) -> str:
-    """One line of the audit, for people or as it is."""
+    """Format an audit entry as text or JSON."""
     if as_json:
         return json.dumps(dict(entry.fields))
     words = [entry.text("at"), entry.text("phase"), entry.text("id")]
@@ -156,17 +155,17 @@ def shown(entry: "Entry", *, as_json: bool = False) -> str:
 
 
 def evidence_line(entry: "Entry") -> str:
-    """The evidence of a line of the audit."""
+    """Format the evidence of an audit entry."""
     evidence = entry.fields.get("evidence")
     facts = [one for one in evidence if isinstance(one, dict)] if isinstance(evidence, list) else []
     lines = []
     for one in facts:
         value = "unknown" if one.get("value") is None else f"{one['value']} {one.get('unit', '')}"
         source = one.get("source", "?")
-        # What it is about has just been named.
+        # The target is already named on this line.
         behind = "" if source == entry.text("target") else f" ({source})"
         lines.append(f"{one.get('what', '?')} {value.strip()}{behind}")
-    return ", ".join(lines) or "nothing that was said"
+    return ", ".join(lines) or "no evidence was recorded"
 
 
 def _entries(folder: Path, what: str | None) -> "Iterator[Entry]":

@@ -1,8 +1,4 @@
-"""What `esnode diagnostics` looks at besides the collectors: permissions, ports, clocks, state.
-
-Each check answers with one line and, where something is to be done, with what. They run in the
-command's own process and change nothing.
-"""
+"""Read-only system checks for `esnode diagnostics`: permissions, ports, clock and state."""
 
 import ctypes
 import os
@@ -16,15 +12,15 @@ from cluster.base.structs import dataclass
 from esnode.config.values import Address
 
 State = Literal["ok", "note", "missing", "broken"]
-"""``note``: good to know. ``missing``: this machine lacks it. ``broken``: it should work."""
+"""``note``: informational. ``missing``: not present. ``broken``: present but not working."""
 
 VOLATILE_FILESYSTEMS = frozenset({"tmpfs", "ramfs", "overlay", "devtmpfs"})
-"""What is written here does not survive a reboot or a new container."""
+"""File systems that do not survive a reboot or a new container."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Check:
-    """One line of the report."""
+    """The result of one diagnostic check."""
 
     subject: str
     state: State
@@ -41,7 +37,7 @@ def system_checks(
     listen: Address,
     is_agent_up: bool,
 ) -> Iterator[Check]:
-    """All checks, in the order in which they are shown."""
+    """Run all checks in display order."""
     yield check_user()
     yield check_energy_counters(sysfs)
     yield check_nvidia_module(procfs)
@@ -56,7 +52,7 @@ def system_checks(
 
 
 def check_user() -> Check:
-    """Who runs this; nothing but energy counters and other users' processes needs more."""
+    """Check privileges, which only energy counters and other users' processes require."""
     if os.geteuid() == 0:
         return Check(subject="user", state="ok", detail="root: everything can be read")
     return Check(
@@ -68,7 +64,7 @@ def check_user() -> Check:
 
 
 def check_energy_counters(sysfs: Path) -> Check:
-    """Whether RAPL is there and may be read."""
+    """Check that RAPL counters exist and are readable."""
     counters = sorted(sysfs.glob("class/powercap/*/energy_uj"))
     if not counters:
         return Check(
@@ -88,7 +84,7 @@ def check_energy_counters(sysfs: Path) -> Check:
 
 
 def check_nvidia_module(procfs: Path) -> Check:
-    """The NVIDIA kernel module and its device files."""
+    """Check the NVIDIA kernel module and its device files."""
     version = procfs / "driver/nvidia/version"
     try:
         line = version.read_text().splitlines()[0]
@@ -111,7 +107,7 @@ def check_nvidia_module(procfs: Path) -> Check:
 
 
 def check_graphics_cards(sysfs: Path) -> Check:
-    """AMD's and Intel's GPUs, which need no library: which the kernel has a driver for."""
+    """List the AMD and Intel GPUs that have a kernel driver."""
     from esnode.drivers.drm import Amd, Intel
     from esnode.drivers.drm.cards import list_cards
     from esnode.drivers.files import Unreadable, read_text
@@ -125,15 +121,15 @@ def check_graphics_cards(sysfs: Path) -> Check:
         return Check(
             subject=subject,
             state="missing",
-            detail=f"no card with one of {names}",
-            advice="if there is one: load its driver, or in a container mount the host's /sys",
+            detail=f"no GPU uses one of the drivers {names}",
+            advice="if a GPU is installed, load its driver; in a container, mount the host's /sys",
         )
     detail = ", ".join(f"{card.driver} at {card.address}" for card in found)
     return Check(subject=subject, state="ok", detail=detail)
 
 
 def check_kernel_log(path: Path) -> Check:
-    """Whether Xids can be read where the kernel writes them."""
+    """Check that Xids can be read from the kernel log."""
     subject = "kernel log"
     try:
         handle = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
@@ -141,7 +137,7 @@ def check_kernel_log(path: Path) -> Check:
         return Check(
             subject=subject,
             state="broken",
-            detail=f"{path} may not be read: Xids come from the GPU driver alone",
+            detail=f"{path}: permission denied; Xids are read from the GPU driver only",
             advice="run as root or grant CAP_SYSLOG",
         )
     except OSError as error:
@@ -156,7 +152,7 @@ def check_kernel_log(path: Path) -> Check:
 
 
 def check_ipmi_device() -> Check:
-    """The way to the baseboard controller."""
+    """Check access to the BMC."""
     device = next(
         (d for d in ("/dev/ipmi0", "/dev/ipmi/0", "/dev/ipmidev/0") if Path(d).exists()), ""
     )
@@ -171,7 +167,7 @@ def check_ipmi_device() -> Check:
         return Check(
             subject="baseboard controller",
             state="missing",
-            detail=f"{device} is there, ipmitool is not",
+            detail=f"{device} exists, but ipmitool is not installed",
             advice="install the package ipmitool",
         )
     if not os.access(device, os.R_OK | os.W_OK):
@@ -185,7 +181,7 @@ def check_ipmi_device() -> Check:
 
 
 def check_port(listen: Address) -> Check:
-    """Whether the agent could listen where it is told to."""
+    """Check that the listen address can be bound."""
     from esnode.api.listener import ListenError, open_sockets
 
     try:
@@ -197,7 +193,7 @@ def check_port(listen: Address) -> Check:
 
 
 def check_clock(sysfs: Path) -> Check:
-    """Whether the wall clock is kept in step, and what the kernel counts time with."""
+    """Report the kernel's clock source and NTP synchronization."""
     source = "unknown"
     try:
         name = "devices/system/clocksource/clocksource0/current_clocksource"
@@ -211,7 +207,7 @@ def check_clock(sysfs: Path) -> Check:
         return Check(
             subject="clock",
             state="missing",
-            detail=f"source {source}; no NTP client keeps the clock in step",
+            detail=f"source {source}; not synchronised by NTP",
             advice="run chrony or systemd-timesyncd (rates do not depend on it, timestamps do)",
         )
     return Check(subject="clock", state="ok", detail=f"source {source}; synchronised")
@@ -222,7 +218,7 @@ _TIME_ERROR = 5
 
 
 def clock_is_synchronised() -> bool | None:
-    """What the kernel says (adjtimex(2), STA_UNSYNC); ``None`` when it may not be asked."""
+    """Return the sync state from adjtimex(2), or None if the call is not permitted."""
     try:
         libc = ctypes.CDLL(None, use_errno=True)
         # struct timex begins with modes (int, padded) and holds status at offset 40 on 64-bit.
@@ -237,8 +233,8 @@ def clock_is_synchronised() -> bool | None:
 
 
 def check_state_dir(state_dir: Path, procfs: Path) -> Check:
-    """Whether state can be written, and whether it will be there after a reboot."""
-    # Not Path.exists, which raises where a folder above may not be entered.
+    """Check that the state directory is writable and persistent."""
+    # Path.exists would raise if a parent directory is not searchable.
     existing = next(
         p for p in (state_dir.absolute(), *state_dir.absolute().parents) if os.path.exists(p)
     )
@@ -250,15 +246,15 @@ def check_state_dir(state_dir: Path, procfs: Path) -> Check:
             subject="state_dir",
             state="broken",
             detail=f"{state_dir}: cannot be written: {error.strerror}",
-            advice="name another with --state-dir",
+            advice="choose another directory with --state-dir",
         )
     kind = filesystem_type(existing, procfs)
     if kind in VOLATILE_FILESYSTEMS:
         return Check(
             subject="state_dir",
             state="note",
-            detail=f"{state_dir} lies on {kind}: it does not survive a reboot",
-            advice="use a disk: power and jobs will not be entrusted to this place",
+            detail=f"{state_dir} is on {kind}: it does not survive a reboot",
+            advice="use a disk: power budgets and jobs need persistent state",
         )
     return Check(subject="state_dir", state="ok", detail=f"{state_dir} ({kind or 'unknown type'})")
 
@@ -284,7 +280,7 @@ def filesystem_type(path: Path, procfs: Path) -> str | None:
 
 
 def check_cgroups(procfs: Path) -> Check:
-    """Which generation of cgroups this machine has."""
+    """Report the cgroup version."""
     try:
         mounts = (procfs / "self/mountinfo").read_text()
     except OSError:

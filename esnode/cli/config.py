@@ -1,4 +1,4 @@
-"""`esnode config show|set`, and the predecessor's `enable-metric-set` and `disable-metric-set`."""
+"""`esnode config`, and the legacy `enable-metric-set` and `disable-metric-set`."""
 
 import json
 import os
@@ -49,10 +49,10 @@ VALUE_COLUMNS = 26
 
 @click.group()
 def config() -> None:
-    """Show the configuration and where each value comes from; change it.
+    """Show or change the configuration.
 
-    Flags win over environment variables (ESNODE_KEY), those over esnode.toml (working directory,
-    then /etc/esnode, or --config), those over the defaults.
+    Precedence, highest first: flags, environment variables (ESNODE_KEY), esnode.toml (--config, the
+    working directory, or /etc/esnode), defaults.
 
     \b
     esnode config show
@@ -117,7 +117,7 @@ def _entries(loaded: LoadedConfig, *, show_all: bool) -> list[dict[str, Any]]:
 
 
 def _in_force(loaded: LoadedConfig, key: Key) -> object:
-    """The value that is used; for places that are worked out when not set, the place."""
+    """Return the effective value, with default paths resolved."""
     match key.name:
         case "state_dir":
             return str(state_directory(loaded.config, os.environ))
@@ -163,14 +163,14 @@ def _shown(value: object) -> str:
 @click.argument("assignment", nargs=-1, required=True, metavar="KEY=VALUE...")
 @click.pass_context
 def set_(ctx: click.Context, assignment: tuple[str, ...]) -> None:
-    """Change keys in the configuration file; comments and order stay.
+    """Set keys in the configuration file, preserving comments and order.
 
     \b
     esnode config set scrape_interval=1s
     esnode config set orchestrator.token=... tags=env=prod,row=7
 
-    The file is the one that would be read, else esnode.toml here. A running agent takes the change
-    at SIGHUP; keys that need a restart say so in its log.
+    Edits the active file, or creates esnode.toml. Send SIGHUP to reload a running agent; it logs
+    any key that needs a restart.
     """
     changes: dict[str, str] = {}
     for text in assignment:
@@ -180,7 +180,7 @@ def set_(ctx: click.Context, assignment: tuple[str, ...]) -> None:
         if changes.setdefault(key.strip(), value) != value:
             fail(f"{key.strip()} is given twice with different values; keep one", code=EXIT_USAGE)
     file = _write(ctx, changes)
-    say(f"{file}: {', '.join(changes)} set; a running agent takes it at SIGHUP")
+    say(f"{file}: {', '.join(changes)} set; reload a running agent with SIGHUP")
     _tell_dormant(changes)
 
 
@@ -203,7 +203,7 @@ def _write(ctx: click.Context, changes: dict[str, str]) -> Path:
 def _switch(ctx: click.Context, name: str, value: str) -> None:
     file = _write(ctx, dict.fromkeys(SETS[name], value))
     word = "on" if value == "true" else "off"
-    say(f"{file}: {', '.join(SETS[name])} {word}; a running agent takes it at SIGHUP")
+    say(f"{file}: {', '.join(SETS[name])} {word}; reload a running agent with SIGHUP")
     _tell_dormant(SETS[name])
 
 

@@ -1,8 +1,4 @@
-"""`esnode control`: what this node does by itself; pause it, resume it, take it back.
-
-Its own file because it has to work in an emergency: a pause is made as a file even where no agent
-answers. It must not know what the features do.
-"""
+"""`esnode control`. Pausing also works when the agent is down, by writing the pause file."""
 
 import json
 import os
@@ -39,10 +35,10 @@ def control() -> None:
       esnode control resume
       esnode why GPU-1a2b                    what was decided about it, and why
 
-    Without any command: touch STATE_DIR/control/PAUSED, or kill -USR2 the agent.
+    To pause without the CLI, touch STATE_DIR/control/PAUSED or send SIGUSR2 to the agent.
 
-    Exit codes: 0 done (plan: nothing to do), 1 something would be done or is amiss, 2 wrong usage,
-    3 agent not reachable, 4 not allowed.
+    Exit codes: 0 success, 1 failure (plan: actions are proposed), 2 usage error, 3 agent
+    unreachable, 4 permission denied.
     """
 
 
@@ -66,7 +62,7 @@ def status(ctx: click.Context, socket_path: str | None, *, as_json: bool) -> Non
 
 
 @control.command()
-@click.option("--feature", metavar="NAME", help="One feature alone.")
+@click.option("--feature", metavar="NAME", help="Show only this controller.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.control_plan/1).")
 @with_socket_option
 @click.pass_context
@@ -74,7 +70,7 @@ def status(ctx: click.Context, socket_path: str | None, *, as_json: bool) -> Non
 def plan(
     ctx: click.Context, socket_path: str | None, feature: str | None, *, as_json: bool
 ) -> None:
-    """Print what is wanted now, and what the rules say to it: exit 0 nothing, 1 something.
+    """Show proposed actions and whether guardrails allow them. Exits with 1 if there are any.
 
     \b
       esnode control plan --feature thermal
@@ -97,19 +93,19 @@ def plan(
         for line in lines:
             say(named_gpus(line, document.get("gpu_indices", {})))
     if not wanted and not as_json:
-        say("nothing")
+        say("no actions proposed")
     if wanted:
         ctx.exit(EXIT_DEGRADED)
 
 
 @control.command()
 @click.argument("feature", required=False)
-@click.option("--reason", default="", metavar="TEXT", help="For whoever finds it paused.")
+@click.option("--reason", default="", metavar="TEXT", help="Shown by `control status`.")
 @with_socket_option
 @click.pass_context
 @tells_errors_in_one_line
 def pause(ctx: click.Context, feature: str | None, socket_path: str | None, reason: str) -> None:
-    """Stop FEATURE, or everything, within a second and until somebody resumes it.
+    """Pause the controller FEATURE, or all controllers, within a second and until resumed.
 
     \b
       esnode control pause thermal --reason "fans are being changed"
@@ -123,7 +119,7 @@ def pause(ctx: click.Context, feature: str | None, socket_path: str | None, reas
 @click.pass_context
 @tells_errors_in_one_line
 def resume(ctx: click.Context, feature: str | None, socket_path: str | None) -> None:
-    """Let FEATURE, or everything, act again; what fell back to observing or was given up, too.
+    """Resume FEATURE, or all controllers. Also resets tripped circuit breakers and retries.
 
     \b
       esnode control resume thermal
@@ -133,12 +129,12 @@ def resume(ctx: click.Context, feature: str | None, socket_path: str | None) -> 
 
 @control.command()
 @click.argument("lease", required=False)
-@click.option("--all", "is_all", is_flag=True, help="All of them.")
+@click.option("--all", "is_all", is_flag=True, help="Revert all leases.")
 @with_socket_option
 @click.pass_context
 @tells_errors_in_one_line
 def undo(ctx: click.Context, lease: str | None, socket_path: str | None, *, is_all: bool) -> None:
-    """Put back what a lease changed. Power caps are no leases: nothing raises them this way.
+    """Revert a temporary change (a lease). Never raises a power cap.
 
     \b
       esnode control undo act-12
@@ -147,25 +143,25 @@ def undo(ctx: click.Context, lease: str | None, socket_path: str | None, *, is_a
     from esnode.client import ask
 
     if (lease is None) is not is_all:
-        fail("name one lease, or say --all; `esnode control status` lists them", code=EXIT_USAGE)
+        fail("name one lease, or pass --all; `esnode control status` lists them", code=EXIT_USAGE)
     order = {} if lease is None else {"lease": lease}
     ask(control_door(ctx, socket_path), f"{PATH}/undo", schema=SCHEMA, order=order)
-    say("put back")
+    say("reverted")
 
 
 def word_line(decision: dict[str, Any]) -> str:
-    """What the rules say to it; the deed itself stands beside it already."""
+    """Format the guardrails' verdict on a proposed action."""
     match decision["word"]:
         case "would":
             return f"dry run, no action taken (control_{decision['feature']} is in observe mode)"
         case "do":
-            return f"is done ({decision['ticket']})"
+            return f"executed ({decision['ticket']})"
         case word:
             return f"{word}: {decision['line']}"
 
 
 def evidence_text(decision: dict[str, Any]) -> str:
-    """Its facts; where they come from is said only if that is not what it is about."""
+    """Format the evidence of a decision, omitting sources that equal its target."""
     return ", ".join(decision["evidence"]).replace(f"({decision['target']}, ", "(")
 
 
@@ -187,14 +183,14 @@ def _order(
     except AgentUnreachable as error:
         _by_file(state_folder(ctx), verb, feature or "", reason)
         say(f"note: {error}", err=True)
-        where = "its next agent obeys"
+        where = "takes effect when the agent starts"
         say(f"{what} is {'paused' if verb == 'pause' else 'resumed'}: {where}")
     else:
         say(f"{what} is {'paused' if verb == 'pause' else 'resumed'}")
 
 
 def _by_file(state: Path, verb: str, feature: str, reason: str) -> None:
-    """The same, where no agent answers."""
+    """Pause or resume by editing the pause files directly."""
     from esnode.control.audit.files import FOLDER
     from esnode.control.guardrails.rules import Pause
     from esnode.control.kill_switch import end_pause, make_pause
@@ -228,19 +224,19 @@ def status_lines(document: dict[str, Any]) -> list[str]:
     document = readable(document)
     lines = []
     if document["trouble"]:
-        lines.append(f"nothing is done: {document['trouble']}")
+        lines.append(f"automatic actions are disabled: {document['trouble']}")
     if document["pause"]:
-        lines.append(f"PAUSED, all of it: {_pause_line(document['pause'])}")
+        lines.append(f"ALL PAUSED: {_pause_line(document['pause'])}")
     for one in document["features"]:
-        left = f"{one['budget_remaining']} of {one['budget_per_hour']} an hour left"
+        left = f"{one['budget_remaining']} of {one['budget_per_hour']} actions per hour left"
         lines.append(f"{one['name']:<12}{one['mode']:<9}{left}")
         lines.append(f"            {one['summary']}")
         if one["pause"]:
             lines.append(f"            paused: {_pause_line(one['pause'])}")
         if one["tripped"]:
-            lines.append(f"            fell back: {one['tripped']}")
+            lines.append(f"            circuit breaker tripped: {one['tripped']}")
     lines += [
-        f"cannot {one['name']} (wanted by {', '.join(one['needed_by'])}): {one['reason']}"
+        f"cannot {one['name']} (needed by {', '.join(one['needed_by'])}): {one['reason']}"
         for one in document.get("abilities", ())
         if not one["is_able"]
     ]
@@ -260,10 +256,10 @@ def _held_line(one: dict[str, Any]) -> str:
     def watts(name: str) -> str:
         return "-" if one[name] is None else f"{one[name]} W"
 
-    way = "on its way back up" if one["is_returning"] else one["word"]
+    way = "recovering" if one["is_returning"] else one["word"]
     was = f"{watts('in_force_watts')} in force, {watts('before_watts')} before"
     index = "" if one.get("index") is None else f"GPU {one['index']}, "
-    return f"held down for heat: {index}{one['gpu']} at {watts('watts')} ({was}): {way}"
+    return f"thermal limit: {index}{one['gpu']} at {watts('watts')} ({was}): {way}"
 
 
 def _pause_line(pause: dict[str, Any]) -> str:

@@ -1,4 +1,4 @@
-"""`esnode diagnostics`: what this machine offers, what is missing, and how to get it."""
+"""`esnode diagnostics`."""
 
 import json
 import os
@@ -27,7 +27,7 @@ from esnode.telemetry.scheduler import Collection
 COLORS = {"ok": "green", "note": "cyan", "missing": "yellow", "broken": "red"}
 ADVICE_COLUMN = 9
 SUBJECT_COLUMNS = 26
-"""Longer ones are mount points and GPUs, of which there may be many hundred characters."""
+"""Longer subjects, such as mount points, overflow instead of widening the column."""
 
 PARTS_WITH_ABSENCES = (
     "cpu", "memory", "disk", "network", "numa", "power", "ipmi", "gpu", "hardware", "rdma",
@@ -40,10 +40,10 @@ PARTS_WITH_ABSENCES = (
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.diagnostics/1).")
 @click.pass_context
 def diagnostics(ctx: click.Context, as_json: bool) -> None:
-    """Say what this machine offers, what is missing, and how to get it.
+    """Check drivers, permissions and collectors on this node, and suggest fixes.
 
-    Reads every source once by itself, so it needs no running agent, and changes nothing. Exit code
-    1 when something that should work does not.
+    Runs every collector once. Needs no agent and changes nothing. Exits with 1 if a check is
+    BROKEN.
 
     \b
     esnode diagnostics
@@ -69,7 +69,7 @@ def diagnostics(ctx: click.Context, as_json: bool) -> None:
         Check(
             subject=f"key {name}",
             state="note",
-            detail="is set, and nothing in this version reads it",
+            detail="is set, but has no effect in this version",
             advice="remove it, or keep it for later",
         )
         for name in loaded.dormant_keys_in_use()
@@ -83,7 +83,7 @@ def diagnostics(ctx: click.Context, as_json: bool) -> None:
 
 
 def check_agent(url: str) -> Iterator[Check]:
-    """Whether an agent answers, and whether it serves all that it knows."""
+    """Check that the agent responds, has this version, and drops no series."""
     from esnode.client import AgentRefused, AgentUnreachable, fetch_status
 
     try:
@@ -92,7 +92,7 @@ def check_agent(url: str) -> Iterator[Check]:
         yield Check(
             subject="agent",
             state="note",
-            detail=f"none answers at {url}",
+            detail=f"not reachable at {url}",
             advice="start one with `esnode agent`",
         )
         return
@@ -110,12 +110,12 @@ def check_agent(url: str) -> Iterator[Check]:
             subject=f"  {family}",
             state="broken",
             detail=f"{count} series are left out of /metrics",
-            advice="raise metrics_series_max, or find out what makes so many",
+            advice="raise metrics_series_max, or reduce the cardinality of this metric",
         )
 
 
 def read_once(config: Config) -> Reading:
-    """One round of every source, as the agent would make it."""
+    """Run every collector once."""
     from esnode.telemetry.registry import Hardware, make_plan
 
     hardware = Hardware(config, os.environ)
@@ -139,14 +139,14 @@ def read_once(config: Config) -> Reading:
 
 
 async def until_answered(collection: Collection) -> None:
-    """Wait until every source, and every target found meanwhile, has answered once."""
+    """Wait for the first result of every collector and discovered target."""
     await trio.sleep(0.3)
     while not collection.has_answered():  # noqa: ASYNC110
         await trio.sleep(0.05)
 
 
 def source_checks(reading: Reading) -> Iterator[Check]:
-    """One line for each source, and one for each thing that it cannot provide."""
+    """Yield a check for each collector and for each value that it cannot provide."""
     absent = {
         name: sample.value.absent
         for name in PARTS_WITH_ABSENCES
@@ -169,7 +169,7 @@ def source_checks(reading: Reading) -> Iterator[Check]:
     for uuid, gpu in reading.gpus.items():
         fields = ", ".join(absence.what for absence in gpu.value.absent)
         if fields:
-            detail = f"not given by this part or driver: {fields} (reasons: /status)"
+            detail = f"not supported by this GPU or driver: {fields} (reasons: /status)"
             yield Check(subject=f"  {uuid}", state="note", detail=detail)
     for name in reading.disabled:
         detail = "turned off by the configuration"
@@ -193,7 +193,7 @@ def _document(checks: list[Check]) -> dict[str, object]:
 
 
 def render(checks: list[Check], *, is_colored: bool) -> str:
-    """The report: one line each, advice below it."""
+    """Render the checks, each followed by its advice."""
     lines = []
     rows = [[check.state.upper(), check.subject, check.detail] for check in checks]
     for check, line in zip(

@@ -1,8 +1,4 @@
-"""`esnode events`: what GPUs and the kernel reported, and what a GPU did around it.
-
-Its own file because a person reads this when something is broken: newest last, what to do beside
-what happened.
-"""
+"""`esnode events`: GPU and kernel error events, and the telemetry recorded around them."""
 
 import json
 import time
@@ -30,25 +26,24 @@ RESOLVE_PATH = "/v1/control/events/resolve"
 SCHEMA = "esnode.events/"
 RECONNECT_SECONDS = 2.0
 ROWS_MAX = 60
-"""Of a flight, on a terminal; --json has all."""
+"""Flight recorder samples shown as text; --json has all of them."""
 _COLORS = {"fatal": "red", "degraded": "yellow"}
 
 Event = Mapping[str, Any]
 
 
 @click.group(invoke_without_command=True)
-@click.option("--gpu", metavar="GPU", help="Of one GPU: its UUID, how that begins, "
-              "or its index.")  # fmt: skip
-@click.option("--follow", "is_following", is_flag=True, help="Go on with each event as it comes.")
+@click.option("--gpu", metavar="GPU", help="Filter by GPU: index, UUID or UUID prefix.")  # fmt: skip
+@click.option("--follow", "is_following", is_flag=True, help="Print new events as they arrive.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.events/1); with --follow "
               "one event a line.")  # fmt: skip
 @click.pass_context
 @tells_errors_in_one_line
 def events(ctx: click.Context, gpu: str | None, *, is_following: bool, as_json: bool) -> None:
-    """List what GPUs and the kernel have reported, and what to do about it.
+    """List GPU and kernel error events, with recommended actions.
 
-    Xids, lost GPUs, memory and PCIe errors, processes killed for want of memory. The same thing
-    within a minute is one line. `esnode xid NUMBER` explains an Xid.
+    Covers Xids, lost GPUs, memory and PCIe errors, and OOM kills. Repeats within a minute are
+    merged. `esnode xid NUMBER` explains an Xid.
 
     \b
       esnode events --gpu GPU-1a2b
@@ -79,7 +74,7 @@ def events(ctx: click.Context, gpu: str | None, *, is_following: bool, as_json: 
     elif lines:
         say_painted(fitted("\n".join(lines), indent=6))
     else:
-        note("nothing was reported" + (f" of {gpu}" if gpu else ""))
+        note("no events" + (f" for {gpu}" if gpu else ""))
 
 
 @events.command()
@@ -90,7 +85,7 @@ def events(ctx: click.Context, gpu: str | None, *, is_following: bool, as_json: 
 @click.pass_context
 @tells_errors_in_one_line
 def show(ctx: click.Context, event_id: int, *, as_json: bool) -> None:
-    """Show one event, and what its GPU did in the minute before and after.
+    """Show an event and the GPU's telemetry from a minute before to a minute after.
 
     \b
       esnode events show 12
@@ -105,7 +100,7 @@ def show(ctx: click.Context, event_id: int, *, as_json: bool) -> None:
         return
     with reading_what(door.shown):
         event, flight = document["event"], document["flight"]
-        lines = ["no longer in the list"] if event is None else _details(event)
+        lines = ["the event is no longer retained"] if event is None else _details(event)
         lines += ["", *_flight_lines(flight)]
     say(fitted("\n".join(lines), indent=13))
 
@@ -116,10 +111,10 @@ def show(ctx: click.Context, event_id: int, *, as_json: bool) -> None:
 @click.pass_context
 @tells_errors_in_one_line
 def resolve(ctx: click.Context, socket_path: str | None, gpu: str) -> None:
-    """Say that a GPU is well again, where the agent could not see it.
+    """Clear the fault flag of a repaired GPU.
 
-    GPU is a UUID, or how it begins. The agent notices resets, reboots and reloads of the driver by
-    itself; after a repair that it cannot see, this takes the flag away.
+    GPU is a UUID or a UUID prefix. The agent detects resets, reboots and driver reloads
+    automatically; use this command after other repairs.
 
     \b
       esnode events resolve GPU-1a2b
@@ -133,7 +128,7 @@ def resolve(ctx: click.Context, socket_path: str | None, gpu: str) -> None:
 
 
 def event_lines(event: Event, *, is_colored: bool) -> list[str]:
-    """One event: when, what and whose; below it what to do, where there is something."""
+    """Format an event, followed by advice if it is fatal or degraded."""
     severity = printable(event["severity"])
     color = _COLORS.get(severity) if is_colored else None
     title = printable(event["title"])
@@ -157,7 +152,7 @@ def event_lines(event: Event, *, is_colored: bool) -> list[str]:
 def _follow(
     ctx: click.Context, door: "Door", gpu: str | None, *, is_colored: bool, as_json: bool
 ) -> None:
-    """Follow the stream through restarts of the agent, which keeps the numbers."""
+    """Stream events across agent restarts; event ids are persistent."""
     from esnode import client
 
     last_id, has_answered, is_told = "", False, False
@@ -166,7 +161,7 @@ def _follow(
         try:
             for served in client.follow(door, f"{PATH}?follow=1", last_event_id=last_id):
                 if is_told:
-                    note("the agent answers again")
+                    note("reconnected to the agent")
                 has_answered, is_told = True, False
                 last_id = served.event_id or last_id
                 event = json.loads(served.data)
@@ -180,14 +175,14 @@ def _follow(
                 raise
             why = str(error)
         if not is_told:
-            note(f"{why}; waiting for it")
+            note(f"{why}; reconnecting")
             is_told = True
         time.sleep(RECONNECT_SECONDS)
         door = reading_door(ctx, known=door)
 
 
 def _uuid_of(door: "Door", index: str) -> str:
-    """The GPU that has an index now: events are kept by UUID, since indices change."""
+    """Resolve a GPU index. Events are stored by UUID, because indices can change."""
     from esnode.client import ask
 
     document = ask(door, "/v1/status", schema="esnode.status/")
@@ -217,31 +212,45 @@ def _details(event: Event) -> list[str]:
     times = event["count"]
     again = f"{_moment(event['last_at'])}, {times} times in all" if times > 1 else ""
     rows = (
-        ("what", event["title"]),
+        ("event", event["title"]),
         ("severity", event["severity"]),
-        ("means", event["meaning"]),
-        ("to do", event["advice"]),
+        ("meaning", event["meaning"]),
+        ("action", event["advice"]),
         ("GPU", event["gpu"]),
         ("PCI address", event["pci_address"]),
         ("process", event["process"]),
         ("first", _moment(event["at"])),
         ("last", again),
-        ("told by", " and ".join(event["sources"])),
-        ("its words", event["text"]),
+        ("source", " and ".join(event["sources"])),
+        ("message", event["text"]),
     )  # fmt: skip
     return [f"{name:<12} {printable(str(value))}" for name, value in rows if value]
 
 
 def _flight_lines(flight: Mapping[str, Any] | None) -> list[str]:
     if flight is None:
-        return ["No samples: they are kept around serious events of a GPU, as they happen."]
+        return [
+            "No samples: telemetry is recorded only for serious GPU events that the "
+            "agent sees live."
+        ]
     samples = [dict(zip(flight["columns"], row, strict=True)) for row in flight["samples"]]
     began = flight["began_at_unix_seconds"]
     rows = [_sample_row(sample, began) for sample in _thinned(samples)]
-    header = ("SECONDS", "GPU", "LIMIT", "NODE", "TEMP", "MEMORY", "BUSY", "USED", "CLOCK", "BY")
+    header = (
+        "SECONDS",
+        "GPU",
+        "LIMIT",
+        "NODE",
+        "TEMP",
+        "MEMORY",
+        "UTIL",
+        "USED",
+        "CLOCK",
+        "THROTTLE",
+    )
     lines = [table(header, rows, right=range(9))] if rows else ["no samples"]
     if not flight["is_over"]:
-        lines.append("(the minute after it is not over, or the agent ended in it)")
+        lines.append("(incomplete: still recording, or the agent stopped while recording)")
     return lines
 
 
@@ -266,6 +275,6 @@ def _sample_row(sample: Mapping[str, Any], began: float) -> tuple[str, ...]:
         number(None if busy is None else busy * 100, " %"),
         size(sample["memory_used_bytes"]),
         number(None if clock is None else clock / 1e6, " MHz"),
-        # Idleness holds nothing back, as in `esnode status`.
+        # Idle is not throttling, as in `esnode status`.
         ", ".join(reason for reason in sample["throttle_reasons"] if reason != "gpu_idle"),
     )

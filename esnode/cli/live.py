@@ -1,4 +1,4 @@
-"""A screen that is drawn over and over, for `esnode agent --live` and `esnode demo`."""
+"""A screen that is redrawn in place, for live and watch views."""
 
 import json
 import shutil
@@ -12,25 +12,25 @@ from esnode.runtime.log import LossyStream
 
 
 class Screen:
-    """Draws status documents in place on a terminal; elsewhere only the first complete one."""
+    """Redraws in place on a terminal; otherwise prints only the first complete screen."""
 
     def __init__(self, *, is_colored: bool) -> None:
         self._is_colored = is_colored
         self._is_terminal = sys.stdout.isatty()
         self._is_drawn = False
-        self._out = LossyStream(sys.stdout)  # a stopped terminal must not stop the agent
+        self._out = LossyStream(sys.stdout)  # a blocked terminal must not block the agent
 
     def show(self, addresses: Sequence[str], status: bytes) -> None:
         """Draw one status document of the agent that listens on `addresses`."""
         document = json.loads(status)
         if not self._is_terminal and document["cpu_util_percent"] is None:
-            return  # rates need two rounds; a terminal shows what there is meanwhile
+            return  # rates need two samples
         where = ", ".join(f"{address}/metrics" for address in addresses)
-        head = f"esnode agent   {where}   Ctrl-C ends it"
+        head = f"esnode agent   {where}   Ctrl-C to exit"
         self.draw(head, render(document, is_colored=self._is_colored))
 
     def draw(self, head: str, screen: str) -> None:
-        """Draw one screen under its head line."""
+        """Draw a screen below a heading."""
         if self._is_terminal:
             if not self._is_drawn:
                 self._out.write("\x1b[2J")
@@ -38,7 +38,7 @@ class Screen:
             text = at_size(f"{head}\n\n{screen}", *shutil.get_terminal_size())
             text = text.replace("\n", "\x1b[K\n")
             self._out.write(f"\x1b[H{text}\x1b[K\n\x1b[J")
-            if self._out.is_gone:  # its hang-up came as SIGHUP, which means another thing to us
+            if self._out.is_gone:  # the agent treats the hang-up's SIGHUP as a reload
                 signal.raise_signal(signal.SIGTERM)
         elif not self._is_drawn:
             self._out.write(f"{head}\n\n{screen}\n\n")
@@ -46,7 +46,7 @@ class Screen:
 
 
 def at_size(text: str, columns: int, rows: int) -> str:
-    """What a terminal has room for: a longer text would push its own head out of sight."""
+    """Wrap and truncate text to the terminal size, so that the top stays visible."""
     lines = wrapped(text, max(40, columns)).splitlines()
     room = max(4, rows - 1)
     if len(lines) > room:

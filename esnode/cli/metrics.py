@@ -9,11 +9,11 @@ from esnode.cli.shared.text import pass_on, say
 
 PROFILES = {
     "full": "every family that the agent serves",
-    "basic": "the two dozen that an overview needs",
+    "basic": "about two dozen families for an overview",
     "gpu-only": "GPUs",
     "power-only": "power and energy: node, processors, baseboard controller",
 }
-"""Named selections; the agent knows the same names."""
+"""Must match the agent's profile names."""
 
 
 @click.command()
@@ -39,7 +39,7 @@ def metrics(ctx: click.Context, profile: str) -> None:
 @click.command()
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.profiles/1).")
 def profiles(*, as_json: bool) -> None:
-    """List the named selections of metrics that `esnode metrics` takes.
+    """List the metric profiles that `esnode metrics` accepts.
 
     \b
     esnode profiles

@@ -1,4 +1,4 @@
-"""`esnode status`: one screen about one node."""
+"""`esnode status`: the health and telemetry of one node."""
 
 import json
 import sys
@@ -21,16 +21,16 @@ from esnode.cli.shared.text import (
 
 
 @click.command()
-@click.option("--json", "as_json", is_flag=True, help="The whole document (esnode.status/1).")
+@click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.status/1).")
 @click.pass_context
 def status(ctx: click.Context, as_json: bool) -> None:
-    """Show what the agent says of this machine.
+    """Show the health and telemetry of this node.
 
     \b
     esnode status                               the agent of this machine
     esnode --agent http://node7:9100 status     another one
 
-    Exit code 0: healthy; 1: something is degraded or a source fails; 3: no agent answers.
+    Exit codes: 0 healthy, 1 degraded or a collector is failing, 3 agent unreachable.
     """
     from esnode.client import AgentRefused, AgentUnreachable, fetch_status
 
@@ -54,8 +54,8 @@ def _has_warning(document: dict[str, Any]) -> bool:
 
 
 def render(document: dict[str, Any], *, is_colored: bool) -> str:
-    """The screen."""
-    document = readable(document)  # a node's tags are its owner's, and it may be another machine's
+    """Render the status screen."""
+    document = readable(document)  # tags and remote documents are untrusted
 
     def paint(text: str, color: str) -> str:
         return click.style(text, fg=color) if is_colored else text
@@ -95,7 +95,7 @@ def _machine(document: dict[str, Any]) -> str:
         power = f"{node['watts']:,.0f} W ({mark}{node['source']})"
     envelope = document["node_power_envelope_watts"]
     if envelope:
-        word = "EXCEEDED" if document["node_power_envelope_exceeded"] else "kept"
+        word = "EXCEEDED" if document["node_power_envelope_exceeded"] else "ok"
         power += f"  envelope {envelope:,.0f} W {word}"
     app = document["app"]
     used, total = size(document["mem_used_bytes"]), size(document["mem_total_bytes"])
@@ -121,7 +121,7 @@ def _gpus(document: dict[str, Any], paint: Any) -> str:
     rows = []
     for gpu in document["gpus"]:
         if not gpu["up"]:
-            # Why is told below the table, where there is room.
+            # The reason is printed below the table.
             state = "not read yet" if gpu["up"] is None else "DOWN"
             rows.append([gpu["gpu"] or UNKNOWN, state, *[UNKNOWN] * 6])
             continue
@@ -149,7 +149,7 @@ def _gpus(document: dict[str, Any], paint: Any) -> str:
 
 
 def _instances(document: dict[str, Any]) -> str:
-    """The MIG instances of GPUs that are split; empty where none is."""
+    """Render the MIG instances; empty if there are none."""
     rows = []
     for gpu in document["gpus"]:
         for one in gpu.get("mig_tree") or ():
@@ -174,7 +174,7 @@ def _links(document: dict[str, Any]) -> list[str]:
 
 
 def _others(document: dict[str, Any]) -> str:
-    """Whose work is on the GPUs, beside the jobs of esnode; empty where there is none."""
+    """List the GPU workloads that esnode does not manage."""
     gpus_of: dict[str, list[str]] = {}
     for gpu in document["gpus"]:
         for process in gpu.get("processes") or ():
@@ -194,7 +194,7 @@ def _throttle(reasons: list[str] | None) -> str:
 
 
 def _troubles(document: dict[str, Any], paint: Any) -> list[str]:
-    # The table above knows GPUs by their index alone.
+    # Include the index, which is all that the GPU table shows.
     names = {
         gpu["uuid"]: f"GPU {gpu['gpu']} ({gpu['uuid']})" for gpu in document["gpus"] if gpu["gpu"]
     }
@@ -240,10 +240,10 @@ def _troubles(document: dict[str, Any], paint: Any) -> list[str]:
         if absence["what"] == name
     }
     if "gpu" in missing:
-        missing.pop("gpu_events", None)  # for the same reason
+        missing.pop("gpu_events", None)  # absent for the same reason
     blocks = ["\n".join(lines)] if lines else []
     if missing:
         blocks.append(
-            "Not on this machine (`esnode diagnostics` says more):\n" + "\n".join(missing.values())
+            "Not on this machine (see `esnode diagnostics`):\n" + "\n".join(missing.values())
         )
     return blocks

@@ -1,8 +1,4 @@
-"""`esnode why`: what was decided about a job, GPU, pid or unit, by what rule, on what evidence.
-
-Its own file because it joins two sources: what the agent says now, and what its files say of
-before. With the agent down the files alone answer, and it says so. It must not know features.
-"""
+"""`esnode why`: current decisions from the agent, and past ones from the audit log."""
 
 import json
 from collections.abc import Mapping
@@ -28,13 +24,13 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Now:
-    """What the agent says; nothing where it does not answer."""
+    """The agent's current decisions about a subject."""
 
     trouble: str = ""
-    """Why it does not."""
+    """The error, if the agent did not respond."""
     decisions: tuple[dict[str, Any], ...] = ()
     meanings: tuple[str, ...]
-    """What was asked about, with the ids of the jobs and the GPU that are called so."""
+    """The search term, and the job ids and GPU UUIDs that it resolves to."""
     is_job: bool = False
     gpu_indices: Mapping[str, int | None] = field(default_factory=dict)
     power_cap: dict[str, int] | None = None
@@ -44,7 +40,9 @@ class _Now:
 
 @click.command()
 @click.argument("what")
-@click.option("-n", "count", type=click.IntRange(1), default=10, show_default=True, help="Lines.")
+@click.option(
+    "-n", "count", type=click.IntRange(1), default=10, show_default=True, help="Number of entries."
+)
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.why/1).")
 @with_routing
 @click.pass_context
@@ -60,13 +58,14 @@ def why(
       esnode why train
       esnode why act-12
 
-    Exit codes: 0 something is known, 1 nothing is, 2 usage, 3 node unreachable, 4 not allowed.
+    Exit codes: 0 decisions found, 1 none found, 2 usage error, 3 node unreachable, 4 permission
+    denied.
     """
     from esnode.control.audit.reader import entries_about
 
     now = _now(ctx, what, socket_path)
     if now.trouble:
-        note(f"{now.trouble}; what follows is from the files alone")
+        note(f"{now.trouble}; showing the audit log only")
     else:
         now = _with_job(ctx, socket_path, what, now)
     folder = audit_folder(ctx)
@@ -86,13 +85,13 @@ def why(
         for line in (*map(_line, now.decisions), *past):
             say(fitted(named_gpus(line, now.gpu_indices)))
     if not now.decisions and not before and not now.power_cap:
-        hint = f"; `esnode job explain {what}` says why it is where it is" if now.is_job else ""
-        note(f"nothing was decided about {what}: not in {folder}, and not now{hint}")
+        hint = f"; `esnode job explain {what}` explains its placement" if now.is_job else ""
+        note(f"no decisions about {what}, current or in {folder}{hint}")
         ctx.exit(EXIT_DEGRADED)
 
 
 def _document(what: str, now: _Now, before: "list[Entry]") -> dict[str, Any]:
-    """What is known, the audit's lines as they are; `now` is null where no agent says."""
+    """Build the JSON result; `now` is null if the agent did not respond."""
     return {
         "schema": "esnode.why/1",
         "about": what,
@@ -105,7 +104,7 @@ def _document(what: str, now: _Now, before: "list[Entry]") -> dict[str, Any]:
 
 
 def _line(one: dict[str, Any]) -> str:
-    """What the rules say of a proposal now."""
+    """Format a current decision."""
     return (
         f"now  {one['feature']}: {one['action']}: {one['target']}  {word_line(one)}"
         f"  because {evidence_text(one)}  by rule {one['rule']}"
@@ -150,7 +149,7 @@ def _with_job(ctx: click.Context, socket_path: str | None, what: str, now: _Now)
 
 
 def _now(ctx: click.Context, what: str, socket_path: str | None) -> _Now:
-    """What the rules say of it now."""
+    """Fetch the current decisions about a subject."""
     from esnode.client import AgentRefused, AgentUnreachable, ask
     from esnode.control.audit import Entry, is_about
 

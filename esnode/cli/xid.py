@@ -1,4 +1,4 @@
-"""`esnode xid`: what an error number means. It asks nobody, so it works on any machine."""
+"""`esnode xid`: offline look-up of NVIDIA error codes."""
 
 import difflib
 import json
@@ -14,17 +14,17 @@ from esnode.telemetry.events.sxids import explain_sxid
 from esnode.telemetry.events.xids import XIDS, explain_xid
 
 SXIDS_FROM = 10_000
-"""Switches number from here on, GPUs do not come near."""
+"""NVSwitch codes start here, far above any GPU code."""
 
 
 @click.command()
 @click.argument("what", metavar="[NUMBER|LINE]", nargs=-1)
 @click.option("--json", "as_json", is_flag=True, help=f"As JSON ({XID_SCHEMA}).")
 def xid(what: tuple[str, ...], *, as_json: bool) -> None:
-    """Say what an Xid means, and what to do about it; without a number, list all.
+    """Explain an NVIDIA Xid error code, or list all codes.
 
-    Numbers from 10000 on are SXids, which NVSwitches report. A whole line of the kernel's log can
-    be given as well: for Xids 144 to 150 it says more than the number.
+    Codes from 10000 are NVSwitch SXids. A full kernel log line is also accepted, and gives more
+    detail for Xids 144 to 150.
 
     \b
       esnode xid 79
@@ -50,7 +50,7 @@ def _explain(text: str) -> Meaning:
     line = re.search(r"S?Xid \([^)]*\): (\d{1,6})(?:, (.*))?", text)
     number = line[1] if line else text.lower().removeprefix("sxid").removeprefix("xid").strip()
     if not (number.isascii() and number.isdigit() and len(number) < 7):
-        raise click.UsageError(f"{text[:60]!r} is no error number{_nearest(text)}")
+        raise click.UsageError(f"{text[:60]!r} is not an Xid code{_nearest(text)}")
     code = int(number)
     if code >= SXIDS_FROM:
         return explain_sxid(code)
@@ -69,4 +69,4 @@ def _list(*, as_json: bool) -> None:
         say(json.dumps({"schema": XID_SCHEMA, "codes": codes}, indent=2))
         return
     rows = [(str(one.code), str(one.severity), one.name, str(one.remedy)) for one in XIDS.values()]
-    say(table(("XID", "SEVERITY", "WHAT", "ACTION"), rows, right=(0,)))
+    say(table(("XID", "SEVERITY", "NAME", "ACTION"), rows, right=(0,)))

@@ -1,4 +1,4 @@
-"""`esnode cluster`: the list of its commands. Each one's code is loaded when it is called."""
+"""The `esnode cluster` command group."""
 
 import click
 
@@ -26,48 +26,47 @@ COMMANDS = {
     "log": "esnode.cli.cluster.operators:log",
     "show-certificate": "esnode.cli.cluster.certificate:show_certificate",
 }
-"""Where each command lives."""
 
 SUMMARIES = {
-    "init": "Make a cluster: its keys, this machine as first node.",
-    "invite": "Print a token that lets machines into a rack.",
-    "join": "Make this machine a node, or come back after leave.",
+    "init": "Create a cluster with this machine as its first node.",
+    "invite": "Print a join token for a rack.",
+    "join": "Join a cluster, or rejoin after leaving.",
     "status": "Show the cluster, its racks and its nodes.",
     "members": "List the members with their addresses.",
     "rack": "Show one rack and its nodes.",
-    "jobs": "List the jobs of all nodes, each at the node that has it.",
-    "events": "Show what has happened to members; --follow goes on.",
-    "leave": "Take this machine out of its cluster, in good order.",
-    "renew": "Give this node a new certificate; its key stays.",
-    "issuer": "Let chosen members renew the others' certificates.",
-    "drain": "Have all jobs leave a node, and keep new ones away from it.",
-    "undrain": "Let a node take jobs again.",
-    "approve": "Let in a node that waits for an operator's word.",
-    "remove": "Retire a node that is gone; an invite brings it back.",
+    "jobs": "List the jobs of all nodes.",
+    "events": "List or follow cluster events.",
+    "leave": "Leave the cluster gracefully.",
+    "renew": "Renew this node's certificate, keeping its key.",
+    "issuer": "Delegate certificate renewal to selected members.",
+    "drain": "Migrate all jobs off a node and keep new jobs away.",
+    "undrain": "Allow a drained node to run jobs again.",
+    "approve": "Approve a pending node join request.",
+    "remove": "Remove a failed or departed node from the cluster.",
     "forget": "Free the name of a machine that was reimaged.",
-    "revoke": "Withdraw trust in a node's key, or in one certificate.",
-    "operator": "List those who may give orders; add and remove one.",
-    "log": "Show what operators have said to the cluster.",
-    "show-certificate": "Show what a certificate of this machine says.",
+    "revoke": "Revoke a node's key or a single certificate.",
+    "operator": "List, add and remove operators.",
+    "log": "Show the log of signed operator commands.",
+    "show-certificate": "Show a node, operator or authority certificate.",
 }
 
 
 @click.group(cls=LazyCommands, places=COMMANDS, summaries=SUMMARIES)
 def cluster() -> None:
-    """Make a cluster of several agents; see and run it from any of them.
+    """Create, inspect and operate a cluster.
 
-    There is no server: the agents talk to each other, and each of them answers.
+    There is no central server: agents gossip with each other, and any agent can be queried.
 
     \b
     On the first machine, where an agent runs:
       esnode cluster init lab                      keys, and this machine as the first node
       esnode cluster invite --rack r01 --ttl 24h   prints a token: one line, a secret
     On each further machine:
-      esnode cluster join < token                  the agent may run or not
+      esnode cluster join < token                  the agent need not be running
     On any of them:
       esnode cluster status
 
-    Orders go through the socket in the agent's state folder: they are for root, the agent's user
-    and the group esnode. Exit codes: 0 healthy, 1 degraded or failed, 2 wrong usage or no cluster,
-    3 agent not reachable, 4 not allowed, 5 this side is cut off from the rest.
+    Changes go through the agent's control socket, which is open to root, the agent's user and the
+    group esnode. Exit codes: 0 healthy, 1 degraded or failed, 2 usage error or no cluster, 3 agent
+    unreachable, 4 permission denied, 5 partitioned from the rest of the cluster.
     """

@@ -1,8 +1,6 @@
-"""`esnode cluster approve`, `remove`, `forget` and `revoke`: an operator's word about nodes.
+"""`esnode cluster approve`, `remove`, `forget` and `revoke`.
 
-Its own file because they share one course: find the node that is meant, ask, sign, hand over. What
-is said cannot be unsaid, so the node is named with its id before anybody is asked. How a record is
-made is `cluster_records`' business.
+Operator records are irreversible, so confirmation prompts include the node's id.
 """
 
 import json
@@ -46,11 +44,11 @@ if TYPE_CHECKING:
 Command = TypeVar("Command", bound=Callable[..., Any])
 
 _SERIALS = ("serial", "invite")
-"""Of a node's certificate, as the status document has it."""
+"""Keys of the status document that hold certificate serials."""
 
 
 def with_orders(command: Command) -> Command:
-    """The options of every command that signs a record."""
+    """Add the options of a command that signs an operator record."""
     json_option = click.option(
         "--json", "as_json", is_flag=True, help="As JSON (esnode.operator_record/1)."
     )
@@ -59,29 +57,29 @@ def with_orders(command: Command) -> Command:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Speaker:
-    """An operator's keys, and the agent that takes their word to the others."""
+    """An operator's keys, and the agent that relays signed records to the cluster."""
 
     door: "Door"
     path: Path
     folder: "OperatorFolder"
 
     def status(self) -> dict[str, Any]:
-        """The cluster as the agent sees it, which is the one that the keys are of."""
+        """Fetch the cluster status and check that the keys belong to that cluster."""
         from esnode.cli.shared.operator_log import check_cluster
         from esnode.client import ask
 
         document = ask(self.door, "/v1/cluster", schema="esnode.cluster_status/")
         with reading_what(self.door.shown):
             check_cluster(document, self.folder.authority, self.path)
-            # What a node is found by and told as.
+            # Validate the fields that callers rely on.
             _ = [(one["id"], one["name"], one["rack"], one["state"]) for one in document["nodes"]]
         return document
 
     def needs_authority(self, status: dict[str, Any], serial: int) -> bool:
-        """Whether the authority has to revoke this certificate: it is, or may be, an operator's.
+        """Whether to revoke with the authority key, because this may be an operator certificate.
 
-        An operator of whom no member has heard is in no log. Only a certificate that a node has
-        shown is surely none of an operator; other operators' word about the rest may turn out void.
+        An operator who has never signed a record is not in the log. Only a certificate presented by
+        a node is certain not to be an operator's.
         """
         from esnode.cli.shared.operator_log import fetch_log, read_said
 
@@ -93,19 +91,22 @@ class Speaker:
         said = read_said(fetch_log(self.door), self.folder.authority)
         if any(one.serial == serial for one in said.log.operators.values()):
             return True
-        note(f"note: no node has shown {serial:x}; if it is an operator's, this has no effect: the "
-             "authority's key alone revokes operators")  # fmt: skip
+        note(f"note: no node has presented certificate {serial:x}; if it is an operator's, this "
+"has no effect: only the authority key can revoke operators")  # fmt: skip
         return False
 
     def say(self, statement: "Statement", *, by_authority: bool = False) -> list[str]:
-        """Sign it as the next record and hand it over."""
+        """Sign a statement as the next log record and submit it."""
         from esnode.cli.shared.operator_log import fetch_log, next_records, post_records, read_said
 
         said = read_said(fetch_log(self.door), self.folder.authority)
         for fork in said.log.forks:
             note(f"note: {fork.line}")
         if said.waiting:
-            note(f"note: {said.waiting} records wait for one before them, which this agent lacks")
+            note(
+                f"note: {said.waiting} records are waiting for an earlier record that "
+                "this agent lacks"
+            )
         records = next_records(
             said,
             self.folder,
@@ -122,13 +123,13 @@ def speaker(
     cluster_name: str | None,
     socket_path: str | None,
 ) -> Speaker:
-    """Who speaks, and to which agent."""
+    """Load the operator's keys and locate the control socket."""
     path, folder = load_operator_folder(operator_dir, cluster_name)
     return Speaker(door=control_door(ctx, socket_path), path=path, folder=folder)
 
 
 def tell(lines: list[str], *, as_json: bool) -> None:
-    """What was said, as the agent put it."""
+    """Print the agent's summaries of the accepted records."""
     for line in lines[:-1]:
         note(line)
     if as_json:
@@ -140,7 +141,9 @@ def tell(lines: list[str], *, as_json: bool) -> None:
 
 @click.command()
 @click.argument("node")
-@click.option("--invite", "invite", metavar="SERIAL", help="The invite that it came by.")
+@click.option(
+    "--invite", "invite", metavar="SERIAL", help="Serial of the invite that the node used."
+)
 @with_orders
 @click.pass_context
 @tells_errors_in_one_line
@@ -153,10 +156,10 @@ def approve(
     cluster_name: str | None,
     socket_path: str | None,
 ) -> None:
-    """Let in a node that waits for an operator's word.
+    """Approve a pending node join request.
 
-    NODE is a name, an id, or the first six digits of an id or more. A node whom no member has met
-    yet is named by its whole id and its invite, as `esnode cluster join` printed them there.
+    NODE is a name, an id, or at least six leading digits of an id. If no member has seen the node
+    yet, pass the full id and the invite serial that `esnode cluster join` printed.
 
     \b
     esnode cluster approve gpu-17
@@ -169,7 +172,7 @@ def approve(
         speaks.status(),
         node,
         allows_unknown=invite is not None,
-        hint="one that waits is named as `esnode cluster status` shows it: ID --invite SERIAL",
+        hint="for a pending node, pass ID --invite SERIAL as shown by `esnode cluster status`",
     )
     serial = parse_serial(invite) if invite is not None else invite_serial_of(found)
     statement = NodeApproved(node_id=node_id_of(found), invite_serial=serial)
@@ -191,10 +194,10 @@ def remove(
     cluster_name: str | None,
     socket_path: str | None,
 ) -> None:
-    """Retire a node that is gone; with a new invite it may return.
+    """Remove a failed or departed node from the cluster.
 
-    For machines that failed and will not come back, or that left. The key stays good: a new
-    certificate brings the node back. For a key that may be known to others see `revoke`.
+    Its key stays valid, so the node can rejoin with a new invite. For a compromised key, use
+    `revoke`.
 
     \b
     esnode cluster remove gpu-09
@@ -205,8 +208,8 @@ def remove(
     speaks = speaker(ctx, operator_dir, cluster_name, socket_path)
     found = find_node(speaks.status(), node)
     statement = NodeRemoved(node_id=node_id_of(found), serial=serial_of(found))
-    works = ", and it works: leave on it would be the way," if _works(found) else ""
-    question = f"{_shown(found)} is {found['state']}{works} remove it for good?"
+    works = " (prefer `esnode cluster leave` on that node)" if _works(found) else ""
+    question = f"{_shown(found)} is {found['state']}{works}. Remove it from the cluster?"
     _note_reserved_power(speaks, found)
     ask_first(question, is_sure=is_sure)
     tell(speaks.say(statement), as_json=as_json)
@@ -230,7 +233,7 @@ def _note_reserved_power(speaks: Speaker, node: dict[str, Any]) -> None:
 
 @click.command()
 @click.argument("name", callback=folded)
-@click.option("--id", "old_id", metavar="ID", help="Whose name it was, when several keys have it.")
+@click.option("--id", "old_id", metavar="ID", help="Id of the old node, if several share the name.")
 @with_orders
 @with_yes
 @click.pass_context
@@ -247,8 +250,8 @@ def forget(
 ) -> None:
     """Free the name of a machine that was reimaged.
 
-    Reimaged, a machine makes a new key, and two keys go by its name. Afterwards the name means the
-    new one alone. Without --id it is taken from the one key of that name that does not answer.
+    A reimaged machine generates a new key, so two nodes share its name. This command removes the
+    name from the old node: by default, the one that does not respond.
 
     \b
     esnode cluster forget gpu-05
@@ -274,17 +277,20 @@ def _old_one(status: dict[str, Any], name: str, old_id: str | None) -> dict[str,
     silent = [one for one in candidates if not _works(one)]
     if len(candidates) == 1 and not silent:
         only = str(candidates[0]["id"])
-        fail(f"{name} answers, and no other key goes by that name: --id {only}", code=EXIT_USAGE)
+        fail(
+            f"{name} is alive, and no other node has that name; confirm with --id {only}",
+            code=EXIT_USAGE,
+        )
     if len(silent) != 1:
         listed = "; ".join(f"{one['id']} {one['state']}" for one in candidates)
-        fail(f"several keys go by {name}, say which with --id: {listed}", code=EXIT_USAGE)
+        fail(f"several nodes are named {name}; choose one with --id: {listed}", code=EXIT_USAGE)
     return silent[0]
 
 
 @click.command()
 @click.argument("node", required=False)
-@click.option("--certificate", metavar="SERIAL", help="One certificate: node, invite, operator.")
-@click.option("--note", "reason", default="", metavar="TEXT", help="Why; kept in the log.")
+@click.option("--certificate", metavar="SERIAL", help="Node, invite or operator certificate.")
+@click.option("--note", "reason", default="", metavar="TEXT", help="Recorded in the operator log.")
 @with_orders
 @with_yes
 @click.pass_context
@@ -300,11 +306,11 @@ def revoke(
     cluster_name: str | None,
     socket_path: str | None,
 ) -> None:
-    """Withdraw trust in a node's key, or in one certificate.
+    """Revoke a node's key or a single certificate.
 
-    A revoked node is a stranger within a second, for ever: its machine needs a new key. A revoked
-    invite lets no more in, and those who came by it stay. An operator's certificate is revoked with
-    the authority's key only.
+    A revoked node is rejected permanently, within a second, and needs a new key to rejoin. A
+    revoked invite admits no further nodes; existing members stay. Revoking an operator certificate
+    requires the authority key.
 
     \b
     esnode cluster revoke gpu-09 --note stolen
@@ -313,7 +319,7 @@ def revoke(
     from cluster.identity.operator_records import CertificateRevoked, NodeRevoked
 
     if (node is None) == (certificate is None):
-        fail("say whom: a NODE, or --certificate SERIAL", code=EXIT_USAGE)
+        fail("pass either NODE or --certificate SERIAL", code=EXIT_USAGE)
     _check_note(reason)
     speaks = speaker(ctx, operator_dir, cluster_name, socket_path)
     statement: Statement
@@ -323,12 +329,12 @@ def revoke(
         found = find_node(status, node)
         statement = NodeRevoked(node_id=node_id_of(found), note=reason)
         _note_reserved_power(speaks, found)
-        question = f"Never believe the key of {_shown(found)} again?"
+        question = f"Permanently revoke the key of {_shown(found)}?"
     else:
         serial = parse_serial(certificate or "")
         statement = CertificateRevoked(serial=serial, note=reason)
         by_authority = speaks.needs_authority(status, serial)
-        question = f"Make certificate {serial:x} void?"
+        question = f"Revoke certificate {serial:x}?"
     ask_first(question, is_sure=is_sure)
     tell(speaks.say(statement, by_authority=by_authority), as_json=as_json)
 
@@ -337,7 +343,9 @@ def _check_note(reason: str) -> None:
     from cluster.identity.operator_records import NOTE_CHARACTERS_MAX
 
     if len(reason) > NOTE_CHARACTERS_MAX or not reason.isprintable():
-        fail(f"--note is one line of at most {NOTE_CHARACTERS_MAX} characters", code=EXIT_USAGE)
+        fail(
+            f"--note must be one line of at most {NOTE_CHARACTERS_MAX} characters", code=EXIT_USAGE
+        )
 
 
 def _works(node: dict[str, Any]) -> bool:

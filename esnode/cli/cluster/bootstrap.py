@@ -1,8 +1,6 @@
-"""`esnode cluster init` and `invite`: how a cluster begins, and how others are let in.
+"""`esnode cluster init` and `invite`, which use the authority key.
 
-Its own file because these are the commands that use the authority's key. A half-made cluster is
-worse than none: `init` looks at everything first, and takes the operator's folder back when this
-machine could not become the first node.
+`init` validates its input first, and deletes the new keys if the first node certainly did not join.
 """
 
 import contextlib
@@ -47,10 +45,9 @@ if TYPE_CHECKING:
     from esnode.client import AgentRefused
 
 FIRST_OPERATOR = "first"
-"""The name of a cluster's first operator: who that is, the cluster need not know."""
 FOUNDING_TTL_SECONDS = 900
 SEEDS_OF_A_TOKEN = 5
-"""A machine knocks at all of them; one that answers is enough."""
+"""A joining node tries every seed; one response is enough."""
 _TTL_SECONDS_MAX = 3650 * 86_400
 _LOOPBACK = ("127.", "[::1]:", "localhost:", "0.0.0.0:", "[::]:")
 
@@ -58,9 +55,9 @@ _LOOPBACK = ("127.", "[::1]:", "localhost:", "0.0.0.0:", "[::]:")
 @click.command()
 @click.argument("name", callback=folded)
 @click.option("--rack", default="r01", show_default=True, help="Rack of this machine.")
-@click.option("--name", "node", metavar="NODE", help="Name of this machine; else its host name.")
-@click.option("--keys-only", is_flag=True, help="Only make the keys; the first node is elsewhere.")
-@click.option("--found-again", is_flag=True, help="The keys exist: only make the first node anew.")
+@click.option("--name", "node", metavar="NODE", help="Node name; default: the host name.")
+@click.option("--keys-only", is_flag=True, help="Create the keys, but no first node.")
+@click.option("--found-again", is_flag=True, help="Create a new first node from existing keys.")
 @click.option("--operator-dir", metavar="DIR", help="Where to put the operator's keys.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_init/1).")
 @click.pass_context
@@ -75,11 +72,12 @@ def init(
     operator_dir: str | None,
     as_json: bool,
 ) -> None:
-    """Make a new cluster: its keys, and this machine as its first node.
+    """Create a cluster with this machine as its first node.
 
-    The keys go to ~/.config/esnode/NAME: the authority's, which makes invites and operators, and
-    the first operator's, which gives orders. Keep a copy; either can be taken offline. This machine
-    gets a node key of its own in its agent's state folder, whether the agent runs or not.
+    Two keys are written to ~/.config/esnode/NAME: the authority key, which issues invites and
+    operator certificates, and the first operator key, which signs commands. Back them up; either
+    can be kept offline. The node key is written to the state directory. The agent need not be
+    running.
 
     \b
     esnode cluster init lab
@@ -92,7 +90,7 @@ def init(
     cluster = parse_cluster_name(name)
     rack_id = parse_rack(rack)
     if keys_only and found_again:
-        fail("--keys-only makes keys, --found-again has them: choose one", code=EXIT_USAGE)
+        fail("--keys-only and --found-again are mutually exclusive: choose one", code=EXIT_USAGE)
     node_name = None if keys_only else default_node_name(node)
     folder = Path(operator_dir) if operator_dir else authority_folder(config_home(), cluster)
     if node_name is not None:
@@ -139,12 +137,11 @@ def _existing(folder: Path, cluster: str) -> str:
     try:
         authority = load_operator(folder).authority
     except IdentityUnusable as error:
-        return f"{folder} is there already, and is no folder of keys ({error}); move it away first"
+        return f"{folder} already exists and is not a key directory ({error}); move it away first"
     return (
-        f"cluster {authority.name} ({authority.cluster_id.short}) has its keys in {folder} "
-        "already; "
-        f"`esnode cluster invite` lets machines in, `esnode cluster init {cluster} --found-again` "
-        "makes a new first node when all were lost"
+        f"cluster {authority.name} ({authority.cluster_id.short}) already has keys in {folder}; "
+        f"add nodes with `esnode cluster invite`, or run `esnode cluster init {cluster} "
+        "--found-again` if all nodes were lost"
     )
 
 
@@ -156,7 +153,7 @@ def _found(
     *,
     made: Path | None,
 ) -> dict[str, Any]:
-    """Make this machine the first node; the keys just `made` go where that certainly failed."""
+    """Enrol the first node. Delete the new key directory `made` if that certainly failed."""
     from cluster.base.errors import PeerFault
     from cluster.base.files import IdentityUnusable
     from esnode.client import AgentForbids, AgentRefused, AgentStopped, AgentUnreachable
@@ -176,20 +173,21 @@ def _found(
         if isinstance(error, AgentRefused) and _is_certain(error):
             _take_back(made)
             raise
-        # It may have joined or not: the keys must stay.
+        # The node may have joined, so keep the keys.
         fail(
-            f"{error}; `esnode cluster status` shows whether it is a node now; the keys were made",
+            f"{error}; the keys were created; check `esnode cluster status` to see whether the "
+            "node joined",
             code=EXIT_DEGRADED,
         )
 
 
 def _is_certain(error: "AgentRefused") -> bool:
-    """Whether an agent that answers like this has certainly not joined."""
+    """Whether the error proves that the agent did not join."""
     return 400 <= error.status < 500 or error.code == "identity-unusable"
 
 
 def _take_back(made: Path | None) -> None:
-    """Nobody has used these keys."""
+    """Delete a key directory that was never used."""
     if made is not None:
         shutil.rmtree(made, ignore_errors=True)
 
@@ -208,16 +206,16 @@ def _issue(keys: "AuthorityKeys", rack: "RackId", **wish: Any) -> "InviteToken":
 
 
 def _told(document: dict[str, Any], rack: str, *, keys_again: str, agent_again: str) -> str:
-    """What was made, and what to type next: with the options that were typed now."""
+    """Format the result of `init` and the next commands to run."""
     cluster, node = document["cluster"], document["node"]
     lines = [
-        f"cluster {cluster['name']} ({cluster['id'][:8]}) is made",
-        f"  keys of the authority and of its first operator: {document['operator_folder']}",
-        "  keep a copy of that folder: without authority.key nobody can be invited",
+        f"cluster {cluster['name']} ({cluster['id'][:8]}) created",
+        f"  authority and operator keys: {document['operator_folder']}",
+        "  back up that directory: new nodes cannot be invited without authority.key",
     ]
     if node is None:
         lines += [
-            "next, a token for the first node, and the node itself:",
+            "next, create a token and join the first node:",
             f"  esnode cluster invite --cluster {cluster['name']} --rack {rack} --founding"
             + keys_again,
             "  esnode cluster join < token",
@@ -226,7 +224,7 @@ def _told(document: dict[str, Any], rack: str, *, keys_again: str, agent_again: 
     lines += [
         f"  this machine is its node {node['name']} ({node['id'][:8]}) in rack {node['rack']}",
         *([f"  {document['detail']}"] if document["detail"] else []),
-        "next, a token for others, and the state of the whole:",
+        "next, invite more nodes and check the cluster:",
         f"  esnode cluster invite --rack {rack} --ttl 24h{keys_again}{agent_again}",
         f"  esnode cluster status{agent_again}",
     ]
@@ -234,18 +232,20 @@ def _told(document: dict[str, Any], rack: str, *, keys_again: str, agent_again: 
 
 
 @click.command()
-@click.option("--rack", required=True, help="The rack that the machines are in.")
-@click.option("--ttl", default="24h", show_default=True, help="How long it lets in: 30m, 24h, 7d.")
+@click.option("--rack", required=True, help="Rack that the new nodes join.")
+@click.option("--ttl", default="24h", show_default=True, help="Token lifetime: 30m, 24h, 7d.")
 @click.option(
     "--uses",
     type=click.IntRange(1, 1_000_000),
     metavar="N",
-    help="For N machines; else for any number of them.",
+    help="Maximum number of nodes; default: unlimited.",
 )
-@click.option("--name-prefix", default="", metavar="P", help="Their names begin with P.")
-@click.option("--approve", is_flag=True, help="Each waits for `esnode cluster approve`.")
-@click.option("--founding", is_flag=True, help="For the first node: it lets itself in; one use.")
-@click.option("--seed", "seeds", multiple=True, metavar="HOST:PORT", help="Where members are.")
+@click.option("--name-prefix", default="", metavar="P", help="Require node names to start with P.")
+@click.option("--approve", is_flag=True, help="Require `esnode cluster approve` for each node.")
+@click.option("--founding", is_flag=True, help="Single-use token for the cluster's first node.")
+@click.option(
+    "--seed", "seeds", multiple=True, metavar="HOST:PORT", help="Address of a member. Repeatable."
+)
 @with_operator_folder
 @click.pass_context
 @tells_errors_in_one_line
@@ -261,11 +261,11 @@ def invite(
     operator_dir: str | None,
     cluster_name: str | None,
 ) -> None:
-    """Print a token that lets machines into a rack.
+    """Print a join token for a rack.
 
-    The token is the only thing on standard output, one line. It is a secret: until it ends or is
-    used up, whoever holds it can make nodes of that rack: without --uses any number of them.
-    Without --seed it names members that the agent here knows.
+    Only the token is written to standard output. Keep it secret: until it expires or is used up,
+    its holder can add nodes to the rack (any number, without --uses). Without --seed, it contains
+    member addresses known to the local agent.
 
     \b
     esnode cluster invite --rack r01 --ttl 24h > token
@@ -282,11 +282,12 @@ def invite(
     except BadValue as error:
         fail(f"--ttl: {ttl!r} {error}", code=EXIT_USAGE)
     if ttl_seconds < 1:
-        fail(f"--ttl: {ttl!r} is over at once", code=EXIT_USAGE)
+        fail(f"--ttl: {ttl!r} must be at least 1s", code=EXIT_USAGE)
     if ttl_seconds > _TTL_SECONDS_MAX:
         fail(f"--ttl: {ttl!r} is more than ten years (3650d)", code=EXIT_USAGE)
     if founding and (uses not in (None, 1) or approve):
-        fail("--founding is for one node that lets itself in: leave --uses and --approve out",
+        fail("--founding creates a single-use token for the first node; omit --uses and "
+"--approve",
              code=EXIT_USAGE)  # fmt: skip
     rack_id, prefix = parse_rack(rack), parse_name_prefix(name_prefix)
     path, folder = load_operator_folder(operator_dir, cluster_name)
@@ -299,27 +300,28 @@ def invite(
     )  # fmt: skip
     note(_terms(keys, token, rack_id, ttl, uses=1 if founding else uses, prefix=prefix))
     if any(seed.startswith(_LOOPBACK) for seed in known):
-        note("note: a loopback address means this machine only: others need --seed HOST:PORT")
+        note(
+            "note: the token contains a loopback address; for other machines, pass --seed HOST:PORT"
+        )
     say(print_token(token))
 
 
 def _authority_of(path: Path, folder: "OperatorFolder") -> "AuthorityKeys":
     if folder.authority_keys is None:
         fail(
-            f"{path}: authority.key is not here; put it back, or name the folder that has it with "
-            "--operator-dir",
+            f"{path}: authority.key is missing; restore it, or pass --operator-dir",
             code=EXIT_USAGE,
         )
     return folder.authority_keys
 
 
 def _known_seeds(ctx: click.Context, folder: "OperatorFolder") -> tuple[str, ...]:
-    """Members that the agent knows: itself first, then others that are alive, by name."""
+    """Return the addresses of live members: the local agent first, then by name."""
     from cluster.base.errors import Malformed
     from cluster.identity.tokens import parse_seed
     from esnode.client import AgentRefused, AgentUnreachable, ask
 
-    hint = "name its folder with --state-dir, or a member's address with --seed HOST:PORT"
+    hint = "pass the agent's --state-dir, or a member's address with --seed HOST:PORT"
     door = reading_door(ctx)
     try:
         document = ask(door, "/v1/cluster", schema="esnode.cluster_status/")
@@ -329,8 +331,8 @@ def _known_seeds(ctx: click.Context, folder: "OperatorFolder") -> tuple[str, ...
         cluster = document["cluster"]
         if cluster["id"] != str(folder.authority.cluster_id):
             fail(
-                f"the agent is in cluster {cluster['name']} ({cluster['id'][:8]}), the keys are "
-                f"those of {folder.authority.name} ({folder.authority.cluster_id.short}); {hint}",
+                f"the agent is in cluster {cluster['name']} ({cluster['id'][:8]}), but the keys "
+                f"belong to {folder.authority.name} ({folder.authority.cluster_id.short}); {hint}",
                 code=EXIT_USAGE,
             )
         nodes = sorted(document["nodes"], key=lambda node: (not node["is_asked"], node["name"]))
@@ -358,7 +360,7 @@ def _terms(
     serial = read_certificate(token.invite_der).serial
     count = "any number of machines" if uses is None else f"{uses} machine{'s' * (uses != 1)}"
     named = f" named {prefix}..." if prefix else ""
-    at = f", found at {', '.join(token.seeds)}" if token.seeds else ""
+    at = f", seeds {', '.join(token.seeds)}" if token.seeds else ""
     return (
         f"invite {serial:x} to rack {rack} of {keys.authority.name}: {count}{named} "
         f"within {ttl}{at}"

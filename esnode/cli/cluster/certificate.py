@@ -1,7 +1,4 @@
-"""`esnode cluster show-certificate`: what a certificate of this machine says, read from its file.
-
-Its own file because it needs no agent: it is for the day on which something does not fit.
-"""
+"""`esnode cluster show-certificate`: read a certificate from disk, without an agent."""
 
 import json
 from collections.abc import Sequence
@@ -31,7 +28,7 @@ _DAY_SECONDS = 86_400
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Shown:
-    """A certificate, what it is one of, and what follows from it."""
+    """A certificate chain and the fields to display."""
 
     kind: str
     path: str
@@ -40,10 +37,12 @@ class Shown:
 
 
 @click.command("show-certificate")
-@click.option("--node", "which", flag_value="node", default="node", help="This node's (default).")
-@click.option("--authority", "which", flag_value="authority", help="The cluster's root.")
-@click.option("--operator", "which", flag_value="operator", help="The operator's.")
-@click.option("--pem", is_flag=True, help="The certificate itself, for openssl.")
+@click.option(
+    "--node", "which", flag_value="node", default="node", help="Node certificate (default)."
+)
+@click.option("--authority", "which", flag_value="authority", help="Cluster root certificate.")
+@click.option("--operator", "which", flag_value="operator", help="Operator certificate.")
+@click.option("--pem", is_flag=True, help="Print the certificate in PEM format.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.certificate/1).")
 @with_operator_folder
 @click.pass_context
@@ -56,7 +55,7 @@ def show_certificate(
     operator_dir: str | None,
     cluster_name: str | None,
 ) -> None:
-    """Show what a certificate of this machine says.
+    """Show a node, operator or authority certificate.
 
     \b
     esnode cluster show-certificate
@@ -89,8 +88,8 @@ def show_certificate(
         ("certificate", f"of the {shown.kind}, {shown.path}"),
         *shown.facts,
         ("serial", f"{certificate.serial:x}"),
-        ("begins", utc_time(window.begin_unix_seconds)),
-        ("ends", _ends(certificate)),
+        ("valid from", utc_time(window.begin_unix_seconds)),
+        ("expires", _ends(certificate)),
     ]
     say(_aligned(rows))
 
@@ -102,7 +101,7 @@ def _node(ctx: click.Context) -> Shown:
     folder = identity_folder(ctx)
     with as_owner_of(state_folder(ctx)):
         if not folder.exists():
-            fail("this machine is in no cluster; `esnode cluster join` makes it a node",
+            fail("this machine is not in a cluster; run `esnode cluster join`",
                  code=EXIT_USAGE)  # fmt: skip
         node = load_node(folder)
     identity = node.identity
@@ -133,7 +132,7 @@ def _of_operator(which: str, operator_dir: str | None, cluster_name: str | None)
         )
     own = folder.operator_keys
     if own is None:
-        fail(f"{path}: operator.key is not here", code=EXIT_USAGE)
+        fail(f"{path}: operator.key is missing", code=EXIT_USAGE)
     return Shown(
         kind="operator",
         path=str(path / OPERATOR_CERTIFICATE),

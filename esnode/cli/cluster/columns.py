@@ -1,8 +1,4 @@
-"""The columns of the cluster's tables: what stands in each, and which go first when it is tight.
-
-Its own file because the same columns are shown, sorted by and filtered by. It must not know widths
-or colours; it makes text and sort keys out of parts of the status document.
-"""
+"""Column definitions of the cluster tables, used for display, sorting and filtering."""
 
 from collections.abc import Callable, Mapping
 from typing import Any, TypeAlias
@@ -28,10 +24,10 @@ from esnode.cli.shared.text import UNKNOWN
 Row: TypeAlias = Mapping[str, Any]
 """One node or rack of the document."""
 Key: TypeAlias = float | str | None
-"""What a column is sorted and filtered by; None is unknown."""
+"""A sort and filter key; None means unknown."""
 
 ALWAYS = 99
-"""How much a column matters that is never left out."""
+"""Priority of a column that is never hidden."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,15 +39,14 @@ class Column:
     read: Callable[[Row], Key]
     is_right: bool = False
     measure: Measure | None = None
-    """Of what its figures are; None where it holds texts."""
+    """The kind of quantity; None for a text column."""
     is_wide: bool = False
-    """Only with --wide, or when asked for by name."""
+    """Shown only with --wide or --columns."""
     keeps: int = 9
-    """How much it matters: those with the lowest go first when the table does not fit."""
+    """Priority: the lowest is hidden first when the table does not fit."""
     is_flexible: bool = False
-    """May be cut short."""
+    """May be truncated, down to `characters_min`."""
     characters_min: int = 8
-    """To how much."""
 
 
 def _text(name: str, *path: str, **options: Any) -> Column:
@@ -80,7 +75,7 @@ def _number(
 
 
 def _told(name: str, write: Callable[[object], str], *path: str, **options: Any) -> Column:
-    """A number that a node tells of itself."""
+    """A column of a self-reported number, marked stale if the node is unresponsive."""
     column = _number(name, write, *path, **options)
     return replace(column, write=lambda row, units: _as_last_known(row, column.write(row, units)))
 
@@ -121,22 +116,22 @@ def _watts(name: str, *path: str, **options: Any) -> Column:
 
 
 def _is_silent(row: Row) -> bool:
-    """Whether what a node said is only the last that is known of it; racks count by age alone."""
+    """Whether the node's values are only the last known ones. Racks go stale by age only."""
     return row.get("state") in ("suspect", "failed", "left", "removed")
 
 
 def _seen(row: Row) -> str:
-    """How long ago the node was heard; the agent that answers hears itself."""
+    """Format the time since the node's last message."""
     return "self" if row.get("is_asked") is True else short_duration(row.get("last_heard_seconds"))
 
 
 def _as_last_known(row: Row, text: str) -> str:
-    """What a node told, with a mark where it may have another by now."""
+    """Append ``?`` to a value of an unresponsive node."""
     return f"{text}?" if _is_silent(row) and UNKNOWN not in text else text
 
 
 def _points(value: object) -> str:
-    """A score: at most two decimals, without the zero before them."""
+    """Format a score with at most two decimals and no leading zero."""
     number = figure(value)
     if number is None:
         return UNKNOWN
@@ -172,7 +167,7 @@ def _present(row: Row) -> float | None:
 
 
 def _expected(row: Row) -> float | None:
-    """All but those that have left in good order or were removed."""
+    """Count the nodes that have neither left nor been removed."""
     parts = [figure(find(row, "nodes", state)) for state in _BELONGING]
     known = [part for part in parts if part is not None]
     return sum(known) if known else None

@@ -1,7 +1,6 @@
-"""`esnode cluster drain` and `undrain`: an operator's word that a node is to be empty of work.
+"""`esnode cluster drain` and `undrain`.
 
-Its own file because the order is a record in the operators' log, which the node itself obeys
-whenever it hears of it: whoever orders it need not reach the node. It must not know how jobs move.
+A drain is a record in the operator log, so the node need not be reachable when it is requested.
 """
 
 import re
@@ -25,9 +24,9 @@ FOLLOW_SECONDS = 1.0
 STAYING_SCHEMA = "esnode.jobs_that_stay/"
 COUNTED = (
     ("running", "running"),
-    ("queued", "waiting"),
-    ("migrating", "on the way"),
-    ("held", "handed to a node that is silent"),
+    ("queued", "queued"),
+    ("migrating", "migrating"),
+    ("held", "transferred to an unreachable node"),
 )
 _FIGURES = re.compile(r"[0-9.]+")
 DRAINING, DRAINED = "draining", "drained"
@@ -83,8 +82,8 @@ def drain(
     found = find_node(cluster, node)
     tell(_say(speaks, found, is_on=True, reason=reason), as_json=as_json)
     with saying_what_goes_on(
-        f"{found['name']} goes on being drained: `esnode migrations` there shows how far, "
-        f"`esnode cluster undrain {found['name']}` ends it"
+        f"{found['name']} is still draining; follow it with `esnode migrations` on that node, or "
+        f"cancel with `esnode cluster undrain {found['name']}`"
     ):
         is_empty = _follow(speaks, found, wait)
     if wait_seconds:
@@ -101,7 +100,7 @@ def drain(
 @click.pass_context
 @tells_errors_in_one_line
 def undrain(ctx: click.Context, /, node: str, as_json: bool, **keys: str | None) -> None:
-    """Let NODE take jobs again. What has left it stays where it is.
+    """Allow NODE to run jobs again. Migrated jobs do not move back.
 
     \b
       esnode cluster undrain gpu-07
@@ -121,7 +120,7 @@ def _say(speaks: Speaker, node: dict[str, Any], *, is_on: bool, reason: str) -> 
 
 
 def _follow(speaks: Speaker, node: dict[str, Any], wait: str) -> bool:
-    """Watch the node until it says that nothing runs on it; whether that came in time."""
+    """Wait until the node reports that it is drained; return False on timeout."""
     ends = monotonic_seconds() + seconds_of("--wait", wait)
     if monotonic_seconds() >= ends:
         return True
@@ -131,20 +130,24 @@ def _follow(speaks: Speaker, node: dict[str, Any], wait: str) -> bool:
         found = next(one for one in speaks.status()["nodes"] if one["id"] == node["id"])
         name, flags = found["name"], found["flags"] or []
         if DRAINED in flags:
-            note(f"{name}: no job is on it, nor on its way from it")
+            note(f"{name} is drained: no jobs or migrations remain")
             return True
         is_heard = DRAINING in flags
-        line = f"{name} has {_counted(found)}" if is_heard else f"{name} has not heard of it yet"
+        line = (
+            f"{name} has {_counted(found)}"
+            if is_heard
+            else f"{name} has not acknowledged the drain yet"
+        )
         if line != told:
             note(line)
             told = line
         for job, reason in _staying(speaks.door, found) if is_heard else ():
-            words = _FIGURES.sub("", reason)  # seconds that run down are no news
+            words = _FIGURES.sub("", reason)  # ignore changes in countdowns
             if told_jobs.get(job) != words:
                 note(f"  {job} is still there: {reason}")
             told_jobs[job] = words
         if monotonic_seconds() >= ends:
-            note(f"{name} is not empty yet; `esnode migrations` there shows how it goes on")
+            note(f"{name} is not empty yet; run `esnode migrations` on that node for progress")
             return False
         time.sleep(FOLLOW_SECONDS)
 
@@ -164,14 +167,14 @@ def _report_lost_progress(door: "Door") -> None:
 
 
 def _counted(node: dict[str, Any]) -> str:
-    """How many jobs are there, by what they do."""
+    """Format a node's job counts by state."""
     jobs = node["jobs"]
     parts = [f"{jobs[key]} {word}" for key, word in COUNTED if jobs[key]]
     return f"jobs: {', '.join(parts)}" if parts else "jobs that are not counted yet"
 
 
 def _staying(door: "Door", node: dict[str, Any]) -> list[tuple[str, str]]:
-    """Which of its jobs stay, and why; none where it does not say."""
+    """Return the jobs that cannot leave and their reasons; empty if the request fails."""
     from esnode.client import AgentRefused, AgentUnreachable, ask
 
     try:

@@ -1,7 +1,7 @@
-"""What makes this machine a node: an order to the running agent, or files for a stopped one.
+"""Node enrolment for `init`, `join` and `renew`.
 
-Its own file because `init`, `join` and `renew` share it. Both ways give the same answer, so that
-nobody has to care which it was. It must not know where tokens come from.
+A running agent is sent a request; otherwise its state directory is written directly. Both paths
+return the same document.
 """
 
 import socket
@@ -20,14 +20,14 @@ if TYPE_CHECKING:
 
 JOIN_SCHEMA = "esnode.cluster_join/"
 ORDER_SECONDS = 30.0
-"""An agent that joins, leaves or renews first talks to others."""
+"""Joining, leaving and renewing wait for peers."""
 
 
 def default_node_name(given: str | None) -> "NodeName":
-    """The name that was given, else the one of this machine, made into one.
+    """Return the given node name, or derive one from the host name.
 
     Raises:
-        Malformed: what was given is no name.
+        Malformed: the given name is invalid.
     """
     from cluster.base.errors import Malformed
     from cluster.base.ids import parse_node_name
@@ -47,16 +47,16 @@ def default_node_name(given: str | None) -> "NodeName":
     except Malformed:
         parsed = None
     if parsed is None or parsed.partition(".")[0] == "localhost":
-        fail(f"this machine's name, {host!r}, is none for a node; say --name NODE", code=EXIT_USAGE)
+        fail(f"the host name {host!r} is not a valid node name; pass --name NODE", code=EXIT_USAGE)
     return parsed
 
 
 def order_join(door: "Door", token: "InviteToken", name: "NodeName") -> dict[str, Any]:
-    """Let the running agent join.
+    """Ask the running agent to join.
 
     Raises:
-        AgentStopped: none runs.
-        AgentUnreachable, AgentRefused: it did not say that it has.
+        AgentStopped: no agent is running.
+        AgentUnreachable, AgentRefused: the join was not confirmed.
     """
     from cluster.identity.tokens import print_token
     from esnode.client import ask
@@ -71,11 +71,7 @@ def order_join(door: "Door", token: "InviteToken", name: "NodeName") -> dict[str
 
 
 def order_rejoin(door: "Door") -> dict[str, Any]:
-    """Let the running agent come back under the identity that it kept.
-
-    Raises:
-        AgentStopped, AgentUnreachable, AgentRefused: as `order_join`.
-    """
+    """Ask the running agent to rejoin with its stored identity. Raises as `order_join` does."""
     from esnode.client import ask
 
     return ask(
@@ -88,11 +84,11 @@ def order_rejoin(door: "Door") -> dict[str, Any]:
 
 
 def save_stopped_node(folder: Path, token: "InviteToken", name: "NodeName") -> dict[str, Any]:
-    """Make this machine a node whose agent joins at its next start.
+    """Write a node identity, so that the agent joins at its next start.
 
     Raises:
-        PeerFault: the token does not hold, or this machine is a node already.
-        IdentityUnusable: the disk refuses, or what is there cannot be used.
+        PeerFault: the token is invalid, or this machine is already a node.
+        IdentityUnusable: the identity cannot be read or written.
     """
     from cluster.identity.enrolment import open_invite
     from cluster.node.lifecycle import enter
@@ -108,16 +104,16 @@ def save_stopped_node(folder: Path, token: "InviteToken", name: "NodeName") -> d
 
 
 def save_stopped_return(folder: Path) -> dict[str, Any]:
-    """Let a node that has left come back at its agent's next start.
+    """Make a node that left rejoin at its agent's next start.
 
     Raises:
-        IdentityUnusable: it cannot be read, or the disk refuses.
+        IdentityUnusable: the identity cannot be read or written.
     """
     from cluster.identity.credentials import load_node
     from cluster.node.lifecycle import has_left, is_node, unmark_left
 
     if not is_node(folder):
-        fail("this machine has left no cluster; join needs a TOKEN", code=EXIT_USAGE)
+        fail("this machine has no cluster to rejoin; join needs a TOKEN", code=EXIT_USAGE)
     node = load_node(folder)
     if not has_left(folder):
         fail(_already(node, folder), code=EXIT_USAGE)
@@ -126,17 +122,20 @@ def save_stopped_return(folder: Path) -> dict[str, Any]:
 
 
 def renew_stopped_node(folder: Path, token: "InviteToken") -> dict[str, Any]:
-    """Give the node of a stopped agent a new certificate.
+    """Renew the certificate of a stopped agent.
 
     Raises:
-        PeerFault: the token does not hold.
-        IdentityUnusable: it cannot be read, or the disk refuses.
+        PeerFault: the token is invalid.
+        IdentityUnusable: the identity cannot be read or written.
     """
     from cluster.identity.enrolment import open_invite
     from cluster.node.lifecycle import is_node, renew_here
 
     if not is_node(folder):
-        fail("this machine is in no cluster; `esnode cluster join` with the token", code=EXIT_USAGE)
+        fail(
+            "this machine is not in a cluster; use the token with `esnode cluster join`",
+            code=EXIT_USAGE,
+        )
     node = renew_here(
         folder,
         open_invite(token),
@@ -148,15 +147,15 @@ def renew_stopped_node(folder: Path, token: "InviteToken") -> dict[str, Any]:
         "ends_at": utc_time(node.identity.window.end_unix_seconds),
         "node": {"id": str(node.identity.node_id), "name": node.identity.name},
         "admitted": False,
-        "detail": "no agent runs here: it shows the certificate when it starts",
+        "detail": "the agent is not running; it will use the new certificate when it starts",
     }
 
 
 def kept_name(folder: Path) -> str | None:
-    """The name under which this machine has left, if it has.
+    """Return this node's name if it has left its cluster, else None.
 
     Raises:
-        IdentityUnusable: it cannot be read.
+        IdentityUnusable: the identity cannot be read.
     """
     from cluster.identity.credentials import load_node
     from cluster.node.lifecycle import has_left
@@ -165,10 +164,10 @@ def kept_name(folder: Path) -> str | None:
 
 
 def check_no_node(folder: Path) -> None:
-    """Say so where this machine is a node already.
+    """Exit with an error if this machine is already a node.
 
     Raises:
-        IdentityUnusable: it may be one; what is there cannot be used.
+        IdentityUnusable: an identity exists but cannot be read.
     """
     from cluster.base.files import IdentityUnusable
     from cluster.identity.credentials import load_node
@@ -185,34 +184,38 @@ def check_no_node(folder: Path) -> None:
 
 
 def joined_document(node: "NodeKeys") -> dict[str, Any]:
-    """What a stopped agent would have answered."""
+    """Build the join response on behalf of a stopped agent."""
     identity = node.identity
     return {
         "schema": "esnode.cluster_join/1",
         "cluster": {"id": str(node.authority.cluster_id), "name": node.authority.name},
         "node": {"id": str(identity.node_id), "name": identity.name, "rack": identity.rack},
         "admitted": False,
-        "detail": "no agent runs here: it joins when it starts",
+        "detail": "the agent is not running; it joins when it starts",
     }
 
 
 def waiting_line(token: "InviteToken", joined: dict[str, Any]) -> str | None:
-    """What an operator has to do for a node whose invite waits for approval."""
+    """Return the approval command for a pending node, or None if none is needed."""
     from cluster.identity.enrolment import open_invite
 
     rights = open_invite(token).rights
     if not rights.terms.needs_approval or joined["admitted"]:
         return None
     return (
-        "it waits for an operator: `esnode cluster approve "
-        f"{joined['node']['id']} --invite {rights.serial:x}`"
+        f"waiting for operator approval: `esnode cluster approve {joined['node']['id']} --invite "
+        f"{rights.serial:x}`"
     )
 
 
 def _already(node: "NodeKeys", folder: Path) -> str:
     from cluster.node.lifecycle import has_left
 
-    left = ", which it has left: `esnode cluster join` returns" if has_left(folder) else " already"
+    left = (
+        ", which it has left (rejoin with `esnode cluster join`)"
+        if has_left(folder)
+        else " already"
+    )
     return (
         f"this machine is {node.identity.name} of cluster {node.authority.name} "
         f"({node.authority.cluster_id.short}){left}; its keys are in {folder}"

@@ -1,8 +1,4 @@
-"""`esnode cluster events`: what has happened to members, and what happens next.
-
-Its own file because a stream is another thing than an answer: it may break off and must go on
-where it was. It must not know why members come and go; the agent's reasons are shown as they are.
-"""
+"""`esnode cluster events`: list events, or stream them across agent restarts."""
 
 import json
 import time
@@ -22,20 +18,20 @@ if TYPE_CHECKING:
 PATH = "/v1/cluster/events"
 SCHEMA = "esnode.cluster_events/"
 RECONNECT_SECONDS = (0.5, 1.0, 2.0, 5.0)
-"""Between tries to find an agent that restarts; the last one again and again."""
+"""Reconnect delays; the last one repeats."""
 
 
 @click.command()
-@click.option("--follow", is_flag=True, help="Go on with each event as it comes.")
+@click.option("--follow", is_flag=True, help="Print new events as they arrive.")
 @click.option("--since", type=click.IntRange(min=0), metavar="ID", help="Those after this id.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_events/1); with "
               "--follow one event a line.")  # fmt: skip
 @click.pass_context
 @tells_errors_in_one_line
 def events(ctx: click.Context, follow: bool, since: int | None, as_json: bool) -> None:
-    """Show what has happened to members; --follow goes on.
+    """List or follow cluster events.
 
-    When the agent restarts, --follow waits for it and says so. Ctrl-C ends it.
+    --follow reconnects when the agent restarts. Ctrl-C exits.
 
     \b
     esnode cluster events
@@ -54,7 +50,7 @@ def events(ctx: click.Context, follow: bool, since: int | None, as_json: bool) -
 
 
 class EventLines:
-    """Lines of events whose columns only become wider: those that follow each other align."""
+    """Formats streamed events. Columns only grow, so consecutive lines stay aligned."""
 
     def __init__(self, paint: Painter, width: int | None) -> None:
         self._paint = paint
@@ -63,17 +59,17 @@ class EventLines:
 
     @property
     def header(self) -> str:
-        """What stands above them."""
-        return self._line("TIME", "NODE", "WHAT", "WHY")
+        """The header line."""
+        return self._line("TIME", "NODE", "EVENT", "REASON")
 
     def make_room(self, events: Sequence[Mapping[str, Any]]) -> None:
-        """Make the columns wide enough for all of these."""
+        """Widen the columns to fit these events."""
         for event in events:
             cells = _cells(event)[: len(self._widths)]
             self._widths = [max(one) for one in zip(self._widths, map(len, cells), strict=True)]
 
     def line(self, event: Mapping[str, Any]) -> str:
-        """One event: when, at which node, what, and why."""
+        """Format one event."""
         self.make_room([event])
         return self._line(*_cells(event), word=str(event.get("after")))
 
@@ -124,7 +120,7 @@ def _list(door: "Door", since: int | None, rows: EventLines, *, as_json: bool) -
 
 
 def _follow(current_door: Callable[[], "Door"], since: int | None, rows: EventLines | None) -> None:
-    """Follow the stream through restarts of the agent; without `rows` as JSON."""
+    """Stream events across agent restarts; as JSON if `rows` is None."""
     from esnode import client
 
     last_id = "" if since is None else str(since)
@@ -137,7 +133,7 @@ def _follow(current_door: Callable[[], "Door"], since: int | None, rows: EventLi
             path = f"{PATH}?follow=1"
             for served in client.follow(current_door(), path, last_event_id=last_id):
                 if tries:
-                    note("the agent answers again")
+                    note("reconnected to the agent")
                 has_answered, tries = True, 0
                 last_id = served.event_id or last_id
                 if (line := _line(served, rows)) is not None:
@@ -153,13 +149,13 @@ def _follow(current_door: Callable[[], "Door"], since: int | None, rows: EventLi
                 raise
             why = str(error)
         if not tries:
-            note(f"{why}; waiting for it")
+            note(f"{why}; reconnecting")
         time.sleep(RECONNECT_SECONDS[min(tries, len(RECONNECT_SECONDS) - 1)])
         tries += 1
 
 
 def _line(served: "ServedEvent", rows: EventLines | None) -> str | None:
-    """What to print of an event; None where it is none of ours."""
+    """Format a streamed event; None if it is malformed."""
     try:
         event = json.loads(served.data)
     except ValueError:

@@ -1,8 +1,7 @@
-"""`--filter 'rack=r01 and draw>3k'` and `--sort -draw`: which rows, in which order.
+"""Parsers for `--filter 'rack=r01 and draw>3k'` and `--sort -draw`.
 
-Its own file because it is a small language. Conditions are joined by ``and`` and ``or`` (``and``
-binds tighter) and may begin with ``not``. What is unknown is neither large nor small: it is met by
-``draw=-`` alone. It must not know what a row is about; the columns read it.
+Conditions are joined by ``and`` and ``or`` (``and`` binds tighter) and may begin with ``not``. An
+unknown number matches only ``COLUMN=-``.
 """
 
 import re
@@ -25,22 +24,22 @@ _PART = re.compile(r"\d+/\d+")
 
 
 class BadExpression(Exception):
-    """What was written is no filter, sort order or column; one line."""
+    """An invalid filter, sort order or column name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Order:
-    """By which column rows are sorted."""
+    """A sort column and direction."""
 
     column: Column
     is_descending: bool
 
 
 def find_column(name: str, columns: Sequence[Column]) -> Column:
-    """The column of this name, in any case of letters.
+    """Look up a column by name, ignoring case.
 
     Raises:
-        BadExpression: there is none.
+        BadExpression: there is no such column.
     """
     for column in columns:
         if column.name.lower() == name.strip().lower():
@@ -50,7 +49,7 @@ def find_column(name: str, columns: Sequence[Column]) -> Column:
 
 
 def parse_order(text: str, columns: Sequence[Column]) -> Order:
-    """A column, with ``-`` before it from the largest down.
+    """Parse ``COLUMN``, or ``-COLUMN`` for descending order.
 
     Raises:
         BadExpression: there is no such column.
@@ -63,7 +62,7 @@ def parse_order(text: str, columns: Sequence[Column]) -> Order:
 
 
 def sort_rows(rows: Sequence[Row], order: Order | None) -> list[Row]:
-    """Rows in this order; those whose value is unknown last either way."""
+    """Sort rows; unknown values come last in both directions."""
     if order is None:
         return list(rows)
     read = order.column.read
@@ -78,10 +77,10 @@ def sort_rows(rows: Sequence[Row], order: Order | None) -> list[Row]:
 
 
 def parse_filter(text: str, columns: Sequence[Column]) -> Condition:
-    """What an expression asks of a row.
+    """Compile a filter expression into a row predicate.
 
     Raises:
-        BadExpression: it is none; says where.
+        BadExpression: the expression is invalid.
     """
     alternatives: list[list[Condition]] = [[]]
     is_negated, wants_condition = False, True
@@ -123,7 +122,9 @@ def _misread(text: str, at: int) -> str:
 def _condition(column: Column, sign: str, wanted: str) -> Condition:
     if wanted == UNKNOWN:
         if sign not in ("=", "!="):
-            raise BadExpression(f"--filter: {column.name.lower()}{sign}- : unknown has no size")
+            raise BadExpression(
+                f"--filter: {column.name.lower()}{sign}- : unknown values support only = and !="
+            )
         return lambda row: (column.read(row) is None) is (sign == "=")
     if column.measure is not None:
         return _figure_condition(column, column.measure, sign, wanted)
@@ -142,14 +143,18 @@ def _figure_condition(column: Column, measure: Measure, sign: str, wanted: str) 
     is_printed = measure.is_of_total and bool(_PART.fullmatch(wanted)) and sign in ("=", "!=")
     if sign == "~" or (number is None and not is_printed):
         written = f"{column.name.lower()}{sign}{wanted}"
-        why = "~ looks into texts" if sign == "~" else f"{wanted!r} is no figure of this column"
+        why = (
+            "~ applies to text columns only"
+            if sign == "~"
+            else f"{wanted!r} is not a valid value for this column"
+        )
         raise BadExpression(f"--filter {written!r}: {why}; write e.g. {measure.examples}")
 
     def holds(row: Row) -> bool:
         value = column.read(row)
         if not isinstance(value, float):
             return False
-        if sign in ("=", "!="):  # the table rounds, and who reads it writes what it says
+        if sign in ("=", "!="):  # also match the rounded value that the table shows
             is_same = value == number or column.write(row, Units.AUTO).strip("~?") == wanted
             return is_same is (sign == "=")
         return number is not None and _compared(value, sign, number)

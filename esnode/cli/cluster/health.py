@@ -1,7 +1,6 @@
-"""Which exit code a status document means, and what `--fail-on` narrows it to.
+"""Exit codes of `esnode cluster status`.
 
-Its own file because scripts hang on it. The agent says whether the cluster is healthy, degraded or
-isolated; with `--fail-on` only what is listed counts as degraded. Being cut off always tells.
+With `--fail-on`, only the listed conditions count as degraded. A partition is always reported.
 """
 
 from collections.abc import Sequence
@@ -16,16 +15,14 @@ _OF_NODES = ("degraded", "suspect", "failed")
 _OTHERS = ("overcap", "stale", "gpus", "views", "warning", "critical")
 CONDITIONS = (*_OF_NODES, *_OTHERS)
 _CODES_OF_ONE_WORD = ("unanswered", "identity")
-"""Codes of warnings; the others have a hyphen, so that no condition is mistaken for one."""
+"""Warning codes without a hyphen. Any hyphenated word is accepted as a warning code."""
 
 
 def parse_conditions(text: str | None) -> tuple[str, ...] | None:
-    """What `--fail-on` lists; None where the agent's own word counts.
-
-    Besides the conditions, any code of a warning may be named.
+    """Parse the conditions and warning codes of `--fail-on`; None if it was not given.
 
     Raises:
-        BadExpression: a word that is none.
+        BadExpression: a condition is unknown.
     """
     if text is None:
         return None
@@ -37,12 +34,12 @@ def parse_conditions(text: str | None) -> tuple[str, ...] | None:
                 "the codes of warnings"
             )
     if NONE in words and len(words) > 1:
-        raise BadExpression("--fail-on: none stands alone")
+        raise BadExpression("--fail-on: none cannot be combined with other conditions")
     return words
 
 
 def exit_code(document: dict[str, Any], conditions: Sequence[str] | None) -> int:
-    """0 healthy, 1 degraded, 5 cut off."""
+    """Return 0 if healthy, 1 if degraded, 5 if partitioned."""
     state = document["cluster"]["state"]
     if state == "isolated":
         return EXIT_ISOLATED
@@ -87,7 +84,7 @@ def _is_over(rack: dict[str, Any]) -> bool:
 
 
 def _is_stale(node: dict[str, Any]) -> bool:
-    """Whether a node that should report its draw has not for a while."""
+    """Whether a live node's power reading is stale."""
     age = figure(find(node, "power", "draw_watts", "age_seconds"))
     is_there = node["state"] in ("alive", "degraded", "suspect")
     return is_there and age is not None and age > STALE_AFTER_SECONDS

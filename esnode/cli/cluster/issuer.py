@@ -1,8 +1,4 @@
-"""`esnode cluster issuer`: members that renew the certificates of others.
-
-Its own file because its two halves run on two machines: the operator's, which has the authority's
-key, and the chosen member's.
-"""
+"""`esnode cluster issuer`: `make` runs where the authority key is, `install` on a member."""
 
 import json
 import sys
@@ -29,11 +25,11 @@ _TEXT_BYTES_MAX = 16_384
 
 @click.group()
 def issuer() -> None:
-    """Let chosen members renew the others' certificates.
+    """Delegate certificate renewal to selected members.
 
-    A node's certificate ends after two years at most. With one or two such members in each rack
-    nobody has to think of it: agents ask them 60 days before. They can give a member a new
-    certificate for its own key, name, rack and roles, and nothing else; they let nobody in.
+    Node certificates expire after at most two years. With one or two issuers per rack, agents renew
+    automatically 60 days before expiry. An issuer can only renew a member's certificate with the
+    same key, name, rack and roles; it cannot admit nodes.
 
     \b
     esnode cluster issuer make --rack r01 | ssh gpu-01 sudo esnode cluster issuer install
@@ -41,17 +37,19 @@ def issuer() -> None:
 
 
 @issuer.command()
-@click.option("--rack", "racks", multiple=True, required=True, help="Whose nodes it renews.")
+@click.option(
+    "--rack", "racks", multiple=True, required=True, help="Rack whose certificates it renews."
+)
 @with_operator_folder
 @click.pass_context
 @tells_errors_in_one_line
 def make(
     ctx: click.Context, racks: tuple[str, ...], operator_dir: str | None, cluster_name: str | None
 ) -> None:
-    """Print the certificate and key for a member that renews others.
+    """Print the certificate and key of a new issuer.
 
-    They are the only thing on standard output, and a secret. Needs the authority's key. To take
-    them back: `esnode cluster revoke`.
+    The output is a secret. Requires the authority key. Revoke an issuer with `esnode cluster
+    revoke`.
 
     \b
     esnode cluster issuer make --rack r01 --rack r02 > issuer.pem
@@ -62,7 +60,9 @@ def make(
 
     path, folder = load_operator_folder(operator_dir, cluster_name)
     if folder.authority_keys is None:
-        fail(f"{path}: authority.key is not here; it alone makes issuers", code=EXIT_USAGE)
+        fail(
+            f"{path}: authority.key is missing; it is required to create an issuer", code=EXIT_USAGE
+        )
     made = delegate_issuer(
         folder.authority_keys,
         tuple(parse_rack(rack) for rack in dict.fromkeys(racks)),
@@ -81,7 +81,7 @@ def make(
 @click.pass_context
 @tells_errors_in_one_line
 def install(ctx: click.Context, file: str, as_json: bool) -> None:
-    """Have this machine's agent renew others, with what `make` printed.
+    """Install the output of `issuer make` in the local agent.
 
     \b
     esnode cluster issuer install issuer.pem

@@ -1,8 +1,4 @@
-"""`esnode cluster join`, `leave` and `renew`: this machine as a member.
-
-Its own file because these commands act on the machine where they are typed, and need no operator's
-key. It must not know how an agent joins (see `cluster_orders` for both ways).
-"""
+"""`esnode cluster join`, `leave` and `renew`, which act locally and need no operator key."""
 
 import json
 import sys
@@ -44,7 +40,7 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.argument("token", required=False)
-@click.option("--name", "node", metavar="NODE", help="Name of this machine; else its host name.")
+@click.option("--name", "node", metavar="NODE", help="Node name; default: the host name.")
 @click.option("--token-file", metavar="FILE", help="Read the token from a file.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_join/1).")
 @click.pass_context
@@ -56,13 +52,13 @@ def join(
     token_file: str | None,
     as_json: bool,
 ) -> None:
-    """Make this machine a node, or come back after leave.
+    """Join a cluster, or rejoin after leaving.
 
-    TOKEN is the line that `esnode cluster invite` printed. As an argument, others on this machine
-    can see it while the command runs; standard input and --token-file hide it. The agent may run or
-    not. After `esnode cluster leave`, without a token: the node comes back under the same key.
+    TOKEN is the output of `esnode cluster invite`. Prefer standard input or --token-file: other
+    users can see command arguments. The agent need not be running. Without a token, a node that
+    left rejoins with its existing key.
 
-    Exit code 1: the agent here is not a member yet. It goes on trying; what it waits for is told.
+    Exit code 1: the node is not admitted yet. The agent keeps retrying.
 
     \b
     esnode cluster join < token
@@ -86,14 +82,14 @@ def join(
         if joined["detail"]:
             say(joined["detail"])
     if is_running and not is_in:
-        if "`esnode cluster" not in joined["detail"]:  # it says already what to do
-            note("see that a seed of the token runs, and that its port answers from here over TCP "
-                 "and UDP; `esnode cluster status` shows when this node is in")  # fmt: skip
+        if "`esnode cluster" not in joined["detail"]:  # otherwise it already gives advice
+            note("check that a seed in the token is running and reachable over TCP and UDP; "
+"`esnode cluster status` shows when this node has joined")  # fmt: skip
         ctx.exit(EXIT_DEGRADED)
 
 
 def _come(ctx: click.Context, text: str, node: str | None) -> tuple[dict[str, Any], bool]:
-    """What came of it, and whether an agent runs here."""
+    """Join with a token. Return the response and whether an agent is running."""
     from cluster.identity.tokens import parse_token
     from esnode.client import AgentStopped
 
@@ -114,7 +110,7 @@ def _with_waiting(joined: dict[str, Any], token: "InviteToken") -> dict[str, Any
 
 
 def _with_more(joined: dict[str, Any], line: str | None) -> dict[str, Any]:
-    """One more line of details."""
+    """Append a line to the response's `detail`."""
     if not line:
         return joined
     return joined | {"detail": f"{joined['detail']}\n{line}" if joined["detail"] else line}
@@ -125,8 +121,8 @@ def _come_back(ctx: click.Context, node: str | None) -> tuple[dict[str, Any], bo
 
     if node is not None:
         fail(
-            "join needs a TOKEN, which `esnode cluster invite` prints; without one a node that has "
-            "left comes back under its old name: leave --name out",
+            "join needs a TOKEN from `esnode cluster invite`; to rejoin under the previous name, "
+            "omit --name",
             code=EXIT_USAGE,
         )
     try:
@@ -137,11 +133,11 @@ def _come_back(ctx: click.Context, node: str | None) -> tuple[dict[str, Any], bo
 
 
 def _read_token(token: str | None, token_file: str | None) -> str | None:
-    """The token's text from wherever it is; None where there is none."""
+    """Read the token from the argument, a file or standard input; None if there is none."""
     from cluster.identity.tokens import TOKEN_CHARACTERS_MAX
 
     if token is not None and token_file is not None:
-        fail("a TOKEN and --token-file: give one of them", code=EXIT_USAGE)
+        fail("pass either TOKEN or --token-file, not both", code=EXIT_USAGE)
     if token not in (None, "-"):
         return token
     is_optional = token is None and token_file is None
@@ -165,10 +161,10 @@ def _read_token(token: str | None, token_file: str | None) -> str | None:
 @click.pass_context
 @tells_errors_in_one_line
 def leave(ctx: click.Context, is_sure: bool, as_json: bool) -> None:
-    """Take this machine out of its cluster, in good order.
+    """Leave the cluster gracefully.
 
-    The others are told, so that nobody takes it for failed. The machine keeps its key: `esnode
-    cluster join` without a token brings it back, also after a restart of the agent.
+    Peers are notified, so they do not mark the node as failed. The node keeps its key and can
+    rejoin with `esnode cluster join`, without a token, even after a restart.
 
     \b
     esnode cluster leave
@@ -188,8 +184,8 @@ def leave(ctx: click.Context, is_sure: bool, as_json: bool) -> None:
         )
     except AgentStopped as error:
         raise AgentStopped(
-            f"{error}: only a running agent can tell the others (of one that is gone for good, an "
-            "operator says so: `esnode cluster remove NODE`)"
+            f"{error}: only a running agent can leave; remove a dead node with `esnode cluster "
+            "remove NODE`"
         ) from None
     if as_json:
         say(json.dumps(left, indent=2))
@@ -208,12 +204,12 @@ def leave(ctx: click.Context, is_sure: bool, as_json: bool) -> None:
 @click.pass_context
 @tells_errors_in_one_line
 def renew(ctx: click.Context, token: str | None, token_file: str | None, as_json: bool) -> None:
-    """Give this node a new certificate; its key stays.
+    """Renew this node's certificate, keeping its key.
 
-    A running agent does it by itself 60 days before its certificate ends, where a member renews
-    others (`esnode cluster issuer`); without TOKEN it does so now. Else TOKEN is a fresh invite to
-    the node's rack, taken as by `esnode cluster join`; then the agent may run or not. If no member
-    accepts the new certificate the old one stays. Exit code 1: it waits for an operator's approval.
+    If the cluster has an issuer (`esnode cluster issuer`), the agent renews automatically 60 days
+    before expiry; without TOKEN, it renews now. Otherwise pass a new invite for the node's rack, as
+    for `esnode cluster join`; the agent then need not be running. If no member accepts the new
+    certificate, the old one is kept. Exit code 1: operator approval is pending.
 
     \b
     esnode cluster renew
@@ -235,13 +231,13 @@ def renew(ctx: click.Context, token: str | None, token_file: str | None, as_json
         is_refused = renewed.get("admitted") is False
     except AgentStopped as error:
         if opened is None:
-            raise AgentStopped(f"{error}: only a running agent can ask other members; or give the "
-                               "TOKEN of an invite") from None  # fmt: skip
-        is_refused = False  # that shows when the agent starts
+            raise AgentStopped(f"{error}: only a running agent can contact an issuer; "
+"alternatively, pass the TOKEN of an invite") from None  # fmt: skip
+        is_refused = False  # unknown until the agent starts
         with held_state_folder(ctx):
             renewed = renew_stopped_node(identity_folder(ctx), opened)
     if opened is not None and "node" in renewed and "admitted" in renewed:
-        renewed = _with_waiting(renewed, opened)  # an agent of before tells neither
+        renewed = _with_waiting(renewed, opened)  # older agents omit both keys
     if as_json:
         say(json.dumps(renewed, indent=2))
     else:

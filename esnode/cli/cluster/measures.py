@@ -1,8 +1,4 @@
-"""What a column's figures measure, and how people write such a figure in a filter.
-
-Its own file because ``5m`` is five minutes in one column, five megawatts in another, and a mistake
-in a third. It must not know which column measures what.
-"""
+"""Units in filter expressions: ``5m`` is minutes or megawatts, depending on the column."""
 
 import re
 from collections.abc import Callable, Mapping
@@ -17,19 +13,19 @@ _FIGURE = re.compile(r"(-?(?:\d+(?:\.\d+)?|\.\d+))\s*([a-z%°]*)", re.IGNORECASE
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Measure:
-    """One kind of figures."""
+    """A kind of quantity and its accepted spellings."""
 
     examples: str
-    """What may be written, for whoever wrote something else."""
+    """Valid values, for error messages."""
     units: Mapping[str, float]
-    """How much each is, in small letters; a figure may also stand without one."""
+    """Multipliers by lower-case suffix. The suffix is optional."""
     is_of_total: bool = False
     """The table prints ``7/8``."""
     parse: Callable[[str], SupportsFloat] | None = None
     """The shared parser for this quantity; `units` then only adds table abbreviations."""
 
     def read(self, text: str) -> float | None:
-        """The figure that somebody wrote; None where it is none of this kind."""
+        """Parse a value; return None if it is invalid."""
         match = _FIGURE.fullmatch(text)
         if self.parse and not (match and match[2].lower() in self.units):
             try:

@@ -1,7 +1,4 @@
-"""`esnode cluster members` and `rack`: two smaller looks at the same state.
-
-Their own file because `status` is long enough. They have its exit codes and its columns.
-"""
+"""`esnode cluster members` and `rack`."""
 
 import dataclasses
 import json
@@ -37,7 +34,7 @@ def members(ctx: click.Context, as_json: bool) -> None:
     esnode cluster members
     esnode cluster members --json | jq -r '.members[] | select(.state == "failed") | .name'
 
-    Exit codes as of `esnode cluster status`.
+    Exit codes are those of `esnode cluster status`.
     """
     from esnode.client import ask
 
@@ -61,12 +58,12 @@ def members(ctx: click.Context, as_json: bool) -> None:
 
 @click.command()
 @click.argument("rack_id", metavar="ID")
-@click.option("--json", "as_json", is_flag=True, help="The document (esnode.rack_status/1).")
+@click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.rack_status/1).")
 @with_looks
 @click.pass_context
 @tells_errors_in_one_line
 def rack(ctx: click.Context, /, rack_id: str, as_json: bool, **looks: Any) -> None:
-    """Show one rack and its nodes, also one that this agent is not in.
+    """Show any rack of the cluster and its nodes.
 
     \b
     esnode cluster rack r02

@@ -1,7 +1,4 @@
-"""One node in full, for `esnode cluster status --node NAME`.
-
-Its own file because it is a list of facts, not a table. It must not know where the node came from.
-"""
+"""The detail view of `esnode cluster status --node NAME`."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -24,7 +21,7 @@ from esnode.cli.shared.text import UNKNOWN
 
 
 def render_node(node: Mapping[str, Any], *, units: Units, paint: Painter) -> str:
-    """Everything that the agent that was asked knows of a node."""
+    """Format all known fields of a node."""
     state = printable(node["state"])
     since = short_duration(node.get("state_seconds"))
     rows = [
@@ -32,7 +29,7 @@ def render_node(node: Mapping[str, Any], *, units: Units, paint: Painter) -> str
         ("id", printable(node["id"])),
         ("rack", printable(node["rack"])),
         ("state", paint(state, state) + (f" for {since}" if since != UNKNOWN else "")),
-        ("last heard", _ago(node.get("last_heard_seconds"))),
+        ("last seen", _ago(node.get("last_heard_seconds"))),
         ("address", _address(node)),
         ("round trip", _milliseconds(node.get("round_trip_seconds"))),
         ("version", printable(node.get("version"))),
@@ -42,7 +39,7 @@ def render_node(node: Mapping[str, Any], *, units: Units, paint: Painter) -> str
         ("jobs", count(find(node, "jobs", "running"))),
         ("score", _plain_number(node.get("score"))),
         ("flags", ", ".join(map(printable, node.get("flags") or [])) or UNKNOWN),
-        ("accused by", ", ".join(map(printable, node.get("accusers") or [])) or "nobody"),
+        ("suspected by", ", ".join(map(printable, node.get("accusers") or [])) or "none"),
         ("flaps", _plain_number(node.get("flaps_ratio"))),
         ("certificate", _certificate(node)),
     ]

@@ -1,7 +1,6 @@
-"""`esnode cluster operator` and `log`: who may give orders, and what they have said.
+"""`esnode cluster operator` and `log`.
 
-Its own file because it is about operators, not nodes. The log is judged here by the authority's
-certificate where the operator's folder is at hand; what the agent calls a record is shown as it is.
+Commands that have the operator's keys verify the log locally against the authority certificate.
 """
 
 import contextlib
@@ -38,10 +37,10 @@ if TYPE_CHECKING:
 
 @click.group()
 def operator() -> None:
-    """List those who may give orders; add and remove one.
+    """List, add and remove operators.
 
-    An operator's key signs what the cluster is told: approvals, removals, revocations. Invites are
-    made with the authority's key, and so are operators.
+    An operator key signs cluster changes such as approvals, removals and revocations. Creating
+    invites and operators requires the authority key.
 
     \b
     esnode cluster operator list
@@ -51,7 +50,7 @@ def operator() -> None:
 
 @operator.command()
 @click.argument("name", callback=folded)
-@click.option("--to", "folder", metavar="DIR", help="Where to put the keys; else ./CLUSTER-NAME.")
+@click.option("--to", "folder", metavar="DIR", help="Output directory; default: ./CLUSTER-NAME.")
 @with_orders
 @click.pass_context
 @tells_errors_in_one_line
@@ -64,10 +63,10 @@ def add(
     cluster_name: str | None,
     socket_path: str | None,
 ) -> None:
-    """Make an operator's keys, and tell the cluster about them.
+    """Create an operator key and register it with the cluster.
 
-    The folder goes to the new operator, who keeps it as ~/.config/esnode/CLUSTER. It holds no
-    authority.key: the new operator gives orders, but invites nobody. Needs the authority's key.
+    Requires the authority key. Give the directory to the new operator, to be stored as
+    ~/.config/esnode/CLUSTER. It contains no authority.key, so that operator cannot invite nodes.
 
     \b
     esnode cluster operator add ada
@@ -82,31 +81,36 @@ def add(
     speaks = speaker(ctx, operator_dir, cluster_name, socket_path)
     authority = speaks.folder.authority_keys
     if authority is None:
-        fail(f"{speaks.path}: authority.key is not here; it alone makes operators", code=EXIT_USAGE)
+        fail(
+            f"{speaks.path}: authority.key is missing; it is required to create an operator",
+            code=EXIT_USAGE,
+        )
     _check_new(speaks, wanted)
     path = Path(folder) if folder else Path.cwd() / f"{authority.authority.name}-{wanted}"
     keys = add_operator(
         authority, wanted, now_unix_seconds=now_unix_seconds(), random_bytes=random_bytes
     )
     _save(path, authority.authority, keys)
-    note(f"keys of operator {wanted} ({keys.operator.serial:x}): {path}; they keep it as "
-         f"~/.config/esnode/{authority.authority.name}")  # fmt: skip
+    note(f"keys of operator {wanted} ({keys.operator.serial:x}): {path}; the operator should "
+f"store them as ~/.config/esnode/{authority.authority.name}")  # fmt: skip
     try:
         lines = speaks.say(OperatorAdded(certificate_der=keys.certificate.der), by_authority=True)
     except AgentUnreachable as error:
         note(f"note: {error}")
-        lines = [f"operator {wanted} is made; the first order introduces its keys to the cluster"]
+        lines = [
+            f"operator {wanted} created; its first signed command registers it with the cluster"
+        ]
     tell(lines, as_json=as_json)
 
 
 def _check_new(speaks: "Speaker", name: "NodeName") -> None:
-    """Whether no operator has this name yet, as far as that can be known here."""
+    """Exit if an operator of this name is known."""
     from esnode.cli.shared.operator_log import fetch_log, read_said
     from esnode.client import AgentUnreachable
 
     own = speaks.folder.operator_keys
     standing = {} if own is None else {own.operator.name: own.operator.serial}
-    with contextlib.suppress(AgentUnreachable):  # which is told when the keys are made
+    with contextlib.suppress(AgentUnreachable):  # reported later, by `add`
         said = read_said(fetch_log(speaks.door), speaks.folder.authority)
         standing |= {one.name: one.serial for one in said.log.operators.values()}
     if name in standing:
@@ -138,7 +142,7 @@ def _save(path: Path, authority: "TrustedAuthority", keys: "OperatorKeys") -> No
 
 @operator.command("remove")
 @click.argument("name", callback=folded)
-@click.option("--note", "reason", default="", metavar="TEXT", help="Why; kept in the log.")
+@click.option("--note", "reason", default="", metavar="TEXT", help="Recorded in the operator log.")
 @with_orders
 @with_yes
 @click.pass_context
@@ -153,7 +157,7 @@ def remove_operator(
     cluster_name: str | None,
     socket_path: str | None,
 ) -> None:
-    """Revoke an operator; what was said before stands. Needs the authority's key.
+    """Revoke an operator. Requires the authority key; earlier commands stay valid.
 
     \b
     esnode cluster operator remove ada --note "left the company"
@@ -171,9 +175,9 @@ def remove_operator(
     if len(found) != 1:
         known = ", ".join(f"{one.name} ({one.serial:x})" for one in said.log.operators.values())
         fail(
-            f"{'several operators are' if found else 'no operator is'} called {name!r}; known are "
-            f"{known or 'none'}: name one by its serial. One who has given no order yet is revoked "
-            "with `esnode cluster revoke --certificate SERIAL`",
+            f"{'several operators are' if found else 'no operator is'} called {name!r} (known: "
+            f"{known or 'none'}); pass a serial. To revoke an operator who is not in the log yet, "
+            "run `esnode cluster revoke --certificate SERIAL`",
             code=EXIT_USAGE,
         )
     ask_first(f"Revoke operator {found[0].name} ({found[0].operator_id.short})?", is_sure=is_sure)
@@ -194,7 +198,7 @@ def list_(
     cluster_name: str | None,
     socket_path: str | None,
 ) -> None:
-    """List those whose orders count, by the log of the agent here.
+    """List the authorized operators, according to the local agent's log.
 
     \b
     esnode cluster operator list
@@ -223,13 +227,13 @@ def list_(
         say(json.dumps(document, indent=2))
         return
     if own is not None and not any(row["is_own"] for row in rows):
-        note("note: the log does not know your own key yet; your first order introduces it")
+        note("note: your key is not in the log yet; your first signed command registers it")
     cells = [
         [str(row["name"]), str(row["id"])[:8], str(row["serial"]), str(row["ends_at"])[:10],
          str(row["records"]), "you" if row["is_own"] else ""]
         for row in rows
     ]  # fmt: skip
-    say(table(["OPERATOR", "ID", "SERIAL", "ENDS", "RECORDS", ""], cells, right=(4,)))
+    say(table(["OPERATOR", "ID", "SERIAL", "EXPIRES", "RECORDS", ""], cells, right=(4,)))
 
 
 @click.command()
@@ -237,10 +241,10 @@ def list_(
 @click.pass_context
 @tells_errors_in_one_line
 def log(ctx: click.Context, as_json: bool) -> None:
-    """Show what operators have said to the cluster.
+    """Show the log of signed operator commands.
 
-    Each record names the one before it. Two after the same one are a fork: two operators spoke at
-    once, or somebody has copied a key. Both are kept, and the exit code is 1.
+    Each record references its predecessor. Two records with the same predecessor are a fork, caused
+    by concurrent commands or a copied key. Both are kept, and the exit code is 1.
 
     \b
     esnode cluster log
@@ -256,10 +260,10 @@ def log(ctx: click.Context, as_json: bool) -> None:
     if as_json:
         say(json.dumps(document, indent=2))
     else:
-        say("\n".join(lines) if lines else "no operator has said anything yet")
+        say("\n".join(lines) if lines else "the operator log is empty")
         for fork in forks:
             note(f"! {fork}")
         if waiting := document.get("waiting"):
-            note(f"! {waiting} records wait for one before them, which has not arrived here")
+            note(f"! {waiting} records are waiting for an earlier record that this agent lacks")
     if forks:
         ctx.exit(EXIT_DEGRADED)

@@ -1,8 +1,4 @@
-"""The screen of `esnode cluster status`: the cluster's lines, its tables, its warnings.
-
-Its own file because it only makes text out of a document, and is the same for one look, for
-`--watch` and for a rack. It must not know where the document came from.
-"""
+"""Renders the summary, tables and warnings of `esnode cluster status`."""
 
 import re
 from collections.abc import Sequence
@@ -33,7 +29,7 @@ _SEVERITIES = {"critical": 0, "warning": 1, "info": 2}
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wish:
-    """Which parts of the status are wanted, and how."""
+    """Display options of the status screen."""
 
     parts: tuple[str, ...] = ("summary", "racks", "nodes")
     look: Look = field(default_factory=Look)
@@ -44,16 +40,16 @@ class Wish:
 
     @property
     def table_columns(self) -> tuple[Column, ...]:
-        """All columns of the table that filter, order and columns speak of."""
+        """The columns that --filter, --sort and --columns refer to."""
         return RACK_COLUMNS if self.parts == ("racks",) else NODE_COLUMNS
 
 
 def render(document: dict[str, Any], wish: Wish) -> str:
-    """The whole screen."""
+    """Render the status screen."""
     blocks = []
     if "summary" in wish.parts:
         blocks.append(summary(document, wish.look))
-    is_filtered = wish.condition is not None  # then nothing left is an answer, and is told
+    is_filtered = wish.condition is not None  # an empty result is then reported
     if "racks" in wish.parts and (document["racks"] or (is_filtered and len(wish.parts) == 1)):
         is_asked = wish.parts == ("racks",)
         blocks.append(table_of(document["racks"], RACK_COLUMNS, wish, is_asked=is_asked))
@@ -67,24 +63,24 @@ def render(document: dict[str, Any], wish: Wish) -> str:
 
 
 def selected_rows(rows: Sequence[Row], wish: Wish) -> list[Row]:
-    """Those rows that the filter lets through, in their order."""
+    """Filter and sort rows."""
     condition = wish.condition
     kept = [row for row in rows if condition is None or condition(row)]
     return sort_rows(kept, wish.order)
 
 
 def table_of(rows: Sequence[Row], columns: Sequence[Column], wish: Wish, *, is_asked: bool) -> str:
-    """One table; `is_asked` where filter, order and columns are about it."""
+    """Render a table; apply --filter, --sort and --columns only if `is_asked`."""
     shown = selected_rows(rows, wish) if is_asked else list(rows)
     chosen = choose_columns(columns, wish.columns if is_asked else None, is_wide=wish.is_wide)
     if not shown:
-        return "(no row is let through by --filter)"
+        return "(no rows match --filter)"
     table = lay_out(shown, chosen, wish.look, is_fixed=is_asked and wish.columns is not None)
     return with_left_out(table, wish.look)
 
 
 def summary(document: dict[str, Any], look: Look) -> str:
-    """The cluster in a few lines."""
+    """Render the cluster summary."""
     cluster = document["cluster"]
     state = printable(cluster["state"])
     head = (
@@ -148,7 +144,7 @@ def _power(document: dict[str, Any], look: Look) -> str:
     if is_known("budget_watts"):
         left = f" ({shown('headroom_watts')} left)" if is_known("headroom_watts") else ""
         parts.append(f"budget {shown('budget_watts')}{left}")
-    if figure(find(power, "stranded_watts", "value")):  # none is no news
+    if figure(find(power, "stranded_watts", "value")):  # omit zero
         parts.append(f"stranded {shown('stranded_watts')}")
     ages = [
         age
@@ -180,7 +176,7 @@ def _capped_racks(document: dict[str, Any], look: Look) -> str:
 
 
 def _folded(parts: Sequence[str], width: int | None) -> str:
-    """The parts beside each other, and on further lines where the screen ends."""
+    """Join the parts, wrapping between them at the screen width."""
     lines = [parts[0]]
     for part in parts[1:]:
         beside = f"{lines[-1]}  {part}"
@@ -200,7 +196,7 @@ def _gpus(cluster: dict[str, Any]) -> str:
 
 
 def _work(cluster: dict[str, Any]) -> str:
-    """Nothing at all where no agent counts jobs."""
+    """Format the job counts; empty if no agent reports any."""
     jobs = cluster.get("jobs") or {}
     names = ("running", "migrating", "held", "queued")
     if all(figure(jobs.get(name)) is None for name in names):
@@ -209,7 +205,7 @@ def _work(cluster: dict[str, Any]) -> str:
 
 
 def warnings(given: Sequence[dict[str, Any]], look: Look) -> str:
-    """A line each, the worst first."""
+    """Render the warnings, most severe first."""
 
     def order(warning: dict[str, Any]) -> tuple[int, str]:
         return _SEVERITIES.get(str(warning.get("severity")), 1), str(warning.get("subject"))
@@ -229,7 +225,7 @@ def warnings(given: Sequence[dict[str, Any]], look: Look) -> str:
 
 
 def views(document: dict[str, Any], look: Look) -> str:
-    """What each member itself sees, and where that differs from here."""
+    """Render the differences between each member's view and the local one."""
     given = document["views"]
     answered = [view for view in given if view.get("answered")]
     own = printable(find(document, "cluster", "view", "digest"))
@@ -237,7 +233,7 @@ def views(document: dict[str, Any], look: Look) -> str:
     left = [view for view in given if view.get("asked") is False]
     lines = [f"VIEWS  {len(answered)} of {len(given)} members answered, {len(same)} see the same"]
     if left:
-        lines[0] += f"; {len(left)} had no turn yet: look again"
+        lines[0] += f"; {len(left)} not queried yet: run the command again"
     for view in given:
         if view in left:
             continue

@@ -1,8 +1,4 @@
-"""`esnode cluster status`: what the agent that is asked says of the whole, once or over and over.
-
-Its own file because it turns options into a wish, and answers into exit codes. It must not know how
-a table looks.
-"""
+"""`esnode cluster status`."""
 
 import dataclasses
 import json
@@ -38,7 +34,7 @@ _PARTS = {"nodes": ("nodes",), "racks": ("racks",), "summary": ("summary",)}
 
 
 def seconds_of(option: str, text: str) -> float:
-    """A time span as people write it; a bare number is seconds."""
+    """Parse a duration, or exit with a usage error. A bare number means seconds."""
     try:
         return parse_seconds(text, bare_unit="s")
     except BadValue as error:
@@ -46,19 +42,23 @@ def seconds_of(option: str, text: str) -> float:
 
 
 def with_looks(command: Command) -> Command:
-    """The options that choose rows and columns."""
+    """Add the options that select rows and columns."""
     for option in reversed(
         (
-            click.option("--wide", "is_wide", is_flag=True, help="All columns."),
-            click.option("--columns", metavar="A,B", help="These columns, in this order."),
-            click.option("--sort", metavar="COLUMN", help="By a column; -COLUMN from the largest."),
-            click.option("--filter", "expression", metavar="EXPR", help="Rows: 'state!=alive'."),
-            click.option("--no-header", is_flag=True, help="Without the line of column names."),
+            click.option("--wide", "is_wide", is_flag=True, help="Show all columns."),
+            click.option("--columns", metavar="A,B", help="Show these columns, in this order."),
+            click.option(
+                "--sort", metavar="COLUMN", help="Sort by COLUMN; -COLUMN for descending."
+            ),
+            click.option(
+                "--filter", "expression", metavar="EXPR", help="Filter rows, e.g. 'state!=alive'."
+            ),
+            click.option("--no-header", is_flag=True, help="Omit the header line."),
             click.option(
                 "--units",
                 type=click.Choice([unit.value for unit in Units]),
                 default=Units.AUTO.value,
-                help="How watts are written; auto is three figures, k for thousands.",
+                help="Unit of power values; auto shows three significant digits.",
             ),
         )
     ):
@@ -67,20 +67,20 @@ def with_looks(command: Command) -> Command:
 
 
 @click.command()
-@click.option("--json", "as_json", is_flag=True, help="The document (esnode.cluster_status/1).")
+@click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_status/1).")
 @click.option("--watch", is_flag=False, flag_value="2s", metavar="[TIME]",
-              help="Over and over; every 2 s unless TIME is given.")  # fmt: skip
+              help="Refresh every TIME (default 2s).")  # fmt: skip
 @click.option("--view", type=click.Choice(["local", "all"]), default="local",
-              help="all: ask every member what it sees, and compare.")  # fmt: skip
+              help="all: query every member and compare their views.")  # fmt: skip
 @click.option("--nodes", "part", flag_value="nodes", help="Only the table of nodes.")
 @click.option("--racks", "part", flag_value="racks", help="Only the table of racks.")
-@click.option("--summary", "part", flag_value="summary", help="Only the cluster's lines.")
+@click.option("--summary", "part", flag_value="summary", help="Only the cluster summary.")
 @click.option("--node", "node", metavar="NODE", help="One node in full, by name or id.")
 @with_looks
 @click.option("--fail-on", metavar="LIST",
-              help="What makes exit code 1: failed,suspect,degraded,overcap,stale,gpus,views,"
-                   "warning,critical, codes of warnings, or none.")  # fmt: skip
-@click.option("--timeout", default="3s", show_default=True, help="For the whole answer.")
+              help="Conditions that cause exit code 1: failed, suspect, degraded, overcap, "
+"stale, gpus, views, warning, critical, warning codes, or none.")  # fmt: skip
+@click.option("--timeout", default="3s", show_default=True, help="Request timeout.")
 @click.pass_context
 @tells_errors_in_one_line
 def status(
@@ -97,8 +97,7 @@ def status(
 ) -> None:
     """Show the cluster, its racks and its nodes, as this agent sees them.
 
-    `-` is not reported, `~` an estimate, `?` the last known value of something that may have
-    another by now. Nothing unknown is shown as 0.
+    `-` means not reported, `~` an estimate, and `?` a stale value. Unknown is never shown as 0.
 
     \b
     esnode cluster status
@@ -108,8 +107,8 @@ def status(
     esnode cluster status --json --fail-on failed,overcap
     esnode cluster status --view all
 
-    Exit codes: 0 healthy, 1 degraded (see --fail-on), 2 wrong usage or no cluster, 3 agent not
-    reachable, 4 not allowed, 5 this side is cut off from the rest of the cluster.
+    Exit codes: 0 healthy, 1 degraded (see --fail-on), 2 usage error or no cluster, 3 agent
+    unreachable, 4 permission denied, 5 partitioned from the rest of the cluster.
     """
     with usage_errors():
         conditions = parse_conditions(fail_on)
@@ -148,10 +147,10 @@ def wish_of(
     no_header: bool,
     units: str,
 ) -> Wish:
-    """What the options ask for.
+    """Parse the display options.
 
     Raises:
-        BadExpression: one of them cannot be read.
+        BadExpression: an option is invalid.
     """
     paint = colored if wants_color(ctx) else plain
     wish = Wish(
@@ -172,7 +171,7 @@ def wish_of(
 
 @contextmanager
 def usage_errors() -> Iterator[None]:
-    """An expression that cannot be read is wrong usage."""
+    """Report an invalid expression as a usage error."""
     try:
         yield
     except BadExpression as error:
@@ -186,7 +185,7 @@ def _at_width(wish: Wish, width: int | None) -> Wish:
 def _reader(
     ctx: click.Context, path: str, seconds: float, wish: Wish
 ) -> Callable[[], dict[str, Any]]:
-    """Reads the document; an agent that does not answer is looked for again before the next."""
+    """Return a function that fetches the status, and resolves the agent again after a failure."""
     from esnode.client import AgentUnreachable
 
     door = reading_door(ctx)
@@ -203,12 +202,12 @@ def _reader(
 
 
 def _read(door: "Door", path: str, seconds: float, wish: Wish) -> dict[str, Any]:
-    """The document, with its rows filtered and sorted as they will be shown."""
+    """Fetch the status document, with its rows filtered and sorted."""
     from esnode.client import ask
 
     document = ask(door, path, schema=SCHEMA, timeout_seconds=seconds)
     with reading_what(door.shown):
-        # What every part of the screen rests on, looked at once.
+        # Validate the fields that rendering relies on.
         _ = document["cluster"]["state"], document["cluster"]["nodes"], document["warnings"]
         name = "racks" if wish.parts == ("racks",) else "nodes"
         rows = selected_rows(document[name], wish)
@@ -223,9 +222,7 @@ def _watch(
     *,
     as_json: bool,
 ) -> None:
-    """Show the status over and over; an agent that does not answer for a while is told and waited
-    for, but one that is in no cluster ends it.
-    """
+    """Refresh until Ctrl-C. Retries an unreachable agent, but exits on an error response."""
     from esnode.cli.live import Screen
     from esnode.client import AgentUnreachable
 
@@ -247,7 +244,7 @@ def _watch(
                 document = {**document, "seq": sequence} if as_json else document
                 last = show(document, terminal_width())
                 if is_terminal:
-                    screen.draw("esnode cluster status   Ctrl-C ends it", last)
+                    screen.draw("esnode cluster status   Ctrl-C to exit", last)
                 else:
                     say_painted(last if as_json else f"{last}\n")
             next_at = max(next_at + interval_seconds, monotonic_seconds())
@@ -263,6 +260,6 @@ def _tell_silence(
     if as_json:
         say(json.dumps({"schema": "esnode.error/1", "seq": sequence, "error": line}))
     elif is_terminal:
-        screen.draw(f"NOT REACHABLE NOW, what follows is old: {line}", last)
+        screen.draw(f"AGENT UNREACHABLE, showing stale data: {line}", last)
     else:
         note(f"esnode: {line}")

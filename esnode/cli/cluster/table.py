@@ -1,8 +1,7 @@
-"""How rows become a table that fits the terminal.
+"""Fits a table to the terminal width.
 
-Its own file because fitting is a rule by itself: columns that say nothing go first, then those that
-matter least; a flexible one is cut; the name is cut last. Which ones were left out is told, so that
-nobody takes a missing column for a missing value. It must not know what the columns mean.
+Empty columns are hidden first, then those of lowest priority. Flexible columns are truncated before
+the name is. Hidden columns are listed, so that they are not mistaken for missing values.
 """
 
 from collections.abc import Sequence
@@ -18,10 +17,10 @@ _NAME_CHARACTERS_MIN = 8
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Look:
-    """How tables look here."""
+    """Table display settings."""
 
     width: int | None = None
-    """Columns of the terminal; None where nobody counts."""
+    """Terminal width; None means unlimited."""
     units: Units = Units.AUTO
     has_header: bool = True
     paint: Painter = plain
@@ -29,14 +28,14 @@ class Look:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Table:
-    """A table as text, and what it leaves out."""
+    """A rendered table and the names of its hidden columns."""
 
     text: str
     left_out: tuple[str, ...] = ()
 
 
 def with_left_out(table: Table, look: Look) -> str:
-    """The table, and below it the names of columns for which there was no room."""
+    """Return the table with a footer that lists the hidden columns."""
     if not table.left_out or not look.has_header:
         return table.text
     names = ", ".join(name.lower() for name in table.left_out)
@@ -46,7 +45,7 @@ def with_left_out(table: Table, look: Look) -> str:
 def choose_columns(
     columns: Sequence[Column], names: Sequence[Column] | None, *, is_wide: bool
 ) -> list[Column]:
-    """Those asked for, else the usual ones, else all."""
+    """Return the requested columns, or the defaults (all of them if `is_wide`)."""
     if names is not None:
         return list(names)
     return [column for column in columns if is_wide or not column.is_wide]
@@ -55,7 +54,7 @@ def choose_columns(
 def lay_out(
     rows: Sequence[Row], columns: Sequence[Column], look: Look, *, is_fixed: bool = False
 ) -> Table:
-    """The table; `is_fixed` where somebody asked for exactly these columns."""
+    """Render a table. If `is_fixed`, no column is hidden."""
     cells = {column.name: [column.write(row, look.units) for row in rows] for column in columns}
     natural = {name: max(map(len, (name, *texts))) for name, texts in cells.items()}
     kept = list(columns)
@@ -80,7 +79,7 @@ def _fitting(
     while _least_total(kept, natural) > width:
         may_go = [column for column in kept if column.keeps < ALWAYS]
         if not may_go:
-            break  # the name is cut then
+            break  # the name is truncated instead
         kept.remove(min(may_go, key=lambda one: (one.name not in said_nothing, one.keeps)))
     return kept
 

@@ -27,7 +27,7 @@ from esnode.runtime.clock import monotonic_seconds
 
 START_SECONDS = 20.0
 SETTLE_SECONDS = 4.0
-"""Until the simulated GPUs' draw has followed the load, and two rounds have been read."""
+"""Time for the simulated draw to follow the load, plus two collection rounds."""
 
 SCENE_SECONDS = 8
 
@@ -89,13 +89,13 @@ def demo(
         fail(str(error), code=EXIT_USAGE)
     if ctx.get_parameter_source("nodes") is ParameterSource.COMMANDLINE and racks > nodes:
         fail(
-            f"--racks {racks}: each needs an agent, and --nodes {nodes} starts fewer; say --nodes "
-            f"{racks}, or leave it out",
+            f"--racks {racks} needs at least one node per rack, but --nodes is {nodes}; pass "
+            f"--nodes {racks}, or omit it",
             code=EXIT_USAGE,
         )
     is_cluster = nodes > 1 or chaos or racks > 1
     watts = _budget_watts(budget, has_none=no_budget, is_cluster=is_cluster)
-    for number in (signal.SIGTERM, signal.SIGHUP):  # a closed terminal must not leave the agent
+    for number in (signal.SIGTERM, signal.SIGHUP):  # stop the agents if the terminal closes
         signal.signal(number, _end)
     folder = Path(tempfile.mkdtemp(prefix="esnode-demo-"))
     if is_tour:
@@ -119,7 +119,7 @@ def demo(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OneWish:
-    """Which machine is wanted, and what is shown of it."""
+    """Options of the single-node demo."""
 
     hardware: str
     is_once: bool
@@ -146,7 +146,7 @@ def _budget_watts(text: str | None, *, has_none: bool, is_cluster: bool) -> int 
     if text is None:
         return None
     if not is_cluster:
-        fail("--budget is of a rack of several agents: give --nodes as well", code=EXIT_USAGE)
+        fail("--budget requires a cluster: pass --nodes as well", code=EXIT_USAGE)
     if has_none:
         fail("--budget and --no-budget: choose one", code=EXIT_USAGE)
     try:
@@ -161,7 +161,7 @@ def _end(number: int, frame: object) -> NoReturn:
 
 @contextmanager
 def running_agent(folder: Path, hardware: str) -> Iterator[str]:
-    """A real agent in a process of its own; its URL."""
+    """Run an agent in a subprocess and yield its URL."""
     from esnode.runtime.state_dir import announced_address
 
     command = [
@@ -192,14 +192,14 @@ def running_agent(folder: Path, hardware: str) -> Iterator[str]:
 
 @contextmanager
 def told_in_one_line() -> Iterator[None]:
-    """Turn what the agent, or the machine under it, fails with into one line."""
+    """Exit with a one-line error if the agent or the simulated hardware fails."""
     from esnode.client import AgentRefused, AgentUnreachable
     from esnode.drivers.simulated.store import StoreFailed
 
     try:
         yield
     except (AgentUnreachable, AgentRefused, StoreFailed) as error:
-        fail(f"the demo ends early: {error}", code=EXIT_DEGRADED)
+        fail(f"demo failed: {error}", code=EXIT_DEGRADED)
 
 
 def _show_once(ctx: click.Context, folder: Path, url: str, *, as_json: bool) -> None:
@@ -231,6 +231,6 @@ def _show_live(ctx: click.Context, folder: Path, url: str, seconds: float | None
             scene = wanted
             play(folder, SCENES[scene][1])
         text = render(fetch_status(url), is_colored=wants_color(ctx))
-        head = f"esnode demo  {url}  {SCENES[scene][0]}  (Ctrl-C ends it)"
+        head = f"esnode demo  {url}  {SCENES[scene][0]}  (Ctrl-C to exit)"
         screen.draw(head, text)
         time.sleep(1.0)

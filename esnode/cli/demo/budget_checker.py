@@ -1,10 +1,8 @@
-"""What simulated machines may draw together, by the histories beside their files and nothing else.
+"""Independent check of a rack budget against the history files of simulated machines.
 
-Its own file because a witness must not believe whom it watches: it reads the lines by itself, with
-figures of its own for the parts (a test compares them with the catalogue), and imports nothing of
-this program. Where it could be wrong it counts too much: a limit that goes up counts from the
-moment when it was asked for, one that goes down until the board has surely settled, and a board
-that nobody has limited, or that has lost its limit, counts at its maximum.
+Imports nothing from the agent and has its own hardware figures (a test compares them with the
+catalogue). It errs on the high side: a raised limit counts from the request, a lowered one only
+after the settle time, and a GPU without a limit counts at its maximum.
 """
 
 import heapq
@@ -17,23 +15,23 @@ from pathlib import Path
 from cluster.base.structs import dataclass
 
 SUPPLY_RATIO = 0.92
-"""The worst power supply that agents reckon with. Source: 80 PLUS Platinum at half load."""
+"""Lowest PSU efficiency that agents assume. Source: 80 PLUS Platinum at half load."""
 LATE_SECONDS = 1.0
-"""A line is dated before it is written: younger instants are judged at the next look."""
+"""Lines are timestamped before they are written, so newer instants wait for the next poll."""
 OVER_KEPT_MAX = 20
 OVER_WATTS = 1e-6
-"""Sums are of binary fractions."""
+"""Floating-point tolerance."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Board:
-    """One kind of GPU, as far as a bound needs it."""
+    """Power characteristics of a GPU model."""
 
     maximum_watts: int
     settle_seconds: float
-    """From a changed limit to the draw that obeys it."""
+    """Time for the draw to follow a new limit."""
     chassis_watts: float
-    """Its share of all else in the machine."""
+    """Non-GPU power per GPU."""
 
 
 BOARDS: Mapping[str, Board] = {
@@ -47,14 +45,14 @@ BOARDS: Mapping[str, Board] = {
 
 @dataclass(slots=True, kw_only=True)
 class Gpu:
-    """One board: the limits that it was given, one after the other."""
+    """The power limit history of one GPU."""
 
     board: Board
     limits: list[tuple[float, int]] = field(default_factory=list)
-    """From when on, and how many watts."""
+    """Pairs of request time and watts."""
 
     def in_force_watts(self, at_seconds: float) -> int | None:
-        """The limit that it obeys at an instant; None before the first."""
+        """Return the effective limit at an instant; None before the first."""
         obeyed: int | None = None
         for number, (at, watts) in enumerate(self.limits):
             if at + (self.board.settle_seconds if number else 0.0) <= at_seconds:
@@ -66,7 +64,7 @@ class MachineHistory:
     """One machine's history, read as it grows."""
 
     def __init__(self, path: Path) -> None:
-        """`path` is the machine's file; its history lies beside it."""
+        """`path` is the machine's state file; the history file is next to it."""
         self._path = path
         self._history_path = path.with_name(path.name + ".history")
         self._offset_bytes = 0
@@ -74,11 +72,11 @@ class MachineHistory:
 
     @property
     def chassis_watts(self) -> float:
-        """What all but the boards draws, at most."""
+        """Maximum non-GPU draw."""
         return sum(gpu.board.chassis_watts for gpu in self.gpus.values())
 
     def read(self) -> int:
-        """Take in what is new; how many limits that were.
+        """Read new history lines and return the number of limit changes.
 
         Raises:
             OSError, ValueError: there is no such machine, or it cannot be read.
@@ -90,7 +88,7 @@ class MachineHistory:
             text = file.read()
         lines = [json.loads(line) for line in text[: text.rfind(b"\n") + 1].splitlines()]
         while lines and lines[-1]["remaining"]:
-            lines.pop()  # a change whose last line is missing has not happened
+            lines.pop()  # ignore a partly written change
         whole = text.split(b"\n", len(lines))[: len(lines)]
         self._offset_bytes += sum(len(line) + 1 for line in whole)
         return sum(self._take(line) for line in lines)
@@ -117,7 +115,7 @@ class MachineHistory:
         return len(limited)
 
     def in_force_watts(self, at_seconds: float) -> int | None:
-        """The limits that its boards obey at an instant, together; None where one has none yet."""
+        """Sum the effective GPU limits at an instant; None if any is unknown."""
         known = [gpu.in_force_watts(at_seconds) for gpu in self.gpus.values()]
         watts = [one for one in known if one is not None]
         return sum(watts) if watts and len(watts) == len(known) else None
@@ -125,7 +123,7 @@ class MachineHistory:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Over:
-    """An instant at which too much could be drawn."""
+    """An instant at which the limits exceeded the budget."""
 
     at_seconds: float
     watts: float
@@ -133,30 +131,30 @@ class Over:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Verdict:
-    """What was found so far."""
+    """The results of the check so far."""
 
     instants: int
-    """At which something changed, and the sum was looked at."""
+    """Number of instants checked."""
     over: int
     worst_watts: float | None
     now_watts: float | None
     overs: tuple[Over, ...] = ()
-    """The first of them."""
+    """The first violations."""
 
 
 class Witness:
-    """The machines of one rack under one budget."""
+    """Checks that the power limits of a rack never exceed its budget."""
 
     def __init__(
         self, paths: Iterable[Path], *, allowed_watts: float, since_seconds: float
     ) -> None:
-        """`since_seconds`, of the clock since boot: from then on the sum must be allowed."""
+        """The budget applies from `since_seconds`, on CLOCK_BOOTTIME."""
         self.machines = [MachineHistory(path) for path in paths]
         self.allowed_watts = allowed_watts
         self.since_seconds = since_seconds
         self._taken: dict[tuple[int, str], int] = {}
         self._due: list[tuple[float, int, int, str, int]] = []
-        """When, whether it begins (0) or ends (1), at which machine, which board, how many."""
+        """Heap of (time, 0 for start or 1 for end, machine, GPU, watts)."""
         self._in_force: dict[tuple[int, str], list[int]] = {}
         self._sum_watts = 0
         self._has_begun = False
@@ -166,7 +164,7 @@ class Witness:
         self._worst_watts: float | None = None
 
     def look(self, now_seconds: float) -> Verdict:
-        """Take in what is new, and judge every instant up to shortly before now.
+        """Read new history and check every instant older than `LATE_SECONDS`.
 
         Raises:
             OSError, ValueError: a machine's files cannot be read.
@@ -176,7 +174,7 @@ class Witness:
         return self._verdict()
 
     def conclude(self) -> Verdict:
-        """Judge everything anew, once nothing is written any more."""
+        """Recheck the complete history, after all writers have stopped."""
         whole = Witness([], allowed_watts=self.allowed_watts, since_seconds=self.since_seconds)
         self._read()
         whole.machines = self.machines
@@ -190,9 +188,8 @@ class Witness:
         self._take_limits()
 
     def _take_limits(self) -> None:
-        """Put what each board may newly draw in line; the limit before ends once that settles.
-
-        A board that is lowered twice in a moment draws by the highest of what has not ended.
+        """Queue new limits. The previous one ends when they settle; the highest active one
+        counts.
         """
         for number, machine in enumerate(self.machines):
             for uuid, gpu in machine.gpus.items():
@@ -210,18 +207,18 @@ class Witness:
             at = self._due[0][0]
             self._judge_beginning(at)
             self._change_all(at, is_end=False)
-            self._check(at)  # what begins and what ends at one instant may meet
+            self._check(at)  # limits that start and end at the same instant overlap
             self._change_all(at, is_end=True)
         self._judge_beginning(until_seconds)
 
     def _judge_beginning(self, before_seconds: float) -> None:
-        """What is in force at the first instant that counts, though nothing changes in it."""
+        """Check the limits at `since_seconds`, even if none changes then."""
         if not self._has_begun and self._in_force and before_seconds > self.since_seconds:
             self._has_begun = True
             self._check(self.since_seconds)
 
     def _change_all(self, at_seconds: float, *, is_end: bool) -> None:
-        """All that begins, or ends, at this instant: what begins stands first in line."""
+        """Apply all starts, or all ends, of one instant. Starts sort first."""
         while self._due and self._due[0][:2] == (at_seconds, int(is_end)):
             _, _, number, uuid, watts = heapq.heappop(self._due)
             self._change(number, uuid, watts, is_end=is_end)
@@ -247,7 +244,7 @@ class Witness:
                 self._overs.append(Over(at_seconds=at_seconds, watts=watts))
 
     def _watts(self) -> float:
-        """At the inlets of all machines."""
+        """Return the total possible inlet power."""
         chassis = sum(machine.chassis_watts for machine in self.machines)
         return (self._sum_watts + chassis) / SUPPLY_RATIO
 
@@ -262,5 +259,5 @@ class Witness:
 
 
 def total(verdicts: Sequence[Verdict]) -> tuple[int, int]:
-    """The instants looked at in all racks, and those that were over."""
+    """Return the numbers of checks and violations over all racks."""
     return sum(one.instants for one in verdicts), sum(one.over for one in verdicts)

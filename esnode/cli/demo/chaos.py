@@ -1,8 +1,4 @@
-"""What `--chaos` does to the agents of a demo: one at a time is killed, or stopped for a while.
-
-Its own file because it must know nothing of what the rack promises: the promise has to hold
-whatever is done here.
-"""
+"""Fault injection for `esnode demo --chaos`."""
 
 import random
 
@@ -10,11 +6,11 @@ from cluster.base.structs import dataclass
 from esnode.cli.demo.cluster import Machine
 
 DOWN_SECONDS = 15.0
-"""Long enough to be given up: a crash on one machine is noticed within about 3 s."""
+"""Long enough to be declared failed, which takes about 3 s on loopback."""
 FROZEN_SECONDS = 6.0
 UP_SECONDS = 10.0
 FREEZE_RATIO = 0.4
-"""How many of the victims are stopped where they stand, and not killed."""
+"""Fraction of faults that freeze an agent instead of killing it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -24,7 +20,7 @@ class _Victim:
 
 
 class Chaos:
-    """One victim after the other."""
+    """Kills or freezes one agent at a time, then restores it."""
 
     def __init__(self, machines: list[Machine], rng: random.Random) -> None:
         self._machines = machines
@@ -35,7 +31,7 @@ class Chaos:
         self.events: list[str] = []
 
     def play(self, now: float) -> None:
-        """Do what is due."""
+        """Inject or end a fault if one is due."""
         victim = self._victim
         if victim is not None:
             if now >= victim.until_seconds:
@@ -47,7 +43,7 @@ class Chaos:
             self._victim = self._strike(now)
 
     def end(self) -> None:
-        """Leave nobody stopped."""
+        """Restore the current victim."""
         if self._victim is not None:
             self._mend(self._victim.machine)
             self._victim = None
@@ -69,7 +65,7 @@ class Chaos:
     def _mend(self, machine: Machine) -> None:
         if machine.is_frozen:
             machine.thaw()
-            self.events.append(f"{machine.name} goes on")
+            self.events.append(f"{machine.name} is resumed")
         else:
             machine.start()
             self.events.append(f"{machine.name} is started again")

@@ -1,9 +1,4 @@
-"""`esnode demo --nodes N`: several real agents on this machine become one cluster.
-
-Nothing in it is played: keys, invites and certificates are made as `esnode cluster init` and
-`invite` make them, each agent is a process with a state folder, ports and simulated GPUs of its
-own, they talk over UDP and TLS on loopback, and what is shown is what `esnode cluster status` says.
-"""
+"""Runs the demo cluster: real agent processes with real keys, over UDP and TLS on loopback."""
 
 import json
 import math
@@ -43,11 +38,11 @@ SETTLE_SECONDS = 60.0
 INVITE_SECONDS = 3600
 SCHEMA = "esnode.cluster_status/"
 _MET = ("alive", "degraded")
-"""One that was in doubt while all started at once is shown as degraded for a while."""
+"""A node that was suspected during start-up stays degraded for a while."""
 
 
 class DemoFailed(Exception):
-    """The demo cannot go on; one line."""
+    """The demo cannot continue."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -59,27 +54,27 @@ class Machine:
     folder: Path
     hardware: str
     rest_watts: int
-    """What all but its GPUs draws at most."""
+    """Maximum non-GPU draw."""
     process: "subprocess.Popen[bytes] | None" = None
     is_frozen: bool = False
 
     @property
     def is_running(self) -> bool:
-        """Whether its process lives."""
+        """Whether the agent process is alive."""
         return self.process is not None and self.process.poll() is None
 
     @property
     def door(self) -> Door:
-        """Where it takes orders."""
+        """The agent's control socket."""
         return socket_door(self.folder / SOCKET_NAME)
 
     @property
     def hardware_path(self) -> Path:
-        """The file that is its machine."""
+        """The simulated hardware's state file."""
         return self.folder / MACHINE_FILE
 
     def start(self) -> None:
-        """Start its agent; the same state folder makes it the same node."""
+        """Start the agent. Its identity persists across restarts."""
         command = [
             sys.executable, "-m", "esnode", "agent", "--listen-address", "127.0.0.1:0",
             "--cluster-bind", "127.0.0.1:0", "--state-dir", str(self.folder),
@@ -96,32 +91,32 @@ class Machine:
             )
 
     def kill(self) -> None:
-        """As a power cut would."""
+        """Kill the agent with SIGKILL."""
         self.is_frozen = False
         if self.process is not None:
             self.process.kill()
             self.process.wait()
 
     def freeze(self) -> None:
-        """Stop its process where it stands; its hardware goes on."""
+        """Suspend the agent; its simulated hardware keeps running."""
         if self.process is not None and self.is_running:
             self.is_frozen = True
             self.process.send_signal(signal.SIGSTOP)
 
     def thaw(self) -> None:
-        """Let it go on."""
+        """Resume a suspended agent."""
         if self.process is not None and self.is_frozen:
             self.is_frozen = False
             self.process.send_signal(signal.SIGCONT)
 
     def stop(self) -> None:
-        """Ask it to end; `reap` waits for that."""
+        """Send SIGTERM; `reap` waits for the exit."""
         self.thaw()
         if self.process is not None and self.is_running:
             self.process.terminate()
 
     def reap(self) -> None:
-        """Wait for its end, for a while."""
+        """Wait for the agent to exit, and kill it on timeout."""
         if self.process is None:
             return
         try:
@@ -130,7 +125,7 @@ class Machine:
             self.kill()
 
     def ask(self, path: str = "/v1/cluster", schema: str = SCHEMA) -> dict[str, Any] | None:
-        """The cluster as this agent knows it; None while it does not answer."""
+        """Fetch a document from the agent; None if the request fails."""
         if self.is_frozen:
             return None
         try:
@@ -139,16 +134,16 @@ class Machine:
             return None
 
     def last_words(self) -> str:
-        """The end of its log, for a line that says why it did not start."""
+        """Return the last line of the agent's log."""
         try:
             lines = (self.folder / "agent.log").read_text(errors="replace").strip().splitlines()
         except OSError:
             return "no log"
-        return lines[-1] if lines else "nothing in its log"
+        return lines[-1] if lines else "its log is empty"
 
 
 class Demo:
-    """The machines of one demo, and who is asked."""
+    """The nodes of a demo cluster."""
 
     def __init__(self, folder: Path, *, nodes: int, racks: int, hardware: str) -> None:
         self.machines = [
@@ -164,7 +159,7 @@ class Demo:
         self.operator_folder = folder / "operator"
 
     def begin(self, tell: Callable[[str], None]) -> None:
-        """Make the cluster and start everybody.
+        """Create the cluster and start all agents.
 
         Raises:
             DemoFailed: an agent does not start.
@@ -193,7 +188,7 @@ class Demo:
             play(machine.folder, SCENES[1 + number % 3][1])
 
     def _address_of(self, machine: Machine) -> str:
-        """Where its peers find it."""
+        """Wait for the agent to start and return its gossip address."""
 
         def asked() -> dict[str, Any] | None:
             if not machine.is_running:
@@ -204,23 +199,23 @@ class Demo:
         return next(str(node["address"]) for node in document["nodes"] if node["is_asked"])
 
     def settled(self, *, has_budget: bool = False) -> dict[str, Any]:
-        """The cluster once everybody sees everybody and has told how it is, budgets included.
+        """Wait until every node is a member and reports power; return the cluster status.
 
         Raises:
-            DemoFailed: that did not come about.
+            DemoFailed: an agent exited, or the wait timed out.
         """
 
         def asked() -> dict[str, Any] | None:
             for machine in self.machines:
                 if not machine.is_running:
-                    raise DemoFailed(f"{machine.name} has ended: {machine.last_words()}")
+                    raise DemoFailed(f"{machine.name} exited: {machine.last_words()}")
             document = self.machines[0].ask()
             if document is None or not self._is_complete(document):
                 return None
             budgets = [rack["power"]["budget_watts"]["value"] for rack in document["racks"]]
             return None if has_budget and None in budgets else document
 
-        return wait_for(asked, SETTLE_SECONDS, "the nodes did not all meet")
+        return wait_for(asked, SETTLE_SECONDS, "the cluster did not form")
 
     def _is_complete(self, document: dict[str, Any]) -> bool:
         nodes = document["nodes"]
@@ -230,7 +225,7 @@ class Demo:
         )
 
     def document(self) -> tuple[str, dict[str, Any]] | None:
-        """What any of those that run says, and who was asked."""
+        """Return the name and cluster status of the first agent that responds."""
         for machine in self.machines:
             if machine.is_running and (document := machine.ask()) is not None:
                 return machine.name, document
@@ -244,7 +239,7 @@ class Demo:
         return racks
 
     def end(self) -> None:
-        """Stop everybody."""
+        """Stop all agents and jobs."""
         for machine in self.machines:
             machine.stop()
         for machine in self.machines:
@@ -253,7 +248,7 @@ class Demo:
 
 
 def end_jobs(folder: Path) -> None:
-    """Jobs outlive their agents; those of a demo do not outlive the demo."""
+    """Stop the demo's jobs, which would outlive their agents."""
     for path in (folder / "jobs").glob("*/state.json"):
         with suppress(OSError, ValueError, KeyError):
             document = json.loads(path.read_text())
@@ -274,13 +269,14 @@ def _clear_away(folder: Path) -> None:
 def running_demo(
     folder: Path, *, nodes: int, racks: int, hardware: str, tell: Callable[[str], None]
 ) -> Iterator[Demo]:
-    """A cluster in a folder that is gone afterwards, whatever ends it."""
+    """Run a cluster in `folder`, and delete the folder on exit."""
     demo = Demo(folder, nodes=nodes, racks=racks, hardware=hardware)
     try:
         demo.begin(tell)
         yield demo
     finally:
-        before = signal.signal(signal.SIGINT, signal.SIG_IGN)  # a second Ctrl-C leaves none behind
+        # a second Ctrl-C must not abort cleanup
+        before = signal.signal(signal.SIGINT, signal.SIG_IGN)
         demo.end()
         _clear_away(folder)
         signal.signal(signal.SIGINT, before)
@@ -312,7 +308,7 @@ def _enrol(
 
 
 def rest_watts(hardware: str) -> int:
-    """What such a machine draws at most beside its GPUs."""
+    """Return the maximum non-GPU draw of a hardware spec."""
     from esnode.drivers.simulated.parts import parse_spec
 
     return math.ceil(sum(part.chassis_share_watts for part in parse_spec(hardware)))
@@ -321,10 +317,10 @@ def rest_watts(hardware: str) -> int:
 def wait_for(
     look: Callable[[], dict[str, Any] | None], seconds: float, complaint: str
 ) -> dict[str, Any]:
-    """What `look` finds once it finds something.
+    """Poll `look` until it returns a value.
 
     Raises:
-        DemoFailed: it does not in time.
+        DemoFailed: the wait timed out.
     """
     deadline = monotonic_seconds() + seconds
     while (found := look()) is None:

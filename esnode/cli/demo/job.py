@@ -1,7 +1,4 @@
-"""A job in the cluster of the demo, and fans that fail where it runs: it saves itself and moves on.
-
-Its own file because it plays the part of a user and of bad luck; what follows is the agents' doing.
-"""
+"""The live demo's job, and the fan failures that make the agents migrate it."""
 
 import contextlib
 import random
@@ -18,9 +15,9 @@ from esnode.runtime.clock import unix_seconds
 from esnode.workloads.ids import make_job_id
 
 HEAT_AFTER_SECONDS = 40.0
-"""Work goes by itself only once the cluster has been steady for half a minute."""
+"""Automatic migration requires 30 s of stable membership."""
 COOL_SECONDS = 20.0
-"""The fans are mended so long after the job has left."""
+"""Delay between the migration and the fan repair."""
 BAD_COOLING_RATIO = 0.05
 PROGRAM = """
 import os, pathlib, signal, time
@@ -42,7 +39,7 @@ while True:
 
 
 class Traveller:
-    """One job, and what it goes through."""
+    """Submits a job and repeatedly overheats the node that runs it."""
 
     def __init__(self, machines: list[Machine], folder: Path) -> None:
         self._machines = machines
@@ -51,12 +48,12 @@ class Traveller:
         self._is_handed_in = False
         self._at: Machine | None = None
         self._since_seconds = 0.0
-        """Since when it has been where it is."""
+        """When the job started on its current node."""
         self._hot: Machine | None = None
         self.events: list[str] = []
 
     def play(self, now: float) -> None:
-        """Hand it in, follow it, and let fans fail or be mended."""
+        """Advance the scenario: submit the job, track it, and fail or repair fans."""
         if not self._is_handed_in:
             self._is_handed_in = self._hand_in(self._machines[0])
             return
@@ -111,7 +108,7 @@ class Traveller:
 
 
 def _first_step(machine: Machine, job: str) -> str:
-    """Where it went on, by its own output there."""
+    """Read the step at which the job resumed from its log."""
     try:
         lines = (machine.folder / "jobs" / job / "output.log").read_text().splitlines()
     except OSError:

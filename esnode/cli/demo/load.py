@@ -1,4 +1,4 @@
-"""What the demos let simulated GPUs do. Its own file because one agent and a cluster share it."""
+"""Load patterns for the demo's simulated GPUs."""
 
 from pathlib import Path
 from typing import Any
@@ -9,10 +9,9 @@ SCENES: tuple[tuple[str, dict[str, tuple[str, float]]], ...] = (
     ("decoding on the other half", {"half": ("compute", 1.0), "rest": ("decode", 0.8)}),
     ("full load on all", {"half": ("compute", 1.0), "rest": ("compute", 1.0)}),
 )
-"""What the demo lets the GPUs do, one after the other."""
 
 MACHINE_FILE = "simulated-hardware.json"
-"""Where an agent keeps its simulated machine, in its state folder."""
+"""Relative to the agent's state directory."""
 IDLE, FULL = SCENES[0][1], SCENES[3][1]
 
 

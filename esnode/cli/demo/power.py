@@ -1,8 +1,4 @@
-"""The racks of a demo under a budget: founded as operators found them, loaded in turn, and watched.
-
-Its own file because the watcher takes nothing from the agents: what may be drawn is worked out
-from the machines' own histories (`demo_witness`). It must not know how a screen is drawn.
-"""
+"""Creates the demo's rack budgets, shifts load, and checks limits against hardware history."""
 
 import time
 from collections.abc import Callable
@@ -24,18 +20,18 @@ SHIFT_SECONDS = 12.0
 PROTECTED_SECONDS = 60.0
 SCHEMA = "esnode.power/"
 DYNAMIC_RATIO = 0.5
-"""How much of what GPUs could draw above their floors the budget leaves, unless one is given."""
+"""Position of the default budget between the floors (0) and peak draw (1)."""
 ROUND_WATTS = 10
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RackNow:
-    """One rack as it is shown."""
+    """The current power state of a rack."""
 
     rack: str
     budget_watts: int
     document: dict[str, Any] | None
-    """As the first agent says that answers."""
+    """From the first agent that responds."""
     verdict: Verdict
 
 
@@ -43,7 +39,7 @@ class Racks:
     """All racks of a demo, each under the same budget."""
 
     def __init__(self, demo: Demo, budget_watts: int | None) -> None:
-        """`budget_watts` is of each rack; None: one that leaves half of what the GPUs could use."""
+        """`budget_watts` is per rack; None selects a default by `DYNAMIC_RATIO`."""
         self._demo = demo
         self._wanted_watts = budget_watts
         self._witnesses: dict[str, Witness] = {}
@@ -52,13 +48,15 @@ class Racks:
         self._shift_seconds: float | None = None
 
     def found(self, tell: Callable[[str], None]) -> None:
-        """Put each rack under its budget, and wait until it is protected.
+        """Create each rack's budget and wait until it is enforced.
 
         Raises:
-            DemoFailed: it cannot be founded, or is not protected in time.
+            DemoFailed: a budget is rejected, or not enforced in time.
         """
         first = self._demo.machines[0]
-        power = wait_for(lambda: _power(first), PROTECTED_SECONDS, f"{first.name} tells no power")
+        power = wait_for(
+            lambda: _power(first), PROTECTED_SECONDS, f"{first.name} did not report power"
+        )
         lowest, highest = power["cap"]["lowest_watts"], power["cap"]["highest_watts"]
         folder = self._demo.operator_folder
         speaks = Speaker(door=first.door, path=folder, folder=load_operator(folder))
@@ -78,21 +76,25 @@ class Racks:
             )
 
     def _wait_protected(self, rack: str, machine: Machine) -> None:
-        """Until this agent has its cap, and knows that all the others have theirs."""
+        """Wait until this agent reports that the budget is enforced."""
 
         def asked() -> dict[str, Any] | None:
             if not machine.is_running:
-                raise DemoFailed(f"{machine.name} has ended: {machine.last_words()}")
+                raise DemoFailed(f"{machine.name} exited: {machine.last_words()}")
             power = _power(machine)
             is_protected = power is not None and any(
                 one["grade"] in ("A", "B") for one in power["currencies"]
             )
             return power if is_protected else None
 
-        wait_for(asked, PROTECTED_SECONDS, f"rack {rack} is not protected at {machine.name}")
+        wait_for(
+            asked,
+            PROTECTED_SECONDS,
+            f"{machine.name} did not report the budget of rack {rack} as enforced",
+        )
 
     def shift(self, now: float) -> str | None:
-        """Let the next half of each rack's nodes work, when it is time; who works then."""
+        """Move the load to the next half of each rack when due; return a message if it moved."""
         if self._shift_seconds is not None and now < self._shift_seconds + SHIFT_SECONDS:
             return None
         self._shift_seconds = now
@@ -106,7 +108,7 @@ class Racks:
         return f"load moves to {', '.join(working)}"
 
     def look(self) -> list[RackNow]:
-        """Every rack now."""
+        """Return the current state of every rack."""
         return [
             RackNow(
                 rack=rack,
@@ -118,7 +120,7 @@ class Racks:
         ]
 
     def conclude(self) -> dict[str, Verdict]:
-        """What every rack could draw at every instant, judged anew from the files alone."""
+        """Recheck the complete hardware history of every rack."""
         return {rack: witness.conclude() for rack, witness in self._witnesses.items()}
 
     def allowed_watts(self, rack: str) -> float:
@@ -129,7 +131,7 @@ class Racks:
 def _wish(
     rack: str, machines: list[Machine], range_watts: tuple[int, int], budget_watts: int | None
 ) -> "Wish":
-    """All machines are alike, so one of them tells the floor of each."""
+    """Build the rack's configuration. All machines share one power range."""
     from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT, Wish, WishedSlot
 
     lowest, highest = range_watts
@@ -163,7 +165,7 @@ def _power(machine: Machine) -> dict[str, Any] | None:
 
 
 def _let_work(machine: Machine, *, is_busy: bool) -> None:
-    """A machine whose agent was stopped in the middle of a change is busy: it works next time."""
+    """Set a machine's load, unless a frozen agent holds the lock on its state file."""
     from esnode.drivers.simulated.store import StoreFailed
 
     try:

@@ -1,4 +1,4 @@
-"""What `esnode demo --nodes N` shows. Its own file because making the cluster is another matter."""
+"""The live view of `esnode demo --nodes N`."""
 
 import json
 import random
@@ -26,12 +26,12 @@ from esnode.runtime.clock import monotonic_seconds
 
 EVENTS_SHOWN = 8
 FOLLOW_SECONDS = 8.0
-"""Until watts have followed the work: a second to see it, two to settle, one to give."""
+"""Time for caps to follow load: 1 s to measure, 2 s to settle, 1 s to transfer."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterWish:
-    """What kind of cluster is wanted, and what is shown of it."""
+    """Options of the cluster demo."""
 
     nodes: int
     racks: int
@@ -60,7 +60,7 @@ def show_cluster(ctx: click.Context, folder: Path, wish: ClusterWish) -> None:
                 screen = Screen(is_colored=is_colored)
                 code = _show_live(demo, racks, screen, look, wish, folder)
     except DemoFailed as error:
-        fail(f"the demo ends early: {error}", code=EXIT_DEGRADED)
+        fail(f"demo failed: {error}", code=EXIT_DEGRADED)
     except KeyboardInterrupt:
         pass
     sys.exit(code)
@@ -80,7 +80,7 @@ def _tell(line: str) -> None:
 
 
 def _show_once(demo: Demo, racks: Racks | None, look: Look, wish: ClusterWish) -> int:
-    """The cluster once its watts are where its work is."""
+    """Print the cluster once, after caps have followed the load."""
     seen: list[RackNow] = []
     if racks is not None:
         racks.shift(monotonic_seconds())
@@ -133,11 +133,11 @@ def _draw(demo: Demo, racks: Racks | None, screen: Screen, look: Look, events: l
         return
     name, document = seen
     head = (
-        f"esnode demo  {len(demo.machines)} agents on this machine; view from {name}  "
-        "(Ctrl-C ends it)"
+        f"esnode demo  {len(demo.machines)} agents on this machine; view from {name}  (Ctrl-C to "
+        "exit)"
     )
     looked = [] if racks is None else racks.look()
-    # What all is about comes first, and the racks last: a small terminal has no room for them.
+    # Rack tables come last, because a small terminal cuts off the end.
     blocks = [
         "\n".join(f"{one.rack}: {_verdict_text(one, look)}" for one in looked),
         _cluster_text(document, look, has_budget=racks is not None),
@@ -148,20 +148,22 @@ def _draw(demo: Demo, racks: Racks | None, screen: Screen, look: Look, events: l
 
 
 def _cluster_text(document: dict[str, Any], look: Look, *, has_budget: bool) -> str:
-    """The slots of a rack under a budget are its nodes: they need no second table."""
+    """Render the cluster status, without the node table if rack tables show the nodes."""
     wish = Wish(look=look)
     return render(document, replace(wish, parts=("summary",)) if has_budget else wish)
 
 
 def _rack_text(one: RackNow, look: Look) -> str:
-    """What the agents of a rack say."""
     from esnode.cli.power.screen import render as render_power
 
-    return "no agent of it answers" if one.document is None else render_power(one.document, look)
+    return (
+        "no agent in this rack responds"
+        if one.document is None
+        else render_power(one.document, look)
+    )
 
 
 def _verdict_text(one: RackNow, look: Look) -> str:
-    """What the histories of a rack's machines say."""
     verdict = one.verdict
     now = "-" if verdict.now_watts is None else f"{verdict.now_watts:,.0f} W"
     over = look.paint(f"{verdict.over} over", "critical" if verdict.over else "ok")
@@ -172,14 +174,14 @@ def _verdict_text(one: RackNow, look: Look) -> str:
 
 
 def _conclude(racks: Racks) -> bool:
-    """The last word on every rack; whether one could draw too much."""
+    """Print each rack's final result; return whether any budget was exceeded."""
     is_over = False
     for rack, verdict in racks.conclude().items():
         allowed = racks.allowed_watts(rack)
         worst = "-" if verdict.worst_watts is None else f"{verdict.worst_watts:,.0f} W"
         _tell(
-            f"rack {rack}: at most {worst} could be drawn of {allowed:,.0f} W (budget less "
-            f"margin); {verdict.over} of {verdict.instants:,} instants were over"
+            f"rack {rack}: power limits peaked at {worst} of {allowed:,.0f} W (budget less "
+            f"margin); {verdict.over} of {verdict.instants:,} checks were over"
         )
         is_over = is_over or verdict.over > 0
     return is_over

@@ -1,4 +1,4 @@
-"""`esnode job`: the list of its commands. Each one's code is loaded when it is called."""
+"""The `esnode job` command group."""
 
 import click
 
@@ -19,7 +19,6 @@ COMMANDS = {
     "where": "esnode.cli.job.reclaim:where",
     "reclaim": "esnode.cli.job.reclaim:reclaim",
 }
-"""Where each command lives."""
 
 SUMMARIES = {
     "submit": "Submit a job. It is persisted before the command returns.",
@@ -53,15 +52,15 @@ def job() -> None:
 
     \b
     With an agent running:
-      esnode job lint ticker.yaml --explain       what it says, and what is left to defaults
+      esnode job lint ticker.yaml --explain       validate it and show the defaults
       esnode job submit ticker.yaml
       esnode job submit --gpus 1 -- python train.py
       esnode job list
       esnode job logs ticker --follow
       esnode job stop ticker
 
-    A job is named by its id, the last letters of it, or its name where only one has it.
+    JOB is an id, an id suffix, or a unique name.
 
-    Exit codes: 0 done, 1 refused or the job failed, 2 wrong usage, 3 agent not reachable,
-    4 not allowed.
+    Exit codes: 0 success, 1 rejected or the job failed, 2 usage error, 3 agent unreachable, 4
+    permission denied.
     """

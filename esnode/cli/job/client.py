@@ -1,7 +1,4 @@
-"""What the job commands share: the agent's documents, and which job a word means.
-
-Its own file because people name jobs by few letters. It must not know what is done with them.
-"""
+"""Fetches jobs from an agent and resolves job names and ids."""
 
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
@@ -17,7 +14,7 @@ PATH = "/v1/jobs"
 LIVE_STATES = ("starting", "running", "restarting", "draining", "saving", "stopping")
 
 LETTERS_MIN = 3
-"""Of an id."""
+"""Shortest accepted id prefix or suffix."""
 _OVER = ("ended", "gone", "declined")
 
 
@@ -32,11 +29,11 @@ _MEANINGS: tuple[Callable[[dict[str, Any], str, str], bool], ...] = (
     lambda one, _, wanted: len(wanted) >= LETTERS_MIN and one["id"].endswith(wanted),
     lambda one, _, wanted: len(wanted) >= LETTERS_MIN and one["id"].startswith(wanted),
 )
-"""What a word may mean, the surest first."""
+"""Matchers in order of precedence."""
 
 
 def fetch_jobs(door: "Door") -> dict[str, Any]:
-    """All jobs of the agent's node."""
+    """Fetch all jobs of the agent's node."""
     from esnode.client import AgentRefused, ask
 
     try:
@@ -44,7 +41,7 @@ def fetch_jobs(door: "Door") -> dict[str, Any]:
     except AgentRefused as error:
         if error.status == 404 and not error.code:
             fail(
-                f"the agent at {door.shown} is of a version that runs no jobs: update it",
+                f"the agent at {door.shown} is too old to run jobs: update it",
                 code=EXIT_UNREACHABLE,
             )
         raise
@@ -77,7 +74,7 @@ def find_job(door: "Door", word: str) -> str:
 
 
 def fetch_job(door: "Door", job_id: str) -> dict[str, Any]:
-    """One job with everything."""
+    """Fetch the full document of a job."""
     from esnode.client import ask
 
     return ask(door, f"{PATH}/{job_id}", schema=JOB_SCHEMA)

@@ -1,8 +1,4 @@
-"""`esnode cluster jobs`: the jobs of all nodes in one table.
-
-Its own file because it asks for a whole cluster, of which a part may be silent: who did not answer
-is named, so that nobody takes a job that is not listed for one that is not there.
-"""
+"""`esnode cluster jobs`. Unresponsive nodes are reported, because their jobs are missing."""
 
 import json
 from collections.abc import Iterator
@@ -18,20 +14,20 @@ from esnode.cli.shared.text import say, table, terminal_width
 PATH = "/v1/cluster/jobs"
 SCHEMA = "esnode.cluster_jobs/"
 TIMEOUT_SECONDS = 15.0
-"""The agent gives all others 5 s, and somebody may have asked just before."""
+"""The agent waits 5 s for its peers, and another request may be ahead of this one."""
 NODE_COLUMN = 2
 
 
 @click.command()
-@click.option("--all", "-a", "is_all", is_flag=True, help="Also those that have ended.")
+@click.option("--all", "-a", "is_all", is_flag=True, help="Include finished jobs.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_jobs/1).")
 @click.pass_context
 @tells_errors_in_one_line
 def jobs(ctx: click.Context, *, is_all: bool, as_json: bool) -> None:
-    """List the jobs of all nodes, each at the node that has it.
+    """List the jobs of all nodes.
 
-    Any node can be asked. Who does not answer within 2 s is named beneath the table, and in `nodes`
-    of the document. Orders about a job, like `esnode job stop`, are given at the node that has it.
+    Works from any node. Nodes that do not respond within 2 s are listed below the table, or under
+    `nodes` with --json.
 
     \b
     esnode cluster jobs
@@ -48,13 +44,16 @@ def jobs(ctx: click.Context, *, is_all: bool, as_json: bool) -> None:
     if as_json:
         say(json.dumps(document, indent=2))
     else:
-        say(screen or ("no jobs" if is_all else "no job waits or runs (--all: who has ended)"))
+        say(
+            screen
+            or ("no jobs" if is_all else "no queued or running jobs (--all includes finished jobs)")
+        )
         for line in missing:
             note(line)
 
 
 def _table(found: list[dict[str, Any]]) -> str:
-    """One line for each job; empty where there is none."""
+    """Render the job table; empty if there are no jobs."""
     if not found:
         return ""
     rows = [_with(job_row(one, one["why"]), one["node_name"]) for one in found]
@@ -69,9 +68,11 @@ def _with(cells: tuple[str, ...], node: str) -> tuple[str, ...]:
 
 
 def _missing(nodes: list[dict[str, Any]]) -> Iterator[str]:
-    """Whose jobs are not in the table."""
+    """Yield a note for each node whose jobs are missing or truncated."""
     for one in nodes:
         if one["trouble"]:
             yield f"jobs of {one['name']} are not listed: {one['trouble']}"
         elif one["more_count"]:
-            yield f"{one['name']} has {one['more_count']} more: `esnode job list` there"
+            yield (
+                f"{one['name']} has {one['more_count']} more: run `esnode job list` on that node"
+            )

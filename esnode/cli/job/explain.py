@@ -1,8 +1,4 @@
-"""``esnode job explain``: every rule and every term behind a job's place, or its waiting.
-
-Its own file because it joins what the journal says, what placement says now, and what the rules of
-actuators say. It must not know any of these.
-"""
+"""``esnode job explain``: a job's state, placement score and guardrail decisions."""
 
 import json
 from typing import TYPE_CHECKING, Any
@@ -26,8 +22,8 @@ SHARED = {
     "nvlink": "are one NVLink island",
     "switch": "are behind one PCIe switch",
     "numa": "are on one NUMA node",
-    "model": "are of one model, and no nearer to each other than that",
-    "mixed": "have nothing in common: no others were free",
+    "model": "are the same model, but share no NVLink island, PCIe switch or NUMA node",
+    "mixed": "are of mixed models: no better set was free",
 }
 HELD = ("queued", "running", "stopping")
 LIVE = ("running", "stopping")
@@ -40,9 +36,9 @@ LIVE = ("running", "stopping")
 @click.pass_context
 @tells_errors_in_one_line
 def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool) -> None:
-    """Say why JOB waits, or why it is where it is, with the terms of its score.
+    """Explain why JOB is waiting or how it was placed, with its score breakdown.
 
-    A job that runs is judged as if it were placed now, on this machine without it.
+    A running job is scored as if it were being placed now, with its own resources free.
 
     \b
       esnode job explain ticker
@@ -61,7 +57,7 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
     if as_json:
         say(json.dumps({**explained, "job": document, "places": places, "decisions": decisions}))
         return
-    # Of a job that is over, what was done counts, and no longer what might have been.
+    # For a finished job, show only the actions that were executed.
     meant = [one for one in decisions if one["ticket"] or document["phase"] in HELD]
     told = dict.fromkeys(named_gpus(_decided(one, document["id"]), indices) for one in meant)
     found = _found(places)
@@ -87,7 +83,7 @@ def _explained(door: "Door", document: dict[str, Any]) -> dict[str, Any]:
 
 
 def _places(door: "Door", document: dict[str, Any]) -> dict[str, Any] | None:
-    """What the nodes of the cluster said when a place was looked for; None where nobody asked."""
+    """Fetch the results of the last cluster placement attempt; None if there was none."""
     from esnode.client import ask
 
     found = ask(door, f"{PATH}/{document['id']}/options", schema=OPTIONS_SCHEMA)
@@ -95,20 +91,20 @@ def _places(door: "Door", document: dict[str, Any]) -> dict[str, Any] | None:
 
 
 def _found(places: dict[str, Any] | None) -> list[str]:
-    """Every node that was asked for a place, and how many were not."""
+    """Format the placement candidates."""
     if places is None:
         return []
-    head = f"  the nodes of the cluster, {duration(places['age_seconds'])} ago:"
+    head = f"  placement candidates, {duration(places['age_seconds'])} ago:"
     lines = [f"    {line}" for line in places_table(places["options"]).split("\n")]
     if places["silent"]:
         lines.append(f"    no answer: {', '.join(places['silent'])}")
     if others := places.get("not_asked_count"):
-        lines.append(f"    not asked: {others} more: too small, full, or too many to ask at once")
+        lines.append(f"    not queried: {others} more (too small, full, or over the query limit)")
     return [head, *lines]
 
 
 def _decisions(door: "Door", job: str) -> tuple[list[dict[str, Any]], dict[str, int | None]]:
-    """What the rules said lately to what was proposed about it, and which GPU has which number."""
+    """Fetch recent guardrail decisions about the job, and GPU indices by UUID."""
     from esnode.cli.control import PATH as RULES
     from esnode.cli.control import SCHEMA
     from esnode.client import ask
@@ -123,26 +119,26 @@ def _story(document: dict[str, Any]) -> list[str]:
     name = f"{document['name']} ({document['id']})"
     if document["phase"] == "gone" and document["to_node"]:
         command = f"`esnode job explain {document['id']}`"
-        lines = [f"{name} has gone to {document['to_node']}; {command} there says more."]
+        lines = [f"{name} migrated to {document['to_node']}; run {command} on that node."]
     elif document["phase"] == "ended":
         lines = [f"{name} has ended: {document['state']}."]
     else:
         on = f" on {document['node_name']}" if document.get("node_name") else ""
         lines = [f"{name} is {document['state']}{on}."]
     if document["phase"] == "queued" and not document["waits"]:
-        lines.append("It is looked at within a second.")
+        lines.append("The scheduler will evaluate it within a second.")
     lines += [f"  waits: {line}" for line in document["waits"]]
     if document["reason"]:
         lines.append(f"  last:  {document['reason']}")
     if document["trouble"]:
         lines.append(f"  now:   {document['trouble']}")
     if document["promised_by"] and document["phase"] == "queued":
-        lines.append(f"  it made room, and is to be started again by {document['promised_by']}")
+        lines.append(f"  preempted; due to restart by {document['promised_by']}")
     return lines
 
 
 def _placing(document: dict[str, Any], explained: dict[str, Any]) -> list[str]:
-    """The rules that refuse it a place, GPU by GPU; else the terms that speak for this machine."""
+    """Format the failed placement filters, GPU availability and score terms."""
     told = " ".join(document["waits"])
     filters = [one for one in explained["filters"] if one["line"] not in told]
     is_live = document["phase"] in LIVE
@@ -164,13 +160,13 @@ def _placing(document: dict[str, Any], explained: dict[str, Any]) -> list[str]:
         return lines
     total = sum(one["contribution"] for one in explained["terms"])
     as_if = f", as if it were placed now{_elsewhere(explained)}" if is_live or told else ""
-    text = table(("TERM", "VALUE", "OF 1", "WEIGHT", "POINTS"), rows, right=(1, 2, 3, 4))
-    head = f"  this machine has {total:.2f} points for it{as_if}:"
+    text = table(("TERM", "VALUE", "RATIO", "WEIGHT", "POINTS"), rows, right=(1, 2, 3, 4))
+    head = f"  this node scores {total:.2f} points{as_if}:"
     return [*lines, head, *(f"    {line}" for line in text.split("\n"))]
 
 
 def _elsewhere(explained: dict[str, Any]) -> str:
-    """On which GPUs it would be, where they are not those that it has."""
+    """Name the GPUs that the job would get now, if they differ from its current ones."""
     now = explained.get("gpus_now") or ()
     gpus = explained.get("gpus", ())
     if not now or {one["gpu"] for one in gpus if one["is_its"]} == set(now):
@@ -179,7 +175,7 @@ def _elsewhere(explained: dict[str, Any]) -> str:
 
 
 def _gpus(explained: dict[str, Any]) -> list[str]:
-    """Each GPU of the machine, and what it is to the job."""
+    """Format the availability of each GPU for the job."""
     lines = []
     for one in explained.get("gpus", ()):
         margin = one["margin_celsius"]

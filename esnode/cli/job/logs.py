@@ -91,7 +91,7 @@ def logs(
                 break  # no other node knows the job
         if reader.last.get("phase") == "gone" and reader.last["to_node"]:
             where = there(fetch_trace(found.owner.door, found.id), f"esnode job logs {found.id}")
-            note(f"it {where}; each node has what it wrote there")
+            note(f"the job {where}; each node stores only its own part of the log")
         elif reader.last.get("phase") == "queued" and not any(reader.cursors.values()):
             note("The job is queued and has no output yet.")
 

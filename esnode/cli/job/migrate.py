@@ -26,24 +26,24 @@ MOVES_PATH = "/v1/migrations"
 MOVES_SCHEMA = "esnode.migrations/"
 OPTIONS_SCHEMA = "esnode.migration_options/"
 PLACE_SECONDS = 60.0
-"""The agent asks up to three nodes for a place, one after another, and bounds each."""
+"""The agent tries up to three destinations in turn, each with a timeout."""
 LOOK_SECONDS = 0.3
 FOLLOW_SECONDS = 30.0
 SHORT = 8
 HELD_UP = {
-    "reserving": "keeps no place yet", "stopping": "does not answer now",
-    "staging": "does not fetch its data", "committing": "does not take it yet",
+    "reserving": "has not reserved resources yet", "stopping": "is not responding",
+    "staging": "is not fetching the checkpoint", "committing": "has not accepted the job yet",
 }  # fmt: skip
-"""What the trouble with the other node means in each step."""
+"""Describes a stalled destination, by migration step."""
 COPY_OVER = ("replaced", "given up")
-"""The last stages of a second copy: as wanted, and not."""
+"""Final stages of a replica replacement: success, then failure."""
 
 
 @click.command()
 @click.argument("job")
-@click.option("--to", metavar="NODE", help="Where to; else the best node is looked for.")
-@click.option("--dry-run", is_flag=True, help="Only show which nodes could take it, and why not.")
-@click.option("--no-wait", is_flag=True, help="Do not wait until the other node has it.")
+@click.option("--to", metavar="NODE", help="Destination; default: the best-scoring node.")
+@click.option("--dry-run", is_flag=True, help="Show candidate nodes without migrating.")
+@click.option("--no-wait", is_flag=True, help="Do not wait for the migration to finish.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @with_routing
 @click.pass_context
@@ -88,10 +88,10 @@ def migrate(
         document = send(schema=MOVES_SCHEMA)
     trip = document["migrations"][0]
     with saying_what_goes_on(
-        f"{trip['name']} goes on to {trip['to_name']}: `esnode migrations` shows how far"
+        f"{trip['name']} is still migrating to {trip['to_name']}; see `esnode migrations`"
     ):
         if not no_wait:
-            # Of a server that goes on here until another copy answers, the steps are that copy's.
+            # For a replicated server, the migration steps belong to the replacement job.
             trip = _follow(door, trip, is_shown=not as_json and trip["job"] == job_id)
         if trip["job"] != job_id:
             _end_of_copy(ctx, door, trip, is_waiting=not no_wait, as_json=as_json)
@@ -113,7 +113,7 @@ def migrate(
 def migrations(
     ctx: click.Context, job: str | None, socket_path: str | None, *, as_json: bool
 ) -> None:
-    """Show which jobs go, or went, from this node to others, and what is kept for jobs of others.
+    """List migrations from this node, and reservations for incoming jobs.
 
     \b
       esnode migrations
@@ -136,24 +136,24 @@ def migrations(
         return
     replacements = document.get("replacements", ())
     if not replacements and not any(document[one] for one in ("migrations", "places", "held")):
-        say("no job goes, or went, from this node to another since the agent began")
+        say("no migrations from this node since the agent started")
         return
     if document["migrations"]:
         rows = [_row(one) for one in document["migrations"]]
-        say(table(("JOB", "NAME", "TO", "STEP", "TOOK", "DATA", "WHY"), rows, right=(4, 5)))
+        say(table(("JOB", "NAME", "TO", "STEP", "TOOK", "DATA", "REASON"), rows, right=(4, 5)))
     for one in replacements:
         say(_copy_line(one))
     for one in document["held"]:
         say(f"job {one['job'][-SHORT:]} should leave ({one['cause']}): {one['reason']}")
     for one in document["places"]:
         say(
-            f"a place is kept for job {one['job'][-SHORT:]} of {one['from_name']}"
-            f" (for {one['left_seconds']:.0f} s more)"
+            f"resources are reserved for job {one['job'][-SHORT:]} from {one['from_name']} (for "
+            f"{one['left_seconds']:.0f} s more)"
         )
 
 
 def _follow(door: "Door", trip: dict[str, Any], *, is_shown: bool) -> dict[str, Any]:
-    """Until it has ended; each step is told as it begins."""
+    """Poll a migration until it ends, printing its progress."""
     told = ""
     began: tuple[float, int] | None = None
     while True:
@@ -172,14 +172,14 @@ def _follow(door: "Door", trip: dict[str, Any], *, is_shown: bool) -> dict[str, 
         same = [one for one in found if one["decision"] == trip["decision"]]
         if not same:
             fail(
-                "the agent has restarted meanwhile; `esnode migrations` shows what goes on",
+                "the agent restarted during the migration; check `esnode migrations`",
                 code=EXIT_DEGRADED,
             )
         trip = same[0]
 
 
 def _look(door: "Door") -> dict[str, Any]:
-    """How far everything is; a busy agent that is late once does not end the watching."""
+    """Fetch the migrations, with a long timeout in case the agent is busy."""
     from esnode.client import ask
 
     return ask(door, MOVES_PATH, schema=MOVES_SCHEMA, timeout_seconds=FOLLOW_SECONDS)
@@ -188,13 +188,13 @@ def _look(door: "Door") -> dict[str, Any]:
 def _end_of_copy(
     ctx: click.Context, door: "Door", trip: dict[str, Any], *, is_waiting: bool, as_json: bool
 ) -> None:
-    """Of a server that may serve twice: until its second copy has taken its place, or has not."""
+    """Wait until the replacement of a replicated server takes over or fails."""
     told = ""
     is_given = trip["outcome"] in ("released", None)
     while True:
         document = _look(door)
         found = [one for one in document.get("replacements", ()) if one["copy"] == trip["job"]]
-        line = _copy_line(found[0]) if found else f"{trip['name']}: its second copy is placed"
+        line = _copy_line(found[0]) if found else f"{trip['name']}: its replacement is scheduled"
         is_over = bool(found) and found[0]["stage"] in COPY_OVER
         if is_over or not is_given or not is_waiting:
             break
@@ -212,20 +212,25 @@ def _end_of_copy(
 
 
 def _copy_line(one: dict[str, Any]) -> str:
-    """How far a second copy of a server is."""
+    """Format the progress of a replica replacement."""
     first, second = one["job"][-SHORT:], one["copy"][-SHORT:]
     at = f" at {one['to_name']}" if one["to_name"] else ""
     detail = f": {one['detail']}" if one["detail"] else ""
     match one["stage"]:
         case "replaced":
-            return f"{one['name']}: job {second}{at} has taken the place of job {first}"
+            return f"{one['name']}: job {second}{at} has replaced job {first}"
         case "given up":
-            return f"{one['name']}: job {first} stays; its second copy {second}{at} failed{detail}"
+            return f"{one['name']}: job {first} stays; its replacement {second}{at} failed{detail}"
         case "draining" | "stopping":
-            return f"{one['name']}: job {second}{at} answers; job {first} is {one['stage']}{detail}"
+            return (
+                f"{one['name']}: job {second}{at} is healthy; job {first} is {one['stage']}{detail}"
+            )
         case _:
             pass
-    return f"{one['name']}: job {first} serves on; its second copy {second}{at} starts{detail}"
+    return (
+        f"{one['name']}: job {first} is still serving; its replacement {second}{at} is "
+        f"starting{detail}"
+    )
 
 
 def _progress(trip: dict[str, Any]) -> str:
@@ -242,7 +247,7 @@ def _progress(trip: dict[str, Any]) -> str:
 
 
 def _rate(done_bytes: int, left_bytes: int, seconds: float) -> str:
-    """How fast it goes, and how long it will take; nothing before that can be said."""
+    """Format the transfer rate and time left; empty until they can be estimated."""
     if seconds < 1.0 or done_bytes <= 0:
         return ""
     rate = done_bytes / seconds
@@ -260,16 +265,16 @@ def _ending(trip: dict[str, Any]) -> str:
             return f"{job} was not migrated: {trip['detail']}{_loss(trip)}"
         case _:
             pass
-    return f"{job} is on its way to {to}; `esnode migrations` shows how far"
+    return f"{job} is migrating to {to}; see `esnode migrations`"
 
 
 def _loss(trip: dict[str, Any]) -> str:
-    """What its stop has cost the job; nothing where it had saved its state."""
+    """Describe lost progress; empty if the job checkpointed."""
     return f"; {trip['loss']}" if trip.get("loss") else ""
 
 
 def _row(one: dict[str, Any]) -> tuple[str, ...]:
-    took = sum(one["step_seconds"].values())  # of steps that are over
+    took = sum(one["step_seconds"].values())  # completed steps only
     if one["outcome"] is None and one["began_at"] is not None:
         began = datetime.datetime.fromisoformat(one["began_at"]).timestamp()
         took = max(0.0, unix_seconds() - began)

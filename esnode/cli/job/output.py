@@ -1,7 +1,4 @@
-"""`esnode job output`: what a job writes where others can see it, refused to its old copies.
-
-Its own file because it runs within a job, and talks to no agent.
-"""
+"""`esnode job output`: fenced writes from inside a job. Needs no agent."""
 
 import os
 import sys
@@ -14,19 +11,18 @@ from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 
 @click.command()
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
-@click.option("--replace", "is_replacing", is_flag=True, help="All of it in the place of FILE.")
+@click.option("--replace", "is_replacing", is_flag=True, help="Replace FILE instead of appending.")
 def output(file: Path, *, is_replacing: bool) -> None:
-    """Within a job: add standard input to FILE, unless a later run of the job has written to it.
+    """Inside a job: append standard input to FILE, unless a newer epoch has written to it.
 
-    For results on a shared file system. A copy of the job that was cut off, and does not know yet
-    that the job goes on elsewhere, is refused by the file itself: FILE.fence beside it holds the
-    highest epoch that wrote.
+    Use this for results on a shared file system. FILE.fence records the highest job epoch that
+    wrote, so writes from a stale, partitioned copy of the job are rejected.
 
     \b
       python train.py | esnode job output /shared/results.csv
       esnode job output /shared/best.pt --replace < best.pt
 
-    Exit codes: 0 written, 1 refused or not written, 2 not within a job.
+    Exit codes: 0 written, 1 rejected or failed, 2 not inside a job.
     """
     from esnode.workloads.fencing import Fenced, Run, append, replace
     from esnode.workloads.supervisor.processes import epoch_of
@@ -34,7 +30,10 @@ def output(file: Path, *, is_replacing: bool) -> None:
     job, epoch = os.environ.get("ESNODE_JOB_ID", ""), os.environ.get("ESNODE_JOB_EPOCH", "")
     number = epoch_of(epoch.encode(errors="replace"))
     if not job or not number:
-        fail("this is no job: ESNODE_JOB_ID and ESNODE_JOB_EPOCH are not set", code=EXIT_USAGE)
+        fail(
+            "not running inside a job: ESNODE_JOB_ID and ESNODE_JOB_EPOCH are not set",
+            code=EXIT_USAGE,
+        )
     write = replace if is_replacing else append
     try:
         write(file, Run(job=job, epoch=number), sys.stdin.buffer)

@@ -1,7 +1,4 @@
-"""Which nodes could take a job, and how good each is for it, as a table.
-
-Its own file because whoever sends a job asks it before, and whoever looks for a job afterwards.
-"""
+"""Renders the candidate nodes for a job and their scores."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -10,26 +7,26 @@ from esnode.cli.shared.text import UNKNOWN, table
 
 
 def options_text(document: dict[str, Any]) -> str:
-    """What was found when a place was looked for."""
+    """Render the result of a migration dry run."""
     lines = []
     if document["why_not"]:
-        lines.append(f"it would not be moved: {document['why_not']}")
+        lines.append(f"the job would not be migrated: {document['why_not']}")
     if not document["options"]:
-        return "\n".join([*lines, "no other node that takes jobs answers"])
+        return "\n".join([*lines, "no other node that accepts jobs responded"])
     return "\n".join([*lines, places_table(document["options"])])
 
 
 def places_table(options: Sequence[dict[str, Any]]) -> str:
-    """One line for each node, the best first."""
+    """Render one row per candidate node."""
     rows = [
         (
             one["name"] + (" (here)" if one["is_own"] else ""),
             UNKNOWN if one["score"] is None else f"{one['score']:.2f}",
-            one["reason"] or "has a place: " + _terms(one["terms"]),
+            one["reason"] or "eligible: " + _terms(one["terms"]),
         )
         for one in options
     ]
-    return table(("NODE", "SCORE", "WHY"), rows, right=(1,))
+    return table(("NODE", "SCORE", "REASON"), rows, right=(1,))
 
 
 def _terms(terms: list[dict[str, Any]]) -> str:
@@ -38,11 +35,11 @@ def _terms(terms: list[dict[str, Any]]) -> str:
 
 
 def term_value(one: dict[str, Any]) -> str:
-    """What was measured for one term of a score."""
+    """Format the raw value of a score term."""
     raw, unit = one["raw"], one["unit"]
     if raw is None:
         return UNKNOWN
-    # Of GPUs that are left alone in a part-used island the change is counted.
+    # The "stranded" term is the change in free GPUs of partly used NVLink islands.
     change = " fewer" if one["term"] == "stranded" and raw < 0 else ""
     raw = abs(raw) if change else raw
     unit = "GPU" if unit == "GPUs" and raw == 1 else unit

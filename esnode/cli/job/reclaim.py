@@ -1,8 +1,7 @@
-"""`esnode job where` and `reclaim`: who has a job, and taking it back from a machine that is off.
+"""`esnode job where` and `reclaim`.
 
-Its own file because a job that was given away must never run twice: whoever wants it back shows
-that nobody who answers has it, and vouches for everybody who does not. It must not know how a job
-is started again.
+A job must never run twice. Reclaiming requires that no responding node owns it, and that the
+operator confirms that every unresponsive node is powered off.
 """
 
 import json
@@ -22,7 +21,7 @@ from esnode.runtime.clock import monotonic_seconds
 
 SCHEMA = "esnode.job_whereabouts/"
 EPOCHS_AHEAD = 1000
-"""Beyond every epoch that is known: whoever is off can have given it on a few times."""
+"""Added to the highest known epoch, in case offline nodes migrated the job further."""
 FOLLOW_SECONDS = 10.0
 HAVING = ("queued", "running", "stopping", "handed")
 
@@ -53,7 +52,7 @@ def where(ctx: click.Context, job: str, socket_path: str | None, *, as_json: boo
     moved = f"migrated to {document['to_name']}" if document["to_name"] else ""
     own = (node.name or "this node", document["phase"], str(document["epoch"]), moved)
     rows = [own, *map(_row, document["others"])]
-    say(table(("NODE", "STATE", "EPOCH", "WHY"), rows, right=(2,)))
+    say(table(("NODE", "STATE", "EPOCH", "REASON"), rows, right=(2,)))
 
 
 @click.command()
@@ -63,9 +62,9 @@ def where(ctx: click.Context, job: str, socket_path: str | None, *, as_json: boo
     "off",
     multiple=True,
     metavar="NODE",
-    help="Your word that the machine of NODE is off. May be given several times.",
+    help="Confirm that NODE is powered off. Repeatable.",
 )
-@click.option("--evidence", default="", metavar="TEXT", help="How you know; kept in the log.")
+@click.option("--evidence", default="", metavar="TEXT", help="How you verified it; logged.")
 @with_orders
 @with_yes
 @click.pass_context
@@ -80,17 +79,17 @@ def reclaim(
     as_json: bool,
     **keys: str | None,
 ) -> None:
-    """Take back JOB from a node that is off; it goes on here, from what is saved here.
+    """Recover JOB from a powered-off node and resume it here from the local checkpoint.
 
-    A node that is silent may still run it: only your word that its machine is off sets the job
-    free. Every other node is asked first, and none that answers may have it. When the machine is
-    back, it hears of this before it starts anything.
+    An unresponsive node may still be running the job, so you must confirm that it is powered off.
+    The command fails if any responding node owns the job. When the node returns, it learns of the
+    reclaim before it starts any job.
 
     \b
       esnode job where counter
       esnode job reclaim counter --powered-off gpu-07 --evidence "outlet 7 switched off"
 
-    Exit codes: 0 it is queued here, 1 refused, 2 wrong usage, 4 not allowed.
+    Exit codes: 0 queued on this node, 1 rejected, 2 usage error, 4 permission denied.
     """
     from cluster.base.ids import NodeId
     from cluster.identity.operator_records import Other
@@ -106,8 +105,13 @@ def reclaim(
     name = f"job {job_id} ({document['name']})"
     epochs = [one[key] or 0 for one in document["others"] for key in ("epoch", "reclaimed_epoch")]
     epoch = max(document["epoch"], *epochs) + EPOCHS_AHEAD
-    note(f"{name}: given to {document['to_name']} as epoch {document['epoch']}; no node has it")
-    ask_first(f"Is {', '.join(off)} off, and shall {name} go on here?", is_sure=is_sure)
+    note(
+        f"{name}: migrated to {document['to_name']} as epoch {document['epoch']}; no "
+        "responding node owns it"
+    )
+    ask_first(
+        f"Confirm that {', '.join(off)} is powered off, and resume {name} here?", is_sure=is_sure
+    )
     decree = Reclaim(
         job=job_id,
         epoch=epoch,
@@ -120,19 +124,19 @@ def reclaim(
     ends = monotonic_seconds() + FOLLOW_SECONDS
     while monotonic_seconds() < ends:
         if fetch_job(speaks.door, job_id)["epoch"] >= epoch:
-            note(f"{name} is this node's, as epoch {epoch}")
+            note(f"{name} was reclaimed by this node, as epoch {epoch}")
             return
         time.sleep(0.2)
-    note(f"{name}: this node has not obeyed yet; `esnode job show {job_id}` says how it is")
+    note(f"{name}: the reclaim has not been applied yet; check `esnode job show {job_id}`")
     ctx.exit(EXIT_DEGRADED)
 
 
 def _check(document: dict[str, Any], off: tuple[str, ...]) -> None:
-    """Whether nobody can have the job but those who are off."""
+    """Exit unless every possible owner of the job is confirmed to be powered off."""
     if document["phase"] not in ("handed", "gone"):
         fail(f"this node has the job: it is {document['phase']} here", code=EXIT_DEGRADED)
     if not document["is_spec_known"]:
-        fail("this node does not know what the job is", code=EXIT_DEGRADED)
+        fail("cannot reclaim the job: this node does not have its spec", code=EXIT_DEGRADED)
     others = document["others"]
     names = [one["name"] for one in others] + [document["to_name"]]
     for name in off:
@@ -140,27 +144,27 @@ def _check(document: dict[str, Any], off: tuple[str, ...]) -> None:
             fail(f"no node {name!r}; `esnode cluster members` lists them", code=EXIT_USAGE)
     for one in others:
         if one["phase"] in HAVING:
-            line = f"{one['name']} has it: it is {one['phase']} there, as epoch {one['epoch']}"
-            fail(f"{line}; nothing is to be reclaimed", code=EXIT_DEGRADED)
+            line = f"{one['name']} owns the job ({one['phase']}, epoch {one['epoch']})"
+            fail(f"{line}; nothing to reclaim", code=EXIT_DEGRADED)
         if one["phase"] == "ended":
-            fail(f"it has ended at {one['name']}; nothing is to be reclaimed", code=EXIT_DEGRADED)
+            fail(f"the job ended on {one['name']}; nothing to reclaim", code=EXIT_DEGRADED)
     to = next((one for one in others if one["node"] == document["to_node"]), None)
     if to is not None and not to["trouble"] and document["to_name"] not in off:
         fail(
-            f"{to['name']} was given it, and it is {to['phase'] or 'not known'} there: "
-            f"`esnode job where` on {to['name']} says more",
+            f"the job migrated to {to['name']}, where it is {to['phase'] or 'not known'}: run "
+            f"`esnode job where` on {to['name']}",
             code=EXIT_DEGRADED,
         )
     alive = [one["name"] for one in others if not one["trouble"] and one["name"] in off]
     if alive:
-        fail(f"{', '.join(alive)} answers: it is not off", code=EXIT_DEGRADED)
+        fail(f"{', '.join(alive)} is responding, so it is not powered off", code=EXIT_DEGRADED)
     silent = [one["name"] for one in others if one["trouble"] and one["name"] not in off]
     if document["to_name"] not in off and document["to_name"] not in silent:
         silent = [document["to_name"], *silent]
     if silent:
         fail(
-            f"{', '.join(silent)} does not answer, and may have the job: is the machine off? Look "
-            "at its BMC or its outlet, and say --powered-off NODE; silence proves nothing",
+            f"{', '.join(silent)} is unreachable and may still be running the job. Verify at its "
+            "BMC or outlet that it is off, then pass --powered-off NODE",
             code=EXIT_USAGE,
         )
 
@@ -169,5 +173,5 @@ def _row(one: dict[str, Any]) -> tuple[str, ...]:
     if one["trouble"]:
         return (one["name"], "no answer", UNKNOWN, one["trouble"])
     if not one["phase"]:
-        return (one["name"], "never had it", UNKNOWN, "")
+        return (one["name"], "no record", UNKNOWN, "")
     return (one["name"], one["phase"], str(one["epoch"]), "")

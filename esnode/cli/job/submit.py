@@ -1,8 +1,4 @@
-"""``esnode job submit`` and ``lint``: from a file, or a command line, to a job.
-
-Their own file because both read specs. The id is made here: an answer that is lost is asked for
-again, and the job is taken in once.
-"""
+"""``esnode job submit`` and ``lint``. The client generates the job id, so retries are safe."""
 
 import json
 import random
@@ -30,7 +26,7 @@ if TYPE_CHECKING:
 TRIES = 3
 WATCH_SECONDS = 0.5
 WATCH_ELSEWHERE_SECONDS = 2.0
-"""Each look asks other nodes, one after another."""
+"""Slower, because each poll queries other nodes."""
 STANDARD_INPUT = "-"
 
 
@@ -39,7 +35,7 @@ STANDARD_INPUT = "-"
 @click.argument("command", nargs=-1, metavar="[-- COMMAND...]", type=click.UNPROCESSED)
 @click.option("--name", metavar="NAME", help="Job name; default: the file's, or the program's.")
 @click.option("--gpus", type=click.IntRange(0, 16), metavar="N", help="Number of whole GPUs.")
-@click.option("--priority", type=click.IntRange(0, 9), metavar="0..9", help="9 goes first.")
+@click.option("--priority", type=click.IntRange(0, 9), metavar="0..9", help="9 is highest.")
 @click.option(
     "--preemptible",
     is_flag=True,
@@ -71,7 +67,7 @@ STANDARD_INPUT = "-"
     is_flag=True,
     help="Wait until the job ends; exit 0 only if it succeeded.",
 )
-@click.option("--json", "as_json", is_flag=True, help="Print the job's document.")
+@click.option("--json", "as_json", is_flag=True, help="Print the job as JSON.")
 @with_socket
 @click.pass_context
 @tells_errors_in_one_line
@@ -105,8 +101,8 @@ def submit(
     if is_waiting:
         again = f"{job_id}{options_again(ctx)}"
         with saying_what_goes_on(
-            f"job {job_id} ({document['name']}) goes on: `esnode job logs -f {again}` follows it, "
-            f"`esnode job stop {again}` ends it"
+            f"job {job_id} ({document['name']}) continues: follow it with `esnode job logs -f "
+            f"{again}`, or stop it with `esnode job stop {again}`"
         ):
             document = _wait(door, job_id)
     if as_json:
@@ -124,12 +120,12 @@ def submit(
 @click.argument("files", nargs=-1, required=True, metavar="FILE...")
 @click.option("--explain", "is_explained", is_flag=True, help="Print every key with its value.")
 def lint(files: tuple[str, ...], *, is_explained: bool) -> None:
-    """Check job files; nothing is handed in.
+    """Validate job files without submitting them.
 
     \b
       esnode job lint train.yaml --explain
 
-    Each mistake is one line. Exit codes: 0 all are jobs, 1 a file is none.
+    Prints one line per error. Exit codes: 0 all files are valid, 1 a file is invalid.
     """
     from esnode.workloads.spec_parser import SpecRefused, read_spec, spec_notes
 
@@ -144,7 +140,7 @@ def lint(files: tuple[str, ...], *, is_explained: bool) -> None:
             continue
         for note in spec_notes(spec):
             say(f"{file}: note: {note}", err=True)
-        say(f"{file}: is a job")
+        say(f"{file}: is valid")
         if is_explained:
             say(_explained(spec))
     if is_bad:
@@ -161,11 +157,11 @@ def _explained(spec: "JobSpec") -> str:
         is_default = not key.is_needed and value == key.default
         shown = json.dumps(plain_value(key, value)) if value is not None else "none"
         rows.append((key.path, shown, "default" if is_default else "", key.why))
-    return "\n" + table(("KEY", "VALUE", "", "WHAT IT IS"), rows) + "\n"
+    return "\n" + table(("KEY", "VALUE", "", "DESCRIPTION"), rows) + "\n"
 
 
 def _after_dashes(file: str | None, command: tuple[str, ...]) -> tuple[str, ...]:
-    """The command, if one was given: click hands out its first word as the file."""
+    """Return the command after ``--``. Click parses its first word as FILE."""
     if "--" not in sys.argv:
         if command:
             fail(f"{command[0]!r}: one FILE at a time; a command comes after --", code=EXIT_USAGE)
@@ -183,7 +179,7 @@ def _spec_of_file(file: str | None, given: dict[str, Any]) -> "JobSpec":
     from esnode.workloads.spec_parser import SpecRefused, document_of, read_spec
 
     if file is None:
-        fail("which job? give a FILE, or a command after --", code=EXIT_USAGE)
+        fail("no job given: pass a FILE, or a command after --", code=EXIT_USAGE)
     try:
         document = document_of(read_spec(_text_of(file)))
     except SpecRefused as refused:
@@ -220,7 +216,7 @@ def _hand_in(door: "Door", spec: "JobSpec") -> dict[str, Any]:
 
     job_id = make_job_id(unix_seconds(), random.Random(secrets.randbits(128)))
     order = {"job": job_id, "spec": document_of(spec)}
-    unknown = f"whether job {job_id} was taken in is not known: `esnode job list` will tell"
+    unknown = f"job {job_id} may or may not have been submitted: check `esnode job list`"
     for number in range(1, TRIES + 1):
         try:
             with saying_what_goes_on(unknown):
@@ -229,14 +225,14 @@ def _hand_in(door: "Door", spec: "JobSpec") -> dict[str, Any]:
             is_stopped = isinstance(error, AgentStopped)
             if is_stopped and number == 1:
                 raise
-            # One that was cut off in an earlier try may have taken the job in before it stopped.
+            # The agent may have accepted an earlier attempt before it stopped.
             if is_stopped or number == TRIES:
                 raise AgentUnreachable(f"{error}; {unknown}") from None
-    raise AssertionError("a try either answers or raises")
+    raise AssertionError("the last attempt returns or raises")
 
 
 def _wait(door: "Door", job_id: str) -> dict[str, Any]:
-    """The job's document once it has ended, on whatever node that was."""
+    """Wait until the job ends, on any node, and return its document."""
     from esnode.client import AgentUnreachable
 
     told = ""
@@ -257,7 +253,7 @@ def _wait(door: "Door", job_id: str) -> dict[str, Any]:
                 }
             else:
                 line = str(document["state"])
-        except AgentUnreachable:  # it may only restart: the job goes on
+        except AgentUnreachable:  # jobs survive an agent restart
             line = "the agent does not answer"
         else:
             if document["phase"] in OVER:

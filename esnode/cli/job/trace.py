@@ -1,7 +1,4 @@
-"""Where a job that has left this node is now, for every command that is asked about it here.
-
-Its own file because people ask where they handed a job in, and it may have gone on since.
-"""
+"""Traces a job that migrated away from this node."""
 
 import contextlib
 from collections.abc import Iterator
@@ -14,20 +11,20 @@ if TYPE_CHECKING:
 
 SCHEMA = "esnode.job_trace/"
 TIMEOUT_SECONDS = 30.0
-"""The agent asks one node after another, and waits for those that are silent."""
+"""The agent queries nodes in turn and waits for unresponsive ones."""
 OVER = ("ended", "forgotten")
-"""Nothing follows any more."""
+"""Terminal phases."""
 _WORDS = {
-    "queued": "waits at",
-    "running": "runs at",
-    "stopping": "is stopping at",
-    "ended": "has ended at",
-    "handed": "is on its way from",
+    "queued": "is queued on",
+    "running": "is running on",
+    "stopping": "is stopping on",
+    "ended": "ended on",
+    "handed": "is migrating from",
 }
 
 
 def fetch_trace(door: "Door", job_id: str) -> dict[str, Any]:
-    """The last node to which a job could be followed, and how it is there."""
+    """Fetch the last known node and state of a job."""
     from esnode.client import ask
 
     path = f"{PATH}/{job_id}/trace"
@@ -35,28 +32,25 @@ def fetch_trace(door: "Door", job_id: str) -> dict[str, Any]:
 
 
 def trace_line(found: dict[str, Any]) -> str:
-    """The same as what follows "it"."""
+    """Describe a job's location, to follow the words "the job"."""
     node = found["node_name"]
     if found["trouble"]:
-        return f"has gone to {node}: {found['trouble']}"
-    return f"{_WORDS.get(found['phase'], 'has gone on from')} {node}"
+        return f"migrated to {node}: {found['trouble']}"
+    return f"{_WORDS.get(found['phase'], 'migrated away from')} {node}"
 
 
 def there(found: dict[str, Any], command: str) -> str:
-    """Where it is, with what to type there; nothing to type where nobody knows it there."""
-    return trace_line(found) + ("" if found["trouble"] else f": `{command}` there")
+    """Describe a job's location and, if the trace succeeded, the command to run there."""
+    return trace_line(found) + ("" if found["trouble"] else f": run `{command}` there")
 
 
 @contextlib.contextmanager
 def saying_where(
     door: "Door", job_id: str, command: str, *, to: str | None = None
 ) -> Iterator[None]:
-    """An order that is refused because the job has left says where to give it, and how.
+    """Add the job's location to the error if a request fails because the job migrated.
 
-    Where it is `to` already there is no order to give.
-
-    Raises:
-        AgentRefused: it is refused, for this or another reason.
+    `command` is suggested unless the job has ended or is already on node `to`.
     """
     from esnode.client import AgentForbids, AgentRefused
 

@@ -22,23 +22,23 @@ from esnode.runtime.clock import unix_seconds
 if TYPE_CHECKING:
     from esnode.client import Door
 
-HEADER = ("JOB", "NAME", "STATE", "USER", "PRIO", "GPUS", "AGE", "WHY")
+HEADER = ("JOB", "NAME", "STATE", "USER", "PRIO", "GPUS", "AGE", "REASON")
 RIGHT = (4, 5)
-"""Those of its columns that hold figures."""
+"""Right-aligned columns."""
 SHORT = 8
 TOP_SECONDS = 2.0
 
 
 @click.command(name="list")
-@click.option("--all", "-a", "is_all", is_flag=True, help="Also those that have ended.")
+@click.option("--all", "-a", "is_all", is_flag=True, help="Include finished and migrated jobs.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @with_socket
 @click.pass_context
 @tells_errors_in_one_line
 def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_json: bool) -> None:
-    """List the jobs of this node: those that wait or run, with --all also those that are over.
+    """List the queued and running jobs of this node.
 
-    `esnode cluster jobs` lists those of all nodes.
+    `esnode cluster jobs` lists the jobs of all nodes.
 
     \b
       esnode job list --all
@@ -48,11 +48,11 @@ def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_j
         say(json.dumps(document))
         return
     if document["trouble"]:
-        say(f"esnode: no job is started: {document['trouble']}", err=True)
+        say(f"esnode: jobs cannot start: {document['trouble']}", err=True)
     jobs = [one for one in document["jobs"] if is_all or _is_open(one)]
     if not jobs:
         others = len(document["jobs"])
-        hint = f"; {others} have ended, or are elsewhere (--all)" if others else ""
+        hint = f"; {others} finished or migrated (--all)" if others else ""
         say(f"no jobs{hint}")
         return
     width = None if not sys.stdout.isatty() else shutil.get_terminal_size().columns
@@ -62,7 +62,7 @@ def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_j
     left = [one for one in document["jobs"] if one["phase"] == "gone"]
     if left and not is_all and width is not None:
         are = "1 more has" if len(left) == 1 else f"{len(left)} more have"
-        note(f"{are} gone to other nodes: `esnode cluster jobs`")
+        note(f"{are} migrated to other nodes: `esnode cluster jobs`")
 
 
 @click.command()
@@ -91,16 +91,16 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
         say(f"{name:<12}{one_line(value)}")
     if document["phase"] == "gone" and document["to_node"]:
         command = f"esnode job show {document['id']}"
-        note(f"it {there(fetch_trace(door, document['id']), command)}")
+        note(f"the job {there(fetch_trace(door, document['id']), command)}")
 
 
 @click.command()
-@click.option("--once", is_flag=True, help="Print it once.")
+@click.option("--once", is_flag=True, help="Print once and exit.")
 @with_socket
 @click.pass_context
 @tells_errors_in_one_line
 def top(ctx: click.Context, socket_path: str | None, *, once: bool) -> None:
-    """Watch the jobs that run: processor time, memory, watts, energy, tokens. Ctrl-C ends it.
+    """Watch CPU, memory, power, energy and tokens of running jobs. Ctrl-C exits.
 
     \b
       esnode job top
@@ -123,7 +123,7 @@ def _top(door: "Door", *, is_live: bool) -> None:
         header = (
             "JOB", "NAME", "STATE", "GPUS", "CPU", "MEMORY", "WATTS", "ENERGY", "TOKENS", "TOK/J",
         )  # fmt: skip
-        text = table(header, rows, right=(3, 4, 5, 6, 7, 8, 9)) if rows else "no job runs"
+        text = table(header, rows, right=(3, 4, 5, 6, 7, 8, 9)) if rows else "no running jobs"
         text += _others_text(document.get("others", ()))
         if not is_live:
             say(text)
@@ -141,7 +141,7 @@ def _why(job: dict[str, Any]) -> str:
 
 
 def job_row(job: dict[str, Any], why: str) -> tuple[str, ...]:
-    """One line of a table of jobs."""
+    """Build one row of a job table."""
     gpus = job["gpu_count"]
     return (
         job["id"][-SHORT:],
@@ -159,7 +159,7 @@ def _top_row(
     job: dict[str, Any], before: tuple[float, float] | None, now: float
 ) -> tuple[str, ...]:
     cpu = UNKNOWN
-    if before is None and job["started_at"] is not None:  # the first look: all of its time
+    if before is None and job["started_at"] is not None:  # first sample: average since start
         before = (0.0, datetime.datetime.fromisoformat(job["started_at"]).timestamp())
     if before is not None and job["cpu_seconds"] is not None and now > before[1]:
         cpu = number((job["cpu_seconds"] - before[0]) / (now - before[1]) * 100, " %")
@@ -178,7 +178,7 @@ def _top_row(
 
 
 def _others_text(others: Sequence[dict[str, Any]]) -> str:
-    """What is on the GPUs and no job of esnode; nothing where there is nothing."""
+    """Render the GPU workloads that esnode does not manage; empty if there are none."""
     rows = [
         (
             one["line"],
@@ -192,7 +192,7 @@ def _others_text(others: Sequence[dict[str, Any]]) -> str:
         )
         for one in others
     ]
-    header = ("WORK OF OTHERS", "GPUS", "PIDS", "MEMORY", "WATTS", "ENERGY", "TOKENS", "TOK/J")
+    header = ("OTHER WORKLOADS", "GPUS", "PIDS", "MEMORY", "WATTS", "ENERGY", "TOKENS", "TOK/J")
     return "\n\n" + table(header, rows, right=(1, 2, 3, 4, 5, 6, 7)) if rows else ""
 
 
@@ -219,7 +219,7 @@ def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:
         ("submitted", job["submitted_at"] or UNKNOWN),
         ("started", job["started_at"] or UNKNOWN),
         ("ended", job["ended_at"] or UNKNOWN),
-        ("GPUs", ", ".join(job["gpus"]) or f"{job['gpu_count']} wanted"),
+        ("GPUs", ", ".join(job["gpus"]) or f"{job['gpu_count']} requested"),
         ("main pid", UNKNOWN if job["main_pid"] is None else str(job["main_pid"])),
         ("CPU", number(job["cpu_seconds"], " s", 1)),
         ("memory", size(job["memory_bytes"])),
@@ -234,13 +234,13 @@ def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:
     if job.get("models"):
         facts.append(("serves", f"{', '.join(job['models'])} ({job['engine']})"))
     if job.get("replaces"):
-        facts.append(("copy of", f"{job['replaces']}, in whose place it is to serve elsewhere"))
+        facts.append(("replaces", f"job {job['replaces']}"))
     if job["exit_code"] is not None or job["exit_signal"] is not None:
         is_signal = job["exit_signal"] is not None
         end = f"signal {job['exit_signal']}" if is_signal else f"code {job['exit_code']}"
         facts.append(("exit", end))
-    facts += [("waits", line) for line in job["waits"]]
+    facts += [("waiting", line) for line in job["waits"]]
     if job["trouble"]:
-        facts.append(("trouble", job["trouble"]))
+        facts.append(("problem", job["trouble"]))
     facts.append(("spec", json.dumps(job["spec"])))
     return facts

@@ -1,4 +1,4 @@
-"""`esnode power`: the list of its commands. Each one's code is loaded when it is called."""
+"""The `esnode power` command group."""
 
 import click
 
@@ -16,25 +16,24 @@ COMMANDS = {
     "explain": "esnode.cli.power.explain:explain",
     "gate": "esnode.cli.power.gate:gate",
 }
-"""Where each command lives."""
 
 SUMMARIES = {
     "status": "Show budget, caps, draw and slots of this agent's rack.",
-    "genesis": "Put a rack under a budget: slots, floors, who begins with what.",
+    "genesis": "Create a rack budget with custom slots, floors and shares.",
     "budget": "Create or change the power budget of a rack.",
     "join": "Add a node to its rack's budget, creating the slot if needed.",
-    "retire": "Give the watts of a machine that is off to the others.",
+    "retire": "Decommission a powered-off node and redistribute its power.",
     "slot": "Add, change or remove slots and static loads on a live rack.",
     "margin": "Change the safety margin of a rack's budget.",
     "cancel": "Cancel a pending slot or margin change and restore the caps.",
-    "explain": "Say why the cap of a node is what it is.",
-    "gate": "Wait until this machine may start work: for units and prologs.",
+    "explain": "Explain a node's power cap.",
+    "gate": "Wait until the power cap allows workloads to start.",
 }
 
 
 @click.group(cls=LazyCommands, places=COMMANDS, summaries=SUMMARIES)
 def power() -> None:
-    """Keep a rack below its power budget; see and change how.
+    """Manage rack power budgets.
 
     There is no controller. An operator signs the budget. Each node holds a share of it, caps its
     hardware to that share, and trades with its peers as load changes. A failed node keeps its cap.
@@ -50,6 +49,6 @@ def power() -> None:
     At each start of a machine, before any work:
       esnode power gate
 
-    Exit codes: 0 protected or done, 1 unprotected or refused, 2 wrong usage, 3 agent not reachable,
-    4 not allowed.
+    Exit codes: 0 enforced or success, 1 not enforced or rejected, 2 usage error, 3 agent
+    unreachable, 4 permission denied.
     """

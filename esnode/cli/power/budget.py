@@ -32,7 +32,7 @@ def budget() -> None:
 @budget.command("set")
 @click.argument("rack")
 @click.argument("watts")
-@click.option("--dry-run", is_flag=True, help="Show what would happen, and sign nothing.")
+@click.option("--dry-run", is_flag=True, help="Preview only; change nothing.")
 @with_orders
 @with_yes
 @with_wait
@@ -50,7 +50,7 @@ def set_(
     wait: str,
     **keys: str | None,
 ) -> None:
-    """Set what RACK may draw: WATTS as 52000 or 52kW.
+    """Set the power budget of RACK to WATTS, e.g. 52000 or 52kW.
 
     Previews the cap of each node and asks for confirmation. If the rack has no budget yet, creates
     one with a slot for each node. A budget below the floors is refused. If the operator log has
@@ -91,11 +91,11 @@ def set_(
     ask_first(question, is_sure=is_sure)
     tell(sign(speaks, look, plan.decree), as_json=as_json)
     if currency_of(look.currencies, charter.currency) is None:
-        note("note: the agent here is no member; how it goes is seen at one of the rack's")
+        note("note: this node is not in that power domain; check progress on one of its nodes")
         return
     currency, version = charter.currency, charter.version.sequence
     if not follow(speaks.door, wait, lambda power: obedience(power, currency, version)):
-        note("note: not every node keeps the new budget yet; `esnode power status` shows which")
+        note("note: not every node enforces the new budget yet; see `esnode power status`")
 
 
 def _create(
@@ -146,16 +146,16 @@ def _create(
 
 
 def obedience(power: dict[str, Any], currency: str, before: int) -> tuple[bool, str]:
-    """Whether all nodes keep a budget that is newer than the one before."""
+    """Return whether all nodes enforce a budget newer than `before`, and a progress line."""
     for one in power["currencies"]:
         if one["currency"] != currency:
             continue
         newest = one["version"]
         if not isinstance(newest, int) or newest <= before:
-            return False, "the agent takes the budget over"
+            return False, "waiting for the local agent to load the budget"
         slots = [slot for slot in one["slots"] if isinstance(slot["version"], int)]
         behind = [slot for slot in slots if slot["is_behind"] or slot["version"] < newest]
-        line = f"{len(slots) - len(behind)} of {len(slots)} nodes keep the new budget"
+        line = f"{len(slots) - len(behind)} of {len(slots)} nodes enforce the new budget"
         names = ", ".join(str(slot["node"] or slot["slot"]) for slot in behind[:4])
-        return not behind, f"{line}; not yet {names}" if behind else line
-    return False, "the agent knows no such budget yet"
+        return not behind, f"{line}; waiting for {names}" if behind else line
+    return False, "the local agent has not received the budget yet"

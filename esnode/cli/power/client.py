@@ -1,7 +1,6 @@
-"""What the power commands share: the agent's documents, the charters, signing, and following.
+"""Shared steps of the power commands: fetch state, sign a record, and wait for its effect.
 
-Its own file because each order has one course: look, show what will happen, ask, sign after the
-very records that were looked at, then watch it come true. It must not know what is ordered.
+A record is signed only if the operator log has not changed since the preview.
 """
 
 import functools
@@ -35,14 +34,14 @@ FOLLOW_SECONDS = 0.5
 REPORT_SECONDS = 5.0
 """How long to wait for the first report of a node that has just joined the cluster."""
 TOLD_SECONDS = 1.0
-"""What takes no longer needs no progress."""
+"""Delay before progress is printed."""
 Command = TypeVar("Command", bound=Callable[..., Any])
 P = ParamSpec("P")
 R = TypeVar("R")
 
 
 def tells_refusals(command: Callable[P, R]) -> Callable[P, R]:
-    """An order that is refused: a line for each reason, and 1 or 2."""
+    """Print the reasons for a rejected power command and exit with 1 or 2."""
 
     @functools.wraps(command)
     def run(*arguments: P.args, **options: P.kwargs) -> R:
@@ -57,14 +56,14 @@ def tells_refusals(command: Callable[P, R]) -> Callable[P, R]:
 
 
 def with_wait(command: Command) -> Command:
-    """The option that says for how long an order is watched."""
+    """Add --wait."""
     return click.option(
         "--wait",
         default="20s",
         callback=_check_wait,
         show_default=True,
         metavar="TIME",
-        help="Watch until it is in force, at most so long; 0s: do not.",
+        help="How long to wait for the change to take effect; 0s returns at once.",
     )(command)
 
 
@@ -85,7 +84,7 @@ def watts_option(name: str, text: str) -> int:
 
 
 def read_power(door: "Door") -> dict[str, Any]:
-    """The power document of an agent; ends where it knows none."""
+    """Fetch the agent's power document; exit if the agent is too old."""
     from esnode.client import AgentRefused, ask
 
     try:
@@ -93,7 +92,7 @@ def read_power(door: "Door") -> dict[str, Any]:
     except AgentRefused as error:
         if error.status == 404 and not error.code:
             fail(
-                f"the agent at {door.shown} is of a version that knows no rack power: update it",
+                f"the agent at {door.shown} is too old to support rack power: update it",
                 code=EXIT_UNREACHABLE,
             )
         raise
@@ -105,7 +104,7 @@ def read_power(door: "Door") -> dict[str, Any]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Look:
-    """All that an order is judged by, at one moment."""
+    """A snapshot of the cluster state against which a power command is validated."""
 
     said: "SaidSoFar"
     charters: "Mapping[CurrencyId, Charter]"
@@ -115,7 +114,7 @@ class Look:
 
     @property
     def racks(self) -> tuple[str, ...]:
-        """The racks in which nodes are."""
+        """The racks that have nodes."""
         return tuple(dict.fromkeys(one.rack for one in self.machines))
 
     @property
@@ -125,28 +124,28 @@ class Look:
 
     @property
     def other_ends(self) -> tuple[bytes, ...]:
-        """Ends of branches that the next record does not follow."""
+        """Hashes of the log heads that the next record does not extend."""
         from esnode.cli.shared.operator_log import last_record
 
         last = last_record(self.said)
         return tuple(one.hash for one in self.said.log.heads if one is not last)
 
     def known_of(self, currency: "CurrencyId") -> "CurrencyKnown":
-        """What the agent tells of a currency; ends where it tells nothing."""
+        """Return the state of a power domain; exit if the agent is not a member."""
         from esnode.power.admin.inventory import currency_of
 
         found = currency_of(self.currencies, currency)
         if found is None:
             fail(
-                f"the agent here is no member of {currency}: give the order at a member "
-                "(--state-dir, or --socket with a forwarded one)",
+                f"this node is not a member of {currency}: run the command on a member, or select "
+                "one with --state-dir or --socket",
                 code=EXIT_USAGE,
             )
         return found
 
 
 def look_around(speaks: Speaker) -> Look:
-    """Ask the agent for all of it; nodes first, so that another cluster is noticed."""
+    """Fetch a snapshot. The cluster status comes first, to detect keys of another cluster."""
     from cluster.base.errors import Malformed
     from cluster.rack.ledger.domain_config import charters_of
     from esnode.cli.shared.operator_log import fetch_log, read_said
@@ -160,7 +159,7 @@ def look_around(speaks: Speaker) -> Look:
         with reading_what(speaks.door.shown):
             machines, currencies = read_machines(cluster), read_currencies(power)
     except Malformed as error:
-        raise AgentRefused(f"what the agent says cannot be read: {error}") from None
+        raise AgentRefused(f"cannot parse the agent's response: {error}") from None
     charters = charters_of(said.log)
     for fork in said.log.forks:
         note(f"note: {fork.line}")
@@ -179,7 +178,7 @@ def look_until(speaks: Speaker, look: Look, is_ready: Callable[[Look], bool]) ->
 
 
 def sign(speaks: Speaker, look: Look, decree: "Decree") -> list[str]:
-    """Say it as the record after those that were looked at, and not after any other."""
+    """Sign and submit a command; exit if the log has changed since the snapshot."""
     from cluster.identity.operator_records import Other
     from cluster.rack.ledger.commands import encode_decree
     from esnode.cli.shared.operator_log import fetch_log, next_records, post_records, read_said
@@ -187,7 +186,8 @@ def sign(speaks: Speaker, look: Look, decree: "Decree") -> list[str]:
     said = read_said(fetch_log(speaks.door), speaks.folder.authority)
     if {one.hash for one in said.log.heads} != {one.hash for one in look.said.log.heads}:
         fail(
-            "an operator has said something meanwhile: nothing has been done; look again",
+            "the operator log changed since the preview; this command was not applied, run it "
+            "again",
             code=EXIT_DEGRADED,
         )
     kind, body = encode_decree(decree)
@@ -201,16 +201,13 @@ def sign(speaks: Speaker, look: Look, decree: "Decree") -> list[str]:
     return post_records(speaks.door, records)
 
 
-@saying_what_goes_on("what was signed stands; `esnode power status` shows what comes of it")
+@saying_what_goes_on("the signed change still applies; follow it with `esnode power status`")
 def follow(
     door: "Door",
     wait: str,
     progress: Callable[[dict[str, Any]], tuple[bool, str]],
 ) -> bool:
-    """Watch the document until it says that all is done; whether that came in time.
-
-    Who does not want to watch is told nothing.
-    """
+    """Poll until `progress` reports completion; False on timeout. A zero wait returns True."""
     from esnode.client import AgentUnreachable
 
     began = monotonic_seconds()

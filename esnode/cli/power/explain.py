@@ -1,7 +1,4 @@
-"""`esnode power explain`: why the cap of a node is what it is.
-
-Its own file because it only fetches and prints. What is said is `power_orders.sentences`' business.
-"""
+"""`esnode power explain`."""
 
 import json
 import textwrap
@@ -23,10 +20,10 @@ LINE_CHARACTERS = 100
 @tells_errors_in_one_line
 @tells_refusals
 def explain(ctx: click.Context, node: str | None, as_json: bool) -> None:
-    """Say why the cap of NODE is what it is, in sentences.
+    """Explain the power cap of NODE.
 
-    NODE is a name, a slot, an id or the first six digits of one; else the agent's own node. The
-    most is known at the node itself.
+    NODE is a name, a slot, an id or its first six digits; the default is the agent's node. A node's
+    own agent gives the most detail.
 
     \b
     esnode power explain

@@ -1,9 +1,4 @@
-"""`esnode power gate`: wait until this machine may start work.
-
-Its own file because units, prologs and boot scripts rest on its exit code: 0 is said only by an
-agent that knows its cap to be set and settled. Whatever else happens, and whoever does not answer,
-is not 0. It must not know why the gate is closed; the agent says so.
-"""
+"""`esnode power gate`. Fails closed: exits with 0 only if the agent confirms an open gate."""
 
 import json
 import time
@@ -23,29 +18,30 @@ if TYPE_CHECKING:
 ASK_SECONDS = 0.25
 TOLD_SECONDS = 1.0
 FREE_STATES = ("ungoverned", "observing", "static")
-"""Nothing is capped there, so nothing has to settle."""
+"""States without a cap that would have to settle."""
 UNSURE_STATES = ("starting", "unavailable")
-"""Whatever the gate says: nobody knows yet what the hardware does."""
+"""States in which the hardware limits are unknown, so the gate counts as closed."""
 
 
 @click.command()
-@click.option("--timeout", default="60s", show_default=True, metavar="TIME", help="How long.")
+@click.option(
+    "--timeout", default="60s", show_default=True, metavar="TIME", help="How long to wait."
+)
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.power_gate/1).")
 @with_socket
 @click.pass_context
 def gate(ctx: click.Context, timeout: str, as_json: bool, socket_path: str | None) -> None:
-    """Wait until this machine may start work, and end with 0.
+    """Wait until the power cap allows workloads to start on this node.
 
-    After a reboot the limits of its hardware are gone: until the agent has set the cap, read it
-    back and let it settle, nothing may run here. Put it before whatever starts work.
+    A reboot resets hardware power limits. No workload may start until the agent has set the cap,
+    read it back and let it settle. Run this command before anything that starts workloads.
 
     \b
     systemd unit      ExecStartPre=/usr/bin/esnode power gate --timeout 60
     Slurm             Prolog=/etc/slurm/prolog.sh, which ends with: esnode power gate
     Kubernetes        a start-up taint, taken off once esnode power gate ends with 0
 
-    Exit codes: 0 open and settled; 1 not within the time, or no agent answers (then nobody knows);
-    2 wrong usage.
+    Exit codes: 0 the gate is open, 1 timed out or agent unreachable, 2 usage error.
     """
     ends = monotonic_seconds() + seconds_of("--timeout", timeout)
     began = monotonic_seconds()
@@ -61,13 +57,13 @@ def gate(ctx: click.Context, timeout: str, as_json: bool, socket_path: str | Non
             told = line
         if now >= ends:
             _say(False, line, as_json=as_json)
-            fail(f"the gate of this machine is closed: {line}", code=EXIT_DEGRADED)
+            fail(f"the power gate is closed: {line}", code=EXIT_DEGRADED)
         time.sleep(min(ASK_SECONDS, max(0.0, ends - now)))
     _say(True, line, as_json=as_json)
 
 
 def look(door: "Door", seconds: float) -> tuple[bool, str]:
-    """Whether the gate is open beyond doubt, and what to say."""
+    """Query the gate and return its state and reason. Any error counts as closed."""
     from esnode.cli.shared.slot_advice import PATH, SCHEMA
     from esnode.client import TIMEOUT_SECONDS, AgentRefused, AgentUnreachable, ask
 
@@ -77,11 +73,13 @@ def look(door: "Door", seconds: float) -> tuple[bool, str]:
     except (AgentUnreachable, AgentRefused) as error:
         return False, str(error)
     except (KeyError, TypeError, AttributeError):
-        return False, f"what answers at {door.shown} is of another version"
+        return False, (
+            f"cannot parse the response from {door.shown}; the agent may run another version"
+        )
 
 
 def judge(document: dict[str, Any]) -> tuple[bool, str]:
-    """By the document alone."""
+    """Return whether a power document shows an open gate, and the reason."""
     from esnode.power.admin.inventory import is_outside
 
     state, wall = str(document["state"]), document["gate"]
@@ -89,8 +87,8 @@ def judge(document: dict[str, Any]) -> tuple[bool, str]:
         return False, str(wall["reason"] or document.get("detail") or f"this node is {state}")
     if is_outside(document):
         return False, (
-            f"{document['node']} stands in no slot, and nothing is charged for its work; an "
-            f"operator has to say `esnode power join {document['node']} --slot SLOT`"
+            f"{document['node']} is not included in the rack's power budget; add it with `esnode "
+            f"power join {document['node']} --slot SLOT`"
         )
     if state in UNSURE_STATES:
         return False, str(document.get("detail") or f"this node is {state}")

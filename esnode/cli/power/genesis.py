@@ -1,8 +1,4 @@
-"""`esnode power genesis`: a rack comes under a budget, from a file, from answers, or as a proposal.
-
-Its own file because the genesis is signed once and says everything. It must not know how shares are
-counted out.
-"""
+"""`esnode power genesis`: create a rack's first budget from a file or interactively."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -43,12 +39,12 @@ FILE_BYTES_MAX = limits.FILE_BYTES_MAX
 
 
 @click.command()
-@click.option("--file", "file", metavar="FILE", help="What to found: TOML, YAML or JSON by name.")
-@click.option("--wizard", is_flag=True, help="Ask for everything, with proposals.")
+@click.option("--file", "file", metavar="FILE", help="Rack file: TOML, YAML or JSON, by extension.")
+@click.option("--wizard", is_flag=True, help="Prompt for each value.")
 @click.option("--propose", is_flag=True, help="Print a file made from the running cluster.")
-@click.option("--rack", metavar="RACK", help="For --wizard and --propose; else the agent's own.")
+@click.option("--rack", metavar="RACK", help="For --wizard and --propose; default: the local rack.")
 @click.option("--budget", "budget", metavar="WATTS", help="For --propose: 52000, 52kW.")
-@click.option("--dry-run", is_flag=True, help="Show what would happen, and sign nothing.")
+@click.option("--dry-run", is_flag=True, help="Preview only; change nothing.")
 @with_orders
 @with_yes
 @with_wait
@@ -69,12 +65,12 @@ def genesis(
     wait: str,
     **keys: str | None,
 ) -> None:
-    """Put a rack under a budget: its slots, what is charged for each, who begins with what.
+    """Create a rack's power budget with custom slots, floors and initial shares.
 
-    Each slot is charged a floor, always: what its machine draws without work at its lowest limits.
-    What the budget leaves, less a margin, is held in shares by the nodes, who trade them. A load
-    without an agent is static: charged in full. What will happen is shown before anything is
-    signed, and a rack is founded only once.
+    Each slot always reserves a floor: its machine's idle draw at the lowest power limits. The rest
+    of the budget, less a margin, is divided into shares that nodes trade. A load without an agent
+    is static and reserved in full. The command shows a preview before signing, and can be run only
+    once per rack.
 
     \b
     esnode power genesis --propose > r01.toml     from the running cluster; edit it
@@ -83,12 +79,15 @@ def genesis(
     esnode power genesis --wizard --rack r01
     """
     if sum((file is not None, wizard, propose)) != 1:
-        fail("say what from: --file FILE, --wizard, or --propose", code=EXIT_USAGE)
+        fail("pass exactly one of --file FILE, --wizard, or --propose", code=EXIT_USAGE)
     if propose:
         _print_proposal(ctx, rack, budget)
         return
     if budget is not None or (file is not None and rack is not None):
-        fail("--budget is for --propose, and a FILE says budget and rack itself", code=EXIT_USAGE)
+        fail(
+            "--budget requires --propose, and --rack cannot be combined with --file",
+            code=EXIT_USAGE,
+        )
     from esnode.power.admin.genesis_file import read_wish
 
     wish = None if file is None else read_wish(load_mapping(Path(file)))
@@ -111,7 +110,7 @@ def _found(
     as_json: bool,
     wait: str,
 ) -> None:
-    """Show, ask, sign, watch."""
+    """Preview, confirm and sign the budget, then wait for enforcement."""
     from esnode.cli.power.previews import preview_genesis
     from esnode.power.admin.genesis import plan_genesis
 
@@ -119,17 +118,15 @@ def _found(
     say(preview_genesis(plan), err=as_json or not dry_run)
     if dry_run:
         return
-    ask_first(f"Sign the genesis of {plan.founded.currency}?", is_sure=is_sure)
+    ask_first(f"Create the power budget of {plan.founded.currency}?", is_sure=is_sure)
     tell(sign(speaks, look, plan.founded), as_json=as_json)
     currency = plan.founded.currency
     if not follow(speaks.door, wait, lambda power: enforcement(power, currency)):
-        note(
-            "note: not every slot is in force yet; `esnode power status --watch` shows how it goes"
-        )
+        note("note: not every slot is enforced yet; see `esnode power status --watch`")
 
 
 def enforcement(power: dict[str, Any], currency: "CurrencyId") -> tuple[bool, str]:
-    """Whether every slot holds the promise, and which do not."""
+    """Return whether every slot is enforced, and a progress line."""
     for one in power["currencies"]:
         if one["currency"] == currency:
             waiting = [
@@ -138,9 +135,9 @@ def enforcement(power: dict[str, Any], currency: "CurrencyId") -> tuple[bool, st
                 if slot["state"] not in ENFORCED
             ]
             total = len(one["slots"])
-            line = f"{total - len(waiting)} of {total} slots in force"
+            line = f"{total - len(waiting)} of {total} slots enforced"
             return not waiting, f"{line}; {', '.join(waiting[:4])}" if waiting else line
-    return False, "the agent takes the genesis over"
+    return False, "waiting for the local agent to load the budget"
 
 
 def load_mapping(path: Path) -> dict[str, object]:

@@ -1,8 +1,4 @@
-"""`esnode power join` and `retire`: who holds a part of a rack's budget.
-
-Its own file because both change the members of the ledger, and share how a node and its currencies
-are found. It must not know when such an order is refused.
-"""
+"""`esnode power join` and `retire`: change the members of a power domain."""
 
 from typing import TYPE_CHECKING, Any
 
@@ -36,7 +32,7 @@ if TYPE_CHECKING:
 @click.option("--slot", required=True, metavar="SLOT", help="Its position in the rack, e.g. u07.")
 @click.option("--floor", metavar="WATTS", help="Floor of the slot [new slot: the lowest cap].")
 @with_change_options
-@click.option("--currency", metavar="NAME", help="Another constraint than the rack's own.")
+@click.option("--currency", metavar="NAME", help="Power domain; default: the node's rack.")
 @with_orders
 @with_yes
 @with_wait
@@ -146,7 +142,7 @@ def _slot_change(
 
 
 def entry(power: dict[str, Any], currency: str, node_id: str, name: str) -> tuple[bool, str]:
-    """Whether a newcomer enforces a cap."""
+    """Return whether a new member enforces a cap, and a progress line."""
     for one in power["currencies"]:
         for slot in one["slots"] if one["currency"] == currency else ():
             if slot["node_id"] == node_id:
@@ -157,12 +153,12 @@ def entry(power: dict[str, Any], currency: str, node_id: str, name: str) -> tupl
 
 @click.command()
 @click.argument("node")
-@click.option("--powered-off", is_flag=True, help="Your word that the machine draws nothing.")
-@click.option("--evidence", default="", metavar="TEXT", help="How you know; kept in the log.")
-@click.option("--replace-with", metavar="NODE", help="Who comes in its stead.")
-@click.option("--slot", metavar="SLOT", help="Where that one stands; else in the same slot.")
-@click.option("--insist", is_flag=True, help="Although nodes that have to agree are not heard.")
-@click.option("--currency", metavar="NAME", help="Another constraint than the rack's own.")
+@click.option("--powered-off", is_flag=True, help="Confirm that the node is powered off.")
+@click.option("--evidence", default="", metavar="TEXT", help="How you verified it; logged.")
+@click.option("--replace-with", metavar="NODE", help="Node to add as a replacement.")
+@click.option("--slot", metavar="SLOT", help="Slot of the replacement; default: the same slot.")
+@click.option("--insist", is_flag=True, help="Proceed even if remaining nodes are unreachable.")
+@click.option("--currency", metavar="NAME", help="Power domain; default: the node's rack.")
 @with_orders
 @with_yes
 @with_wait
@@ -184,11 +180,11 @@ def retire(
     wait: str,
     **keys: str | None,
 ) -> None:
-    """Give the watts of NODE, whose machine is off, to the others or to a newcomer.
+    """Decommission the powered-off NODE and redistribute its power allocation.
 
-    A node that is silent keeps its watts for ever: its hardware goes on holding its cap. Only your
-    word that the machine is off sets them free, so look first: its BMC, its outlet, its lamps.
-    Every node that stays has to agree; one that is away stops trading, not safety.
+    An unreachable node keeps its allocation, because its hardware may still draw up to its cap.
+    Verify at its BMC or outlet that it is off. Every remaining node must acknowledge; until then,
+    power trading stops but the budget stays enforced.
 
     \b
     esnode power retire gpu-07 --powered-off --evidence "outlet 7 switched off"
@@ -200,12 +196,12 @@ def retire(
 
     if not powered_off:
         fail(
-            f"is the machine of {node} off? Look at its BMC or its outlet, and say --powered-off; "
-            "silence proves nothing",
+            f"{node} may draw power even if it is unreachable. Verify at its BMC or outlet that "
+            "it is off, then pass --powered-off",
             code=EXIT_USAGE,
         )
     if slot is not None and replace_with is None:
-        fail("--slot says where the NODE of --replace-with stands", code=EXIT_USAGE)
+        fail("--slot requires --replace-with", code=EXIT_USAGE)
     speaks = speaker(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
     look = look_around(speaks)
     machine, rack = _who_goes(look, node)
@@ -223,27 +219,37 @@ def retire(
     names = {one.node_id: one.name for one in look.machines}
     comes = {names.get(one, one.short): where for one, where in plan.decree.added}
     note(preview_retire(plan, comes))
-    ask_first(f"Is {machine.name} off, and may its watts be given away?", is_sure=is_sure)
+    ask_first(
+        f"Confirm that {machine.name} is powered off, and redistribute its power?", is_sure=is_sure
+    )
     tell(sign(speaks, look, plan.decree), as_json=as_json)
     number = plan.decree.epoch.number
     if not follow(speaks.door, wait, lambda power: closing(power, charter.currency, number)):
-        note("note: the epoch is not closed yet; `esnode power status` names who is missing")
+        note("note: not every node has acknowledged yet; see `esnode power status`")
 
 
 def closing(power: dict[str, Any], currency: str, before: int) -> tuple[bool, str]:
-    """Whether the epoch of this number has ended."""
+    """Return whether epoch `before` has ended, and a progress line."""
     for one in power["currencies"]:
         if one["currency"] == currency:
             if one["epoch"][0] > before:
-                return True, f"epoch {one['epoch'][0]} has begun: the watts are with the others"
+                return True, (
+                    "node decommissioned; its power allocation was redistributed (epoch "
+                    f"{one['epoch'][0]})"
+                )
             absent = (one["closing"] or {}).get("absent") or ()
             waits = ", ".join(str(name) for name in absent[:4])
-            return False, f"waiting for the word of {waits}" if waits else "the epoch is closing"
-    return False, "the agent is no member any more"
+            return (
+                False,
+                f"waiting for acknowledgement from {waits}"
+                if waits
+                else "decommissioning is in progress",
+            )
+    return False, "this node is no longer in the power domain"
 
 
 def _who_goes(look: Look, text: str) -> "tuple[Machine, str]":
-    """Among all that hold something anywhere, also those that gossip has forgotten."""
+    """Find the node to retire and its rack, even if gossip no longer knows the node."""
     from esnode.power.admin.inventory import Machine
     from esnode.power.admin.node_lookup import find_machine
 
@@ -274,5 +280,5 @@ def _newcomer(
     old = next((one.name for one in charter.slots if one.node_id == gone.node_id), None)
     where = slot or old
     if where is None:
-        fail(f"{gone.name} stands in no slot; say --slot SLOT", code=EXIT_USAGE)
+        fail(f"{gone.name} has no slot; pass --slot SLOT", code=EXIT_USAGE)
     return Newcomer(machine=find_machine(look.machines, text), slot=where)

@@ -1,8 +1,4 @@
-"""What an order will do, as text: shown before it is signed.
-
-Its own file because a preview is the last chance to see a mistake, and is tested as text. Watts are
-written to the last one here. It must not know how orders are made.
-"""
+"""Previews of power commands, shown before signing. Watts are exact, never abbreviated."""
 
 from collections.abc import Mapping
 from fractions import Fraction
@@ -25,7 +21,7 @@ _CAPS_LEGEND = "CAP THEN assumes the current shares; nodes keep trading them as 
 
 
 def preview_genesis(plan: "Founding") -> str:
-    """Every slot with its first cap, and how the sum stands beside the budget."""
+    """Preview the initial cap of each slot and the budget breakdown."""
     founded = plan.founded
     rows = [
         [
@@ -46,13 +42,13 @@ def preview_genesis(plan: "Founding") -> str:
     sums = figures(
         [
             ("budget", watts_text(founded.budget_watts), ""),
-            ("floors", watts_text(plan.floors_watts), "charged for every slot, full or empty"),
+            ("floors", watts_text(plan.floors_watts), "reserved for every slot, occupied or empty"),
             ("margin", watts_text(plan.margin_watts), f"{margin}, reserved for meter error"),
-            ("shared", watts_text(plan.shared_watts), "held by nodes, and traded"),
+            ("shared", watts_text(plan.shared_watts), "traded between nodes"),
         ]
     )
     return _page(
-        f"GENESIS of {founded.currency}",
+        f"NEW BUDGET of {founded.currency}",
         table(head, rows, right=(2, 3, 4, 5)),
         sums,
         _notes(plan.notes),
@@ -66,12 +62,12 @@ def _emptiness(slot: "FoundedSlot") -> str:
 
 
 def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]") -> str:
-    """Each node's cap before and after, and who would have to stop."""
+    """Preview the cap changes and the nodes that would be parked."""
     old, new = plan.old_watts, plan.new_watts
     sums = figures(
         [
             ("budget", watts_text(new), f"was {watts_text(old)} ({change_of(old, new)} W)"),
-            ("floors", watts_text(plan.floors_watts), "charged for every slot"),
+            ("floors", watts_text(plan.floors_watts), "reserved for every slot"),
             ("shared", watts_text(plan.new_shared_watts), f"was {plan.old_shared_watts:,} W"),
         ]
     )
@@ -133,17 +129,20 @@ def _parked_notes(parked: tuple[str, ...]) -> tuple[str, ...]:
 
 
 def preview_retire(plan: "RetirePlan", newcomers: Mapping[str, str]) -> str:
-    """Who goes, who comes, and whose word it takes."""
+    """Preview the nodes that are removed and added, and those that must acknowledge."""
     decree = plan.decree
     lines = [
-        f"goes      {sentence_list(plan.gone)}",
-        *(f"comes     {name} into slot {slot}" for name, slot in newcomers.items()),
+        f"remove    {sentence_list(plan.gone)}",
+        *(f"add       {name} into slot {slot}" for name, slot in newcomers.items()),
         f"signers   {sentence_list(plan.signers)}",
         f"ends      epoch {decree.epoch.number}.{decree.epoch.rank}; "
         f"{decree.epoch.number + 1}.{decree.rank} follows",
         f"evidence  {decree.evidence or UNKNOWN}",
     ]
-    notes = [*plan.notes, *(f"not heard: {one}; trading stops until it is" for one in plan.absent)]
+    notes = [
+        *plan.notes,
+        *(f"unreachable: {one}; power trading stops until it acknowledges" for one in plan.absent),
+    ]
     return _page(
         f"RETIREMENT in {decree.currency}, rank {decree.rank}",
         "\n".join(f"  {line}" for line in lines),
@@ -152,7 +151,7 @@ def preview_retire(plan: "RetirePlan", newcomers: Mapping[str, str]) -> str:
 
 
 def preview_join(decree: Joined, name: str) -> str:
-    """One line."""
+    """Preview a node joining a power domain."""
     return (
         f"JOIN {decree.currency}: {name} ({decree.node_id.short}) into slot {decree.slot}, "
         f"epoch {decree.epoch.number}.{decree.epoch.rank}, with no shares; it gets watts by trading"

@@ -1,8 +1,4 @@
-"""The screen of `esnode power status`: currencies in a few lines each, their slots, this machine.
-
-Its own file because it only makes text out of a document. Unknown is ``-``, never 0. It must not
-know where the document came from.
-"""
+"""Renders `esnode power status`. Unknown is ``-``, never 0."""
 
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -30,14 +26,14 @@ STATE_WORDS = {
     "missing": "critical", "silent": "warning", "unread": "warning", "refusing": "critical",
     "quarantined": "critical", "closing": "warning", "parked": "warning",
 }  # fmt: skip
-"""How each state is coloured; the state itself is printed as well."""
+"""Colour class of each state."""
 UNSURE_STATES = ("starting", "unavailable")
-"""In which a node cannot say whether its rack has a budget."""
+"""States in which a node does not know whether its rack has a budget."""
 EMPTY_WORDS = {"static": "static load", "empty": "empty"}
 
 
 def render(document: Mapping[str, Any], look: Look, *, has_gpus: bool = False) -> str:
-    """The whole screen."""
+    """Render the power status screen."""
     blocks = [_own(document, look)]
     for one in document["currencies"]:
         blocks += [_summary(one, look), _slots(one, look)]
@@ -53,13 +49,13 @@ def render(document: Mapping[str, Any], look: Look, *, has_gpus: bool = False) -
 
 
 def _own(document: Mapping[str, Any], look: Look) -> str:
-    """The machine of the agent that was asked, in a line."""
+    """Render the state of the queried node."""
     cap = document.get("cap") or {}
     state = str(document["state"])
     gate = document["gate"]
     is_governed = state not in ("ungoverned", "unavailable")
     if state == "enforcing" and not gate["is_open"]:
-        state = "not enforcing"  # it has its shares, and nothing is known to hold it to them
+        state = "not enforcing"  # the node has shares, but its cap is not confirmed
     parts = [
         f"NODE {printable(document['node'])}  {look.paint(state, STATE_WORDS.get(state, state))}",
     ]
@@ -81,7 +77,7 @@ def _own(document: Mapping[str, Any], look: Look) -> str:
 
 
 def _summary(one: Mapping[str, Any], look: Look) -> str:
-    """A currency's budget, and what has become of it."""
+    """Render the budget and totals of a power domain."""
     grade = str(one["grade"])
     shown = look.paint(f"grade {grade}", GRADE_WORDS.get(grade, "warning"))
     epoch = one.get("epoch")
@@ -92,7 +88,11 @@ def _summary(one: Mapping[str, Any], look: Look) -> str:
     is_part = (figure(one.get("draw_known_count")) or 0) < len(telling)
     margin = figure(one.get("margin_ratio"))
     words = UNKNOWN if margin is None else f"{percent(margin)} %"
-    agreed = "" if one.get("is_unanimous") is not False else "; CONTESTED: lowest of a fork"
+    agreed = (
+        ""
+        if one.get("is_unanimous") is not False
+        else "; CONTESTED: the log forked, the lowest budget applies"
+    )
     head = (
         f"{printable(one['currency']).upper()}  {shown}: {printable(one.get('grade_reason'))}   "
         f"{when}"
@@ -101,7 +101,7 @@ def _summary(one: Mapping[str, Any], look: Look) -> str:
         (
             "budget",
             _watts(budget, look),
-            f"by record {count(one.get('version'))} of the operators{agreed}",
+            f"from operator log record {count(one.get('version'))}{agreed}",
         ),
         (
             "shared",
@@ -112,7 +112,7 @@ def _summary(one: Mapping[str, Any], look: Look) -> str:
         (
             "draw",
             _draw(draw, budget, look, is_part=is_part),
-            f"{count(one.get('draw_known_count'))} of {len(telling)} nodes tell",
+            f"{count(one.get('draw_known_count'))}/{len(telling)} nodes reporting",
         ),
         (
             "headroom",
@@ -122,7 +122,7 @@ def _summary(one: Mapping[str, Any], look: Look) -> str:
         (
             "stranded",
             _watts(one.get("stranded_watts"), look),
-            "held by nodes that do not answer",
+            "held by unreachable nodes",
         ),
     ]
     lines = [head, figures(facts, right=(), indent=" ")]
@@ -133,8 +133,8 @@ def _summary(one: Mapping[str, Any], look: Look) -> str:
     if closing := one.get("closing"):
         absent = ", ".join(printable(name) for name in closing.get("absent") or ())
         lines.append(
-            f" closing   the epoch ends by retirement {count(closing.get('rank'))}"
-            + (f"; waiting for the word of {absent}" if absent else "")
+            f" closing   decommissioning in progress (rank {count(closing.get('rank'))})"
+            + (f"; waiting for acknowledgement from {absent}" if absent else "")
         )
     return "\n".join(lines)
 
@@ -150,7 +150,7 @@ def _draw(draw: float | None, budget: float | None, look: Look, *, is_part: bool
 def _headroom(
     draw: float | None, budget: float | None, slots: Sequence[Row], look: Look, *, is_part: bool
 ) -> str:
-    """What is left; a static load counts in full where nobody measures it."""
+    """Format the remaining budget. Unmetered static loads count in full."""
     if draw is None or budget is None:
         return UNKNOWN
     unmeasured = [
@@ -186,7 +186,7 @@ def _who(row: Row) -> str:
 
 
 def _share(row: Row) -> float | None:
-    """What its shares are worth: the document counts the floor in."""
+    """Return the watts above the floor; `share_watts` includes the floor."""
     worth, floor = figure(row.get("share_watts")), figure(row.get("floor_watts"))
     return None if worth is None or floor is None else worth - floor
 
@@ -244,7 +244,7 @@ def _slots(one: Mapping[str, Any], look: Look) -> str:
 
 
 def _reasons(slots: Sequence[Row]) -> list[str]:
-    """Why slots are in their states, a line for each reason: no column has room for it."""
+    """Format the reasons for slot states as footnotes."""
     names: dict[str, list[str]] = {}
     for slot in slots:
         if slot.get("why"):
@@ -288,18 +288,18 @@ DEVICE_COLUMNS: tuple[Column, ...] = (
 
 def _devices(devices: Sequence[Row], look: Look) -> str:
     if not devices:
-        return "no device of this machine takes a limit"
+        return "no device on this node supports power limits"
     return with_left_out(lay_out(devices, DEVICE_COLUMNS, look), look)
 
 
 def _settle(cap: Mapping[str, Any]) -> str:
-    """The configured settle time beside what lowerings have shown."""
+    """Compare the measured settle time with the configured one."""
     configured, seen = figure(cap.get("settle_seconds")), cap.get("settle_seen")
     if configured is None or not isinstance(seen, Mapping):
         return ""
     return (
-        f"after a lowering draws were below it within {seen['at_most_seconds']:.1f} s (99th of "
-        f"100, by {count(seen.get('lowerings_count'))} seen); power_settle is {configured:g} s"
+        f"draw settled below a lowered cap within {seen['at_most_seconds']:.1f} s (p99 of "
+        f"{count(seen.get('lowerings_count'))} samples); power_settle is {configured:g} s"
     )
 
 
@@ -311,27 +311,27 @@ def _alarms(document: Mapping[str, Any], look: Look) -> str:
 
 
 def render_other_rack(rack: Mapping[str, Any], asked: str, look: Look) -> str:
-    """A rack that is not the agent's own: what its nodes told, or its totals and why no more."""
+    """Render a remote rack: its slots if available, otherwise its totals."""
     name = printable(rack["id"])
     power = rack.get("power") or {}
     if power.get("currencies"):
-        blocks = [f"RACK {name}, as its nodes told rack {printable(asked)}"]
+        blocks = [f"RACK {name}, as reported to rack {printable(asked)}"]
         for one in power["currencies"]:
             blocks += [_summary(one, look), _slots(one, look)]
         blocks.append(_alarms({"currencies": power["currencies"]}, look))
         return at_width("\n\n".join(block for block in blocks if block), look.width)
     if power.get("is_governed") is False:
         return f"rack {name} has no power budget: nothing is written to the hardware."
-    why = "ask a node of it (--agent URL) for its slots"
+    why = "query one of its nodes (--agent URL) for its slots"
     if power.get("is_answered") is False:
-        why = "no node of it answers now"
+        why = "none of its nodes responded"
 
     def total(name: str) -> str:
         return quantity(find(rack, "power", name), lambda value: long_watts(value, Units.AUTO))
 
     return "\n".join(
         [
-            f"RACK {name}, as rack {printable(asked)} knows it: totals only; {why}",
+            f"RACK {name}, as seen from rack {printable(asked)}: totals only; {why}",
             f" budget    {total('budget_watts')}",
             f" caps      {total('cap_watts')}",
             f" draw      {total('draw_watts')}",

@@ -1,8 +1,4 @@
-"""`esnode power status`: the budget of this agent's rack and every slot, once or over and over.
-
-Its own file because it turns options into a screen, and the document into an exit code. It must not
-know how the screen looks.
-"""
+"""`esnode power status`."""
 
 import json
 import sys
@@ -31,13 +27,13 @@ BAD_STATES = ("parked", "quarantined", "unavailable")
 
 
 @click.command()
-@click.option("--rack", metavar="RACK", help="Of another rack: what its nodes tell.")
-@click.option("--gpus", "has_gpus", is_flag=True, help="Also the devices of the agent's machine.")
-@click.option("--json", "as_json", is_flag=True, help="The document (esnode.power/1).")
+@click.option("--rack", metavar="RACK", help="Show another rack.")
+@click.option("--gpus", "has_gpus", is_flag=True, help="Also show this node's devices.")
+@click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.power/1).")
 @click.option("--watch", is_flag=False, flag_value="2s", metavar="[TIME]",
-              help="Over and over; every 2 s unless TIME is given.")  # fmt: skip
+              help="Refresh every TIME (default 2s).")  # fmt: skip
 @click.option("--units", type=click.Choice([unit.value for unit in Units]),
-              default=Units.AUTO.value, help="How watts are written.")  # fmt: skip
+              default=Units.AUTO.value, help="Unit of power values.")  # fmt: skip
 @click.pass_context
 @tells_errors_in_one_line
 def status(
@@ -48,11 +44,10 @@ def status(
     watch: str | None,
     units: str,
 ) -> None:
-    """Show the power of the rack in which the agent is.
+    """Show the budget, caps, draw and slots of this agent's rack.
 
-    All watts are those of whole machines at their inlets. `-` is not known, `~` a sum over a part.
-    The grade says what may be relied on: A enforced and metered, B enforced and modelled, C
-    unprotected, with the slots for which it is.
+    Watts are whole-node inlet power. `-` means unknown, `~` a partial sum. Grades: A enforced and
+    metered, B enforced and modelled, C not enforced (the affected slots are listed).
 
     \b
     esnode power status
@@ -83,7 +78,7 @@ def status(
 
 
 def exit_code(document: dict[str, Any]) -> int:
-    """Whether the rack is protected, and this node a part of it."""
+    """Return 1 if the budget is not enforced, an alarm is active or this node is faulty."""
     if "asked_rack" in document:
         currencies = (document["rack"].get("power") or {}).get("currencies") or ()
         return EXIT_DEGRADED if any(one["grade"] == "C" for one in currencies) else 0
@@ -96,7 +91,7 @@ def exit_code(document: dict[str, Any]) -> int:
 
 
 def _read_rack(door: "Door", rack: str | None) -> dict[str, Any]:
-    """The power document of the agent; of another rack its totals, and what its nodes told."""
+    """Fetch the power document of the local rack, or the totals and slots of another."""
     from esnode.client import AgentRefused, ask
 
     if rack is None:
@@ -109,12 +104,12 @@ def _read_rack(door: "Door", rack: str | None) -> dict[str, Any]:
         found = next((one for one in document["racks"] if one["id"] == rack), None)
         if found is None:
             known = ", ".join(str(one["id"]) for one in document["racks"]) or "none"
-            fail(f"unknown rack {rack}; known are {known}", code=EXIT_USAGE)
+            fail(f"unknown rack {rack}; known racks: {known}", code=EXIT_USAGE)
         shown = {"schema": "esnode.power_rack/1", "asked_rack": asked, "rack": found}
     try:
         detail = ask(door, f"/v1/racks/{quote(rack)}/power", schema="esnode.power_rack/")
     except AgentRefused as error:
-        if error.status != 404:  # an earlier version knows the totals alone
+        if error.status != 404:  # 404: an older agent, which only has totals
             raise
         return shown
     totals = found.get("power") or {}
@@ -141,14 +136,14 @@ def _watch(
                 document = read()
                 last = json.dumps(document) if as_json else show(document)
                 if is_terminal:
-                    screen.draw("esnode power status   Ctrl-C ends it", last)
+                    screen.draw("esnode power status   Ctrl-C to exit", last)
                 else:
                     say_painted(last if as_json else f"{last}\n")
             except AgentUnreachable as error:
                 if not last:
                     raise
                 if is_terminal:
-                    screen.draw(f"NOT REACHABLE NOW, what follows is old: {error}", last)
+                    screen.draw(f"AGENT UNREACHABLE, showing stale data: {error}", last)
                 else:
                     note(f"esnode: {error}")
             time.sleep(max(0.0, began + interval_seconds - monotonic_seconds()))

@@ -1,7 +1,4 @@
-"""Words of power on the screen: names of nodes, watts in columns, tables of what will happen.
-
-Its own file because previews and the status write alike. It must not know orders.
-"""
+"""Formatting shared by power previews and the power status."""
 
 from collections.abc import Sequence
 
@@ -9,34 +6,34 @@ from esnode.cli.shared.cluster_text import printable
 from esnode.cli.shared.text import UNKNOWN, table
 
 ENFORCED = ("enforcing", "static", "off", "empty")
-"""States of slots that hold the promise."""
+"""Slot states in which the budget is enforced."""
 
 
 def whole_watts(value: int | float | None) -> str:
-    """Watts to the last one: what is signed is not rounded."""
+    """Format whole watts without abbreviation."""
     return UNKNOWN if value is None else f"{value:,.0f}"
 
 
 def change_of(before: int | None, after: int | None) -> str:
-    """How much more or less."""
+    """Format a signed difference."""
     return UNKNOWN if before is None or after is None else f"{after - before:+,}"
 
 
 def name_or(name: object, otherwise: str) -> str:
-    """A node's name, or what stands there instead."""
+    """Return a node's name, or a placeholder in parentheses."""
     return f"({otherwise})" if name in (None, "") else printable(name)
 
 
 def figures(
     rows: Sequence[tuple[str, str, str]], *, right: Sequence[int] = (1,), indent: str = "  "
 ) -> str:
-    """What is what: a word, a figure, and what it means."""
+    """Align rows of label, value and comment."""
     text = table(("", "", ""), rows, right=right)
     return "\n".join(indent + line for line in text.splitlines()[1:])
 
 
 def sentence_list(words: Sequence[str]) -> str:
-    """One, two and three."""
+    """Join words as "a, b and c"."""
     if len(words) < 2:
         return "".join(words)
     return f"{', '.join(words[:-1])} and {words[-1]}"

@@ -1,8 +1,4 @@
-"""The questions of `esnode power genesis --wizard`: a rack from answers, each with a proposal.
-
-Its own file because it asks; what it makes is the same wish that a file holds. Enter takes what is
-proposed. It must not know what becomes of the answers.
-"""
+"""The prompts of `esnode power genesis --wizard`."""
 
 import sys
 from collections.abc import Callable
@@ -34,24 +30,27 @@ T = TypeVar("T")
 
 
 def ask_wish(look: "Look", rack: str | None) -> Wish:
-    """Ask somebody at the terminal."""
+    """Run the wizard; exit if there is no terminal."""
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
-        fail("--wizard asks, and nobody is there; see --propose and --file", code=EXIT_USAGE)
+        fail("--wizard needs a terminal; use --propose and --file instead", code=EXIT_USAGE)
     return ask_all(look, rack)
 
 
 def ask_all(look: "Look", rack: str | None) -> Wish:
-    """All questions, in the order of the file."""
+    """Prompt for every field of a rack file."""
     wanted = rack or _ask("Rack", _text, str(look.power["rack"]))
     check_new(CurrencyId(f"rack:{wanted}"), look.charters, look.racks)
     proposal = propose(wanted, look.machines, read_own(look.power))
     highest = proposal.wish.budget_watts
-    note(f"\nWhat feeds the rack, in watts. Its nodes could draw {highest:,} W at once.")
-    budget = _ask("Budget", read_watts, str(highest))
-    margin = _ask("Margin for the meters' error", _margin, "3 %")
     note(
-        "\nThe floor of a slot is what its machine draws without work at its lowest limits. It is\n"
-        "charged always; too high costs performance, too low breaks the promise."
+        "\nEnter the capacity of the rack's feed, in watts. Its nodes could draw "
+        f"{highest:,} W at once."
+    )
+    budget = _ask("Budget", read_watts, str(highest))
+    margin = _ask("Margin for meter error", _margin, "3 %")
+    note(
+        "\nA slot's floor is its machine's idle draw at the lowest power limits. It is "
+        "always\nreserved: too high costs performance, too low can exceed the budget."
     )
     slots = []
     for proposed in proposal.slots:
@@ -63,9 +62,7 @@ def ask_all(look: "Look", rack: str | None) -> Wish:
         slots.append(replace(proposed.slot, name=name, floor_watts=floor))
     slots = _weighed(slots)
     slots += _others("static load (switch, pump, a machine that cannot be capped)", is_static=True)
-    slots += _others(
-        "empty slot for a later machine (none can be added afterwards)", is_static=False
-    )
+    slots += _others("empty slot to reserve for a future machine", is_static=False)
     return Wish(
         currency=f"rack:{wanted}",
         budget_watts=budget,
@@ -75,7 +72,7 @@ def ask_all(look: "Look", rack: str | None) -> Wish:
 
 
 def _weighed(slots: list[WishedSlot]) -> list[WishedSlot]:
-    """Shares for all alike, or by weight; trading moves them later either way."""
+    """Prompt for the initial share weights."""
     if len(slots) < 2 or click.confirm("\nBegin with equal shares?", default=True, err=True):
         return slots
     return [
@@ -84,7 +81,7 @@ def _weighed(slots: list[WishedSlot]) -> list[WishedSlot]:
 
 
 def _others(what: str, *, is_static: bool) -> list[WishedSlot]:
-    """Slots without a node, until there are no more."""
+    """Prompt for any number of slots without a node."""
     slots: list[WishedSlot] = []
     question = f"\nIs there one more {what}?"
     while click.confirm(question, default=False, err=True):
@@ -95,13 +92,13 @@ def _others(what: str, *, is_static: bool) -> list[WishedSlot]:
 
 
 def _ask(question: str, read: Callable[[object], T], proposed: str | None) -> T:
-    """Until the answer can be read."""
+    """Prompt until the answer is valid."""
     while True:
         answer = click.prompt(question, default=proposed, err=True, type=str)
         try:
             return read(answer)
         except BadQuantity as bad:
-            note(f"  it {bad}")
+            note(f"  the value {bad}")
 
 
 def _text(value: object) -> str:
@@ -118,5 +115,7 @@ def _slot_name(value: object) -> str:
 def _margin(value: object) -> Fraction:
     margin = read_part(value)
     if margin > Fraction(1, 2):
-        raise BadQuantity(f"is {percent_text(margin)}; at most half of the budget")
+        raise BadQuantity(
+            f"is {percent_text(margin)}; the margin can be at most half of the budget"
+        )
     return margin

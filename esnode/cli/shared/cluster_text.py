@@ -1,9 +1,4 @@
-"""How a cluster's figures look on a screen. Unknown is ``-``, never 0.
-
-Its own file because tables, details and events share it. Marks: ``~`` an estimate, ``?`` the last
-known value of a node that may have another by now. Texts come from other machines, so nothing in
-them may steer the terminal. It must not know which table a figure stands in.
-"""
+"""Formats cluster values: ``-`` is unknown (never 0), ``~`` an estimate, ``?`` stale."""
 
 import datetime
 from collections.abc import Callable, Mapping
@@ -15,20 +10,20 @@ import click
 from esnode.cli.shared.text import UNKNOWN
 
 STALE_AFTER_SECONDS = 20.0
-"""Three rounds of collecting at the default 5 s, and the time that gossip takes."""
+"""Three collection rounds at the default 5 s, plus gossip delay."""
 WORD_COLORS = {
     "alive": "green", "healthy": "green", "ok": "green",
     "degraded": "yellow", "suspect": "yellow", "dark": "red", "failed": "red", "isolated": "red",
     "critical": "red", "warning": "yellow",
 }  # fmt: skip
-"""Each word is printed as well: colour is never the only sign."""
+"""The state is always printed too; colour is never the only indicator."""
 
 Painter = Callable[[str, str], str]
-"""Gives a text the colour of a word, or leaves it alone."""
+"""Colours a text according to a state name."""
 
 
 class Units(StrEnum):
-    """How watts are written."""
+    """Display unit for power."""
 
     AUTO = "auto"
     WATTS = "w"
@@ -36,12 +31,12 @@ class Units(StrEnum):
 
 
 def plain(text: str, _word: str) -> str:
-    """No colours."""
+    """Return the text without colour."""
     return text
 
 
 def colored(text: str, word: str) -> str:
-    """The colour of the word, if it has one."""
+    """Colour the text according to the state `word`."""
     color = WORD_COLORS.get(word)
     return click.style(text, fg=color) if color else text
 
@@ -54,7 +49,7 @@ def printable(value: object) -> str:
 
 
 def find(document: object, *path: str) -> Any:
-    """A value deep in a document; None where an older agent does not have it."""
+    """Return a nested value, or None if it is missing, as with older agents."""
     for name in path:
         if not isinstance(document, Mapping):
             return None
@@ -63,19 +58,19 @@ def find(document: object, *path: str) -> Any:
 
 
 def figure(value: object) -> float | None:
-    """A number, or None."""
+    """Return the value as a float, or None if it is not a number."""
     if isinstance(value, bool) or not isinstance(value, int | float):
         return None
     return float(value)
 
 
 def whole_figure(given: object) -> float | None:
-    """A sum that something is measured against; None where it is one over a part of the nodes."""
+    """Return a total, or None if it is an estimate that covers only some nodes."""
     return None if find(given, "estimated") is True else figure(find(given, "value"))
 
 
 def quantity(given: object, write: Callable[[float], str], *, is_last_known: bool = False) -> str:
-    """A value of the document with its marks."""
+    """Format a quantity with its estimate and staleness marks."""
     value = figure(find(given, "value"))
     if value is None:
         return UNKNOWN
@@ -86,7 +81,7 @@ def quantity(given: object, write: Callable[[float], str], *, is_last_known: boo
 
 
 def watts(value: float, units: Units = Units.AUTO) -> str:
-    """Watts in three figures, thousands as ``k``; or all in one unit."""
+    """Format watts in a fixed unit, or with three significant digits and an SI prefix."""
     match units:
         case Units.WATTS:
             return f"{value:,.0f}"
@@ -97,7 +92,7 @@ def watts(value: float, units: Units = Units.AUTO) -> str:
 
 
 def long_watts(value: float, units: Units = Units.AUTO) -> str:
-    """Watts with their unit, for a sentence."""
+    """Format watts with the unit symbol."""
     if units is Units.WATTS or (units is Units.AUTO and abs(value) < 1000):
         return f"{value:,.0f} W"
     if units is Units.KILOWATTS:
@@ -118,12 +113,12 @@ def _three_figures(value: float) -> str:
 
 
 def percent(ratio: float) -> str:
-    """A ratio as a whole percentage, without its sign."""
+    """Format a ratio as a whole percentage, without the % sign."""
     return f"{100 * ratio:.0f}"
 
 
 def celsius(value: float) -> str:
-    """Whole degrees."""
+    """Format whole degrees."""
     return f"{value:.0f}"
 
 
@@ -139,26 +134,26 @@ def short_duration(value: object) -> str:
 
 
 def count(value: object) -> str:
-    """A whole number."""
+    """Format an integer, or ``-`` if it is unknown."""
     number = figure(value)
     return UNKNOWN if number is None else f"{number:.0f}"
 
 
 def of_total(part: object, total: object) -> str:
-    """Healthy ones of all: 7/8, -/8, or ``-`` where even the total is unknown."""
+    """Format a part of a total: 7/8, -/8, or ``-`` if the total is unknown."""
     if figure(total) is None:
         return UNKNOWN
     return f"{count(part)}/{count(total)}"
 
 
 def utc_time(unix_seconds: int) -> str:
-    """A time as documents write it."""
+    """Format a time as RFC 3339, in UTC."""
     moment = datetime.datetime.fromtimestamp(unix_seconds, datetime.UTC)
     return moment.strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def cut(text: str, width: int) -> str:
-    """A text in so many columns, its loss marked."""
+    """Truncate text to `width` with an ellipsis."""
     if len(text) <= width:
         return text
     return text[: max(0, width - 1)] + "…" if width > 0 else ""

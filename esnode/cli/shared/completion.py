@@ -1,8 +1,7 @@
-"""`esnode completion`: the script that teaches a shell our commands; and which names Tab offers.
+"""Shell completion.
 
-Its own file because commands name their arguments alike: whatever is called `job` or `node` is
-completed by what the agent knows, and what stands for a NODE, a FILE or a DIR as that. No command
-has to say so.
+Parameters are recognized by name (`job`, `node`) or metavar (NODE, FILE, DIR), so commands need no
+completion code.
 """
 
 import contextlib
@@ -15,9 +14,9 @@ from click.shell_completion import CompletionItem
 from esnode.cli.shared.text import pass_on
 
 VARIABLE = "_ESNODE_COMPLETE"
-"""Set by the script, when a shell asks what may come."""
+"""Set by the completion script."""
 ANSWER_SECONDS = 0.5
-"""Nobody waits longer for Tab."""
+"""Request timeout during completion."""
 
 
 @click.command()
@@ -40,7 +39,7 @@ def completion(shell: str) -> None:
 
 
 class Names(click.types.StringParamType):
-    """A text for which the names of all jobs, or of all nodes, are offered."""
+    """A string parameter that completes to job or node names."""
 
     def __init__(self, what: str) -> None:
         self._what = what
@@ -48,7 +47,7 @@ class Names(click.types.StringParamType):
     def shell_complete(
         self, ctx: click.Context, param: click.Parameter, incomplete: str
     ) -> list[CompletionItem]:
-        """The names that begin so; none where no agent answers at once, and never a word on it."""
+        """Return the matching names; silently return none if the agent does not respond."""
         from esnode.client import AgentRefused, AgentUnreachable
 
         try:
@@ -64,13 +63,13 @@ class Names(click.types.StringParamType):
 
 
 TYPES = {"job": Names("jobs"), "jobs": Names("jobs"), "node": Names("nodes")}
-"""By the names of arguments."""
+"""By argument name."""
 STANDING_FOR = {"NODE": Names("nodes"), "FILE": click.Path(), "DIR": click.Path(file_okay=False)}
-"""By what the help shows in the place of a value."""
+"""By metavar."""
 
 
 def offer_names(command: click.Command) -> None:
-    """Teach a command what Tab offers for its values."""
+    """Attach completers to a command's parameters."""
     for param in command.params:
         if isinstance(param, click.Argument) and param.name in TYPES:
             param.type = TYPES[param.name]
@@ -84,7 +83,7 @@ def _ask(ctx: click.Context, what: str) -> list[dict[str, Any]]:
     from esnode.client import ask
 
     root = ctx.find_root()
-    remember_options(root, root.params)  # no command has run that would have
+    remember_options(root, root.params)  # the root callback does not run during completion
     if what == "jobs":
         document = ask(
             control_door(ctx), "/v1/jobs", schema="esnode.jobs/", timeout_seconds=ANSWER_SECONDS

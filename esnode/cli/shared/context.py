@@ -1,4 +1,4 @@
-"""What all commands share: the configuration options, the loaded configuration, the agent's URL."""
+"""Exit codes, configuration loading and agent discovery for all commands."""
 
 import os
 import shlex
@@ -37,7 +37,7 @@ def add_config_options(*, is_hidden: bool) -> Callable[[F], F]:
     def decorate(function: F) -> F:
         for key in reversed(list(KEYS.values())):
             for alias, _ in key.file_aliases:
-                # An option of its own, because it has its own kind of value.
+                # A separate option, because the alias has a different value format.
                 older = "--" + alias.replace("_", "-")
                 function = click.option(older, alias, metavar=key.metavar, hidden=True)(function)
             option = click.option(
@@ -56,7 +56,7 @@ def add_config_options(*, is_hidden: bool) -> Callable[[F], F]:
 
 
 def remember_options(ctx: click.Context, options: dict[str, Any]) -> None:
-    """Keep the options given here; those of a later command win over those before it."""
+    """Store options in the context; later ones override earlier ones."""
     kept = ctx.ensure_object(dict)
     kept.update({name: value for name, value in options.items() if value not in (None, False)})
 
@@ -73,7 +73,7 @@ def read_config(ctx: click.Context) -> LoadedConfig:
     """Load the configuration.
 
     Raises:
-        ConfigError: it cannot be used.
+        ConfigError: the configuration is invalid.
     """
     kept: dict[str, Any] = ctx.find_root().obj or {}
     environment = dict(os.environ)
@@ -82,7 +82,7 @@ def read_config(ctx: click.Context) -> LoadedConfig:
 
 
 def config_or_exit(ctx: click.Context) -> LoadedConfig:
-    """Load the configuration, or say every mistake in a line each and exit with 2."""
+    """Load the configuration, or print every error and exit with 2."""
     try:
         return read_config(ctx)
     except ConfigError as error:
@@ -90,8 +90,9 @@ def config_or_exit(ctx: click.Context) -> LoadedConfig:
 
 
 def config_of_asker(ctx: click.Context) -> LoadedConfig:
-    """The configuration for a question or an order to a running agent: a mistake in the file, with
-    which the agent has not begun anew either, is told once and passed over.
+    """Load the configuration for a client command, reporting invalid keys once and skipping them.
+
+    A running agent rejects such a file on reload, and must stay reachable.
     """
     try:
         return read_config(ctx)
@@ -101,34 +102,34 @@ def config_of_asker(ctx: click.Context) -> LoadedConfig:
         if not ctx.meta.setdefault(_TOLD, False):
             ctx.meta[_TOLD] = True
             for problem in error.problems:
-                say(f"esnode: passed over: {problem}", err=True)
+                say(f"esnode: ignored: {problem}", err=True)
         return error.rest
 
 
 def fail(*lines: str, code: int) -> NoReturn:
-    """Say what went wrong and exit."""
+    """Print error lines and exit."""
     for line in lines:
         say(f"esnode: {line}", err=True)
     sys.exit(code)
 
 
 def options_again(ctx: click.Context) -> str:
-    """The options that a next command needs as well to mean the same agent, as one types them."""
+    """Return the shell-quoted options that a suggested command needs to reach the same agent."""
     folder = flags_given(ctx).get("state_dir")
     return "" if folder is None else f" --state-dir {shlex.quote(folder)}"
 
 
 def simulated_hardware_path(ctx: click.Context) -> Path:
-    """The simulated machine's file by the configuration."""
+    """Return the configured state file of the simulated machine."""
     return simulated_hardware_file(config_or_exit(ctx).config, os.environ)
 
 
 class NoAgentThere(Exception):
-    """The folder that was named has no agent that could be asked; one line."""
+    """No reachable agent uses the given state directory."""
 
 
 def agent_url(ctx: click.Context, *, known: str | None = None) -> str:
-    """As `find_agent`; ends where there is none."""
+    """Return the result of `find_agent`, or exit if there is no agent."""
     try:
         return find_agent(ctx, known=known)
     except NoAgentThere as error:
@@ -136,12 +137,12 @@ def agent_url(ctx: click.Context, *, known: str | None = None) -> str:
 
 
 def find_agent(ctx: click.Context, *, known: str | None = None) -> str:
-    """Where the agent is: `--agent`, `ESNODE_AGENT`, else the configured listen address.
+    """Return the agent's URL: `--agent`, `ESNODE_AGENT`, or its announced or configured address.
 
-    An agent that chooses its port comes back on another: `known` is where it was until then.
+    `known` is the previous URL, used while an agent with a dynamic port restarts.
 
     Raises:
-        NoAgentThere: none runs in the state folder that was named, or it left no address there.
+        NoAgentThere: no agent has announced an address in the given state directory.
     """
     kept: dict[str, Any] = ctx.find_root().obj or {}
     named = kept.get("agent_url") or os.environ.get("ESNODE_AGENT")
@@ -162,8 +163,8 @@ def find_agent(ctx: click.Context, *, known: str | None = None) -> str:
             folder = state_directory(config, os.environ)
             if has_agent(folder):
                 raise NoAgentThere(
-                    f"the agent of {folder} has not left its address there: it begins just now, or "
-                    "the disk is full; name it with --agent URL"
+                    f"the agent in {folder} has not written its address: it is still starting, or "
+                    "the disk is full; pass --agent URL"
                 )
             raise NoAgentThere(
                 f"no agent runs in {folder}; start one with `esnode agent --state-dir {folder}`, "
@@ -178,7 +179,7 @@ def find_agent(ctx: click.Context, *, known: str | None = None) -> str:
 
 
 def wants_color(ctx: click.Context) -> bool:
-    """Whether to colour: a terminal, and nobody said no (no-color.org)."""
+    """Whether output goes to a terminal and colour is not disabled (no-color.org)."""
     kept: dict[str, Any] = ctx.find_root().obj or {}
     refused = (
         kept.get("no_color") or os.environ.get("NO_COLOR") or os.environ.get("ESNODE_NO_COLOR")

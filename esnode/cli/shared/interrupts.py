@@ -1,8 +1,4 @@
-"""What Ctrl-C means to a command that waits: the end of watching, not of what is watched.
-
-Its own file because every command that follows something needs one of the two. It must not know
-what is followed.
-"""
+"""Ctrl-C handling for commands that wait. It ends the wait, never the operation."""
 
 import sys
 from collections.abc import Iterator
@@ -14,7 +10,7 @@ from esnode.cli.shared.text import say
 
 @contextmanager
 def until_interrupted() -> Iterator[None]:
-    """Follow what has no end of its own: Ctrl-C is how one ends it, and no failure."""
+    """Treat Ctrl-C as a normal exit."""
     try:
         yield
     except KeyboardInterrupt:
@@ -23,7 +19,7 @@ def until_interrupted() -> Iterator[None]:
 
 @contextmanager
 def saying_what_goes_on(line: str) -> Iterator[None]:
-    """Wait for what goes on without this command: whoever stops waiting is told so, and how."""
+    """On Ctrl-C, print `line`, which says that the operation continues, and exit with 1."""
     try:
         yield
     except KeyboardInterrupt:
@@ -32,6 +28,6 @@ def saying_what_goes_on(line: str) -> Iterator[None]:
 
 
 def _end_line() -> None:
-    """The terminal has written ^C behind whatever stood there."""
+    """Start a new line after the terminal's ^C."""
     if sys.stderr.isatty():
         say(err=True)

@@ -1,8 +1,4 @@
-"""Which node is meant: names, ids and the beginnings of ids, looked up in the status document.
-
-Its own file because many commands take a NODE. What is ambiguous is never guessed at. It must not
-know what will be done to the node.
-"""
+"""Resolves node names, ids and id prefixes. Ambiguous input is rejected."""
 
 import re
 from typing import TYPE_CHECKING, Any, NoReturn
@@ -19,14 +15,14 @@ _LISTED_MAX = 6
 
 
 def named_nodes(status: dict[str, Any], name: str) -> list[dict[str, Any]]:
-    """All nodes of a name; several where a machine was reimaged."""
+    """Return all nodes with a name; a reimaged machine has several."""
     return [node for node in status["nodes"] if node["name"] == name]
 
 
 def find_node(
     status: dict[str, Any], text: str, *, allows_unknown: bool = False, hint: str = ""
 ) -> dict[str, Any]:
-    """The one node that is meant; ends in one line where there is none, or more than one."""
+    """Return the matching node; exit unless there is exactly one."""
     found = named_nodes(status, text)
     written = text.strip().lower()
     is_id = re.fullmatch(r"[0-9a-f]+", written) is not None
@@ -37,23 +33,23 @@ def find_node(
     if found:
         listed = "; ".join(_described(node) for node in found[:_LISTED_MAX])
         more = f"; and {len(found) - _LISTED_MAX} more" if len(found) > _LISTED_MAX else ""
-        fail(f"{printable(text)!r} is ambiguous, say the id: {listed}{more}", code=EXIT_USAGE)
+        fail(f"{printable(text)!r} is ambiguous, use the id: {listed}{more}", code=EXIT_USAGE)
     if not (allows_unknown and is_id and len(written) == _ID_DIGITS):
         _unknown(text, hint, is_short=is_id and len(written) < PREFIX_DIGITS_MIN)
     return {"id": written, "name": written, "rack": None, "state": "unknown"}
 
 
 def _unknown(text: str, hint: str, *, is_short: bool) -> NoReturn:
-    of_id = f" (of an id, at least {PREFIX_DIGITS_MIN} digits)" if is_short else ""
+    of_id = f" (an id prefix needs at least {PREFIX_DIGITS_MIN} digits)" if is_short else ""
     lists = hint or "`esnode cluster members` lists them"
     fail(f"no node {printable(text)!r}{of_id}; {lists}", code=EXIT_USAGE)
 
 
 def node_id_of(node: dict[str, Any]) -> "NodeId":
-    """The node's id as records hold it.
+    """Parse a node's id.
 
     Raises:
-        Malformed: the agent said something else.
+        Malformed: the id is invalid.
     """
     from cluster.base.ids import NodeId
 
@@ -71,23 +67,23 @@ def serial_of(node: dict[str, Any]) -> int:
 
 
 def invite_serial_of(node: dict[str, Any]) -> int:
-    """The serial of the invite that the node came by."""
+    """The serial of the invite that the node joined with."""
     text = find(node, "certificate", "invite")
     if not isinstance(text, str):
         fail(
-            f"by which invite did {node['name']} come? `esnode cluster join` printed it there: "
-            "--invite SERIAL",
+            f"the invite of {node['name']} is unknown; pass --invite SERIAL as printed by `esnode "
+            "cluster join` on that node",
             code=EXIT_USAGE,
         )
     return parse_serial(text)
 
 
 def parse_serial(text: str) -> int:
-    """A certificate's serial as people write it: hexadecimal, perhaps with colons as openssl's."""
+    """Parse a hexadecimal certificate serial, with optional colons."""
     digits = text.strip().lower().removeprefix("0x").replace(":", "")
     if not re.fullmatch(r"[0-9a-f]{1,40}", digits) or int(digits, 16) == 0:
-        fail(f"{printable(text)!r} is no serial: hexadecimal digits, as `esnode cluster "
-             "show-certificate` prints them", code=EXIT_USAGE)  # fmt: skip
+        fail(f"{printable(text)!r} is not a serial: expected hexadecimal digits, as printed by "
+"`esnode cluster show-certificate`", code=EXIT_USAGE)  # fmt: skip
     return int(digits, 16)
 
 

@@ -1,8 +1,7 @@
-"""How an operator's word becomes the next record of the cluster's log.
+"""Reads, verifies and appends to the operator log.
 
-Its own file because this is where keys of operators are used: the log is read from the agent and
-judged here, since the agent only relays; the record is signed here, judged as every member will
-judge it, and handed over. It must not know which command wants what said.
+The agent only relays records. Verification and signing happen here, by the rules that members
+apply.
 """
 
 import base64
@@ -37,34 +36,30 @@ POST_PATH = "/v1/control/cluster/records"
 
 
 class CannotSign(PeerFault):
-    """The key that this takes is not here, or does not count; one line."""
+    """The required key is missing or not authorized."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SaidSoFar:
-    """The log as the agent has it, judged by the authority's certificate."""
+    """The agent's operator log, verified against the authority certificate."""
 
     signed: tuple[SignedRecord, ...]
     log: OperatorLog
     waiting: int
-    """Records that the agent knows of and that miss one before them."""
+    """Number of records whose predecessor is missing."""
 
 
 def fetch_log(door: Door) -> dict[str, Any]:
-    """The log's document.
-
-    Raises:
-        AgentUnreachable, AgentRefused: as `esnode.client.ask`.
-    """
+    """Fetch the operator log. Raises as `esnode.client.ask` does."""
     return ask(door, LOG_PATH, schema="esnode.operator_log/")
 
 
 def read_said(document: dict[str, Any], authority: "TrustedAuthority") -> SaidSoFar:
-    """Judge what the agent has.
+    """Parse and verify the operator log.
 
     Raises:
-        AgentRefused: what it says is no log.
-        PeerFault: it is the log of another cluster.
+        AgentRefused: the log is malformed.
+        PeerFault: the log belongs to another cluster.
     """
     try:
         signed = tuple(
@@ -76,7 +71,7 @@ def read_said(document: dict[str, Any], authority: "TrustedAuthority") -> SaidSo
     for one in signed:
         if one.record.cluster_id != authority.cluster_id:
             raise PeerFault(
-                f"the agent is in cluster {one.record.cluster_id.short}, the keys are those of "
+                f"the agent is in cluster {one.record.cluster_id.short}, but the keys belong to "
                 f"{authority.name} ({authority.cluster_id.short})"
             )
     log = _judged(signed, authority)
@@ -84,7 +79,7 @@ def read_said(document: dict[str, Any], authority: "TrustedAuthority") -> SaidSo
 
 
 def last_record(said: SaidSoFar) -> SignedRecord | None:
-    """What the next record follows: at a fork the longest branch, else both would go on growing."""
+    """Return the head of the longest branch, so that only one branch of a fork grows."""
     return max(said.log.heads, key=lambda one: one.record.sequence, default=None)
 
 
@@ -96,20 +91,21 @@ def next_records(
     by_authority: bool,
     now_unix_seconds: int,
 ) -> tuple[SignedRecord, ...]:
-    """The statement signed, after the head of the log.
-
-    An operator whom the log does not know yet is first introduced: the certificate is the
-    authority's word for it.
+    """Sign a statement as the next record, after a registration record if the operator is new.
 
     Raises:
-        CannotSign: the key is not here, or members would refuse the record.
+        CannotSign: the key is missing, or members would reject the record.
     """
     authority = folder.authority
     statements: list[tuple[Statement, OperatorKeys | AuthorityKeys]] = []
     if by_authority or folder.operator_keys is None:
         if folder.authority_keys is None:
-            what = "the authority's key alone may do this" if by_authority else "no key is there"
-            raise CannotSign(f"{what}; put authority.key back into the operator's folder")
+            what = (
+                "this command requires the authority key"
+                if by_authority
+                else "no signing key was found"
+            )
+            raise CannotSign(f"{what}; restore authority.key to the operator directory")
         statements.append((statement, folder.authority_keys))
     else:
         own = folder.operator_keys
@@ -134,7 +130,7 @@ def next_records(
 
 
 def post_records(door: Door, records: Sequence[SignedRecord]) -> list[str]:
-    """Hand records to the agent, in their order; what it calls each of them.
+    """Submit records in order and return the agent's summary of each.
 
     Raises:
         AgentUnreachable, AgentRefused: as `esnode.client.ask`.
@@ -155,11 +151,7 @@ def post_records(door: Door, records: Sequence[SignedRecord]) -> list[str]:
 
 
 def check_cluster(status: dict[str, Any], authority: "TrustedAuthority", folder: Path) -> None:
-    """Whether the agent is in the cluster that these keys are of.
-
-    Raises:
-        PeerFault: it is in another one.
-    """
+    """Raise `PeerFault` unless the keys belong to the agent's cluster."""
     found = status["cluster"]
     if found["id"] != str(authority.cluster_id):
         raise PeerFault(
@@ -171,14 +163,14 @@ def check_cluster(status: dict[str, Any], authority: "TrustedAuthority", folder:
 def _check_stands(
     said: SaidSoFar, made: Sequence[SignedRecord], authority: "TrustedAuthority"
 ) -> None:
-    """Judge our own records as every member will."""
+    """Verify the new records as every member will."""
     log = _judged((*said.signed, *made), authority)
     mine = {one.hash for one in made}
     for signed, refused in log.refused:
         if signed.hash in mine:
-            raise CannotSign(f"members would refuse it: {refused.line}")
+            raise CannotSign(f"members would reject the record: {refused.line}")
     if not mine <= {one.hash for one in log.records}:
-        raise CannotSign("members could not place it: the agent's log has a gap; try again later")
+        raise CannotSign("cannot append the record: the agent's log has a gap; try again later")
 
 
 def _judged(signed: Sequence[SignedRecord], authority: "TrustedAuthority") -> OperatorLog:
@@ -189,11 +181,11 @@ def _judged(signed: Sequence[SignedRecord], authority: "TrustedAuthority") -> Op
 
 def _decode(text: object) -> bytes:
     if not isinstance(text, str):
-        raise Malformed("a record without its bytes")
+        raise Malformed("a record has no payload or signature")
     try:
         return base64.b64decode(text, validate=True)
     except (binascii.Error, ValueError):
-        raise Malformed("a record that is not base64") from None
+        raise Malformed("a record is not base64") from None
 
 
 def _waiting(document: dict[str, Any]) -> int:

@@ -1,8 +1,7 @@
-"""What the cluster's commands share: where keys lie, where the agent is, and how errors are told.
+"""Common options, key and socket locations, and error handling.
 
-Its own file because every such command needs some of it. Keys lie in two kinds of place: what an
-operator keeps (``~/.config/esnode/NAME``), and what a node keeps (``STATE_DIR/identity``). It must
-not know what any command does with them. Imports of keys and clients wait until a command runs.
+Operator keys are in ``~/.config/esnode/NAME``, node keys in ``STATE_DIR/identity``. Cryptography
+and the HTTP client are imported lazily, to keep start-up fast.
 """
 
 import contextlib
@@ -41,37 +40,37 @@ Command = TypeVar("Command", bound=Callable[..., Any])
 
 
 def with_operator_folder(command: Command) -> Command:
-    """Give a command the options that say which operator folder is meant."""
+    """Add --operator-dir and --cluster."""
     command = click.option(
         "--operator-dir",
         metavar="DIR",
-        help="Folder of the operator's keys, in place of ~/.config/esnode/CLUSTER.",
+        help="Operator key directory; default: ~/.config/esnode/CLUSTER.",
     )(command)
     return click.option(
         "--cluster",
         "cluster_name",
         metavar="NAME",
-        help="Which cluster's keys, when there are several.",
+        help="Cluster whose keys to use, if there are several.",
     )(command)
 
 
 def with_socket(command: Command) -> Command:
-    """Give a command the option that names another control socket."""
+    """Add --socket."""
     return click.option(
         "--socket",
         "socket_path",
         metavar="FILE",
-        help="The agent's control socket, e.g. one that ssh forwards; else STATE_DIR/agent.sock.",
+        help="Control socket, e.g. forwarded by ssh; default: STATE_DIR/agent.sock.",
     )(command)
 
 
 def with_yes(command: Command) -> Command:
-    """Give a command the option that answers its question."""
-    return click.option("--yes", "is_sure", is_flag=True, help="Do not ask.")(command)
+    """Add --yes."""
+    return click.option("--yes", "is_sure", is_flag=True, help="Skip confirmation.")(command)
 
 
 def tells_errors_in_one_line(command: Callable[P, R]) -> Callable[P, R]:
-    """Whatever this command runs into that is nobody's bug: one line, and the code for it."""
+    """Turn expected errors into a one-line message and the matching exit code."""
 
     @functools.wraps(command)
     def run(*arguments: P.args, **options: P.kwargs) -> R:
@@ -99,14 +98,14 @@ def tells_errors_in_one_line(command: Callable[P, R]) -> Callable[P, R]:
 
 def _explained(error: "AgentRefused") -> str:
     if error.status == 404 and not error.code:
-        return f"{error}; it is of a version that knows no cluster: update it"
+        return f"{error}; the agent is too old to support clusters: update it"
     return str(error)
 
 
 def _exit_code(error: "AgentRefused") -> int:
     if error.code in ("no-cluster", "withdrawn", "refused", "bad-order"):
         return EXIT_USAGE
-    if error.code == "cluster-unavailable":  # the agent answers, and says what is broken
+    if error.code == "cluster-unavailable":  # the agent itself is reachable
         return EXIT_DEGRADED
     if error.code == "starting":
         return EXIT_UNREACHABLE
@@ -117,18 +116,14 @@ def _exit_code(error: "AgentRefused") -> int:
 
 @contextlib.contextmanager
 def reading_what(shown: str) -> Iterator[None]:
-    """What an agent says may lack what this version looks for: that is one line, too.
-
-    Raises:
-        AgentRefused: it does.
-    """
+    """Turn a missing or mistyped field of a response into `AgentRefused`."""
     from esnode.client import AgentRefused
 
     try:
         yield
     except (KeyError, IndexError, TypeError, AttributeError):
         raise AgentRefused(
-            f"what the agent at {shown} says cannot be read; is it of another version?"
+            f"cannot parse the response from {shown}; the agent may run another version"
         ) from None
 
 
@@ -138,26 +133,26 @@ def now_unix_seconds() -> int:
 
 
 random_bytes = secrets.token_bytes
-"""Where keys come from."""
+"""Entropy source for keys."""
 
 
 def reading_door(ctx: click.Context, *, known: "Door | None" = None) -> "Door":
-    """The agent that questions go to: as for `esnode status`; `known` is where it was until now."""
+    """Return the endpoint for read-only requests; `known` is the previous one."""
     from esnode.client import url_door
 
     return url_door(agent_url(ctx, known=None if known is None else known.base_url))
 
 
 def control_door(ctx: click.Context, socket_path: str | None = None) -> "Door":
-    """The agent that orders go to: the one of this machine's state folder."""
+    """Return the local agent's control socket."""
     from esnode.api.control_socket import NAME as SOCKET
     from esnode.client import socket_door
 
     kept: dict[str, Any] = ctx.find_root().obj or {}
     if kept.get("agent_url"):
         fail(
-            "--agent is for questions; orders go through the socket of an agent on this machine: "
-            "name its folder with --state-dir, or a socket with --socket",
+            "--agent is for read-only HTTP queries; this command needs the control socket: "
+            "select it with --state-dir or --socket",
             code=EXIT_USAGE,
         )
     if socket_path is not None:
@@ -166,12 +161,12 @@ def control_door(ctx: click.Context, socket_path: str | None = None) -> "Door":
 
 
 def folder_of_agent(ctx: click.Context) -> Path:
-    """The state folder to find a running agent in, or to read; mistakes in the file are told."""
+    """Return the state directory for reading; configuration errors are only reported."""
     return _state_folder(config_of_asker(ctx))
 
 
 def state_folder(ctx: click.Context) -> Path:
-    """The state folder to write to; with a mistake in the file it might be another one."""
+    """Return the state directory for writing; configuration errors are fatal."""
     return _state_folder(config_or_exit(ctx))
 
 
@@ -179,11 +174,11 @@ def _state_folder(loaded: LoadedConfig) -> Path:
     try:
         return state_directory(loaded.config, os.environ)
     except RuntimeError:
-        fail("this user has no home folder; say where with --state-dir", code=EXIT_USAGE)
+        fail("this user has no home directory; pass --state-dir", code=EXIT_USAGE)
 
 
 def identity_folder(ctx: click.Context) -> Path:
-    """Where this machine keeps its node key and certificates."""
+    """Return the directory of the node's key and certificates."""
     from cluster.base.files import node_folder
 
     return node_folder(state_folder(ctx))
@@ -191,11 +186,11 @@ def identity_folder(ctx: click.Context) -> Path:
 
 @contextlib.contextmanager
 def as_owner_of(folder: Path) -> Iterator[None]:
-    """Root writes a state folder as its owner, else the agent could not read what is written."""
+    """If root, act as the directory's owner, so that the agent can read what is written."""
     try:
         owner = folder.stat()
     except OSError:
-        yield  # there is none yet, or it says so itself when it is used
+        yield  # not created yet, or the error is reported on use
         return
     if os.geteuid() != 0 or owner.st_uid == 0:
         yield
@@ -212,10 +207,10 @@ def as_owner_of(folder: Path) -> Iterator[None]:
 
 @contextlib.contextmanager
 def held_state_folder(ctx: click.Context) -> Iterator[Path]:
-    """The state folder while no agent runs, and none can start.
+    """Lock the state directory, so that no agent can start.
 
     Raises:
-        StateUnusable: it cannot be made or written.
+        StateUnusable: the directory cannot be created or written.
     """
     from esnode.runtime.state_dir import StateFolder, StateInUse
 
@@ -225,8 +220,8 @@ def held_state_folder(ctx: click.Context) -> Iterator[Path]:
             held = StateFolder(path)
         except StateInUse:
             fail(
-                f"an agent runs in {path} and has no control socket: it is just starting, or of "
-                "an older version; try again, or stop it first",
+                f"the agent in {path} has no control socket: it is still starting, or is an older "
+                "version; try again, or stop it first",
                 code=EXIT_UNREACHABLE,
             )
         try:
@@ -236,24 +231,24 @@ def held_state_folder(ctx: click.Context) -> Iterator[Path]:
 
 
 def config_home() -> Path:
-    """Where this user's configuration lies."""
+    """Return the user's XDG configuration directory."""
     configured = Path(os.environ.get("XDG_CONFIG_HOME", ""))
-    if configured.is_absolute():  # Source: XDG Base Directory: a relative one is to be ignored
+    if configured.is_absolute():  # the XDG Base Directory spec ignores relative paths
         return configured
     home = os.environ.get("HOME")
     try:
         return (Path(home) if home else Path.home()) / ".config"
     except RuntimeError:
-        fail("this user has no home folder; say where with --operator-dir", code=EXIT_USAGE)
+        fail("this user has no home directory; pass --operator-dir", code=EXIT_USAGE)
 
 
 def load_operator_folder(
     operator_dir: str | None, cluster_name: str | None
 ) -> "tuple[Path, OperatorFolder]":
-    """The operator's keys: those named, else the only ones there are.
+    """Load the selected operator keys, or the only ones present.
 
     Raises:
-        IdentityUnusable: a file is missing, torn, foreign or open to others.
+        IdentityUnusable: a file is missing, corrupt, foreign or accessible to other users.
     """
     from cluster.identity.credentials import load_operator
 
@@ -287,8 +282,8 @@ def _find_operator_folder(cluster_name: str | None) -> Path:
         raise IdentityUnusable(f"{above}: {error.strerror}") from error
     if not found:
         fail(
-            f"no keys of an operator in {above}; `esnode cluster init NAME` makes a cluster, "
-            "--operator-dir names another folder",
+            f"no operator keys in {above}; create a cluster with `esnode cluster init NAME`, or "
+            "pass --operator-dir",
             code=EXIT_USAGE,
         )
     if len(found) > 1:
@@ -300,20 +295,20 @@ def _find_operator_folder(cluster_name: str | None) -> Path:
 
 
 def ask_first(question: str, *, is_sure: bool) -> None:
-    """Let somebody at a terminal confirm; elsewhere only `--yes` does."""
+    """Ask for confirmation. Without a terminal, `--yes` is required."""
     if is_sure:
         return
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
-        fail(f"{question} Nobody is there to ask: say --yes", code=EXIT_USAGE)
+        fail(f"{question} No terminal to confirm on: pass --yes", code=EXIT_USAGE)
     if not click.confirm(question, err=True):
         not_done()
 
 
 def not_done() -> NoReturn:
-    """End because somebody said no."""
-    fail("nothing has been done", code=EXIT_DEGRADED)
+    """Exit after a declined confirmation."""
+    fail("cancelled; nothing was changed", code=EXIT_DEGRADED)
 
 
 def note(line: str) -> None:
-    """Tell somebody at the terminal; what is printed for programs stays clean."""
+    """Print a line to standard error."""
     say(line, err=True)

@@ -1,9 +1,4 @@
-"""What a node that has just come into a rack with a power budget still needs: one line.
-
-Its own file because the cluster lets a node in by an invite, and the budget by an operator's word:
-who joins a machine learns of the second only when nothing starts there. It must not know how either
-is said.
-"""
+"""Tells the operator when a node that joined the cluster still needs a power slot."""
 
 from collections.abc import Mapping
 from itertools import count
@@ -19,11 +14,11 @@ SCHEMA = "esnode.power/"
 
 
 FREE = ("empty", "off")
-"""States of slots into which a node may come."""
+"""States of available slots."""
 
 
 def ask_for_place(door: "Door", node: Mapping[str, Any]) -> str:
-    """As `place_line`; empty where the agent does not tell: the node has joined either way."""
+    """Return `place_line` for the agent's rack; empty if the request fails."""
     from esnode.client import AgentRefused, AgentUnreachable, ask
 
     try:
@@ -33,7 +28,7 @@ def ask_for_place(door: "Door", node: Mapping[str, Any]) -> str:
 
 
 def place_line(power: Mapping[str, Any], node: Mapping[str, Any]) -> str:
-    """What keeps a node at its lowest cap, and the order that ends it; empty where nothing does."""
+    """Suggest the `power join` command for a node without a slot; otherwise empty."""
     name = node["name"]
     for one in power["currencies"]:
         if one["currency"] != f"rack:{node['rack']}":

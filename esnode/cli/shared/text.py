@@ -1,4 +1,7 @@
-"""How figures and tables look on a terminal. Unknown is ``-``, never 0."""
+"""Terminal formatting and output. Unknown is ``-``, never 0.
+
+Text may come from other users or nodes, so control characters are replaced before printing.
+"""
 
 import re
 import shutil
@@ -13,14 +16,14 @@ _COLOR = re.compile(r"(\x1b\[[0-9;]*m)")
 
 
 def number(value: object, unit: str = "", digits: int = 0) -> str:
-    """A figure with its unit."""
+    """Format a number with its unit."""
     if not isinstance(value, int | float) or isinstance(value, bool):
         return UNKNOWN
     return f"{value:,.{digits}f}{unit}"
 
 
 def size(value: object) -> str:
-    """Bytes in the largest binary unit that leaves a figure above 1."""
+    """Format bytes with a binary prefix."""
     if not isinstance(value, int | float) or isinstance(value, bool):
         return UNKNOWN
     amount = float(value)
@@ -32,7 +35,7 @@ def size(value: object) -> str:
 
 
 def duration(value: object) -> str:
-    """Seconds as people say them."""
+    """Format seconds with the two largest units."""
     if not isinstance(value, int | float) or isinstance(value, bool):
         return UNKNOWN
     seconds = int(value)
@@ -52,9 +55,9 @@ def table(
     right: Sequence[int] = (),
     widest: Mapping[int, int] | None = None,
 ) -> str:
-    """Aligned columns; those in `right` are aligned to the right.
+    """Render aligned columns; those in `right` are right-aligned.
 
-    A cell that is longer than `widest` has for its column sticks out, instead of moving all others.
+    A cell longer than its column's entry in `widest` overflows instead of widening the column.
     """
     rows = [[one_line(cell) for cell in row] for row in rows]
     widths = []
@@ -72,7 +75,7 @@ def table(
 
 
 def wrapped(text: str, width: int, indent: int = 4) -> str:
-    """The text with lines of at most `width` columns, broken between words; colours take none."""
+    """Word-wrap text to `width`, not counting colour codes."""
     return "\n".join(part for line in text.split("\n") for part in _broken(line, width, indent))
 
 
@@ -92,32 +95,32 @@ def _broken(line: str, width: int, indent: int) -> Iterator[str]:
 
 
 def at_width(text: str, width: int | None, indent: int = 4) -> str:
-    """The text on a screen of so many columns; as it is where nobody counts them (None)."""
+    """Wrap text to `width` (at least 40); None disables wrapping."""
     return text if width is None else wrapped(text, max(40, width), indent)
 
 
 def terminal_width() -> int | None:
-    """How many columns there are; None where no terminal is."""
+    """Return the terminal width, or None if stdout is not a terminal."""
     return shutil.get_terminal_size().columns if sys.stdout.isatty() else None
 
 
 def fitted(text: str, indent: int = 4) -> str:
-    """The text as wide as the terminal it goes to; as it is where it goes to a file or a pipe."""
+    """Wrap text if stdout is a terminal."""
     return at_width(text, terminal_width(), indent)
 
 
 def printable(text: str) -> str:
-    """A text that cannot steer a terminal: what others wrote may stand in it."""
+    """Replace control characters, except newlines, with ``?``."""
     return "".join(one if one.isprintable() or one == "\n" else "?" for one in text)
 
 
 def one_line(text: str) -> str:
-    """The same in one line, for a place in a table or a sentence."""
+    """Replace control characters, including newlines, with ``?``."""
     return "".join(one if one.isprintable() else "?" for one in text)
 
 
 def readable(document: Any) -> Any:
-    """A document of JSON whose texts are each one line that cannot steer a terminal."""
+    """Apply `one_line` to every string of a JSON document."""
     if isinstance(document, str):
         return one_line(document)
     if isinstance(document, Mapping):
@@ -128,26 +131,26 @@ def readable(document: Any) -> Any:
 
 
 def say(text: str = "", *, err: bool = False, nl: bool = True) -> None:
-    """Print what may hold the words of others: names, commands, reasons."""
+    """Print untrusted text."""
     click.echo(printable(text), err=err, nl=nl)
 
 
 def say_painted(screen: str) -> None:
-    """Print a screen with colours of ours; words of others have to be `readable` before that."""
+    """Print text with colour codes. Untrusted parts must already be sanitized."""
     parts = _COLOR.split(screen)
     click.echo("".join(one if i % 2 else printable(one) for i, one in enumerate(parts)))
 
 
 def say_over(line: str) -> None:
-    """Put a line of progress in the place of the one before, on a terminal."""
+    """Overwrite the progress line on the terminal."""
     click.echo(f"\r{printable(line)}\x1b[K", err=True, nl=False)
 
 
 def say_afresh(screen: str) -> None:
-    """Print a screen on a terminal in the place of all that is there."""
+    """Clear the terminal and print a screen."""
     click.echo(f"\x1b[H\x1b[2J{printable(screen)}")
 
 
 def pass_on(document: str) -> None:
-    """Print a document as it is for whoever reads it; a terminal gets what cannot steer it."""
+    """Print a document verbatim to a file or pipe, or sanitized to a terminal."""
     click.echo(printable(document) if sys.stdout.isatty() else document, nl=False)

@@ -1,8 +1,7 @@
-"""``esnode simulated``: the hands that a simulated machine lacks.
+"""``esnode simulated``: inject load, heat and faults into a simulated machine.
 
-On real hardware work, heat and faults come by themselves; here someone has to bring them. Every
-command changes the machine's file under its lock, whether or not an agent is running, and none of
-them sets a power limit: limits go through the agent, as they must on real hardware.
+Commands edit the machine's file under its lock and need no agent. None sets a power limit: as on
+real hardware, only the agent does.
 """
 
 import json
@@ -138,23 +137,22 @@ json_option = click.option("--json", "as_json", is_flag=True, help="Print one JS
 
 
 def check_gate(store: Store) -> None:
-    """End in one line while rack power lets no work start on this machine."""
+    """Exit with an error if the power gate is closed."""
     from esnode.power.gate import FILE, FOLDER, closed_line
 
     with told_in_one_line():
         boot = boot_id(store.read_now())
     line = closed_line(store.path.parent / FOLDER / FILE, boot_id=boot)
     if line is not None:
-        raise click.ClickException(f"{line}; --past-gate does it all the same")
+        raise click.ClickException(f"{line}; override with --past-gate")
 
 
 @click.group("simulated", epilog=GROUP_EXAMPLES)
 def simulated() -> None:
-    """Work, heat and faults for a machine of simulated GPUs.
+    """Inject load, heat and faults into simulated GPUs.
 
-    The machine lives in a file: it keeps its power limits and goes on drawing when the agent
-    stops. GPU is an index, the beginning of a UUID, or "all". There is no command for power
-    limits, because setting them is the agent's work.
+    The machine's state is a file, so limits and load persist when the agent stops. GPU is an index,
+    a UUID prefix, or "all". Only the agent sets power limits.
     """
 
 
@@ -168,10 +166,8 @@ def simulated() -> None:
     show_default=True,
     help="How throughput depends on power: training, a mixture, or token decoding.",
 )
-@click.option(
-    "--past-gate", is_flag=True, help="Also while rack power lets no work start on the machine."
-)
-@click.option("--pid", type=click.IntRange(min=1), help="Whose work it is: a process that runs.")
+@click.option("--past-gate", is_flag=True, help="Apply the load even if the power gate is closed.")
+@click.option("--pid", type=click.IntRange(min=1), help="Running process that owns the load.")
 @path_option
 @click.pass_context
 def load_command(
@@ -183,7 +179,7 @@ def load_command(
     pid: int | None,
     path: Path | None,
 ) -> None:
-    """Put work on a GPU: RATIO is 0 (idle) to 1 (all it can do)."""
+    """Set a GPU's load: RATIO is 0 (idle) to 1 (full load)."""
     store = open_store(context, path)
     if ratio > 0 and not past_gate:
         check_gate(store)
@@ -198,13 +194,13 @@ def load_command(
     "--ambient",
     callback=number_between(-20.0, 80.0),
     metavar="CELSIUS",
-    help="Temperature of the air that reaches the machine.",
+    help="Inlet air temperature.",
 )
 @click.option(
     "--cooling-ratio",
     callback=number_between(0.05, 1.0),
     metavar="RATIO",
-    help="How well a GPU is cooled: 1 is clean, 0.5 lets half as much heat out.",
+    help="Cooling efficiency: 1 is normal, 0.5 removes half as much heat.",
 )
 @path_option
 @click.pass_context
@@ -215,11 +211,11 @@ def heat_command(
     cooling_ratio: float | None,
     path: Path | None,
 ) -> None:
-    """Warm the machine's air, or spoil a GPU's cooling."""
+    """Set the inlet temperature or degrade a GPU's cooling."""
     if ambient is None and cooling_ratio is None:
         raise click.UsageError("give --ambient, --cooling-ratio or both")
     if ambient is not None and gpu != ALL:
-        raise click.UsageError("--ambient is the air of the whole machine: leave out the GPU")
+        raise click.UsageError("--ambient applies to the whole machine: leave out the GPU")
 
     def plan(machine: Machine) -> Sequence[Event]:
         events: list[Event] = []
@@ -247,7 +243,7 @@ def heat_command(
 def fault_command(
     context: click.Context, gpu: str, kind: str, values: tuple[str, ...], path: Path | None
 ) -> None:
-    """Break a GPU, or mend it."""
+    """Inject or clear a GPU fault."""
     event_kind, count = read_fault(kind, values)
     plan = for_each_gpu(
         gpu, lambda chosen: FaultInjected(gpu=chosen.uuid, kind=event_kind, count=count)
@@ -256,7 +252,7 @@ def fault_command(
 
 
 def read_fault(kind: str, values: tuple[str, ...]) -> tuple[str, int | None]:
-    """The machine's own name of a fault, and its number.
+    """Parse fault arguments into an event kind and its code or count.
 
     Raises:
         click.UsageError: the values do not fit the fault.
@@ -286,7 +282,7 @@ def read_fault(kind: str, values: tuple[str, ...]) -> tuple[str, int | None]:
 def mig_command(
     context: click.Context, gpu: str, profiles: tuple[str, ...], path: Path | None
 ) -> None:
-    """Split an idle GPU into MIG instances, or make it whole again."""
+    """Partition an idle GPU into MIG instances, or disable MIG."""
     wanted = () if profiles == ("off",) else profiles
     plan = for_each_gpu(gpu, lambda chosen: MigSet(gpu=chosen.uuid, profiles=wanted))
     change(open_store(context, path), plan, " ".join(("mig", gpu, *profiles)))
@@ -296,13 +292,13 @@ def mig_command(
 @click.option(
     "--keep-limits/--lose-limits",
     default=None,
-    help="Whether power limits outlive this reboot and those after it.  [default: as before;"
-    " a new machine loses them]",
+    help="Whether power limits survive this and later reboots.  [default: unchanged; initially "
+    "they do not]",
 )
 @path_option
 @click.pass_context
 def reboot_command(context: click.Context, keep_limits: bool | None, path: Path | None) -> None:
-    """Reboot the simulated machine: loads are gone, limits are back at their defaults."""
+    """Reboot the simulated machine, clearing loads and resetting power limits."""
     store = open_store(context, path)
 
     def plan(machine: Machine) -> Sequence[Event]:
@@ -320,7 +316,7 @@ def reboot_command(context: click.Context, keep_limits: bool | None, path: Path 
 @path_option
 @click.pass_context
 def show_command(context: click.Context, as_json: bool, path: Path | None) -> None:
-    """Show what each GPU really does now, whatever its sensors say."""
+    """Show the true state of each GPU, regardless of sensor faults."""
     store = open_store(context, path)
     with told_in_one_line():
         machine = store.read_now()
@@ -331,7 +327,7 @@ def show_command(context: click.Context, as_json: bool, path: Path | None) -> No
 
 
 @simulated.command("history", epilog=HISTORY_EXAMPLES)
-@click.option("--gpu", help="Only what happened to this GPU, or to the whole machine.")
+@click.option("--gpu", help="Show only changes to this GPU or to the whole machine.")
 @json_option
 @path_option
 @click.pass_context

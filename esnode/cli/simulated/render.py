@@ -1,7 +1,4 @@
-"""How a simulated machine and its history read on a screen and in a JSON document.
-
-Pure, apart from the commands so that it can be tested by its lines. It takes truths, never files.
-"""
+"""Renders a simulated machine and its history as text and JSON."""
 
 from collections.abc import Sequence
 from dataclasses import asdict
@@ -32,12 +29,12 @@ SHOW_COLUMNS = {
     "THROTTLE": 5,
     "FAULTS": 11,
 }
-"""Each with how much it matters: those with the lowest go first where the screen is narrow."""
+"""Column priorities; the lowest is hidden first on a narrow screen."""
 LEFT_COLUMNS = {"NAME", "THROTTLE", "FAULTS", "TIME (UTC)", "CAUSE", "CHANGE"}
 
 
 def align(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
-    """Lines of a table: numbers to the right, words to the left, two spaces between."""
+    """Return the lines of a table with right-aligned numbers."""
     widths = [max(len(row[i]) for row in (columns, *rows)) for i in range(len(columns))]
     lines = []
     for row in (columns, *rows):
@@ -50,7 +47,7 @@ def align(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
 
 
 def show_text(machine: Machine, width: int | None) -> str:
-    """The machine at its own instant, one line for each GPU."""
+    """Render the machine's state, one row per GPU."""
     truth = truth_at(machine, machine.at_seconds)
     head = (
         f"simulated {machine.spec}: boot {machine.boot_number}, up"
@@ -97,7 +94,7 @@ def _show_row(gpu: GpuTruth, now_seconds: float) -> tuple[str, ...]:
 
 
 def show_document(machine: Machine, path: Path) -> dict[str, object]:
-    """The same as one JSON document."""
+    """Return the machine's state as a JSON document."""
     truth = truth_at(machine, machine.at_seconds)
     return {
         "schema": SHOW_SCHEMA,
@@ -111,7 +108,7 @@ def show_document(machine: Machine, path: Path) -> dict[str, object]:
 
 
 def history_rows(lines: Sequence[HistoryLine], machine: Machine) -> list[str]:
-    """One line for each change."""
+    """Render the history, one row per change."""
     index_of = {gpu.uuid: str(gpu.index) for gpu in machine.gpus}
     names = {kind: name for name, kind in EVENT_NAMES.items()}
     rows = []
@@ -140,7 +137,7 @@ def _pairs(fields: dict[str, object]) -> str:
 
 
 def history_document(lines: Sequence[HistoryLine], path: Path) -> dict[str, object]:
-    """The same as one JSON document."""
+    """Return the history as a JSON document."""
     names = {kind: name for name, kind in EVENT_NAMES.items()}
     return {
         "schema": HISTORY_SCHEMA,

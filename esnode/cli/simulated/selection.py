@@ -1,7 +1,4 @@
-"""How the commands of ``esnode simulated`` reach a machine, choose GPUs of it and change it.
-
-Its own file because each group of commands needs it. It knows no command.
-"""
+"""Machine and GPU selection for ``esnode simulated``."""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -20,7 +17,7 @@ Command = TypeVar("Command", bound=Callable[..., object])
 
 
 def path_option(command: Command) -> Command:
-    """The option that names the machine's file."""
+    """Add --path."""
     return click.option(
         "--path",
         type=click.Path(dir_okay=False, path_type=Path),
@@ -30,7 +27,7 @@ def path_option(command: Command) -> Command:
 
 
 def open_store(context: click.Context, path: Path | None) -> Store:
-    """The machine that the option or the configuration names."""
+    """Open the machine at `path`, or the configured one."""
     if path is None:
         from esnode.cli.shared.context import simulated_hardware_path
 
@@ -40,7 +37,7 @@ def open_store(context: click.Context, path: Path | None) -> Store:
 
 @contextmanager
 def told_in_one_line() -> Iterator[None]:
-    """Turn what the machine or its files refuse into one line for the operator."""
+    """Turn store errors and rejected changes into one-line errors."""
     try:
         yield
     except (StoreFailed, ChangeRefused) as error:
@@ -48,7 +45,7 @@ def told_in_one_line() -> Iterator[None]:
 
 
 def change(store: Store, plan: Plan, cause: str) -> Machine:
-    """Change the machine, and say what had to be mended on the way."""
+    """Apply a change and report any repairs to the machine's files."""
     with told_in_one_line():
         machine = store.change(plan, cause=f"esnode simulated {cause}")
     for repair in store.repairs:
@@ -57,10 +54,10 @@ def change(store: Store, plan: Plan, cause: str) -> Machine:
 
 
 def choose_gpus(machine: Machine, wanted: str) -> tuple[Gpu, ...]:
-    """The GPUs that ``all``, an index or the beginning of a UUID means.
+    """Select GPUs by ``all``, an index or a UUID prefix.
 
     Raises:
-        click.BadParameter: none, or several.
+        click.BadParameter: no GPU matches, or the prefix is ambiguous.
     """
     if wanted == ALL:
         return machine.gpus
@@ -73,7 +70,7 @@ def choose_gpus(machine: Machine, wanted: str) -> tuple[Gpu, ...]:
         )
     if len(found) == 1:
         return found
-    problem = "names several GPUs" if found else "is no GPU of this machine"
+    problem = "names several GPUs" if found else "matches no GPU of this machine"
     raise click.BadParameter(
         f"{wanted!r} {problem}: give {ALL}, an index from 0 to {len(machine.gpus) - 1}, or the"
         " beginning of a UUID"
@@ -81,7 +78,7 @@ def choose_gpus(machine: Machine, wanted: str) -> tuple[Gpu, ...]:
 
 
 def for_each_gpu(wanted: str, event_for: Callable[[Gpu], Event]) -> Plan:
-    """One event for each chosen GPU."""
+    """Return a plan with one event per selected GPU."""
 
     def plan(machine: Machine) -> Sequence[Event]:
         return [event_for(gpu) for gpu in choose_gpus(machine, wanted)]
