@@ -33,7 +33,7 @@ Event = Mapping[str, Any]
 
 
 @click.group(invoke_without_command=True)
-@click.option("--gpu", metavar="GPU", help="Filter by GPU: index, UUID or UUID prefix.")  # fmt: skip
+@click.option("--gpu", metavar="GPU", help="Filter by GPU: index, UUID or UUID prefix.")
 @click.option("--follow", "is_following", is_flag=True, help="Print new events as they arrive.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.events/1); with --follow "
               "one event a line.")  # fmt: skip

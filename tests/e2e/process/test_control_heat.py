@@ -63,7 +63,7 @@ def test_a_dying_fan_costs_power_and_moves_the_job_once_over_a_kill_of_the_agent
         assert jobs(agent)[job]["requeues"] == 1
         for rule in ("no-new-work", "less-power", "drain", "stop"):
             assert f"by rule {rule}" in told
-        assert "whole" in esnode(agent, "audit", "verify")
+        assert "intact" in esnode(agent, "audit", "verify")
 
 
 def test_a_pause_keeps_a_job_where_it_is_however_hot_it_gets(place):

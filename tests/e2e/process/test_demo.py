@@ -71,7 +71,7 @@ def test_an_agent_that_is_killed_ends_it_in_one_line(tmp_path: Path) -> None:
 
     assert demo.returncode == 1
     assert len(errors.splitlines()) == 1
-    assert errors.startswith("esnode: the demo ends early: no agent answers at http://127.0.0.1:")
+    assert errors.startswith("esnode: demo failed: no agent answers at http://127.0.0.1:")
     assert list(tmp_path.iterdir()) == []
 
 

@@ -68,8 +68,8 @@ def test_a_budget_holds_under_chaos_and_the_last_word_is_the_files(tmp_path: Pat
     assert demo.returncode == 0, errors
     *_, faults, verdict = errors.splitlines()
     assert int(faults.split()[0]) >= 1
-    assert verdict.startswith("rack r01: at most ")
-    assert verdict.endswith(" instants were over")
+    assert verdict.startswith("rack r01: power limits peaked at ")
+    assert verdict.endswith(" checks were over")
     assert "; 0 of " in verdict
     assert "Traceback" not in output + errors
     assert list(tmp_path.iterdir()) == []
@@ -80,7 +80,7 @@ def test_a_budget_for_one_agent_is_refused_in_a_line(tmp_path: Path) -> None:
     _, errors = demo.communicate(timeout=30)
 
     assert demo.returncode == 2
-    assert errors == "esnode: --budget is of a rack of several agents: give --nodes as well\n"
+    assert errors == "esnode: --budget requires a cluster: pass --nodes as well\n"
     assert list(tmp_path.iterdir()) == []
 
 

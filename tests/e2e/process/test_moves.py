@@ -82,7 +82,7 @@ def test_a_job_for_which_there_is_no_room_goes_where_there_is(rack: MovingRack) 
         ]
         explained = told[0].stdout
         assert f"is running on {name}" in explained
-        assert "has a place: work per watt" in explained
+        assert "eligible: work per watt" in explained
         assert f"is stopped on {name}" in told[1].stdout
 
 
@@ -183,7 +183,7 @@ def test_a_job_of_a_machine_that_is_off_is_reclaimed_by_an_operators_word_alone(
     refused = rack.run("job", "reclaim", "counter", "--yes", code=2, is_told=True)
     rack.run("job", "reclaim", "counter", "--yes", "--powered-off", TWO, "--evidence", "outlet 7")
 
-    assert "silence proves nothing" in refused
+    assert "may still be running the job" in refused
     assert rack.wait_for(job, ONE) == ONE
     rack.start(TWO)
     wait_until(lambda: rack.job(TWO, job)["state"] == "gone", seconds=40, why="it has heard")

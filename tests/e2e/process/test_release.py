@@ -88,7 +88,7 @@ def test_nothing_stays_open_until_it_is_told_to_come_back(agent: AgentProcess) -
 
     assert (done.returncode, done.stderr) == (0, "")
     assert done.stdout.startswith(
-        "let go: the agent has no GPU open, until `esnode release --resume`\n"
+        "released: the agent has no GPU open, until `esnode release --resume`\n"
     )
     assert open_files(agent) == set()
     wait_for_ups(agent, False, False)
@@ -99,7 +99,7 @@ def test_nothing_stays_open_until_it_is_told_to_come_back(agent: AgentProcess) -
 
     done = release(agent, "--resume")
 
-    assert (done.returncode, done.stdout) == (0, "the agent takes the GPUs up again\n")
+    assert (done.returncode, done.stdout) == (0, "the agent is reopening the GPUs\n")
     wait_for_ups(agent, True, True)
 
 
@@ -107,7 +107,7 @@ def test_it_comes_back_by_itself_after_the_time_that_was_given(agent: AgentProce
     done = release(agent, "--for", "3s")
 
     # What is left of it by then: a slow machine has used some.
-    assert re.match(r"let go: the agent has no GPU open, for [0-3] s\n", done.stdout), done.stdout
+    assert re.match("released: the agent has no GPU open, for [0-3] s\\n", done.stdout), done.stdout
     assert open_files(agent) == set()
     wait_for_ups(agent, True, True)
 
@@ -158,7 +158,7 @@ def test_a_call_that_hangs_keeps_it_open_and_that_is_said(
     done = release(agent)
 
     assert done.returncode == 1
-    assert done.stdout.startswith("NOT let go yet: the agent still has /dev/nvidia0, ")
+    assert done.stdout.startswith("NOT released yet: the agent still has /dev/nvidia0, ")
     assert open_files(agent)
 
     library.resume(1, "nvmlDeviceGetUtilizationRates")
@@ -179,7 +179,7 @@ def test_others_who_have_gpus_open_are_named(agent: AgentProcess) -> None:
         holder.wait()
 
     assert done.returncode == 0
-    assert "others have GPUs open, so the driver cannot be unloaded yet:" in done.stdout
+    assert "other processes have GPUs open, so the driver cannot be unloaded yet:" in done.stdout
     assert f"  pid {holder.pid:<8} sleep\n" in done.stdout
 
 

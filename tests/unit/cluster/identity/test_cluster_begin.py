@@ -37,7 +37,7 @@ def test_init_makes_the_keys_and_this_machine_the_first_node(machine: Machine) -
     assert own.authority.cluster_id == operator.authority.cluster_id
     assert (own.identity.name, own.identity.rack) == ("gpu-01", "r07")
     assert own.identity.rights.terms.may_found
-    assert f"cluster lab ({operator.authority.cluster_id.short}) is made" in result.output
+    assert f"cluster lab ({operator.authority.cluster_id.short}) created" in result.output
     assert "  esnode cluster invite --rack r07 --ttl 24h" in result.output
 
 
@@ -61,7 +61,7 @@ def test_an_invite_without_an_agent_says_how_to_name_it(founded: Machine) -> Non
     result = founded.run("invite", "--rack", "r01")
 
     assert result.exit_code == 2
-    assert "name its folder with --state-dir" in result.output
+    assert "pass the agent's --state-dir" in result.output
 
 
 def test_what_init_prints_as_json_names_the_cluster_and_the_node(machine: Machine) -> None:
@@ -99,7 +99,7 @@ def test_a_cluster_whose_nodes_were_lost_is_founded_again_with_its_keys(founded:
     result = founded.run("init", "lab", "--name", "gpu-02", "--found-again")
 
     assert refused.exit_code == 1
-    assert "`esnode cluster init lab --found-again` makes a new first node" in refused.output
+    assert "`esnode cluster init lab --found-again` if all nodes were lost" in refused.output
     assert result.exit_code == 0, result.output
     assert founded.node().identity.cluster_id == cluster_id
 
@@ -130,7 +130,7 @@ def test_an_init_of_which_nobody_knows_how_it_ended_keeps_the_keys(machine: Mach
         result = machine.run("init", "lab", "--name", "gpu-01")
 
     assert result.exit_code == 1
-    assert "`esnode cluster status` shows whether it is a node now" in result.output
+    assert "check `esnode cluster status` to see whether the node joined" in result.output
     assert (machine.keys / OPERATOR_KEY).exists()
 
 
@@ -174,7 +174,7 @@ def test_keys_alone_are_made_for_a_first_node_elsewhere(machine: Machine) -> Non
             "--ttl: '99999d' is more than ten years (3650d)",
             id="ttl-for-ever",
         ),
-        pytest.param(("invite", "--rack", "r01"), "no keys of an operator in", id="no-keys"),
+        pytest.param(("invite", "--rack", "r01"), "no operator keys in", id="no-keys"),
         pytest.param(("join", "hello"), "this is no invite token", id="token"),
         pytest.param(("join", "-"), "standard input holds no token", id="nothing-typed"),
         pytest.param(("join", "--token-file", "nowhere"), "No such file", id="no-token-file"),
@@ -269,7 +269,7 @@ def test_an_invite_without_the_authoritys_key_says_what_is_missing(founded: Mach
     result = founded.run("invite", "--rack", "r01", "--seed", "a:1")
 
     assert result.exit_code == 2
-    assert f"{founded.keys}: authority.key is not here" in result.output
+    assert f"{founded.keys}: authority.key is missing" in result.output
 
 
 def test_with_keys_of_two_clusters_one_has_to_choose(founded: Machine) -> None:

@@ -49,12 +49,12 @@ def test_each_job_has_its_node_and_who_is_silent_is_named(
     done = machine.run("jobs")
 
     assert done.stdout.splitlines() == [
-        "JOB       NAME   NODE    STATE   USER  PRIO  GPUS  AGE  WHY",
+        "JOB       NAME   NODE    STATE   USER  PRIO  GPUS  AGE  REASON",
         "000train  train  n1      queued  ada      4     -  -    needs 2 GPUs",
         "000serve  serve  gpu-02  queued  ada      4     -  -",
     ]
     assert done.stderr.splitlines() == [
-        "gpu-02 has 12 more: `esnode job list` there",
+        "gpu-02 has 12 more: run `esnode job list` on that node",
         "jobs of n3 are not listed: no answer within 2 s",
     ]
     assert done.exit_code == 0

@@ -46,7 +46,7 @@ def test_a_stopped_machine_joins_by_a_token_from_anywhere(
     own = second.node()
     assert own.identity.name == "gpu-02"
     assert own.seeds == ("10.0.0.1:7947",)
-    assert "no agent runs here: it joins when it starts" in result.output
+    assert "the agent is not running; it joins when it starts" in result.output
     assert "esnode-invite" not in result.output
 
 
@@ -77,7 +77,7 @@ def test_a_running_agent_joins_by_itself(founded: Machine, tmp_path: Path) -> No
 @pytest.mark.parametrize(
     ("wish", "told"),
     [
-        pytest.param((), "see that a seed of the token runs", id="nobody-answers"),
+        pytest.param((), "check that a seed in the token is running", id="nobody-answers"),
         pytest.param(("--approve",), "`esnode cluster approve ", id="waits-for-a-word"),
     ],
 )
@@ -174,7 +174,7 @@ def test_join_without_a_token_needs_something_to_come_back_to(machine: Machine) 
     result = machine.run("join")
 
     assert result.exit_code == 2
-    assert "this machine has left no cluster; join needs a TOKEN" in result.output
+    assert "this machine has no cluster to rejoin; join needs a TOKEN" in result.output
 
 
 def test_a_stopped_node_is_renewed_and_keeps_its_key(founded: Machine) -> None:
@@ -221,7 +221,7 @@ def test_leave_is_not_done_where_nobody_can_be_asked(founded: Machine) -> None:
         result = founded.run("leave")
 
     assert result.exit_code == 2
-    assert "say --yes" in result.output
+    assert "pass --yes" in result.output
     assert agent.orders == []
 
 
@@ -229,7 +229,7 @@ def test_leave_needs_an_agent_to_tell_the_others(founded: Machine) -> None:
     result = founded.run("leave", "--yes")
 
     assert result.exit_code == 3
-    assert "only a running agent can tell the others" in result.output
+    assert "only a running agent can leave" in result.output
     assert "esnode cluster remove NODE" in result.output
 
 
@@ -237,7 +237,7 @@ def test_an_order_to_an_agent_elsewhere_is_refused(founded: Machine) -> None:
     result = founded.run("leave", "--yes", "--agent", "http://gpu-09:9100")
 
     assert result.exit_code == 2
-    assert "orders go through the socket of an agent on this machine" in result.output
+    assert "this command needs the control socket" in result.output
 
 
 @pytest.mark.parametrize(
@@ -268,7 +268,7 @@ def test_a_machine_in_no_cluster_has_no_certificate_to_show(machine: Machine) ->
     result = machine.run("show-certificate")
 
     assert result.exit_code == 2
-    assert "this machine is in no cluster" in result.output
+    assert "this machine is not in a cluster" in result.output
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root writes as another user")

@@ -125,8 +125,8 @@ def test_nothing_is_said_where_nobody_can_be_asked(machine: Machine, agent: Pret
     result = machine.run("revoke", "gpu-09")
 
     assert result.exit_code == 2
-    assert "Never believe the key of gpu-09 (bbbbbb00, rack r01) again?" in result.output
-    assert "say --yes" in result.output
+    assert "Permanently revoke the key of gpu-09 (bbbbbb00, rack r01)?" in result.output
+    assert "pass --yes" in result.output
     assert agent.orders == []
 
 
@@ -135,25 +135,27 @@ def test_a_node_that_works_is_not_removed_without_a_word(
 ) -> None:
     result = machine.run("remove", "gpu-01")
 
-    assert "gpu-01 (cccccc00, rack r01) is alive, and it works" in result.output
+    assert "gpu-01 (cccccc00, rack r01) is alive (prefer `esnode cluster leave`" in result.output
 
 
 @pytest.mark.parametrize(
     ("words", "lines"),
     [
         pytest.param(
-            ("revoke", "gpu-05"), (OLD, NEW, "'gpu-05' is ambiguous, say the id"), id="name"
+            ("revoke", "gpu-05"), (OLD, NEW, "'gpu-05' is ambiguous, use the id"), id="name"
         ),
         pytest.param(("revoke", "aaaaaa"), (OLD, NEW, "ambiguous"), id="prefix"),
-        pytest.param(("revoke", "bbbbb"), ("of an id, at least 6 digits",), id="short"),
+        pytest.param(("revoke", "bbbbb"), ("an id prefix needs at least 6 digits",), id="short"),
         pytest.param(("remove", "gpu-77"), ("no node 'gpu-77'; `esnode cluster members`",), id="?"),
         pytest.param(("forget", "gpu-77"), ("no node is called gpu-77",), id="forget-nobody"),
-        pytest.param(("forget", "gpu-01"), ("gpu-01 answers, and no other key",), id="forget-it"),
-        pytest.param(("revoke", "gpu-09", "--certificate", "1"), ("say whom",), id="both"),
-        pytest.param(("revoke",), ("say whom",), id="neither"),
-        pytest.param(("revoke", "--certificate", "xyz"), ("'xyz' is no serial",), id="serial"),
-        pytest.param(("revoke", "gpu-09", "--note", "a\nb"), ("--note is one line",), id="note"),
-        pytest.param(("approve", "gpu-09"), ("by which invite did gpu-09 come?",), id="approve"),
+        pytest.param(("forget", "gpu-01"), ("gpu-01 is alive, and no other node",), id="forget-it"),
+        pytest.param(("revoke", "gpu-09", "--certificate", "1"), ("pass either NODE",), id="both"),
+        pytest.param(("revoke",), ("pass either NODE",), id="neither"),
+        pytest.param(("revoke", "--certificate", "xyz"), ("'xyz' is not a serial",), id="serial"),
+        pytest.param(
+            ("revoke", "gpu-09", "--note", "a\nb"), ("--note must be one line",), id="note"
+        ),
+        pytest.param(("approve", "gpu-09"), ("the invite of gpu-09 is unknown",), id="approve"),
         pytest.param(("approve", "gpu-77"), ("--invite SERIAL",), id="approve-one-that-waits"),
     ],
 )
@@ -233,7 +235,7 @@ def test_an_operator_without_the_authoritys_key_gives_orders_but_revokes_no_oper
 
     assert added.exit_code == removed.exit_code == 0, removed.output
     assert revoked.exit_code == 2
-    assert "the authority's key alone may do this" in revoked.output
+    assert "this command requires the authority key" in revoked.output
     assert sorted(path.name for path in (tmp_path / "ada").iterdir()) == [
         "authority.crt",
         "operator.crt",
@@ -271,7 +273,7 @@ def test_whoever_lacks_the_authoritys_key_hears_what_a_revocation_may_be_worth(
     )
 
     assert result.exit_code == 0, result.output
-    assert "no node has shown beef" in result.output
+    assert "no node has presented certificate beef" in result.output
     assert 0xBEEF in agent.log().revocations.serials
 
 
@@ -286,7 +288,7 @@ def test_a_removed_operators_orders_are_refused_before_they_are_sent(
 
     assert removed.exit_code == 0, removed.output
     assert result.exit_code == 2
-    assert "members would refuse it: operator record" in result.output
+    assert "members would reject the record: operator record" in result.output
     assert "is by a revoked operator" in result.output
     assert len(agent.orders) == count
 
@@ -297,7 +299,7 @@ def test_an_operator_made_while_no_agent_runs_is_introduced_later(
     result = machine.run("operator", "add", "ada", "--to", str(tmp_path / "ada"))
 
     assert result.exit_code == 0, result.output
-    assert "the first order introduces its keys" in result.output
+    assert "its first signed command registers it" in result.output
     assert load_operator(tmp_path / "ada").authority_keys is None
 
 

@@ -160,7 +160,7 @@ def test_an_older_agent_is_exit_code_3_and_to_be_updated(
     result = machine.run(*words)
 
     assert result.exit_code == 3
-    assert "it is of a version that knows no cluster: update it" in result.output
+    assert "the agent is too old to support clusters: update it" in result.output
     assert len(result.output.splitlines()) == 1
 
 
@@ -213,7 +213,7 @@ def test_an_answer_that_lacks_what_it_should_hold_is_one_line(
     result = machine.run(*words)
 
     assert result.exit_code == 3
-    assert result.output.endswith("cannot be read; is it of another version?\n")
+    assert result.output.endswith("; the agent may run another version\n")
     assert len(result.output.splitlines()) == 1
 
 
@@ -285,7 +285,7 @@ def test_events_are_lines_that_say_when_whom_what_and_why(
     result = machine.run("events")
 
     assert result.stdout.splitlines() == [
-        "TIME                 NODE      WHAT              WHY",
+        "TIME                 NODE      EVENT             REASON",
         "2026-11-30 12:04:31  n05       alive -> suspect  no answer to n01",
         "2026-11-30 12:04:33  n03       pause             stood still for 3.2 s",
     ]
@@ -335,6 +335,6 @@ def test_following_goes_on_where_it_was_when_the_agent_restarts(
 
     assert [json.loads(line)["id"] for line in result.stdout.splitlines()] == [41, 42]
     assert agent.followed_from == [None, "41", "42"]
-    assert "the agent ended the stream; waiting for it" in result.stderr
-    assert "the agent answers again" in result.stderr
+    assert "the agent ended the stream; reconnecting" in result.stderr
+    assert "reconnected to the agent" in result.stderr
     assert result.exit_code == 2  # then it was in no cluster any more

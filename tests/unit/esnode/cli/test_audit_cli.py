@@ -76,7 +76,7 @@ def test_verify_says_that_it_is_whole_and_where_it_ends(tmp_path: Path) -> None:
     machines = json.loads(run(tmp_path, "verify", "--json").stdout)
 
     assert people.exit_code == 0
-    assert people.stdout.startswith("whole: 4 lines in 1 files")
+    assert people.stdout.startswith("intact: 4 lines in 1 files")
     assert machines["head"] in people.stdout
     assert machines["is_whole"] is True
 
@@ -88,7 +88,7 @@ def test_verify_names_the_first_broken_place(tmp_path: Path) -> None:
     result = run(tmp_path, "verify")
 
     assert result.exit_code == 1
-    assert f"broken at {path}:2: does not follow" in result.stderr
+    assert f"corrupt at {path}:2: does not follow" in result.stderr
     assert "Traceback" not in result.output
 
 

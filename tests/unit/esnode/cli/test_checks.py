@@ -111,7 +111,7 @@ def test_a_state_folder_that_does_not_survive_a_reboot_is_noted(tmp_path: Path) 
     check = check_state_dir(tmp_path / "state", procfs)
 
     assert check.state == "note"
-    assert "lies on tmpfs" in check.detail
+    assert "is on tmpfs" in check.detail
 
 
 def test_a_file_in_place_of_the_state_folder_is_broken(tmp_path: Path) -> None:
@@ -120,7 +120,7 @@ def test_a_file_in_place_of_the_state_folder_is_broken(tmp_path: Path) -> None:
     check = check_state_dir(tmp_path / "file", tmp_path)
 
     assert check.state == "broken"
-    assert check.advice == "name another with --state-dir"
+    assert check.advice == "choose another directory with --state-dir"
 
 
 @pytest.mark.skipif(os.geteuid() == 0, reason="root may enter every folder")

@@ -154,7 +154,7 @@ def test_a_demo_with_more_racks_than_agents_is_wrong_usage() -> None:
     result = run("demo", "--nodes", "3", "--racks", "7")
 
     assert result.exit_code == 2
-    assert "--racks 7: each needs an agent, and --nodes 3 starts fewer" in result.output
+    assert "--racks 7 needs at least one node per rack, but --nodes is 3" in result.output
 
 
 def test_every_mistake_in_the_configuration_is_a_line_of_its_own() -> None:
@@ -329,7 +329,7 @@ def test_the_status_as_json_is_the_agents_document() -> None:
     ("body", "code", "expected"),
     [
         pytest.param(
-            b"<html>", 200, "is not an esnode agent; name one with --agent URL", id="not-json"
+            b"<html>", 200, "is not an esnode agent; select one with --agent URL", id="not-json"
         ),
         pytest.param(b'{"schema": "other/1"}', 200, "is not an esnode agent", id="another-program"),
         pytest.param(b"[1]", 200, "is not an esnode agent", id="another-shape"),

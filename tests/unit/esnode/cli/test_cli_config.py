@@ -126,7 +126,7 @@ def test_keys_are_set_in_the_file_of_the_working_directory(tmp_path: Path) -> No
 
     assert result.exit_code == 0, result.output
     assert result.output.endswith(
-        "esnode.toml: enable_cpu, tags set; a running agent takes it at SIGHUP\n"
+        "esnode.toml: enable_cpu, tags set; reload a running agent with SIGHUP\n"
     )
     assert file.read_text().startswith("# mine\nenable_cpu = false\n")
     assert tomllib.loads(file.read_text())["tags"] == {"env": "prod", "row": "7"}

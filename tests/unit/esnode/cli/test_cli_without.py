@@ -52,7 +52,7 @@ def test_a_mistake_in_the_file_keeps_nobody_from_a_running_agent(
         begun = run("agent", "--config", str(file), **at)
 
     assert asked.exit_code == 0, asked.output
-    assert asked.stderr.startswith("esnode: passed over: ")
+    assert asked.stderr.startswith("esnode: ignored: ")
     assert asked.stderr.count("\n") == 1
     assert told in asked.stderr
     assert begun.exit_code == 2

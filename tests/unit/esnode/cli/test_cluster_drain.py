@@ -42,8 +42,8 @@ def test_what_keeps_a_job_is_told_at_once_and_once(
     assert result.exit_code == 0, result.output
     assert "Could not check whether jobs lost progress" in result.stderr  # an older agent
     assert result.stderr.splitlines()[-5:-1] == [
-        "n3 has not heard of it yet",
+        "n3 has not acknowledged the drain yet",
         "n3 has jobs: 1 running",
         f"  fixed (009f10d7) is still there: {WHY}",
-        "n3: no job is on it, nor on its way from it",
+        "n3 is drained: no jobs or migrations remain",
     ]

@@ -62,12 +62,14 @@ def test_a_filter_lets_through_what_it_says(expression: str, names: list[str]) -
         pytest.param("rack=r01 state=alive", "--filter at 'state=alive'", id="no-joint"),
         pytest.param("and rack=r01", "--filter at 'and rack=r01'", id="begins-with-and"),
         pytest.param("colour=red", "no column 'colour'; there are node, rack", id="no-column"),
-        pytest.param("draw>-", "unknown has no size", id="larger-than-unknown"),
-        pytest.param("draw>abc", "'draw>abc': 'abc' is no figure of this column", id="no-figure"),
+        pytest.param("draw>-", "unknown values support only = and !=", id="larger-than-unknown"),
+        pytest.param(
+            "draw>abc", "'draw>abc': 'abc' is not a valid value for this column", id="no-figure"
+        ),
         pytest.param("draw>abc", "write e.g. 900, 3k or 1.5kW", id="what-is-understood"),
         pytest.param("seen<5kW", "write e.g. 40s, 5m, 2h or 1d", id="a-unit-of-another-column"),
         pytest.param("gpu>7/8", "write e.g. 7, or 7/8 with = and !=", id="a-part-has-no-size"),
-        pytest.param("draw~3", "~ looks into texts", id="a-figure-contains-nothing"),
+        pytest.param("draw~3", "~ applies to text columns only", id="a-figure-contains-nothing"),
     ],
 )
 def test_an_expression_that_is_none_says_where(expression: str, line: str) -> None:
@@ -162,7 +164,7 @@ def test_conditions_look_at_racks_nodes_and_warnings(
     ("text", "line"),
     [
         pytest.param("failing", "no condition 'failing'; there are degraded", id="unknown"),
-        pytest.param("none,failed", "none stands alone", id="none-and"),
+        pytest.param("none,failed", "none cannot be combined", id="none-and"),
     ],
 )
 def test_a_condition_that_is_none_is_named(text: str, line: str) -> None:

@@ -285,7 +285,7 @@ def test_views_that_differ_are_told_with_what_differs() -> None:
     )
 
     assert views(document, Look()).splitlines() == [
-        "VIEWS  2 of 4 members answered, 1 see the same; 1 had no turn yet: look again",
+        "VIEWS  2 of 4 members answered, 1 see the same; 1 not queried yet: run the command again",
         " n02: no answer",
         " n03: view ffff0000, sees 2 alive, 1 failed",
         "   n01 is failed there, alive here",
@@ -360,4 +360,4 @@ def test_a_filter_that_lets_nothing_through_says_so() -> None:
     document = small_cluster() | {"nodes": [], "warnings": []}
     wish = Wish(look=Look(), parts=("nodes",), condition=parse_filter("draw>3k", NODE_COLUMNS))
 
-    assert render(document, wish) == "(no row is let through by --filter)"
+    assert render(document, wish) == "(no rows match --filter)"

@@ -118,7 +118,7 @@ def test_with_the_agent_down_a_pause_is_made_and_ended_as_a_file(tmp_path: Path)
     resumed = run(tmp_path, "control", "resume")
 
     assert paused.exit_code == 0
-    assert "its next agent obeys" in paused.stdout
+    assert "takes effect when the agent starts" in paused.stdout
     assert found["thermal"].reason == "fans are changed"
     assert resumed.exit_code == 0
     assert read_pauses(tmp_path / "control") == {}
@@ -157,7 +157,7 @@ def test_why_answers_from_the_files_and_says_that_no_agent_does(tmp_path: Path) 
 
     assert known.exit_code == 0
     assert "cooling: drain: gpu GPU-a" in known.stdout
-    assert "from the files alone" in known.stderr
+    assert "showing the audit log only" in known.stderr
     assert unknown.exit_code == 1
 
 
@@ -179,7 +179,7 @@ def test_why_keeps_no_more_lines_than_it_prints(
             yield Entry(file="audit.log", line_number=number, fields=fields)
             del fields
 
-    monkeypatch.setattr(audit.reading, "read_entries", many)
+    monkeypatch.setattr(audit.reader, "read_entries", many)
 
     known = run(tmp_path, "why", "GPU-a", "-n", "3")
 

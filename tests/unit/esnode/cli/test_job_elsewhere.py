@@ -100,20 +100,24 @@ def test_submit_waits_for_a_job_that_goes_to_other_nodes(
     done = run("job", "submit", "--wait", job_file(tmp_path))
 
     assert done.exit_code == code
-    assert done.stderr.splitlines() == ["runs at n3 ...", "is on its way from n3 ..."]
+    assert done.stderr.splitlines() == ["is running on n3 ...", "is migrating from n3 ..."]
     assert done.stdout == f"counter ({JOB}): {told}\n"
 
 
 @pytest.mark.parametrize(
     ("order", "hint"),
     [
-        pytest.param("migrate counter --to n1", f": `esnode migrate {JOB} --to n1` there", id="on"),
-        pytest.param("migrate counter --to n3", "", id="already-there"),
-        pytest.param("job stop counter", f": `esnode job stop {JOB}` there", id="stop"),
         pytest.param(
-            "job stop --requeue counter", f": `esnode job stop --requeue {JOB}` there", id="requeue"
+            "migrate counter --to n1", f": run `esnode migrate {JOB} --to n1` there", id="on"
         ),
-        pytest.param("job cancel counter", f": `esnode job cancel {JOB}` there", id="cancel"),
+        pytest.param("migrate counter --to n3", "", id="already-there"),
+        pytest.param("job stop counter", f": run `esnode job stop {JOB}` there", id="stop"),
+        pytest.param(
+            "job stop --requeue counter",
+            f": run `esnode job stop --requeue {JOB}` there",
+            id="requeue",
+        ),
+        pytest.param("job cancel counter", f": run `esnode job cancel {JOB}` there", id="cancel"),
     ],
 )
 def test_an_order_says_where_it_is_to_be_given_and_how(
@@ -122,13 +126,13 @@ def test_an_order_says_where_it_is_to_be_given_and_how(
     done = run(*order.split())
 
     assert done.exit_code == 1
-    assert done.stderr == f"esnode: job {JOB} (counter) runs at n3{hint}\n"
+    assert done.stderr == f"esnode: job {JOB} (counter) is running on n3{hint}\n"
 
 
 def test_there_is_nothing_to_order_where_a_job_has_ended(agent: PretendedAgent) -> None:
     agent.answers[f"/v1/jobs/{JOB}/trace"] = traced("ended", "succeeded")
 
-    assert run("job", "stop", "counter").stderr.endswith("(counter) has ended at n3\n")
+    assert run("job", "stop", "counter").stderr.endswith("(counter) ended on n3\n")
 
 
 def test_logs_name_the_node_where_it_is_now(agent: PretendedAgent) -> None:
@@ -140,7 +144,9 @@ def test_logs_name_the_node_where_it_is_now(agent: PretendedAgent) -> None:
 
     assert done.stdout == "1\n"
     hint = f"`esnode job logs {JOB}` there"
-    assert done.stderr == f"it runs at n3: {hint}; each node has what it wrote there\n"
+    assert done.stderr == (
+        f"the job is running on n3: run {hint}; each node stores only its own part of the log\n"
+    )
 
 
 def test_a_job_that_is_not_taken_in_is_no_wrong_usage(
@@ -217,7 +223,7 @@ def test_who_follows_a_move_is_told_what_holds_it_up(
 
     assert done.stderr.splitlines()[:2] == [
         "counter: staging",
-        "counter: staging: n2 does not fetch its data: Connection refused",
+        "counter: staging: n2 is not fetching the checkpoint: Connection refused",
     ]
 
 
@@ -225,11 +231,11 @@ def test_who_follows_a_move_is_told_what_holds_it_up(
     ("order", "line"),
     [
         pytest.param(
-            ("job", "submit", "--wait"), f"job {JOB} (counter) goes on: `esnode job logs -f {JOB}`",
+            ("job", "submit", "--wait"), f"job {JOB} (counter) continues: follow it with `esnode job logs -f {JOB}`",
             id="submit",
         ),
         pytest.param(
-            ("migrate", "counter"), "counter goes on to n2: `esnode migrations` shows how far",
+            ("migrate", "counter"), "counter is still migrating to n2; see `esnode migrations`",
             id="migrate",
         ),
     ],

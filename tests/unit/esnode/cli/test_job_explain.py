@@ -71,7 +71,7 @@ def test_points_of_a_job_that_runs_say_for_which_gpus_they_are(agent: PretendedA
     elsewhere = explain(agent, job(), explained(36.0, 53.0, terms=[TERM], gpus_now=[GPUS[1]]))
     same = explain(agent, job(), explained(36.0, 53.0, terms=[TERM], gpus_now=[GPUS[0]]))
 
-    head = "  this machine has 0.20 points for it, as if it were placed now"
+    head = "  this node scores 0.20 points, as if it were placed now"
     assert f"{head} on GPU 1:" in elsewhere
     assert f"{head}:" in same
 

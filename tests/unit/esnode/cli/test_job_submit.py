@@ -49,7 +49,7 @@ def test_an_agent_that_dies_over_an_order_leaves_it_unknown_whether_the_job_was_
         result = submit(tmp_path)
 
     assert result.exit_code == 3
-    assert "was taken in is not known: `esnode job list` will tell" in result.output
+    assert "may or may not have been submitted: check `esnode job list`" in result.output
 
 
 def test_a_job_that_was_handed_to_nobody_is_not_called_unknown(tmp_path: Path) -> None:
@@ -57,13 +57,15 @@ def test_a_job_that_was_handed_to_nobody_is_not_called_unknown(tmp_path: Path) -
 
     assert result.exit_code == 3
     assert f"start one with `esnode agent --state-dir {tmp_path}`" in result.output
-    assert "not known" not in result.output
+    assert "may or may not" not in result.output
 
 
 def test_an_order_over_which_the_agent_breaks_off_may_still_be_done(tmp_path: Path) -> None:
     with (
         agent_killed_while_it_answers(tmp_path),
-        pytest.raises(AgentUnreachable, match=r"broke off .*what was ordered may still be done"),
+        pytest.raises(
+            AgentUnreachable, match=r"closed the connection .*the request may still take effect"
+        ),
     ):
         ask(socket_door(tmp_path / "agent.sock"), "/order", schema="x", order={})
 

@@ -42,11 +42,11 @@ def test_a_genesis_is_shown_and_then_stands_in_the_log(
     result = machine.power("genesis", "--file", "r01.toml", *UNDER_BUDGET)
 
     assert result.exit_code == 0, result.output
-    assert "GENESIS of rack:r01" in result.stderr
+    assert "NEW BUDGET of rack:r01" in result.stderr
     assert "u01   gpu-01             2,000  1,000  33.3 %      6,166" in result.stderr
     assert "u40   (static load)          -    500       -          -" in result.stderr
     assert "budget  20,000 W" in result.stderr
-    assert "shared  15,500 W  held by nodes, and traded" in result.stderr
+    assert "shared  15,500 W  traded between nodes" in result.stderr
     assert "gpu-04: of this rack and in no slot" in result.stderr
     records = [type(one.record.statement) for one in agent.log().records]
     assert records == [OperatorAdded, Other]
@@ -66,7 +66,10 @@ def test_nothing_is_signed_where_nobody_can_be_asked(
     result = machine.power("genesis", "--file", "r01.toml")
 
     assert (result.exit_code, agent.orders) == (2, [])
-    assert "Sign the genesis of rack:r01? Nobody is there to ask: say --yes" in result.stderr
+    assert (
+        "Create the power budget of rack:r01? No terminal to confirm on: pass --yes"
+        in result.stderr
+    )
 
 
 @pytest.mark.parametrize(
@@ -281,4 +284,4 @@ def test_the_new_budget_is_watched_until_all_keep_it(
 
     result = machine.power("budget", "set", "r01", "19kW", "--yes", "--wait", "5s")
 
-    assert "3 of 3 nodes keep the new budget" in result.stderr
+    assert "3 of 3 nodes enforce the new budget" in result.stderr

@@ -71,20 +71,23 @@ def test_a_machine_that_is_off_is_retired_and_replaced(
     )  # fmt: skip
 
     assert result.exit_code == 0, result.output
-    assert "comes     gpu-04 into slot u03" in result.stderr
+    assert "add       gpu-04 into slot u03" in result.stderr
     decree = last_decree(agent)
     assert isinstance(decree, Retired)
     assert (decree.out, decree.added) == ((node_id(3),), ((node_id(4), "u03"),))
 
 
 RETIREMENTS = [
-    pytest.param(("gpu-03",), 2, "say --powered-off; silence proves nothing", id="no-word"),
+    pytest.param(("gpu-03",), 2, "that it is off, then pass --powered-off", id="no-word"),
     pytest.param(("gpu-02", "--powered-off"), 1, "gpu-02 is alive, heard", id="alive"),
     pytest.param(("gpu-02", "--powered-off", "--insist"), 1, "is alive", id="alive-and-insisting"),
     pytest.param(("gpu-09", "--powered-off"), 2, "unknown node 'gpu-09'", id="unknown"),
     pytest.param(("gpu-04", "--powered-off"), 2, "is no member of rack:r01", id="no-member"),
     pytest.param(
-        ("gpu-03", "--powered-off", "--slot", "u03"), 2, "of --replace-with stands", id="slot-alone"
+        ("gpu-03", "--powered-off", "--slot", "u03"),
+        2,
+        "--slot requires --replace-with",
+        id="slot-alone",
     ),
     pytest.param(
         ("gpu-03", "--powered-off", "--replace-with", "gpu-02"), 1, "is a member", id="a-member"
@@ -144,15 +147,19 @@ def test_without_an_operators_key_nothing_is_signed(
     result = machine.power("budget", "set", "r01", "9kW", "--yes", XDG_CONFIG_HOME=str(tmp_path))
 
     assert result.exit_code == 2
-    assert "no keys of an operator in" in result.stderr
+    assert "no operator keys in" in result.stderr
 
 
 @pytest.mark.parametrize(
     ("answer", "code", "says"),
     [
-        pytest.param((404, {"error": "no such route"}), 3, "knows no rack power", id="older"),
+        pytest.param(
+            (404, {"error": "no such route"}), 3, "too old to support rack power", id="older"
+        ),
         pytest.param(NO_CLUSTER, 2, "this agent is in no cluster", id="no-cluster"),
-        pytest.param((200, {"schema": "esnode.power/1"}), 3, "cannot be read", id="another"),
+        pytest.param(
+            (200, {"schema": "esnode.power/1"}), 3, "cannot parse the response", id="another"
+        ),
     ],
 )
 def test_an_agent_that_cannot_answer_is_told_in_a_line(
@@ -185,7 +192,7 @@ def test_an_order_is_not_signed_after_records_that_nobody_looked_at(
         sign(speaks, looked, BudgetSet(currency=RACK, budget_watts=9000))
 
     assert ended.value.code == 1
-    assert "an operator has said something meanwhile" in capsys.readouterr().err
+    assert "the operator log changed since the preview" in capsys.readouterr().err
     assert charter(agent).budget_watts == 20_000
 
 
@@ -240,8 +247,12 @@ def rack_power(**more: Any) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("answer", "says"),
     [
-        pytest.param((404, {"error": "no such route"}), "ask a node of it", id="earlier-version"),
-        pytest.param((200, rack_power(is_answered=False)), "no node of it answers", id="silent"),
+        pytest.param(
+            (404, {"error": "no such route"}), "query one of its nodes", id="earlier-version"
+        ),
+        pytest.param(
+            (200, rack_power(is_answered=False)), "none of its nodes responded", id="silent"
+        ),
     ],
 )
 def test_of_a_rack_that_tells_nothing_the_totals_are_shown(
@@ -252,7 +263,7 @@ def test_of_a_rack_that_tells_nothing_the_totals_are_shown(
     result = machine.power("status", "--rack", "r02")
 
     assert result.exit_code == 0
-    assert f"RACK r02, as rack r01 knows it: totals only; {says}" in result.stdout
+    assert f"RACK r02, as seen from rack r01: totals only; {says}" in result.stdout
     assert " budget    14.0 kW" in result.stdout
 
 
@@ -266,7 +277,7 @@ def test_another_rack_is_shown_by_its_slots(machine: Machine, other: PretendedAg
     document = json.loads(machine.power("status", "--rack", "r02", "--json").stdout)
 
     assert result.exit_code == 1
-    assert "RACK r02, as its nodes told rack r01" in result.stdout
+    assert "RACK r02, as reported to rack r01" in result.stdout
     assert " missing   u02" in result.stdout
     assert "SLOT" in result.stdout
     assert document["rack"]["power"]["currencies"][0]["missing_slots"] == ["u02"]
@@ -281,7 +292,7 @@ def test_a_rack_without_a_budget_says_so_and_an_unknown_one_is_refused(
     unknown = machine.power("status", "--rack", "r09")
 
     assert "rack r02 has no power budget" in shown.stdout
-    assert (unknown.exit_code, "known are r01, r02" in unknown.stderr) == (2, True)
+    assert (unknown.exit_code, "known racks: r01, r02" in unknown.stderr) == (2, True)
 
 
 def test_explain_says_it_in_sentences_and_as_json(machine: Machine, agent: PretendedAgent) -> None:
@@ -305,7 +316,7 @@ GATES = [
     pytest.param(
         power_document(founded(), cap={"is_settled": False}), 1, "has not settled", id="unsettled"
     ),
-    pytest.param({"schema": "esnode.power/1"}, 1, "of another version", id="another"),
+    pytest.param({"schema": "esnode.power/1"}, 1, "may run another version", id="another"),
 ]  # fmt: skip
 
 

@@ -35,12 +35,12 @@ def test_the_whole_screen() -> None:
         "NODE gpu-01  enforcing   draws 3.00 kW of 5.99 kW (shares of rack:r01)   gate open\n"
         "\n"
         "RACK:R01  grade A: enforced and metered   epoch 1.0\n"
-        " budget    20.0 kW         by record 2 of the operators\n"
+        " budget    20.0 kW         from operator log record 2\n"
         " shared    15.5 kW         less 0 % margin and 4.50 kW of floors\n"
         " caps      20.0 kW         in force, static loads included\n"
-        " draw      9.00 kW (45 %)  3 of 3 nodes tell\n"
+        " draw      9.00 kW (45 %)  3/3 nodes reporting\n"
         " headroom  10.5 kW         budget less draw and static loads\n"
-        " stranded  0 W             held by nodes that do not answer\n"
+        " stranded  0 W             held by unreachable nodes\n"
         "\n"
         "SLOT  NODE            DRAW    CAP  SHARE  DEMAND  FLOOR  PRIO  STATE      AGE\n"
         "u01   gpu-01         3.00k  6.16k  5.17k   4.00k  1.00k     1  enforcing   0s\n"
@@ -65,7 +65,7 @@ def test_a_draw_of_which_a_part_is_unknown_is_no_headroom() -> None:
 
     shown = render(document(slots=slots, draw_watts=3000, draw_known_count=1), WIDE)
 
-    assert " draw      ~3.00 kW (15 %)  1 of 2 nodes tell" in shown
+    assert " draw      ~3.00 kW (15 %)  1/2 nodes reporting" in shown
     assert " headroom  at most 16.5 kW" in shown
     assert "u02   gpu-02             -" in shown
 
@@ -103,8 +103,8 @@ def test_trouble_is_told_in_words() -> None:
 
     assert "grade C: unprotected: nothing is known to hold u03" in shown
     assert " missing   u03, a slot for gpu-09" in shown
-    assert "ends by retirement 1; waiting for the word of gpu-02" in shown
-    assert "CONTESTED: lowest of a fork" in shown
+    assert "in progress (rank 1); waiting for acknowledgement from gpu-02" in shown
+    assert "CONTESTED: the log forked" in shown
     assert "silent, behind" in shown
     assert "a3a3a3a3" in shown  # no name is known, so the id
     assert "! rack:r01: operator record 3: a second genesis is ignored" in shown

@@ -63,7 +63,7 @@ def test_a_server_that_drips_does_not_hold_the_command(
 
 
 def test_an_order_that_is_not_answered_in_time_may_still_be_done(dripping_server: str) -> None:
-    with pytest.raises(AgentUnreachable, match="what was ordered may still be done"):
+    with pytest.raises(AgentUnreachable, match="the request may still take effect"):
         ask(url_door(dripping_server), "/x", schema="x", order={}, timeout_seconds=0.3)
 
 
@@ -100,7 +100,7 @@ def test_a_socket_for_others_says_who_may(tmp_path: Path) -> None:
     with pretended_agent(tmp_path, answers={"/order": LEFT}) as agent:
         os.seteuid(65534)
         try:
-            with pytest.raises(AgentForbids, match="the group esnode may"):
+            with pytest.raises(AgentForbids, match="and the group esnode"):
                 ask(socket_door(agent.socket_path), "/order", schema=SCHEMA, order={})
         finally:
             os.seteuid(0)

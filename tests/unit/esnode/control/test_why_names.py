@@ -99,7 +99,7 @@ def test_a_job_about_which_nothing_was_decided_is_explained_elsewhere(
     told = run("why", "quiet")
 
     assert told.exit_code == 1
-    assert told.stderr.endswith("; `esnode job explain quiet` says why it is where it is\n")
+    assert told.stderr.endswith("; `esnode job explain quiet` explains its placement\n")
 
 
 def test_a_plan_has_one_figure_the_latest(agent: PretendedAgent) -> None:

@@ -88,5 +88,5 @@ def test_outside_of_a_job_it_says_so(tmp_path: Path) -> None:
 
     assert done.returncode == 2
     assert done.stderr == (
-        "esnode: this is no job: ESNODE_JOB_ID and ESNODE_JOB_EPOCH are not set\n"
+        "esnode: not running inside a job: ESNODE_JOB_ID and ESNODE_JOB_EPOCH are not set\n"
     )
