@@ -38,20 +38,22 @@ COMMANDS = {
     "audit": "esnode.cli.audit:audit",
     "simulated": "esnode.cli.simulated:simulated",
     "completion": "esnode.cli.shared.completion:completion",
+    "version": "esnode.cli:version",
+    "help": "esnode.cli.shared.groups:help_command",
 }
 
 SUMMARIES = {
-    "agent": "Run the agent: collect this machine's telemetry and serve it.",
+    "agent": "Run the agent in the foreground.",
     "daemon": "Alias for agent.",
     "status": "Show the health and telemetry of this node.",
     "events": "List or follow GPU and kernel error events.",
     "xid": "Explain an NVIDIA Xid error code.",
     "metrics": "Print the metrics that the agent serves.",
     "diagnostics": "Check drivers, permissions and collectors on this node.",
-    "demo": "Run a local cluster on simulated GPUs and watch a job migrate.",
+    "demo": "Try a local cluster on simulated GPUs.",
     "config": "Show or change the configuration.",
-    "enable-metric-set": "Turn a set of collectors on in the configuration file.",
-    "disable-metric-set": "Turn a set of collectors off in the configuration file.",
+    "enable-metric-set": "Enable a set of collectors.",
+    "disable-metric-set": "Disable a set of collectors.",
     "profiles": "List the metric profiles.",
     "cluster": "Create, inspect and operate a cluster.",
     "power": "Manage rack power budgets.",
@@ -60,10 +62,26 @@ SUMMARIES = {
     "migrations": "List active and recent migrations from this node.",
     "control": "Inspect, pause and undo automatic actions.",
     "release": "Close all GPUs so that the driver can be unloaded.",
-    "why": "Explain automatic decisions about a job, GPU, pid or unit.",
+    "why": "Explain decisions about a job, GPU, pid or unit.",
     "audit": "Read and verify the audit log of automatic actions.",
     "simulated": "Inject load, heat and faults into simulated GPUs.",
     "completion": "Print the shell completion script.",
+    "version": "Print the version.",
+    "help": "Show the help of a command.",
+}
+
+SECTIONS = {
+    "Get started": ("demo", "agent", "diagnostics"),
+    "Monitor a node": ("status", "events", "xid", "metrics", "profiles"),
+    "Manage the cluster": ("cluster", "power"),
+    "Run jobs": ("job", "migrate", "migrations"),
+    "Review automatic actions": ("control", "why", "audit"),
+    "Configure and maintain": ("config", "enable-metric-set", "disable-metric-set", "release"),
+}
+
+HINTS = {
+    "reload": "send SIGHUP to the agent to reload its configuration",
+    "ls": "use `esnode job ls` for jobs or `esnode cluster ls` for nodes",
 }
 
 GUIDE = """\
@@ -135,6 +153,9 @@ def _options_of(command: click.Command | None) -> dict[str, bool]:
     places=COMMANDS,
     summaries=SUMMARIES,
     unlisted=("daemon",),
+    sections=SECTIONS,
+    hints=HINTS,
+    context_settings={"help_option_names": ["-h", "--help"]},
 )
 @click.version_option(__version__, prog_name="esnode")
 @click.option("--config", "config_file", metavar="FILE", help="Configuration file to read.")
@@ -158,6 +179,16 @@ def cli(ctx: click.Context, /, **options: Any) -> None:
     remember_options(ctx, options)
     if ctx.invoked_subcommand is None:
         say(GUIDE.format(version=__version__), nl=False)
+
+
+@click.command()
+def version() -> None:
+    """Print the version of this command; `esnode status` shows that of the running agent.
+
+    \b
+      esnode version
+    """
+    say(f"esnode, version {__version__}")
 
 
 def main() -> None:

@@ -9,10 +9,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+from click.core import ParameterSource
 
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_NOT_ALLOWED, fail
+from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.interrupts import until_interrupted
 from esnode.cli.shared.options import folder_of_agent
+from esnode.cli.shared.since import is_since, with_since
 from esnode.cli.shared.text import one_line, say
 
 if TYPE_CHECKING:
@@ -21,7 +24,7 @@ if TYPE_CHECKING:
 FOLLOW_SECONDS = 0.5
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def audit() -> None:
     """Read and verify the audit log of this node's automatic actions.
 
@@ -42,34 +45,44 @@ def audit() -> None:
 @click.option(
     "-n", "count", type=click.IntRange(0), default=20, show_default=True, help="Number of entries."
 )
+@with_since
 @click.option("--follow", "is_following", is_flag=True, help="Print new entries as they arrive.")
 @click.option("--about", "what", metavar="WHAT", help="A job, GPU, pid, unit, feature or id.")
 @click.option("--json", "as_json", is_flag=True, help="One JSON entry per line.")
 @click.pass_context
 def tail(
-    ctx: click.Context, count: int, what: str | None, *, is_following: bool, as_json: bool
+    ctx: click.Context,
+    count: int,
+    what: str | None,
+    *,
+    is_following: bool,
+    as_json: bool,
+    since: float | None = None,
 ) -> None:
-    """Print the latest audit log entries.
+    """Print the latest audit log entries; with --since and no -n, all entries of that period.
 
     \b
       esnode audit tail -n 50 --about thermal --follow
+      esnode audit tail --since 1h
     """
     folder = audit_folder(ctx)
-    last: deque[Entry] = deque(maxlen=count)
+    is_limited = since is None or ctx.get_parameter_source("count") is not ParameterSource.DEFAULT
+    last: deque[Entry] = deque(maxlen=count if is_limited else None)
     newest = 0
     with telling_unreadable(folder):
-        for entry in _entries(folder, what):
+        for entry in _entries(folder, what, since):
             newest = _number(entry)
             last.append(entry)
     for entry in last:
         say(shown(entry, as_json=as_json))
     if not last and not is_following:
-        say(f"no audit entries in {folder}" + (f" about {what}" if what else ""), err=True)
+        scope = (f" about {what}" if what else "") + (" in that period" if since else "")
+        say(f"no audit entries in {folder}{scope}", err=True)
     with until_interrupted():
         while is_following:
             time.sleep(FOLLOW_SECONDS)
             with telling_unreadable(folder):
-                for entry in _entries(folder, what):
+                for entry in _entries(folder, what, since):
                     if _number(entry) > newest:
                         newest = _number(entry)
                         say(shown(entry, as_json=as_json))
@@ -168,11 +181,11 @@ def evidence_line(entry: "Entry") -> str:
     return ", ".join(lines) or "no evidence was recorded"
 
 
-def _entries(folder: Path, what: str | None) -> "Iterator[Entry]":
+def _entries(folder: Path, what: str | None, since: float | None) -> "Iterator[Entry]":
     from esnode.control.audit import is_about, read_entries
 
     for entry in read_entries(folder):
-        if what is None or is_about(entry, what):
+        if (what is None or is_about(entry, what)) and is_since(entry.text("at"), since):
             yield entry
 
 

@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from esnode.cli.shared.context import EXIT_USAGE, config_or_exit, fail
+from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.text import fitted, say, table
 from esnode.config.keys import KEYS
 from esnode.config.load import (
@@ -47,7 +48,7 @@ VALUE_COLUMNS = 26
 """Enough for nearly all values; with the longest key and a source it makes 80 columns."""
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def config() -> None:
     """Show or change the configuration.
 

@@ -10,6 +10,7 @@ import click
 
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_NOT_ALLOWED, EXIT_USAGE, fail
 from esnode.cli.shared.gpu_names import named_gpus
+from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import control_door, state_folder, tells_errors_in_one_line
 from esnode.cli.shared.options import with_socket as with_socket_option
 from esnode.cli.shared.text import fitted, readable, say
@@ -20,7 +21,7 @@ SCHEMA = "esnode.control/"
 FEATURES = ("thermal", "preemption", "sharing", "migration")
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def control() -> None:
     """Inspect, pause and undo this node's automatic actions.
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from esnode.cli.shared.context import EXIT_USAGE, fail, wants_color
+from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import (
     control_door,
     note,
@@ -16,6 +17,7 @@ from esnode.cli.shared.options import (
     tells_errors_in_one_line,
     with_socket,
 )
+from esnode.cli.shared.since import is_since, with_since
 from esnode.cli.shared.text import UNKNOWN, fitted, number, printable, say, say_painted, size, table
 
 if TYPE_CHECKING:
@@ -32,14 +34,22 @@ _COLORS = {"fatal": "red", "degraded": "yellow"}
 Event = Mapping[str, Any]
 
 
-@click.group(invoke_without_command=True)
+@click.group(cls=CommandGroup, invoke_without_command=True)
 @click.option("--gpu", metavar="GPU", help="Filter by GPU: index, UUID or UUID prefix.")
+@with_since
 @click.option("--follow", "is_following", is_flag=True, help="Print new events as they arrive.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.events/1); with --follow "
               "one event a line.")  # fmt: skip
 @click.pass_context
 @tells_errors_in_one_line
-def events(ctx: click.Context, gpu: str | None, *, is_following: bool, as_json: bool) -> None:
+def events(
+    ctx: click.Context,
+    gpu: str | None,
+    *,
+    is_following: bool,
+    as_json: bool,
+    since: float | None = None,
+) -> None:
     """List GPU and kernel error events, with recommended actions.
 
     Covers Xids, lost GPUs, memory and PCIe errors, and OOM kills. Repeats within a minute are
@@ -47,7 +57,7 @@ def events(ctx: click.Context, gpu: str | None, *, is_following: bool, as_json: 
 
     \b
       esnode events --gpu GPU-1a2b
-      esnode events --gpu 4
+      esnode events --gpu 4 --since 1h
       esnode events --follow
       esnode events show 12
     """
@@ -59,7 +69,7 @@ def events(ctx: click.Context, gpu: str | None, *, is_following: bool, as_json: 
         gpu = _uuid_of(door, gpu)
     if is_following:
         try:
-            _follow(ctx, door, gpu, is_colored=is_colored, as_json=as_json)
+            _follow(ctx, door, gpu, since, is_colored=is_colored, as_json=as_json)
         except KeyboardInterrupt:
             return
         return
@@ -67,14 +77,14 @@ def events(ctx: click.Context, gpu: str | None, *, is_following: bool, as_json: 
 
     document = ask(door, PATH, schema=SCHEMA)
     with reading_what(door.shown):
-        shown = [one for one in document["events"] if _is_of(one, gpu)]
+        shown = [one for one in document["events"] if _is_of(one, gpu) and _is_recent(one, since)]
         lines = [line for one in shown for line in event_lines(one, is_colored=is_colored)]
     if as_json:
         say(json.dumps(document | {"events": shown}, indent=2))
     elif lines:
         say_painted(fitted("\n".join(lines), indent=6))
     else:
-        note("no events" + (f" for {gpu}" if gpu else ""))
+        note("no events" + (f" for {gpu}" if gpu else "") + (" in that period" if since else ""))
 
 
 @events.command()
@@ -150,7 +160,13 @@ def event_lines(event: Event, *, is_colored: bool) -> list[str]:
 
 
 def _follow(
-    ctx: click.Context, door: "Door", gpu: str | None, *, is_colored: bool, as_json: bool
+    ctx: click.Context,
+    door: "Door",
+    gpu: str | None,
+    since: float | None,
+    *,
+    is_colored: bool,
+    as_json: bool,
 ) -> None:
     """Stream events across agent restarts; event ids are persistent."""
     from esnode import client
@@ -165,7 +181,7 @@ def _follow(
                 has_answered, is_told = True, False
                 last_id = served.event_id or last_id
                 event = json.loads(served.data)
-                if not _is_of(event, gpu):
+                if not (_is_of(event, gpu) and _is_recent(event, since)):
                     continue
                 lines = event_lines(event, is_colored=is_colored)
                 say_painted(json.dumps(event) if as_json else fitted("\n".join(lines), indent=6))
@@ -196,6 +212,11 @@ def _uuid_of(door: "Door", index: str) -> str:
 
 def _is_of(event: Event, gpu: str | None) -> bool:
     return gpu is None or str(event.get("gpu") or "").lower().startswith(gpu.lower())
+
+
+def _is_recent(event: Event, since: float | None) -> bool:
+    """A repeated event counts by its last occurrence."""
+    return is_since(event.get("last_at") or event["at"], since)
 
 
 def _moment(text: object) -> str:

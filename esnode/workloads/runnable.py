@@ -31,6 +31,18 @@ def local_scripts(command: Sequence[str], folder: str) -> list[str]:
     return [os.path.normpath(path) for path in paths if os.path.isfile(path)]
 
 
+def missing_script(command: Sequence[str], folder: str) -> str | None:
+    """Return the first script of a command if its name is relative and it is not in `folder`."""
+    for name in _script_names(command):
+        if os.path.isfile(os.path.join(folder, name)) and name.endswith(_SCRIPT_SUFFIXES):
+            break
+        is_literal = name in command and re.fullmatch(r"[\w.][\w./-]*", name)
+        is_script = name.endswith(_SCRIPT_SUFFIXES) or "/" in name
+        if is_literal and is_script and not os.path.exists(os.path.join(folder, name)):
+            return name
+    return None
+
+
 def _script_names(command: Sequence[str]) -> Iterator[str]:
     if command and "/" in command[0]:
         yield command[0]

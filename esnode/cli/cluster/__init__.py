@@ -32,7 +32,7 @@ SUMMARIES = {
     "invite": "Print a join token for a rack.",
     "join": "Join a cluster, or rejoin after leaving.",
     "status": "Show the cluster, its racks and its nodes.",
-    "members": "List the members with their addresses.",
+    "members": "List the members with their addresses (alias: ls).",
     "rack": "Show one rack and its nodes.",
     "jobs": "List the jobs of all nodes.",
     "events": "List or follow cluster events.",
@@ -51,7 +51,12 @@ SUMMARIES = {
 }
 
 
-@click.group(cls=LazyCommands, places=COMMANDS, summaries=SUMMARIES)
+@click.group(
+    cls=LazyCommands,
+    places=COMMANDS,
+    summaries=SUMMARIES,
+    aliases={"ls": "members", "list": "members"},
+)
 def cluster() -> None:
     """Create, inspect and operate a cluster.
 

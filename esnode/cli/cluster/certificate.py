@@ -1,7 +1,6 @@
 """`esnode cluster show-certificate`: read a certificate from disk, without an agent."""
 
 import json
-from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -18,7 +17,7 @@ from esnode.cli.shared.options import (
     tells_errors_in_one_line,
     with_operator_folder,
 )
-from esnode.cli.shared.text import say
+from esnode.cli.shared.text import labelled, say
 
 if TYPE_CHECKING:
     from cluster.identity.certificates import CertificateFacts
@@ -91,7 +90,7 @@ def show_certificate(
         ("valid from", utc_time(window.begin_unix_seconds)),
         ("expires", _ends(certificate)),
     ]
-    say(_aligned(rows))
+    say(labelled(rows))
 
 
 def _node(ctx: click.Context) -> Shown:
@@ -156,8 +155,3 @@ def _ends(certificate: "CertificateFacts") -> str:
     days = abs(seconds) // _DAY_SECONDS
     when = f"in {days} days" if seconds >= 0 else f"{days} days ago"
     return f"{utc_time(certificate.window.end_unix_seconds)}, {when} ({_validity(certificate)})"
-
-
-def _aligned(rows: Sequence[tuple[str, str]]) -> str:
-    width = max(len(name) for name, _ in rows)
-    return "\n".join(f"{name:<{width}}  {value}" for name, value in rows)

@@ -31,6 +31,10 @@ COUNTED = (
 _FIGURES = re.compile(r"[0-9.]+")
 DRAINING, DRAINED = "draining", "drained"
 
+_accepts_yes = click.option(
+    "--yes", is_flag=True, expose_value=False, help="No effect: this command never prompts."
+)
+
 
 @click.command()
 @click.argument("node", required=False)
@@ -43,6 +47,7 @@ DRAINING, DRAINED = "draining", "drained"
     metavar="TIME",
     help="How long to wait for the node to empty; 0s returns at once.",
 )
+@_accepts_yes
 @with_orders
 @click.pass_context
 @tells_errors_in_one_line
@@ -87,7 +92,7 @@ def drain(
     ):
         is_empty = _follow(speaks, found, wait)
     if wait_seconds:
-        from esnode.cli.job.routing import door_to
+        from esnode.cli.shared.forwarding import door_to
 
         _report_lost_progress(door_to(ctx, speaks.door, via=cluster["asked"]["id"], to=found["id"]))
     if not is_empty:
@@ -96,6 +101,7 @@ def drain(
 
 @click.command()
 @click.argument("node")
+@_accepts_yes
 @with_orders
 @click.pass_context
 @tells_errors_in_one_line

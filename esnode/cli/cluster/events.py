@@ -10,7 +10,8 @@ import click
 from esnode.cli.shared.cluster_text import Painter, colored, cut, figure, plain, printable
 from esnode.cli.shared.context import wants_color
 from esnode.cli.shared.options import note, reading_door, reading_what, tells_errors_in_one_line
-from esnode.cli.shared.text import UNKNOWN, say, say_painted, terminal_width
+from esnode.cli.shared.since import is_since, parse_since
+from esnode.cli.shared.text import UNKNOWN, say, say_painted, table_row, terminal_width
 
 if TYPE_CHECKING:
     from esnode.client import Door, ServedEvent
@@ -23,30 +24,42 @@ RECONNECT_SECONDS = (0.5, 1.0, 2.0, 5.0)
 
 @click.command()
 @click.option("--follow", is_flag=True, help="Print new events as they arrive.")
-@click.option("--since", type=click.IntRange(min=0), metavar="ID", help="Those after this id.")
+@click.option(
+    "--since",
+    metavar="TIME|ID",
+    help="Only events newer than an age (1h), a UTC time (2026-11-30T12:00) or an event id (41).",
+)
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_events/1); with "
               "--follow one event a line.")  # fmt: skip
 @click.pass_context
 @tells_errors_in_one_line
-def events(ctx: click.Context, follow: bool, since: int | None, as_json: bool) -> None:
+def events(ctx: click.Context, follow: bool, since: str | None, as_json: bool) -> None:
     """List or follow cluster events.
 
     --follow reconnects when the agent restarts. Ctrl-C exits.
 
     \b
-    esnode cluster events
+    esnode cluster events --since 1h
     esnode cluster events --follow
     esnode cluster events --follow --json --since 41
     """
+    after, start = None, None
+    if since is not None:
+        try:
+            after = int(since)
+        except ValueError:
+            start = parse_since(since)
+    if after is not None and after < 0:
+        raise click.BadParameter("an event id cannot be negative", param_hint="'--since'")
     door = reading_door(ctx)
     rows = EventLines(colored if wants_color(ctx) else plain, terminal_width())
     if follow:
         try:
-            _follow(lambda: reading_door(ctx, known=door), since, None if as_json else rows)
+            _follow(lambda: reading_door(ctx, known=door), after, start, None if as_json else rows)
         except KeyboardInterrupt:
             return
     else:
-        _list(door, since, rows, as_json=as_json)
+        _list(door, after, start, rows, as_json=as_json)
 
 
 class EventLines:
@@ -74,13 +87,10 @@ class EventLines:
         return self._line(*_cells(event), word=str(event.get("after")))
 
     def _line(self, *cells: str, word: str = "") -> str:
-        at, node, what = (
-            cell.ljust(width) for cell, width in zip(cells[:3], self._widths, strict=True)
-        )
-        why = cells[3]
+        at, node, what, why = cells
         if self._width is not None:
             why = cut(why, max(20, self._width - sum(self._widths) - 6))
-        return f"{at}  {node}  {self._paint(what, word)}  {why}".rstrip()
+        return table_row((at, node, self._paint(what, word), why), (*self._widths, 0))
 
 
 def _cells(event: Mapping[str, Any]) -> tuple[str, str, str, str]:
@@ -103,27 +113,40 @@ def _what_and_why(event: Mapping[str, Any]) -> tuple[str, str]:
     return change if kind in ("member", "self") else f"{kind} {change}", why
 
 
-def _list(door: "Door", since: int | None, rows: EventLines, *, as_json: bool) -> None:
+def _list(
+    door: "Door", after: int | None, start: float | None, rows: EventLines, *, as_json: bool
+) -> None:
     from esnode.client import ask
 
     document = ask(door, PATH, schema=SCHEMA)
     with reading_what(door.shown):
-        shown = [one for one in document["events"] if since is None or one["id"] > since]
+        shown = [
+            one
+            for one in document["events"]
+            if (after is None or one["id"] > after) and is_since(one.get("at"), start)
+        ]
         rows.make_room(shown)
         lines = [rows.header, *map(rows.line, shown)]
     if as_json:
         say(json.dumps(document | {"events": shown}, indent=2))
     elif shown:
         say_painted("\n".join(lines))
+    elif start is not None:
+        note("no events in that period")
     else:
-        note("no events yet" if since is None else f"no events after {since}")
+        note("no events yet" if after is None else f"no events after {after}")
 
 
-def _follow(current_door: Callable[[], "Door"], since: int | None, rows: EventLines | None) -> None:
+def _follow(
+    current_door: Callable[[], "Door"],
+    after: int | None,
+    start: float | None,
+    rows: EventLines | None,
+) -> None:
     """Stream events across agent restarts; as JSON if `rows` is None."""
     from esnode import client
 
-    last_id = "" if since is None else str(since)
+    last_id = "" if after is None else str(after)
     has_answered = False
     header = None if rows is None else rows.header
     tries = 0
@@ -136,7 +159,7 @@ def _follow(current_door: Callable[[], "Door"], since: int | None, rows: EventLi
                     note("reconnected to the agent")
                 has_answered, tries = True, 0
                 last_id = served.event_id or last_id
-                if (line := _line(served, rows)) is not None:
+                if (line := _line(served, start, rows)) is not None:
                     say_painted(line if header is None else f"{header}\n{line}")
                     header = None
             has_answered = True
@@ -154,12 +177,14 @@ def _follow(current_door: Callable[[], "Door"], since: int | None, rows: EventLi
         tries += 1
 
 
-def _line(served: "ServedEvent", rows: EventLines | None) -> str | None:
-    """Format a streamed event; None if it is malformed."""
+def _line(served: "ServedEvent", start: float | None, rows: EventLines | None) -> str | None:
+    """Format a streamed event; None if it is malformed or older than `start`."""
     try:
         event = json.loads(served.data)
     except ValueError:
         return None
     if not isinstance(event, dict) or figure(event.get("id")) is None:
+        return None
+    if not is_since(event.get("at"), start):
         return None
     return json.dumps(event) if rows is None else rows.line(event)

@@ -3,6 +3,7 @@
 With `--fail-on`, only the listed conditions count as degraded. A partition is always reported.
 """
 
+import difflib
 from collections.abc import Sequence
 from typing import Any
 
@@ -14,8 +15,15 @@ NONE = "none"
 _OF_NODES = ("degraded", "suspect", "failed")
 _OTHERS = ("overcap", "stale", "gpus", "views", "warning", "critical")
 CONDITIONS = (*_OF_NODES, *_OTHERS)
-_CODES_OF_ONE_WORD = ("unanswered", "identity")
-"""Warning codes without a hyphen. Any hyphenated word is accepted as a warning code."""
+WARNING_CODES = (
+    "address-differs", "awaits-approval", "controller-observing", "gpu-overheating", "identity",
+    "key-contested", "name-conflict", "name-reused", "no-stream", "node-contradicts",
+    "node-degraded", "node-failed", "node-stale", "node-suspect", "not-kept",
+    "rack-caps-over-budget", "rack-dark", "rack-over-budget", "rack-unprotected", "records-lost",
+    "unanswered", "version-skew",
+    "certificate-ending", "certificate-ended", "certificate-not-yet",
+)  # fmt: skip
+"""Other hyphenated words are accepted too, because a newer agent may have more codes."""
 
 
 def parse_conditions(text: str | None) -> tuple[str, ...] | None:
@@ -28,14 +36,18 @@ def parse_conditions(text: str | None) -> tuple[str, ...] | None:
         return None
     words = tuple(word.strip().lower() for word in text.split(",") if word.strip())
     for word in words:
-        if word not in (*CONDITIONS, NONE, *_CODES_OF_ONE_WORD) and "-" not in word:
-            raise BadExpression(
-                f"--fail-on: no condition {word!r}; there are {', '.join(CONDITIONS)}, none, and "
-                "the codes of warnings"
-            )
+        if word not in (*CONDITIONS, NONE, *WARNING_CODES) and "-" not in word:
+            raise BadExpression(f"--fail-on: no condition {word!r}; {_suggestion(word)}")
     if NONE in words and len(words) > 1:
         raise BadExpression("--fail-on: none cannot be combined with other conditions")
     return words
+
+
+def _suggestion(word: str) -> str:
+    near = [code for code in WARNING_CODES if f"-{word}" in f"-{code}"]
+    if near := near or difflib.get_close_matches(word, (*CONDITIONS, *WARNING_CODES), n=1):
+        return f"did you mean {' or '.join(near)}?"
+    return f"there are {', '.join(CONDITIONS)}, none, and the codes of warnings"
 
 
 def exit_code(document: dict[str, Any], conditions: Sequence[str] | None) -> int:

@@ -7,6 +7,7 @@ import click
 
 from esnode.cli.shared.cluster_text import utc_time
 from esnode.cli.shared.context import EXIT_USAGE, fail
+from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import (
     control_door,
     load_operator_folder,
@@ -23,7 +24,7 @@ from esnode.inputs.files import read_file
 _TEXT_BYTES_MAX = 16_384
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def issuer() -> None:
     """Delegate certificate renewal to selected members.
 

@@ -17,7 +17,7 @@ from esnode.cli.shared.cluster_text import (
     quantity,
     short_duration,
 )
-from esnode.cli.shared.text import UNKNOWN
+from esnode.cli.shared.text import UNKNOWN, labelled
 
 
 def render_node(node: Mapping[str, Any], *, units: Units, paint: Painter) -> str:
@@ -43,8 +43,7 @@ def render_node(node: Mapping[str, Any], *, units: Units, paint: Painter) -> str
         ("flaps", _plain_number(node.get("flaps_ratio"))),
         ("certificate", _certificate(node)),
     ]
-    width = max(len(name) for name, _ in rows)
-    return "\n".join(f"{name:<{width}}  {value}" for name, value in rows)
+    return labelled(rows)
 
 
 _POWERS = (("draw", "draw_watts"), ("cap", "cap_watts"), ("limit", "limit_watts"))

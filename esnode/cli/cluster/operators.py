@@ -13,6 +13,7 @@ import click
 from esnode.cli.cluster.admission import speaker, tell, with_orders
 from esnode.cli.shared.cluster_text import printable, utc_time
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import (
     ask_first,
     note,
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
     from esnode.cli.cluster.admission import Speaker
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def operator() -> None:
     """List, add and remove operators.
 

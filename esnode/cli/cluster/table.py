@@ -9,9 +9,8 @@ from collections.abc import Sequence
 from cluster.base.structs import dataclass
 from esnode.cli.cluster.columns import ALWAYS, Column, Row
 from esnode.cli.shared.cluster_text import Painter, Units, cut, plain
-from esnode.cli.shared.text import UNKNOWN
+from esnode.cli.shared.text import COLUMN_GAP, UNKNOWN, table_row
 
-_GAP = 2
 _NAME_CHARACTERS_MIN = 8
 
 
@@ -85,7 +84,7 @@ def _fitting(
 
 
 def _least_total(columns: Sequence[Column], natural: dict[str, int]) -> int:
-    return sum(_least(column, natural) for column in columns) + _GAP * (len(columns) - 1)
+    return sum(_least(column, natural) for column in columns) + COLUMN_GAP * (len(columns) - 1)
 
 
 def _least(column: Column, natural: dict[str, int]) -> int:
@@ -103,7 +102,7 @@ def _widths(
         *((column, column.characters_min) for column in columns if column.is_flexible),
         *((column, _NAME_CHARACTERS_MIN) for column in columns[:1]),
     ):
-        excess = sum(widths.values()) + _GAP * (len(columns) - 1) - width
+        excess = sum(widths.values()) + COLUMN_GAP * (len(columns) - 1) - width
         if excess > 0:
             own = widths[column.name]
             widths[column.name] = max(min(own, least), own - excess)
@@ -116,11 +115,9 @@ def _line(
     texts: Sequence[str],
     paint: Painter = plain,
 ) -> str:
-    parts = []
-    for column, text in zip(columns, texts, strict=True):
-        width = widths[column.name]
-        padded = text.rjust(width) if column.is_right else text.ljust(width)
-        is_last = column is columns[-1]
-        shown = padded.rstrip() if is_last else padded
-        parts.append(paint(shown, text) if column.name.lower() == "state" else shown)
-    return (" " * _GAP).join(parts).rstrip()
+    cells = [
+        paint(text, text) if column.name.lower() == "state" else text
+        for column, text in zip(columns, texts, strict=True)
+    ]
+    right = [i for i, column in enumerate(columns) if column.is_right]
+    return table_row(cells, [widths[column.name] for column in columns], right)

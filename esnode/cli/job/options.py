@@ -13,7 +13,7 @@ from typing import Any
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import note
 from esnode.workloads.launch import PATH
-from esnode.workloads.runnable import local_scripts
+from esnode.workloads.runnable import local_scripts, missing_script
 
 
 def command_document(command: Sequence[str], options: Mapping[str, Any]) -> dict[str, Any]:
@@ -67,6 +67,9 @@ def apply_options(document: dict[str, Any], options: Mapping[str, Any]) -> None:
             note("note: without --checkpoint, the job starts over when preempted or migrated.")
     if "workdir" not in document:
         _note_local_files(document["command"])
+    folder = document.get("workdir", ".")
+    if script := missing_script(document["command"], folder):
+        note(f"note: {script!r} does not exist in {os.path.abspath(folder)}; the job may fail.")
 
 
 def _note_local_files(command: Sequence[str]) -> None:

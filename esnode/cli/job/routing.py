@@ -1,29 +1,22 @@
 """Finds a job anywhere in the cluster and routes requests to its node through the local agent."""
 
-import json
-import secrets
 from collections.abc import Mapping
-from functools import partial
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 import click
 
-from cluster.base.structs import dataclass, replace
+from cluster.base.structs import dataclass
 from esnode.cli.job.client import fetch_jobs, matching_jobs, only_job
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, fail
-from esnode.cli.shared.options import Command, config_home, control_door, note, with_socket
-from esnode.runtime.clock import unix_seconds
+from esnode.cli.shared.forwarding import OPERATOR_DIR, door_to
+from esnode.cli.shared.options import Command, control_door, with_socket
 
 if TYPE_CHECKING:
-    from cluster.identity.enrolment import OperatorKeys
     from esnode.client import Door
 
 LOCATE_SECONDS = 30.0
 OWNED_PHASES = ("queued", "running", "stopping")
-_OPERATOR_DIR = "esnode.operator_dir"
-_OPERATOR_KEYS = "esnode.operator_keys"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,7 +56,7 @@ def with_routing(command: Command) -> Command:
         "--operator-dir",
         metavar="DIR",
         expose_value=False,
-        callback=lambda ctx, _, value: ctx.meta.update({_OPERATOR_DIR: value}),
+        callback=lambda ctx, _, value: ctx.meta.update({OPERATOR_DIR: value}),
         help="Operator key for jobs on other nodes; default ~/.config/esnode/CLUSTER.",
     )(with_socket(command))
 
@@ -131,11 +124,6 @@ def search_jobs(
     ], unreachable
 
 
-def door_to(ctx: click.Context, door: "Door", *, via: str, to: str) -> "Door":
-    """Return an endpoint for node `to`, reached through the local agent, which is node `via`."""
-    return door if via == to else replace(door, wrap=partial(_wrap, ctx, door, via, to))
-
-
 def _histories(
     records: list[dict[str, Any]], unreachable: Mapping[str, str]
 ) -> dict[str, list[dict[str, Any]]]:
@@ -149,47 +137,3 @@ def _histories(
             owner = {"node": last["to_node"], "node_name": last["to_name"]}
             history.append({**last, **owner, "is_unreachable": True})
     return histories
-
-
-def _wrap(
-    ctx: click.Context,
-    door: "Door",
-    via: str,
-    to: str,
-    path: str,
-    body: Mapping[str, object] | None,
-) -> Mapping[str, object]:
-    import msgspec
-
-    from esnode.migration.forwarding_wire import JobRequest, seal
-
-    if _OPERATOR_KEYS not in ctx.meta:
-        ctx.meta[_OPERATOR_KEYS] = _operator_keys(ctx.meta.get(_OPERATOR_DIR), door)
-    request = JobRequest(
-        via=via,
-        to=to,
-        path=path,
-        body=None if body is None else json.dumps(body),
-        at_unix_seconds=unix_seconds(),
-        nonce=secrets.token_hex(16),
-    )
-    return dict(msgspec.to_builtins(seal(request, ctx.meta[_OPERATOR_KEYS])))
-
-
-def _operator_keys(folder: str | None, door: "Door") -> "OperatorKeys | None":
-    """Load the named operator key, or the caller's key for this cluster if there is one."""
-    from cluster.base.files import IdentityUnusable, authority_folder
-    from cluster.identity.credentials import load_operator
-    from esnode.client import ask
-
-    if folder is not None:
-        return load_operator(Path(folder)).operator_keys
-    status = ask(
-        door, "/v1/cluster", schema="esnode.cluster_status/", timeout_seconds=LOCATE_SECONDS
-    )
-    path = authority_folder(config_home(), status["cluster"]["name"])
-    try:
-        return load_operator(path).operator_keys if path.exists() else None
-    except (IdentityUnusable, OSError) as error:
-        note(f"note: continuing without the operator key: {error}")
-        return None

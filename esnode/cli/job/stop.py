@@ -80,7 +80,13 @@ def cancel(
     \b
       esnode job cancel train
     """
-    _for_each(ctx, socket_path, jobs, partial(_send_stop, "cancel", reason), as_json=as_json)
+    _for_each(
+        ctx,
+        socket_path,
+        jobs,
+        partial(_send_stop, "cancel", reason or "cancelled"),
+        as_json=as_json,
+    )
 
 
 @click.command()

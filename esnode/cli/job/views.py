@@ -95,6 +95,23 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
 
 
 @click.command()
+@click.argument("job", required=False)
+@click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+@with_routing
+@click.pass_context
+def status(ctx: click.Context, /, job: str | None, **options: Any) -> None:
+    """Show JOB like `job show`, or without JOB list the jobs like `job list`.
+
+    \b
+      esnode job status ticker
+    """
+    if job is None:
+        ctx.invoke(list_jobs, is_all=False, **options)
+    else:
+        ctx.invoke(show, job=job, **options)
+
+
+@click.command()
 @click.option("--once", is_flag=True, help="Print once and exit.")
 @with_socket
 @click.pass_context

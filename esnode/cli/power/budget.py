@@ -16,11 +16,12 @@ from esnode.cli.power.client import (
     with_wait,
 )
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
+from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import ask_first, note, tells_errors_in_one_line, with_yes
 from esnode.cli.shared.text import say
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def budget() -> None:
     """Create or change the power budget of a rack.
 

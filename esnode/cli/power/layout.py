@@ -10,6 +10,7 @@ from esnode.cli.cluster.admission import speaker, tell, with_orders
 from esnode.cli.power.changes import apply_change, with_change_options
 from esnode.cli.power.client import Look, look_around, sign, tells_refusals, watts_option
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import ask_first, tells_errors_in_one_line, with_yes
 from esnode.cli.shared.text import say
 
@@ -63,7 +64,7 @@ _floor = click.option("--floor", metavar="WATTS", help="The lowest cap of the no
 _static = click.option("--static", metavar="WATTS", help="The maximum draw of an uncapped load.")
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def slot() -> None:
     """Add, change or remove slots and static loads on a live rack.
 
@@ -167,7 +168,7 @@ def remove(look: Look, charter: "Charter", name: str) -> "ChangePrepared":
     return ChangePrepared(currency=charter.currency, removed=(found.name,))
 
 
-@click.group()
+@click.group(cls=CommandGroup)
 def margin() -> None:
     """Change the safety margin of a rack's budget.
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from esnode.cli.shared.text import UNKNOWN
+from esnode.cli.shared.text import UNKNOWN, one_line
 
 STALE_AFTER_SECONDS = 20.0
 """Three collection rounds at the default 5 s, plus gossip delay."""
@@ -42,10 +42,8 @@ def colored(text: str, word: str) -> str:
 
 
 def printable(value: object) -> str:
-    """A text of another machine on one line, without anything that steers a terminal."""
-    if value is None or value == "":
-        return UNKNOWN
-    return "".join(c if c.isprintable() else "?" for c in str(value))
+    """Format an untrusted value on one line; ``-`` if it is missing or empty."""
+    return UNKNOWN if value is None or value == "" else one_line(str(value))
 
 
 def find(document: object, *path: str) -> Any:

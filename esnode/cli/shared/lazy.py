@@ -1,8 +1,4 @@
-"""Groups of commands whose code is loaded when one of them is called, so that --help is quick.
-
-Its own file because the program and `esnode cluster` are both such groups. It must not know which
-commands there are.
-"""
+"""Command groups that import a command only when it runs, to keep start-up fast."""
 
 import importlib
 from collections.abc import Mapping
@@ -10,11 +6,12 @@ from typing import Any
 
 import click
 
-from esnode.cli.shared.params import fold_name_parameters
+from esnode.cli.shared.groups import CommandGroup
+from esnode.cli.shared.params import add_output_option, fold_name_parameters
 
 
-class LazyCommands(click.Group):
-    """A group that knows where each command lives, and what it is for, without importing it."""
+class LazyCommands(CommandGroup):
+    """A group whose `places` map command names to ``module:attribute``."""
 
     def __init__(
         self,
@@ -22,46 +19,39 @@ class LazyCommands(click.Group):
         places: Mapping[str, str],
         summaries: Mapping[str, str],
         unlisted: tuple[str, ...] = (),
+        sections: Mapping[str, tuple[str, ...]] | None = None,
         **options: Any,
     ) -> None:
         super().__init__(*arguments, **options)
         self._places = places
         self._summaries = summaries
         self._unlisted = unlisted
+        self._sections = sections or {}
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """The commands in the order in which one meets them."""
+        """Return the visible commands in declaration order."""
         return [name for name in self._places if name not in self._unlisted]
 
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Import one command."""
-        where = self._places.get(cmd_name)
+    def _load(self, ctx: click.Context, name: str) -> click.Command | None:
+        where = self._places.get(name)
         if where is None:
             return None
         module, _, attribute = where.partition(":")
         command: click.Command = getattr(importlib.import_module(module), attribute)
         fold_name_parameters(command)
-        if ctx.resilient_parsing:  # a shell asks what may come
+        add_output_option(command)
+        if ctx.resilient_parsing:  # shell completion
             from esnode.cli.shared.completion import offer_names
 
             offer_names(command)
         return command
 
-    def resolve_command(
-        self, ctx: click.Context, args: list[str]
-    ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Name the nearest command when there is none of that name."""
-        name = args[0] if args else ""
-        if name and name not in self._places and not name.startswith("-"):
-            import difflib
-
-            near = difflib.get_close_matches(name, self._places, n=1)
-            other = f"`{ctx.command_path} --help` lists the commands"
-            hint = f"did you mean {near[0]}?" if near else other
-            raise click.UsageError(f"no command {name!r}; {hint}", ctx)
-        return super().resolve_command(ctx, args)
-
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands without importing them."""
-        with formatter.section("Commands"):
-            formatter.write_dl([(name, self._summaries[name]) for name in self.list_commands(ctx)])
+        names = self.list_commands(ctx)
+        width = max(map(len, names), default=0)
+        rest = [name for name in names if not any(name in part for part in self._sections.values())]
+        rest_title = "Other commands" if self._sections else "Commands"
+        for title, part in (*self._sections.items(), (rest_title, rest)):
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), self._summaries[name]) for name in part])

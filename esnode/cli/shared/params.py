@@ -1,4 +1,4 @@
-"""Click adapters for the parsers in `esnode.inputs`."""
+"""Parameter types and conventions that apply to every command."""
 
 from collections.abc import Callable
 from typing import Any
@@ -9,6 +9,7 @@ from esnode.inputs.errors import BadValue, shortened
 from esnode.inputs.names import fold_currency, fold_name
 from esnode.inputs.quantities import parse_bytes, parse_seconds
 
+_OUTPUT = "esnode.output"
 _NAME_PARAMETERS = frozenset(
     {"node", "nodes", "rack", "racks", "rack_id", "currency", "cluster_name", "name_prefix"}
     | {"job", "jobs"}
@@ -36,6 +37,32 @@ def folded(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
     if not isinstance(value, str):
         return value
     return fold_currency(value) if ":" in value else fold_name(value)
+
+
+def add_output_option(command: click.Command) -> None:
+    """Add `-o json` to a command and its subcommands, wherever `--json` exists. Idempotent."""
+    flag = next((param for param in command.params if "--json" in param.opts), None)
+    if flag is not None and flag.callback is not _wants_json:
+        flag.callback = _wants_json
+        option = click.Option(
+            ["-o", "--output"],
+            type=click.Choice(["text", "json"], case_sensitive=False),
+            is_eager=True,  # must be stored before the callback of --json runs
+            expose_value=False,
+            callback=lambda ctx, _, value: ctx.meta.update({_OUTPUT: value} if value else {}),
+            help="Output format.",
+        )
+        command.params.insert(command.params.index(flag) + 1, option)
+    if isinstance(command, click.Group):
+        for subcommand in command.commands.values():
+            add_output_option(subcommand)
+
+
+def _wants_json(ctx: click.Context, param: click.Parameter, has_flag: bool) -> bool:
+    output = ctx.meta.get(_OUTPUT)
+    if has_flag and output == "text":
+        raise click.UsageError("pass either --json or --output text", ctx)
+    return has_flag or output == "json"
 
 
 def _click_type(parse: Callable[[object], float]) -> Callable[[object], float]:

@@ -12,6 +12,7 @@ from typing import Any
 import click
 
 UNKNOWN = "-"
+COLUMN_GAP = 2
 _COLOR = re.compile(r"(\x1b\[[0-9;]*m)")
 
 
@@ -64,14 +65,22 @@ def table(
     for i, name in enumerate(header):
         most = (widest or {}).get(i, sys.maxsize)
         widths.append(max(len(name), *(len(row[i]) for row in rows if len(row[i]) <= most), 0))
-    lines = []
-    for row in (header, *rows):
-        cells = [
-            cell.rjust(width) if i in right else cell.ljust(width)
-            for i, (cell, width) in enumerate(zip(row, widths, strict=True))
-        ]
-        lines.append("  ".join(cells).rstrip())
-    return "\n".join(lines)
+    return "\n".join(table_row(row, widths, right) for row in (header, *rows))
+
+
+def table_row(cells: Sequence[str], widths: Sequence[int], right: Sequence[int] = ()) -> str:
+    """Pad and join the cells of one table row. Colour codes take no width."""
+    padded = []
+    for i, (cell, width) in enumerate(zip(cells, widths, strict=True)):
+        padding = " " * (width - len(click.unstyle(cell)))
+        padded.append(padding + cell if i in right else cell + padding)
+    return (" " * COLUMN_GAP).join(padded).rstrip()
+
+
+def labelled(rows: Sequence[tuple[str, str]]) -> str:
+    """Render pairs of label and value with the values aligned."""
+    width = max(len(label) for label, _ in rows)
+    return "\n".join(table_row(row, (width, 0)) for row in rows)
 
 
 def wrapped(text: str, width: int, indent: int = 4) -> str:
@@ -116,7 +125,7 @@ def printable(text: str) -> str:
 
 def one_line(text: str) -> str:
     """Replace control characters, including newlines, with ``?``."""
-    return "".join(one if one.isprintable() else "?" for one in text)
+    return printable(text).replace("\n", "?")
 
 
 def readable(document: Any) -> Any:

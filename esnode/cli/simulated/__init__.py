@@ -11,6 +11,7 @@ from pathlib import Path
 
 import click
 
+from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.text import fitted, say, terminal_width
 from esnode.cli.simulated.render import history_document, history_rows, show_document, show_text
 from esnode.cli.simulated.selection import (
@@ -147,7 +148,7 @@ def check_gate(store: Store) -> None:
         raise click.ClickException(f"{line}; override with --past-gate")
 
 
-@click.group("simulated", epilog=GROUP_EXAMPLES)
+@click.group("simulated", cls=CommandGroup, epilog=GROUP_EXAMPLES)
 def simulated() -> None:
     """Inject load, heat and faults into simulated GPUs.
 

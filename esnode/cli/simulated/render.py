@@ -7,7 +7,7 @@ from pathlib import Path
 
 from esnode.cli.cluster.columns import ALWAYS, Column
 from esnode.cli.cluster.table import Look, lay_out, with_left_out
-from esnode.cli.shared.text import at_width
+from esnode.cli.shared.text import at_width, table
 from esnode.drivers.simulated.changes import boot_id
 from esnode.drivers.simulated.codec import HistoryLine, describe_event
 from esnode.drivers.simulated.machine import EVENT_NAMES, Machine
@@ -35,15 +35,8 @@ LEFT_COLUMNS = {"NAME", "THROTTLE", "FAULTS", "TIME (UTC)", "CAUSE", "CHANGE"}
 
 def align(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
     """Return the lines of a table with right-aligned numbers."""
-    widths = [max(len(row[i]) for row in (columns, *rows)) for i in range(len(columns))]
-    lines = []
-    for row in (columns, *rows):
-        cells = [
-            cell.ljust(width) if column in LEFT_COLUMNS else cell.rjust(width)
-            for column, cell, width in zip(columns, row, widths, strict=True)
-        ]
-        lines.append("  ".join(cells).rstrip())
-    return lines
+    right = [i for i, name in enumerate(columns) if name not in LEFT_COLUMNS]
+    return table(columns, rows, right).split("\n")
 
 
 def show_text(machine: Machine, width: int | None) -> str:
@@ -58,8 +51,8 @@ def show_text(machine: Machine, width: int | None) -> str:
         dict(zip(SHOW_COLUMNS, _show_row(gpu, truth.at_seconds), strict=True)) for gpu in truth.gpus
     ]
     look = Look(width=width)
-    table = lay_out(rows, [_column(name) for name in SHOW_COLUMNS], look)
-    return f"{at_width(head, width)}\n{with_left_out(table, look)}"
+    gpus = lay_out(rows, [_column(name) for name in SHOW_COLUMNS], look)
+    return f"{at_width(head, width)}\n{with_left_out(gpus, look)}"
 
 
 def _column(name: str) -> Column:

@@ -163,7 +163,7 @@ def test_conditions_look_at_racks_nodes_and_warnings(
 @pytest.mark.parametrize(
     ("text", "line"),
     [
-        pytest.param("failing", "no condition 'failing'; there are degraded", id="unknown"),
+        pytest.param("xyzzy", "no condition 'xyzzy'; there are degraded", id="unknown"),
         pytest.param("none,failed", "none cannot be combined", id="none-and"),
     ],
 )

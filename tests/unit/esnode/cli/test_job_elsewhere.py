@@ -231,7 +231,8 @@ def test_who_follows_a_move_is_told_what_holds_it_up(
     ("order", "line"),
     [
         pytest.param(
-            ("job", "submit", "--wait"), f"job {JOB} (counter) continues: follow it with `esnode job logs -f {JOB}`",
+            ("job", "submit", "--wait"),
+            f"job {JOB} (counter) continues: follow it with `esnode job logs -f {JOB}`",
             id="submit",
         ),
         pytest.param(

@@ -80,3 +80,21 @@ def test_a_bad_option_is_named(option, capsys):
 
 def test_the_preemptible_flag_alone_is_enough():
     assert spec("sleep", "9", preemptible=True).may_run_again
+
+
+@pytest.mark.parametrize(
+    ("command", "workdir", "is_noted"),
+    [
+        ("python trian.py", None, True),
+        ("python -u trian.py", None, True),
+        ("./rnu", None, True),
+        ("python train.py", "bin", True),
+        ("python train.py --out new.py", None, False),
+        ("python -m http.server", None, False),
+        ("python /elsewhere/train.py", None, False),
+        ("sleep 9", None, False),
+    ],
+)
+def test_a_missing_relative_script_is_noted(capsys, command, workdir, is_noted):
+    spec(*command.split(), workdir=workdir)
+    assert ("does not exist in" in capsys.readouterr().err) is is_noted

@@ -1,0 +1,80 @@
+"""Conventions of every command group: `help`, aliases, and suggestions for typos."""
+
+from collections.abc import Mapping
+from typing import Any
+
+import click
+
+from esnode.cli.shared.text import say
+
+SAFE_TO_SUGGEST = frozenset({
+    "audit", "budget", "cluster", "completion", "config", "control", "demo", "diagnostics",
+    "events", "explain", "gate", "help", "history", "issuer", "job", "jobs", "lint", "list", "log",
+    "logs", "margin", "members", "metrics", "migrations", "operator", "plan", "power", "profiles",
+    "rack", "show", "show-certificate", "simulated", "slot", "status", "tail", "top", "verify",
+    "version", "where", "why", "xid",
+    "agent", "init", "invite", "submit",
+})  # fmt: skip
+"""Commands that cannot disrupt running work. A new command is not suggested until listed here."""
+
+
+class CommandGroup(click.Group):
+    """A group with `help`, unlisted aliases, and `hints` for commands known from other tools."""
+
+    def __init__(
+        self,
+        *arguments: Any,
+        aliases: Mapping[str, str] | None = None,
+        hints: Mapping[str, str] | None = None,
+        **options: Any,
+    ) -> None:
+        super().__init__(*arguments, **options)
+        self._aliases = {"ls": "list", **(aliases or {})}
+        self._hints = hints or {}
+
+    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
+        """Look up a command by name or alias."""
+        if cmd_name == "help":
+            return help_command
+        return self._load(ctx, self._aliases.get(cmd_name, cmd_name))
+
+    def _load(self, ctx: click.Context, name: str) -> click.Command | None:
+        return self.commands.get(name)
+
+    def resolve_command(
+        self, ctx: click.Context, args: list[str]
+    ) -> tuple[str | None, click.Command | None, list[str]]:
+        """Replace click's suggestions, which can name a disruptive command."""
+        if not ctx.resilient_parsing:
+            self.require_command(ctx, args[0])
+        return super().resolve_command(ctx, args)
+
+    def require_command(self, ctx: click.Context, name: str) -> click.Command:
+        """Return a command, or raise a usage error with a safe suggestion."""
+        if command := self.get_command(ctx, name):
+            return command
+        import difflib
+
+        near = difflib.get_close_matches(name, self.list_commands(ctx), n=1)
+        hint = f"`{ctx.command_path} --help` lists the commands"
+        if near and near[0] in SAFE_TO_SUGGEST:
+            hint = f"did you mean {near[0]}?"
+        raise click.UsageError(f"no command {name!r}; {self._hints.get(name, hint)}", ctx)
+
+
+@click.command("help")
+@click.argument("names", nargs=-1, metavar="[COMMAND]...")
+@click.pass_context
+def help_command(ctx: click.Context, names: tuple[str, ...]) -> None:
+    """Show the help of a command.
+
+    \b
+      esnode help job submit
+    """
+    target = ctx.parent or ctx
+    for name in names:
+        if not isinstance(target.command, CommandGroup):
+            break
+        command = target.command.require_command(target, name)
+        target = click.Context(command, info_name=name, parent=target)
+    say(target.get_help())

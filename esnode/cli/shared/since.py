@@ -1,0 +1,46 @@
+"""The `--since` filter of event and audit listings."""
+
+import re
+from datetime import UTC, datetime
+
+import click
+
+from esnode.inputs.errors import BadValue, shortened
+from esnode.inputs.quantities import parse_seconds
+from esnode.runtime.clock import unix_seconds
+
+
+def parse_since(text: str) -> float:
+    """Parse an age (``1h``) or an ISO 8601 time (UTC by default) into a Unix time."""
+    try:
+        if re.match(r"\d{4}-\d\d-", text):
+            return _timestamp(text)
+        if ":" in text:
+            raise BadValue("is ambiguous (age or time of day); write e.g. 1h30m or add a date")
+        return unix_seconds() - parse_seconds(text)
+    except BadValue as error:
+        problem = str(error)
+    except ValueError:
+        problem = "is not a valid time; write e.g. 2026-11-30T12:00:00Z"
+    raise click.BadParameter(f"{shortened(text)!r} {problem}", param_hint="'--since'")
+
+
+def is_since(at: object, start: float | None) -> bool:
+    """Whether the timestamp `at` passes the filter. Entries without a valid one are kept."""
+    try:
+        return start is None or _timestamp(str(at)) >= start
+    except ValueError:
+        return True
+
+
+def _timestamp(text: str) -> float:
+    moment = datetime.fromisoformat(text)
+    return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
+
+
+with_since = click.option(
+    "--since",
+    type=parse_since,
+    metavar="TIME",
+    help="Only entries newer than an age (1h) or a UTC time (2026-11-30T12:00).",
+)
