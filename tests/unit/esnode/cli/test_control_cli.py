@@ -98,7 +98,7 @@ async def test_an_order_about_nothing_is_refused(
         answer = await client_of(acting).post(f"{PATH}/{verb}", content=json.dumps(order))
 
     assert answer.status_code == 400
-    assert "none" in answer.text
+    assert ("unknown controller" if verb == "pause" else "not an active lease") in answer.text
 
 
 async def test_the_figures_say_modes_actions_and_what_was_not_done(tmp_path: Path) -> None:
