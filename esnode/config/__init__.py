@@ -1,4 +1,4 @@
-"""The configuration: one table of keys, and how their values are found, checked and changed."""
+"""Agent configuration: key definitions, loading, validation and editing."""
 
 from esnode.config.keys import KEYS, Config
 from esnode.config.load import (

@@ -1,7 +1,4 @@
-"""Changing one key of a configuration file, keeping everything else in it as it is.
-
-Separate from `load` because only this needs tomlkit, which keeps comments and order.
-"""
+"""Edit a configuration file, preserving its comments and key order."""
 
 import os
 import stat
@@ -22,13 +19,13 @@ from esnode.inputs.files import read_file
 
 
 def set_keys(file: Path, changes: dict[str, str]) -> None:
-    """Write `changes` (key name to text as a flag would take it) into `file`, made if absent.
+    """Write `changes` (key name to value in flag syntax) to `file`, creating it if needed.
 
-    The new text is checked as a whole before it replaces the old, in one rename, with the old
-    file's mode and owner; a new file is 0600, because it may come to hold a token.
+    The result is validated, then replaces the file atomically with the same mode and owner. A new
+    file has mode 0600 because it may later contain a token.
 
     Raises:
-        ConfigError: unknown key, bad value, a file that is not TOML, or that cannot be written.
+        ConfigError: a key or value is invalid, or the file is not TOML or not writable.
     """
     try:
         text = _read(file)
@@ -79,7 +76,7 @@ def _set(document: tomlkit.TOMLDocument, name: str, text: str) -> None:
 
 
 def _as_toml(key: Key, text: str) -> object:
-    """What the file should hold: numbers and booleans as such, the rest as it was written."""
+    """Convert flag text to a TOML value; quantities keep their unit."""
     match value := key.parse(text):
         case None:
             return ""

@@ -1,8 +1,4 @@
-"""The keys of what is collected besides the plain host and its GPUs.
-
-Its own file because the table of keys is long, and these belong together. It imports nothing heavy,
-because `esnode --help` reads it.
-"""
+"""Keys of the additional host collectors. Imported by `esnode --help`: keep imports light."""
 
 from cluster.base.structs import base_dataclass
 from esnode.config import values
@@ -12,9 +8,8 @@ from esnode.config.schema import BOOLEAN, COUNT, PATH, key
 
 @base_dataclass(frozen=True, slots=True, kw_only=True)
 class HostKeys(DormantKeys):
-    """A part of the whole configuration, see `keys.Config`."""
+    """Host collector settings, inherited by `keys.Config`."""
 
-    # -- the machine -----------------------------------------------------------------------------
     enable_hardware: bool = key(
         True,
         BOOLEAN,
@@ -23,20 +18,20 @@ class HostKeys(DormantKeys):
         is_reloadable=True,
     )
     enable_rdma: bool = key(
-        True, BOOLEAN, "Collect the ports of InfiniBand and RoCE adapters.", is_reloadable=True
+        True, BOOLEAN, "Collect InfiniBand and RoCE port counters.", is_reloadable=True
     )
     enable_clock: bool = key(
         True,
         BOOLEAN,
-        "Collect how well the kernel keeps the time, and whether somebody set it.",
+        "Collect clock synchronization status and clock steps.",
         is_reloadable=True,
     )
 
     enable_system: bool = key(
         True,
         BOOLEAN,
-        "Collect what the operating system says of itself, at most twice a minute: distribution, "
-        "board, clocks of CPUs and their throttling, software RAID, file handles, watchdogs.",
+        "Collect OS telemetry, at most twice a minute: distribution, board, CPU frequency and "
+        "throttling, software RAID, file handles, watchdogs.",
         is_reloadable=True,
     )
     network_exclude: tuple[str, ...] = key(
@@ -54,51 +49,50 @@ class HostKeys(DormantKeys):
     textfile_dir: str | None = key(
         None,
         PATH,
-        "A folder of *.prom files that scripts write, as for node_exporter's textfile collector: "
-        "their metrics are served beside the others, but for names that this agent has itself. "
-        "A file has at most 1 MiB, the folder 1000 files and 4 MiB.",
+        "Directory of *.prom files to export, like node_exporter's textfile collector. Metrics "
+        "whose names collide with the agent's are skipped. Limits: 1 MiB per file, 1000 files, 4 "
+        "MiB in total.",
         is_reloadable=True,
     )
     enable_units: bool = key(
         True,
         BOOLEAN,
-        "Ask systemd for its units, at most once a minute, by systemctl: which have failed.",
+        "Collect systemd unit states with systemctl, at most once a minute.",
         is_reloadable=True,
     )
 
-    # -- whose work it is ------------------------------------------------------------------------
     enable_work: bool = key(
         True,
         BOOLEAN,
-        "Collect CPU time, memory and the estimated energy of services, sessions, pods, containers "
-        "and jobs, by their control groups.",
+        "Collect CPU time, memory and estimated energy from the cgroups of services, sessions, "
+        "pods, containers and jobs.",
         is_reloadable=True,
     )
     work_count: int = key(
         20,
         COUNT,
-        "How many units of work are served, those that use most. All are counted.",
+        "Number of cgroups to export, highest usage first. All cgroups are accounted.",
         is_reloadable=True,
     )
     work_per_process: bool = key(
         False,
         BOOLEAN,
-        "Also serve the largest processes, at most work_count. Off, because process ids make ever "
-        "new series, and all of /proc is read for it.",
+        "Also export the top work_count processes. Off by default: PIDs cause series churn, and "
+        "all of /proc is scanned.",
         is_reloadable=True,
     )
     kubelet_socket: str = key(
         "/var/lib/kubelet/pod-resources/kubelet.sock",
         ("PATH|none", values.parse_text),
-        "Where the kubelet says which pod has which GPU. Nothing is asked where it is missing; "
-        "none never asks.",
+        "Kubelet pod-resources socket, used to map GPUs to pods. Ignored if missing; none "
+        "disables the lookup.",
         is_reloadable=True,
     )
     gpu_job_mapping_dir: str | None = key(
         None,
         PATH,
-        "A folder in which a scheduler's scripts write whose job has which GPU, in the form that "
-        "dcgm-exporter takes: one file for each GPU, each line a job's id.",
+        "Directory of GPU-to-job mappings in dcgm-exporter's format: one file per GPU, one job "
+        "ID per line.",
         is_reloadable=True,
         environment_aliases=("DCGM_HPC_JOB_MAPPING_DIR",),
     )

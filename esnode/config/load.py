@@ -1,8 +1,7 @@
-"""From flags, environment and file to one `Config`, remembering where each value came from.
+"""Load a `Config` and record the origin of each value.
 
-Flags win over the environment, that over `esnode.toml`, that over the defaults. All mistakes are
-found before any is reported, each as one line that says what, where, and what would be right. The
-environment and the files are arguments, so tests hand in their own.
+Precedence, highest first: flags, environment, `esnode.toml`, defaults. Errors are collected and
+reported together, one per line.
 """
 
 import difflib
@@ -23,33 +22,35 @@ from esnode.inputs.files import read_file
 FILE_NAME = "esnode.toml"
 SYSTEM_FILE = Path("/etc/esnode/esnode.toml")
 CLIENT_VARIABLES = frozenset({"ESNODE_CONFIG", "ESNODE_AGENT", "ESNODE_NO_COLOR"})
-"""Variables of ours that are not keys."""
+"""``ESNODE_*`` variables that are not configuration keys."""
 
 _SERVICE_LINK = re.compile(
     r"ESNODE_(\w+_)?(SERVICE_(HOST|PORT(_\w+)?)=.*"
     r"|PORT(_\d+_(TCP|UDP|SCTP))?=\w+://.*|PORT_\d+_(TCP|UDP|SCTP)_(PROTO|PORT|ADDR)=.*)"
 )
-"""What Kubernetes sets in every container beside a Service called ``esnode`` or ``esnode-...``.
-Source: Kubernetes documentation, "Service", environment variables (enableServiceLinks)."""
+"""Variables that Kubernetes injects for a Service named ``esnode`` or ``esnode-...``. Source:
+Kubernetes documentation, "Service", environment variables (enableServiceLinks).
+"""
 
 _TYPO_SIMILARITY = 0.8
 """An unknown variable this similar to a setting is an error; others only cause a warning."""
 
 
 class ConfigError(Exception):
-    """The configuration cannot be used; `problems` holds one line for each mistake."""
+    """The configuration is invalid; `problems` has one message per error."""
 
     def __init__(self, problems: Sequence[str], rest: "LoadedConfig | None" = None) -> None:
         super().__init__("; ".join(problems))
         self.problems = tuple(problems)
         self.rest = rest
-        """What can be used without them, for who only looks for a running agent; None where a flag
-        or the environment is wrong, which were given for this very command."""
+        """The valid settings, for clients that only need to locate a running agent. None if a flag
+        or environment variable is invalid.
+        """
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Origin:
-    """Where a value came from."""
+    """The source of a configuration value."""
 
     source: str
     """``flag``, ``environment``, ``file`` or ``default``."""
@@ -61,7 +62,7 @@ class Origin:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoadedConfig:
-    """The values, the origin of each by key name, and the file that was read."""
+    """A configuration, the origin of each value, and the file that was read."""
 
     config: Config
     origins: Mapping[str, Origin]
@@ -70,7 +71,7 @@ class LoadedConfig:
     """One line for each ``ESNODE_*`` variable that was ignored."""
 
     def dormant_keys_in_use(self) -> tuple[str, ...]:
-        """Keys that somebody set and that nothing reads yet."""
+        """Return the keys that are set but have no effect."""
         return tuple(
             name
             for name, origin in self.origins.items()
@@ -82,10 +83,10 @@ _DEFAULT = Origin(source="default", where="")
 
 
 def find_file(flag: str | None, environment: Mapping[str, str], directory: Path) -> Path | None:
-    """The file to read: `--config`, `ESNODE_CONFIG`, the working directory, then /etc.
+    """Find the file: `--config`, `ESNODE_CONFIG`, the working directory, then /etc.
 
     Raises:
-        ConfigError: a file was named and is not there.
+        ConfigError: an explicitly named file is missing or not a regular file.
     """
     for named, how in ((flag, "--config"), (environment.get("ESNODE_CONFIG"), "ESNODE_CONFIG")):
         if named:
@@ -96,7 +97,7 @@ def find_file(flag: str | None, environment: Mapping[str, str], directory: Path)
                 raise ConfigError([f"{how}: no file {path}; create it or name another"])
             return path
     for path in (directory / FILE_NAME, SYSTEM_FILE):
-        if os.path.isfile(path):  # unlike Path's, this takes a locked folder for "no"
+        if os.path.isfile(path):  # unlike Path.is_file, returns False on EACCES
             return path
     return None
 
@@ -107,10 +108,10 @@ def load(
     environment: Mapping[str, str],
     file: Path | None,
 ) -> LoadedConfig:
-    """Merge the sources. `flags` maps the names that a file could use to the texts given.
+    """Merge all sources. `flags` maps TOML key names to unparsed values.
 
     Raises:
-        ConfigError: with every mistake found, in the order file, environment, flags.
+        ConfigError: lists all errors, in the order file, environment, flags.
     """
     parsed: dict[str, Any] = {}
     origins: dict[str, Origin] = dict.fromkeys(KEYS, _DEFAULT)
@@ -154,17 +155,17 @@ PREDECESSORS_MODES = (
     ("control_thermal", "orchestrator.enable_thermal_management"),
     ("control_preemption", "orchestrator.enable_flash_preemption"),
 )
-"""Keys of a mode, and the predecessor's: true there means enforce here."""
+"""(mode key, legacy boolean key); a legacy value of true means enforce."""
 
 
 def _hear_the_predecessor(parsed: dict[str, Any], origins: dict[str, Origin]) -> Iterator[str]:
-    """Let the predecessor's keys set the modes; those that contradict are mistakes."""
+    """Set controller modes from legacy keys; yield an error for each conflict."""
     for name, older in PREDECESSORS_MODES:
         if not parsed.get(KEYS[older].attribute):
             continue
         if parsed.get(name, "enforce") != "enforce":
             yield (
-                f"{name}: is {parsed[name]}, and {older} = true means enforce; take one of them out"
+                f"{name}: is {parsed[name]}, but {older} = true means enforce; remove one of them"
             )
             continue
         parsed[name] = "enforce"
@@ -263,7 +264,7 @@ def _file_names() -> dict[str, tuple[str, Parser]]:
 
 
 def unknown_key(name: str, known: Collection[str]) -> str:
-    """The line about a key that does not exist, with the nearest one that does."""
+    """Return the error message for an unknown key, suggesting the closest match."""
     name = shortened(name)
     near = difflib.get_close_matches(name, known, n=1, cutoff=0.6)
     hint = f"did you mean {near[0]}?" if near else "`esnode config show` lists the keys"
@@ -311,7 +312,7 @@ def _unknown_variables(environment: Mapping[str, str]) -> tuple[list[str], list[
 
 
 def _may_mean_a_key(variable: str, value: str) -> bool:
-    """Whether somebody may have meant to set a key by it."""
+    """Whether the environment variable could be intended as a setting."""
     return (
         variable.startswith("ESNODE_")
         and not variable.startswith("ESNODE_JOB_")
@@ -336,7 +337,7 @@ def _key_lines(text: str) -> dict[str, str]:
 
 
 def _shown(key: Key, raw: object) -> str:
-    """The offending value as the operator wrote it, shortened, never a secret."""
+    """Format an invalid value for an error message, truncated and with secrets masked."""
     if key.is_secret:
         return "the value"
     text = without_credentials(repr(raw) if isinstance(raw, str) else str(raw))
@@ -352,7 +353,7 @@ def _problems_together(config: Config) -> list[str]:
 
 
 def _hardware_problems(hardware: str) -> list[str]:
-    """What is wrong with `hardware`; the catalogue of parts is loaded only when it is wanted."""
+    """Validate `hardware`. The simulated parts catalog is imported lazily."""
     kind, _, spec = hardware.partition(":")
     if hardware == "auto":
         return []
@@ -368,9 +369,9 @@ def _hardware_problems(hardware: str) -> list[str]:
 
 
 def state_directory(config: Config, environment: Mapping[str, str]) -> Path:
-    """Where this agent keeps its state, from the root on: jobs run elsewhere, and look for it.
+    """Return the state directory, which may not exist yet.
 
-    The folder need not exist yet.
+    The path is absolute because jobs use it from other working directories.
     """
     if config.state_dir is not None:
         return Path(config.state_dir).absolute()
@@ -382,7 +383,7 @@ def state_directory(config: Config, environment: Mapping[str, str]) -> Path:
 
 
 def simulated_hardware_file(config: Config, environment: Mapping[str, str]) -> Path:
-    """The simulated machine's file."""
+    """Return the path of the simulated hardware's state file."""
     if config.simulated_hardware_path is not None:
         return Path(config.simulated_hardware_path)
     return state_directory(config, environment) / "simulated-hardware.json"

@@ -1,7 +1,4 @@
-"""What a configuration key is, and the kinds of value it can hold.
-
-Its own file so that the tables of keys (`keys`, `dormant`) hold nothing but keys.
-"""
+"""Metadata and value types of configuration keys."""
 
 from collections.abc import Callable
 from dataclasses import field
@@ -15,7 +12,7 @@ Parser = Callable[[object], object]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Key:
-    """What is known of one key besides its value."""
+    """Metadata of a configuration key."""
 
     name: str
     """As in the file; ``orchestrator.token`` is `token` in the table `[orchestrator]`."""
@@ -24,14 +21,14 @@ class Key:
     help: str
     default: object
     file_aliases: tuple[tuple[str, Parser], ...] = ()
-    """Other names that the predecessor's files use, each with its own parser."""
+    """Legacy esnode-core names, each with its own parser."""
     environment_aliases: tuple[str, ...] = ()
     flag_aliases: tuple[str, ...] = ()
     is_secret: bool = False
     is_reloadable: bool = False
     """Whether SIGHUP applies it; the others need a restart."""
     is_dormant: bool = False
-    """Accepted, checked and kept for files written for the predecessor; nothing reads it yet."""
+    """Accepted and validated for esnode-core compatibility, but has no effect."""
 
     @property
     def attribute(self) -> str:
@@ -50,7 +47,7 @@ class Key:
 
 
 def key(default: object, kind: tuple[str, Parser], text: str, **more: Any) -> Any:
-    """One field of `Config`. Its type is the annotation's, so the return type is open."""
+    """Declare a `Config` field. Returns Any so that the field's annotation sets its type."""
     metavar, parse = kind
     about = {"parse": parse, "metavar": metavar, "help": text, **more}
     return field(default=default, metadata={"key": about})

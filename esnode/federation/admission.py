@@ -1,8 +1,4 @@
-"""Waiting for a member to accept a certificate that this machine has just made.
-
-Its own file because every order that makes one ends with it, and people wait meanwhile. It must not
-know how a certificate is made.
-"""
+"""Wait for the cluster to accept this node's new certificate."""
 
 from typing import Protocol
 
@@ -12,20 +8,20 @@ from cluster.identity.enrolment import NodeKeys
 from cluster.node.host import Host
 
 ADMISSION_SECONDS = 10.0
-"""For a member's countersignature, before it is said that none came."""
+"""Timeout for a member's countersignature."""
 APPROVAL_SECONDS = 2.0
-"""The same where an operator has to speak, who will not be as quick."""
+"""Shorter timeout if operator approval is required, which is unlikely to arrive in time."""
 
 
 class Membership(Protocol):
-    """What an agent has of its cluster."""
+    """The agent's current membership state."""
 
     host: Host | None
     trouble_code: str
 
 
 async def is_let_in(membership: Membership, keys: NodeKeys) -> bool:
-    """Wait for a member's word, or our own where we may found."""
+    """Wait for admission by a member, or by this node if a founder; return whether admitted."""
     is_waiting = keys.identity.rights.terms.needs_approval
     with trio.move_on_after(APPROVAL_SECONDS if is_waiting else ADMISSION_SECONDS):
         while True:

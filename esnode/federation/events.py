@@ -1,8 +1,6 @@
-"""What happened in the cluster, as this agent saw it: the last thousand events, and who follows.
+"""Bounded log of the cluster events that this agent observed.
 
-Its own file because events outlive the effects that they were made of, and because a slow reader
-must not hold up gossip: it is handed what it missed, as far as that is kept. It must not know how
-an event is shown.
+Slow subscribers never block gossip; they catch up from the retained events.
 """
 
 from collections import deque
@@ -21,24 +19,24 @@ KEPT_EVENTS = 1000
 
 
 class ClusterEvents:
-    """The events of one life of the agent."""
+    """Recent cluster events since the agent started."""
 
     def __init__(self, unix_clock: Callable[[], float]) -> None:
         self._unix_clock = unix_clock
         self._events: deque[Document] = deque(maxlen=KEPT_EVENTS)
         self._number = int(unix_clock() * 1000)
-        """Counts on from the time, so that whoever follows through a restart misses nothing."""
+        """Seeded from the clock, so subscribers miss no events across an agent restart."""
         self._changed = trio.Event()
         self._own_name: str | None = None
         self.is_closed = False
 
     def begin(self, own_name: str, reason: str) -> None:
-        """Take part under a name: what happens at this node is told with it from now on."""
+        """Record that membership started, and attribute later local events to `own_name`."""
         self._own_name = own_name
         self.add("self", own_name, after="alive", reason=reason)
 
     def hear(self, effect: Effect, name_of: Callable[[NodeId], str]) -> Document | None:
-        """Make an event of an effect, if it is one for people."""
+        """Record an event for an effect; return None if it is not relevant to operators."""
         match effect:
             case MemberChanged(node_id=node_id, before=before, after=after, reason=reason):
                 return self.add(
@@ -50,11 +48,16 @@ class ClusterEvents:
                     reason=reason,
                 )
             case Equivocated(node_id=node_id):
-                reason = "said two things under one number; its figures are not used"
+                reason = (
+                    "sent conflicting messages with one sequence number; its telemetry is ignored"
+                )
                 name = name_of(node_id)
                 return self.add("equivocation", name, subject_id=node_id, reason=reason)
             case Paused(pause_seconds=seconds):
-                reason = f"this node did not run for {seconds:.1f} s; it accuses nobody for a while"
+                reason = (
+                    f"this node was paused for {seconds:.1f} s; failure detection is "
+                    "briefly suspended"
+                )
                 return self.add("pause", "self", reason=reason)
             case OperatorSpoke(record=record):
                 return self.add("operator", "cluster", reason=record_line(record, name_of))
@@ -75,7 +78,7 @@ class ClusterEvents:
         after: str | None = None,
         reason: str = "",
     ) -> Document:
-        """One more event; whoever waits is woken."""
+        """Append an event and wake subscribers."""
         self._number += 1
         event: Document = {
             "id": self._number,
@@ -94,19 +97,19 @@ class ClusterEvents:
         return event
 
     def _node_of(self, kind: str, subject: str) -> str | None:
-        """To whom it happened, or where; None for what is said to all."""
+        """Return the node that an event concerns; None for cluster-wide events."""
         if kind in ("member", "equivocation"):
             return subject
         return None if subject == "cluster" else self._own_name
 
     def after(self, number: int) -> Sequence[Document]:
-        """Those kept after this one; all of them for one from a clock that was set back."""
+        """Return events after this ID, or all events if it is in the future (clock set back)."""
         if number > self._number:
             number = 0
         return [event for event in self._events if int(str(event["id"])) > number]
 
     async def newer(self, number: int) -> Sequence[Document]:
-        """The same, waiting for one; empty when the agent is going."""
+        """Wait for events after this ID; return an empty list on shutdown."""
         while not self.is_closed:
             events = self.after(number)
             if events:
@@ -115,6 +118,6 @@ class ClusterEvents:
         return []
 
     def close(self) -> None:
-        """End all waiting: the agent is going."""
+        """Release all subscribers for shutdown."""
         self.is_closed = True
         self._changed.set()

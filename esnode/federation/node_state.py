@@ -1,21 +1,17 @@
-"""What this node tells its rack each second: a snapshot in a few hundred bytes.
-
-Its own file because it is the line between what an agent knows and what its peers are told. Pure. A
-value that is too old to be shown is not told either. It must not know how it travels.
-"""
+"""Condense a snapshot into the node state gossiped to the rack. Stale values are omitted."""
 
 from cluster.rack.model import GPUS_MAX, GpuDigest, NodeState
 from esnode.readings.gpu import HARMFUL_THROTTLE_REASONS
 from esnode.readings.snapshot import GpuState, Snapshot
 
 BUSY_RATIO = 0.05
-"""A GPU that works less than this is idle."""
+"""A GPU below this utilization is idle."""
 
 
 def digest(snapshot: Snapshot, *, agent_version: str, loop_lag_seconds: float | None) -> NodeState:
-    """How the node of this snapshot is."""
+    """Summarize a snapshot as the node state sent to rack peers."""
     power = snapshot.power.node
-    # Some without the others would look like all, or like all that are well.
+    # Report all GPUs or none: a partial list would look complete.
     is_followed = not (snapshot.gpu_inventory and snapshot.gpu_inventory.gpus) or snapshot.gpus
     has_answered = is_followed and all(state.is_up is not None for state in snapshot.gpus)
     states = snapshot.gpus if has_answered else ()
@@ -80,7 +76,7 @@ def _limit(state: GpuState) -> float | None:
 
 
 def _sum(values: tuple[float | None, ...]) -> float | None:
-    """Of all or of none: a part would look like the whole."""
+    """Return the sum, or None if any value is unknown."""
     known = [value for value in values if value is not None]
     return sum(known) if values and len(known) == len(values) else None
 

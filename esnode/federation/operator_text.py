@@ -1,4 +1,4 @@
-"""Operators' records in one line each: events, logs and commands tell them alike."""
+"""One-line descriptions of operator records for events, logs and the CLI."""
 
 from collections.abc import Callable
 
@@ -31,11 +31,11 @@ from cluster.rack.migration.commands import Drain, Reclaim
 from cluster.rack.migration.commands import decode_decree as decode_work_decree
 
 Naming = Callable[[NodeId], str]
-"""What a node is called; its short id where nobody knows."""
+"""Maps a node ID to its name, or to the short ID if the name is unknown."""
 
 
 def record_line(signed: SignedRecord, name_of: Naming | None = None) -> str:
-    """What an operator said, and as which record of the log; with the names of nodes, if known."""
+    """Describe an operator record with its sequence number and signer."""
 
     def call(node_id: NodeId) -> str:
         name = node_id.short if name_of is None else name_of(node_id)
@@ -50,7 +50,7 @@ def _said(signed: SignedRecord, call: Naming) -> str:
         case OperatorAdded(certificate_der=der):
             return f"operator {_operator_name(der)} was added"
         case NodeApproved(node_id=node_id):
-            return f"node {call(node_id)} may come in"
+            return f"node {call(node_id)} was approved"
         case NodeRemoved(node_id=node_id):
             return f"node {call(node_id)} was removed"
         case NodeRevoked(node_id=node_id, note=note):
@@ -58,32 +58,35 @@ def _said(signed: SignedRecord, call: Naming) -> str:
         case CertificateRevoked(serial=serial, note=note):
             return f"certificate {serial:x} was revoked{_noted(note)}"
         case NameForgotten(name=name, node_id=node_id):
-            return f"the name {name} no longer means {node_id.short}"
+            return f"the name {name} was released from node {node_id.short}"
         case Other(kind=kind, body=body) if kind in KINDS:
             return _decreed(kind, body, call)
         case Other(kind=kind, body=body) if kind in WORK_KINDS:
             return _said_of_work(kind, body, call)
         case Other(kind=kind):
-            return f"{kind} (this version does not read it)"
+            return f"{kind} (not supported by this version)"
 
 
 def _decreed(kind: str, body: bytes, call: Naming) -> str:
-    """What was said about a rack's power."""
+    """Describe a rack power command."""
     try:
         decree = decode_decree(kind, body)
     except Malformed as error:
-        return f"{kind} that nobody obeys ({error})"
+        return f"malformed {kind}, ignored ({error})"
     match decree:
         case Founded(currency=currency, budget_watts=watts, slots=slots):
-            return f"{currency} was founded with {watts:,} W and {len(slots)} slots"
+            return f"power budget of {currency} was created with {watts:,} W and {len(slots)} slots"
         case BudgetSet(currency=currency, budget_watts=watts, settles=settles):
-            settled = ", which settles a fork of the log" if settles else ""
+            settled = ", which resolves a fork of the operator log" if settles else ""
             return f"the budget of {currency} is {watts:,} W{settled}"
         case Joined(currency=currency, node_id=node_id, slot=slot):
-            return f"node {call(node_id)} came into slot {slot} of {currency}"
+            return f"node {call(node_id)} was assigned to slot {slot} of {currency}"
         case Retired(currency=currency, out=out, rank=rank, evidence=evidence):
             gone = ", ".join(call(node_id) for node_id in out)
-            return f"{gone} retired from {currency} as off, rank {rank}{_noted(evidence)}"
+            return (
+                f"{gone} decommissioned from {currency} as powered off, rank "
+                f"{rank}{_noted(evidence)}"
+            )
         case ChangePrepared(currency=currency):
             return f"change to {currency} prepared: {change_text(decree)}"
         case ChangeFinished(currency=currency, is_committed=is_committed):
@@ -91,23 +94,25 @@ def _decreed(kind: str, body: bytes, call: Naming) -> str:
 
 
 def _said_of_work(kind: str, body: bytes, call: Naming) -> str:
-    """What was said about a node's work."""
+    """Describe a drain or reclaim command."""
     try:
         decree = decode_work_decree(kind, body)
     except Malformed as error:
-        return f"{kind} that nobody obeys ({error})"
+        return f"malformed {kind}, ignored ({error})"
     match decree:
         case Drain(node_id=node_id, is_on=True, reason=reason):
             return f"node {call(node_id)} is to be drained{_noted(reason)}"
         case Drain(node_id=node_id):
-            return f"node {call(node_id)} takes jobs again"
+            return f"node {call(node_id)} accepts jobs again"
         case Reclaim(job=job, epoch=epoch, from_node=of, to_node=to, evidence=evidence):
-            given = f"job {job} of {call(of)}, which is off, is {call(to)}'s as epoch {epoch}"
+            given = (
+                f"job {job} was reassigned from powered-off {call(of)} to {call(to)}, epoch {epoch}"
+            )
             return given + _noted(evidence)
 
 
 def _operator_name(der: bytes) -> str:
-    """By the certificate, which members have judged where the record stands."""
+    """Return the name in an operator certificate, which was verified with its record."""
     try:
         return parse_node_name(read_certificate(der).common_name or "")
     except Malformed:

@@ -1,8 +1,7 @@
-"""New certificates for nodes: by an operator's invite, or by a member that may renew others.
+"""Node certificate renewal, by invite token or through a delegated issuer.
 
-Its own file because a certificate ends whether or not anybody remembers it. A chosen member holds a
-delegated issuer, which gives members a new certificate for the same key, name, rack and roles, and
-nothing else; whoever's end is near asks around. It must not know how a host is run.
+A member with a delegated issuer can only reissue certificates with the same key, name, rack and
+roles. Nodes request renewal automatically before their certificate expires.
 """
 
 import random
@@ -34,45 +33,45 @@ from esnode.runtime.clock import unix_seconds
 log = structlog.get_logger("esnode.cluster")
 
 RENEWAL = "renewal"
-"""The kind of question by which a member asks another for a new certificate."""
+"""RPC kind of a certificate renewal request."""
 AHEAD_SECONDS = 60 * 86_400
-"""Before a certificate's end its node asks for the next; the warning comes at half of that."""
+"""Renewal starts this long before expiry; the expiry warning starts at half of it."""
 LOOK_SECONDS = 3600.0
 ASKED_MAX = 32
-"""Members at a time, those of the own rack first; whoever renews nobody says so at once."""
+"""Members tried per attempt, rack peers first. Non-issuers refuse immediately."""
 
 
 class Part(Membership, Protocol):
-    """What an agent has of its cluster, and how its identity is changed."""
+    """The membership operations needed to replace the node's certificate."""
 
     changing: trio.Lock
 
     def begin_anew(self) -> None:
-        """Take part by what is on disk now."""
+        """Restart membership with the identity on disk."""
         ...
 
     def running(self) -> Host:
-        """The host, or the reason why there is none."""
+        """Return the running host; raise if there is none."""
         ...
 
 
 def is_due(identity: NodeIdentity, now_unix_seconds: float) -> bool:
-    """Whether it is time to ask for the next certificate."""
+    """Whether the certificate is due for renewal."""
     return identity.window.end_unix_seconds - now_unix_seconds < AHEAD_SECONDS
 
 
 class Renewing:
-    """Renews this node, and others where an operator made it an issuer."""
+    """Renews this node's certificate and, if it is an issuer, those of other members."""
 
     def __init__(self, part: Part, folder: Path) -> None:
         self._part = part
         self._folder = folder
         self._rng = random.Random(secrets.randbits(64))
         self._refused: dict[int, None] = {}
-        """Issuers whose certificates members do not accept."""
+        """Serial numbers of issuers whose certificates were rejected."""
 
     async def run(self) -> None:
-        """Look now and then how long the certificate still holds, until cancelled."""
+        """Periodically renew the certificate if it is due, until cancelled."""
         while True:
             await trio.sleep(LOOK_SECONDS * self._rng.uniform(0.5, 1.5))
             host = self._part.host
@@ -88,13 +87,13 @@ class Renewing:
                 log.info("certificate_renewed", ends=int(keys.identity.window.end_unix_seconds))
 
     async def by_token(self, token: str) -> tuple[NodeKeys, bool]:
-        """Take a new certificate for this node's key; whether a member has accepted it by then.
+        """Renew with an invite token; return the keys and whether a member accepted them.
 
-        One that waits for an operator's word is kept; else the one before comes back.
+        An unaccepted certificate is rolled back unless it awaits operator approval.
 
         Raises:
-            PeerFault: the token does not hold, or no member has accepted the certificate.
-            IdentityUnusable: the disk refuses.
+            PeerFault: the token is invalid, or no member accepted the certificate.
+            IdentityUnusable: the identity cannot be read or written.
         """
         invite = open_invite(parse_token(token))
         async with self._part.changing:
@@ -108,11 +107,11 @@ class Renewing:
         return await self._show(keys, before)
 
     async def by_member(self) -> tuple[NodeKeys, bool]:
-        """The same, from whichever member renews others.
+        """Renew through an issuer; return the keys and whether a member accepted them.
 
         Raises:
-            PeerFault: none does, or none has accepted the certificate.
-            IdentityUnusable: the disk refuses.
+            PeerFault: no issuer is available, or no member accepted the certificate.
+            IdentityUnusable: the identity cannot be read or written.
         """
         host = self._part.running()
         refusals: dict[str, None] = {}
@@ -129,8 +128,9 @@ class Renewing:
                 refusals[f"{name}: {error}"] = None
         told = "; ".join(list(refusals)[:3]) or "there is no other member"
         raise PeerFault(
-            f"no member renews this node ({told}): `esnode cluster issuer make` on an operator's "
-            "machine makes one that does, or `esnode cluster renew` takes the TOKEN of an invite"
+            f"no member can renew this node's certificate ({told}): create an issuer with `esnode "
+            "cluster issuer make` on an operator's machine, or run `esnode cluster renew` with "
+            "an invite TOKEN"
         )
 
     async def _take_up(self, adopted: NodeKeys) -> tuple[NodeKeys, bool]:
@@ -140,21 +140,21 @@ class Renewing:
         try:
             return await self._show(adopted, before)
         except PeerFault:
-            # To try it costs the cluster's part of this agent a new beginning: once is enough.
+            # Each attempt restarts membership, so do not retry this issuer.
             self._refused[adopted.identity.rights.serial] = None
             raise
 
     async def answer(self, asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        """A new certificate for the member that asks, if this node renews others.
+        """Issue a new certificate to the requesting member.
 
         Raises:
-            PeerFault: it does not, or not this one.
+            PeerFault: this node is not an issuer, or cannot renew that member.
         """
         try:
             issuer = await trio.to_thread.run_sync(load_issuer, self._folder)
             host = self._part.host
             if issuer is None or host is None:
-                raise PeerFault("it renews nobody")
+                raise PeerFault("not a certificate issuer")
             _check_right(issuer, host, unix_seconds())
             certificate = renew_by_issuer(
                 issuer,
@@ -165,26 +165,26 @@ class Renewing:
             )
         except IdentityUnusable as error:
             log.warning("issuer_unusable", detail=str(error))
-            raise PeerFault("what it renews others with cannot be used") from None
+            raise PeerFault("the issuer credentials are unusable") from None
         log.info("member_renewed", member=asker.name, rack=asker.rack)
         return (encode_document((certificate.der, issuer.certificate.der)),)
 
     async def install(self, text: str) -> IssuerKeys:
-        """From now on renew others with what an operator has made.
+        """Install delegated issuer credentials created by an operator.
 
         Raises:
-            PeerFault: it is no issuer of this cluster.
-            IdentityUnusable: the disk refuses.
+            PeerFault: the credentials are not valid for this cluster.
+            IdentityUnusable: they cannot be persisted.
         """
         if not is_node(self._folder):
-            raise EntryRefused("this machine is in no cluster; `esnode cluster join` takes a TOKEN")
+            raise EntryRefused("this machine is in no cluster; run `esnode cluster join TOKEN`")
         async with self._part.changing:
             return await trio.to_thread.run_sync(
                 partial(save_issuer, self._folder, text.encode(errors="replace"))
             )
 
     async def _show(self, keys: NodeKeys, before: NodeKeys) -> tuple[NodeKeys, bool]:
-        """Take part by the new certificate; go back to the old one where nobody accepts it."""
+        """Restart membership with the new certificate; roll back if no member accepts it."""
         self._part.begin_anew()
         is_in = await is_let_in(self._part, keys)
         if is_in or keys.identity.rights.terms.needs_approval:
@@ -195,7 +195,7 @@ class Renewing:
             save_renewal(self._folder, before)
         self._part.begin_anew()
         line = f"no member has accepted the new certificate{why and f' ({why})'}"
-        raise PeerFault(f"{line}; this node goes on by the one before")
+        raise PeerFault(f"{line}; this node keeps its previous certificate")
 
     def _askable(self, host: Host) -> list[tuple[str, Address]]:
         members = [one for one in host.view().gossip.members if one.is_here and one.address]
@@ -206,9 +206,9 @@ class Renewing:
 
 def _check_right(issuer: IssuerKeys, host: Host, now_unix_seconds: float) -> None:
     if issuer.rights.serial in host.peer.roster.log.revocations.serials:
-        raise PeerFault("its right to renew others was revoked")
+        raise PeerFault("the issuer certificate was revoked")
     if issuer.rights.window.end_unix_seconds <= now_unix_seconds:
-        raise PeerFault("its right to renew others has ended; `esnode cluster issuer make`")
+        raise PeerFault("the issuer certificate has expired; run `esnode cluster issuer make`")
 
 
 def _read_chain(parts: tuple[bytes, ...]) -> tuple[CertificateFacts, CertificateFacts]:
@@ -216,4 +216,4 @@ def _read_chain(parts: tuple[bytes, ...]) -> tuple[CertificateFacts, Certificate
         case (bytes() as node_der, bytes() as issuer_der):
             return read_certificate(node_der), read_certificate(issuer_der)
         case _:
-            raise Malformed("the answer holds no certificate")
+            raise Malformed("the response contains no certificate")

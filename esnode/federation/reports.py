@@ -1,7 +1,4 @@
-"""What this agent says of its rack: to the other racks each few seconds, to members who ask.
-
-Its own file because each is made from the same view. It must not know streams.
-"""
+"""Rack summaries and node reports that this agent sends to other members."""
 
 from collections.abc import Iterable
 
@@ -15,7 +12,7 @@ from cluster.rack.wire import encode_node_state
 
 
 def own_summary(host: Host, own_state: NodeState, power: RackPower) -> RackState:
-    """How the rack of this node is, as its speaker tells it."""
+    """Build the summary that this rack's speaker gossips to other racks."""
     rack = host.keys.identity.rack
     mates = (
         Heard(
@@ -30,7 +27,7 @@ def own_summary(host: Host, own_state: NodeState, power: RackPower) -> RackState
 
 
 def rack_reports(host: Host, own_state: NodeState | None) -> Iterable[bytes]:
-    """The rack of this node in full: this node first, then its mates."""
+    """Encode reports for this node, then for its rack peers."""
     standing = host.standing()
     own = NodeReport(
         node_id=standing.node_id,
@@ -44,7 +41,7 @@ def rack_reports(host: Host, own_state: NodeState | None) -> Iterable[bytes]:
 
 
 def view_reports(host: Host) -> Iterable[bytes]:
-    """Everybody, as this node takes each for."""
+    """Encode this node's view of every member's status."""
     gossip = host.view().gossip
     own = NodeReport(node_id=gossip.node_id, status="alive", view_digest=gossip.digest)
     others = (
@@ -73,11 +70,11 @@ def _report(member: MemberView) -> bytes:
 
 
 def address_line(host: Host) -> str | None:
-    """What to tell where peers see this node elsewhere than it says."""
+    """Return a warning if peers observe an address other than the advertised one."""
     seen = host.observed_elsewhere()
     if seen is None:
         return None
     return (
-        f"this node announces {host.address}, and peers see it at {seen}: set cluster_advertise to "
-        "where it can be reached"
+        f"this node advertises {host.address}, but peers see it at {seen}: set cluster_advertise "
+        "to a reachable address"
     )

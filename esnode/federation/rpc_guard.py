@@ -1,8 +1,4 @@
-"""Questions of members, answered so that none of them can end this agent.
-
-Its own file because everything that members may ask goes through it: an error that nobody foresaw
-would else end the server of streams, and with it this node's part in its cluster.
-"""
+"""Prevent unexpected errors in peer RPC handlers from stopping the stream server."""
 
 from collections.abc import Iterable
 
@@ -17,7 +13,7 @@ log = structlog.get_logger("esnode.cluster")
 
 
 def guarded(answer: Answer) -> Answer:
-    """The same answer; whatever goes wrong is one line for whoever asks."""
+    """Wrap an RPC handler so that any error reaches the caller as a one-line `PeerFault`."""
 
     async def answer_safely(asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
         try:
@@ -26,6 +22,6 @@ def guarded(answer: Answer) -> Answer:
             raise PeerFault(printable(str(fault))) from None
         except Exception as error:
             log.exception("question_not_answered", asker=asker.name)
-            raise PeerFault(f"a fault of this node: {type(error).__name__}") from None
+            raise PeerFault(f"internal error: {type(error).__name__}") from None
 
     return answer_safely

@@ -1,8 +1,6 @@
-"""The part of this agent in a cluster, if it has one: from an identity on disk to a running host.
+"""Cluster membership lifecycle: join, leave, renewal and removal while the agent runs.
 
-Its own file because an agent may join, leave, be renewed or be withdrawn while it runs, and because
-whatever is wrong with the cluster (a port in use, a disk that refuses) must never end the agent: it
-is told, and tried again. It must not know HTTP, nor what the documents look like.
+Failures such as a port in use or a disk error never stop the agent; they are reported and retried.
 """
 
 import random
@@ -48,16 +46,16 @@ from esnode.runtime.clock import boottime_seconds, unix_seconds
 log = structlog.get_logger("esnode.cluster")
 
 UNAVAILABLE = "cluster-unavailable"
-"""The code of a trouble that is tried again."""
+"""Error code of a failure that is retried."""
 RETRY_SECONDS = 5.0
 SUMMARY_SECONDS = 5.0
-"""How often a rack's speaker tells the other racks."""
+"""Interval at which a rack's speaker publishes the rack summary."""
 KEEP_SECONDS = 3.0
-"""For a disk to take an operator's record."""
+"""Timeout for persisting an operator record."""
 
 
 class NotInCluster(Exception):
-    """There is no running cluster here to ask; one line, and a word for programs."""
+    """The agent is not an active cluster member; `code` is the machine-readable reason."""
 
     def __init__(self, line: str, code: str = "no-cluster") -> None:
         super().__init__(line)
@@ -65,7 +63,7 @@ class NotInCluster(Exception):
 
 
 class Peering:
-    """The cluster as one agent has it."""
+    """Runs the agent's cluster membership."""
 
     def __init__(
         self,
@@ -81,30 +79,30 @@ class Peering:
         self._power = power
         self._changed = trio.Event()
         self.changing = trio.Lock()
-        """Held by whoever changes the identity on disk."""
+        """Guards changes to the identity on disk."""
         self._running = trio.CancelScope()
         self._summary_due_seconds = 0.0
         self.events = ClusterEvents(unix_seconds)
         self.host: Host | None = None
-        self.trouble = "this agent is in no cluster; `esnode cluster join TOKEN` on this machine"
-        """Why there is no running host, while that is so."""
+        self.trouble = (
+            "this agent is in no cluster; run `esnode cluster join TOKEN` on this machine"
+        )
+        """Reason why no host is running; empty while one is."""
         self.trouble_code = "no-cluster"
         self._make_state: Callable[[], NodeState] | None = None
         self._own_state: NodeState | None = None
-        """What this node told last."""
+        """Cached result of `_make_state`."""
         self.renewing = Renewing(self, node_folder(state_folder))
         self.more_answers: dict[str, MemberAnswer] = {}
-        """What else members may ask, by kind; to be filled in before it runs."""
+        """Additional RPC handlers by kind. Register them before `run`."""
         self._names: dict[NodeId, str] = {}
-        """Also of those that are out by now."""
+        """Includes former members."""
         self.rejected_total: dict[str, int] = {}
         self.counts: dict[str, int] = {}
-        """Of events, by kind of change: `suspect`, `failed`, `refuted` ..."""
-
-    # -- life -------------------------------------------------------------------------------------
+        """Event counts by kind: `suspect`, `failed`, `refuted` ..."""
 
     async def run(self) -> None:
-        """Take part whenever there is an identity, until cancelled."""
+        """Participate in the cluster whenever a node identity exists, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.renewing.run)
             while True:
@@ -114,19 +112,19 @@ class Peering:
                     await self._changed.wait()
 
     async def _take_part(self) -> float:
-        """One life of a host; how long to wait for a change before the next."""
+        """Run one host incarnation; return the maximum seconds to wait before the next."""
         folder = node_folder(self._folder)
         try:
             if not is_node(folder):
                 self._explain(
-                    "this agent is in no cluster; `esnode cluster join TOKEN` on this machine"
+                    "this agent is in no cluster; run `esnode cluster join TOKEN` on this machine"
                 )
                 return float("inf")
             keys = await trio.to_thread.run_sync(load_node, folder)
             if has_left(folder):
                 self._explain(
-                    f"this agent has left cluster {keys.authority.name}; `esnode cluster join` "
-                    "comes back"
+                    f"this agent has left cluster {keys.authority.name}; run `esnode cluster "
+                    "join` to rejoin"
                 )
                 return float("inf")
             await self._run_host(keys)
@@ -137,7 +135,7 @@ class Peering:
             self.host = None
             if self._power is not None:
                 self._power.end(self.trouble if self.trouble_code == UNAVAILABLE else "")
-        # Whoever ended it may have been cut off before it could say so: look again.
+        # The task that stopped the host may have been cancelled before signalling: check again.
         return float("inf") if self.trouble_code == "withdrawn" else 0.0
 
     async def _run_host(self, keys: NodeKeys) -> None:
@@ -153,7 +151,7 @@ class Peering:
                     try:
                         await nursery.start(host.run)
                         self._begin(host)
-                    except DurableFailed as error:  # out of a nursery it would come as a group
+                    except DurableFailed as error:  # the nursery would wrap it in a group
                         refused = error
             if refused is not None:
                 raise refused
@@ -196,17 +194,17 @@ class Peering:
             rack=identity.rack,
             address=host.address,
         )
-        self.events.begin(identity.name, f"began at {host.address}")
+        self.events.begin(identity.name, f"started at {host.address}")
 
     def _end(self, host: Host) -> None:
         if host.withdrawn is not None:
-            line = f"{host.withdrawn}; `esnode cluster join TOKEN` makes it a node under a new key"
+            line = f"{host.withdrawn}; run `esnode cluster join TOKEN` to rejoin with a new key"
             self._explain(line, code="withdrawn", is_trouble=True)
         else:
-            self._explain("the cluster part of this agent begins anew", code="starting")
+            self._explain("this agent's cluster service is restarting", code="starting")
 
     def explain_unusable(self, line: str) -> None:
-        """Say that there is no state folder, so that there can be no node."""
+        """Record that the agent cannot join a cluster because its state directory is unusable."""
         self._explain(f"state_dir: {line}; without it this agent is in no cluster")
 
     def _explain(self, line: str, *, code: str = "no-cluster", is_trouble: bool = False) -> None:
@@ -232,26 +230,24 @@ class Peering:
         log.info("cluster_event", **{f"event_{name}": value for name, value in shown.items()})
 
     def name_of(self, node_id: NodeId) -> str:
-        """What a node is called; its short id while no certificate is known."""
+        """Return a node's name, or its short ID if no certificate is known."""
         identity = None if self.host is None else self.host.peer.roster.identity_of(node_id)
         if identity is not None:
             self._names[node_id] = identity.name
         return self._names.get(node_id, node_id.short)
 
-    # -- each tick --------------------------------------------------------------------------------
-
     @property
     def own_state(self) -> NodeState | None:
-        """How this node is, by its latest tick; None before the first."""
+        """The local node state at the latest tick; None before the first."""
         if self._own_state is None and self._make_state is not None:
             state = self._make_state()
             self._own_state = state if self._power is None else self._power.dress(state)
         return self._own_state
 
     def publish(self, make_state: Callable[[], NodeState]) -> None:
-        """Tell the rack how this node is; its speaker also tells the others how the rack is.
+        """Gossip this node's state and, if it is the rack's speaker, the rack summary.
 
-        The state is made when somebody wants it: a node in no cluster makes none.
+        `make_state` is called lazily, so a standalone node does not pay for it.
         """
         self._make_state, self._own_state = make_state, None
         host = self.host
@@ -267,24 +263,22 @@ class Peering:
 
     @property
     def rack_power(self) -> RackPower:
-        """Of this node's rack: what operators decreed, and what has become of it."""
+        """The power budget and enforcement status of this node's rack."""
         return RackPower() if self._power is None else rack_power_of(self._power)
 
-    # -- what members ask -------------------------------------------------------------------------
-
     async def answer_rack(self, asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        """How the nodes of this rack are.
+        """Handle a request for the state of this rack's nodes.
 
         Raises:
-            PeerFault: this node takes no part, or not yet.
+            PeerFault: this node is not an active member.
         """
         return rack_reports(self._asked(), self.own_state)
 
     async def answer_view(self, asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        """What this node takes everybody for.
+        """Handle a request for this node's membership view.
 
         Raises:
-            PeerFault: as for the rack.
+            PeerFault: this node is not an active member.
         """
         return view_reports(self._asked())
 
@@ -292,28 +286,22 @@ class Peering:
         try:
             return self.running()
         except NotInCluster as error:
-            raise PeerFault(str(error)) from None  # any other error ends the server of streams
+            raise PeerFault(str(error)) from None  # other errors would stop the stream server
 
     def running(self) -> Host:
-        """The host.
-
-        Raises:
-            NotInCluster: there is none.
-        """
+        """Return the running host, or raise `NotInCluster`."""
         if self.host is not None and self.host.withdrawn is not None:
-            self._end(self.host)  # it was told so this moment
+            self._end(self.host)  # the node has just been removed
         if self.host is None or self.host.withdrawn is not None:
             raise NotInCluster(self.trouble, self.trouble_code)
         return self.host
 
-    # -- orders -----------------------------------------------------------------------------------
-
     async def join(self, token: str, name: str | None) -> tuple[NodeKeys, bool]:
-        """Become a node; whether a member has let it in by the time this returns.
+        """Join a cluster; return the keys and whether the node has been admitted yet.
 
         Raises:
-            PeerFault: the token does not hold, or this machine is a node already.
-            IdentityUnusable: the disk refuses.
+            PeerFault: the token is invalid, or this machine is already a member.
+            IdentityUnusable: the identity cannot be persisted.
         """
         invite = open_invite(parse_token(token))
         chosen = parse_node_name(fold_name(name or socket.gethostname()))
@@ -330,16 +318,16 @@ class Peering:
         return keys, await is_let_in(self, keys)
 
     async def rejoin(self) -> tuple[NodeKeys, bool]:
-        """Come back under the identity that was kept.
+        """Rejoin with the stored identity.
 
         Raises:
-            EntryRefused: there is none, or this node has not left.
-            IdentityUnusable: the disk refuses.
+            EntryRefused: no identity is stored, or this node has not left.
+            IdentityUnusable: the identity cannot be read or written.
         """
         folder = node_folder(self._folder)
         async with self.changing:
             if not is_node(folder):
-                raise EntryRefused("this machine has left no cluster; join needs a TOKEN")
+                raise EntryRefused("this machine has no cluster to rejoin; join needs a TOKEN")
             keys = load_node(folder)
             if not has_left(folder):
                 raise EntryRefused(
@@ -350,31 +338,31 @@ class Peering:
         return keys, await is_let_in(self, keys)
 
     async def leave(self) -> int:
-        """Say good-bye and stay away; how many peers confirmed.
+        """Leave gracefully, also across restarts; return how many peers acknowledged.
 
         Raises:
-            NotInCluster: there is nothing to leave.
-            IdentityUnusable: the disk refuses; nothing was said.
+            NotInCluster: this node is not an active member.
+            IdentityUnusable: the leave cannot be persisted; no peer was notified.
         """
         host = self.running()
         async with self.changing:
             lifecycle.mark_left(node_folder(self._folder))
             informed = await host.leave()
         self._changed.set()
-        self.events.add("self", host.keys.identity.name, after="left", reason="asked to")
+        self.events.add("self", host.keys.identity.name, after="left", reason="operator request")
         return informed
 
     def begin_anew(self) -> None:
-        """A new life shows the certificate on disk to everybody."""
+        """Restart membership as a new incarnation, with the certificate on disk."""
         self._running.cancel()
         self._changed.set()
 
     async def hear_operator(self, payload: bytes, signature: bytes) -> str:
-        """A record that this machine's operator signed; what it says, once it stands on disk.
+        """Apply and persist a locally signed operator record; return its description.
 
         Raises:
-            NotInCluster: nobody is there to tell.
-            PeerFault: it does not stand.
+            NotInCluster: this node is not an active member.
+            PeerFault: the record was rejected.
         """
         host = self.running()
         signed = read_signed_record(payload, signature)
@@ -383,16 +371,20 @@ class Peering:
             raise PeerFault(refused)
         line = record_line(signed, self.name_of)
         if host.withdrawn is not None:
-            return f"{line} (it withdrew this very node; members know)"
+            return f"{line} (this node itself was removed; members were notified)"
         trouble = None
         with trio.move_on_after(KEEP_SECONDS) as waiting:
             trouble = await host.kept()
         if waiting.cancelled_caught:
-            trouble = "the disk does not answer"
-        return line if trouble is None else f"{line} (told to members, not kept here: {trouble})"
+            trouble = "the disk write timed out"
+        return (
+            line
+            if trouble is None
+            else f"{line} (sent to members, but not persisted locally: {trouble})"
+        )
 
     def _make_room(self, invite: OpenedInvite) -> None:
-        """A withdrawn node's key is worth nothing any more: the next one gets another."""
+        """Archive a removed or revoked node's identity so that it joins with a new key."""
         host = self.host
         is_withdrawn = self.trouble_code == "withdrawn" or (host and host.withdrawn is not None)
         if is_withdrawn and is_node(node_folder(self._folder)):

@@ -1,4 +1,4 @@
-"""The cluster in figures, for `/metrics`: read from the running host when somebody scrapes."""
+"""Cluster statistics for `/metrics`, read from the running host at scrape time."""
 
 import statistics
 from collections import Counter
@@ -12,7 +12,7 @@ from esnode.metrics.model import ClusterStats, Sample
 
 
 def count_cluster(peering: Peering) -> ClusterStats | None:
-    """What this agent counts of its cluster; None where it is in none."""
+    """Return cluster statistics, or None if the agent is not in a cluster."""
     host = peering.host
     if host is None:
         return None
@@ -65,7 +65,7 @@ def _members(gossip: GossipView) -> tuple[Sample, ...]:
 
 
 def state_ages(gossip: GossipView, rack: RackId) -> tuple[Sample, ...]:
-    """By rack mate; of several keys under one name, a reimaged machine, whoever told last."""
+    """Return each rack peer's state age; the newest wins if keys share a name (reimaged node)."""
     ages: dict[str, float | None] = {}
     for one in gossip.members:
         if one.rack != rack:

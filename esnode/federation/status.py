@@ -1,8 +1,4 @@
-"""The cluster document: every rack and node as this agent knows them, for people and programs.
-
-Its own file because it is a contract (`esnode.cluster_status/1`; fields are only added). Pure: it
-is handed what is known and the time. It must not know how anything was heard.
-"""
+"""Build the cluster status document. Schema `esnode.cluster_status/1` only ever gains fields."""
 
 import itertools
 from collections import Counter
@@ -37,12 +33,12 @@ from esnode.runtime.times import utc_text
 SCHEMA = "esnode.cluster_status/1"
 RACK_SCHEMA = "esnode.rack_status/1"
 DISAGREEMENTS_MAX = 32
-"""With one other node: after a cut a thousand nodes may disagree about a thousand."""
+"""Limit per peer: after a partition, every node may disagree about every other."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Told:
-    """What a node told of itself, at first or second hand."""
+    """A node's self-reported state, received directly or through its rack peers."""
 
     state: NodeState
     age_seconds: float | None
@@ -50,51 +46,51 @@ class Told:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterKnown:
-    """All that one agent knows of its cluster at one instant."""
+    """A point-in-time snapshot of this agent's cluster knowledge."""
 
     view: PeerView
     own: NodeIdentity
     cluster_name: str
     address: str
     observed_address: str | None
-    """Where peers see this node, if that is elsewhere."""
+    """This node's address as seen by peers, if not the advertised one."""
     own_state: NodeState
     told: Mapping[NodeId, Told] = field(repr=False)
-    """Of everybody else: rack mates by gossip, others where detail was asked for."""
+    """States of other nodes: by gossip within the rack, by RPC for other racks."""
     summaries: Mapping[RackId, tuple[NodeId, RackState, float]] = field(repr=False)
-    """By rack: who speaks for it, what it said, how long ago."""
+    """(speaker, summary, age in seconds) by rack."""
     troubles: Troubles
     now_unix_seconds: float
     power: RackPower = field(default_factory=RackPower)
-    """Of the rack of this node."""
+    """Power status of this node's rack."""
     slots: Mapping[RackId, Slots] = field(repr=False, default_factory=dict)
-    """Of racks that have a power budget."""
+    """Only racks that have a power budget."""
     caps_watts: Mapping[RackId, int] = field(repr=False, default_factory=dict)
     """Each rack's total as `esnode power status` shows it, static loads included, where known."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OtherView:
-    """What another member answered about its own view, beside what this node saw at that time."""
+    """Another member's membership view, compared with this node's at the time of the request."""
 
     node_id: NodeId
     name: str
     digest: int | None = None
-    """None where it did not answer."""
+    """None if the member did not respond."""
     is_same: bool = False
-    """Whether both knew the same member records then."""
+    """Whether both nodes had the same membership records."""
     sees: Mapping[str, int] = field(default_factory=dict)
-    """How many are what to it."""
+    """Member counts by status."""
     disagreements: tuple[tuple[NodeId, str, str], ...] = ()
-    """About whom, what there, what here; not all of them where they are many."""
+    """(node, remote status, local status), at most `DISAGREEMENTS_MAX`."""
     age_seconds: float | None = None
-    """None where it has not been asked: in a large cluster not everybody can be within one look."""
+    """None if not queried yet; one request cannot reach every member of a large cluster."""
 
 
 def disagreements(
     there: Mapping[NodeId, str], here: Mapping[NodeId, str]
 ) -> tuple[tuple[NodeId, str, str], ...]:
-    """Of whom two nodes think otherwise."""
+    """Return the nodes whose status differs between two views."""
     differing = (
         (node_id, status, here[node_id])
         for node_id, status in sorted(there.items())
@@ -104,7 +100,7 @@ def disagreements(
 
 
 def describe_cluster(known: ClusterKnown, views: Sequence[OtherView] | None = None) -> Document:
-    """The whole document; with `views`, also where others see it otherwise."""
+    """Build the cluster status document, including other members' `views` if given."""
     rows = node_rows(known)
     racks = rack_rows(known, rows)
     warnings = find_warnings(rows, racks, known.troubles, own=known.own)
@@ -159,7 +155,7 @@ def describe_cluster(known: ClusterKnown, views: Sequence[OtherView] | None = No
 
 
 def describe_one_rack(known: ClusterKnown, rack: RackId) -> Document | None:
-    """One rack by itself; None if there is no such rack."""
+    """Build one rack's status document; None if the rack is unknown."""
     rows = node_rows(known)
     racks = {row.rack: row for row in rack_rows(known, rows)}
     if rack not in racks:
@@ -180,9 +176,9 @@ def describe_one_rack(known: ClusterKnown, rack: RackId) -> Document | None:
 def cluster_state(
     rows: Sequence[NodeRow], warnings: Sequence[Document], *, is_unanswered: bool
 ) -> str:
-    """In a word: is everything well, and can this side tell at all?
+    """Return ``healthy``, ``degraded`` or ``isolated``.
 
-    This side is isolated when nobody answers, or when less than half of all is here.
+    Isolated means that no peer responds or fewer than half of the members are reachable.
     """
     here = sum(row.status in HERE for row in rows)
     known = sum(row.status in (*HERE, "failed") for row in rows)
@@ -193,7 +189,7 @@ def cluster_state(
 
 
 def node_rows(known: ClusterKnown) -> list[NodeRow]:
-    """Everybody, this node too, by rack and name."""
+    """Return a row for every node, including this one, sorted by rack and name."""
     gossip = known.view.gossip
     names = {one.node_id: str(one.name) for one in gossip.members}
     names[known.own.node_id] = known.own.name
@@ -231,7 +227,7 @@ def node_rows(known: ClusterKnown) -> list[NodeRow]:
 
 
 def rack_rows(known: ClusterKnown, rows: Sequence[NodeRow]) -> list[RackRow]:
-    """Every rack of which a node is known."""
+    """Return a row for every rack with a known node."""
     by_rack: dict[RackId, list[NodeRow]] = {}
     for row in rows:
         by_rack.setdefault(row.rack, []).append(row)
@@ -300,7 +296,7 @@ def _describe_other(view: OtherView, names: Mapping[NodeId, str]) -> Document:
 
 
 def _versions(rows: Sequence[NodeRow], racks: Sequence[RackRow]) -> Document:
-    """Nodes by agent version: of those that told, and of whole racks where only a summary came."""
+    """Count nodes by agent version, using rack summaries where node states are missing."""
     versions = Counter(row.state.agent_version for row in rows if row.state is not None)
     for rack in racks:
         if rack.source == "summary":
@@ -320,7 +316,7 @@ def _added(totals: Sequence[Total]) -> Total:
 
 
 def _added_power(racks: Sequence[RackPower]) -> RackPower:
-    """The cluster has no grade of its own: its racks do."""
+    """Sum rack budgets and stranded power. Grades apply to racks only."""
     return RackPower(
         budget_watts=_added_whole([rack.budget_watts for rack in racks]),
         stranded_watts=_added_whole([rack.stranded_watts for rack in racks]),
@@ -328,7 +324,7 @@ def _added_power(racks: Sequence[RackPower]) -> RackPower:
 
 
 def _added_whole(values: Sequence[float | None]) -> float | None:
-    """A sum that is only known when all of it is."""
+    """Return the sum, or None if any value is unknown."""
     known = [value for value in values if value is not None]
     return sum(known) if known and len(known) == len(values) else None
 

@@ -1,8 +1,6 @@
-"""One row for each node and each rack of the cluster document.
+"""Node and rack rows of the cluster status document.
 
-Its own file because a row is where membership, certificates and what a node told of itself meet. A
-value is written with its age and source, and is null where it is not known. It must not know how
-anything was heard.
+Measurements carry their age and source, and are null when unknown.
 """
 
 import math
@@ -25,12 +23,12 @@ STATES = ("alive", "degraded", "suspect", "failed", "left", "removed")
 HERE = ("alive", "degraded", "suspect")
 GONE = ("left", "removed")
 STALE_SECONDS = 10.0
-"""A rack mate tells how it is each second; whoever asks about a rack asks again each second."""
+"""Node states are normally gossiped, or requested from other racks, every second."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeRow:
-    """What is known of one node, from wherever."""
+    """A node's membership status, certificate and reported state."""
 
     node_id: NodeId
     name: str
@@ -67,7 +65,7 @@ class NodeRow:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RackRow:
-    """One rack, and where what is known of it comes from."""
+    """A rack's state and the source of that data."""
 
     rack: RackId
     state: RackState
@@ -76,7 +74,7 @@ class RackRow:
     speaker: str | None = None
     age_seconds: float | None = None
     away_count: int = 0
-    """Nodes that have gone from the cluster, and may draw on the budget all the same."""
+    """Nodes that left the cluster but may still draw power from the rack's budget."""
     unmetered_watts: int = 0
     is_overheating: bool = False
 
@@ -88,7 +86,7 @@ def quantity(
     source: str | None = None,
     is_estimated: bool = False,
 ) -> Document:
-    """A value with what it is worth."""
+    """Serialize a value with its age, its source and whether it is estimated."""
     if value is None:
         return {"value": None, "age_seconds": None, "source": None, "estimated": False}
     age = None if age_seconds is None else round(age_seconds, 1)
@@ -108,7 +106,7 @@ def of_member(
     identity: NodeIdentity | None,
     names: Mapping[NodeId, str],
 ) -> NodeRow:
-    """The row of somebody that gossip has met."""
+    """Build the row of a gossip member."""
     return NodeRow(
         node_id=member.node_id,
         name=member.name,
@@ -130,7 +128,7 @@ def of_member(
 
 
 def describe_node(row: NodeRow, *, now_unix_seconds: float) -> Document:
-    """One node of the document."""
+    """Serialize a node row."""
     state, age = row.state, row.state_age_seconds
     power_age = _sum_ages(age, None if state is None else state.power_draw_age_seconds)
     flags = list(() if state is None else state.flags)
@@ -200,7 +198,7 @@ def rack_of(
     is_own: bool,
     power: RackPower | None = None,
 ) -> RackRow:
-    """What is known of one rack: from its nodes where they told lately, else from its speaker."""
+    """Build a rack row from recent node states, falling back to the speaker's summary."""
     heard = [
         Heard(status=row.status, state=row.state, age_seconds=row.state_age_seconds) for row in rows
     ]
@@ -227,7 +225,7 @@ def rack_of(
         )
     if summary is None:
         return RackRow(rack=rack, state=computed, source="none")
-    # Who is there is better known from membership than from what the speaker saw a while ago.
+    # Local membership counts are more current than the summary's.
     told = replace(
         summary,
         counts=computed.counts,
@@ -244,7 +242,7 @@ def rack_of(
 
 
 def describe_rack(row: RackRow) -> Document:
-    """One rack of the document."""
+    """Serialize a rack row."""
     state = row.state
     return {
         "id": row.rack,
@@ -270,7 +268,7 @@ def describe_rack(row: RackRow) -> Document:
 
 
 def rack_state(state: RackState) -> str:
-    """In a word."""
+    """Return ``ok``, ``degraded``, ``dark`` (all nodes unreachable) or ``unknown``."""
     here = sum(count_of(state.counts, name) for name in HERE)
     if here == 0:
         return "dark" if count_of(state.counts, "failed") else "unknown"
@@ -282,7 +280,7 @@ def rack_state(state: RackState) -> str:
 
 
 def describe_counts(counts: tuple[tuple[str, int], ...]) -> Document:
-    """Nodes by state; those that left or were removed are not part of the total."""
+    """Serialize node counts by state. The total excludes nodes that left or were removed."""
     total = sum(count_of(counts, name) for name in (*HERE, "failed"))
     return {"total": total, **{name: count_of(counts, name) for name in STATES}}
 
@@ -296,7 +294,7 @@ def describe_power(
     away_count: int = 0,
     unmetered_watts: int = 0,
 ) -> Document:
-    """The sums of a rack or of the cluster. A sum over a part of those who draw says so."""
+    """Serialize rack or cluster power totals. Partial sums are marked as estimated."""
     nodes_count = sum(count_of(counts, name) for name in (*HERE, "failed")) + away_count
     headroom, budget_watts = None, power.budget_watts
     if budget_watts is not None and draw.value is not None and draw.known_count >= nodes_count:
@@ -312,7 +310,7 @@ def describe_power(
 
 
 def describe_jobs(jobs: JobCounts) -> Document:
-    """Jobs of a node, of a rack or of the cluster; `held` are with nodes that do not answer."""
+    """Serialize job counts; `held` jobs are owned by unreachable nodes."""
     return {
         "running": jobs.running,
         "migrating": jobs.migrating,
@@ -322,7 +320,7 @@ def describe_jobs(jobs: JobCounts) -> Document:
 
 
 def describe_gpus(total: int | None, busy: int | None, healthy: int | None) -> Document:
-    """GPUs of a rack or of the cluster."""
+    """Serialize rack or cluster GPU counts."""
     return {
         "total": total,
         "busy": busy,

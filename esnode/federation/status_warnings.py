@@ -1,8 +1,4 @@
-"""What an operator should look at, in the cluster document: one line each, with a code.
-
-Its own file because it is the list of everything that can be wrong. The codes are a contract. It
-must not know how a warning is shown.
-"""
+"""Warnings in the cluster status document. Warning codes are a stable interface."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
@@ -15,35 +11,35 @@ from esnode.federation.status_rows import HERE, STALE_SECONDS, NodeRow, RackRow,
 from esnode.runtime.documents import Document
 
 RESTART_SECONDS = 60.0
-"""An agent that is updated, or restarted, is back before."""
+"""An agent restart or upgrade is expected to finish within this time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Troubles:
-    """What is wrong beside the states of nodes."""
+    """Cluster faults that node statuses do not show."""
 
     shared_names: Mapping[NodeName, tuple[NodeId, ...]]
     alarms: tuple[str, ...] = ()
     waiting: tuple[NodeIdentity, ...] = ()
     disk: str | None = None
     losses: tuple[str, ...] = ()
-    """What this node's disk had lost when it began."""
+    """Data found missing from this node's disk at startup."""
     has_answer_since_loss: bool = False
-    """Whether a member has told it since what it lacked."""
+    """Whether a member has since supplied the missing records."""
     streams: str | None = None
-    """Why nobody could be reached over a stream, while this node knows nobody."""
+    """Last connection error, while this node has no reachable peer."""
     address_line: str | None = None
-    """Announced here, seen there."""
+    """Warning that the advertised and observed addresses differ."""
     is_unanswered: bool = False
     is_contested: bool = False
-    """Another machine goes on with this node's key."""
+    """Another machine is using this node's key."""
     now_unix_seconds: float = 0.0
 
 
 def find_warnings(
     rows: Sequence[NodeRow], racks: Sequence[RackRow], troubles: Troubles, *, own: NodeIdentity
 ) -> list[Document]:
-    """All of them, the most severe first."""
+    """Return all warnings, most severe first."""
     found = [
         *_of_this_node(troubles, own),
         *_of_racks(racks),
@@ -73,12 +69,12 @@ def _warning(
 def _of_this_node(troubles: Troubles, own: NodeIdentity) -> Iterator[Document]:
     if troubles.is_contested:
         text = (
-            "another machine goes on with this node's key (a cloned disk?): stop one of them, and "
-            "let it leave and join anew with a token"
+            "another machine is using this node's key (a cloned disk?): stop one of them, then "
+            "have it leave and rejoin with a token"
         )
         yield _warning("key-contested", "critical", own.name, text)
     if troubles.is_unanswered:
-        text = "no other member answers this node; look at its network and at cluster_advertise"
+        text = "no other member responds to this node; check its network and cluster_advertise"
         yield _warning("unanswered", "critical", own.name, text)
     if troubles.disk is not None:
         yield _warning("not-kept", "critical", own.name, troubles.disk)
@@ -91,7 +87,7 @@ def _of_this_node(troubles: Troubles, own: NodeIdentity) -> Iterator[Document]:
         yield _warning("address-differs", "warning", own.name, troubles.address_line)
     for identity in troubles.waiting:
         text = (
-            f"waits to be let into rack {identity.rack}: `esnode cluster approve "
+            f"awaits approval to join rack {identity.rack}: `esnode cluster approve "
             f"{identity.node_id.hex()} --invite {identity.rights.serial:x}`"
         )
         yield _warning("awaits-approval", "info", identity.name, text)
@@ -129,15 +125,15 @@ def _of_nodes(rows: Sequence[NodeRow]) -> Iterator[Document]:
                 severity = "critical" if is_long else "warning"
                 yield _warning("node-failed", severity, row.name, _why_failed(row, is_long), since)
             case "suspect":
-                by = f" (says {', '.join(row.accusers[:3])})" if row.accusers else ""
-                yield _warning("node-suspect", "warning", row.name, f"does not answer{by}", since)
+                by = f" (reported by {', '.join(row.accusers[:3])})" if row.accusers else ""
+                yield _warning("node-suspect", "warning", row.name, f"is not responding{by}", since)
             case "degraded" if row.is_quarantined:
-                text = "says two things at once: a cloned disk? its figures are not used"
+                text = "sends conflicting messages (a cloned disk?); its telemetry is ignored"
                 yield _warning("node-contradicts", "critical", row.name, text, since)
             case "degraded":
                 yield _warning("node-degraded", "warning", row.name, _why_degraded(row))
             case "alive" if _is_stale(row):
-                text = "answers, but has not told how it is"
+                text = "is reachable, but its telemetry is stale"
                 yield _warning("node-stale", "warning", row.name, text, row.state_age_seconds)
             case _:
                 pass
@@ -165,23 +161,28 @@ def _of_controllers(rows: Sequence[NodeRow]) -> Iterator[Document]:
 
 
 def _why_failed(row: NodeRow, is_long: bool) -> str:
-    """An agent that is stopped takes no leave, as it may be back at once: it looks like a death."""
+    """Explain a failed status. A stopped agent sends no leave message, so it also appears
+    failed.
+    """
     jobs_count = None if row.state is None else row.state.jobs.total
     jobs = ""
     if jobs_count:
-        jobs = f" with {jobs_count} {'job' if jobs_count == 1 else 'jobs'} that nobody else runs"
+        jobs = f" with {jobs_count} {'job' if jobs_count == 1 else 'jobs'} not rescheduled"
     if is_long:
-        return f"does not answer, and was given up{jobs}; `esnode cluster remove` if it is gone"
-    return f"does not answer{jobs}: its agent was stopped or starts anew, or the machine is down"
+        return (
+            f"is not responding and was declared failed{jobs}; run `esnode cluster "
+            "remove` if it is permanently gone"
+        )
+    return f"is not responding{jobs}: its agent is stopped or restarting, or the machine is down"
 
 
 def _why_degraded(row: NodeRow) -> str:
-    """Flaps count suspicions and restarts; without them it is degraded by what it answers now."""
+    """Explain a degraded status: flapping (suspicions and restarts) or missed probes."""
     if row.flaps_ratio < 1.0:
-        return "hard to reach: it has not answered lately"
+        return "intermittently reachable: missed recent probes"
     return (
-        f"unsteady: restarted or suspected {row.flaps_ratio:.0f} times lately; a crash loop, a bad "
-        "link, or a cloned disk"
+        f"flapping: restarted or suspected {row.flaps_ratio:.0f} times recently; check for a "
+        "crash loop, a bad link or a cloned disk"
     )
 
 
@@ -191,15 +192,15 @@ def _is_stale(row: NodeRow) -> bool:
 
 
 def _of_names(rows: Sequence[NodeRow], troubles: Troubles) -> Iterator[Document]:
-    """Two keys under one name: a reimaged machine, or two machines that claim to be one."""
+    """Warn about keys that share a node name: a reimaged machine or a name conflict."""
     status = {row.node_id: row.status for row in rows}
     for name, node_ids in sorted(troubles.shared_names.items()):
         live = [one for one in node_ids if status.get(one) in ("alive", "degraded", "suspect")]
         ids = ", ".join(one.short for one in node_ids)
         if len(live) > 1:
             text = (
-                f"{len(live)} live machines have this name ({ids}); let one leave and join anew "
-                "under another --name, or revoke it"
+                f"{len(live)} live machines have this name ({ids}); have one leave and rejoin "
+                "with another --name, or revoke it"
             )
             yield _warning("name-conflict", "critical", name, text)
         elif len(node_ids) > 1 and live:

@@ -1,8 +1,7 @@
-"""The whole cluster from here: gossip for this rack, one live member of each other rack for detail.
+"""Cluster-wide view: gossip for the local rack, an RPC to one live member of each other rack.
 
-Its own file because looking means asking others, which takes time: each rack is asked once, within
-a deadline, whoever looks and however many do; a rack that does not answer is shown by what its
-speaker told last. It must not know how it is shown.
+Requests have deadlines, and concurrent callers share the responses. An unresponsive rack is shown
+from its last gossiped summary.
 """
 
 import math
@@ -42,21 +41,21 @@ from esnode.runtime.clock import unix_seconds
 from esnode.runtime.documents import Document
 
 DETAIL_SECONDS = 1.5
-"""For one rack to answer; half of what `cluster status` gives itself."""
+"""Timeout per rack; half the timeout of `cluster status`."""
 KEPT_SECONDS = 1.0
-"""Whoever looks within a second sees the same answers."""
+"""Response cache lifetime."""
 FORGOTTEN_SECONDS = 30.0
-"""An answer as old says nothing of now; it is asked for again long before, if there is time."""
+"""Cached views older than this are discarded; they are normally refreshed much earlier."""
 REPORTS_PER_SECOND_MAX = 10_000
-"""What everybody's views may cost: each member reports on each, and anybody may look."""
+"""Rate limit for collecting all views, which any client can request and which is quadratic."""
 TRIES = 2
 AT_ONCE = 16
 VIEW_SECONDS = 1.0
-"""For one member to say how it sees the others, once it is its turn."""
+"""Timeout for one member's view."""
 VIEWS_SECONDS = 1.5
-"""For all of them; who has had no turn by then has it when somebody looks again."""
+"""Timeout for all views. Members that were skipped are queried on the next request."""
 REPORTS_PER_MEMBER = 2
-"""Of an answer, for each member known here: the asked may know more, and must not keep us busy."""
+"""Reports decoded per locally known member: allows for a larger remote view, but bounds work."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,42 +65,30 @@ class _Detail:
 
 
 class ClusterView:
-    """What one agent can say of the whole cluster."""
+    """Builds cluster, rack and power status documents from gossip and peer RPCs."""
 
     def __init__(self, peering: Peering) -> None:
         self._peering = peering
         self._details: dict[RackId, _Detail] = {}
         self._asked_seconds: dict[RackId, float] = {}
         self._views: dict[NodeId, tuple[float, OtherView]] = {}
-        """When each member was asked, and what it said."""
+        """(request time, response) by member."""
         self._views_seconds = -math.inf
         self._asking = trio.Lock()
         self._places = trio.CapacityLimiter(AT_ONCE)
 
     async def document(self, *, is_everybody_asked: bool = False) -> Document:
-        """The cluster document.
-
-        Raises:
-            NotInCluster: there is none.
-        """
+        """Return the cluster status document, or raise `NotInCluster`."""
         known = await self._know()
         views = await self._ask_everybody() if is_everybody_asked else None
         return describe_cluster(known, views)
 
     async def rack_document(self, rack: str) -> Document | None:
-        """One rack; None if there is no such rack.
-
-        Raises:
-            NotInCluster: there is none.
-        """
+        """Return a rack's status; None if the rack is unknown. May raise `NotInCluster`."""
         return describe_one_rack(await self._know(), RackId(rack))
 
     async def power_document(self, rack: str) -> Document | None:
-        """The power of one rack, by the word of its nodes; None if there is no such rack.
-
-        Raises:
-            NotInCluster: there is none.
-        """
+        """Return a rack's reported power; None if the rack is unknown. May raise `NotInCluster`."""
         known = await self._know()
         host = self._peering.running()
         nodes = _reports_by_rack(known).get(RackId(rack))
@@ -112,7 +99,7 @@ class ClusterView:
     async def _know(self) -> ClusterKnown:
         host = self._peering.running()
         await self._ask_racks(host)
-        # What was known before the answers came may be old by now.
+        # The host may have changed during the requests.
         host = self._peering.running()
         view = host.view()
         gossip = view.gossip
@@ -166,7 +153,7 @@ class ClusterView:
             passed = host.now - detail.at_seconds
             for report in detail.reports:
                 state = _read_state(report)
-                # A member is asked about its own rack, and has no say about others.
+                # Trust a member's reports only for its own rack.
                 if state is not None and racks.get(report.node_id) == rack:
                     age = None
                     if report.state_age_seconds is not None:
@@ -185,7 +172,7 @@ class ClusterView:
             self._details = {rack: one for rack, one in self._details.items() if rack in racks}
             async with trio.open_nursery() as nursery:
                 for rack, members in racks.items():
-                    # Whether it answered or not: whoever looks next must not wait for it as well.
+                    # Failures are cached too, so the next caller does not wait again.
                     if host.now - self._asked_seconds.get(rack, -math.inf) > KEPT_SECONDS:
                         nursery.start_soon(self._ask_rack, host, rack, members, members_count)
 
@@ -206,7 +193,7 @@ class ClusterView:
         self._asked_seconds[rack] = host.now
 
     async def _ask_everybody(self) -> list[OtherView]:
-        """Every member's own view, with its age; asked seldom in a large cluster, whoever looks."""
+        """Return each member's view with its age; refreshed less often in large clusters."""
         async with self._asking:
             host = self._peering.running()
             if host.now - self._views_seconds > KEPT_SECONDS:
@@ -222,7 +209,7 @@ class ClusterView:
             return sorted(views, key=lambda view: (view.name, view.node_id))
 
     async def _ask_members(self, host: Host) -> None:
-        """Those whose answer is old, the oldest first, as many as there is time for."""
+        """Refresh stale views, oldest first, until the deadline."""
         gossip = host.view().gossip
         statuses = {one.node_id: str(one.status) for one in gossip.members}
         statuses[gossip.node_id] = str(Status.ALIVE)

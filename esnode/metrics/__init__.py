@@ -1,4 +1,4 @@
-"""One table of metric families, and the bodies rendered from it."""
+"""Metric family definitions and Prometheus exposition."""
 
 from collections.abc import Iterable, Mapping
 
@@ -65,7 +65,7 @@ METRICS: tuple[Metric, ...] = (
 """Every canonical family, in the order in which it is served and documented."""
 
 GROUPS = tuple(dict.fromkeys(metric.group for metric in METRICS))
-"""What `collect[]` may name."""
+"""Valid values of the `collect[]` query parameter."""
 
 PROFILES = {
     "full": EVERYTHING,
@@ -81,11 +81,11 @@ ALIASES: Mapping[str, tuple[Metric, ...]] = {
     "dcgm": DCGM,
     "node": (*NODE, *NODE_SYSTEM),
 }
-"""The names of other exporters that `metric_aliases` may ask for."""
+"""Alias sets that `metric_aliases` can enable."""
 
 
 def served_metrics(aliases: Iterable[str], *, is_kubernetes: bool) -> tuple[Metric, ...]:
-    """The families that one configuration serves: ours, then the alias sets asked for."""
+    """Return the canonical families followed by the enabled alias sets."""
     metrics = METRICS[:-1]
     if "esnode-core" in aliases:
         metrics = tuple(map(with_index, metrics))

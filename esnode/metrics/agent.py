@@ -1,4 +1,4 @@
-"""Families about the agent itself and about what it thinks of the node."""
+"""Agent self-monitoring and node degradation metrics."""
 
 from collections.abc import Iterator
 from functools import partial
@@ -67,26 +67,26 @@ _family = partial(families, "agent", basic=_BASIC)
 DROPPED = Metric(
     name="esnode_metrics_series_dropped_total",
     kind="counter",
-    help="Series left out of /metrics, body by body, of families with more than metrics_series_max.",
+    help="Series dropped because their family exceeded metrics_series_max, summed over all renderings of /metrics.",
     group="agent",
     labels=("family",),
     read=_dropped,
     is_capped=False,
 )
-"""Read after all others, which it counts."""
+"""Must be rendered last, after other families have counted their dropped series."""
 
 AGENT = (
-    *_family((), ("degradation_score", "gauge", "How many kinds of degradation are present; 0 is healthy.", one(lambda s: s.health.score))),
-    *_family(("kind", "subject"), ("degradation_flag", "gauge", "1 for each sign that something does less than it could; absent when it is well.", each(_flags))),
+    *_family((), ("degradation_score", "gauge", "Number of active kinds of degradation; 0 is healthy.", one(lambda s: s.health.score))),
+    *_family(("kind", "subject"), ("degradation_flag", "gauge", "1 for each active degradation; absent when healthy.", each(_flags))),
     *_family(
         ("collector", "target"),
-        ("agent_collector_success", "gauge", "1 when the last read went well; absent when the machine does not have it.", outcome(_success)),
-        ("agent_collector_available", "gauge", "0 when this machine does not have it; /status says why.", outcome(lambda one: one.state != "unavailable")),
-        ("agent_collector_duration_seconds", "gauge", "Time the last finished read took.", source(lambda status, now: status.duration_seconds)),
-        ("agent_collector_age_seconds", "gauge", "Time since the last good read began.", source(_age)),
-        ("agent_collector_stalled_seconds", "gauge", "How long a read has not come back; 0 when none is late.", source(_stalled_seconds)),
-        ("agent_collector_errors_total", "counter", "Reads that failed.", outcome(lambda one: one.errors_total)),
-        ("agent_collector_stalls_total", "counter", "Reads that passed their deadline.", outcome(lambda one: one.stalls_total)),
+        ("agent_collector_success", "gauge", "1 if the collector's last read succeeded; absent if the collector is unavailable.", outcome(_success)),
+        ("agent_collector_available", "gauge", "0 if the collector is unavailable on this host; /status gives the reason.", outcome(lambda one: one.state != "unavailable")),
+        ("agent_collector_duration_seconds", "gauge", "Duration of the last completed read.", source(lambda status, now: status.duration_seconds)),
+        ("agent_collector_age_seconds", "gauge", "Time since the last successful read started.", source(_age)),
+        ("agent_collector_stalled_seconds", "gauge", "Duration of the currently stalled read; 0 if none.", source(_stalled_seconds)),
+        ("agent_collector_errors_total", "counter", "Failed collector reads.", outcome(lambda one: one.errors_total)),
+        ("agent_collector_stalls_total", "counter", "Collector reads that exceeded their deadline.", outcome(lambda one: one.stalls_total)),
     ),
     *_family(("collector",), ("agent_collector_disabled", "gauge", "1 when the configuration turns the collector off.", _disabled)),
     *_family(("version", "python"), ("agent_build_info", "info", "Version of the agent.", _build)),
@@ -94,13 +94,13 @@ AGENT = (
     *_family(
         (),
         ("agent_start_time_seconds", "gauge", "Unix time at which the agent started.", agent(lambda a: a.start_time_seconds)),
-        ("agent_resident_memory_bytes", "gauge", "Memory of the agent.", agent(lambda a: a.resident_memory_bytes)),
+        ("agent_resident_memory_bytes", "gauge", "Resident memory of the agent.", agent(lambda a: a.resident_memory_bytes)),
         ("agent_cpu_seconds_total", "counter", "CPU time of the agent.", agent(lambda a: a.cpu_seconds_total)),
-        ("agent_tick_lateness_seconds", "gauge", "How late the last tick began.", agent(lambda a: a.tick_lateness_seconds)),
-        ("agent_ticks_skipped_total", "counter", "Ticks left out because one before took too long.", agent(lambda a: a.ticks_skipped_total)),
-        ("agent_config_reloads_total", "counter", "Configurations applied by SIGHUP.", agent(lambda a: a.config_reloads_total)),
-        ("agent_config_reload_failures_total", "counter", "Configurations refused by SIGHUP.", agent(lambda a: a.config_reload_failures_total)),
-        ("agent_config_last_reload_successful", "gauge", "1 when the last SIGHUP was applied; absent before the first.", agent(lambda a: a.config_last_reload_successful)),
+        ("agent_tick_lateness_seconds", "gauge", "Start delay of the last collection cycle.", agent(lambda a: a.tick_lateness_seconds)),
+        ("agent_ticks_skipped_total", "counter", "Collection cycles skipped because an earlier cycle overran.", agent(lambda a: a.ticks_skipped_total)),
+        ("agent_config_reloads_total", "counter", "Successful configuration reloads (SIGHUP).", agent(lambda a: a.config_reloads_total)),
+        ("agent_config_reload_failures_total", "counter", "Failed configuration reloads (SIGHUP).", agent(lambda a: a.config_reload_failures_total)),
+        ("agent_config_last_reload_successful", "gauge", "1 if the last configuration reload succeeded; absent before the first reload.", agent(lambda a: a.config_last_reload_successful)),
         ("agent_event_clients", "gauge", "Open /events streams.", agent(lambda a: a.event_clients)),
     ),
 )  # fmt: skip

@@ -1,11 +1,11 @@
-"""How a name of node_exporter's is written down: shared by its tables, which are long."""
+"""Helpers for declaring node_exporter aliases."""
 
 from collections.abc import Callable, Iterable
 
 from esnode.metrics.model import Kind, Labels, Metric, Sample, View
 
 Read = Callable[[View], Iterable[Sample]]
-ALONE = "As node_exporter has it; served under this name alone."
+ALONE = "Same as in node_exporter; has no esnode_ equivalent."
 
 
 SUCCESSORS = {
@@ -54,9 +54,7 @@ SUCCESSORS = {
     "infiniband_port_errors_received_total": "rdma_errors_total",
     "infiniband_symbol_error_total": "rdma_errors_total",
 }
-"""Which of our families holds the same value, for names that are made of the kernel's own words.
-Whoever searches for the old name is sent there, so a family that is only akin does not stand here.
-"""
+"""Canonical families of generated alias names. List exact equivalents only."""
 
 
 def node_row(
@@ -68,11 +66,11 @@ def node_row(
     labels: Labels = (),
     kind: Kind = "gauge",
 ) -> Metric:
-    """One name; its ending says what it is, where it has one.
+    """Declare a node_exporter alias. A ``_total`` or ``_info`` suffix overrides `kind`.
 
-    Without a successor, the value is served under this name alone.
+    `successor` is the equivalent canonical family, if there is one.
     """
     kind = "counter" if name.endswith("_total") else "info" if name.endswith("_info") else kind
     successor = successor or SUCCESSORS.get(name, "")
-    text = f"Alias of node_exporter's; use esnode_{successor}." if successor else ALONE
+    text = f"node_exporter alias; use esnode_{successor}." if successor else ALONE
     return Metric(name=f"node_{name}", kind=kind, help=text, group=group, labels=labels, read=read)

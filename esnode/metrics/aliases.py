@@ -1,8 +1,9 @@
-"""Names of other exporters, served beside ours so that their dashboards go on working.
+"""Metric aliases that keep other exporters' dashboards working.
 
-``esnode-core``: the predecessor's names. Where its family had our name, ours gains its `index`
-label; where it had another name or unit, a second family is served. Families that it registered
-and never set, and whose subject we do not read, are not served at all: a constant 0 is a lie.
+``esnode-core``: a family with the same name gains an `index` label; one with a different name or
+unit is exported in addition. Families that esnode-core never populated and that this agent does not
+collect are omitted instead of being exported as 0.
+
 ``dcgm``: dcgm-exporter's names, units (MiB, MHz, percent, mJ) and labels.
 """
 
@@ -44,7 +45,7 @@ _POWER = ("sw_power_cap", "hw_power_brake_slowdown")
 
 
 def with_index(metric: Metric) -> Metric:
-    """The same family with the GPU's `index` after its `uuid`, as the predecessor had it."""
+    """Add esnode-core's `index` label after `uuid` in a GPU family."""
     if metric.group != "gpu" or metric.labels[:1] != ("uuid",) or "index" in metric.labels:
         return metric
 
@@ -57,7 +58,7 @@ def with_index(metric: Metric) -> Metric:
 
 
 def times(value: Value, factor: float) -> Value:
-    """In another unit, without the dust of binary fractions: 0.57 is 57 percent."""
+    """Scale a value and round off floating-point error, so 0.57 becomes exactly 57 percent."""
     return value if value is None or factor == 1 else round(value * factor, 6)
 
 
@@ -78,7 +79,7 @@ def _old(
 ) -> Metric:
     return Metric(
         name=f"esnode_{name}", kind=kind, group=group, labels=labels, read=read,
-        help=f"Alias of the predecessor; use {successor}.",
+        help=f"esnode-core alias; use {successor}.",
     )  # fmt: skip
 
 
@@ -149,7 +150,7 @@ def _interfaces(snapshot: Snapshot) -> Iterator[str]:
 
 
 def _throttled(snapshot: Snapshot) -> Iterator[Sample]:
-    """The predecessor counts power capping as throttling; our `gpu_throttle` flag does not."""
+    """esnode-core counts power capping as throttling; the `gpu_throttle` flag does not."""
     for state in snapshot.gpus:
         if state.reading is not None and (reasons := state.reading.throttle_reasons) is not None:
             yield (state.uuid,), not HARMFUL_THROTTLE_REASONS.isdisjoint(reasons)
@@ -188,7 +189,7 @@ def _throttle(view: View) -> Iterator[Sample]:
 
 
 def _retired_pages(reading: GpuReading) -> int | None:
-    # Served as a gauge: as a counter it would be our own family's twin in OpenMetrics.
+    # A gauge, because a counter's OpenMetrics family name would collide with the canonical one.
     return sum(pages for _, pages in reading.retired_pages) if reading.retired_pages else None
 
 
@@ -260,7 +261,7 @@ def _mig_utilization(one: GpuInstance) -> Value:
 def _compat(
     get: Callable[[GpuReading], Value], get_mig: Callable[[GpuInstance], Value] | None
 ) -> Callable[[View], Iterable[Sample]]:
-    # The predecessor gave all GPUs one label value, so the last one won; ours adds the index.
+    # esnode-core gave all GPUs the same labels; the index keeps their series distinct.
     def read(view: View) -> Iterator[Sample]:
         for state in view.snapshot.gpus:
             if state.reading is not None:
@@ -286,7 +287,7 @@ _DCGM_LABELS = ("gpu", "UUID", "pci_bus_id", "device", "modelName", "Hostname")
 
 
 _DCGM_INSTANCE_LABELS = ("GPU_I_PROFILE", "GPU_I_ID")
-"""Empty, which Prometheus takes for absent, on a GPU that is not split."""
+"""Empty (absent to Prometheus) on a GPU without MIG instances."""
 
 
 def _dcgm(
@@ -297,7 +298,7 @@ def _dcgm(
     *,
     get_mig: Callable[[GpuInstance], Value] | None = None,
 ) -> Metric:
-    """One family; with `get_mig` a split GPU has one series for each GPU instance instead."""
+    """Declare a DCGM alias. With `get_mig`, a MIG GPU has one series per GPU instance."""
 
     def read(view: View) -> Iterator[Sample]:
         for state in view.snapshot.gpus:
@@ -377,7 +378,7 @@ DCGM = tuple(map(with_successor, (
     _dcgm_reading("DCGM_FI_DEV_FB_FREE", "Framebuffer memory free (in MiB).", lambda r: r.memory_free_bytes, 1 / MEBIBYTE, get_mig=_mig_free_mebibytes),
     _dcgm_reading("DCGM_FI_DEV_FB_RESERVED", "Framebuffer memory reserved (in MiB).", lambda r: r.memory_reserved_bytes, 1 / MEBIBYTE),
     _dcgm_reading("DCGM_FI_DEV_CLOCK_THROTTLE_REASONS", "Clock event reasons (bit mask).", _reason_bits),
-    _dcgm_reading("DCGM_FI_DEV_POWER_MGMT_LIMIT", "Power limit in force (in W).", lambda r: r.power_limit_enforced_watts),
+    _dcgm_reading("DCGM_FI_DEV_POWER_MGMT_LIMIT", "Enforced power limit (in W).", lambda r: r.power_limit_enforced_watts),
     DCGM_XIDS,
     _dcgm_reading("DCGM_FI_DEV_CORRECTABLE_REMAPPED_ROWS", "Remapped rows for correctable errors.", _rows("corrected")),
     _dcgm_reading("DCGM_FI_DEV_UNCORRECTABLE_REMAPPED_ROWS", "Remapped rows for uncorrectable errors.", _rows("uncorrected")),

@@ -1,4 +1,4 @@
-"""Other exporters' names for what GPUs tell seldom; see `aliases` for the rules."""
+"""Aliases of the slowly polled GPU metrics; see `aliases`."""
 
 from collections.abc import Callable, Iterable, Iterator
 
@@ -20,7 +20,7 @@ def _errors(*severities: str) -> Callable[[GpuDetail], Value]:
 
 
 def _switch_errors(told: GpuDetail) -> Value:
-    """What the GPU counts on its links to switches: the switches' own counts need another door."""
+    """Sum GPU-side errors on links to NVSwitches; switch-side counters need a different API."""
     links = [link for link in told.links if link.peer_kind == SWITCH and link.errors]
     return sum(count for link in links for _, count in link.errors) if links else None
 
@@ -35,10 +35,10 @@ def _pcie_percent(state: GpuState) -> Value:
 def old_gpu(
     name: str, kind: Kind, read: Callable[[View], Iterable[Sample]], successor: str
 ) -> Metric:
-    """One of the predecessor's families about whole GPUs."""
+    """Declare a per-GPU esnode-core alias."""
     return Metric(
         name=f"esnode_{name}", kind=kind, group="gpu", labels=("uuid",), read=read,
-        help=f"Alias of the predecessor; use esnode_{successor}.",
+        help=f"esnode-core alias; use esnode_{successor}.",
     )  # fmt: skip
 
 
@@ -64,7 +64,7 @@ def _old_mig(
     return Metric(
         name=f"esnode_mig_{name}", kind=kind, group="gpu", read=read,
         labels=("gpu_uuid", "gpu_index", *labels),
-        help=f"Alias of the predecessor; use esnode_gpu_mig_{successor}.",
+        help=f"esnode-core alias; use esnode_gpu_mig_{successor}.",
     )  # fmt: skip
 
 
@@ -112,12 +112,12 @@ def mig_resources(view: View) -> Iterator[tuple[Labels, GpuInstance]]:
 
 
 def activity_of(unit: str) -> Callable[[GpuDetail | GpuInstance], Value]:
-    """The activity of one unit, of a GPU or of an instance."""
+    """Return a getter for one activity ratio of a GPU or MIG instance."""
     return lambda one: dict(one.activity).get(unit)
 
 
 def _link_megabytes(told: GpuDetail) -> Value:
-    """Both directions, a second: DCGM's value is a rate, whatever its type says."""
+    """Return MB/s in both directions combined. DCGM's value is a rate despite its declared type."""
     sent, received = told.nvlink_transmit_bytes_per_second, told.nvlink_receive_bytes_per_second
     return None if sent is None or received is None else round((sent + received) / 1e6, 3)
 
@@ -141,7 +141,7 @@ DCGM_ACTIVITY = (
     ("DCGM_FI_PROF_PIPE_FP32_ACTIVE", "Ratio of cycles the fp32 pipe is active.", "fp32"),
     ("DCGM_FI_PROF_PIPE_FP16_ACTIVE", "Ratio of cycles the fp16 pipe is active.", "fp16"),
 )  # fmt: skip
-"""(name, help, unit) of what DCGM needs its own profiling for, and GPM gives without a lock."""
+"""(name, help, unit) of DCGM profiling fields, which GPM provides without a profiling lock."""
 
 _DCGM_SUCCESSORS = {
     "DEV_SM_CLOCK": "gpu_clock_hertz",
@@ -170,10 +170,10 @@ _DCGM_SUCCESSORS = {
     "PROF_NVLINK_TX_BYTES": "gpu_nvlink_tx_bytes_total",
     "PROF_NVLINK_RX_BYTES": "gpu_nvlink_rx_bytes_total",
 }
-"""Of fields without ``DCGM_FI_``; those of activity have one family together."""
+"""Canonical family by field name without ``DCGM_FI_``; activity fields share one family."""
 
 
 def with_successor(metric: Metric) -> Metric:
-    """One of DCGM's families whose help text also names ours."""
+    """Append the canonical family's name to a DCGM alias's help text."""
     ours = _DCGM_SUCCESSORS.get(metric.name.removeprefix("DCGM_FI_"), "gpu_activity_ratio")
     return replace(metric, help=f"{metric.help.removesuffix('.')}; use esnode_{ours}.")

@@ -1,4 +1,4 @@
-"""Other exporters' names for errors and events; see `aliases`."""
+"""Aliases of error and event metrics; see `aliases`."""
 
 from collections.abc import Callable, Iterable, Iterator
 
@@ -37,13 +37,13 @@ def _last_events(view: View) -> Iterator[Sample]:
 
 
 def _dcgm_xids(view: View) -> Iterator[Sample]:
-    """The last Xid; 0 is none, and only said where somebody listens."""
+    """Yield each GPU's last Xid. 0 (no Xid) is reported only while events are being watched."""
     if view.events is None:
         return
     latest = _latest(view, is_xid=True)
     nothing = 0 if view.events.is_listening else None
     for state in view.snapshot.gpus:
-        # One that fell off the bus has no reading, and is the one that is looked for.
+        # A GPU that fell off the bus has no reading but must still be reported.
         identity = state.reading.identity if state.reading else state.last_identity
         if identity is not None:
             last = latest.get(state.uuid)
@@ -55,7 +55,7 @@ def _dcgm_xids(view: View) -> Iterator[Sample]:
 
 
 def _switch_errors(view: View) -> Iterator[Sample]:
-    """All SXids of a switch together: which port one is about is in the log alone."""
+    """Yield SXid totals per switch; the port appears only in the kernel log."""
     counts = () if view.events is None else sxid_counts(view.events.counts)
     for switch in dict.fromkeys(count.device for count in counts):
         yield (switch, ""), sum(one.events_total for one in counts if one.device == switch)
@@ -68,7 +68,7 @@ def _old(
     successor: str,
     labels: Labels = (),
 ) -> Metric:
-    text = f"Alias of the predecessor; use esnode_gpu_{successor}."
+    text = f"esnode-core alias; use esnode_gpu_{successor}."
     return Metric(
         name=f"esnode_gpu_{name}",
         kind=kind,
@@ -89,7 +89,7 @@ ESNODE_EVENTS = (
 ESNODE_SWITCHES = Metric(
     name="esnode_nvswitch_errors_total",
     kind="counter",
-    help="Alias of the predecessor; use esnode_nvswitch_sxid_errors_total.",
+    help="esnode-core alias; use esnode_nvswitch_sxid_errors_total.",
     group="kernel_log",
     labels=("switch", "port"),
     read=_switch_errors,

@@ -1,8 +1,7 @@
-"""node_exporter's names, labels and units for what we read, so that its dashboards go on working.
+"""Aliases with node_exporter's names, labels and units.
 
-Its own file because there are so many. Values are the kernel's own, as there; what we do not know
-is absent where node_exporter would say 0 (a link in state "unknown" is neither up nor down).
-Source: node_exporter 1.5 to 1.9, checked against a running one by tests/e2e/interop.
+Unknown values are omitted where node_exporter reports 0, such as a link in state "unknown". Source:
+node_exporter 1.5 to 1.9; tests/e2e/interop compares with a running instance.
 """
 
 from collections import Counter
@@ -63,15 +62,12 @@ PORT_COUNTERS = {
 _RAPL_ZONES = ("package", "core", "uncore", "dram", "psys")
 
 
-# -- processor and memory ------------------------------------------------------------------------
-
-
 def _cpu(get: Callable[[CpuReading], Value]) -> Read:
     return one(lambda s: get(s.cpu) if s.cpu else None)
 
 
 def _cpu_seconds(modes: dict[int, str]) -> Read:
-    """By CPU, and by those columns of the kernel's that `modes` names."""
+    """Read CPU time by CPU and mode; `modes` maps /proc/stat columns to labels."""
 
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for cpu, seconds in snapshot.cpu.cpu_mode_seconds if snapshot.cpu else ():
@@ -91,7 +87,7 @@ def _pressure(wanted: tuple[str, str]) -> Read:
 
 
 def _named(name: str, attribute: str, part: str) -> Read:
-    """One of the kernel's own counters, by its name there."""
+    """Read a counter by its kernel name."""
 
     def get(snapshot: Snapshot) -> Value:
         reading = getattr(snapshot, part)
@@ -101,7 +97,7 @@ def _named(name: str, attribute: str, part: str) -> Read:
 
 
 def _paged(attribute: str) -> Read:
-    """In KiB, as the kernel counts them."""
+    """Read a paging counter in KiB, the kernel's unit."""
 
     def get(snapshot: Snapshot) -> Value:
         count = getattr(snapshot.memory, attribute) if snapshot.memory else None
@@ -139,9 +135,6 @@ _MEMORY_ROWS = (
     _row("vmstat_pgmajfault", _vmstat("major_page_faults_total"), "memory_major_page_faults_total", group="memory", kind="untyped"),
     _row("vmstat_oom_kill", _vmstat("oom_kills_total"), "memory_oom_kills_total", group="memory", kind="untyped"),
 )  # fmt: skip
-
-
-# -- disks, filesystems, network -----------------------------------------------------------------
 
 
 def _disk(get: Callable[[BlockDeviceReading], Value]) -> Read:
@@ -228,9 +221,6 @@ _NETWORK = (
 )  # fmt: skip
 
 
-# -- the machine ---------------------------------------------------------------------------------
-
-
 def _edac(get: Callable[[MemoryErrorsReading], Value], *, is_by_row: bool) -> Read:
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for found in snapshot.hardware.memory_errors if snapshot.hardware else ():
@@ -300,7 +290,7 @@ def _power(*, is_average: bool) -> Read:
 
 
 def _rapl(zone_name: str) -> Read:
-    """The hardware's own counter, which goes round, as node_exporter has it."""
+    """Read the raw, wrapping energy counter, as node_exporter does."""
 
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         seen: Counter[str] = Counter()

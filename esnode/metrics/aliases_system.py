@@ -1,7 +1,4 @@
-"""node_exporter's names for the operating system, its links and its units.
-
-Its own file because `aliases_node` is long, and where what is left out is told with the reason.
-"""
+"""node_exporter aliases for OS, network link and systemd metrics."""
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -59,27 +56,28 @@ _WATCHDOG_LABELS = ("name", "options", "identity", "state", "status", "pretimeou
 _VERSION = re.compile(r"\d+(\.\d+)?")
 
 NOT_SERVED: Mapping[tuple[str, ...], str] = {
-    ("systemd_system_running", "systemd_version", "systemd_unit_*", "systemd_socket_*", "systemd_timer_*", "systemd_service_*"): "one series for each unit and state is thousands: `node_systemd_unit_state` has the units that failed, `node_systemd_units` counts all",
-    ("hwmon_in_*", "hwmon_curr_*", "hwmon_humidity*", "hwmon_energy_*", "hwmon_pwm_*", "hwmon_intrusion_*", "hwmon_freq_*"): "voltages and fan controls of desktop boards; a server's are its baseboard controller's",
-    ("hwmon_fan_*", "hwmon_temp_*"): "limits and alarms that chips were set to, but for the critical temperature; the values are served",
-    ("cooling_device_*",): "one for each CPU; what they do is in `node_cpu_core_throttles_total`",
-    ("cpu_isolated", "cpu_scaling_governor", "cpu_frequency_*"): "settings; `node_cpu_scaling_frequency_hertz` is the clock",
-    ("network_address_assign_type", "network_device_id", "network_dormant", "network_flags", "network_iface_*", "network_name_assign_type", "network_net_dev_group", "network_protocol_type"): "numbers by which the kernel tells interfaces apart; `node_network_info` names them",
-    ("disk_ata_*", "disk_device_mapper_info", "disk_filesystem_info"): "settings of disks",
-    ("watchdog_fw_version", "watchdog_nowayout", "watchdog_access_cs0"): "settings of watchdogs",
-    ("selinux_*",): "a setting",
-    ("timex_pps_*",): "a pulse each second from a clock of one's own, which GPU servers do not have",
-    ("time_zone_offset_seconds",): "all times here are Unix times",
+    ("systemd_system_running", "systemd_version", "systemd_unit_*", "systemd_socket_*", "systemd_timer_*", "systemd_service_*"): "would add thousands of series; `node_systemd_unit_state` lists failed units and `node_systemd_units` counts all units",
+    ("hwmon_in_*", "hwmon_curr_*", "hwmon_humidity*", "hwmon_energy_*", "hwmon_pwm_*", "hwmon_intrusion_*", "hwmon_freq_*"): "desktop board voltages and fan controls; servers expose these through the BMC",
+    ("hwmon_fan_*", "hwmon_temp_*"): "configured limits and alarms; readings and the critical temperature are exported",
+    ("cooling_device_*",): "one series per CPU; `node_cpu_core_throttles_total` shows their effect",
+    ("cpu_isolated", "cpu_scaling_governor", "cpu_frequency_*"): "static settings; `node_cpu_scaling_frequency_hertz` has the current frequency",
+    ("network_address_assign_type", "network_device_id", "network_dormant", "network_flags", "network_iface_*", "network_name_assign_type", "network_net_dev_group", "network_protocol_type"): "kernel-internal interface identifiers; see `node_network_info`",
+    ("disk_ata_*", "disk_device_mapper_info", "disk_filesystem_info"): "static disk settings",
+    ("watchdog_fw_version", "watchdog_nowayout", "watchdog_access_cs0"): "static watchdog settings",
+    ("selinux_*",): "static setting",
+    ("timex_pps_*",): "requires a pulse-per-second reference clock, which GPU servers lack",
+    ("time_zone_offset_seconds",): "all timestamps are Unix times",
     ("infiniband_legacy_*",): "32-bit counters of adapters older than ConnectX-4",
     ("power_supply_*",): "batteries; a server's power supplies are in `esnode_bmc_supply_ok`",
-    ("bcache_*", "btrfs_*", "xfs_*", "zfs_*"): "the inner workings of single filesystems; space, time and errors of all are served",
-    ("nfsd_*", "ipvs_*", "fibrechannel_*", "tape_*", "drbd_*"): "file servers, load balancers and storage networks, which are no GPU nodes",
-    ("exporter_build_info",): "`esnode_agent_build_info` is this program's",
-    ("softnet_received_rps*", "softnet_flow_limit*", "softnet_backlog_len", "softnet_cpu_collision*", "filesystem_mount_info", "os_support_end_*", "nvme_namespace_*", "arp_states"): "came after node_exporter 1.5, beside which the others are tested",
+    ("bcache_*", "btrfs_*", "xfs_*", "zfs_*"): "filesystem-specific internals; space, I/O time and errors are exported for all filesystems",
+    ("nfsd_*", "ipvs_*", "fibrechannel_*", "tape_*", "drbd_*"): "for file servers, load balancers and storage networks, not GPU nodes",
+    ("exporter_build_info",): "use `esnode_agent_build_info`",
+    ("softnet_received_rps*", "softnet_flow_limit*", "softnet_backlog_len", "softnet_cpu_collision*", "filesystem_mount_info", "os_support_end_*", "nvme_namespace_*", "arp_states"): "added after node_exporter 1.5, the version that the aliases are tested against",
 }  # fmt: skip
-"""Families of node_exporter's own set that no alias gives, and why; a * stands for any ending.
+"""node_exporter families without an alias, and the reason; * matches any suffix.
 
-An alias that matches is served all the same."""
+Documentation only: an alias that matches a pattern is still exported.
+"""
 
 
 def _cpus(get: Callable[[ProcessorReading], Value]) -> Read:
@@ -146,7 +144,7 @@ def _huge_pages(name: str) -> Read:
 
 
 def _device_errors(snapshot: Snapshot) -> Iterator[Sample]:
-    """Of a mount that never answered the device is not known."""
+    """Yield an error flag per mount; device labels are empty if the mount never responded."""
     for status in snapshot.sources:
         if status.collector == "filesystem" and status.target and status.state != "pending":
             mounts = (f.mount for f in snapshot.filesystems if f.mount.mountpoint == status.target)

@@ -1,4 +1,4 @@
-"""Families about the cluster as this node sees it. Absent where there is no cluster."""
+"""Cluster metrics from this node's view; absent on a standalone node."""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -29,32 +29,32 @@ def _each(
 _family = partial(families, "cluster", basic=_BASIC)
 
 CLUSTER = (
-    *_family(("cluster", "cluster_id", "node", "node_id", "rack"), ("cluster_info", "info", "Which node of which cluster this is.", _each(lambda c: [(c.identity, 1)]))),
-    *_family(("state",), ("cluster_members", "gauge", "Members by state, this node among the alive ones.", _each(lambda c: c.members))),
+    *_family(("cluster", "cluster_id", "node", "node_id", "rack"), ("cluster_info", "info", "Cluster, node and rack identity.", _each(lambda c: [(c.identity, 1)]))),
+    *_family(("state",), ("cluster_members", "gauge", "Cluster members by state; this node counts as alive.", _each(lambda c: c.members))),
     *_family(
         (),
-        ("cluster_isolated", "gauge", "1 when other members are known and none of them answers.", _one(lambda c: c.is_isolated)),
-        ("cluster_epoch", "gauge", "Lives of this node so far.", _one(lambda c: c.epoch)),
-        ("cluster_health_score", "gauge", "How far this node doubts its own network, 0 to 7; probes are slowed by it.", _one(lambda c: c.health_score)),
-        ("cluster_suspicions_total", "counter", "Times that a member came to be suspected here.", _one(lambda c: c.suspicions_total)),
-        ("cluster_refutations_total", "counter", "Times that a suspected member answered for itself.", _one(lambda c: c.refutations_total)),
-        ("cluster_failures_total", "counter", "Times that a member was given up here.", _one(lambda c: c.failures_total)),
-        ("cluster_pauses_total", "counter", "Times that this node found that it had not been running.", _one(lambda c: c.pauses_total)),
-        ("cluster_probe_round_trip_median_seconds", "gauge", "Middle of the members' smoothed times to answer.", _one(lambda c: c.round_trip_median_seconds)),
-        ("cluster_probe_round_trip_max_seconds", "gauge", "The slowest member's smoothed time to answer.", _one(lambda c: c.round_trip_max_seconds)),
-        ("cluster_loop_lag_seconds", "gauge", "How late the loop that answers peers was for its last deadline.", _one(lambda c: c.loop_lag_seconds)),
+        ("cluster_isolated", "gauge", "1 if other members are known but none responds.", _one(lambda c: c.is_isolated)),
+        ("cluster_epoch", "gauge", "Incarnation number of this node; increases when its agent restarts.", _one(lambda c: c.epoch)),
+        ("cluster_health_score", "gauge", "Local network health score, 0 (healthy) to 7; higher values slow down probing.", _one(lambda c: c.health_score)),
+        ("cluster_suspicions_total", "counter", "Times this node marked a member as suspect.", _one(lambda c: c.suspicions_total)),
+        ("cluster_refutations_total", "counter", "Times a member refuted a suspicion.", _one(lambda c: c.refutations_total)),
+        ("cluster_failures_total", "counter", "Times this node marked a member as failed.", _one(lambda c: c.failures_total)),
+        ("cluster_pauses_total", "counter", "Times this agent detected that its process had been paused.", _one(lambda c: c.pauses_total)),
+        ("cluster_probe_round_trip_median_seconds", "gauge", "Median of the members' smoothed probe round-trip times.", _one(lambda c: c.round_trip_median_seconds)),
+        ("cluster_probe_round_trip_max_seconds", "gauge", "Maximum of the members' smoothed probe round-trip times.", _one(lambda c: c.round_trip_max_seconds)),
+        ("cluster_loop_lag_seconds", "gauge", "Lag of the gossip loop at its last deadline.", _one(lambda c: c.loop_lag_seconds)),
         ("cluster_signature_checks_total", "counter", "Signatures checked.", _one(lambda c: c.signature_checks_total)),
-        ("cluster_operator_records", "gauge", "Records of operators that stand here.", _one(lambda c: c.operator_records)),
-        ("cluster_certificate_end_time_seconds", "gauge", "Unix time at which this node's certificate ends.", _one(lambda c: c.certificate_end_time_seconds)),
+        ("cluster_operator_records", "gauge", "Accepted records in this node's operator log.", _one(lambda c: c.operator_records)),
+        ("cluster_certificate_end_time_seconds", "gauge", "Unix time at which this node's certificate expires.", _one(lambda c: c.certificate_end_time_seconds)),
     ),
-    *_family(("result",), ("cluster_view_comparisons_total", "counter", "Pings and acks that carried the same view as ours, or another (equal, different).", _each(lambda c: c.view_comparisons_total))),
-    *_family(("node",), ("cluster_state_age_seconds", "gauge", "Time since the last state of each rack mate.", _each(lambda c: c.state_ages_seconds))),
+    *_family(("result",), ("cluster_view_comparisons_total", "counter", "Membership digests in pings and acks compared with the local digest, by result (equal, different).", _each(lambda c: c.view_comparisons_total))),
+    *_family(("node",), ("cluster_state_age_seconds", "gauge", "Age of the last state received from each rack peer.", _each(lambda c: c.state_ages_seconds))),
     *_family(
         ("direction", "class"),
-        ("cluster_datagrams_total", "counter", "Datagrams by direction (received, sent) and what they were for.", _each(lambda c: c.datagrams_total)),
-        ("cluster_datagram_bytes_total", "counter", "Their bytes, without the headers of IP and UDP.", _each(lambda c: c.datagram_bytes_total)),
+        ("cluster_datagrams_total", "counter", "Cluster datagrams by direction (received, sent) and message class.", _each(lambda c: c.datagrams_total)),
+        ("cluster_datagram_bytes_total", "counter", "Cluster datagram bytes, excluding IP and UDP headers.", _each(lambda c: c.datagram_bytes_total)),
     ),
-    *_family(("error",), ("cluster_datagram_errors_total", "counter", "What the network did wrong.", _each(lambda c: c.datagram_errors_total))),
-    *_family(("reason",), ("cluster_rejected_total", "counter", "What came in and was dropped, by the rule that it broke.", _each(lambda c: c.rejected_total))),
-    *_family(("role", "result"), ("cluster_stream_requests_total", "counter", "Questions over streams, asked and answered (caller, called), by how they ended.", _each(lambda c: c.stream_requests_total))),
+    *_family(("error",), ("cluster_datagram_errors_total", "counter", "Datagram send and receive errors.", _each(lambda c: c.datagram_errors_total))),
+    *_family(("reason",), ("cluster_rejected_total", "counter", "Incoming cluster messages rejected, by reason.", _each(lambda c: c.rejected_total))),
+    *_family(("role", "result"), ("cluster_stream_requests_total", "counter", "Peer RPC requests, by role (caller: client, called: server) and result.", _each(lambda c: c.stream_requests_total))),
 )  # fmt: skip

@@ -1,4 +1,4 @@
-"""Families about what this node does by itself: modes, actions, what was not done, budgets."""
+"""Controller metrics: modes, actions, skipped actions and rate limits."""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -17,12 +17,12 @@ def _each(get: Callable[[ControlStats], Iterable[Sample]]) -> Callable[[View], I
 _family = partial(families, "control")
 
 CONTROL = (
-    *_family(("feature", "mode"), ("control_mode", "gauge", "1 for the mode that a feature is in; one that fell back to observing counts as observe.", _each(lambda c: c.modes))),
+    *_family(("feature", "mode"), ("control_mode", "gauge", "1 for the controller's effective mode, including a fallback to observe.", _each(lambda c: c.modes))),
     *_family(
         ("feature",),
-        ("control_paused", "gauge", "1 while somebody has stopped a feature.", _each(lambda c: c.is_paused)),
-        ("control_budget_remaining", "gauge", "How many more things a feature may do within the hour.", _each(lambda c: c.budgets_remaining)),
+        ("control_paused", "gauge", "1 while an operator has paused the controller.", _each(lambda c: c.is_paused)),
+        ("control_budget_remaining", "gauge", "Actions remaining in the controller's hourly rate limit.", _each(lambda c: c.budgets_remaining)),
     ),
-    *_family(("feature", "mode", "result"), ("control_actions_total", "counter", "What was done, or would have been, since the agent started.", _each(lambda c: c.actions_total))),
-    *_family(("feature", "reason"), ("control_skipped_total", "counter", "What was wanted and not done, by the word for why not.", _each(lambda c: c.skipped_total))),
+    *_family(("feature", "mode", "result"), ("control_actions_total", "counter", "Controller actions since the agent started, including dry runs in observe mode.", _each(lambda c: c.actions_total))),
+    *_family(("feature", "reason"), ("control_skipped_total", "counter", "Controller actions skipped, by reason.", _each(lambda c: c.skipped_total))),
 )  # fmt: skip

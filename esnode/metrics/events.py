@@ -1,4 +1,4 @@
-"""Families of what GPUs, switches and the kernel report."""
+"""GPU, NVSwitch and kernel event metrics."""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -49,27 +49,27 @@ _kernel = partial(families, "kernel_log")
 EVENTS = (
     *_gpu(
         ("uuid", "xid"),
-        ("gpu_xid_errors_total", "counter", "Xids of each GPU, by number (`esnode xid NUMBER` explains one); kept over restarts of the agent.", _counted(xid_counts, _total, "device", "code")),
-        ("gpu_xid_last_timestamp_seconds", "gauge", "Unix time of the last Xid of this number.", _counted(xid_counts, _last, "device", "code")),
+        ("gpu_xid_errors_total", "counter", "Xid errors by GPU and code (see `esnode xid NUMBER`); persists across agent restarts.", _counted(xid_counts, _total, "device", "code")),
+        ("gpu_xid_last_timestamp_seconds", "gauge", "Unix time of the last Xid with this code.", _counted(xid_counts, _last, "device", "code")),
     ),
     *_gpu(
         ("uuid", "event"),
-        ("gpu_events_total", "counter", "What was reported of each GPU, by kind; kept over restarts of the agent.", _counted(_of_gpus, _total, "device", "kind")),
+        ("gpu_events_total", "counter", "GPU events by kind; persists across agent restarts.", _counted(_of_gpus, _total, "device", "kind")),
         ("gpu_event_last_timestamp_seconds", "gauge", "Unix time of the last event of this kind.", _counted(_of_gpus, _last, "device", "kind")),
     ),
     *_kernel(
         ("pci_bus_id", "sxid"),
-        ("nvswitch_sxid_errors_total", "counter", "SXids of each NVSwitch, by number; kept over restarts of the agent.", _counted(sxid_counts, _total, "device", "code")),
-        ("nvswitch_sxid_last_timestamp_seconds", "gauge", "Unix time of the last SXid of this number.", _counted(sxid_counts, _last, "device", "code")),
+        ("nvswitch_sxid_errors_total", "counter", "SXid errors by NVSwitch and code; persists across agent restarts.", _counted(sxid_counts, _total, "device", "code")),
+        ("nvswitch_sxid_last_timestamp_seconds", "gauge", "Unix time of the last SXid with this code.", _counted(sxid_counts, _last, "device", "code")),
     ),
     *_kernel(
         ("event",),
-        ("kernel_events_total", "counter", "What the kernel's log told of the node's hardware and memory, by kind; kept over restarts of the agent.", _counted(_of_node, _total, "kind")),
+        ("kernel_events_total", "counter", "Hardware and memory events in the kernel log, by kind; persists across agent restarts.", _counted(_of_node, _total, "kind")),
         ("kernel_event_last_timestamp_seconds", "gauge", "Unix time of the last event of this kind.", _counted(_of_node, _last, "kind")),
     ),
     *_kernel(
         (),
-        ("kernel_log_gaps_total", "counter", "How often the kernel overwrote messages before the agent had read them.", _one(lambda e: e.kernel_log_gaps_total)),
-        ("kernel_log_lost_messages_total", "counter", "Messages that were overwritten, as far as they have numbers.", _one(lambda e: e.kernel_log_lost_messages_total)),
+        ("kernel_log_gaps_total", "counter", "Times the kernel overwrote log messages before the agent read them.", _one(lambda e: e.kernel_log_gaps_total)),
+        ("kernel_log_lost_messages_total", "counter", "Kernel log messages lost to overwriting, counted from sequence numbers where available.", _one(lambda e: e.kernel_log_lost_messages_total)),
     ),
 )  # fmt: skip

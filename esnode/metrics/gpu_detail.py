@@ -1,4 +1,4 @@
-"""Families of what GPUs tell seldom: traffic, links, activity, MIG instances."""
+"""Slowly polled GPU metrics: traffic, links, activity and MIG instances."""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -10,18 +10,18 @@ from esnode.readings.gpu_detail import ACTIVE, ComputeInstance, GpuDetail, GpuIn
 Samples = Iterator[tuple[Labels, Value]]
 
 _LANE_BYTES = {1: 250e6, 2: 500e6, 3: 984.6e6, 4: 1969e6, 5: 3938e6, 6: 7563e6}
-"""What one lane of each PCIe generation carries each way, a second (PCI-SIG's rates, less coding)."""
+"""Bytes per second per lane and direction, by generation (PCI-SIG rates minus encoding)."""
 
 
 def detail(get: Callable[[GpuDetail], Value]) -> Callable[[View], Iterable[Sample]]:
-    """One series for each GPU that told it, labelled by UUID."""
+    """Read one series per GPU with a detail reading, labelled by UUID."""
     return detail_each(lambda one: (((), get(one)),))
 
 
 def detail_each(
     expand: Callable[[GpuDetail], Iterable[tuple[Labels, Value]]],
 ) -> Callable[[View], Iterable[Sample]]:
-    """Several series for each GPU: UUID, then the labels that `expand` gives."""
+    """Read several series per GPU, labelled by UUID and the labels from `expand`."""
 
     def read(view: View) -> Iterator[Sample]:
         for uuid, told in view.details:
@@ -34,7 +34,7 @@ def detail_each(
 def _links(
     count: Callable[[GpuLink], Iterable[tuple[Labels, float | None]]],
 ) -> Callable[[View], Iterable[Sample]]:
-    """One series per link if wanted, else their sum with an empty `link`."""
+    """Read one series per link if enabled, otherwise their sum with an empty `link` label."""
 
     def read(view: View) -> Iterator[Sample]:
         for uuid, told in view.details:
@@ -63,7 +63,7 @@ def _link_info(view: View) -> Iterator[Sample]:
 def _neighbours(view: View) -> Iterator[Sample]:
     if not view.is_per_link:
         return
-    # The ways are looked at seldom, and one may lead to a GPU that has left.
+    # Topology is refreshed rarely and may refer to a removed GPU.
     present = {state.uuid for state in view.snapshot.gpus}
     for uuid, told in view.details:
         for one in told.neighbours:
@@ -73,7 +73,7 @@ def _neighbours(view: View) -> Iterator[Sample]:
 
 
 def pcie_utilization_ratio(reading: GpuReading, told: GpuDetail) -> float | None:
-    """The busier direction of the link, as a share of what it can carry as it runs now."""
+    """Return traffic in the busier direction as a fraction of the link's current capacity."""
     lane = _LANE_BYTES.get(reading.pcie_link_generation or 0)
     sent, received = told.pcie_transmit_bytes_per_second, told.pcie_receive_bytes_per_second
     if not lane or not reading.pcie_link_width or sent is None or received is None:
@@ -102,7 +102,7 @@ def _active_links(told: GpuDetail) -> Value:
 def instances(
     expand: Callable[[GpuInstance], Iterable[tuple[Labels, Value]]],
 ) -> Callable[[View], Iterable[Sample]]:
-    """Series for each GPU instance: UUID of the GPU, number of the instance, further labels."""
+    """Read series per MIG GPU instance, labelled by GPU UUID, instance ID and `expand`."""
 
     def each(told: GpuDetail) -> Samples:
         for one in told.instances or ():
@@ -115,7 +115,7 @@ def instances(
 def compute_instances(
     expand: Callable[[GpuInstance, ComputeInstance], tuple[Labels, Value]],
 ) -> Callable[[View], Iterable[Sample]]:
-    """One series for each compute instance, with both of its numbers."""
+    """Read one series per MIG compute instance, labelled by both instance IDs."""
 
     def each(one: GpuInstance) -> Samples:
         for inner in one.compute_instances:
@@ -130,39 +130,39 @@ _family = partial(families, "gpu")
 GPU_DETAIL = (
     *_family(
         ("uuid",),
-        ("gpu_pcie_tx_bytes_per_second", "gauge", "Sent over PCIe: over the whole interval since Hopper, else a look of 20 ms.", detail(lambda d: d.pcie_transmit_bytes_per_second)),
-        ("gpu_pcie_rx_bytes_per_second", "gauge", "Received over PCIe.", detail(lambda d: d.pcie_receive_bytes_per_second)),
-        ("gpu_pcie_tx_bytes_total", "counter", "Sent over PCIe since the agent started: the rate, integrated.", gpu_state(lambda g: g.pcie_transmit_bytes_total)),
-        ("gpu_pcie_rx_bytes_total", "counter", "Received over PCIe since the agent started: the rate, integrated.", gpu_state(lambda g: g.pcie_receive_bytes_total)),
-        ("gpu_pcie_utilization_ratio", "gauge", "The busier direction of the PCIe link, of what it carries as it runs now.", gpu_state(lambda g: pcie_utilization_ratio(g.reading, g.detail) if g.reading and g.detail else None)),
-        ("gpu_nvlinks", "gauge", "NVLinks of the GPU.", detail(lambda d: len(d.links) or None)),
-        ("gpu_nvlinks_active", "gauge", "NVLinks that carry data.", detail(_active_links)),
-        ("gpu_fabric_problems", "gauge", "What the fabric manager finds wrong, as kinds of trouble.", detail(_fabric_problems)),
-        ("gpu_page_retirement_pending", "gauge", "1 when pages wait for a reset to be taken out of use.", detail(lambda d: d.is_retirement_pending)),
+        ("gpu_pcie_tx_bytes_per_second", "gauge", "PCIe transmit rate: the interval average on Hopper and later, otherwise a 20 ms sample.", detail(lambda d: d.pcie_transmit_bytes_per_second)),
+        ("gpu_pcie_rx_bytes_per_second", "gauge", "PCIe receive rate.", detail(lambda d: d.pcie_receive_bytes_per_second)),
+        ("gpu_pcie_tx_bytes_total", "counter", "Bytes sent over PCIe since the agent started, integrated from the rate.", gpu_state(lambda g: g.pcie_transmit_bytes_total)),
+        ("gpu_pcie_rx_bytes_total", "counter", "Bytes received over PCIe since the agent started, integrated from the rate.", gpu_state(lambda g: g.pcie_receive_bytes_total)),
+        ("gpu_pcie_utilization_ratio", "gauge", "PCIe traffic in the busier direction as a fraction of current link capacity.", gpu_state(lambda g: pcie_utilization_ratio(g.reading, g.detail) if g.reading and g.detail else None)),
+        ("gpu_nvlinks", "gauge", "Number of NVLinks.", detail(lambda d: len(d.links) or None)),
+        ("gpu_nvlinks_active", "gauge", "Number of active NVLinks.", detail(_active_links)),
+        ("gpu_fabric_problems", "gauge", "Number of fault types reported by the fabric manager.", detail(_fabric_problems)),
+        ("gpu_page_retirement_pending", "gauge", "1 if memory pages will be retired at the next reset.", detail(lambda d: d.is_retirement_pending)),
     ),
     *_family(("uuid", "severity"), ("gpu_pcie_errors_total", "counter", "Errors that the GPU's PCIe port reported: correctable, nonfatal, fatal.", detail_each(lambda d: [((one.severity,), one.errors_total) for one in d.pcie_errors]))),
     *_family(
         ("uuid", "link"),
-        ("gpu_nvlink_tx_bytes_total", "counter", "Sent over NVLink; by link with metrics_per_link, else their sum.", _links(lambda one: [((), one.transmit_bytes_total)])),
-        ("gpu_nvlink_rx_bytes_total", "counter", "Received over NVLink; by link with metrics_per_link, else their sum.", _links(lambda one: [((), one.receive_bytes_total)])),
-        ("gpu_nvlink_speed_bytes_per_second", "gauge", "What the links can carry each way; by link with metrics_per_link, else their sum.", _links(lambda one: [((), one.speed_bytes_per_second)])),
+        ("gpu_nvlink_tx_bytes_total", "counter", "Bytes sent over NVLink; summed over links unless metrics_per_link is set.", _links(lambda one: [((), one.transmit_bytes_total)])),
+        ("gpu_nvlink_rx_bytes_total", "counter", "Bytes received over NVLink; summed over links unless metrics_per_link is set.", _links(lambda one: [((), one.receive_bytes_total)])),
+        ("gpu_nvlink_speed_bytes_per_second", "gauge", "NVLink capacity per direction; summed over links unless metrics_per_link is set.", _links(lambda one: [((), one.speed_bytes_per_second)])),
     ),
-    *_family(("uuid", "link", "kind"), ("gpu_nvlink_errors_total", "counter", "NVLink errors by kind; by link with metrics_per_link, else their sum.", _links(lambda one: [((kind,), count) for kind, count in one.errors]))),
-    *_family(("uuid", "link", "state", "version", "peer_kind", "peer"), ("gpu_nvlink_info", "info", "State and other end of each NVLink; served with metrics_per_link.", _link_info)),
-    *_family(("uuid", "neighbour", "path", "nvlink"), ("gpu_neighbour_info", "info", "The way to each other GPU, in the words of nvidia-smi topo; served with metrics_per_link.", _neighbours)),
-    *_family(("uuid", "state", "status", "cluster", "clique"), ("gpu_fabric_info", "info", "The GPU's place in an NVLink fabric.", detail_each(_fabric))),
-    *_family(("uuid", "unit"), ("gpu_activity_ratio", "gauge", "Share of time or capacity in use, by unit (GPM: Hopper and later).", detail_each(lambda d: [((unit,), ratio) for unit, ratio in d.activity]))),
-    *_family(("uuid", "scope"), ("gpu_scope_power_watts", "gauge", "Draw beyond the GPU's own: module is a superchip with its CPU.", detail_each(lambda d: [((scope,), watts) for scope, watts in d.scope_power_watts]))),
-    *_family(("uuid", "spare"), ("gpu_remap_banks", "gauge", "Banks of memory by how many spare rows they have left.", detail_each(lambda d: [((spare,), banks) for spare, banks in d.remap_banks]))),
+    *_family(("uuid", "link", "kind"), ("gpu_nvlink_errors_total", "counter", "NVLink errors by kind; summed over links unless metrics_per_link is set.", _links(lambda one: [((kind,), count) for kind, count in one.errors]))),
+    *_family(("uuid", "link", "state", "version", "peer_kind", "peer"), ("gpu_nvlink_info", "info", "State and peer of each NVLink; requires metrics_per_link.", _link_info)),
+    *_family(("uuid", "neighbour", "path", "nvlink"), ("gpu_neighbour_info", "info", "Topology path to each other GPU, as in nvidia-smi topo; requires metrics_per_link.", _neighbours)),
+    *_family(("uuid", "state", "status", "cluster", "clique"), ("gpu_fabric_info", "info", "NVLink fabric registration of the GPU.", detail_each(_fabric))),
+    *_family(("uuid", "unit"), ("gpu_activity_ratio", "gauge", "Fraction of time or capacity in use, by GPU unit (GPM: Hopper and later).", detail_each(lambda d: [((unit,), ratio) for unit, ratio in d.activity]))),
+    *_family(("uuid", "scope"), ("gpu_scope_power_watts", "gauge", "Power draw by scope; module covers a superchip's GPU and CPU.", detail_each(lambda d: [((scope,), watts) for scope, watts in d.scope_power_watts]))),
+    *_family(("uuid", "spare"), ("gpu_remap_banks", "gauge", "Memory banks by spare row availability.", detail_each(lambda d: [((spare,), banks) for spare, banks in d.remap_banks]))),
     *_family(
         ("uuid", "gpu_instance"),
-        ("gpu_mig_utilization_ratio", "gauge", "Share of time in which the instance ran anything (GPM).", instances(lambda one: [((), dict(one.activity).get("graphics"))])),
-        ("gpu_mig_memory_total_bytes", "gauge", "Memory of the instance.", instances(lambda one: [((), one.memory_total_bytes)])),
-        ("gpu_mig_memory_used_bytes", "gauge", "Memory of the instance in use.", instances(lambda one: [((), one.memory_used_bytes)])),
+        ("gpu_mig_utilization_ratio", "gauge", "Fraction of time that the MIG instance was active (GPM).", instances(lambda one: [((), dict(one.activity).get("graphics"))])),
+        ("gpu_mig_memory_total_bytes", "gauge", "Total memory of the MIG instance.", instances(lambda one: [((), one.memory_total_bytes)])),
+        ("gpu_mig_memory_used_bytes", "gauge", "Used memory of the MIG instance.", instances(lambda one: [((), one.memory_used_bytes)])),
         ("gpu_mig_bar1_total_bytes", "gauge", "BAR1 aperture of the instance.", instances(lambda one: [((), one.bar1_total_bytes)])),
         ("gpu_mig_bar1_used_bytes", "gauge", "BAR1 aperture of the instance in use.", instances(lambda one: [((), one.bar1_used_bytes)])),
     ),
-    *_family(("uuid", "gpu_instance", "unit"), ("gpu_mig_activity_ratio", "gauge", "Share of time or capacity of the instance in use, by unit (GPM).", instances(lambda one: [((unit,), ratio) for unit, ratio in one.activity]))),
+    *_family(("uuid", "gpu_instance", "unit"), ("gpu_mig_activity_ratio", "gauge", "Fraction of the MIG instance's time or capacity in use, by unit (GPM).", instances(lambda one: [((unit,), ratio) for unit, ratio in one.activity]))),
     *_family(("uuid", "gpu_instance", "error", "location"), ("gpu_mig_ecc_errors_total", "counter", "Memory errors of the instance since the driver was loaded.", instances(lambda one: [((count.error, count.location), count.errors_total) for count in one.ecc]))),
     *_family(("uuid", "gpu_instance", "compute_instance"), ("gpu_mig_multiprocessors", "gauge", "Streaming multiprocessors of the instance.", compute_instances(lambda one, inner: ((), inner.multiprocessor_count)))),
     *_family(("uuid", "gpu_instance", "compute_instance", "mig_uuid", "profile", "placement"), ("gpu_mig_info", "info", "Identity of each MIG instance; join on uuid and gpu_instance.", compute_instances(lambda one, inner: ((inner.uuid, inner.profile, as_text(one.placement)), 1)))),

@@ -1,4 +1,4 @@
-"""Families of the processor, memory, disks, network and NUMA nodes."""
+"""CPU, memory, disk, network and NUMA metrics."""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -95,7 +95,7 @@ def _distances(snapshot: Snapshot) -> Iterator[Sample]:
 
 
 def used_bytes(memory: MemoryReading) -> int | None:
-    """Memory that cannot be given to a new program: total less available, as free(1) counts."""
+    """Return total minus available memory, as free(1) does."""
     if memory.total_bytes is None or memory.available_bytes is None:
         return None
     return memory.total_bytes - memory.available_bytes
@@ -123,7 +123,7 @@ CPU = (
         ("cpu_load5", "gauge", "Load average over 5 minutes.", _cpu(lambda c: c.load5)),
         ("cpu_load15", "gauge", "Load average over 15 minutes.", _cpu(lambda c: c.load15)),
         ("cpus", "gauge", "Online CPUs (hardware threads).", _cpu(lambda c: len(c.cpu_mode_seconds) or None)),
-        ("cpu_utilization_ratio", "gauge", "Share of CPU time that was neither idle nor waiting for I/O, over the last interval.", one(lambda s: s.cpu_usage.utilization_ratio)),
+        ("cpu_utilization_ratio", "gauge", "Fraction of CPU time outside idle and iowait over the last interval.", one(lambda s: s.cpu_usage.utilization_ratio)),
         ("cpu_interrupts_total", "counter", "Interrupts served since boot.", _cpu(lambda c: c.interrupts_total)),
         ("cpu_context_switches_total", "counter", "Context switches since boot.", _cpu(lambda c: c.context_switches_total)),
         ("cpu_forks_total", "counter", "Processes and threads created since boot.", _cpu(lambda c: c.forks_total)),
@@ -132,7 +132,7 @@ CPU = (
         ("boot_time_seconds", "gauge", "Unix time of the boot.", _cpu(lambda c: c.boot_time_seconds)),
     ),
     *_family("cpu", ("mode",), ("cpu_seconds_total", "counter", "CPU time by mode since boot, all CPUs. Guest time is also in user.", each(_cpu_modes))),
-    *_family("cpu", ("core",), ("cpu_core_utilization_ratio", "gauge", "Utilisation of each core; served with metrics_per_core.", _cores)),
+    *_family("cpu", ("core",), ("cpu_core_utilization_ratio", "gauge", "Utilization per core; requires metrics_per_core.", _cores)),
     *_family("cpu", ("resource", "kind"), ("pressure_stalled_seconds_total", "counter", "Time in which some or all tasks waited for the resource (PSI).", each(_pressure))),
     *_family("cpu", ("chip", "sensor", "label"), ("cpu_temperature_celsius", "gauge", "Temperature by sensor.", each(_temperatures))),
 )  # fmt: skip
@@ -140,9 +140,9 @@ CPU = (
 MEMORY = _family(
     "memory", (),
     ("memory_total_bytes", "gauge", "Usable memory.", _memory(lambda m: m.total_bytes)),
-    ("memory_used_bytes", "gauge", "Memory that a new program cannot have: total less available.", _memory(used_bytes)),
-    ("memory_free_bytes", "gauge", "Memory used for nothing.", _memory(lambda m: m.free_bytes)),
-    ("memory_available_bytes", "gauge", "Memory that a new program can have without swapping.", _memory(lambda m: m.available_bytes)),
+    ("memory_used_bytes", "gauge", "Total minus available memory.", _memory(used_bytes)),
+    ("memory_free_bytes", "gauge", "Unused memory.", _memory(lambda m: m.free_bytes)),
+    ("memory_available_bytes", "gauge", "Memory available to new programs without swapping.", _memory(lambda m: m.available_bytes)),
     ("memory_buffers_bytes", "gauge", "Block device buffers.", _memory(lambda m: m.buffers_bytes)),
     ("memory_cached_bytes", "gauge", "Page cache.", _memory(lambda m: m.cached_bytes)),
     ("memory_shared_bytes", "gauge", "Shared memory and tmpfs.", _memory(lambda m: m.shared_bytes)),
@@ -157,14 +157,14 @@ MEMORY = _family(
     ("memory_page_out_bytes_total", "counter", "Bytes written from memory to block devices since boot.", _memory(lambda m: m.page_out_bytes_total)),
     ("memory_page_faults_total", "counter", "Page faults since boot.", _memory(lambda m: m.page_faults_total)),
     ("memory_major_page_faults_total", "counter", "Page faults that had to read from a device, since boot.", _memory(lambda m: m.major_page_faults_total)),
-    ("memory_oom_kills_total", "counter", "Processes killed for want of memory since boot.", _memory(lambda m: m.oom_kills_total)),
+    ("memory_oom_kills_total", "counter", "Processes killed by the OOM killer since boot.", _memory(lambda m: m.oom_kills_total)),
 )  # fmt: skip
 
 FILESYSTEM = _family(
     "filesystem", ("mountpoint", "device", "fstype"),
     ("filesystem_size_bytes", "gauge", "Size of the filesystem.", _filesystem(lambda f: f.size_bytes)),
-    ("filesystem_free_bytes", "gauge", "Free space, the superuser's reserve included.", _filesystem(lambda f: f.free_bytes)),
-    ("filesystem_avail_bytes", "gauge", "Free space for everybody.", _filesystem(lambda f: f.available_bytes)),
+    ("filesystem_free_bytes", "gauge", "Free space, including blocks reserved for root.", _filesystem(lambda f: f.free_bytes)),
+    ("filesystem_avail_bytes", "gauge", "Free space available to non-root users.", _filesystem(lambda f: f.available_bytes)),
     ("filesystem_files", "gauge", "Inodes.", _filesystem(lambda f: f.inodes_total)),
     ("filesystem_files_free", "gauge", "Free inodes.", _filesystem(lambda f: f.inodes_free)),
     ("filesystem_read_only", "gauge", "1 when mounted read-only.", _filesystem(lambda f: f.mount.read_only)),
@@ -191,14 +191,14 @@ DISK = _family(
     ("disk_io_weighted_seconds_total", "counter", "Time in flight, summed over requests.", _disk(lambda d: d.io_weighted_seconds_total)),
     ("disk_io_in_progress", "gauge", "Requests in flight.", _disk(lambda d: d.io_in_progress)),
     ("disk_discards_completed_total", "counter", "Discards completed since boot.", _disk(lambda d: d.discards_completed_total)),
-    ("disk_discarded_bytes_total", "counter", "Bytes that the filesystem gave back since boot.", _disk(lambda d: d.discarded_bytes_total)),
+    ("disk_discarded_bytes_total", "counter", "Bytes discarded since boot.", _disk(lambda d: d.discarded_bytes_total)),
     ("disk_discard_time_seconds_total", "counter", "Time spent on discards, summed over requests.", _disk(lambda d: d.discard_time_seconds_total)),
     ("disk_flush_time_seconds_total", "counter", "Time spent on flushes, summed over requests.", _disk(lambda d: d.flush_time_seconds_total)),
     ("disk_flush_requests_total", "counter", "Flushes completed since boot.", _disk(lambda d: d.flush_requests_total)),
-    ("disk_reads_merged_total", "counter", "Reads that became part of another one.", _disk(lambda d: d.reads_merged_total)),
-    ("disk_writes_merged_total", "counter", "Writes that became part of another one.", _disk(lambda d: d.writes_merged_total)),
-    ("disk_busy_ratio", "gauge", "Share of the last interval with a request in flight.", _usage("busy_ratio")),
-    ("disk_request_latency_seconds", "gauge", "Mean time of the requests that ended in the last interval.", _usage("latency_seconds")),
+    ("disk_reads_merged_total", "counter", "Reads merged with adjacent requests.", _disk(lambda d: d.reads_merged_total)),
+    ("disk_writes_merged_total", "counter", "Writes merged with adjacent requests.", _disk(lambda d: d.writes_merged_total)),
+    ("disk_busy_ratio", "gauge", "Fraction of the last interval with a request in flight.", _usage("busy_ratio")),
+    ("disk_request_latency_seconds", "gauge", "Mean latency of requests completed in the last interval.", _usage("latency_seconds")),
 )  # fmt: skip
 
 NETWORK = (
@@ -214,11 +214,11 @@ NETWORK = (
         ("network_tx_dropped_total", "counter", "Packets dropped when sending.", _interface(lambda i: i.transmit_dropped_total)),
         ("network_up", "gauge", "1 when the interface is operational; absent when the kernel does not know.", _interface(lambda i: i.is_up)),
         ("network_speed_bytes_per_second", "gauge", "Link speed.", _interface(lambda i: i.speed_bytes_per_second)),
-        ("network_mtu_bytes", "gauge", "Largest packet.", _interface(lambda i: i.mtu_bytes)),
+        ("network_mtu_bytes", "gauge", "Maximum transmission unit.", _interface(lambda i: i.mtu_bytes)),
     ),
     *_family(
         "network", (),
-        ("tcp_retransmitted_segments_total", "counter", "TCP segments sent again since boot.", _network(lambda n: n.tcp_retransmitted_segments_total)),
+        ("tcp_retransmitted_segments_total", "counter", "TCP segments retransmitted since boot.", _network(lambda n: n.tcp_retransmitted_segments_total)),
         ("tcp_sent_segments_total", "counter", "TCP segments sent since boot.", _network(lambda n: n.tcp_sent_segments_total)),
         ("tcp_received_segments_total", "counter", "TCP segments received since boot.", _network(lambda n: n.tcp_received_segments_total)),
         ("tcp_connections_established", "gauge", "Open TCP connections.", _network(lambda n: n.tcp_connections_established)),
@@ -229,17 +229,17 @@ NETWORK = (
 NUMA = (
     *_family(
         "numa", ("node",),
-        ("numa_memory_total_bytes", "gauge", "Memory of the node.", _numa(lambda n: n.memory_total_bytes)),
-        ("numa_memory_free_bytes", "gauge", "Free memory of the node.", _numa(lambda n: n.memory_free_bytes)),
+        ("numa_memory_total_bytes", "gauge", "Total memory of the NUMA node.", _numa(lambda n: n.memory_total_bytes)),
+        ("numa_memory_free_bytes", "gauge", "Free memory of the NUMA node.", _numa(lambda n: n.memory_free_bytes)),
         ("numa_memory_used_bytes", "gauge", "Memory in use, page cache included.", _numa(lambda n: n.memory_used_bytes)),
         ("numa_memory_file_bytes", "gauge", "Page cache on the node.", _numa(lambda n: n.memory_file_bytes)),
         ("numa_hit_total", "counter", "Pages allocated on the node as intended.", _numa(lambda n: n.numa_hit_total)),
         ("numa_miss_total", "counter", "Pages allocated here though another node was preferred.", _numa(lambda n: n.numa_miss_total)),
-        ("numa_foreign_total", "counter", "Pages intended for here but allocated elsewhere.", _numa(lambda n: n.numa_foreign_total)),
+        ("numa_foreign_total", "counter", "Pages intended for this NUMA node but allocated on another.", _numa(lambda n: n.numa_foreign_total)),
         ("numa_interleave_hit_total", "counter", "Interleaved pages allocated as intended.", _numa(lambda n: n.interleave_hit_total)),
         ("numa_local_total", "counter", "Pages allocated by processes running on the node.", _numa(lambda n: n.local_node_total)),
         ("numa_other_total", "counter", "Pages allocated by processes running elsewhere.", _numa(lambda n: n.other_node_total)),
-        ("numa_cpu_utilization_ratio", "gauge", "Utilisation of the node's CPUs.", each(_numa_utilization)),
+        ("numa_cpu_utilization_ratio", "gauge", "CPU utilization of the NUMA node.", each(_numa_utilization)),
     ),
     *_family("numa", ("node", "to"), ("numa_distance", "gauge", "Distance to another node (ACPI SLIT; 10 is local).", each(_distances))),
 )  # fmt: skip

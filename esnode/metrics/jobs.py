@@ -1,7 +1,4 @@
-"""Families about the jobs of this node.
-
-None of them is labelled with a job: ever new ids would be ever new series. `/v1/jobs` tells of each.
-"""
+"""Job and migration metrics. No job ID label, to bound cardinality; see `/v1/jobs` instead."""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -33,7 +30,7 @@ JOBS = (
         (
             "jobs",
             "gauge",
-            "Jobs of this node that wait, run, or were handed on, by state.",
+            "Queued, running and migrated jobs of this node, by state.",
             _each(lambda j: j.states),
         ),
     ),
@@ -42,7 +39,7 @@ JOBS = (
         (
             "job_turns_total",
             "counter",
-            "What happened to jobs since the agent started: submitted, started, queued again, or how they ended.",
+            "Job transitions since the agent started: submitted, started, requeued or the final state.",
             _each(lambda j: j.turns_total),
         ),
     ),
@@ -51,13 +48,13 @@ JOBS = (
         (
             "other_work_gpus",
             "gauge",
-            "GPUs with processes that are no job of esnode, by who looks after them: systemd, slurm, kubernetes, container, session, process.",
+            "GPUs used by processes outside esnode, by workload manager: systemd, slurm, kubernetes, container, session, process.",
             _each(lambda j: j.other_gpus),
         ),
         (
             "other_work_power_watts",
             "gauge",
-            "Draw of the GPUs that such work has alone, by who looks after it.",
+            "Power draw of GPUs used exclusively by workloads outside esnode, by workload manager.",
             _each(lambda j: j.other_power_watts),
         ),
     ),
@@ -66,13 +63,13 @@ JOBS = (
         (
             "job_energy_joules_total",
             "counter",
-            "Energy of the GPUs of jobs since the agent started.",
+            "GPU energy consumed by jobs since the agent started.",
             _one(lambda j: j.energy_joules_total),
         ),
         (
             "jobs_trouble",
             "gauge",
-            "1 while no job can be taken in or started, because its journal cannot be used.",
+            "1 while jobs cannot be submitted or started because the job journal is unusable.",
             _one(lambda j: j.has_trouble),
         ),
     ),
@@ -81,25 +78,25 @@ JOBS = (
         (
             "migrations_under_way",
             "gauge",
-            "Jobs that are on their way from this node to others.",
+            "Outbound migrations in progress.",
             _one(lambda j: j.moves_under_way),
         ),
         (
             "migration_places",
             "gauge",
-            "Places that are kept here for jobs of other nodes.",
+            "Reservations held for inbound migrations.",
             _one(lambda j: j.places_kept),
         ),
         (
             "migration_bytes_total",
             "counter",
-            "Checkpoints that other nodes have fetched with a job of this one, since the agent started.",
+            "Checkpoint bytes sent in outbound migrations since the agent started.",
             _one(lambda j: j.move_bytes_total),
         ),
         (
             "migration_downtime_seconds_total",
             "counter",
-            "How long jobs did not run for being moved: from their stop here to the other node's word that it has them.",
+            "Job downtime caused by migrations, from the local stop to the destination's acknowledgement.",
             _one(lambda j: j.move_downtime_seconds_total),
         ),
     ),
@@ -108,7 +105,7 @@ JOBS = (
         (
             "migrations_total",
             "counter",
-            "Hand-overs that have ended since the agent started: released (the other node has it), reowned (it declined) or aborted; by why they began.",
+            "Finished outbound migrations since the agent started, by reason and result: released (migrated), reowned (destination declined) or aborted.",
             _each(lambda j: j.moves_total),
         ),
     ),
@@ -117,7 +114,7 @@ JOBS = (
         (
             "migration_seconds_total",
             "counter",
-            "Time that ended hand-overs have spent in each step.",
+            "Time that finished migrations spent in each step.",
             _each(lambda j: j.move_seconds_total),
         ),
     ),

@@ -1,4 +1,4 @@
-"""Families of memory errors, drives, RDMA ports, fans and the clock."""
+"""EDAC, NVMe, RDMA, hwmon and clock metrics."""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -21,7 +21,7 @@ PORT_ERRORS = (
     "port_xmit_constraint_errors", "port_xmit_discards", "port_rcv_discards",
     "local_link_integrity_errors", "excessive_buffer_overrun_errors", "VL15_dropped",
 )  # fmt: skip
-"""Counters that stand still on a good link. Source: ABI/stable/sysfs-class-infiniband."""
+"""Counters that do not increase on a healthy link. Source: ABI/stable/sysfs-class-infiniband."""
 
 RDMA_EVENTS = (
     "out_of_sequence", "packet_seq_err", "duplicate_request", "implied_nak_seq_err",
@@ -30,8 +30,7 @@ RDMA_EVENTS = (
     "rx_icrc_encapsulated", "np_cnp_sent", "np_ecn_marked_roce_packets", "rp_cnp_handled",
     "rp_cnp_ignored", "roce_adp_retrans", "roce_adp_retrans_to", "roce_slow_restart",
 )  # fmt: skip
-"""Loss, retries and congestion, as mlx5 counts them; the other counters tell of normal traffic.
-Source: NVIDIA, "Understanding mlx5 Linux counters"."""
+"""mlx5 loss, retry and congestion counters. Source: NVIDIA, "Understanding mlx5 Linux counters"."""
 
 TAINTS = (
     "proprietary_module", "forced_module", "wrong_processor", "forced_unload", "machine_check",
@@ -71,7 +70,7 @@ def _clock(get: Callable[[ClockReading], Value]) -> Read:
 
 
 def _errors(place: Callable[[MemoryErrorsReading], tuple[str, ...] | None]) -> Read:
-    """By controller, the labels that `place` gives, and kind of error."""
+    """Read memory errors by controller, the labels from `place`, and error type."""
 
     def expand(hardware: HardwareReading) -> Iterator[Sample]:
         for found in hardware.memory_errors:
@@ -98,7 +97,7 @@ def _taints(hardware: HardwareReading) -> Iterator[Sample]:
 
 
 def _health(attribute: str) -> Read:
-    """Of each drive that tells it."""
+    """Read a SMART attribute of each drive that reports health data."""
     return _hardware(
         lambda h: (((d.device,), getattr(d.health, attribute)) for d in h.drives if d.health)
     )
@@ -114,29 +113,29 @@ def _softnet(attribute: str) -> Read:
 
 EDAC = (
     *_family("hardware", ("controller", "error"), ("edac_errors_total", "counter", "Memory errors by controller (error: corrected, uncorrected) since the EDAC driver was loaded.", _errors(lambda e: None if e.place else ()))),
-    *_family("hardware", ("controller", "row", "error"), ("edac_row_errors_total", "counter", "The same by row of chips; row unknown where the controller could not tell.", _errors(lambda e: (e.place,) if e.place.startswith(("csrow", "unknown")) else None))),
-    *_family("hardware", ("controller", "dimm", "label", "error"), ("edac_dimm_errors_total", "counter", "The same by memory module, with what is printed beside its slot.", _errors(lambda e: (e.place, e.label) if e.place.startswith(("dimm", "rank")) else None))),
+    *_family("hardware", ("controller", "row", "error"), ("edac_row_errors_total", "counter", "Memory errors by chip-select row; row is unknown if the controller could not locate the error.", _errors(lambda e: (e.place,) if e.place.startswith(("csrow", "unknown")) else None))),
+    *_family("hardware", ("controller", "dimm", "label", "error"), ("edac_dimm_errors_total", "counter", "Memory errors by DIMM, with its slot label.", _errors(lambda e: (e.place, e.label) if e.place.startswith(("dimm", "rank")) else None))),
 )  # fmt: skip
 
 HARDWARE: tuple[Metric, ...] = (
     *EDAC,
     *_family("hardware", ("device", "model", "serial", "firmware"), ("nvme_info", "info", "Identity of an NVMe drive.", _hardware(lambda h: (((d.device, d.model, d.serial, d.firmware), 1) for d in h.drives)))),
-    *_family("hardware", ("device", "state"), ("nvme_state", "gauge", "1 for the state in which the kernel has the drive: live, resetting, connecting, deleting, dead.", _hardware(lambda h: (((d.device, d.state), 1) for d in h.drives)))),
+    *_family("hardware", ("device", "state"), ("nvme_state", "gauge", "1 for the NVMe controller's current state: live, resetting, connecting, deleting, dead.", _hardware(lambda h: (((d.device, d.state), 1) for d in h.drives)))),
     *_family(
         "hardware", ("device",),
-        ("nvme_wear_ratio", "gauge", "Wear of an NVMe drive, of the life that its maker promises; it may live on above 1.", _health("wear_ratio")),
-        ("nvme_spare_ratio", "gauge", "What is left of the blocks that replace worn ones.", _health("spare_ratio")),
-        ("nvme_spare_threshold_ratio", "gauge", "With less spare than this the drive warns.", _health("spare_threshold_ratio")),
-        ("nvme_media_errors_total", "counter", "How often the drive could not give data back whole, since it was made.", _health("media_errors_total")),
-        ("nvme_unsafe_shutdowns_total", "counter", "How often it lost its power without notice.", _health("unsafe_shutdowns_total")),
+        ("nvme_wear_ratio", "gauge", "Fraction of the NVMe drive's rated endurance used; can exceed 1.", _health("wear_ratio")),
+        ("nvme_spare_ratio", "gauge", "Fraction of spare capacity remaining.", _health("spare_ratio")),
+        ("nvme_spare_threshold_ratio", "gauge", "Spare capacity below which the drive raises a warning.", _health("spare_threshold_ratio")),
+        ("nvme_media_errors_total", "counter", "Unrecovered data integrity errors over the drive's lifetime.", _health("media_errors_total")),
+        ("nvme_unsafe_shutdowns_total", "counter", "Power losses without a shutdown notification.", _health("unsafe_shutdowns_total")),
     ),
-    *_family("hardware", ("device", "warning"), ("nvme_warning", "gauge", "1 for each thing that the drive itself warns of: spare_low, temperature, reliability_degraded, read_only, backup_failed, persistent_memory.", _hardware(lambda h: (((d.device, warning), 1) for d in h.drives if d.health for warning in d.health.warnings)))),
-    *_family("hardware", ("device", "kind", "error"), ("pcie_errors_total", "counter", "PCIe errors of network cards, drives, and bridges that ever had one (error: corrected, nonfatal, fatal) since boot.", _hardware(_pcie))),
-    *_family("hardware", ("chip", "driver"), ("hwmon_chip_info", "info", "Sensor chips by their stable name.", _hardware(lambda h: ((chip, 1) for chip in h.chips)))),
-    *_family("hardware", ("chip", "sensor", "label"), ("hwmon_temperature_celsius", "gauge", "Every temperature of the board, its drives and cards.", _hardware(lambda h: (((t.chip, t.sensor, t.label), t.temperature_celsius) for t in h.temperatures)))),
-    *_family("hardware", ("chip", "sensor", "label"), ("hwmon_fan_speed_rpm", "gauge", "Fans of hwmon chips.", _hardware(lambda h: (((f.chip, f.sensor, f.label), f.fan_speed_rpm) for f in h.fans)))),
-    *_family("hardware", ("release", "version", "machine"), ("kernel_info", "info", "The running kernel.", _hardware(lambda h: (((h.kernel.release, h.kernel.version, h.kernel.machine), 1),) if h.kernel else ()))),
-    *_family("hardware", ("reason",), ("kernel_tainted", "gauge", "1 for each thing that makes kernel developers distrust this kernel; NVIDIA's driver is one.", _hardware(_taints))),
+    *_family("hardware", ("device", "warning"), ("nvme_warning", "gauge", "1 for each active NVMe critical warning: spare_low, temperature, reliability_degraded, read_only, backup_failed, persistent_memory.", _hardware(lambda h: (((d.device, warning), 1) for d in h.drives if d.health for warning in d.health.warnings)))),
+    *_family("hardware", ("device", "kind", "error"), ("pcie_errors_total", "counter", "PCIe errors since boot (error: corrected, nonfatal, fatal) of network cards, drives, and any bridges with errors.", _hardware(_pcie))),
+    *_family("hardware", ("chip", "driver"), ("hwmon_chip_info", "info", "Stable name and driver of each hwmon chip.", _hardware(lambda h: ((chip, 1) for chip in h.chips)))),
+    *_family("hardware", ("chip", "sensor", "label"), ("hwmon_temperature_celsius", "gauge", "Temperature by hwmon sensor.", _hardware(lambda h: (((t.chip, t.sensor, t.label), t.temperature_celsius) for t in h.temperatures)))),
+    *_family("hardware", ("chip", "sensor", "label"), ("hwmon_fan_speed_rpm", "gauge", "Fan speed by hwmon sensor.", _hardware(lambda h: (((f.chip, f.sensor, f.label), f.fan_speed_rpm) for f in h.fans)))),
+    *_family("hardware", ("release", "version", "machine"), ("kernel_info", "info", "Version of the running kernel.", _hardware(lambda h: (((h.kernel.release, h.kernel.version, h.kernel.machine), 1),) if h.kernel else ()))),
+    *_family("hardware", ("reason",), ("kernel_tainted", "gauge", "1 for each kernel taint flag that is set; NVIDIA's driver taints the kernel.", _hardware(_taints))),
 )  # fmt: skip
 
 RDMA = (
@@ -144,32 +143,32 @@ RDMA = (
     *_family(
         "rdma", ("device", "port"),
         ("rdma_up", "gauge", "1 when the port's link is active.", _port(lambda p: None if p.state_number is None else p.state_number == 4)),
-        ("rdma_rate_bytes_per_second", "gauge", "Speed of the link: lower than its neighbours' is a bad cable.", _port(lambda p: p.rate_bytes_per_second)),
-        ("rdma_rx_bytes_total", "counter", "Bytes received by RDMA and all else on the port.", _port(lambda p: p.receive_bytes_total)),
+        ("rdma_rate_bytes_per_second", "gauge", "Link speed; a lower speed than on similar ports suggests a bad cable.", _port(lambda p: p.rate_bytes_per_second)),
+        ("rdma_rx_bytes_total", "counter", "Bytes received on the port, including non-RDMA traffic.", _port(lambda p: p.receive_bytes_total)),
         ("rdma_tx_bytes_total", "counter", "Bytes sent.", _port(lambda p: p.transmit_bytes_total)),
         ("rdma_rx_packets_total", "counter", "Packets received.", _port(lambda p: p.receive_packets_total)),
         ("rdma_tx_packets_total", "counter", "Packets sent.", _port(lambda p: p.transmit_packets_total)),
-        ("rdma_tx_wait_ticks_total", "counter", "Ticks in which data waited and the other side took none: congestion.", _port(lambda p: dict(p.counters).get("port_xmit_wait"))),
+        ("rdma_tx_wait_ticks_total", "counter", "Ticks in which the port had data but could not transmit; indicates congestion.", _port(lambda p: dict(p.counters).get("port_xmit_wait"))),
     ),
-    *_family("rdma", ("device", "port", "error"), ("rdma_errors_total", "counter", "Errors of the port by the kernel's name, link_downed among them.", _port_counts(PORT_ERRORS, "counters"))),
+    *_family("rdma", ("device", "port", "error"), ("rdma_errors_total", "counter", "Port errors by kernel counter name, including link_downed.", _port_counts(PORT_ERRORS, "counters"))),
     *_family("rdma", ("device", "port", "event"), ("rdma_events_total", "counter", "Losses, retries and congestion that the adapter's driver counts.", _port_counts(RDMA_EVENTS, "hardware_counters"))),
 )  # fmt: skip
 
 CLOCK = _family(
     "clock", (),
-    ("clock_synchronized", "gauge", "1 while the kernel counts its clock as synchronised.", _clock(lambda c: c.is_synchronized)),
-    ("clock_offset_seconds", "gauge", "What is still to be corrected.", _clock(lambda c: c.offset_seconds)),
-    ("clock_estimated_error_seconds", "gauge", "Error of the clock as its keeper (chrony, ntpd) estimates it.", _clock(lambda c: c.estimated_error_seconds)),
-    ("clock_maximum_error_seconds", "gauge", "The most that the clock may be wrong; it grows while nobody keeps it.", _clock(lambda c: c.maximum_error_seconds)),
-    ("clock_steps_total", "counter", "How often the wall clock was set by more than 5 ms while the agent ran.", one(lambda s: s.clock.steps_total)),
-    ("clock_last_step_seconds", "gauge", "By how much it was set last; forward is positive.", one(lambda s: s.clock.last_step_seconds)),
+    ("clock_synchronized", "gauge", "1 if the kernel reports its clock as synchronized.", _clock(lambda c: c.is_synchronized)),
+    ("clock_offset_seconds", "gauge", "Remaining clock offset to be corrected.", _clock(lambda c: c.offset_seconds)),
+    ("clock_estimated_error_seconds", "gauge", "Clock error estimated by the time daemon (chrony, ntpd).", _clock(lambda c: c.estimated_error_seconds)),
+    ("clock_maximum_error_seconds", "gauge", "Maximum clock error; grows while the clock is not synchronized.", _clock(lambda c: c.maximum_error_seconds)),
+    ("clock_steps_total", "counter", "Wall clock steps larger than 5 ms since the agent started.", one(lambda s: s.clock.steps_total)),
+    ("clock_last_step_seconds", "gauge", "Size of the last wall clock step; positive is forward.", one(lambda s: s.clock.last_step_seconds)),
 )  # fmt: skip
 
 SOFTNET = _family(
     "network", (),
-    ("softnet_processed_total", "counter", "Packets taken from the queues of network cards, all CPUs.", _softnet("processed_total")),
-    ("softnet_dropped_total", "counter", "Packets thrown away because a CPU's backlog was full.", _softnet("dropped_total")),
-    ("softnet_squeezed_total", "counter", "How often a CPU had to stop with packets left in a queue.", _softnet("squeezed_total")),
+    ("softnet_processed_total", "counter", "Packets processed from network receive queues, all CPUs.", _softnet("processed_total")),
+    ("softnet_dropped_total", "counter", "Packets dropped because a CPU's backlog was full.", _softnet("dropped_total")),
+    ("softnet_squeezed_total", "counter", "Times packet processing ran out of budget with packets still queued.", _softnet("squeezed_total")),
 )  # fmt: skip
 
 MACHINE = (*HARDWARE, *RDMA, *CLOCK, *SOFTNET)

@@ -1,7 +1,7 @@
-"""What a metric family is, and the small words with which the tables are written.
+"""Metric family types and helpers for declaring them.
 
-A family reads its samples from a `View`; a value of ``None`` is not served. There are no global
-gauges, so a device that leaves takes its series with it.
+A family reads its samples from a `View`; ``None`` values are omitted. There are no global gauges,
+so a removed device's series disappear.
 """
 
 import re
@@ -20,13 +20,13 @@ Value = float | int | bool | None
 Labels = tuple[str, ...]
 Sample = tuple[Labels, Value]
 Kind = Literal["gauge", "counter", "info", "untyped"]
-"""``untyped`` is for names of others that say so themselves: counters without their suffix."""
+"""``untyped`` is for aliases that the original exporter declares as untyped."""
 _SUCCESSOR = re.compile(r"; use (\w+)\b[^;]*\.$")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentStats:
-    """What the agent says of itself: counted at the edges, so not part of a snapshot."""
+    """Agent process statistics, collected outside the telemetry snapshot."""
 
     version: str = ""
     python_version: str = ""
@@ -44,10 +44,10 @@ class AgentStats:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterStats:
-    """What the agent says of its cluster: counted at the edges, as far as it is in one."""
+    """Cluster membership and gossip statistics."""
 
     identity: Labels
-    """Cluster, its id, node, its id, rack."""
+    """(cluster name, cluster ID, node name, node ID, rack)."""
     members: tuple[Sample, ...] = ()
     """By state."""
     is_isolated: bool | None = None
@@ -75,25 +75,25 @@ class ClusterStats:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobStats:
-    """The jobs of this node; None stands for what is not known."""
+    """Job and migration statistics of this node; None means unknown."""
 
     states: tuple[Sample, ...] = ()
-    """How many are in each state."""
+    """Job counts by state."""
     turns_total: tuple[Sample, ...] = ()
-    """By turn."""
+    """By transition."""
     energy_joules_total: float | None = None
-    """Of the GPUs of jobs, while the agent ran."""
+    """GPU energy of jobs since the agent started."""
     has_trouble: bool | None = None
     """The journal cannot be read or written."""
     other_gpus: tuple[Sample, ...] = ()
-    """GPUs with work that is none of ours, by who looks after it."""
+    """GPUs used outside esnode, by workload manager."""
     other_power_watts: tuple[Sample, ...] = ()
     moves_under_way: int | None = None
-    """Jobs on their way to other nodes."""
+    """Outbound migrations in progress."""
     places_kept: int | None = None
-    """For jobs of other nodes."""
+    """Reservations for inbound migrations."""
     moves_total: tuple[Sample, ...] = ()
-    """By how they ended and why they began."""
+    """By result and reason."""
     move_seconds_total: tuple[Sample, ...] = ()
     """By step."""
     move_bytes_total: int | None = None
@@ -102,7 +102,7 @@ class JobStats:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RackPowerStats:
-    """Rack power at this node and in its rack; None stands for what is not known."""
+    """Power control statistics of this node and its rack; None means unknown."""
 
     state: str = ""
     cap_wanted_watts: int | None = None
@@ -111,63 +111,63 @@ class RackPowerStats:
     floor_watts: int | None = None
     demand_watts: int | None = None
     shares_watts: tuple[Sample, ...] = ()
-    """By currency."""
+    """By power domain."""
     is_gate_open: bool | None = None
     is_refusing: bool | None = None
     throttle_watts: int | None = None
     has_disk_trouble: bool | None = None
     counts: tuple[tuple[str, int], ...] = ()
     budgets_watts: tuple[Sample, ...] = ()
-    """By currency, as are those that follow."""
+    """By power domain, like the following fields."""
     floors_watts: tuple[Sample, ...] = ()
     grades: tuple[Sample, ...] = ()
-    """By currency and grade: 1 for the one that holds."""
+    """By power domain and grade; 1 for the current grade."""
     stranded_watts: tuple[Sample, ...] = ()
     epochs: tuple[Sample, ...] = ()
     slots: tuple[Sample, ...] = ()
-    """By currency and state."""
+    """By power domain and state."""
 
     def count(self, name: str) -> int:
-        """How often something happened."""
+        """Return the named event counter, or 0."""
         return dict(self.counts).get(name, 0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ControlStats:
-    """What this node does by itself, in figures."""
+    """Controller statistics."""
 
     modes: tuple[Sample, ...] = ()
-    """By feature and mode: 1 for the one that holds."""
+    """By controller and mode; 1 for the current mode."""
     is_paused: tuple[Sample, ...] = ()
-    """By feature."""
+    """By controller."""
     actions_total: tuple[Sample, ...] = ()
-    """By feature, mode and result."""
+    """By controller, mode and result."""
     skipped_total: tuple[Sample, ...] = ()
-    """By feature and reason."""
+    """By controller and reason."""
     budgets_remaining: tuple[Sample, ...] = ()
-    """By feature."""
+    """By controller."""
 
 
 @dataclass(slots=True, kw_only=True)
 class Dropped:
-    """Series that were left out because their family has too many, by the family's name.
+    """Counts of series dropped by the cardinality limit, by family name.
 
-    The one thing here that changes: it is counted while a body is made, and told in the same body.
+    Mutable: updated during rendering and exported in the same response.
     """
 
     now: dict[str, int] = field(default_factory=dict)
-    """In the latest body."""
+    """In the latest rendering."""
     total: dict[str, int] = field(default_factory=dict)
-    """Of all bodies together."""
+    """Summed over all renderings."""
 
     def add(self, family: str, count: int) -> None:
-        """Count those of one family in the body that is being made."""
+        """Record the series dropped from a family in the current rendering."""
         self.now[family] = count
         self.total[family] = self.total.get(family, 0) + count
 
 
 class Outcome(NamedTuple):
-    """What there is to say of a source that does not change with each read."""
+    """A source's status without the timings that change on every read."""
 
     labels: Labels
     """Collector and target."""
@@ -178,20 +178,20 @@ class Outcome(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class View:
-    """All that a family may read."""
+    """All inputs available to metric families."""
 
     snapshot: Snapshot
     agent: AgentStats = field(default_factory=AgentStats)
     cluster: ClusterStats | None = None
-    """None where there is no cluster."""
+    """None on a standalone node."""
     rack_power: RackPowerStats | None = None
-    """None where no rack power is governed."""
+    """None without a rack power budget."""
     jobs: JobStats | None = None
-    """None where this agent runs none."""
+    """None if the job service is not running."""
     control: ControlStats | None = None
-    """None where this agent does nothing by itself."""
+    """None if no controllers are running."""
     events: EventStats | None = None
-    """None where nobody listens."""
+    """None if events are not watched."""
     dropped: Dropped = field(default_factory=Dropped)
     """Counted by the renderer."""
     hostname: str = ""
@@ -201,7 +201,7 @@ class View:
 
     @property
     def outcomes(self) -> tuple[Outcome, ...]:
-        """How the reads of each source went, without their times."""
+        """The status of each source, without timings."""
         return tuple(
             Outcome(
                 labels=(one.collector, one.target),
@@ -214,25 +214,25 @@ class View:
 
     @property
     def details(self) -> tuple[tuple[str, GpuDetail], ...]:
-        """What each GPU that answers told when it was last asked for what is slow, by UUID."""
+        """(UUID, latest detail reading) of each responsive GPU."""
         return tuple((gpu.uuid, gpu.detail) for gpu in self.snapshot.gpus if gpu.detail is not None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Metric:
-    """One family."""
+    """A metric family definition."""
 
     name: str
     kind: Kind
     help: str
     group: str
-    """The collector it comes from: what `collect[]` selects."""
+    """Collector name, as selected by `collect[]`."""
     read: Callable[[View], Iterable[Sample]]
     labels: Labels = ()
     is_basic: bool = False
     """Whether it belongs to the small set of `esnode metrics basic`."""
     is_capped: bool = True
-    """Whether series beyond the configured number are left out."""
+    """Whether `metrics_series_max` applies."""
 
     @property
     def family(self) -> str:
@@ -243,10 +243,7 @@ class Metric:
 
     @property
     def successor(self) -> str | None:
-        """Which family is to be used instead; ``None`` for one that is no alias.
-
-        The help text names it, so that whoever meets the old name in a browser is told as well.
-        """
+        """The canonical family named in an alias's help text, or ``None``."""
         match = _SUCCESSOR.search(self.help)
         return None if match is None else match[1]
 
@@ -258,7 +255,7 @@ Row = tuple[str, Kind, str, Callable[[View], Iterable[Sample]]]
 def families(
     group: str, labels: Labels, *rows: Row, basic: frozenset[str] = frozenset()
 ) -> tuple[Metric, ...]:
-    """The families of some rows that share their collector and labels."""
+    """Declare families that share a collector and label names."""
     return tuple(
         Metric(
             name=f"esnode_{name}",
@@ -274,7 +271,7 @@ def families(
 
 
 def one(get: Callable[[Snapshot], Value]) -> Callable[[View], Iterable[Sample]]:
-    """A family of one series without labels."""
+    """Read one unlabelled series from the snapshot."""
 
     def read(view: View) -> Iterable[Sample]:
         return (((), get(view.snapshot)),)
@@ -283,7 +280,7 @@ def one(get: Callable[[Snapshot], Value]) -> Callable[[View], Iterable[Sample]]:
 
 
 def agent(get: Callable[[AgentStats], Value]) -> Callable[[View], Iterable[Sample]]:
-    """A family of one series about the agent itself."""
+    """Read one unlabelled series from the agent statistics."""
 
     def read(view: View) -> Iterable[Sample]:
         return (((), get(view.agent)),)
@@ -292,7 +289,7 @@ def agent(get: Callable[[AgentStats], Value]) -> Callable[[View], Iterable[Sampl
 
 
 def gpu(get: Callable[[GpuReading], Value]) -> Callable[[View], Iterable[Sample]]:
-    """One series for each GPU that answers, labelled by UUID."""
+    """Read one series per responsive GPU, labelled by UUID."""
 
     def read(view: View) -> Iterator[Sample]:
         for state in view.snapshot.gpus:
@@ -303,7 +300,7 @@ def gpu(get: Callable[[GpuReading], Value]) -> Callable[[View], Iterable[Sample]
 
 
 def gpu_state(get: Callable[[GpuState], Value]) -> Callable[[View], Iterable[Sample]]:
-    """One series for each GPU, answering or not, labelled by UUID."""
+    """Read one series per GPU, including unresponsive ones, labelled by UUID."""
 
     def read(view: View) -> Iterator[Sample]:
         for state in view.snapshot.gpus:
@@ -315,7 +312,7 @@ def gpu_state(get: Callable[[GpuState], Value]) -> Callable[[View], Iterable[Sam
 def gpu_each(
     expand: Callable[[GpuReading], Iterable[tuple[Labels, Value]]],
 ) -> Callable[[View], Iterable[Sample]]:
-    """Several series for each GPU: UUID, then the labels that `expand` gives."""
+    """Read several series per GPU, labelled by UUID and the labels from `expand`."""
 
     def read(view: View) -> Iterator[Sample]:
         for state in view.snapshot.gpus:
@@ -327,7 +324,7 @@ def gpu_each(
 
 
 def each(expand: Callable[[Snapshot], Iterable[Sample]]) -> Callable[[View], Iterable[Sample]]:
-    """Several series, as `expand` gives them."""
+    """Read the series that `expand` extracts from the snapshot."""
 
     def read(view: View) -> Iterable[Sample]:
         return expand(view.snapshot)
@@ -338,7 +335,7 @@ def each(expand: Callable[[Snapshot], Iterable[Sample]]) -> Callable[[View], Ite
 def source(
     get: Callable[[SourceStatus, float], Value],
 ) -> Callable[[View], Iterable[Sample]]:
-    """One series for each source, by collector and target; `get` is also given the time."""
+    """Read one series per collector and target; `get` also receives the snapshot time."""
 
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for status in snapshot.sources:
@@ -348,7 +345,7 @@ def source(
 
 
 def outcome(get: Callable[[Outcome], Value]) -> Callable[[View], Iterable[Sample]]:
-    """One series for each source, by collector and target."""
+    """Read one series per collector and target from its `Outcome`."""
 
     def read(view: View) -> Iterator[Sample]:
         for one in view.outcomes:
@@ -358,5 +355,5 @@ def outcome(get: Callable[[Outcome], Value]) -> Callable[[View], Iterable[Sample
 
 
 def as_text(value: object) -> str:
-    """A label's text; unknown is the empty label."""
+    """Convert a value to a label value; None becomes empty."""
     return "" if value is None else str(value)

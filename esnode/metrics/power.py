@@ -1,4 +1,4 @@
-"""Families of the node's power and energy, and of the work done with it."""
+"""Node power, energy and inference efficiency metrics."""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -79,36 +79,36 @@ def _endpoint(get: Callable[[AppReading], Value]) -> Callable[[View], Iterable[S
 _family = partial(families, basic=_BASIC)
 
 POWER = (
-    *_family("power", ("source",), ("node_power_watts", "gauge", "Draw of the whole machine, by the best meter that answers (dcmi, psu, hwmon, simulated), else by a model.", each(_node))),
+    *_family("power", ("source",), ("node_power_watts", "gauge", "Node power draw from the best available meter (dcmi, psu, hwmon, simulated), otherwise estimated.", each(_node))),
     *_family(
         "power", (),
-        ("node_power_estimated", "gauge", "1 when esnode_node_power_watts is the model and no meter.", one(lambda s: s.power.node.is_estimated if s.power.node else None)),
+        ("node_power_estimated", "gauge", "1 if esnode_node_power_watts is estimated instead of measured.", one(lambda s: s.power.node.is_estimated if s.power.node else None)),
         ("node_power_age_seconds", "gauge", "Age of the node's power reading.", one(lambda s: s.power.node.age_seconds if s.power.node else None)),
-        ("node_energy_joules_total", "counter", "Integral of the node's power since the agent started.", one(lambda s: s.power.node_energy_joules_total)),
-        ("node_power_envelope_watts", "gauge", "Configured power that the node should not exceed.", one(lambda s: s.power.envelope_watts)),
+        ("node_energy_joules_total", "counter", "Node energy consumption since the agent started, integrated from power.", one(lambda s: s.power.node_energy_joules_total)),
+        ("node_power_envelope_watts", "gauge", "Configured node power alert threshold.", one(lambda s: s.power.envelope_watts)),
         ("node_power_envelope_exceeded", "gauge", "1 while the node draws more than its envelope.", one(lambda s: s.power.is_envelope_exceeded)),
-        ("carbon_grams_total", "counter", "Carbon emitted for the node's energy, with a configured intensity.", one(lambda s: s.power.carbon_grams_total)),
+        ("carbon_grams_total", "counter", "Carbon emissions from the node's energy use; requires a configured carbon intensity.", one(lambda s: s.power.carbon_grams_total)),
     ),
-    *_family("power", ("currency",), ("energy_cost_total", "counter", "Cost of the node's energy, with a configured tariff.", each(_cost))),
+    *_family("power", ("currency",), ("energy_cost_total", "counter", "Cost of the node's energy use; requires a configured price.", each(_cost))),
     *_family(
         "power", ("socket", "zone", "path"),
-        ("cpu_rapl_power_watts", "gauge", "Draw of a RAPL zone over the last interval. Zones contain each other: do not sum all.", _zones("power_watts")),
-        ("cpu_rapl_energy_joules_total", "counter", "Energy of a RAPL zone since the agent started, wraps undone.", _zones("energy_joules_total")),
+        ("cpu_rapl_power_watts", "gauge", "Power draw of a RAPL zone over the last interval. Zones are nested: do not sum them all.", _zones("power_watts")),
+        ("cpu_rapl_energy_joules_total", "counter", "Energy of a RAPL zone since the agent started, corrected for counter wraparound.", _zones("energy_joules_total")),
     ),
-    *_family("power", ("chip", "sensor", "label"), ("hwmon_power_watts", "gauge", "Power sensors of hwmon chips.", each(_hwmon))),
+    *_family("power", ("chip", "sensor", "label"), ("hwmon_power_watts", "gauge", "Power by hwmon sensor.", each(_hwmon))),
     *_family(
         "ipmi", (),
-        ("dcmi_power_watts", "gauge", "Chassis draw by DCMI.", _dcmi(lambda d: d.power_watts)),
-        ("dcmi_power_average_watts", "gauge", "Average over the controller's own period.", _dcmi(lambda d: d.average_watts)),
-        ("dcmi_power_min_watts", "gauge", "Minimum over the controller's own period.", _dcmi(lambda d: d.minimum_watts)),
-        ("dcmi_power_max_watts", "gauge", "Maximum over the controller's own period.", _dcmi(lambda d: d.maximum_watts)),
+        ("dcmi_power_watts", "gauge", "Chassis power draw reported by DCMI.", _dcmi(lambda d: d.power_watts)),
+        ("dcmi_power_average_watts", "gauge", "Average chassis power over the BMC's sampling period.", _dcmi(lambda d: d.average_watts)),
+        ("dcmi_power_min_watts", "gauge", "Minimum chassis power over the BMC's sampling period.", _dcmi(lambda d: d.minimum_watts)),
+        ("dcmi_power_max_watts", "gauge", "Maximum chassis power over the BMC's sampling period.", _dcmi(lambda d: d.maximum_watts)),
     ),
     *_family(
         "ipmi", ("sensor",),
-        ("bmc_supply_ok", "gauge", "1 for a power supply that is there and well, 0 for one with a fault: failed, about to fail, without AC.", each(_supplies)),
-        ("bmc_power_watts", "gauge", "Power sensors of the baseboard controller.", each(_bmc_power)),
-        ("bmc_temperature_celsius", "gauge", "Temperatures of the baseboard controller.", _bmc("temperature_celsius")),
-        ("bmc_fan_speed_rpm", "gauge", "Fans of the baseboard controller.", _bmc("fan_speed_rpm")),
+        ("bmc_supply_ok", "gauge", "1 if the installed power supply is healthy; 0 on failure, predicted failure or AC loss.", each(_supplies)),
+        ("bmc_power_watts", "gauge", "Power by BMC sensor.", each(_bmc_power)),
+        ("bmc_temperature_celsius", "gauge", "Temperature by BMC sensor.", _bmc("temperature_celsius")),
+        ("bmc_fan_speed_rpm", "gauge", "Fan speed by BMC sensor.", _bmc("fan_speed_rpm")),
     ),
 )  # fmt: skip
 
@@ -121,10 +121,10 @@ APP = (
     ),
     *_family(
         "app", (),
-        ("app_tokens_per_second", "gauge", "Tokens a second over the last minute, all endpoints.", one(lambda s: s.app.tokens_per_second)),
+        ("app_tokens_per_second", "gauge", "Tokens per second over the last minute, all endpoints.", one(lambda s: s.app.tokens_per_second)),
         ("ai_tokens_per_joule", "gauge", "Tokens per joule of the node over the last minute.", one(lambda s: s.app.tokens_per_joule)),
-        ("ai_tokens_per_watt", "gauge", "Tokens a second per watt over the last minute: the same number as tokens per joule.", one(lambda s: s.app.tokens_per_joule)),
-        ("ai_carbon_grams_per_token", "gauge", "Carbon per token over the last minute, with a configured intensity.", one(lambda s: s.app.carbon_grams_per_token)),
+        ("ai_tokens_per_watt", "gauge", "Tokens per second per watt over the last minute; equal to tokens per joule.", one(lambda s: s.app.tokens_per_joule)),
+        ("ai_carbon_grams_per_token", "gauge", "Carbon emissions per token over the last minute; requires a configured carbon intensity.", one(lambda s: s.app.carbon_grams_per_token)),
     ),
-    *_family("app", ("currency",), ("ai_cost_per_million_tokens", "gauge", "Energy cost of a million tokens over the last minute, with a configured tariff.", each(_token_cost))),
+    *_family("app", ("currency",), ("ai_cost_per_million_tokens", "gauge", "Energy cost per million tokens over the last minute; requires a configured price.", each(_token_cost))),
 )  # fmt: skip

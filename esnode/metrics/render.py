@@ -1,8 +1,7 @@
-"""From a snapshot to the bodies that scrapers get, in text and OpenMetrics, plain and gzip.
+"""Render metrics in Prometheus text and OpenMetrics format, optionally gzipped.
 
-prometheus_client renders 2000 samples in 24.5 ms; keeping each series' prefix and last line does it
-in about 1 ms, so a tick's body is made once and shared by all scrapers. Both formats share the
-sample lines and differ in their headers alone.
+Caching each series' prefix and last line renders 2000 samples in about 1 ms, against 24.5 ms for
+prometheus_client. All scrapers share one body per tick. The formats differ only in headers.
 """
 
 import gzip
@@ -24,24 +23,24 @@ GZIP_LEVEL = 4
 """Level 6 takes twice the time for 2 % fewer bytes on such bodies."""
 
 KEPT_SELECTIONS = 16
-"""Bodies of this many filters are kept per tick; more are rendered anew."""
+"""Selections cached per tick; further ones are rendered on each request."""
 
 SERIES_MAX = 10_000
-"""Series of one family, unless the configuration says otherwise: more than an honest machine has."""
+"""Default series limit per family, above what a normal host produces."""
 
 UNITS = ("seconds", "bytes", "watts", "joules", "celsius", "hertz", "ratio", "grams")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Selection:
-    """Which families a scraper wants."""
+    """A filter on metric families."""
 
     groups: frozenset[str] | None = None
     """Collectors; ``None`` is all."""
     is_basic: bool = False
 
     def takes(self, metric: Metric) -> bool:
-        """Whether the family is wanted."""
+        """Whether the family passes the filter."""
         if self.is_basic and not metric.is_basic:
             return False
         return self.groups is None or metric.group in self.groups
@@ -50,17 +49,18 @@ class Selection:
 EVERYTHING = Selection()
 
 _ODD = re.compile(r"[\ud800-\udfff]")
-"""What Python makes of bytes that are not UTF-8. It is shown with a backslash that is escaped, as
-scrapers know no escapes but those of the format."""
+"""Surrogates from non-UTF-8 bytes. Rendered with an escaped backslash, because the exposition
+formats have no Unicode escapes.
+"""
 
 
 def escape_label(text: str) -> str:
-    """A label value as the exposition formats want it."""
+    """Escape a label value for exposition."""
     return text.replace("\\", "\\\\").replace("\n", "\\n").replace('"', '\\"')
 
 
 def escape_help(text: str, *, is_openmetrics: bool) -> str:
-    """A help text as the format wants it; OpenMetrics also escapes quotes."""
+    """Escape a help text; OpenMetrics also escapes quotes."""
     text = text.replace("\\", "\\\\").replace("\n", "\\n")
     return text.replace('"', '\\"') if is_openmetrics else text
 
@@ -75,7 +75,7 @@ def format_value(value: float | int | bool) -> str:
 
 
 def unit_of(metric: Metric) -> str | None:
-    """The OpenMetrics unit, which must be the family's last word."""
+    """Return the OpenMetrics unit, which must be the family name's suffix."""
     last = metric.family.rpartition("_")[2]
     return last if last in UNITS and metric.kind != "info" else None
 
@@ -94,7 +94,7 @@ def _header(metric: Metric, *, is_openmetrics: bool) -> str:
 
 
 class _Line:
-    """One series: its text up to the value, and what was rendered last."""
+    """A series' cached prefix, value and rendered line."""
 
     __slots__ = ("prefix", "round", "text", "value")
 
@@ -106,7 +106,7 @@ class _Line:
 
 
 class _Family:
-    """One family with its headers and the lines it rendered last."""
+    """A family's cached headers and lines."""
 
     __slots__ = (
         "_lines",
@@ -126,7 +126,7 @@ class _Family:
             _header(metric, is_openmetrics=True),
         )
         self.dropped = 0
-        """Series that the last body has no room for."""
+        """Series dropped from the last rendering."""
         self._series_max = series_max
         self._lines: dict[Labels, _Line] = {}
         self._round = 0
@@ -134,20 +134,18 @@ class _Family:
         self._text: str | None = None
 
     def render(self, view: View, changed: frozenset[str]) -> str:
-        """All sample lines; empty when nothing is known. `changed` says of what in the view."""
+        """Return the sample lines, reading them again only if a dependency is in `changed`."""
         if self._text is None or not self._looks_at.isdisjoint(changed):
-            # What it looked at before stays: which way it goes may depend on the rest.
+            # Dependencies accumulate, because a reader may take different branches over time.
             self._text = self._read(cast("View", Watched(view, self._looks_at)))
         return self._text
 
     def _read(self, view: View) -> str:
-        """Read the samples, and write the lines of those that have changed.
+        """Read the samples and format those that changed.
 
-        Of two samples with the same labels (a controller that names two sensors alike, a mount on
-        top of another) the first is served: scrapers refuse a series that comes twice.
-
-        Where there are more series than the family may have, those of the body before go on, so
-        that a series has no gaps for the sake of others; new ones get the room that is left.
+        Of samples with duplicate labels (identical sensor names, stacked mounts) only the first is
+        exported, because scrapers reject duplicates. At the series limit, existing series take
+        precedence over new ones so that they have no gaps.
         """
         known = self._lines
         number = self._round = self._round + 1
@@ -169,7 +167,7 @@ class _Family:
                 out.append(line.text)
                 continue
             self._write(line, value, out)
-        if late or len(known) > 2 * len(out) + 16:  # series of devices that left
+        if late or len(known) > 2 * len(out) + 16:  # prune series of removed devices
             self._lines = {
                 labels: line for labels, line in known.items() if line.round == self._round
             }
@@ -178,14 +176,14 @@ class _Family:
 
     def _write(self, line: _Line, value: float | int | bool, out: list[str]) -> None:
         if isinstance(value, float) and not math.isfinite(value):
-            return  # a NaN is a bug upstream or a sensor that lies: absent, not served
+            return  # omit NaN and infinity: they indicate a bug or a faulty sensor
         line.value = value
         line.text = f"{line.prefix}{format_value(value)}\n"
         line.round = self._round
         out.append(line.text)
 
     def _admit(self, late: dict[Labels, Value], out: list[str]) -> int:
-        """Serve newcomers while there is room; gives how many are left out."""
+        """Add new series up to the limit; return the number dropped."""
         room = self._series_max - len(self._lines)
         for labels, value in list(late.items())[:room]:
             if value is not None:
@@ -204,10 +202,10 @@ class _Family:
 
 
 class Renderer:
-    """Renders views of one table; keeps lines between ticks, so one per agent."""
+    """Renders metric families, caching lines between ticks. Use one instance per agent."""
 
     def __init__(self, metrics: Sequence[Metric], *, series_max: int = SERIES_MAX) -> None:
-        """Prepare. No family but the one that counts the others has more than `series_max`."""
+        """Limit each capped family to `series_max` series."""
         self._families = [
             _Family(metric, series_max if metric.is_capped else sys.maxsize) for metric in metrics
         ]
@@ -215,7 +213,7 @@ class Renderer:
         self._names = frozenset(name for metric in metrics for name in (metric.name, metric.family))
 
     def render(self, view: View) -> "Exposition":
-        """The exposition of one tick. What there is no room for is counted in the view."""
+        """Render one tick, recording dropped series in `view.dropped`."""
         view.dropped.now.clear()
         changed = changed_names(self._last, view)
         blocks = []
@@ -226,12 +224,12 @@ class Renderer:
             if lines:
                 blocks.append((family.metric, family.headers, lines))
         blocks.extend(written_blocks(view.snapshot.textfile, self._names))
-        self._last = view  # only now: if a family fails, the others must not miss what changed
+        self._last = view  # set last, so that no change is missed if a family raises
         return Exposition(blocks)
 
 
 class Exposition:
-    """One tick's bodies, each made when first asked for and then kept."""
+    """One tick's response bodies, built lazily and cached."""
 
     def __init__(self, blocks: Iterable[tuple[Metric, tuple[str, str], str]]) -> None:
         self._blocks = tuple(blocks)
@@ -244,7 +242,7 @@ class Exposition:
         is_gzip: bool = False,
         selection: Selection = EVERYTHING,
     ) -> bytes:
-        """The body in one format and encoding."""
+        """Return the response body in the requested format and encoding."""
         key = (selection, is_openmetrics, is_gzip)
         kept = self._bodies.get(key)
         if kept is not None:
@@ -269,5 +267,5 @@ class Exposition:
         body = "".join(parts)
         try:
             return body.encode()
-        except UnicodeEncodeError:  # a file's name of odd bytes must not cost the whole body
+        except UnicodeEncodeError:  # a non-UTF-8 file name must not fail the whole scrape
             return _ODD.sub(lambda odd: f"\\\\u{ord(odd[0]):x}", body).encode()

@@ -1,4 +1,4 @@
-"""Families of the operating system, its links and its units."""
+"""OS, network link and systemd metrics."""
 
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
@@ -23,57 +23,57 @@ Read = Callable[[View], Iterable[Sample]]
 
 TCP_SOCKETS = ("inuse", "orphan", "tw", "alloc")
 LOST_TRACKS = ("drop", "early_drop", "insert_failed", "invalid")
-"""What the firewall could not follow: a full table, or packets that belong to nothing."""
+"""Conntrack failure counters: table full or invalid packets."""
 HUGE_PAGES = {"Total": "total", "Free": "free", "Rsvd": "reserved", "Surp": "surplus"}
 
 
 def of_system(expand: Callable[[SystemReading], Iterable[Sample]]) -> Read:
-    """Several series of the operating system."""
+    """Read series from the OS reading."""
     return each(lambda s: expand(s.system) if s.system else ())
 
 
 def of_network(expand: Callable[[NetworkDetail], Iterable[Sample]]) -> Read:
-    """Several series of the slow part of the network."""
+    """Read series from the slowly polled network reading."""
     return each(lambda s: expand(s.network_detail) if s.network_detail else ())
 
 
 def of_units(expand: Callable[[UnitsReading], Iterable[Sample]]) -> Read:
-    """Several series of systemd's units."""
+    """Read series from the systemd unit reading."""
     return each(lambda s: expand(s.units) if s.units else ())
 
 
 def of_arrays(get: Callable[[ArrayReading], Value]) -> Read:
-    """One series for each software RAID."""
+    """Read one series per software RAID array."""
     return of_system(lambda s: (((a.array,), get(a)) for a in s.arrays))
 
 
 def of_watchdogs(get: Callable[[WatchdogReading], Value]) -> Read:
-    """One series for each watchdog."""
+    """Read one series per watchdog."""
     return of_system(lambda s: (((w.watchdog,), get(w)) for w in s.watchdogs))
 
 
 def of_links(get: Callable[[LinkReading], Value]) -> Read:
-    """One series for each network interface."""
+    """Read one series per network interface."""
     return of_network(lambda n: (((link.interface,), get(link)) for link in n.links))
 
 
 def of_nfs(get: Callable[[NfsReading], Value]) -> Read:
-    """One series of the NFS client, where there is one."""
+    """Read one NFS client series, if NFS is in use."""
     return of_network(lambda n: (((), get(n.nfs)),) if n.nfs else ())
 
 
 def one_of_system(get: Callable[[SystemReading], Value]) -> Read:
-    """One series of the operating system."""
+    """Read one unlabelled series from the OS reading."""
     return one(lambda s: get(s.system) if s.system else None)
 
 
 def named(get: Callable[[NetworkReading], Iterable[tuple[str, int]]], name: str) -> Read:
-    """One of the kernel's own counters of the network, by its name there."""
+    """Read a network counter by its kernel name."""
     return one(lambda s: _find(get(s.network), name) if s.network else None)
 
 
 def named_6(name: str) -> Read:
-    """The same of IPv6."""
+    """Read an IPv6 counter by its kernel name."""
     return one(lambda s: _find(s.network_detail.protocols_6, name) if s.network_detail else None)
 
 
@@ -82,7 +82,7 @@ def _find(counts: Iterable[tuple[str, int]], name: str) -> Value:
 
 
 def array_disks(system: SystemReading) -> Iterator[Sample]:
-    """By array and state."""
+    """Yield RAID disk counts by array and state."""
     for array in system.arrays:
         yield (array.array, "active"), array.disks_active
         yield (array.array, "failed"), array.disks_failed
@@ -90,13 +90,13 @@ def array_disks(system: SystemReading) -> Iterator[Sample]:
 
 
 def core_throttles(system: SystemReading) -> Iterator[Sample]:
-    """By package and core: the threads of a core count the same."""
+    """Yield throttle counts by package and core; a core's threads share one counter."""
     seen = {(p.package, p.core): p.core_throttles_total for p in system.processors if p.core}
     yield from seen.items()
 
 
 def package_throttles(system: SystemReading) -> Iterator[Sample]:
-    """By package."""
+    """Yield throttle counts by CPU package."""
     yield from {
         (p.package,): p.package_throttles_total for p in system.processors if p.package
     }.items()
@@ -150,32 +150,32 @@ def _queues(network: NetworkDetail) -> Iterator[Sample]:
 
 
 SYSTEM: tuple[Metric, ...] = (
-    *_family("system", ("id", "version", "name"), ("os_info", "info", "The distribution.", of_system(lambda s: _identity(s.distribution, ("id", "version_id", "pretty_name"))))),
-    *_family("system", ("vendor", "product", "serial", "bios_version"), ("machine_info", "info", "The machine as its firmware names it; the serial number needs root or CAP_DAC_READ_SEARCH.", of_system(lambda s: _identity(s.board, ("sys_vendor", "product_name", "product_serial", "bios_version"))))),
-    *_family("system", ("source",), ("clock_source_info", "info", "What the kernel tells the time by; anything but tsc makes x86 programs slow.", of_system(lambda s: (((s.clock_source,), 1),) if s.clock_source else ()))),
+    *_family("system", ("id", "version", "name"), ("os_info", "info", "Linux distribution and version.", of_system(lambda s: _identity(s.distribution, ("id", "version_id", "pretty_name"))))),
+    *_family("system", ("vendor", "product", "serial", "bios_version"), ("machine_info", "info", "Machine identity from DMI; the serial number requires root or CAP_DAC_READ_SEARCH.", of_system(lambda s: _identity(s.board, ("sys_vendor", "product_name", "product_serial", "bios_version"))))),
+    *_family("system", ("source",), ("clock_source_info", "info", "Current kernel clock source; on x86, sources other than tsc slow programs down.", of_system(lambda s: (((s.clock_source,), 1),) if s.clock_source else ()))),
     *_family(
         "system", (),
         ("file_handles", "gauge", "Open files, all processes.", one_of_system(lambda s: s.file_handles)),
-        ("file_handles_max", "gauge", "The most files that may be open.", one_of_system(lambda s: s.file_handles_max)),
-        ("entropy_available_bytes", "gauge", "Randomness in the kernel's pool; always full since Linux 5.18.", one_of_system(lambda s: None if s.entropy_available_bits is None else s.entropy_available_bits / 8)),
-        ("cpu_frequency_hertz", "gauge", "Mean clock of the CPUs.", one_of_system(_frequency)),
+        ("file_handles_max", "gauge", "System-wide limit on open files.", one_of_system(lambda s: s.file_handles_max)),
+        ("entropy_available_bytes", "gauge", "Entropy in the kernel's pool; always full since Linux 5.18.", one_of_system(lambda s: None if s.entropy_available_bits is None else s.entropy_available_bits / 8)),
+        ("cpu_frequency_hertz", "gauge", "Mean CPU frequency.", one_of_system(_frequency)),
         ("cpu_waiting_seconds_total", "counter", "Time that threads waited for a CPU, summed over threads, since boot.", one_of_system(_waits)),
     ),
-    *_family("system", ("scope",), ("cpu_throttles_total", "counter", "How often heat slowed cores or whole processors down since boot.", of_system(_throttles))),
+    *_family("system", ("scope",), ("cpu_throttles_total", "counter", "Thermal throttling events of CPU cores or packages since boot.", of_system(_throttles))),
     *_family("system", ("array", "state"), ("raid_disks", "gauge", "Disks of a software RAID (state: active, failed, spare).", of_system(array_disks))),
     *_family("system", ("array", "state"), ("raid_state", "gauge", "1 for the state of a software RAID: active, inactive, recovering, resync, check.", of_system(lambda s: (((a.array, a.state), 1) for a in s.arrays)))),
     *_family(
         "system", ("array",),
-        ("raid_disks_required", "gauge", "Disks that the array needs to be whole: more than are active is degraded.", of_arrays(lambda a: a.disks_required)),
+        ("raid_disks_required", "gauge", "Disks required by the array; it is degraded if fewer are active.", of_arrays(lambda a: a.disks_required)),
         ("raid_size_bytes", "gauge", "Size of the array.", of_arrays(lambda a: a.size_bytes)),
-        ("raid_synced_bytes", "gauge", "How much of it is in order; less than its size while it is repaired or checked.", of_arrays(lambda a: a.synced_bytes)),
+        ("raid_synced_bytes", "gauge", "Bytes of the array that are in sync; below its size during a rebuild or check.", of_arrays(lambda a: a.synced_bytes)),
     ),
     *_family("system", ("device", "model", "serial", "path"), ("disk_info", "info", "Identity of a whole disk, as udev found it.", of_system(lambda s: (((d.device, d.model, d.serial, d.path), 1) for d in s.disks)))),
-    *_family("system", ("watchdog", "identity", "state"), ("watchdog_info", "info", "Watchdogs, and whether they are fed.", of_system(lambda s: (((w.watchdog, w.identity, w.state), 1) for w in s.watchdogs)))),
+    *_family("system", ("watchdog", "identity", "state"), ("watchdog_info", "info", "Identity and state of each watchdog.", of_system(lambda s: (((w.watchdog, w.identity, w.state), 1) for w in s.watchdogs)))),
     *_family(
         "system", ("watchdog",),
-        ("watchdog_boot_status", "gauge", "Not 0 when the watchdog restarted the machine.", of_watchdogs(lambda w: w.boot_status)),
-        ("watchdog_timeout_seconds", "gauge", "How long it waits for a sign of life.", of_watchdogs(lambda w: w.timeout_seconds)),
+        ("watchdog_boot_status", "gauge", "Non-zero if the watchdog caused the last reboot.", of_watchdogs(lambda w: w.boot_status)),
+        ("watchdog_timeout_seconds", "gauge", "Watchdog timeout.", of_watchdogs(lambda w: w.timeout_seconds)),
     ),
     *_family("system", ("zone", "type"), ("thermal_zone_celsius", "gauge", "Temperatures of the firmware's thermal zones.", of_system(lambda s: (((z.zone, z.kind), z.temperature_celsius) for z in s.zones)))),
 )  # fmt: skip
@@ -183,37 +183,37 @@ SYSTEM: tuple[Metric, ...] = (
 NETWORK_DETAIL: tuple[Metric, ...] = (
     *_family(
         "network", ("iface",),
-        ("network_carrier", "gauge", "1 when there is a signal; absent when the interface is down.", of_links(lambda i: i.has_carrier)),
-        ("network_carrier_losses_total", "counter", "How often the signal was lost: a cable, a transceiver or the other side.", of_links(lambda i: i.carrier_downs_total)),
-        ("network_rx_unwanted_packets_total", "counter", "Packets received for protocols that nobody speaks here.", of_links(lambda i: i.unwanted_packets_total)),
-        ("network_queue_length_max", "gauge", "Packets that may wait to be sent.", of_links(lambda i: i.queue_length_max)),
+        ("network_carrier", "gauge", "1 if the link has a carrier; absent when the interface is down.", of_links(lambda i: i.has_carrier)),
+        ("network_carrier_losses_total", "counter", "Carrier losses, caused by the cable, transceiver or link partner.", of_links(lambda i: i.carrier_downs_total)),
+        ("network_rx_unwanted_packets_total", "counter", "Packets received that had no protocol handler.", of_links(lambda i: i.unwanted_packets_total)),
+        ("network_queue_length_max", "gauge", "Transmit queue capacity in packets.", of_links(lambda i: i.queue_length_max)),
         ("arp_entries", "gauge", "Neighbours in the ARP table.", of_network(lambda n: (((name,), count) for name, count in n.neighbours))),
     ),
     *_family("network", ("iface", "address", "duplex", "alias"), ("network_info", "info", "Identity of a network interface.", of_network(lambda n: (sample for i in n.links for sample in _identity((("", i.interface), *i.texts), ("", "address", "duplex", "ifalias")))))),
     *_family(
         "network", ("bond",),
-        ("bond_links", "gauge", "Links of a bond.", of_network(lambda n: (((b.bond,), b.links) for b in n.bonds))),
-        ("bond_links_up", "gauge", "Those of them that work: fewer than there are is degraded.", of_network(lambda n: (((b.bond,), b.links_up) for b in n.bonds))),
+        ("bond_links", "gauge", "Configured links of the bond.", of_network(lambda n: (((b.bond,), b.links) for b in n.bonds))),
+        ("bond_links_up", "gauge", "Active links of the bond; it is degraded if any configured link is down.", of_network(lambda n: (((b.bond,), b.links_up) for b in n.bonds))),
     ),
-    *_family("network", ("direction",), ("udp_queues_bytes", "gauge", "Datagrams that wait in all UDP sockets (direction: rx, tx).", of_network(_queues))),
-    *_family("network", ("iface", "queue", "drop"), ("network_queue_drops_total", "counter", "Packets that a queue of a network card has lost, by its driver's own word; queues that lost none are left out.", of_network(lambda n: (((name, queue, word), count) for name, queue, word, count in n.queue_drops)))),
+    *_family("network", ("direction",), ("udp_queues_bytes", "gauge", "Bytes queued in all UDP sockets (direction: rx, tx).", of_network(_queues))),
+    *_family("network", ("iface", "queue", "drop"), ("network_queue_drops_total", "counter", "Packets dropped per NIC queue, by driver counter name; queues without drops are omitted.", of_network(lambda n: (((name, queue, word), count) for name, queue, word, count in n.queue_drops)))),
     *_family("network", ("state",), ("tcp_sockets", "gauge", "TCP sockets (state: inuse, orphan, tw for TIME_WAIT, alloc).", each(_sockets))),
     *_family(
         "network", (),
         ("sockets", "gauge", "Sockets of all kinds.", named(lambda n: n.sockets, "sockets_used")),
-        ("tcp_memory_bytes", "gauge", "Memory of TCP's buffers.", named(lambda n: n.sockets, "TCP_mem_bytes")),
-        ("tracked_connections", "gauge", "Connections that the firewall follows.", named(lambda n: n.tracking, "entries")),
-        ("tracked_connections_max", "gauge", "The most that it can: beyond them new ones are dropped.", one(lambda s: s.network.tracked_connections_max if s.network else None)),
+        ("tcp_memory_bytes", "gauge", "Memory used by TCP buffers.", named(lambda n: n.sockets, "TCP_mem_bytes")),
+        ("tracked_connections", "gauge", "Entries in the conntrack table.", named(lambda n: n.tracking, "entries")),
+        ("tracked_connections_max", "gauge", "Capacity of the conntrack table; new connections are dropped when it is full.", one(lambda s: s.network.tracked_connections_max if s.network else None)),
         ("nfs_calls_total", "counter", "Requests to NFS servers since boot.", of_nfs(lambda n: n.calls_total)),
-        ("nfs_retransmissions_total", "counter", "Those that had to be sent again: the server or the way there is slow.", of_nfs(lambda n: n.retransmissions_total)),
+        ("nfs_retransmissions_total", "counter", "Retransmitted NFS requests; indicates a slow server or network.", of_nfs(lambda n: n.retransmissions_total)),
     ),
-    *_family("network", ("reason",), ("tracked_connections_lost_total", "counter", "Packets or connections that the firewall did not follow (reason: drop, early_drop, insert_failed, invalid).", each(_lost_tracks))),
+    *_family("network", ("reason",), ("tracked_connections_lost_total", "counter", "Conntrack failures (reason: drop, early_drop, insert_failed, invalid).", each(_lost_tracks))),
     *_family("network", ("version", "operation"), ("nfs_requests_total", "counter", "Requests to NFS servers by operation.", of_network(lambda n: (((version, name), count) for version, name, count in (n.nfs.requests if n.nfs else ()))))),
 )  # fmt: skip
 
-HUGE = _family("memory", ("state",), ("memory_huge_pages", "gauge", "Pages of the usual huge size (state: total, free, reserved, surplus).", each(_huge_pages)))  # fmt: skip
+HUGE = _family("memory", ("state",), ("memory_huge_pages", "gauge", "Huge pages of the default size (state: total, free, reserved, surplus).", each(_huge_pages)))  # fmt: skip
 
 UNITS = (
-    *_family("units", ("state",), ("systemd_units", "gauge", "Units of systemd by state.", of_units(lambda u: (((state,), count) for state, count in u.states)))),
-    *_family("units", ("name",), ("systemd_failed_unit", "gauge", "1 for each unit that has failed; none is absent.", of_units(lambda u: (((name,), 1) for name in u.failed)))),
+    *_family("units", ("state",), ("systemd_units", "gauge", "Number of systemd units by state.", of_units(lambda u: (((state,), count) for state, count in u.states)))),
+    *_family("units", ("name",), ("systemd_failed_unit", "gauge", "1 for each failed systemd unit; absent if none has failed.", of_units(lambda u: (((name,), 1) for name in u.failed)))),
 )  # fmt: skip

@@ -1,9 +1,6 @@
-"""What a family looks at, so that it is read again only when something of that has changed.
+"""Dependency tracking, so that a metric family is rendered only when its inputs change.
 
-Its own file because it is the one thing that knows a view by its names. Most of a node changes
-seldom: of 380 families a third are the same from one scrape to the next for one in ten seconds. A
-part of a snapshot that has not been read again is the same object as before, so to compare costs
-nothing. It must not know what a family makes of it.
+Snapshot fields that were not collected again are the same objects, so identity comparison suffices.
 """
 
 from dataclasses import fields
@@ -19,11 +16,11 @@ _OF_VIEW = frozenset(field.name for field in fields(View)) - {"snapshot", "dropp
 assert not _OF_SNAPSHOT & _OF_VIEW
 
 ANYTHING = ""
-"""Stands for whatever is not compared, and always counts as changed."""
+"""Placeholder for untracked attributes, which always count as changed."""
 
 
 class Watched:
-    """A view or a snapshot, which notes the names that are asked of it."""
+    """A proxy for a view or snapshot that records which attributes are read."""
 
     __slots__ = ("_names", "_of")
 
@@ -40,7 +37,7 @@ class Watched:
 
 
 def changed_names(before: View | None, now: View) -> frozenset[str]:
-    """What is another now than it was in the view before."""
+    """Return the names of the attributes that differ between two views."""
     if before is None:
         return _OF_SNAPSHOT | _OF_VIEW | {ANYTHING}
     old, new = before.snapshot, now.snapshot

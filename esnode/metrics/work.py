@@ -1,4 +1,4 @@
-"""Families of the units of work, and of who has which GPU."""
+"""Cgroup and process usage metrics, and GPU-to-job attribution."""
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
@@ -49,26 +49,26 @@ def _gpu_job_ages(snapshot: Snapshot) -> Iterator[Sample]:
 WORK = (
     *_family(
         "work", ("kind", "name"),
-        ("work_cpu_seconds_total", "counter", "CPU time of a service, session, pod, container or job: the largest work_count of them. None is contained in another.", _group(lambda u: u.group.cpu_seconds_total)),
-        ("work_memory_bytes", "gauge", "Its memory, page cache included.", _group(lambda u: u.group.memory_bytes)),
-        ("work_energy_estimated_joules_total", "counter", "Its share of the processors' active energy by CPU time, while the agent ran. An estimate.", _group(lambda u: u.energy_joules_total)),
+        ("work_cpu_seconds_total", "counter", "CPU time of the top work_count services, sessions, pods, containers and jobs. Their cgroups do not overlap.", _group(lambda u: u.group.cpu_seconds_total)),
+        ("work_memory_bytes", "gauge", "Memory usage of the cgroup, including page cache.", _group(lambda u: u.group.memory_bytes)),
+        ("work_energy_estimated_joules_total", "counter", "Estimated active CPU energy of the cgroup since the agent started, apportioned by CPU time.", _group(lambda u: u.energy_joules_total)),
     ),
-    *_family("work", (), ("work_unlisted", "gauge", "Units of work that use less and have no series.", one(lambda s: s.work.unlisted_count))),
+    *_family("work", (), ("work_unlisted", "gauge", "Cgroups not exported because they are outside the top work_count.", one(lambda s: s.work.unlisted_count))),
     *_family(
         "work", ("slice",),
-        ("slice_cpu_seconds_total", "counter", "CPU time of the control groups right below the root, which contain all the others.", _slice("cpu_seconds_total")),
-        ("slice_memory_bytes", "gauge", "Their memory, page cache included.", _slice("memory_bytes")),
+        ("slice_cpu_seconds_total", "counter", "CPU time of each top-level cgroup, including its descendants.", _slice("cpu_seconds_total")),
+        ("slice_memory_bytes", "gauge", "Memory usage of each top-level cgroup, including page cache.", _slice("memory_bytes")),
     ),
-    *_family("work", ("state",), ("cpu_energy_estimated_joules_total", "counter", "Energy of the processors and their memory (RAPL), split by utilisation: active goes with the load, idle is drawn anyway.", each(_cpu_energy))),
+    *_family("work", ("state",), ("cpu_energy_estimated_joules_total", "counter", "CPU and DRAM energy (RAPL), split by utilization into active (load-dependent) and idle (baseline).", each(_cpu_energy))),
     *_family(
         "work", ("pid", "name"),
-        ("process_cpu_seconds_total", "counter", "CPU time of the largest processes, with work_per_process.", _process(lambda u: u.process.cpu_seconds_total)),
-        ("process_memory_bytes", "gauge", "Their resident memory.", _process(lambda u: u.process.memory_bytes)),
-        ("process_energy_estimated_joules_total", "counter", "Their share of the processors' active energy by CPU time. An estimate.", _process(lambda u: u.energy_joules_total)),
+        ("process_cpu_seconds_total", "counter", "CPU time of the top processes; requires work_per_process.", _process(lambda u: u.process.cpu_seconds_total)),
+        ("process_memory_bytes", "gauge", "Resident memory of the top processes.", _process(lambda u: u.process.memory_bytes)),
+        ("process_energy_estimated_joules_total", "counter", "Estimated active CPU energy of the top processes, apportioned by CPU time.", _process(lambda u: u.energy_joules_total)),
     ),
 )  # fmt: skip
 
 GPU_JOBS = (
-    *_family("gpu", ("uuid", "kind", "job_id", "namespace", "pod", "container", "user", "mig_uuid"), ("gpu_job_info", "info", "Who has the GPU: one series for each pod, job or service that shares it. By the kubelet, a scheduler's files, or the control groups of the processes on it.", each(_gpu_jobs))),
-    *_family("gpu", ("kind",), ("gpu_job_age_seconds", "gauge", "Age of that knowledge: it is kept for 15 minutes while its source is silent.", each(_gpu_job_ages))),
+    *_family("gpu", ("uuid", "kind", "job_id", "namespace", "pod", "container", "user", "mig_uuid"), ("gpu_job_info", "info", "One series per pod, job or service using the GPU, from the kubelet, job mapping files or process cgroups.", each(_gpu_jobs))),
+    *_family("gpu", ("kind",), ("gpu_job_age_seconds", "gauge", "Age of the GPU-to-job mapping, which is retained for 15 minutes while its source is unavailable.", each(_gpu_job_ages))),
 )  # fmt: skip

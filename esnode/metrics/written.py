@@ -1,7 +1,4 @@
-"""Families that scripts of the operator wrote into files, beside those of our own tables.
-
-Its own file because these are text already: there is no table of them, and no value to format.
-"""
+"""Export the preformatted metrics of the textfile collector."""
 
 from collections.abc import Callable, Collection, Iterable, Iterator
 
@@ -16,16 +13,14 @@ Block = tuple[Metric, tuple[str, str], str]
 
 
 def written_blocks(reading: TextfileReading | None, taken: Collection[str]) -> Iterator[Block]:
-    """What the files say, but for names that this agent serves itself: two families of one name
-    would cost the scraper the whole body.
-    """
+    """Yield textfile families, skipping names in `taken`: a duplicate would fail the scrape."""
     families = reading.families if reading else ()
     names = {family.name for family in families}.union(taken)
     for family in families:
         if family.name in taken:
             continue
         bare = family.name.removesuffix("_total") if family.kind == "counter" else family.name
-        # OpenMetrics takes `backups` and `backups_created` for parts of the counter `backups_total`.
+        # OpenMetrics treats `backups` and `backups_created` as parts of counter `backups_total`.
         if bare != family.name and not names.isdisjoint((bare, f"{bare}_created")):
             bare, family = family.name, replace(family, kind="untyped")
         yield _block(family, bare)
@@ -47,22 +42,22 @@ def _block(family: WrittenFamily, bare: str) -> Block:
 
 
 def _quoted(text: str) -> str:
-    """OpenMetrics also wants quotes escaped in a help text."""
+    """Escape quotes in an OpenMetrics help text."""
     return text.replace('"', '\\"')
 
 
 def of_files(get: Callable[[WrittenFile], Value]) -> Callable[[View], Iterable[Sample]]:
-    """One series for each file."""
+    """Read one series per textfile."""
     return each(lambda s: (((f.file,), get(f)) for f in (s.textfile.files if s.textfile else ())))
 
 
 def has_error(snapshot: Snapshot) -> Value:
-    """Whether any file could not be served, as node_exporter has it; a broken link is one, too."""
+    """Whether any textfile could not be exported, including broken links, as in node_exporter."""
     return bool(snapshot.textfile.absent) if snapshot.textfile else None
 
 
 WRITTEN = families(
     GROUP, ("file",),
-    ("textfile_modified_time_seconds", "gauge", "Unix time at which a file of textfile_dir was written; an old one is of a script that no longer runs.", of_files(lambda f: f.modified_time_seconds)),
-    ("textfile_served", "gauge", "1 when the file is served, 0 when a line of it is wrong; /status says which.", of_files(lambda f: f.is_served)),
+    ("textfile_modified_time_seconds", "gauge", "Modification time (Unix) of a file in textfile_dir; an old value suggests that its script stopped running.", of_files(lambda f: f.modified_time_seconds)),
+    ("textfile_served", "gauge", "1 if the file is exported, 0 if it has an invalid line; see /status for details.", of_files(lambda f: f.is_served)),
 )  # fmt: skip

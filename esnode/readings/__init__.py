@@ -1,1 +1,1 @@
-"""The nouns that collectors return: one frozen dataclass per subject, in base units."""
+"""Immutable data types returned by collectors, in base units."""

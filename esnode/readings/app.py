@@ -1,4 +1,4 @@
-"""What an application endpoint (an inference server) says of its own work."""
+"""Readings from inference server metrics endpoints."""
 
 from urllib.parse import urlsplit
 
@@ -29,12 +29,12 @@ class AppReading:
     requests_running: float | None = None
     requests_waiting: float | None = None
     of: str = ""
-    """Whose work it tells of, where its URL says so: a unit, a Slurm job's number, a pod's uid."""
+    """Owning workload from the URL fragment: a systemd unit, Slurm job ID or pod UID."""
     absent: tuple[Absence, ...] = ()
 
 
 def word_endpoint(url: str) -> str:
-    """Give what may be shown of a URL: no user, no password, no query, no fragment."""
+    """Return a URL for display, without credentials, query or fragment."""
     try:
         parts = urlsplit(url.strip())
         host = parts.hostname or ""
@@ -42,7 +42,7 @@ def word_endpoint(url: str) -> str:
     except ValueError:
         host = port = ""
     if not host:
-        # Whatever stands before an @ may be a password, wherever the parser has put it.
+        # Any part of an unparsable URL may be a password.
         return "malformed-url"
     if ":" in host:
         host = f"[{host}]"
@@ -50,10 +50,7 @@ def word_endpoint(url: str) -> str:
 
 
 def owner_word(url: str) -> str:
-    """Whose work an endpoint tells of, by what stands after a ``#`` in its URL; else empty.
-
-    As its keeper calls it: ``http://127.0.0.1:8000/metrics#vllm.service``.
-    """
+    """Return the workload named by the URL fragment (``/metrics#vllm.service``), or empty."""
     try:
         return urlsplit(url.strip()).fragment
     except ValueError:

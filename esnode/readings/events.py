@@ -1,8 +1,4 @@
-"""What a GPU's driver reports by itself, and what such reports have left to be done.
-
-Its own file because drivers make the first and snapshots carry the second; what a code means is in
-`esnode.telemetry.events`.
-"""
+"""GPU driver events and unresolved faults. `esnode.telemetry.events` interprets the codes."""
 
 from cluster.base.structs import dataclass
 
@@ -25,28 +21,28 @@ GPU_EVENT_KINDS = (
     "performance_state",
     "clock",
 )
-"""Every kind of event of a driver: the `event` label of `esnode_gpu_events_total`."""
+"""Driver event kinds: the `event` label of `esnode_gpu_events_total`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuEvent:
-    """One report of a driver."""
+    """An event reported by a GPU driver."""
 
     gpu: str
-    """The GPU's UUID; empty where the driver does not say whose it is."""
+    """GPU UUID; empty if the driver does not identify the GPU."""
     kind: str
     """One of `GPU_EVENT_KINDS`."""
     code: int | None = None
-    """The number of an Xid; of a recovery action, what has to be done now."""
+    """Xid number or recovery action code."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuTrouble:
-    """A GPU that will not be well before somebody does something."""
+    """A GPU fault that requires operator action."""
 
     gpu: str
-    """Its UUID, or its PCI address where nobody knows that."""
+    """GPU UUID, or the PCI address if the UUID is unknown."""
     line: str
-    """What is wrong, and what to do."""
+    """Description and recommended action."""
     is_lost: bool = False
-    """It does not come back without a reboot."""
+    """Recovery requires a reboot."""

@@ -1,19 +1,18 @@
-"""What a GPU driver says of its devices, in base units, whoever the vendor is.
+"""Vendor-neutral GPU readings, in base units.
 
-``None`` means "this device or driver does not give it"; `GpuReading.absent` says why, field by
-field, with the driver's own return code.
+``None`` means unavailable; `GpuReading.absent` gives the reason and driver return code per field.
 """
 
 from cluster.base.structs import dataclass
 from esnode.readings.host import Absence
 
 EVERYTHING = "everything"
-"""What is absent of a device that is not asked at all."""
+"""`Absence.what` of a device that is not queried at all."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuIdentity:
-    """What does not change while the driver is loaded. `uuid` is the key everywhere."""
+    """GPU properties that are constant while the driver is loaded. `uuid` is the key."""
 
     uuid: str
     index: int
@@ -32,16 +31,15 @@ class GpuIdentity:
     board_id: int | None = None
     is_mig_supported: bool | None = None
     is_superchip: bool = False
-    """Whether it shares a module with a processor, as Grace Hopper does: then its energy counter is
-    the module's."""
+    """Shares a module with a CPU (Grace Hopper); the energy counter then covers the module."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuInventory:
-    """One discovery: the driver, the devices that answered, and those that did not."""
+    """Result of GPU discovery: driver versions, and accessible and lost devices."""
 
     driver: str
-    """Which back end: ``nvml``, ``amdgpu``, ``intel``, ``simulated``; several with ``+``."""
+    """Back end: ``nvml``, ``amdgpu``, ``intel`` or ``simulated``; several are joined by ``+``."""
     driver_version: str | None = None
     library_version: str | None = None
     cuda_version: str | None = None
@@ -49,15 +47,15 @@ class GpuInventory:
     lost: tuple[Absence, ...] = ()
     """Devices that the driver counts but cannot open (`what` is ``gpu:INDEX``)."""
     found_count: int = 0
-    """How many devices the driver counts, answering or not."""
+    """Devices enumerated by the driver, including lost ones."""
     absent: tuple[Absence, ...] = ()
     """Entries of `visible_devices` that name no device (`what` is ``visible_devices:ENTRY``), and
     back ends that cannot be used beside others (``driver:NAME``)."""
     parts: tuple["GpuInventory", ...] = ()
-    """Where several back ends have devices: what each of them says."""
+    """Inventory of each back end, if several have devices."""
 
     def told_by(self, uuid: str) -> "GpuInventory":
-        """What the back end of one device says of itself."""
+        """Return the inventory of the back end that owns the device."""
         return next(
             (part for part in self.parts if any(gpu.uuid == uuid for gpu in part.gpus)), self
         )
@@ -78,17 +76,18 @@ class EccCount:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Keeper:
-    """Who looks after a process, and would start it anew."""
+    """The service, job, pod, container or session that a process belongs to."""
 
     kind: str
     """``systemd``, ``slurm``, ``kubernetes``, ``container``, ``session``, ``esnode``, or
-    ``process`` for one that nobody looks after."""
+    ``process`` if unmanaged.
+    """
     name: str
-    """As its keeper calls it: a unit's name, a job's number, a pod's uid."""
+    """Unit name, job ID or pod UID."""
 
     @property
     def line(self) -> str:
-        """For people."""
+        """A display name such as ``Slurm job 42``."""
         words = {"slurm": "Slurm job ", "kubernetes": "pod ", "esnode": "job "}
         is_plain = self.kind in ("systemd", "process")
         return words.get(self.kind, "" if is_plain else f"{self.kind} ") + self.name
@@ -105,13 +104,13 @@ class GpuProcess:
     """From `/proc/PID/comm`; ``None`` when the process is gone or in another pid namespace."""
     memory_used_bytes: int | None
     keeper: Keeper | None = None
-    """``None`` where nobody is known, and where it is as this agent's own."""
+    """``None`` if unknown or the same as the agent's."""
     user: str = ""
     """The uid of its owner; empty when the process is gone or in another pid namespace."""
 
 
 SW_POWER_CAP = "sw_power_cap"
-"""The throttle reason of a device that its own power limit holds back."""
+"""Throttle reason of a GPU that is running at its power limit."""
 THROTTLE_REASONS = (
     "gpu_idle",
     "applications_clocks_setting",
@@ -134,17 +133,17 @@ HARMFUL_THROTTLE_REASONS = frozenset(
         "hw_power_brake_slowdown",
     }
 )
-"""Reasons that cost work; the others describe an idle device or an operator's choice."""
+"""Reasons that reduce performance; the others indicate idleness or an operator's setting."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuReading:
-    """One device at one instant."""
+    """A point-in-time reading of one GPU."""
 
     identity: GpuIdentity
     utilization_ratio: float | None = None
     memory_utilization_ratio: float | None = None
-    """Share of time in which memory was read or written (not its fill)."""
+    """Fraction of time that memory was read or written, not the fraction allocated."""
     encoder_utilization_ratio: float | None = None
     decoder_utilization_ratio: float | None = None
     memory_total_bytes: int | None = None
@@ -168,7 +167,7 @@ class GpuReading:
     power_limit_requested_watts: float | None = None
     power_limit_enforced_watts: float | None = None
     energy_joules_total: float | None = None
-    """The device's own counter, since the driver was loaded; a superchip's is its module's."""
+    """Hardware counter since driver load; covers the whole module on a superchip."""
     clock_sm_hertz: float | None = None
     clock_memory_hertz: float | None = None
     clock_graphics_hertz: float | None = None
@@ -182,7 +181,7 @@ class GpuReading:
     throttle_reasons: tuple[str, ...] | None = None
     """The active ones of `THROTTLE_REASONS`, in its order; ``()`` is "none active"."""
     violation_seconds_total: tuple[tuple[str, float], ...] = ()
-    """(policy, seconds) for which the device says that it held clocks back."""
+    """(policy, seconds throttled), as reported by the device."""
     fan_speed_ratios: tuple[float, ...] = ()
     """One per fan; empty for parts without fans of their own."""
     is_ecc_enabled: bool | None = None
@@ -203,20 +202,20 @@ class GpuReading:
     processes: tuple[GpuProcess, ...] | None = None
     """``None`` when the driver cannot list them; ``()`` when there are none."""
     unlisted_process_count: int = 0
-    """How many more there are, none with more memory than those in `processes`."""
+    """Processes omitted from `processes`, which keeps the largest by memory."""
     absent: tuple[Absence, ...] = ()
-    """Fields that this device or driver does not give, with its return code."""
+    """Unavailable fields, with the driver's return code."""
 
     @property
     def process_count(self) -> int | None:
-        """All processes that hold a context on the device."""
+        """The number of processes with a context on the device, including unlisted ones."""
         return None if self.processes is None else len(self.processes) + self.unlisted_process_count
 
     @property
     def why_no_limit(self) -> Absence | None:
-        """Why the range of its power limit is unknown; `None` where nothing is said.
+        """The reason why the power limit range is unknown, if one was reported.
 
-        A passing reason does not mean that the device takes no limit.
+        A transient reason does not imply that the device lacks power limit support.
         """
         fields = ("power_limit_max_watts", "power_limit_min_watts")
         missing = [field for field in fields if getattr(self, field) is None]
@@ -226,7 +225,7 @@ class GpuReading:
 
     @property
     def power_watts(self) -> float | None:
-        """The draw: the device's average, else its instantaneous value."""
+        """The average power draw if available, otherwise the instantaneous draw."""
         if self.power_average_watts is not None:
             return self.power_average_watts
         return self.power_instant_watts

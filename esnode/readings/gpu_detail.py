@@ -1,7 +1,6 @@
-"""What takes long to ask of a GPU, so it is asked seldom: links, traffic, activity, MIG instances.
+"""Slowly polled GPU readings: links, traffic, activity and MIG instances.
 
-Values as in `readings.gpu`: base units, ``None`` or an absent entry for what the device does not
-give, and `GpuDetail.absent` for the reason.
+Values are in base units. Unavailable ones are ``None`` or omitted; see `GpuDetail.absent`.
 """
 
 from cluster.base.structs import dataclass
@@ -11,7 +10,7 @@ from esnode.readings.host import Absence
 ACTIVE = "active"
 """The state of a link that carries data."""
 SWITCH = "switch"
-"""The kind of peer behind which every other GPU of the machine lies."""
+"""Peer kind of an NVSwitch, which connects to all other GPUs of the host."""
 
 ACTIVITY_UNITS = (
     "graphics",
@@ -24,24 +23,25 @@ ACTIVITY_UNITS = (
     "fp32",
     "fp16",
 )
-"""What `activity` tells of: ``graphics`` is any engine, ``sm_occupancy`` the share of the warps
-that would fit, ``dram`` that of the memory's bandwidth; the others are shares of the SMs' time."""
+"""``graphics`` is any engine, ``sm_occupancy`` the fraction of maximum warps, and ``dram`` the
+fraction of memory bandwidth. The others are fractions of SM time.
+"""
 
 Activity = tuple[tuple[str, float], ...]
-"""(one of `ACTIVITY_UNITS`, share from 0 to 1), over the time since the reading before."""
+"""(one of `ACTIVITY_UNITS`, ratio), averaged since the previous reading."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuLink:
-    """One NVLink of a device, as its own end counts."""
+    """State and local counters of one NVLink."""
 
     link: int
-    """Its number on the device."""
+    """Link index on the device."""
     state: str | None = None
     """``active``, ``inactive``, ``sleep`` or ``disabled``."""
     version: str | None = None
     speed_bytes_per_second: float | None = None
-    """What it can carry each way."""
+    """Capacity per direction."""
     peer: str | None = None
     """PCI address of the device at its other end."""
     peer_kind: str | None = None
@@ -49,7 +49,7 @@ class GpuLink:
     transmit_bytes_total: int | None = None
     receive_bytes_total: int | None = None
     errors: tuple[tuple[str, int], ...] = ()
-    """(kind, errors) since the driver was loaded; a kind that the part does not count is absent."""
+    """(kind, count) since driver load; unsupported kinds are omitted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,36 +60,36 @@ class PcieErrors:
     """``correctable``, ``nonfatal`` or ``fatal``."""
     errors_total: int
     kinds: tuple[tuple[str, int], ...] = ()
-    """(kind as the kernel names it, errors), for those that happened."""
+    """(kernel error name, count) of non-zero counters."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuFabric:
-    """A device's place in an NVLink fabric that spans machines or switches."""
+    """A GPU's registration in an NVLink fabric."""
 
     state: str
     """``not_started``, ``in_progress`` or ``completed``."""
     status: str = ""
-    """How joining it ended, by NVML's own word."""
+    """NVML result of the registration."""
     cluster_uuid: str = ""
     clique_id: int | None = None
     problems: tuple[str, ...] | None = None
-    """What the fabric manager finds wrong; ``None`` where it does not tell."""
+    """Faults reported by the fabric manager; ``None`` if unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuNeighbour:
-    """The way from one device to another of the same machine."""
+    """The topology path to another GPU of the same host."""
 
     uuid: str
     path: str
-    """By the words of ``nvidia-smi topo``: ``PIX``, ``PXB``, ``PHB``, ``NODE``, ``SYS``."""
+    """As in ``nvidia-smi topo``: ``PIX``, ``PXB``, ``PHB``, ``NODE``, ``SYS``."""
     has_nvlink: bool | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ComputeInstance:
-    """One MIG device, as programs see it: a share of the processors of a GPU instance."""
+    """A MIG compute instance: a subset of a GPU instance's multiprocessors."""
 
     compute_instance: int
     uuid: str
@@ -102,7 +102,7 @@ class ComputeInstance:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuInstance:
-    """One partition of a device, with memory of its own."""
+    """A MIG GPU instance: a partition with dedicated memory."""
 
     gpu_instance: int
     profile: str
@@ -119,7 +119,7 @@ class GpuInstance:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuDetail:
-    """One device at one instant, as far as `GpuReading` does not tell it."""
+    """Slowly polled values of one GPU, complementing `GpuReading`."""
 
     uuid: str
     activity: Activity = ()
@@ -128,16 +128,16 @@ class GpuDetail:
     pcie_errors: tuple[PcieErrors, ...] = ()
     links: tuple[GpuLink, ...] = ()
     nvlink_transmit_bytes_per_second: float | None = None
-    """Of all links together."""
+    """Sum over all links."""
     nvlink_receive_bytes_per_second: float | None = None
     fabric: GpuFabric | None = None
     scope_power_watts: tuple[tuple[str, float], ...] = ()
-    """(scope, draw) beyond the GPU's own: ``module`` (a superchip with its CPU), ``memory``."""
+    """(scope, watts); the scope is ``module`` (a superchip's GPU and CPU) or ``memory``."""
     is_retirement_pending: bool | None = None
-    """Whether pages wait for a reset to be taken out of use."""
+    """Whether pages will be retired at the next reset."""
     remap_banks: tuple[tuple[str, int], ...] = ()
     """(spare rows left: ``max``, ``high``, ``partial``, ``low``, ``none``; banks of memory)."""
     neighbours: tuple[GpuNeighbour, ...] = ()
     instances: tuple[GpuInstance, ...] | None = None
-    """``None`` where the device is not split, or nobody asked."""
+    """``None`` if MIG is disabled or was not queried."""
     absent: tuple[Absence, ...] = ()

@@ -1,7 +1,6 @@
-"""What the kernel says of memory modules, RDMA ports, drives, buses, fans and its own clock.
+"""Kernel readings for EDAC, RDMA, NVMe, PCIe, fans and the clock.
 
-Kernel values in base units, nothing derived. A value that could not be read is ``None``, never
-zero, and the reading's `absent` says why.
+Values are in base units. Unreadable ones are ``None``, never zero; `absent` gives the reason.
 """
 
 from cluster.base.structs import dataclass
@@ -13,35 +12,37 @@ Counters = tuple[tuple[str, int], ...]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemoryErrorsReading:
-    """Memory errors at one place, as EDAC counts them since its driver was loaded."""
+    """EDAC error counts for one location since driver load."""
 
     controller: str
     """Number of the memory controller, e.g. ``0``."""
     place: str = ""
-    """Empty for the whole controller, else ``csrow0`` or ``dimm3``; ``unknown`` for errors that
-    the controller could not place. Rows and modules are two views of the same errors."""
+    """Empty for the whole controller, else ``csrow0``, ``dimm3`` or ``unknown``. Rows and DIMMs
+    count the same errors.
+    """
     label: str = ""
-    """What is printed beside the slot, where firmware or the operator told the driver."""
+    """Slot label, if set by the firmware or an operator."""
     corrected_errors_total: int | None = None
     uncorrected_errors_total: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NvmeHealth:
-    """What a drive says of itself, since it was made."""
+    """SMART health data of an NVMe drive; counters cover its lifetime."""
 
     warnings: tuple[str, ...]
-    """What it is worried about: ``spare_low``, ``temperature``, ``reliability_degraded``,
-    ``read_only``, ``backup_failed`` or ``persistent_memory``."""
+    """Critical warnings: ``spare_low``, ``temperature``, ``reliability_degraded``, ``read_only``,
+    ``backup_failed`` or ``persistent_memory``.
+    """
     spare_ratio: float
-    """What is left of the blocks that replace worn ones."""
+    """Remaining spare capacity."""
     spare_threshold_ratio: float
-    """Below it the drive warns."""
+    """The drive warns below this spare capacity."""
     wear_ratio: float
-    """Of the life that its maker promises; it may live on above 1."""
+    """Fraction of rated endurance used; can exceed 1."""
     unsafe_shutdowns_total: int
     media_errors_total: int
-    """How often data could not be had back whole."""
+    """Unrecovered data integrity errors."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,7 +83,7 @@ class FanReading:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KernelReading:
-    """What uname(2) says."""
+    """Kernel identity, as in uname(2)."""
 
     hostname: str
     domain: str
@@ -93,7 +94,7 @@ class KernelReading:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HardwareReading:
-    """Parts of the machine that change seldom."""
+    """Slowly changing hardware state: error counters, drives and sensors."""
 
     memory_errors: tuple[MemoryErrorsReading, ...] = ()
     drives: tuple[NvmeReading, ...] = ()
@@ -101,7 +102,7 @@ class HardwareReading:
     chips: tuple[tuple[str, str], ...] = ()
     """(stable name, driver) of every hwmon chip."""
     temperatures: tuple[TemperatureReading, ...] = ()
-    """Of all hwmon chips, the processors' too."""
+    """All hwmon chips, including CPUs."""
     fans: tuple[FanReading, ...] = ()
     kernel: KernelReading | None = None
     taint_bits: int | None = None
@@ -120,18 +121,18 @@ class RdmaPortReading:
     state_number: int | None = None
     """1 down, 2 initialising, 3 armed, 4 active, 5 deferred (InfiniBand specification)."""
     physical_state_number: int | None = None
-    """5 is a link that is up."""
+    """5 means LinkUp."""
     rate_bytes_per_second: float | None = None
     receive_bytes_total: int | None = None
     transmit_bytes_total: int | None = None
     receive_packets_total: int | None = None
     transmit_packets_total: int | None = None
     counters: Counters = ()
-    """The files of `counters`, raw: data in words of four bytes."""
+    """Raw values from `counters`; data counters are in 4-byte words."""
     wide_counters: Counters = ()
-    """The files of `counters_ext`, which some adapters have beside 32-bit ones."""
+    """64-bit values from `counters_ext`, on some adapters."""
     hardware_counters: Counters = ()
-    """The files of `hw_counters`: what the driver counts of RDMA itself."""
+    """Driver-specific values from `hw_counters`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -146,15 +147,15 @@ class RdmaReading:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClockReading:
-    """The kernel's clock discipline (adjtimex(2)) and where its wall clock stands."""
+    """Kernel clock discipline (adjtimex(2)) and wall time."""
 
     is_synchronized: bool | None = None
     offset_seconds: float | None = None
-    """What is still to be corrected."""
+    """Remaining offset to be corrected."""
     maximum_error_seconds: float | None = None
     estimated_error_seconds: float | None = None
     frequency_ratio: float | None = None
-    """1 plus the correction in force."""
+    """1 plus the current frequency correction."""
     tai_offset_seconds: int | None = None
     status_bits: int | None = None
     """The STA_* bits."""
@@ -163,5 +164,5 @@ class ClockReading:
     unix_seconds: float | None = None
     """The wall clock at the time of the read."""
     wall_lead_seconds: float | None = None
-    """Wall clock less time since boot. Slewing moves both alike, so it changes by steps only."""
+    """Wall time minus time since boot. Changes only on a step, since slewing affects both."""
     absent: tuple[Absence, ...] = ()

@@ -1,8 +1,7 @@
-"""What the host collectors read: kernel values in base units, nothing derived.
+"""Raw host readings, in base units.
 
-Counters are the kernel's own absolute values since boot; rates and ratios are made in
-`esnode.telemetry.derive`. A value that could not be read is ``None``, never zero, and the reading's
-`absent` says why.
+Counters are cumulative since boot; `esnode.telemetry.derive` computes rates. Unreadable values are
+``None``, never zero; `absent` gives the reason.
 """
 
 from dataclasses import field
@@ -29,15 +28,14 @@ CpuTimes = tuple[float, ...]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Absence:
-    """One thing that a collector cannot provide here, and why: an entry of the capability map."""
+    """A value that a collector cannot provide, and why: an entry of the capability map."""
 
     what: str
     """What is missing, e.g. ``pressure`` or ``rapl:intel-rapl:0``."""
     reason: str
-    """One line for the operator: what was tried, what happened, what would help."""
+    """Operator-facing cause and remedy."""
     is_passing: bool = False
-    """An error of the moment: it says nothing of what the device can do, and may be over at the
-    next look."""
+    """The error is transient and does not imply that the value is unsupported."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -121,7 +119,7 @@ class MemoryReading:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Mount:
-    """One mounted filesystem that statfs is asked about: a target of the filesystem collector."""
+    """A mounted filesystem: a target of the filesystem collector."""
 
     mountpoint: str
     """As processes of the host see it, without `rootfs_path`."""
@@ -138,7 +136,7 @@ class FilesystemReading:
     size_bytes: int
     free_bytes: int
     available_bytes: int
-    """Free to processes without privilege."""
+    """Available to unprivileged processes."""
     inodes_total: int | None
     """``None`` where the filesystem does not count them."""
     inodes_free: int | None
@@ -196,19 +194,19 @@ class InterfaceReading:
     speed_bytes_per_second: float | None = None
     mtu_bytes: int | None = None
     columns: tuple[int, ...] = ()
-    """All 16 of `/proc/net/dev`, in its order."""
+    """All 16 columns of `/proc/net/dev`, in order."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SoftnetReading:
-    """How one CPU takes packets from the queues of network cards (`/proc/net/softnet_stat`)."""
+    """Packet processing counters of one CPU (`/proc/net/softnet_stat`)."""
 
     cpu: int
     processed_total: int
     dropped_total: int
-    """Packets thrown away because the CPU's backlog was full."""
+    """Packets dropped because the CPU's backlog was full."""
     squeezed_total: int
-    """How often it had to stop with packets left, for want of time."""
+    """Times processing ran out of budget with packets still queued."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -229,8 +227,7 @@ class NetworkReading:
     sockets: tuple[tuple[str, int], ...] = ()
     """(``TCP_inuse``, count) for every number of `/proc/net/sockstat` and `sockstat6`."""
     tracking: tuple[tuple[str, int], ...] = ()
-    """(``insert_failed``, count) for every counter of the firewall's connection tracking, and its
-    ``entries``; nothing where no connection is tracked."""
+    """(name, value) of each conntrack counter and of ``entries``; empty without conntrack."""
     tracked_connections_max: int | None = None
     absent: tuple[Absence, ...] = ()
 

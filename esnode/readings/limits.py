@@ -1,8 +1,6 @@
-"""Power limits of devices: what may be set, what is in force, and how a write of one went.
+"""Device power limits: supported ranges, enforced values and write results.
 
-Its own file because the driver that sets a limit, the setter that guards it and the control that
-plans it share these words. All are whole watts: a range's ends and what is in force are rounded up,
-since a bound that is rounded down is none. It must not know watts of a node or a rack.
+Values are whole watts. Ranges and enforced limits are rounded up so that they remain upper bounds.
 """
 
 import math
@@ -15,7 +13,7 @@ Kind = Literal["gpu", "cpu"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limit:
-    """A limit that somebody wants a device to keep."""
+    """A requested power limit for one device."""
 
     device: str
     """The UUID of a GPU, or the powercap zone of a processor's package (``intel-rapl:0``)."""
@@ -24,34 +22,35 @@ class Limit:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LimitRange:
-    """Between what a device's limit can be set."""
+    """The supported range of a device's power limit."""
 
     device: str
     kind: Kind
     minimum_watts: int
     maximum_watts: int
     default_watts: int | None = None
-    """What the device returns to when its driver is loaded; ``None`` where it does not say."""
+    """Limit after a driver load; ``None`` if unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EnforcedLimit:
-    """What one device says of its limit at one instant."""
+    """A device's power limit as read back from the hardware."""
 
     device: str
     enforced_watts: int | None
-    """The least of all limiters, a baseboard controller's among them; ``None`` for unknown."""
+    """Lowest of all active limits, including the BMC's; ``None`` if unknown."""
     requested_watts: int | None
-    """What was last asked for in-band, by whomever. Above `enforced_watts` while another limiter
-    binds; below it while the device has not yet come down."""
+    """Last in-band request by any process. Above `enforced_watts` while another limit is lower;
+    below it until a reduction takes effect.
+    """
     draw_watts: int | None = None
-    """What it draws at that instant; ``None`` where it says that in a whole reading only."""
+    """Current draw; ``None`` if it requires a full reading."""
     is_held_back: bool | None = None
-    """Whether it says that its limit holds it back; ``None`` where it does not say."""
+    """Whether the limit is throttling the device; ``None`` if unknown."""
 
     @property
     def shows_watts(self) -> int | None:
-        """The highest limit that it obeys or is on its way to; ``None`` for unknown."""
+        """The higher of the enforced and requested limits; ``None`` if unknown."""
         if self.enforced_watts is None:
             return None
         return max(self.enforced_watts, self.requested_watts or 0)
@@ -59,33 +58,32 @@ class EnforcedLimit:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LimitWritten:
-    """The device took the write, or had it already. What it obeys is `enforced_watts`."""
+    """The device accepted the limit or already had it; see `enforced_watts` for the effect."""
 
     device: str
     asked_watts: int
     before_watts: int | None
-    """In force before the write."""
+    """Enforced limit before the write."""
     enforced_watts: int | None
-    """Read back after it: the old value while a device has not yet come down, ``None`` for
-    unknown."""
+    """Read back after the write; may still be the old value. ``None`` if unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LimitRefused:
-    """The device was not written to, did not take it, or did not say whether it did."""
+    """A limit write was skipped, was rejected, or has an unknown result."""
 
     device: str
     asked_watts: int
     enforced_watts: int | None
     reason: str
-    """One line: who refused, and what would help."""
+    """Operator-facing cause and remedy."""
     is_postponed: bool = False
-    """The device was not even asked: something else has to be done first."""
+    """The write was not attempted because another step must complete first."""
 
 
 LimitOutcome = LimitWritten | LimitRefused
 
 
 def round_up(watts: float | None) -> int | None:
-    """Whole watts that are not below these; unknown stays unknown."""
+    """Round up to whole watts, preserving ``None``."""
     return None if watts is None else math.ceil(watts)

@@ -1,7 +1,4 @@
-"""What the power collectors read: meters as they are, nothing chosen and nothing summed.
-
-Which of them becomes the node's power is decided in `esnode.telemetry.derive.power`.
-"""
+"""Raw power meter readings. `esnode.telemetry.derive.power` selects the node's power source."""
 
 from cluster.base.structs import dataclass
 from esnode.readings.host import Absence
@@ -20,17 +17,17 @@ class RaplZoneReading:
     energy_microjoules: int
     """The raw counter: wraps at `energy_range_microjoules`."""
     energy_range_microjoules: int | None
-    """``None`` when unreadable: then a decrease cannot be told from a wrap and is skipped."""
+    """``None`` if unreadable; a counter decrease is then skipped."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PowerSensorReading:
-    """One power sensor of a hwmon chip or of the baseboard controller."""
+    """A hwmon or BMC power sensor."""
 
     chip: str
     """Stable chip name (hwmon) or ``bmc``."""
     sensor: str
-    """``power1``, or the name that the baseboard controller gives."""
+    """``power1``, or the BMC's sensor name."""
     label: str
     power_watts: float
     is_average: bool = False
@@ -57,12 +54,12 @@ class DcmiPowerReading:
     maximum_watts: float | None
     average_watts: float | None
     is_active: bool
-    """Whether the controller says that measurement is activated; a 0 W answer is not a reading."""
+    """Whether the BMC reports measurement as active. A value of 0 W is not a valid reading."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BmcSensorReading:
-    """One other sensor of the baseboard controller: a temperature or a fan."""
+    """A BMC temperature or fan sensor."""
 
     sensor: str
     kind: str
@@ -73,17 +70,17 @@ class BmcSensorReading:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SupplyReading:
-    """One power supply that is there."""
+    """The status of an installed power supply."""
 
     sensor: str
     is_ok: bool
     state: str
-    """The controller's words, e.g. ``Presence detected, Power Supply AC lost``."""
+    """BMC status text, e.g. ``Presence detected, Power Supply AC lost``."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IpmiReading:
-    """One round of the baseboard controller, from `ipmitool`."""
+    """The result of one BMC poll with `ipmitool`."""
 
     dcmi: DcmiPowerReading | None = None
     power_sensors: tuple[PowerSensorReading, ...] = ()
@@ -94,6 +91,6 @@ class IpmiReading:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChassisPowerReading:
-    """The draw of the whole machine as a simulated machine's own meter gives it."""
+    """The total power draw of a simulated machine."""
 
     power_watts: float

@@ -1,7 +1,4 @@
-"""One round of all sources: the latest value of each, when it was taken, how the source is doing.
-
-Made by `esnode.telemetry.scheduler` and by simulations; folded by `esnode.telemetry.pipeline`.
-"""
+"""The latest sample and status of every source: the input of `esnode.telemetry.pipeline`."""
 
 from collections.abc import Mapping
 from dataclasses import field
@@ -29,57 +26,57 @@ from esnode.readings.work import AllocationReading, WorkReading
 T = TypeVar("T")
 
 SourceState = Literal["pending", "ok", "failed", "stalled", "unavailable"]
-"""``pending``: not asked yet. ``failed``: the last read went wrong. ``stalled``: a read has passed
-its deadline and has not come back. ``unavailable``: this machine does not have it."""
+"""``pending``: not read yet. ``failed``: the last read failed. ``stalled``: a read is still running
+past its deadline. ``unavailable``: not present on this host.
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sample(Generic[T]):
-    """One value, and when it was taken."""
+    """A timestamped value."""
 
     value: T
     taken_at_seconds: float
     """Monotonic seconds at the start of the read."""
     stale_after_seconds: float
-    """Age from which the value is no longer shown."""
 
     def fresh(self, now: float) -> T | None:
-        """The value, unless it is too old to be shown."""
+        """Return the value, or None if it is stale."""
         return self.value if now - self.taken_at_seconds <= self.stale_after_seconds else None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SourceStatus:
-    """How one source is doing: a collector, or one target of a fan-out collector."""
+    """The health of a source: a collector, or one target of a fan-out collector."""
 
     collector: str
     target: str = ""
     """The mount point, GPU or endpoint; empty for a collector's own read."""
     state: SourceState = "pending"
     reason: str = ""
-    """Why the state is not ``ok``: one line."""
+    """Why the state is not ``ok``."""
     duration_seconds: float | None = None
-    """Of the last finished read."""
+    """Duration of the last completed read."""
     last_success_at_seconds: float | None = None
-    """Monotonic time at which the last good read began."""
+    """Monotonic start time of the last successful read."""
     last_error_at_seconds: float | None = None
-    """Monotonic time at which the last read that failed, or passed its deadline, began."""
+    """Monotonic start time of the last failed or stalled read."""
     stalled_since_seconds: float | None = None
-    """Monotonic time at which the read that has not come back began."""
+    """Monotonic start time of the currently stalled read."""
     interval_seconds: float = 0.0
     errors_total: int = 0
     stalls_total: int = 0
-    """Reads that passed their deadline."""
+    """Reads that exceeded their deadline."""
 
     @property
     def name(self) -> str:
-        """``cpu``, ``filesystem:/data``."""
+        """The source name, such as ``cpu`` or ``filesystem:/data``."""
         return f"{self.collector}:{self.target}" if self.target else self.collector
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reading:
-    """The latest of everything. A missing entry has never been read."""
+    """The latest sample of every source. A missing entry has never been read."""
 
     sources: tuple[SourceStatus, ...] = ()
     disabled: tuple[str, ...] = ()
@@ -108,4 +105,4 @@ class Reading:
     gpu_details: Mapping[str, Sample[GpuDetail]] = field(default_factory=dict)
     apps: Mapping[str, Sample[AppReading]] = field(default_factory=dict)
     troubles: tuple[GpuTrouble, ...] = ()
-    """GPUs that wait for a reset, a reboot or a repair, by what was reported of them."""
+    """Reported GPU faults that need a reset, reboot or repair."""

@@ -1,7 +1,7 @@
-"""One node at one instant: what was read, and what follows from it. Everything is served from here.
+"""The node snapshot: raw and derived values that all outputs are built from.
 
-A part is ``None`` when it was never read, failed, or is too old; a value inside it is ``None`` when
-it is unknown. Totals never go backwards while the agent runs.
+A section is ``None`` if it was never read, failed or is stale; a value is ``None`` if unknown.
+Totals never decrease while the agent runs.
 """
 
 from dataclasses import field
@@ -30,7 +30,7 @@ from esnode.readings.work import GroupReading, ProcessReading
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CpuUsage:
-    """Utilisation between the last two samples; time in idle and iowait is not use."""
+    """CPU utilization between the last two samples; iowait counts as idle."""
 
     utilization_ratio: float | None = None
     core_utilization_ratios: tuple[tuple[int, float], ...] = ()
@@ -40,7 +40,7 @@ class CpuUsage:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DiskUsage:
-    """One block device between the last two samples."""
+    """Block device load between the last two samples."""
 
     device: str
     busy_ratio: float | None = None
@@ -50,7 +50,7 @@ class DiskUsage:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InterfaceUsage:
-    """One interface between the last two samples."""
+    """Network interface rates between the last two samples."""
 
     interface: str
     receive_bytes_per_second: float | None = None
@@ -65,13 +65,13 @@ class RatesState:
     disks: tuple[DiskUsage, ...] = ()
     interfaces: tuple[InterfaceUsage, ...] = ()
     tcp_retransmission_ratio: float | None = None
-    """Segments sent again per segment sent; ``None`` when too few were sent to tell."""
+    """Retransmitted per sent segment; ``None`` if too few were sent."""
     swap_pages_per_second: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RaplZoneState:
-    """One RAPL zone with its wraps undone."""
+    """Power and energy of a RAPL zone, corrected for counter wraparound."""
 
     path: str
     zone: str
@@ -83,13 +83,13 @@ class RaplZoneState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodePower:
-    """The draw of the whole machine, by the best meter that answered."""
+    """Node power draw from the best available source."""
 
     power_watts: float
     source: str
     """``dcmi``, ``psu``, ``hwmon``, ``simulated`` or ``model``."""
     is_estimated: bool
-    """Whether it is the documented model and not a meter."""
+    """Modelled instead of measured."""
     age_seconds: float
 
 
@@ -112,17 +112,18 @@ class PowerState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuState:
-    """One GPU: its reading, and what the agent has counted of it."""
+    """A GPU's latest reading and accumulated counters."""
 
     uuid: str
     is_up: bool | None
-    """Whether it answered recently; ``None`` before its first answer is due. When not, `reading` is
-    ``None``."""
+    """Whether the GPU responded recently; ``None`` while the first read is pending. `reading` is
+    ``None`` unless true.
+    """
     reason: str = ""
-    """Why it is not up."""
+    """Why the GPU is not up."""
     index: int | None = None
     last_identity: GpuIdentity | None = None
-    """Of one that is not up: what it said of itself when it last answered, or when it was found."""
+    """Last known identity of a GPU that is not up."""
     reading: GpuReading | None = None
     age_seconds: float | None = None
     throttle_seconds_total: tuple[tuple[str, float], ...] = ()
@@ -132,7 +133,7 @@ class GpuState:
     """``counter`` (the device's own) or ``integrated`` (power over time)."""
     has_new_ecc_errors: bool = False
     detail: GpuDetail | None = None
-    """What is asked seldom; may be older than `reading`."""
+    """Slowly polled; may be older than `reading`."""
     pcie_transmit_bytes_total: float | None = None
     """Since the agent started, integrated from rates."""
     pcie_receive_bytes_total: float | None = None
@@ -140,7 +141,7 @@ class GpuState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClockState:
-    """How often the wall clock was set while the agent ran."""
+    """Wall clock steps since the agent started."""
 
     steps_total: int | None = None
     """``None`` before the clocks were first compared."""
@@ -150,16 +151,16 @@ class ClockState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupUse:
-    """One unit of work, and its estimated share of the processors' energy."""
+    """A cgroup's usage and estimated CPU energy."""
 
     group: GroupReading
     energy_joules_total: float | None
-    """While the agent ran; ``None`` without RAPL."""
+    """Since the agent started; ``None`` without RAPL."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProcessUse:
-    """One process, and its estimated share of the processors' energy."""
+    """A process's usage and estimated CPU energy."""
 
     process: ProcessReading
     energy_joules_total: float | None
@@ -167,22 +168,22 @@ class ProcessUse:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WorkState:
-    """The largest units of work."""
+    """The cgroups and processes with the highest usage."""
 
     groups: tuple[GroupUse, ...] = ()
     processes: tuple[ProcessUse, ...] = ()
     slices: tuple[GroupReading, ...] = ()
     unlisted_count: int | None = None
-    """Units that use less and are not shown."""
+    """Cgroups omitted from `groups`."""
     active_energy_joules_total: float | None = None
-    """Of the processors, as far as it goes with their load: an estimate."""
+    """Estimated load-dependent CPU energy."""
     idle_energy_joules_total: float | None = None
     absent: tuple[Absence, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuJob:
-    """Somebody who has a GPU, or a part of one."""
+    """A workload that uses a GPU or MIG instance."""
 
     uuid: str
     kind: str
@@ -193,23 +194,23 @@ class GpuJob:
     container: str = ""
     user: str = ""
     mig_uuid: str = ""
-    """The MIG instance's own, where only that was given."""
+    """Set if only a MIG instance was allocated."""
     age_seconds: float = 0.0
-    """Of the word of whoever said so."""
+    """Age of the source data."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuJobs:
-    """Who has which GPU."""
+    """The mapping of GPUs to workloads."""
 
     jobs: tuple[GpuJob, ...] = ()
     unplaced: tuple[str, ...] = ()
-    """Names of devices that were given out and fit no GPU that is known."""
+    """Allocated device names that match no known GPU."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AppState:
-    """The work of all application endpoints together, over one window."""
+    """Combined throughput and efficiency of all inference endpoints over a sliding window."""
 
     endpoints: tuple[AppReading, ...] = ()
     tokens_per_second: float | None = None
@@ -222,19 +223,19 @@ class AppState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flag:
-    """One sign that the node does less than it could."""
+    """An active performance degradation."""
 
     kind: str
     """One of `esnode.telemetry.degradation.KINDS`."""
     subject: str
     """The device, interface or GPU; empty for the whole node."""
     detail: str
-    """One line with the figures."""
+    """Description with the measured values."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HealthState:
-    """What is wrong with the node's performance now."""
+    """The node's active degradation flags."""
 
     flags: tuple[Flag, ...] = ()
     score: int = 0
@@ -249,7 +250,7 @@ class HealthState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Snapshot:
-    """The whole node."""
+    """All telemetry of the node at one tick."""
 
     taken_at_seconds: float
     """Monotonic time of the tick."""
@@ -281,7 +282,7 @@ class Snapshot:
     gpu_inventory: GpuInventory | None = None
     gpus: tuple[GpuState, ...] = ()
     troubles: tuple[GpuTrouble, ...] = ()
-    """GPUs that are not well before somebody does something."""
+    """GPU faults that require operator action."""
     app: AppState = field(default_factory=AppState)
     health: HealthState = field(default_factory=HealthState)
     tags: tuple[tuple[str, str], ...] = ()

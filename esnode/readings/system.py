@@ -1,46 +1,45 @@
-"""What the operating system says of itself, and of what it may run out of.
+"""OS, network link and systemd readings.
 
-Kernel values in base units, nothing derived. A value that could not be read is ``None``, never
-zero, and the reading's `absent` says why.
+Values are in base units. Unreadable ones are ``None``, never zero; `absent` gives the reason.
 """
 
 from cluster.base.structs import dataclass
 from esnode.readings.host import Absence
 
 Texts = tuple[tuple[str, str], ...]
-"""(name, text), sorted by name; what is not told is not there."""
+"""(name, text), sorted by name; unavailable entries are omitted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProcessorReading:
-    """One CPU as its scheduler, its clock and its thermal monitor see it."""
+    """Topology, frequency and throttle counters of one CPU."""
 
     cpu: int
     package: str = ""
     core: str = ""
     frequency_hertz: int | None = None
     frequency_min_hertz: int | None = None
-    """The lowest that its governor may choose."""
+    """The governor's lower bound."""
     frequency_max_hertz: int | None = None
     core_throttles_total: int | None = None
-    """How often its core was slowed down for heat; the threads of a core count the same."""
+    """Thermal throttling events; shared by the threads of a core."""
     package_throttles_total: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RunQueueReading:
-    """Threads on one CPU since boot (`/proc/schedstat`)."""
+    """Scheduler statistics of one CPU since boot (`/proc/schedstat`)."""
 
     cpu: int
     running_seconds_total: float
     waiting_seconds_total: float
-    """Summed over threads that could run and had no CPU."""
+    """Summed over runnable threads."""
     timeslices_total: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ArrayReading:
-    """One software RAID."""
+    """The state of a software RAID array."""
 
     array: str
     """``md0``."""
@@ -56,7 +55,7 @@ class ArrayReading:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DiskIdentity:
-    """One whole block device: which disk it is that has to be taken out."""
+    """The identity of a physical disk."""
 
     device: str
     major: str
@@ -70,16 +69,16 @@ class DiskIdentity:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WatchdogReading:
-    """One watchdog device, which restarts a machine that nobody feeds any more."""
+    """The state of a watchdog device."""
 
     watchdog: str
     identity: str = ""
     state: str = ""
     """``active`` or ``inactive``."""
     texts: Texts = ()
-    """Its options, status and the governor of its first warning."""
+    """Options, status and pretimeout governor."""
     boot_status: int | None = None
-    """Not 0 when it was a watchdog that restarted the machine."""
+    """Non-zero if the watchdog caused the last reboot."""
     time_left_seconds: int | None = None
     timeout_seconds: int | None = None
     pretimeout_seconds: int | None = None
@@ -90,21 +89,21 @@ class ZoneReading:
     """One thermal zone of the firmware."""
 
     zone: str
-    """Its number."""
+    """Zone number."""
     kind: str
     temperature_celsius: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SystemReading:
-    """Everything of it."""
+    """OS identity, resource limits and device state."""
 
     distribution: Texts = ()
     """`/etc/os-release`, names in lower case."""
     board: Texts = ()
-    """Board, chassis and firmware (DMI); serial numbers are root's to read."""
+    """DMI data; serial numbers are readable only by root."""
     clock_source: str = ""
-    """What the kernel tells the time by; anything but ``tsc`` makes programs slow."""
+    """On x86, sources other than ``tsc`` slow programs down."""
     clock_sources: tuple[str, ...] = ()
     file_handles: int | None = None
     file_handles_max: int | None = None
@@ -121,36 +120,35 @@ class SystemReading:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkReading:
-    """What changes seldom on one network interface."""
+    """Slowly changing state of a network interface."""
 
     interface: str
     texts: Texts = ()
-    """Its addresses, duplex, state and what the operator calls it."""
+    """Addresses, duplex, operational state and alias."""
     has_carrier: bool | None = None
-    """Whether there is a signal; ``None`` for an interface that is down."""
+    """``None`` if the interface is down."""
     carrier_ups_total: int | None = None
     carrier_downs_total: int | None = None
-    """How often the signal was lost: a cable, a transceiver or the other side."""
     carrier_changes_total: int | None = None
     unwanted_packets_total: int | None = None
-    """Received, and for no protocol that is known."""
+    """Received packets without a protocol handler."""
     queue_length_max: int | None = None
-    """Packets that may wait to be sent."""
+    """Transmit queue capacity in packets."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BondReading:
-    """Several links as one."""
+    """Link counts of a bonded interface."""
 
     bond: str
     links: int
     links_up: int | None
-    """Absent where the kernel does not say it of each link."""
+    """``None`` if any link's state is unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NfsReading:
-    """Requests of this machine to its NFS servers (`/proc/net/rpc/nfs`)."""
+    """NFS client counters (`/proc/net/rpc/nfs`)."""
 
     connections_total: int
     datagrams_total: int
@@ -165,16 +163,16 @@ class NfsReading:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NetworkDetail:
-    """Links, neighbours and file servers, as the host's network namespace has them."""
+    """Link, ARP, UDP and NFS statistics of the host's network namespace."""
 
     links: tuple[LinkReading, ...] = ()
     bonds: tuple[BondReading, ...] = ()
     neighbours: tuple[tuple[str, int], ...] = ()
     """(interface, entries of the ARP table)."""
     udp_queues_bytes: tuple[tuple[str, str, int], ...] = ()
-    """(``v4`` or ``v6``, ``rx`` or ``tx``, bytes that wait in all sockets)."""
+    """(``v4`` or ``v6``, ``rx`` or ``tx``, bytes queued in all sockets)."""
     queue_drops: tuple[tuple[str, str, str, int], ...] = ()
-    """(interface, queue, the driver's word, packets) of the queues of cards that lost any."""
+    """(interface, queue, driver counter name, packets) of NIC queues with drops."""
     protocols_6: tuple[tuple[str, int], ...] = ()
     """(``Udp6_InErrors``, count) for every counter of `/proc/net/snmp6`."""
     nfs: NfsReading | None = None
@@ -183,10 +181,10 @@ class NetworkDetail:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnitsReading:
-    """The units of systemd."""
+    """Counts of systemd units by state, and the failed units."""
 
     states: tuple[tuple[str, int], ...] = ()
-    """(state, how many units are in it)."""
+    """(state, count)."""
     failed: tuple[str, ...] = ()
-    """By name."""
+    """Unit names."""
     absent: tuple[Absence, ...] = ()

@@ -1,4 +1,4 @@
-"""Metrics that scripts of the operator wrote into files, to be served as they are."""
+"""Readings of the textfile collector."""
 
 from typing import Literal
 
@@ -8,32 +8,32 @@ from esnode.readings.host import Absence
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WrittenFamily:
-    """All samples of one name."""
+    """A metric family parsed from textfiles."""
 
     name: str
     kind: Literal["gauge", "counter", "untyped"]
     """Parts of histograms and summaries are untyped, each under its own name."""
     help: str = ""
-    """As it was written, escapes and all."""
+    """Already escaped."""
     samples: tuple[tuple[str, str], ...] = ()
-    """(what stands between the braces, sorted by name; value), as text ready to be served."""
+    """(sorted labels without braces, value), formatted for exposition."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WrittenFile:
-    """One file of the folder."""
+    """The status of one textfile."""
 
     file: str
-    """Its name."""
+    """Base name."""
     modified_time_seconds: float
-    """Unix time: a script that no longer runs leaves an old file."""
+    """Unix time."""
     is_served: bool
-    """Whether it could be read whole; one bad line costs the file."""
+    """False if the file is unreadable or has any invalid line."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TextfileReading:
-    """The whole folder."""
+    """All metrics and file statuses of the textfile directory."""
 
     families: tuple[WrittenFamily, ...] = ()
     files: tuple[WrittenFile, ...] = ()

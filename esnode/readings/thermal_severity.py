@@ -1,14 +1,10 @@
-"""How hot one GPU is, on one scale for all its sensors: from `OK` to `CRITICAL`.
+"""Classify one GPU temperature sample on a scale from `OK` to `CRITICAL`.
 
-Pure. Its own file because it is about one look alone: what follows from several looks, and what is
-done then, is in `thermal`. Boards differ, so their own margins come first: the driver's distance to
-the highest operating temperature, else the slowdown or shutdown temperatures that the driver gives,
-else fixed ones. Memory and the air at the inlet are judged beside the core; the worst counts. It
-must not know watts.
-Source: margins and their steps from the power ledger's specification, 6.3 (Hopper: slowdown 2 C and
-shutdown 8 C above the highest operating temperature); fixed temperatures from the requirements of
-thermal care; memory from the 95 C commonly quoted for HBM; inlet from the allowable range of
-ASHRAE's class A3.
+Core thresholds come from the driver's thermal margin, else its slowdown or shutdown temperature,
+else fixed values. The worst of the core, memory and inlet sensors decides.
+
+On Hopper, slowdown is 2 C and shutdown 8 C above the maximum operating temperature. The memory
+limit is the 95 C commonly quoted for HBM; the inlet limit is that of ASHRAE class A3.
 """
 
 from collections.abc import Iterable
@@ -19,29 +15,28 @@ from esnode.readings.gpu import GpuReading
 from esnode.readings.limits import round_up
 
 SLOWDOWN_BITS = ("hw_thermal_slowdown", "sw_thermal_slowdown")
-"""Reasons by which a device says that heat holds it back. `hw_slowdown` alone may be a power
-brake."""
+"""Thermal throttle reasons. `hw_slowdown` is excluded because it may be a power brake."""
 
 SLOWDOWN_ABOVE_OPERATING_CELSIUS = 2.0
 SHUTDOWN_ABOVE_OPERATING_CELSIUS = 8.0
 
 
 class Level(IntEnum):
-    """How near a GPU is to what it bears."""
+    """A GPU's thermal severity."""
 
     OK = 0
     WARM = 1
-    """No new work."""
+    """Schedule no new jobs."""
     HOT = 2
-    """Less power, step by step."""
+    """Reduce the power limit gradually."""
     SEVERE = 3
-    """Much less power at once, and its work should go elsewhere."""
+    """Reduce the power limit sharply and migrate jobs away."""
     CRITICAL = 4
-    """At or above what it is made for."""
+    """At or above the maximum operating temperature."""
 
     @property
     def word(self) -> str:
-        """How people and documents call it: what is severe is hot to them, and being drained."""
+        """The name used in output; `SEVERE` is reported as ``hot``."""
         return {Level.SEVERE: "hot"}.get(self, self.name.lower())
 
 
@@ -50,7 +45,7 @@ RISING = (Level.WARM, Level.HOT, Level.SEVERE, Level.CRITICAL)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scale:
-    """From which temperature on each level is reached; ``None`` where a sensor never says so."""
+    """The threshold temperature of each level; ``None`` if the sensor never triggers it."""
 
     warm_celsius: float
     hot_celsius: float | None
@@ -58,7 +53,7 @@ class Scale:
     critical_celsius: float | None
 
     def set_celsius(self, level: Level) -> float | None:
-        """From where on a level is reached."""
+        """Return the threshold temperature of a level."""
         match level:
             case Level.WARM:
                 return self.warm_celsius
@@ -74,7 +69,7 @@ class Scale:
     def level(self, celsius: float) -> Level:
         """The highest level that a temperature reaches."""
         if celsius < self.warm_celsius:
-            return Level.OK  # as nearly all are, each second
+            return Level.OK  # fast path
         reached = Level.OK
         for level in RISING:
             begins = self.set_celsius(level)
@@ -84,7 +79,7 @@ class Scale:
 
 
 def scale_below(operating_celsius: float) -> Scale:
-    """The scale of something that bears a temperature: 8, 4, 2 and 0 degrees below it."""
+    """Return thresholds 8, 4, 2 and 0 degrees below a maximum operating temperature."""
     return Scale(
         warm_celsius=operating_celsius - 8.0,
         hot_celsius=operating_celsius - 4.0,
@@ -94,18 +89,17 @@ def scale_below(operating_celsius: float) -> Scale:
 
 
 FIXED = Scale(warm_celsius=80.0, hot_celsius=85.0, severe_celsius=88.0, critical_celsius=90.0)
-"""For a core of which nothing is known but its temperature."""
+"""Core thresholds if the driver reports no thermal limits."""
 
 MEMORY = scale_below(95.0)
 
 INLET = Scale(warm_celsius=40.0, hot_celsius=None, severe_celsius=None, critical_celsius=None)
-"""Hot air alone keeps new work away and no more. Less power would not cool it, and whether a GPU
-bears it, its own sensors say."""
+"""Hot inlet air only blocks new jobs; a lower power limit would not cool it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Warmth:
-    """One sensor's word."""
+    """A sensor's temperature and thresholds."""
 
     sensor: str
     """``margin``, ``core``, ``memory`` or ``inlet``."""
@@ -114,17 +108,17 @@ class Warmth:
 
     @property
     def level(self) -> Level:
-        """What it comes to."""
+        """The severity of this temperature."""
         return self.scale.level(self.celsius)
 
     def is_clear_of(self, level: Level, *, reset_celsius: float) -> bool:
-        """Whether it is so far below a level that the level may be left."""
+        """Whether the temperature is more than `reset_celsius` below the level (hysteresis)."""
         begins = self.scale.set_celsius(level)
         return begins is None or self.celsius < begins - reset_celsius
 
     @property
     def line(self) -> str:
-        """The evidence, in one line."""
+        """A description of the temperature for operators."""
         if self.sensor == "margin":
             side = "above" if self.celsius > 0 else "below"
             return f"{abs(self.celsius):g} C {side} its maximum operating temperature"
@@ -133,12 +127,12 @@ class Warmth:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Look:
-    """One look at one GPU; every number may be unknown."""
+    """A GPU's temperatures and power at one instant; any value may be unknown."""
 
     gpu: str
-    """Its UUID."""
+    """GPU UUID."""
     at_seconds: float
-    """When the read began, on the clock of `now`."""
+    """Start time of the read, on the caller's clock."""
     minimum_watts: int | None = None
     maximum_watts: int | None = None
     draw_watts: float | None = None
@@ -148,13 +142,13 @@ class Look:
     shutdown_celsius: float | None = None
     memory_celsius: float | None = None
     inlet_celsius: float | None = None
-    """The air that reaches the machine."""
+    """Chassis inlet air."""
     is_slowed_by_heat: bool | None = None
-    """Whether the device says that heat holds its clocks back."""
+    """Whether the GPU reports thermal throttling."""
 
     @property
     def warmths(self) -> tuple[Warmth, ...]:
-        """What every sensor that answers says, the core's first."""
+        """The available sensor temperatures, core first."""
         core = self._core()
         found = [] if core is None else [core]
         if self.memory_celsius is not None:
@@ -165,7 +159,7 @@ class Look:
 
     @property
     def has_core(self) -> bool:
-        """Whether the GPU itself says how hot it is; the air around it does not stand in."""
+        """Whether the core temperature or thermal margin is known."""
         return self._core() is not None
 
     def _core(self) -> Warmth | None:
@@ -184,12 +178,12 @@ class Look:
 
 
 def worst_of(warmths: Iterable[Warmth]) -> Warmth | None:
-    """The one that says the highest level; of several the first."""
+    """Return the first sensor with the highest severity."""
     return max(warmths, key=lambda warmth: warmth.level, default=None)
 
 
 def look_of(reading: GpuReading, *, at_seconds: float, inlet_celsius: float | None = None) -> Look:
-    """What thermal care wants to know of a reading."""
+    """Extract the inputs of thermal management from a GPU reading."""
     reasons = reading.throttle_reasons
     return Look(
         gpu=reading.identity.uuid,

@@ -1,4 +1,4 @@
-"""Whose work is on this machine: control groups and processes, and which job has which GPU."""
+"""Cgroup and process usage, and GPU allocations."""
 
 from cluster.base.structs import dataclass
 from esnode.readings.host import Absence
@@ -6,12 +6,12 @@ from esnode.readings.host import Absence
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GroupReading:
-    """One unit of work: a service, a session, a pod, a container, a job. None contains another."""
+    """Usage of one service, session, pod, container or job. These groups never overlap."""
 
     kind: str
     """As in `readings.gpu.Keeper`: ``systemd``, ``kubernetes``, ``slurm``, ``session`` ..."""
     name: str
-    """As its keeper calls it; a pod is ``namespace/name``, or its uid where that is all."""
+    """Workload name; for a pod ``namespace/name``, or its UID if the name is unknown."""
     cpu_seconds_total: float
     memory_bytes: int | None = None
     """Page cache included; ``None`` where the memory controller is off."""
@@ -19,26 +19,26 @@ class GroupReading:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProcessReading:
-    """One process."""
+    """CPU and memory usage of one process."""
 
     pid: int
     started_ticks_count: int
-    """Clock ticks from boot to its start: tells it from a later one with its number."""
+    """Start time in clock ticks since boot; detects PID reuse."""
     name: str
     cpu_seconds_total: float
-    """Of its threads and of children that it has waited for."""
+    """User plus system time."""
     memory_bytes: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WorkReading:
-    """All units of work."""
+    """Usage of all cgroups and, optionally, processes."""
 
     cpu_seconds_total: float | None = None
-    """Of the whole machine, by the same clock as the groups'."""
+    """Root cgroup total."""
     groups: tuple[GroupReading, ...] = ()
     slices: tuple[GroupReading, ...] = ()
-    """The groups right below the root, which contain the others."""
+    """Top-level cgroups, which contain the others."""
     processes: tuple[ProcessReading, ...] = ()
     pods: tuple[tuple[str, str, str], ...] = ()
     """(uid, namespace, name) of the pods that have run here."""
@@ -47,7 +47,7 @@ class WorkReading:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Allocation:
-    """One device that somebody was given."""
+    """A device allocated to a pod or job."""
 
     device: str
     """As the source names it: a UUID, an index, ``nvidia0``, ``gpu-0`` ..."""
@@ -62,7 +62,7 @@ class Allocation:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AllocationReading:
-    """What one source says of devices and jobs."""
+    """The device allocations reported by one source."""
 
     allocations: tuple[Allocation, ...] = ()
     absent: tuple[Absence, ...] = ()

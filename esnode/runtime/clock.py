@@ -1,22 +1,21 @@
-"""The agent's clocks. Cores are handed `now`; only edges read these.
+"""System clocks, for I/O code only; pure logic receives `now` as an argument.
 
-Wall time is for people and journals. Everything that is measured uses `monotonic_seconds`, which
-worker threads may read as well as the event loop.
+Use wall time for display and journals, and `monotonic_seconds` for measurements. Thread-safe.
 """
 
 import time
 
 
 def unix_seconds() -> float:
-    """Seconds since 1970, as the operating system believes."""
-    return time.time()  # noqa: TID251  # this is the door
+    """Return wall time in seconds since the Unix epoch."""
+    return time.time()  # noqa: TID251  # the one permitted call
 
 
 def monotonic_seconds() -> float:
-    """Seconds since some point in the past; never goes back, stands still while suspended."""
-    return time.monotonic()  # noqa: TID251  # this is the door
+    """Return monotonic time, which stops during suspend."""
+    return time.monotonic()  # noqa: TID251  # the one permitted call
 
 
 def boottime_seconds() -> float:
-    """The same, but goes on while the machine is suspended: peers have waited all the time."""
+    """Return monotonic time including suspend, matching the time that elapsed for peers."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)

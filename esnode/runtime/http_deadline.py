@@ -1,8 +1,4 @@
-"""A transport for httpx whose every wait on the socket ends at one deadline.
-
-Its own file because it is imported only when something is asked: it needs httpx and httpcore at
-its top. It knows no URL and no metric.
-"""
+"""An httpx transport with one overall deadline. Import lazily: it loads httpx and httpcore."""
 
 import ssl
 from collections.abc import Callable, Iterable, Iterator
@@ -17,7 +13,7 @@ Remaining = Callable[[], float]
 
 
 class DeadlineTransport(httpx.BaseTransport):
-    """httpx's own transport in small, over a network that knows the deadline."""
+    """A single-connection transport whose socket operations share one deadline."""
 
     def __init__(
         self,
@@ -25,7 +21,7 @@ class DeadlineTransport(httpx.BaseTransport):
         tls: ssl.SSLContext | None,
         socket_path: str | None = None,
     ) -> None:
-        """With a path, every request goes to that unix socket, whatever host its URL names."""
+        """If `socket_path` is set, send every request to that Unix socket."""
         self._pool = httpcore.ConnectionPool(
             ssl_context=tls,
             max_connections=1,
@@ -35,7 +31,7 @@ class DeadlineTransport(httpx.BaseTransport):
         )
 
     def handle_request(self, request: httpx.Request) -> httpx.Response:
-        """Send one request; the body is read as it comes."""
+        """Send a request and return a streaming response."""
         with _mapped_errors():
             answer = self._pool.handle_request(
                 httpcore.Request(
@@ -58,7 +54,7 @@ class DeadlineTransport(httpx.BaseTransport):
         )
 
     def close(self) -> None:
-        """Close the kept connection."""
+        """Close the pooled connection."""
         self._pool.close()
 
 
@@ -138,10 +134,10 @@ class _DeadlineStream(httpcore.NetworkStream):
 
 
 def _wait(remaining_seconds: Remaining) -> float:
-    """Give what is left of the deadline.
+    """Return the remaining seconds.
 
     Raises:
-        httpcore.ReadTimeout: nothing is. (A socket timeout of 0 would mean "do not block".)
+        httpcore.ReadTimeout: the deadline passed. (A socket timeout of 0 means non-blocking.)
     """
     seconds = remaining_seconds()
     if seconds <= 0:

@@ -1,7 +1,7 @@
-"""How the agent logs: structlog to standard error, one event a line, text or JSON.
+"""Structured logging to standard error, as text or JSON.
 
-The servers' own loggers are sent through it as well. No secret is ever an argument of an event. A
-log that cannot be written costs its lines and nothing else: see `LossyStream`.
+Standard library loggers are forwarded to structlog. Never log secrets. Logging never blocks or
+fails; see `LossyStream`.
 """
 
 import errno
@@ -25,16 +25,13 @@ _LEVELS = {
 
 
 class LossyStream:
-    """A stream that takes text if it can at once, and loses it otherwise.
-
-    Whoever reads it may hang, its disk may be full, it may be closed: an agent goes on regardless.
-    """
+    """A stream that drops text instead of blocking or raising if its output is stuck or closed."""
 
     ATOMIC_BYTES = 4096
-    """What a pipe that is ready takes without blocking: PIPE_BUF."""
+    """PIPE_BUF: the most that a writable pipe accepts without blocking."""
 
     def __init__(self, file: TextIO | None) -> None:
-        """Wrap a standard stream; ``None`` is one that was closed before Python began."""
+        """Wrap a standard stream; ``None`` if it was closed at startup."""
         self._file = file
         try:
             self._handle = None if file is None else file.fileno()
@@ -42,21 +39,21 @@ class LossyStream:
             self._handle = None
         self._is_torn = False
         self.is_gone = False
-        """Whether it was a terminal that has been closed."""
+        """Whether the output is a terminal that has hung up."""
         self.lost = 0
-        """Texts lost since the last one that got through."""
+        """Writes dropped since the last successful one."""
 
     def write(self, text: str) -> None:
         """Write all of a text, or count it as lost."""
         try:
             is_written = self._write(text)
-        except (OSError, ValueError) as error:  # ValueError: it was closed since
+        except (OSError, ValueError) as error:  # ValueError: the stream was closed
             is_written = False
             self.is_gone = isinstance(error, OSError) and error.errno == errno.EIO
         self.lost = 0 if is_written else self.lost + 1
 
     def flush(self) -> None:
-        """Nothing is kept back."""
+        """Do nothing; the stream is unbuffered."""
 
     def _write(self, text: str) -> bool:
         if self._handle is None:
@@ -77,12 +74,12 @@ class LossyStream:
 
 @functools.lru_cache(maxsize=1)
 def _stream_over(file: TextIO | None) -> LossyStream:
-    """One stream however often the level changes: structlog keeps a lock for each."""
+    """Reuse the stream across reconfigurations, because structlog keeps a lock per stream."""
     return LossyStream(file)
 
 
 class _Forward(logging.Handler):
-    """Hands records of the standard library's loggers to structlog."""
+    """Forwards standard library log records to structlog."""
 
     def emit(self, record: logging.LogRecord) -> None:
         log = structlog.get_logger(record.name)
@@ -108,7 +105,7 @@ def configure(level: str, *, is_json: bool) -> None:
             colors=sys.stderr is not None and sys.stderr.isatty(),
             pad_event_to=0,
             sort_keys=False,
-            # Without the local variables that the formatter otherwise shows where rich is there.
+            # The default formatter prints local variables if rich is installed.
             exception_formatter=structlog.dev.plain_traceback,
         )
     structlog.configure(

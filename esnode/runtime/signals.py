@@ -1,4 +1,4 @@
-"""What a signal does where nobody listens for it: before the agent does, and after it stopped."""
+"""Signal handling during agent startup and shutdown."""
 
 import signal
 from collections.abc import Awaitable, Callable
@@ -12,13 +12,11 @@ HEARD = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR2)
 def run_outlasting_signals(
     main: Callable[[], Awaitable[None]], *, is_stopping: Callable[[], bool]
 ) -> None:
-    """Run `main` under trio, and let no second signal spoil its orderly end.
+    """Run `main` under trio, ignoring further signals once shutdown has begun.
 
-    Before that end begins, a signal that nobody listens for ends the process at once.
-
-    A trio receiver gives back the handlers that it found when it closes, and hands them what it
-    had not told yet. By default those would end the process in the middle of its last steps, with
-    another exit code than 0.
+    Before shutdown, a signal without a receiver terminates the process. A closing trio receiver
+    redelivers pending signals to the previous handlers; the default ones would abort shutdown with
+    a non-zero exit code.
     """
 
     def handle(number: int, frame: FrameType | None) -> None:
@@ -28,12 +26,12 @@ def run_outlasting_signals(
 
     async def run() -> None:
         await main()
-        # Trio closes the socket that signals wake it by before it tells the interpreter, which
-        # complains with a traceback of every signal in between. Nothing is left to be woken for.
+        # Trio closes its wakeup socket before unregistering it, and the interpreter prints a
+        # traceback for any signal in between.
         signal.set_wakeup_fd(-1)
 
     for number in HEARD:
         signal.signal(number, handle)
     trio.run(run)
-    for number in HEARD:  # an interpreter that ends forgets handlers, but not this
+    for number in HEARD:  # SIG_IGN survives interpreter shutdown; handlers do not
         signal.signal(number, signal.SIG_IGN)

@@ -1,7 +1,6 @@
-"""Looks that need no exact time, taken at the same moment.
+"""Aligned timers that coalesce the wakeups of periodic tasks.
 
-Its own file because a processor that sleeps takes longer to wake than most of our looks do: ten
-tasks that look once a second each in its own time cost twice as much as ten that look together.
+Waking the CPU costs more than most polls: ten unaligned 1 s timers cost twice as much as aligned.
 """
 
 import math
@@ -10,10 +9,10 @@ import trio
 
 
 def next_beat(seconds: float) -> float:
-    """When to look again, by trio's clock: half as long to one and a half times, then in step."""
+    """Return the multiple of `seconds` on trio's clock that is 0.5 to 1.5 periods from now."""
     return (math.floor(trio.current_time() / seconds + 0.5) + 1) * seconds
 
 
 async def sleep_to_beat(seconds: float) -> None:
-    """Sleep until then."""
+    """Sleep until the next aligned tick of a timer with this period."""
     await trio.sleep_until(next_beat(seconds))

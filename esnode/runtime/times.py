@@ -1,9 +1,9 @@
-"""Wall time as text. Its own file because every document writes it alike. It reads no clock."""
+"""Timestamp formatting."""
 
 import datetime
 
 
 def utc_text(unix_seconds: float) -> str:
-    """ISO 8601 in UTC, whole seconds: ``2026-11-30T12:04:31Z``."""
+    """Format as ISO 8601 in UTC, in whole seconds: ``2026-11-30T12:04:31Z``."""
     moment = datetime.datetime.fromtimestamp(int(unix_seconds), datetime.UTC)
     return moment.strftime("%Y-%m-%dT%H:%M:%SZ")

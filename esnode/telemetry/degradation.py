@@ -1,7 +1,7 @@
-"""Which parts of the node do less than they could, judged on the last interval. Pure.
+"""Detect performance degradation over the last interval.
 
-A flag is raised while its cause lasts and is gone with it. The score is the number of *kinds* that
-are raised, so that forty busy disks weigh no more than one.
+A flag is active only while its cause persists. The score counts distinct flag kinds, so forty busy
+disks score the same as one.
 """
 
 from cluster.base.structs import dataclass
@@ -24,7 +24,7 @@ KINDS = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Thresholds:
-    """From where on a figure counts as degraded; see the `degradation_*` keys."""
+    """Degradation thresholds; see the `degradation_*` keys."""
 
     disk_busy_ratio: float = 0.8
     disk_latency_seconds: float = 0.05
@@ -39,7 +39,7 @@ def diagnose(
     thresholds: Thresholds,
     troubles: tuple[GpuTrouble, ...] = (),
 ) -> HealthState:
-    """All flags that hold now, and the score."""
+    """Return the active degradation flags and the score."""
     flags = (*_disk_flags(rates, thresholds), *_network_flags(rates, thresholds))
     flags += (*_swap_flags(rates, thresholds), *_gpu_flags(gpus))
     flags += tuple(Flag(kind="gpu_fault", subject=one.gpu, detail=one.line) for one in troubles)
@@ -65,11 +65,11 @@ def _network_flags(rates: RatesState, thresholds: Thresholds) -> list[Flag]:
     for usage in rates.interfaces:
         drops = usage.drops_per_second
         if drops is not None and drops >= thresholds.network_drops_per_second:
-            detail = f"{drops:.1f} packets dropped a second"
+            detail = f"{drops:.1f} packets dropped per second"
             flags.append(Flag(kind="network_drops", subject=usage.interface, detail=detail))
     ratio = rates.tcp_retransmission_ratio
     if ratio is not None and ratio >= thresholds.tcp_retransmission_ratio:
-        detail = f"{ratio:.1%} of TCP segments sent again"
+        detail = f"{ratio:.1%} of TCP segments retransmitted"
         flags.append(Flag(kind="tcp_retransmissions", subject="", detail=detail))
     return flags
 
@@ -78,7 +78,7 @@ def _swap_flags(rates: RatesState, thresholds: Thresholds) -> list[Flag]:
     pages = rates.swap_pages_per_second
     if pages is None or pages < thresholds.swap_pages_per_second:
         return []
-    return [Flag(kind="swap", subject="", detail=f"{pages:.0f} pages swapped a second")]
+    return [Flag(kind="swap", subject="", detail=f"{pages:.0f} pages swapped per second")]
 
 
 def _gpu_flags(gpus: tuple[GpuState, ...]) -> list[Flag]:
@@ -88,7 +88,7 @@ def _gpu_flags(gpus: tuple[GpuState, ...]) -> list[Flag]:
             continue
         harmful = [r for r in gpu.reading.throttle_reasons or () if r in HARMFUL_THROTTLE_REASONS]
         if harmful and harmful != ["sw_power_cap"]:  # running at the power cap is intended
-            detail = "clocks held back by " + ", ".join(harmful)
+            detail = "clocks throttled by " + ", ".join(harmful)
             flags.append(Flag(kind="gpu_throttle", subject=gpu.uuid, detail=detail))
         ecc = []
         if gpu.has_new_ecc_errors:

@@ -1,8 +1,7 @@
-"""One node's agent: what it makes of each reading. The page to read first.
+"""Turn raw readings into node snapshots and state changes.
 
-One tick is `collect -> Agent.tick -> post`. The agent is pure: it is handed a reading and the time,
-and returns what follows. It reads no clock, no file and no driver, waits for nothing, and logs
-nothing; `esnode.daemon.node` does that around it, and simulations do it in virtual time.
+The pipeline does no I/O, logging or clock reads. `esnode.daemon.node` drives it in real time, and
+simulations in virtual time.
 """
 
 from dataclasses import field
@@ -20,26 +19,26 @@ from esnode.telemetry.derive.power import EnergyPrice, PowerFold
 from esnode.telemetry.derive.work import WorkFold
 
 PERSISTENCE_OFF = (
-    "the driver starts this GPU anew, which takes seconds, and forgets its power limit whenever "
-    "nobody has it open: run nvidia-persistenced, or nvidia-smi -pm 1"
+    "whenever no process has this GPU open, the driver forgets its power limit and must "
+    "reinitialize it, which takes seconds: run nvidia-persistenced, or nvidia-smi -pm 1"
 )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AgentSettings:
-    """What the operator may change while the agent runs."""
+    """Pipeline settings that can be reloaded at runtime."""
 
     thresholds: Thresholds = field(default_factory=Thresholds)
     price: EnergyPrice = field(default_factory=EnergyPrice)
     envelope_watts: float | None = None
     work_count: int = 20
-    """How many units of work are shown."""
+    """Number of top cgroups and processes to report."""
     tags: tuple[tuple[str, str], ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Change:
-    """Something that became so, or ceased to be so, in this tick: logged by the edge, once."""
+    """A state transition in this tick, for the caller to log."""
 
     subject: str
     """``source`` or ``flag`` and its name."""
@@ -50,14 +49,14 @@ class Change:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tick:
-    """The outcome of one tick."""
+    """The snapshot and state transitions produced by one tick."""
 
     snapshot: Snapshot
     changes: tuple[Change, ...] = ()
 
 
 class Agent:
-    """Folds readings into snapshots. One object per node; not shared between threads."""
+    """Derives snapshots from readings. One instance per node; not thread-safe."""
 
     def __init__(self, settings: AgentSettings) -> None:
         self.settings = settings
@@ -73,7 +72,7 @@ class Agent:
         self._persistence: dict[str, bool] = {}
 
     def tick(self, reading: Reading, *, now: float) -> Tick:
-        """Fold one reading. `now` is monotonic and never goes back between ticks."""
+        """Process one reading. `now` is monotonic time."""
         snapshot = self._fold(reading, now=now)
         return Tick(
             snapshot=snapshot,
@@ -189,7 +188,7 @@ class Agent:
         return changes
 
     def _new_persistence(self, snapshot: Snapshot) -> list[Change]:
-        """GPUs whose driver state is lost whenever nobody has them open, and those mended."""
+        """Return changes of GPU persistence mode, which is initially assumed to be on."""
         changes = []
         for gpu in snapshot.gpus:
             is_on = None if gpu.reading is None else gpu.reading.is_persistence_enabled

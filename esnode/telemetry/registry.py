@@ -1,7 +1,6 @@
-"""From a configuration to the collectors that it wants, and the hardware behind them.
+"""Build the collection plan from the configuration. Register new collectors in `make_plan`.
 
-Imports of drivers are made where they are wanted, so that a subject that is off costs no memory and
-opens no device file.
+Drivers are imported lazily, so disabled collectors use no memory and open no devices.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -44,26 +43,25 @@ if TYPE_CHECKING:
 
 APP_DEADLINE_SECONDS = 2.0
 POWER_INTERVAL_SECONDS_MAX = 60.0
-"""However seldom the rest is collected: RAPL's counters go round, those of 65 kJ in 65 s at the
-highest draw, and an interval with an unknown number of rounds counts for nothing."""
+"""A 65 kJ RAPL counter can wrap in 65 s; intervals with an unknown wrap count are discarded."""
 HARDWARE_INTERVAL_SECONDS_MIN = 30.0
-"""A board's sensors take milliseconds each, and its error counters change seldom."""
+"""Board sensors take milliseconds each to read, and error counters rarely change."""
 UNITS_INTERVAL_SECONDS_MIN = 60.0
-"""It starts a program, and a unit that failed stays so."""
+"""Each read starts a subprocess, and failed units stay failed."""
 WORK_INTERVAL_SECONDS_MIN = 15.0
-"""A crowded node has hundreds of control groups, and a kubelet has other things to do."""
+"""Limits the cost of scanning hundreds of cgroups and the load on the kubelet."""
 QUICK_INTERVAL_SECONDS = 1.0
-"""Demand that is heard of late is served late, and so is a GPU that is free again."""
+"""Fast polling, to react promptly to power demand and freed GPUs."""
 AMD_CHIPS = frozenset({"amdgpu"})
-"""The driver of the sensors on AMD's GPUs."""
+"""hwmon driver of AMD GPUs."""
 KILL_GRACE_SECONDS = 1.0
-"""ipmitool is run three times, and killed at its own deadline each time; the worker waits this much
-longer for its thread."""
+"""Added to a collector's subprocess timeouts to allow time for killing the process."""
 
 
 class Hardware:
-    """What outlives a plan: the GPU back end that the configuration names, opened when first
-    asked, and the one runner of outside programs, so that a reload starts no second beside one.
+    """The lazily opened GPU back end and the subprocess runners.
+
+    They outlive collection plans, so a reload never starts a duplicate subprocess.
     """
 
     def __init__(self, config: Config, environment: Mapping[str, str]) -> None:
@@ -74,25 +72,25 @@ class Hardware:
         self.access.is_wanted = config.enable_gpu
         self.programs = ProcessRunner()
         self.systemctl = ProcessRunner()
-        """Apart from the other, so that a slow controller holds no question to systemd up."""
+        """Separate from `programs`, so that a slow BMC cannot delay systemctl."""
 
     @property
     def is_simulated(self) -> bool:
-        """Whether the GPUs are a file."""
+        """Whether the GPUs are simulated."""
         return self._config.hardware.startswith("simulated:")
 
     def driver(self) -> GpuDriver:
-        """The driver, made once; nothing is opened before its first discovery."""
+        """Return the shared driver, which opens nothing until its first discovery."""
         if self._driver is None:
             self._driver = self._make()
         return self._driver
 
     def another_driver(self) -> GpuDriver:
-        """One more session of the same back end: a driver takes one call per device at a time."""
+        """Create a separate driver session; each allows one call per device at a time."""
         return self._make()
 
     def simulated(self) -> "SimulatedGpus":
-        """The simulated machine itself, which is there whether or not its GPUs may be opened."""
+        """Return the simulated machine, regardless of whether GPU access is enabled."""
         from esnode.drivers.simulated.driver import SimulatedGpus
 
         path = simulated_hardware_file(self._config, self._environment)
@@ -113,17 +111,17 @@ class Hardware:
         return SwitchedGpus(SeveralGpus(drivers), self.access)
 
     def close_programs(self) -> None:
-        """End those that run, and start no other."""
+        """Terminate running subprocesses and refuse new ones."""
         self.programs.close()
         self.systemctl.close()
 
     def release(self) -> None:
-        """Close every session that was opened, whoever asked for it."""
+        """Close all GPU driver sessions."""
         self.access.close()
 
 
 def make_plan(config: Config, hardware: Hardware, *, is_quick: bool = False) -> Plan:
-    """The collectors that are on; draws are read each second while `is_quick`."""
+    """Schedule the enabled collectors. With `is_quick`, power and GPUs are read every second."""
     every = min(config.scrape_interval, QUICK_INTERVAL_SECONDS if is_quick else 3600)
     root = HostRoot(procfs=config.procfs_path, sysfs=config.sysfs_path, rootfs=config.rootfs_path)
     planned: list[Planned] = []
@@ -182,7 +180,7 @@ def make_plan(config: Config, hardware: Hardware, *, is_quick: bool = False) -> 
 
 
 def _skipped_chips(config: Config) -> frozenset[str]:
-    """Drivers whose sensors are nobody's to read: to ask a card that is off limits is to use it."""
+    """Return the hwmon drivers to skip: reading a disabled GPU's sensors would access it."""
     return frozenset() if config.enable_gpu_amd else AMD_CHIPS
 
 
@@ -233,7 +231,7 @@ def _plan_units(plan: Callable[..., None], config: Config, hardware: Hardware) -
 
 
 def _plan_work(plan: Callable[..., None], config: Config, root: HostRoot) -> None:
-    """Whose work is on the machine, and on its GPUs."""
+    """Add the cgroup and GPU allocation collectors."""
     seldom = partial(plan, interval_seconds=max(config.scrape_interval, WORK_INTERVAL_SECONDS_MIN))
     seldom(
         "work",
@@ -264,10 +262,7 @@ def _job_files_collector(folder: str) -> object:
 
 
 def with_job_urls(config: Config, urls: Sequence[str]) -> Config:
-    """The configuration that also asks these endpoints of jobs for their tokens.
-
-    Each endpoint once: tokens that are counted twice would look like more.
-    """
+    """Add jobs' metrics URLs to the configuration, skipping endpoints already configured."""
     configured = config.app_metrics_url if config.enable_app else ()
     known = set(map(word_endpoint, configured))
     more = tuple(url for url in urls if word_endpoint(url) not in known)
@@ -290,7 +285,7 @@ def _gpu_collector(config: Config, hardware: Hardware) -> object:
 def _with_gpu_detail(
     planned: Sequence[Planned], config: Config, hardware: Hardware
 ) -> tuple[Planned, ...]:
-    """And the slow reading of the devices that the quick one watches, where there is one."""
+    """Append the GPU detail collector if GPU collection is enabled."""
     if not config.enable_gpu:
         return tuple(planned)
     from esnode.telemetry.collectors.gpu import GpuCollector
@@ -327,7 +322,7 @@ def _app_collector(config: Config) -> object:
 
 
 def settings_of(config: Config) -> AgentSettings:
-    """The part of the configuration that the agent's judgement depends on."""
+    """Extract the pipeline settings from the configuration."""
     return AgentSettings(
         thresholds=Thresholds(
             disk_busy_ratio=config.degradation_disk_busy_ratio,

@@ -1,8 +1,7 @@
-"""The edge that asks every source in its own time and keeps the latest of each.
+"""Poll each source at its own interval and cache the latest sample.
 
-One task knows when each collector, and each target of a fan-out collector, is next to be asked. At
-that time it hands what is due to the crew. A source that hangs delays nobody: its worker has a call
-out and is passed over.
+One task submits due reads to the worker pool. A source with a read in flight is skipped, so a hung
+source never delays the others.
 """
 
 from collections.abc import Callable
@@ -16,22 +15,21 @@ from esnode.telemetry.collectors.base import Collector, Discovery, FanOutCollect
 from esnode.telemetry.worker import Call, Clock, Crew, Terms, Worker
 
 STALE_INTERVALS = 3
-"""A value is shown until it is this many intervals old (two missed reads)."""
+"""A value becomes stale after this many intervals (two missed reads)."""
 
 TOGETHER_SECONDS = 0.005
-"""Sources that are due within this time are asked in one round."""
+"""Sources due within this window are read in the same round."""
 
 LOOK_AGAIN_SECONDS = 0.25
-"""While a list of targets is slow to come: opening a driver may take seconds, and its devices need
-not wait for the next interval."""
+"""Poll interval during a slow discovery, so new targets need not wait for the next interval."""
 
 SHARING_MAX = 8
-"""Slow sources that share the round's thread, having been quick: each that hangs now delays those
-behind it once, by a few hundredths of a second."""
+"""Maximum slow sources that share the round's thread because their last read was fast. If one
+hangs, it delays the rest once by tens of milliseconds.
+"""
 
 LISTING_SECONDS = 5.0
-"""Targets are listed no more often than this while all that are known answer: what is taken away
-fails its next reading, and that has them listed at once."""
+"""Minimum discovery interval while all targets respond. A failed read triggers discovery."""
 
 _PART_FIELDS = frozenset({
     "cpu", "memory", "disk", "network", "numa", "power", "ipmi", "chassis", "gpu", "hardware",
@@ -48,18 +46,17 @@ _TARGET_FIELDS = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Planned:
-    """One collector and how it is to be asked."""
+    """A collector with its polling interval and deadline."""
 
     collector: Collector[object] | FanOutCollector[object, Any]
     interval_seconds: float
     deadline_seconds: float
     is_slow: bool = False
-    """It runs a program or asks over a network: its calls get threads of their own at once, unless
-    the last one took no longer than a file does."""
+    """Uses a subprocess or the network, so it gets its own thread unless its last read was fast."""
 
     @property
     def terms(self) -> Terms:
-        """The same, as its workers want it."""
+        """The timing parameters for this collector's workers."""
         return Terms(
             interval_seconds=self.interval_seconds,
             deadline_seconds=self.deadline_seconds,
@@ -69,14 +66,14 @@ class Planned:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """What one configuration wants collected."""
+    """The enabled and disabled collectors of a configuration."""
 
     collectors: tuple[Planned, ...] = ()
     disabled: tuple[str, ...] = ()
 
 
 class _Source:
-    """One worker's place in the schedule."""
+    """A worker's scheduling state."""
 
     def __init__(
         self,
@@ -91,13 +88,13 @@ class _Source:
         self.read = read
         self.due_at_seconds = due_at_seconds
         self.ahead_seconds = 0.0
-        """How far the first turn is from the round that it shall share from then on."""
+        """One-time offset that aligns the second read with the shared rounds."""
         self.is_silent = False
         self.is_carried_over = False
-        """A target of the plan before, read as that plan read it until it is listed anew."""
+        """A target of the previous plan, which uses its old reader until rediscovered."""
 
     def begin(self, now: float) -> Call | None:
-        """The call that is due, and its next time: fixed steps, missed ones left out."""
+        """Return the due call and schedule the next at a fixed rate, skipping missed reads."""
         interval_seconds = self.planned.interval_seconds
         missed = int((now - self.due_at_seconds) / interval_seconds)
         self.due_at_seconds += (max(missed, 0) + 1) * interval_seconds - self.ahead_seconds
@@ -106,26 +103,26 @@ class _Source:
 
 
 class _Finder:
-    """The discovery of one fan-out collector; keeps what it found until it has been followed."""
+    """Runs a fan-out collector's discovery and holds the result until it is applied."""
 
     def __init__(self, collector: FanOutCollector[object, Any]) -> None:
         self.collector = collector
         self.found: Discovery[object, Any] | None = None
 
     def discover(self) -> object:
-        """List the targets. Runs in a thread; a list that comes late is followed late."""
+        """List the targets. Runs in a thread; late results are still applied."""
         discovery = self.collector.discover()
         self.found = discovery
         return discovery.part
 
 
 class Collection:
-    """All workers. They outlive a change of plan, so that a hung call is never started twice."""
+    """Schedules collectors. Workers outlive plan changes, so a hung call is never duplicated."""
 
     def __init__(
         self, *, clock: Clock, crew: Crew | None = None, before_beat_seconds: float | None = None
     ) -> None:
-        """Prepare; rounds come so long before each `beat`, or count from when a plan begins."""
+        """Run rounds `before_beat_seconds` before each aligned tick, or from the plan's start."""
         self._clock = clock
         self._before_beat_seconds = before_beat_seconds
         self._crew = crew or Crew()
@@ -134,10 +131,10 @@ class Collection:
         self._finders: dict[str, _Finder] = {}
         self._plan = Plan()
         self._begun_at_seconds = 0.0
-        """From when on the rounds of this plan are counted."""
+        """Time origin of this plan's rounds."""
 
     async def run(self, plan: Plan) -> None:
-        """Ask every source of the plan until cancelled."""
+        """Poll the plan's sources until cancelled."""
         self._take_up(plan)
         try:
             while True:
@@ -150,7 +147,7 @@ class Collection:
                     close()
 
     def reading(self) -> Reading:
-        """The latest of everything that the present plan asks."""
+        """Return the latest sample and status of every scheduled source."""
         now = self._clock()
         parts: dict[str, Any] = {field: {} for field in _TARGET_FIELDS.values()}
         statuses = []
@@ -167,15 +164,13 @@ class Collection:
         return Reading(sources=tuple(statuses), disabled=self._plan.disabled, **parts)
 
     def has_answered(self) -> bool:
-        """Whether every source has answered once, and so has all that was found meanwhile."""
+        """Whether no source or newly discovered target is still pending its first read."""
         if any(status.state == "pending" for status in self.reading().sources):
             return False
         return all(finder.found is None for finder in self._finders.values())
 
-    # -- the schedule -----------------------------------------------------------------------------
-
     def _take_up(self, plan: Plan) -> None:
-        """Make the schedule anew. Targets are kept until their collector has looked again."""
+        """Rebuild the schedule, retaining known targets until the next discovery."""
         self._plan = plan
         now = self._begun_at_seconds = self._clock()
         if self._before_beat_seconds is not None:
@@ -210,7 +205,7 @@ class Collection:
         source.ahead_seconds = self._ahead_seconds(planned, due_at_seconds)
 
     def _ahead_seconds(self, planned: Planned, first: float) -> float:
-        """How far a first turn is from the nearest round: one of its own wakes the processor."""
+        """Return a first read's offset from the nearest round; aligned reads save CPU wakeups."""
         interval_seconds = planned.interval_seconds
         ahead_seconds = (first - self._begun_at_seconds) % interval_seconds
         is_late = ahead_seconds > interval_seconds / 2
@@ -250,7 +245,7 @@ class Collection:
         self._look_for_lost()
 
     def _look_for_lost(self) -> None:
-        """List targets anew when one falls silent or is back, and at each turn of a silent one."""
+        """Schedule discovery when a target fails or recovers, and at each read while it fails."""
         now = self._clock()
         for (name, target), source in self._sources.items():
             if not target:
@@ -264,7 +259,7 @@ class Collection:
                 listing.due_at_seconds = min(listing.due_at_seconds, soon)
 
     def _follow(self, planned: Planned) -> None:
-        """Take up the targets that a collector has found, and forget those that are gone."""
+        """Apply a discovery result: add new targets and remove missing ones."""
         name = planned.collector.name
         finder = self._finders.get(name)
         if finder is None or finder.found is None:

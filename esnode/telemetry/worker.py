@@ -1,13 +1,10 @@
-"""One source's worker: at most one blocking call at a time, never waited for past its deadline.
+"""Run blocking collector calls, with at most one in flight per source.
 
-A hung driver, mount or tool cannot be cancelled, only left behind: its thread stays until the
-kernel lets go. So a source whose last call has not come back gets no second one; it is `stalled`,
-and the others are not affected. What a call brings home late is kept and served with its true age.
+A hung call cannot be cancelled, so its thread is abandoned and the source is `stalled` until it
+returns. Late results are served with their true age.
 
-`Worker` is bookkeeping and waits for nothing. `Crew` is the edge that runs the calls. A thread for
-each call would cost more than most reads do (0.1 ms for a file of /proc), so one thread makes the
-calls of a round one after another; a call that keeps it for longer than `PATIENCE_SECONDS` has it
-to itself from then on, and the next thread goes on with the rest.
+A thread per call would cost more than most reads (0.1 ms for a /proc file), so one thread runs a
+round's calls in sequence. If a call exceeds `PATIENCE_SECONDS`, a new thread runs the rest.
 """
 
 from collections import deque
@@ -24,17 +21,17 @@ from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
 log = structlog.get_logger("esnode.collect")
 
 PATIENCE_SECONDS = 0.02
-"""Twenty times what a usual read takes, and nothing that the other sources would notice."""
+"""Twenty times a typical read, yet a negligible delay for other sources."""
 
 QUICK_SECONDS = 0.002
-"""Twenty times what it costs to hand a call to a thread of its own."""
+"""Twenty times the cost of dispatching a call to its own thread."""
 
 Clock = Callable[[], float]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Terms:
-    """How a source is asked."""
+    """A source's polling interval, deadline and staleness limit."""
 
     interval_seconds: float
     deadline_seconds: float
@@ -51,23 +48,23 @@ class Call:
         self.ended_at_seconds: float | None = None
         self.is_done = False
         self.is_dropped = False
-        """It was never begun and never will be."""
+        """Cancelled before it started."""
         self.value: object = None
         self.error: Exception | None = None
 
     def run(self) -> None:
-        """Make the call. Nothing is raised: the outcome is in the fields."""
+        """Run the call and store its result or exception."""
         self.begun_at_seconds = self._clock()
         try:
             self.value = self._read()
-        except Exception as error:  # per collector: one of three places where this is legal
+        except Exception as error:  # isolate collector failures
             self.error = error
         self.ended_at_seconds = self._clock()
         self.is_done = True
 
 
 class Worker:
-    """The calls of one source, and how they went."""
+    """Tracks a source's in-flight call, latest sample and status. Never blocks."""
 
     def __init__(self, collector: str, target: str, *, clock: Clock) -> None:
         self.status = SourceStatus(collector=collector, target=target)
@@ -78,17 +75,17 @@ class Worker:
 
     @property
     def is_waiting(self) -> bool:
-        """Whether a call is out that has not come back."""
+        """Whether a call is in flight."""
         return self._call is not None and not (self._call.is_done or self._call.is_dropped)
 
     @property
     def was_quick(self) -> bool:
-        """Whether the last call came back well, and sooner than a thread of its own is worth."""
+        """Whether the last call succeeded within `QUICK_SECONDS`."""
         seconds = self.status.duration_seconds
         return self.status.state == "ok" and seconds is not None and seconds < QUICK_SECONDS
 
     def begin(self, read: Callable[[], object], terms: Terms) -> Call | None:
-        """The next call to make; ``None`` while the last one is still out."""
+        """Create the next call; ``None`` while the previous one is in flight."""
         self._terms = terms
         self.harvest(self._clock())
         if self._call is not None:
@@ -99,7 +96,7 @@ class Worker:
         return self._call
 
     def harvest(self, now: float) -> None:
-        """Take in what has come back, and say of a call when it has passed its deadline."""
+        """Collect a finished call's result, or mark the source stalled after its deadline."""
         call, terms = self._call, self._terms
         if call is None or terms is None:
             return
@@ -116,8 +113,8 @@ class Worker:
             self.status = replace(
                 self.status,
                 state="stalled",
-                reason=f"no answer within {terms.deadline_seconds:g} s; "
-                "waiting for it to come back",
+                reason=f"no response within {terms.deadline_seconds:g} s; the read is still "
+                "pending",
                 stalled_since_seconds=call.begun_at_seconds,
                 last_error_at_seconds=call.begun_at_seconds,
                 stalls_total=self.status.stalls_total + 1,
@@ -141,7 +138,7 @@ class Worker:
         self.status = replace(self.status, **changes)
 
     def _failure(self, error: Exception, begun: float) -> dict[str, Any]:
-        # What was there once and is gone is a failure, not a machine that has none.
+        # A source that worked before counts as failed, not unavailable.
         if isinstance(error, CollectUnavailable) and self.status.last_success_at_seconds is None:
             return {"state": "unavailable", "reason": str(error)}
         failed: dict[str, Any] = {
@@ -152,24 +149,24 @@ class Worker:
         }
         if isinstance(error, CollectFailed):
             return failed
-        # A collector's own bug: the others go on, and the trace is in the log once per change.
+        # A collector bug: log the traceback once per transition to failed.
         if self.status.state != "failed":
             log.error("collector_bug", source=self.status.name, exc_info=error)
         return failed | {"reason": f"bug in the collector: {type(error).__name__}: {error}"}
 
 
 class Crew:
-    """Runs calls in threads: as few as will do, and one more for each call that hangs."""
+    """Runs calls on a shared thread, adding a thread for each call that hangs."""
 
     def __init__(self, *, patience_seconds: float = PATIENCE_SECONDS) -> None:
         self._patience_seconds = patience_seconds
 
     def start(self, call: Call) -> None:
-        """Begin one call that is known to take long, in a thread of its own."""
+        """Start a slow call in its own thread."""
         trio.lowlevel.start_thread_soon(call.run, _ignore)
 
     async def run(self, calls: Iterable[Call]) -> None:
-        """Make the calls one after another; ends when all have ended or have been left behind."""
+        """Run the calls in sequence; return once each has finished or been abandoned."""
         waiting = deque(calls)
         try:
             while waiting:
@@ -182,21 +179,21 @@ class Crew:
 
 
 class InlineCrew(Crew):
-    """Runs calls on the spot: a thread under a virtual clock would look as if it took for ever."""
+    """Runs calls synchronously, because threads appear to hang under a virtual clock."""
 
     def start(self, call: Call) -> None:
-        """Make the call now."""
+        """Run the call synchronously."""
         call.run()
 
     async def run(self, calls: Iterable[Call]) -> None:
-        """Make the calls now."""
+        """Run the calls synchronously."""
         for call in calls:
             call.run()
         await trio.lowlevel.checkpoint()
 
 
 class _Shift:
-    """One thread's turn at the calls that wait."""
+    """One thread's pass over the call queue."""
 
     def __init__(self, waiting: deque[Call]) -> None:
         self._waiting = waiting
@@ -205,7 +202,7 @@ class _Shift:
         self._is_relieved = False
 
     def work(self) -> None:
-        """In the thread: make calls until there are none, or until another thread goes on."""
+        """Run queued calls until none remain or another thread takes over."""
         while not self._is_relieved:
             try:
                 self._current = self._waiting.popleft()
@@ -215,7 +212,7 @@ class _Shift:
         self._is_over = True
 
     async def wait(self, patience_seconds: float) -> None:
-        """Until the turn is over, or one call has kept the thread for too long."""
+        """Wait until the queue is drained or one call exceeds `patience_seconds`."""
         while not self._is_over:
             before = self._current
             await trio.sleep(patience_seconds)
@@ -232,4 +229,4 @@ def _drop_next(waiting: deque[Call]) -> None:
 
 
 def _ignore(outcome: object) -> None:
-    """What a call brought home is in the call."""
+    """Discard the thread's outcome; `Call` stores the result."""

@@ -1,1 +1,1 @@
-"""One subject a file: each reads the kernel, a driver or an endpoint, and returns a reading."""
+"""Collectors: each reads the kernel, a driver or an endpoint and returns a reading."""

@@ -1,8 +1,6 @@
-"""Who was given which GPU: by the kubelet, and by the files that a batch scheduler's scripts write.
+"""GPU allocation collectors for the kubelet and HPC job mapping files.
 
-Its own file because both say the same thing of the same devices. Each is a source with its own
-worker, so that a kubelet that hangs keeps nobody's job from being shown. It must not know which
-device is meant by a name: that is worked out where readings are folded.
+Device names are resolved later, in `esnode.telemetry.derive.allocations`.
 """
 
 import os
@@ -20,7 +18,7 @@ _DEVICE_NAME = re.compile(r"\d{1,4}(?:\.\d{1,3})?|(?:GPU|MIG)-[0-9A-Za-z-]{1,80}
 
 
 class KubeletCollector:
-    """Asks the kubelet of this node, and nobody else: the API server has work enough."""
+    """Reads GPU allocations from the local kubelet; never contacts the API server."""
 
     name = "kubelet"
 
@@ -29,22 +27,18 @@ class KubeletCollector:
         self._deadline_seconds = deadline_seconds
 
     def read(self) -> AllocationReading:
-        """Ask once.
-
-        Raises:
-            CollectFailed: it did not answer.
-        """
+        """List pod resources; raise `CollectFailed` if the request fails."""
         try:
-            os.stat(self._path)  # most machines have none, and need not import HTTP/2
+            os.stat(self._path)  # avoids importing HTTP/2 on hosts without a kubelet
             from esnode.drivers.kubelet import list_pod_resources
 
             answer = list_pod_resources(self._path, deadline_seconds=self._deadline_seconds)
             return AllocationReading(allocations=parse_pod_resources(answer))
         except (FileNotFoundError, NotADirectoryError):
-            reason = f"no {self._path}: no kubelet runs here, or its folder is not mounted"
+            reason = f"no {self._path}: no kubelet runs here, or its directory is not mounted"
             raise CollectUnavailable(reason) from None
         except PermissionError:
-            reason = f"{self._path} permission denied: only root may ask the kubelet"
+            reason = f"{self._path} permission denied: only root can query the kubelet"
             raise CollectUnavailable(reason) from None
         except KubeletError as error:
             raise CollectFailed(f"kubelet at {self._path}: {error}") from None
@@ -54,10 +48,9 @@ class KubeletCollector:
 
 
 class JobFilesCollector:
-    """Reads a folder in the form of dcgm-exporter's HPC job mapping.
+    """Reads a directory in dcgm-exporter's HPC job mapping format.
 
-    One file for each GPU, named by its index or UUID; each line is a job's id. A number after it is
-    the uid of its user, as other scripts of this kind write it.
+    Each file is named by GPU index or UUID. Each line is a job ID, optionally followed by a UID.
     Source: dcgm-exporter, README, "How to enable HPC job mapping".
     """
 
@@ -67,11 +60,7 @@ class JobFilesCollector:
         self._folder = folder
 
     def read(self) -> AllocationReading:
-        """Read every file once.
-
-        Raises:
-            CollectFailed: the folder cannot be listed.
-        """
+        """Read all mapping files; raise `CollectFailed` if the directory cannot be listed."""
         names = list_folder(self._folder)
         if isinstance(names, Unreadable):
             raise CollectFailed(names.reason)

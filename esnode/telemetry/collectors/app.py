@@ -1,8 +1,4 @@
-"""Token counters and queues of the inference servers at `app_metrics_urls`.
-
-Its own file because it is the one collector that speaks HTTP, with hosts that may be slow, broken
-or hostile. What the metrics mean is in `app_dialects`, how a deadline is kept in `app_http`.
-"""
+"""Scrape token and queue metrics from inference servers, which may be slow or untrusted."""
 
 import re
 from collections.abc import Callable, Iterator, Sequence
@@ -15,21 +11,21 @@ from esnode.telemetry.collectors.app_http import BODY_LIMIT_BYTES, TIMEOUT_SECON
 from esnode.telemetry.collectors.base import CollectFailed, Discovery
 
 _LINE_START = re.compile(r"[a-zA-Z_:][a-zA-Z0-9_:]*(?=[{ \t])")
-"""The name of a sample, as the exposition format wants it."""
+"""A metric name at the start of a sample line."""
 
 _SHOWN_CHARACTERS = 60
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AppTarget:
-    """One configured URL. It may hold a password, so only `endpoint` is ever shown."""
+    """A scrape target. `url` may contain a password, so only display `endpoint`."""
 
     endpoint: str
     url: str = field(repr=False)
 
 
 class AppCollector:
-    """One worker and one kept connection per URL."""
+    """Scrapes inference servers, with one worker and persistent connection per URL."""
 
     name = "app"
 
@@ -48,15 +44,11 @@ class AppCollector:
         self._scrapers: dict[str, Scraper] = {}
 
     def discover(self) -> Discovery[None, AppTarget]:
-        """List the configured URLs, be they good or not: a bad one says why when it is read."""
+        """List the configured URLs; invalid ones fail when read."""
         return Discovery(part=None, targets=self._targets)
 
     def read(self, target: AppTarget) -> AppReading:
-        """Scrape one URL.
-
-        Raises:
-            CollectFailed: no usable answer within the deadline.
-        """
+        """Scrape one URL; raise `CollectFailed` on an invalid response or timeout."""
         scraper = self._scrapers.get(target.url)
         if scraper is None:
             scraper = Scraper(
@@ -71,20 +63,19 @@ class AppCollector:
         return replace(reading, of=owner_word(target.url))
 
     def close(self) -> None:
-        """Close the kept connections."""
-        for scraper in list(self._scrapers.values()):  # a read under way may add one
+        """Close all connections."""
+        for scraper in list(self._scrapers.values()):  # a concurrent read may add one
             scraper.close()
         self._scrapers.clear()
 
 
 def parse_exposition(endpoint: str, body: bytes) -> Iterator[Sample]:
-    """Parse the lines that some dialect reads. Every line must look like the format, though.
+    """Parse the samples that any dialect uses; other lines get only a cheap syntax check.
 
-    Histograms are most of an inference server's metrics, and parsing them all would cost a
-    hundred times what the few counters do.
+    Parsing all of a server's histograms would cost a hundred times more.
 
     Raises:
-        CollectFailed: a line is none of Prometheus' text format.
+        CollectFailed: a line is not in Prometheus text format.
     """
     text = body.decode("utf-8", "replace")
     for number, line in enumerate(text.split("\n"), start=1):
@@ -100,25 +91,25 @@ def parse_exposition(endpoint: str, body: bytes) -> Iterator[Sample]:
 
 
 def _parse_line(endpoint: str, number: int, line: str) -> Sample:
-    # Here, since it takes 2 MiB and most nodes have no endpoint to ask.
+    # Imported lazily: it uses 2 MiB, and most nodes scrape nothing.
     from prometheus_client.parser import text_string_to_metric_families
 
     try:
         (family,) = text_string_to_metric_families(line + "\n")
         (sample,) = family.samples
     except (ValueError, LookupError, TypeError):
-        # What the parser raises depends on where the line breaks off.
+        # The exception type depends on where the line is truncated.
         raise _malformed(endpoint, number, line) from None
     return Sample(name=sample.name, labels=sample.labels, value=sample.value)
 
 
 def _malformed(endpoint: str, number: int, line: str) -> CollectFailed:
     shown = line[:_SHOWN_CHARACTERS]
-    return CollectFailed(f"{endpoint}: line {number} is no Prometheus text: {shown!r}")
+    return CollectFailed(f"{endpoint}: line {number} is not Prometheus text: {shown!r}")
 
 
 def _name_targets(urls: Sequence[str]) -> dict[str, AppTarget]:
-    """Key each URL by what may be shown of it; two that look alike are numbered."""
+    """Key targets by display URL, numbering duplicates."""
     targets: dict[str, AppTarget] = {}
     for url in dict.fromkeys(urls):
         endpoint = name = word_endpoint(url)

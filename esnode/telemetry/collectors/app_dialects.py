@@ -1,11 +1,8 @@
-"""How inference servers name their token counters and queues: one row a server.
+"""Map inference servers' metric names to token counts and queue lengths.
 
-Its own file because it is pure knowledge of other people's metric names, which changes with their
-releases and not with ours. It must not know HTTP; `app` does the asking.
-
-Rules: a counter is summed over all labels but the model's; a sum with one unusable summand is
-absent, as a part of a sum looks like a counter that was reset; nothing but tokens is sold as
-tokens (Triton's `nv_inference_request_success` counts requests).
+Counters are summed over all labels except the model. A sum with an invalid term is omitted, because
+a partial sum would look like a counter reset. Request counters, such as Triton's
+`nv_inference_request_success`, are never reported as tokens.
 """
 
 from collections.abc import Iterable, Mapping
@@ -20,21 +17,21 @@ GENERATION = "generation"
 UNKNOWN = "unknown"
 
 GENERIC_ENDING = "tokens_total"
-"""What a counter's name ends in for the dialect without a name."""
+"""Suffix of token counters in the generic dialect."""
 
 SERIES_MAX = 200
-"""Token counters of one endpoint: a server that makes up model names must not fill Prometheus."""
+"""Cardinality limit for token counters per endpoint."""
 
 _MODEL_LABELS = ("model_name", "model")
 
 _PROMPT_WORDS = frozenset({"prompt", "input"})
 _GENERATION_WORDS = frozenset({"generation", "generated", "output", "completion"})
 _PARTIAL_WORDS = frozenset({"cache", "cached", "draft", "accepted", "rejected", "reasoning"})
-"""Words of counters whose tokens other counters have too, so that a sum would count them twice."""
+"""Name parts of counters that overlap with others and would be counted twice."""
 
 
 COUNT_MAX = 2.0**53
-"""Beyond it a float cannot count by one, and sums of such values end as infinite."""
+"""Larger floats lose integer precision, and their sums can overflow."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,7 +45,7 @@ class Sample:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gauge:
-    """One gauge of requests, perhaps of one label value only."""
+    """Selects a request gauge by name and, optionally, labels."""
 
     name: str
     labels: Mapping[str, str] = field(default_factory=dict)
@@ -56,11 +53,11 @@ class Gauge:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Dialect:
-    """One server's names. The first gauge that the endpoint has is the one taken."""
+    """One server's metric names. Of several gauges, the first one present is used."""
 
     engine: str
     tokens: Mapping[str, str]
-    """Counter to kind."""
+    """Token kind by counter name."""
     running: tuple[Gauge, ...] = ()
     waiting: tuple[Gauge, ...] = ()
 
@@ -136,7 +133,7 @@ def is_of_interest(name: str) -> bool:
 
 
 def read_samples(endpoint: str, samples: Iterable[Sample]) -> AppReading:
-    """Word an endpoint's metrics as ours; the first dialect that knows any of them is spoken."""
+    """Convert samples to a reading, using the first dialect that matches any of them."""
     kept = list(samples)
     present = {sample.name for sample in kept}
     for dialect in DIALECTS:
@@ -163,7 +160,7 @@ def _speak(endpoint: str, dialect: Dialect, samples: list[Sample]) -> AppReading
 
 
 def _generic_dialect(samples: Iterable[Sample]) -> Dialect:
-    """Guess from their names what counters with a model's label count."""
+    """Infer token kinds from the names of counters that have a model label."""
     kinds = {
         sample.name: _guess_kind(sample.name)
         for sample in samples
@@ -171,7 +168,7 @@ def _generic_dialect(samples: Iterable[Sample]) -> Dialect:
         and _PARTIAL_WORDS.isdisjoint(_words(sample.name))
     }
     if UNKNOWN in kinds.values() and len(set(kinds.values())) > 1:
-        # The nameless one is most likely the sum of the others.
+        # A counter of unknown kind is probably the sum of the others.
         kinds = {name: kind for name, kind in kinds.items() if kind != UNKNOWN}
     return Dialect(engine="generic", tokens=kinds)
 
@@ -210,7 +207,7 @@ def _count_tokens(
         else:
             unusable[key] = f"{sample.name} is {sample.value}"
     if left_out:
-        reason = f"the first {SERIES_MAX} models and kinds are kept, {len(left_out)} more are not"
+        reason = f"limit of {SERIES_MAX} token series reached; {len(left_out)} more are omitted"
         absent.append(Absence(what="tokens", reason=reason))
     for (model, kind), reason in sorted(unusable.items()):
         absent.append(Absence(what=f"tokens:{model}:{kind}", reason=reason))

@@ -1,9 +1,7 @@
-"""One HTTP GET that ends by its deadline, whatever the server does.
+"""HTTP GET with an overall deadline.
 
-Its own file because httpx limits each read and not their sum: a server that drips a byte a second,
-in its headers or its body, would hold the worker for ever. Here every wait on the socket gets what
-is left of one deadline. httpx is imported at the first use, as most agents scrape nothing. Only the
-name look-up is out of reach: the resolver has time limits of its own.
+httpx timeouts apply per read, so a trickling server could block a worker indefinitely. Only DNS
+resolution is outside the deadline. httpx is imported lazily.
 """
 
 from collections.abc import Callable
@@ -20,7 +18,7 @@ TIMEOUT_SECONDS = 2.0
 """The default deadline: a scrape that takes longer is of no use to a 5 s interval."""
 
 BODY_LIMIT_BYTES = 8 * 1024 * 1024
-"""A vLLM with several models answers with some 100 kB."""
+"""vLLM with several models returns a few hundred kB."""
 
 REDIRECTS_MAX = 3
 
@@ -28,7 +26,7 @@ _SCHEMES = ("http", "https")
 
 
 class Scraper:
-    """One URL with one kept connection. Used by one thread at a time."""
+    """Fetches one URL over a persistent connection. Not thread-safe."""
 
     def __init__(
         self,
@@ -47,11 +45,7 @@ class Scraper:
         self._deadline_seconds = 0.0
 
     def fetch(self) -> bytes:
-        """Get the body of a 200 answer.
-
-        Raises:
-            CollectFailed: there is none within the deadline and the limits.
-        """
+        """Return the body of a 200 response; raise `CollectFailed` on any error or limit."""
         self._check_url()
         import httpx
 
@@ -61,21 +55,21 @@ class Scraper:
             self._deadline_seconds = self._clock() + self._timeout_seconds
             return self._follow(self._client, self._url)
         except httpx.TimeoutException:
-            raise self._failed(f"no answer within {self._timeout_seconds:g} s") from None
+            raise self._failed(f"no response within {self._timeout_seconds:g} s") from None
         except httpx.InvalidURL:
-            # Its text may quote the URL, and with it a password.
-            raise self._failed("not a usable URL, or a redirect to none") from None
+            # The exception may quote the URL, including a password.
+            raise self._failed("invalid URL or redirect target") from None
         except (httpx.HTTPError, httpx.StreamError) as error:
             raise self._failed(_word_error(error)) from None
 
     def close(self) -> None:
-        """Close the kept connection."""
+        """Close the connection."""
         if self._client is not None:
             self._client.close()
             self._client = None
 
     def remaining_seconds(self) -> float:
-        """How long the socket may still be waited for; 0 and less when the time is up."""
+        """Return the time until the deadline; zero or negative once it has passed."""
         return self._deadline_seconds - self._clock()
 
     def _check_url(self) -> None:
@@ -97,7 +91,7 @@ class Scraper:
         url = httpx.URL(self._url)
         tls = ssl.create_default_context() if url.scheme == "https" else None
         transport = DeadlineTransport(self.remaining_seconds, tls)
-        # No proxy and no .netrc of the environment: the endpoints are this host's neighbours.
+        # Ignore proxy settings and .netrc: the endpoints are local.
         return httpx.Client(
             transport=transport,
             auth=(url.username, url.password) if url.userinfo else None,
@@ -105,7 +99,7 @@ class Scraper:
             follow_redirects=False,
             headers={
                 "accept": "text/plain;version=0.0.4, text/plain;q=0.5",
-                # A compressed bomb would pass the limit below unseen.
+                # A decompression bomb would bypass the body size limit.
                 "accept-encoding": "identity",
                 "user-agent": "esnode",
             },
@@ -117,7 +111,7 @@ class Scraper:
                 if not response.is_redirect:
                     return self._take_body(response)
                 if response.next_request is None:
-                    raise self._failed(f"status {response.status_code} without a place to go")
+                    raise self._failed(f"status {response.status_code} without a Location header")
                 target = response.next_request.url
                 here = response.request.url
             if (target.scheme, target.host, target.port) != (here.scheme, here.host, here.port):
@@ -130,12 +124,12 @@ class Scraper:
             raise self._failed(f"status {response.status_code} {response.reason_phrase}".strip())
         encoding = response.headers.get("content-encoding", "identity")
         if encoding != "identity":
-            raise self._failed(f"the answer is compressed ({encoding[:20]}), unasked")
+            raise self._failed(f"the response is unexpectedly compressed ({encoding[:20]})")
         body = bytearray()
         for chunk in response.iter_raw():
             body += chunk
             if len(body) > self._body_limit_bytes:
-                raise self._failed(f"the answer is larger than {self._body_limit_bytes} bytes")
+                raise self._failed(f"the response is larger than {self._body_limit_bytes} bytes")
         return bytes(body)
 
     def _failed(self, what: str) -> CollectFailed:
@@ -143,6 +137,6 @@ class Scraper:
 
 
 def _word_error(error: Exception) -> str:
-    """Give one short line; httpx puts no URL into these."""
+    """Format an httpx error as one short line. These errors contain no URL."""
     text = " ".join(str(error).split())
     return f"{type(error).__name__}: {text[:200]}" if text else type(error).__name__

@@ -1,8 +1,7 @@
-"""The two shapes of a collector. Both block; `esnode.telemetry.scheduler` gives each call a worker.
+"""Collector interfaces. Calls block; `esnode.telemetry.scheduler` runs them in worker threads.
 
-A collector says what it could not read in its reading's `absent`; it raises only when it has
-nothing at all to say, and then `CollectFailed` with one line for the operator. It keeps no
-history: rates are made in `esnode.telemetry.derive`.
+A collector reports partial failures in its reading's `absent` and raises `CollectFailed` only if
+nothing could be read. It keeps no history; `esnode.telemetry.derive` computes rates.
 """
 
 from collections.abc import Mapping
@@ -15,49 +14,45 @@ Target = TypeVar("Target")
 
 
 class CollectFailed(Exception):
-    """Nothing could be read. The text is one line: what was tried, what happened."""
+    """A collector could not read anything. The message is shown to operators."""
 
 
 class CollectUnavailable(CollectFailed):
-    """The subject does not exist on this machine: no such tool, driver or device.
+    """The required tool, driver or device is not present on this host.
 
-    Not an error to be counted: it is reported once, shown in the capability map with what would
-    help, and tried again, because a driver may be loaded later.
+    Logged once and shown in the capability map, but not counted as an error. The read is retried
+    because a driver may be loaded later.
     """
 
 
 class Collector(Protocol[Part]):
-    """One subject, one blocking read, one worker."""
+    """A collector with a single blocking read."""
 
     @property
     def name(self) -> str:
-        """The subject: ``cpu``, ``memory`` ... as in `esnode_agent_collector_*` labels."""
+        """The `collector` label in `esnode_agent_collector_*`, such as ``cpu``."""
         ...
 
     def read(self) -> Part:
-        """Read everything once.
-
-        Raises:
-            CollectFailed: there is nothing to return.
-        """
+        """Return a reading; raise `CollectFailed` if nothing can be read."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Discovery(Generic[Part, Target]):
-    """What a fan-out collector found: a part of its own, and the targets to read one by one."""
+    """A fan-out collector's discovery result: a shared reading and the targets to read."""
 
     part: Part
     targets: Mapping[str, Target]
-    """Key (a mount point, a GPU's UUID, a URL) to whatever `read` needs."""
+    """Arguments for `read`, keyed by mount point, GPU UUID or URL."""
 
 
 class FanOutCollector(Protocol[Part, Target]):
-    """A subject of many devices, each of which may hang alone: one worker per target."""
+    """A collector with one worker per target, so that a hung target cannot block the others."""
 
     @property
     def name(self) -> str:
-        """The subject: ``filesystem``, ``gpu``, ``app``."""
+        """The collector name, such as ``filesystem``, ``gpu`` or ``app``."""
         ...
 
     def discover(self) -> Discovery[object, Target]:
@@ -69,9 +64,5 @@ class FanOutCollector(Protocol[Part, Target]):
         ...
 
     def read(self, target: Target) -> Part:
-        """Read one target, in that target's own worker.
-
-        Raises:
-            CollectFailed: this target has nothing to say.
-        """
+        """Read one target in its own worker; raise `CollectFailed` if nothing can be read."""
         ...

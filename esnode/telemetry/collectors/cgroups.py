@@ -1,9 +1,7 @@
-"""What each unit of work uses: services, sessions, pods, containers and jobs, by control group.
+"""Cgroup usage of services, sessions, pods, containers and jobs.
 
-It is its own file as one subject with one worker, and not a quick one: a crowded node has hundreds
-of groups. A unit is never looked into, so no second of CPU is given twice. It must not know who is
-shown in the end; that takes two readings.
-Source: kernel documentation, admin-guide/cgroup-v2; proc(5), /proc/PID/stat.
+The walk stops at each workload's cgroup, so CPU time is never counted twice. Source: kernel
+documentation, admin-guide/cgroup-v2; proc(5), /proc/PID/stat.
 """
 
 import os
@@ -20,18 +18,18 @@ from esnode.telemetry.collectors.process_owners import keeper_of
 from esnode.telemetry.collectors.root import HostRoot
 
 GROUPS_MAX = 4096
-"""Groups that are looked at in one read; systemd starts to warn about its own units before that."""
+"""Cgroups visited per read."""
 DEPTH_MAX = 8
 
 _USAGE = re.compile(r"^usage_usec (\d{1,20})$", re.MULTILINE)
 _HOLDS_JOBS = re.compile(r"esnode-jobs|job_\d+|kubepods.*")
-"""Groups of others' work that a service keeps within its own: slurmstepd, this agent, k3s."""
+"""Workload cgroups nested in a service such as slurmstepd, esnode or k3s."""
 _STAT_FIELDS = 22
-"""Fields of `/proc/PID/stat` from the state on that are read."""
+"""Number of `/proc/PID/stat` fields read, starting at the state."""
 
 
 class WorkCollector:
-    """Reads the control groups of one host, and its processes where they are wanted."""
+    """Reads cgroup usage and, optionally, process usage."""
 
     name = "work"
 
@@ -48,14 +46,14 @@ class WorkCollector:
         self._ticks_per_second = ticks_per_second or os.sysconf("SC_CLK_TCK")
 
     def read(self) -> WorkReading:
-        """Read everything once. Without version 2 of control groups there is an absence."""
+        """Read all cgroups. A missing cgroup v2 hierarchy is reported in `absent`."""
         self._read_file.begin_round()
         absent: list[Absence] = []
         base = self._find_base()
         if base is None:
             reason = (
-                f"no version 2 of control groups below {self._root.sys('fs/cgroup')}: boot with "
-                "systemd.unified_cgroup_hierarchy=1, or mount the host's /sys with what is in it"
+                f"no cgroup v2 hierarchy under {self._root.sys('fs/cgroup')}: boot with "
+                "systemd.unified_cgroup_hierarchy=1, or mount the host's /sys recursively"
             )
             absent.append(Absence(what="groups", reason=reason))
         pods = self._read_pods()
@@ -90,7 +88,7 @@ class WorkCollector:
         return None
 
     def _walk(self, base: str, absent: list[Absence]) -> Iterator[tuple[Keeper, str, bool]]:
-        """(who, folder, whether it is right below the root) of all units and top groups."""
+        """Yield (owner, directory, is top-level) for workload and top-level cgroups."""
         waiting = [("", 0)]
         looked_at = 0
         while waiting:
@@ -114,19 +112,19 @@ class WorkCollector:
                     yield keeper, base + within, False
 
     def _has_processes_in(self, folder: str) -> bool:
-        """Whether it or a group in it has any: jobs that ended may leave their groups behind."""
+        """Whether the cgroup is populated. Finished jobs may leave empty cgroups behind."""
         text = self._read_file(f"{folder}/cgroup.events")
         return isinstance(text, Unreadable) or "populated 0" not in text
 
     def _holds_jobs(self, keeper: Keeper, folder: str) -> bool:
         if keeper.kind != "systemd":
             return False
-        is_manager = keeper.name.startswith("user@")  # of one user's own services
+        is_manager = keeper.name.startswith("user@")  # a per-user systemd instance
         return is_manager or any(map(_HOLDS_JOBS.fullmatch, _list_groups(folder)))
 
     def _read_group(self, keeper: Keeper, folder: str) -> GroupReading | None:
         cpu_seconds = self._cpu_seconds(folder)
-        if cpu_seconds is None:  # it ended while we looked
+        if cpu_seconds is None:  # the cgroup was removed
             return None
         memory = read_number(f"{folder}/memory.current", parse_count, self._read_file)
         return GroupReading(
@@ -143,7 +141,7 @@ class WorkCollector:
         return None if count is None else count / 1e6
 
     def _read_pods(self) -> tuple[tuple[str, str, str], ...]:
-        """Pods by the folders in which the kubelet keeps their logs: ``namespace_name_uid``.
+        """List pods from the kubelet's log directories, named ``namespace_name_uid``.
 
         Neither of the names may hold an underscore. Source: kubernetes, pkg/kubelet/kuberuntime,
         BuildPodLogsDirectory.
@@ -151,8 +149,6 @@ class WorkCollector:
         listed = list_folder(self._root.within("/var/log/pods"))
         parts = [name.split("_") for name in (() if isinstance(listed, Unreadable) else listed)]
         return tuple((one[2], one[0], one[1]) for one in parts if len(one) == 3)
-
-    # -- processes -------------------------------------------------------------------------------
 
     def _read_processes(self) -> Iterator[ProcessReading]:
         procfs = os.fspath(self._root.procfs)
@@ -164,7 +160,7 @@ class WorkCollector:
                     yield process
 
     def _parse_stat(self, text: str) -> ProcessReading | None:
-        """One process. Its name may hold spaces and brackets, so the last bracket counts."""
+        """Parse `/proc/PID/stat`. The name may contain parentheses, so split at the last one."""
         head, _, rest = text.rpartition(") ")
         number, _, name = head.partition(" (")
         pid, fields = parse_count(number), rest.split()[:_STAT_FIELDS]
@@ -185,12 +181,12 @@ def _list_groups(folder: str) -> list[str]:
     try:
         with os.scandir(folder) as entries:
             return sorted(one.name for one in entries if one.is_dir(follow_symlinks=False))
-    except OSError:  # it ended while we looked
+    except OSError:  # the cgroup was removed
         return []
 
 
 def _add(one: GroupReading, other: GroupReading) -> GroupReading:
-    """Two groups of one unit, as a pod has whose containers lie apart."""
+    """Sum two cgroups of one workload, such as a pod's separate containers."""
     known = [of.memory_bytes for of in (one, other) if of.memory_bytes is not None]
     return GroupReading(
         kind=one.kind,

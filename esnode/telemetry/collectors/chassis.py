@@ -1,8 +1,4 @@
-"""The draw of the whole machine, from the meter of a simulated machine.
-
-Its own file because it is a meter like RAPL or a baseboard controller, and what the node's power
-is made of is decided elsewhere. It knows nothing of the machine behind the meter.
-"""
+"""Chassis power collector for simulated machines."""
 
 from typing import Protocol
 
@@ -12,14 +8,10 @@ from esnode.telemetry.collectors.base import CollectFailed
 
 
 class ChassisMeter(Protocol):
-    """Something that measures what the whole machine draws."""
+    """A meter of total machine power."""
 
     def chassis_power_watts(self) -> float:
-        """The present draw at the wall.
-
-        Raises:
-            DriverUnavailable: the meter cannot be read now.
-        """
+        """Return the current input power; raise `DriverUnavailable` if it cannot be read."""
         ...
 
 
@@ -32,11 +24,7 @@ class ChassisCollector:
         self._meter = meter
 
     def read(self) -> ChassisPowerReading:
-        """The present draw.
-
-        Raises:
-            CollectFailed: the meter cannot be read.
-        """
+        """Read the meter; raise `CollectFailed` if it is unavailable."""
         try:
             return ChassisPowerReading(power_watts=self._meter.chassis_power_watts())
         except DriverUnavailable as error:

@@ -1,8 +1,4 @@
-"""The wall clock: how well the kernel keeps it, and whether somebody set it.
-
-It is its own file as one subject with one worker. It must not know what a step means: that is
-worked out where readings are folded. Nothing is set: adjtimex(2) with no modes only reads.
-"""
+"""Clock synchronization collector. Calls adjtimex(2) in read-only mode."""
 
 import ctypes
 import errno
@@ -23,13 +19,13 @@ from esnode.telemetry.collectors.base import CollectFailed
 STA_NANO = 0x2000
 TIME_ERROR = 5
 _FREQUENCY_UNIT = 65536 * 1e6
-"""`freq` is in millionths, with 16 bits of fraction."""
+"""`freq` is in ppm with a 16-bit fraction."""
 
 READING_WIDTH_SECONDS = 0.0005
-"""Two clocks that were read further apart than this say nothing of a step."""
+"""Maximum gap between two clock reads for step detection."""
 _TRIES = 5
 
-FORBIDDEN = "the service's filter of system calls forbids it: add it to SystemCallFilter"
+FORBIDDEN = "blocked by the service's system call filter: add it to SystemCallFilter"
 _PROBE = "import ctypes; ctypes.CDLL(None).adjtimex(ctypes.create_string_buffer(512))"
 _PROBE_SECONDS = 10.0
 
@@ -62,7 +58,7 @@ class _Timex(ctypes.Structure):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Discipline:
-    """What adjtimex(2) answers, in the kernel's units."""
+    """The result of adjtimex(2), in kernel units."""
 
     state: int
     status: int
@@ -76,9 +72,9 @@ class Discipline:
 
 
 def is_deadly() -> bool:
-    """Whether the kernel would end this process for asking, as some service filters want it.
+    """Whether seccomp would kill this process for calling adjtimex; probed in a subprocess.
 
-    systemd's usual filters take the call for one that sets the clock. Another process tries it.
+    Common systemd filters classify the call as setting the clock.
     """
     status = read_text("/proc/self/status")
     if isinstance(status, Unreadable) or "Seccomp:\t2" not in status:
@@ -86,17 +82,13 @@ def is_deadly() -> bool:
     command = (sys.executable, "-I", "-S", "-c", _PROBE)
     try:
         tried = subprocess.run(command, capture_output=True, timeout=_PROBE_SECONDS, check=False)
-    except (OSError, subprocess.TimeoutExpired):  # not known, so not tried
+    except (OSError, subprocess.TimeoutExpired):  # unknown, so assume the worst
         return True
     return tried.returncode == -signal.SIGSYS
 
 
 def ask_kernel() -> Discipline:
-    """Ask the kernel.
-
-    Raises:
-        OSError: it refuses.
-    """
+    """Call adjtimex(2); raise `OSError` on failure."""
     library = ctypes.CDLL(None, use_errno=True)
     timex = _Timex()
     state = library.adjtimex(ctypes.byref(timex))
@@ -136,7 +128,7 @@ class ClockCollector:
         self._boot_clock = boot_clock
 
     def read(self) -> ClockReading:
-        """Read everything once.
+        """Read the clock state.
 
         Raises:
             CollectFailed: neither the discipline nor the clocks can be read.
@@ -175,7 +167,7 @@ class ClockCollector:
         return self._ask()
 
     def _read_lead(self) -> float | None:
-        """Wall clock less time since boot; ``None`` when something kept coming between them."""
+        """Return wall time minus time since boot; ``None`` if every attempt was preempted."""
         for _ in range(_TRIES):
             before = self._boot_clock()
             wall = self._wall_clock()

@@ -1,8 +1,4 @@
-"""The processors: load, seconds by mode, pressure and temperatures.
-
-It is its own file as one subject with one worker. It must not know rates or utilization, which
-need two readings; and it keeps no values between two reads.
-"""
+"""CPU collector: load, time by mode, pressure and temperatures."""
 
 import math
 import os
@@ -28,13 +24,14 @@ CPU_CHIPS = re.compile(r"coretemp|k8temp|k10temp|zenpower|via_cputemp|.*cpu.*the
 """hwmon drivers of processors: Intel, AMD, VIA, and the thermal zones of Arm boards."""
 
 _CPU_ZONES = re.compile(r".*(cpu|pkg|package|soc|core).*|acpitz", re.IGNORECASE)
-"""Types of thermal zones that stand for the processor where no chip does. An ACPI zone
-(``acpitz``) is the only one that some Arm servers have."""
+"""Thermal zone types used if no hwmon chip covers the CPU. Some Arm servers have only
+``acpitz``.
+"""
 
 _FEWEST_MODES = 4
 _LAST_MODE = 1 + len(CPU_MODES)
 _MOST_SECONDS = 2.0**64
-"""Counters have 64 bits, so a longer number is damage."""
+"""Counters have 64 bits, so larger values are corrupt."""
 _STAT_WORDS = {
     "mode_seconds": "cpu",
     "boot_time_seconds": "btime",
@@ -50,7 +47,7 @@ _PRESSURE_RESOURCES = ("cpu", "io", "memory", "irq")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stat:
-    """What `/proc/stat` says; a line that is missing or damaged is ``None``."""
+    """Parsed `/proc/stat`; missing or malformed values are ``None``."""
 
     mode_seconds: CpuTimes | None
     cpu_mode_seconds: tuple[tuple[int, CpuTimes], ...]
@@ -64,10 +61,7 @@ class Stat:
 
 
 def parse_stat(text: str, ticks_per_second: int) -> Stat | None:
-    """Read `/proc/stat` in one pass; ``None`` when no line of it is known.
-
-    Source: proc(5), /proc/stat.
-    """
+    """Parse `/proc/stat` (proc(5)); ``None`` if no line is recognized."""
     modes: CpuTimes | None = None
     cpus: list[tuple[int, CpuTimes]] = []
     damaged: list[str] = []
@@ -107,8 +101,8 @@ def parse_stat(text: str, ticks_per_second: int) -> Stat | None:
 
 
 def _parse_modes(ticks: list[str], ticks_per_second: float) -> CpuTimes | None:
-    # As floats, because they are converted and divided twice as fast as whole numbers, and are
-    # exact far beyond the ticks of any uptime. One sum finds what is endless or no number.
+    # Floats parse and divide twice as fast as integers and are exact for any real uptime. The sum
+    # detects infinity and NaN.
     try:
         times = tuple([tick / ticks_per_second for tick in map(float, ticks)])
     except ValueError:
@@ -127,10 +121,10 @@ def parse_loadavg(text: str) -> tuple[float, float, float] | None:
 
 
 def parse_pressure(text: str, resource: str) -> tuple[PressureReading, ...] | None:
-    """The stalled time of one resource, e.g. ``some avg10=0.00 ... total=14036781``.
+    """Parse a PSI file, e.g. ``some avg10=0.00 ... total=14036781``.
 
-    Left out is ``full`` of the cpu: a whole machine cannot have it, and the kernel prints a
-    constant 0. Source: kernel documentation, accounting/psi (microseconds).
+    CPU ``full`` is omitted because it is always 0 system-wide. Source: kernel documentation,
+    accounting/psi (microseconds).
     """
     readings: list[PressureReading] = []
     for kind, total in _STALLED.findall(text):
@@ -143,7 +137,7 @@ def parse_pressure(text: str, resource: str) -> tuple[PressureReading, ...] | No
 
 
 class CpuCollector:
-    """Reads the processors of one host."""
+    """Reads the host's CPU statistics."""
 
     name = "cpu"
 
@@ -154,7 +148,7 @@ class CpuCollector:
         self._ticks_per_second = ticks_per_second or os.sysconf("SC_CLK_TCK")
 
     def read(self) -> CpuReading:
-        """Read everything once.
+        """Read CPU statistics.
 
         Raises:
             CollectFailed: neither times, load, pressure nor a temperature could be read.
@@ -178,7 +172,7 @@ class CpuCollector:
         if stat is not None:
             note_missing(_STAT_WORDS, stat, path=stat_path, absent=absent)
             absent.extend(
-                Absence(what=name, reason=f"{stat_path} has a damaged line for {name}")
+                Absence(what=name, reason=f"{stat_path} has a malformed line for {name}")
                 for name in stat.damaged_cpus
             )
         return CpuReading(
@@ -202,7 +196,7 @@ class CpuCollector:
         folder = self._root.proc("pressure")
         listed = list_folder(folder)
         if isinstance(listed, Unreadable):
-            reason = f"{listed.reason}: a kernel with CONFIG_PSI, booted with psi=1, has it"
+            reason = f"{listed.reason}: requires a kernel with CONFIG_PSI, booted with psi=1"
             absent.append(Absence(what="pressure", reason=reason))
             return ()
         readings: list[PressureReading] = []
@@ -230,7 +224,7 @@ class CpuCollector:
         if not readings:
             readings.extend(self._read_thermal_zones(absent))
         if not readings:
-            reason = "no hwmon chip and no thermal zone of a processor (usual in virtual machines)"
+            reason = "no hwmon chip or thermal zone for the CPU (normal in virtual machines)"
             absent.append(Absence(what="temperatures", reason=reason))
         return tuple(readings)
 

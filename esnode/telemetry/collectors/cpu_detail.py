@@ -1,7 +1,5 @@
-"""What is slow to ask of each CPU: its clock, how often heat slowed it down, and who waited for it.
+"""Per-CPU frequency, thermal throttling and run queue statistics.
 
-Its own file beside `cpu`, because these are a file or more for every CPU and not one for all. It
-must not know what is too much.
 Sources: kernel documentation, admin-guide/pm/cpufreq and scheduler/sched-stats (version 15 to 17);
 arch/x86/kernel/cpu/mce/therm_throt.c.
 """
@@ -18,7 +16,7 @@ _NANOSECONDS = 1e9
 
 
 def read_processors(root: HostRoot) -> tuple[ProcessorReading, ...]:
-    """Every CPU that the kernel lists, by number."""
+    """Read every CPU in sysfs, in numerical order."""
     base = root.sys("devices/system/cpu")
     names = list_folder(base)
     numbers = [
@@ -30,7 +28,7 @@ def read_processors(root: HostRoot) -> tuple[ProcessorReading, ...]:
 
 
 def _read_processor(folder: str, number: int) -> ProcessorReading:
-    # To list a folder is cheaper than to miss in it one by one: virtual machines have neither.
+    # One failed listing is cheaper than a failed open per file; VMs have neither directory.
     has_clock = not isinstance(list_folder(f"{folder}/cpufreq"), Unreadable)
     has_monitor = not isinstance(list_folder(f"{folder}/thermal_throttle"), Unreadable)
 
@@ -54,7 +52,7 @@ def _read_processor(folder: str, number: int) -> ProcessorReading:
 
 
 def parse_run_queues(text: str) -> tuple[RunQueueReading, ...] | None:
-    """The last three of the nine numbers of each CPU; ``None`` when there is no such line."""
+    """Parse the per-CPU lines of `/proc/schedstat`; ``None`` if there are none."""
     found = []
     for match in _RUN_QUEUE.finditer(text):
         running, waiting, timeslices = map(int, match[2].split()[6:])

@@ -1,8 +1,4 @@
-"""Counters of the whole block devices.
-
-It is its own file as one subject with one worker. It must not know filesystems, which lie on
-these devices but are counted elsewhere.
-"""
+"""Block device I/O collector."""
 
 import re
 from collections.abc import Callable
@@ -14,29 +10,28 @@ from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.root import HostRoot
 
 SECTOR_BYTES = 512
-"""Of the statistics, whatever the device's own sector is. Source: kernel doc, block/stat."""
+"""Fixed unit of the statistics on every device. Source: kernel doc, block/stat."""
 
 _NOT_A_DISK = re.compile(r"(loop|ram|zram|fd)\d+(p\d+)?")
 _PARTITION = re.compile(
     r"(?:(?:sd|hd|vd|xvd|dasd)[a-z]+|(?:nvme\d+(?:c\d+)?n|mmcblk|md|nbd|rbd|cciss/c\d+d)\d+p)\d+"
 )
-"""Names of partitions, for when sysfs cannot say: a letter then a number, or a number, a ``p``
-and a number. Source: kernel, block/genhd.c (disk_name)."""
+"""Partition names, used if sysfs is unavailable. Source: kernel, block/genhd.c (disk_name)."""
 
 _FEWEST_COLUMNS = 14
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Diskstats:
-    """What `/proc/diskstats` says of the devices that were asked for."""
+    """Parsed `/proc/diskstats` entries of the selected devices."""
 
     devices: tuple[BlockDeviceReading, ...]
     damaged: tuple[str, ...]
-    """Devices whose line is too short or holds something else than numbers."""
+    """Devices whose line is truncated or not numeric."""
 
 
 def is_whole_disk(device: str, known: frozenset[str] | None) -> bool:
-    """Whether a line of `/proc/diskstats` is a disk of its own.
+    """Whether a device is a disk, not a partition, loop or RAM device.
 
     `known` are the names in `/sys/block`, which has no partitions; without it the name decides.
     """
@@ -109,11 +104,7 @@ class DiskCollector:
         self._root = root
 
     def read(self) -> DiskReading:
-        """Read everything once.
-
-        Raises:
-            CollectFailed: `/proc/diskstats` cannot be read, or is not one.
-        """
+        """Read disk counters; raise `CollectFailed` if `/proc/diskstats` is unusable."""
         path = self._root.proc("diskstats")
         text = read_text(path)
         if isinstance(text, Unreadable):
@@ -122,14 +113,14 @@ class DiskCollector:
         known = None if isinstance(names, Unreadable) or not names else frozenset(names)
         stats = parse_diskstats(text, lambda device: is_whole_disk(device, known))
         if stats is None and text.strip():
-            raise CollectFailed(f"{path} holds nothing of the form the kernel documents")
+            raise CollectFailed(f"{path} is not in the expected format")
         if stats is None:  # a kernel without block devices gives an empty file
             reason = f"{path} is empty: this host has no block device"
             return DiskReading(absent=(Absence(what="devices", reason=reason),))
         return DiskReading(
             devices=stats.devices,
             absent=tuple(
-                Absence(what=f"disk:{device}", reason=f"{path} has a damaged line for {device}")
+                Absence(what=f"disk:{device}", reason=f"{path} has a malformed line for {device}")
                 for device in stats.damaged
             ),
         )

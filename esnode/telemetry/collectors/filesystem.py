@@ -1,8 +1,4 @@
-"""Sizes of the mounted filesystems, one worker a mount.
-
-It is its own file, and fans out, because statfs(2) on a dead network filesystem never returns:
-one such mount must not hide the others. It must not know deadlines; `esnode.telemetry.scheduler` has them.
-"""
+"""Filesystem usage collector. One worker per mount, because statfs(2) can hang on NFS."""
 
 import os
 import re
@@ -48,9 +44,9 @@ PSEUDO_TYPES = frozenset(
         "tracefs",
     ]
 )
-"""Filesystems without a size worth watching, and the overlays of containers, which repeat the
-size of the disk below. Source: node_exporter, collector/filesystem_linux.go; efivarfs, rootfs
-and three FUSE services are ours."""
+"""Pseudo filesystems and container overlays. Source: node_exporter, collector/filesystem_linux.go,
+plus efivarfs, rootfs and three FUSE services.
+"""
 
 IGNORED_MOUNTPOINTS = re.compile(
     r"/(dev|proc|sys|run/credentials/.+|run/containerd/.+|run/docker/.+"
@@ -59,8 +55,7 @@ IGNORED_MOUNTPOINTS = re.compile(
     r")($|/.*)",
     re.DOTALL,
 )
-"""Mount points of the system itself and of container layers. Source: as above; the last two
-lines are ours: they are made and removed with every container."""
+"""System mount points (from node_exporter) and short-lived container mounts."""
 
 _OCTAL = re.compile(r"\\([0-7]{3})")
 
@@ -73,7 +68,7 @@ def _unescape(text: str) -> str:
 
 
 def parse_mountinfo(text: str) -> tuple[Mount, ...]:
-    """The mounts worth watching, sorted by mount point; of two on one point the later, visible.
+    """Return the monitored mounts, sorted by mount point. Of stacked mounts the top one wins.
 
     Source: kernel documentation, filesystems/proc (mountinfo).
     """
@@ -101,7 +96,7 @@ def parse_mountinfo(text: str) -> tuple[Mount, ...]:
 
 
 class FilesystemCollector:
-    """Lists the mounts of one host and reads each alone."""
+    """Discovers the host's mounts and reads each independently."""
 
     name = "filesystem"
 
@@ -132,7 +127,7 @@ class FilesystemCollector:
         return Discovery(part=mounts, targets={mount.mountpoint: mount for mount in mounts})
 
     def _as_host_sees(self, mounts: tuple[Mount, ...]) -> tuple[Mount, ...]:
-        """In a container, our own list names the host's mounts below `rootfs`: cut it off."""
+        """Select mounts under `rootfs` and strip that prefix, for an agent in a container."""
         prefix = os.fspath(self._root.rootfs).rstrip("/")
         if not prefix:
             return mounts
@@ -148,25 +143,21 @@ class FilesystemCollector:
         )
 
     def read(self, target: Mount) -> FilesystemReading:
-        """Ask one filesystem for its sizes. Blocks for as long as the filesystem does.
-
-        Raises:
-            CollectFailed: statfs failed.
-        """
+        """Call statfs, which may block indefinitely; raise `CollectFailed` if it fails."""
         path = self._root.within(target.mountpoint)
         try:
             status = self._statfs(path)
         except OSError as error:
-            # A name may hold a line break; the reason must stay one line.
+            # repr() escapes newlines in the path.
             raise CollectFailed(f"statfs: {explain_error(repr(path), error).reason}") from None
         except ValueError:
-            raise CollectFailed(f"statfs: {path!r} is not a possible file name") from None
+            raise CollectFailed(f"statfs: {path!r} is not a valid file name") from None
         return FilesystemReading(
             mount=target,
             size_bytes=status.f_blocks * status.f_frsize,
             free_bytes=status.f_bfree * status.f_frsize,
             available_bytes=status.f_bavail * status.f_frsize,
-            # Filesystems that make inodes as they need them (btrfs, FAT) say 0 of both.
+            # Filesystems without a fixed inode table (btrfs, FAT) report 0 for both.
             inodes_total=status.f_files or None,
             inodes_free=status.f_ffree if status.f_files else None,
         )

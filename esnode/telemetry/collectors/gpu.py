@@ -1,7 +1,4 @@
-"""GPUs of whatever driver it is given: which of them are watched, and how many processes are kept.
-
-Its own file because those two choices are the operator's, and no driver's. It knows no vendor.
-"""
+"""Vendor-neutral GPU collector, with device selection and a per-GPU process limit."""
 
 import os
 import threading
@@ -16,7 +13,7 @@ from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable, 
 from esnode.telemetry.collectors.process_owners import read_keeper, read_user
 
 PROCESS_COUNT_MAX = 10
-"""Processes kept per device by default: each becomes series, and some nodes run hundreds."""
+"""Default processes listed per GPU. Each is a series, and some nodes run hundreds."""
 
 _ALL = frozenset({"", "all"})
 _NONE = frozenset({"none", "void"})
@@ -24,25 +21,24 @@ _NONE = frozenset({"none", "void"})
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Selection:
-    """The devices that a `visible_devices` names, and its entries that name none."""
+    """The GPUs that match `visible_devices`, and its unmatched entries."""
 
     gpus: tuple[GpuIdentity, ...]
     absent: tuple[Absence, ...] = ()
 
 
 def select_visible(identities: Sequence[GpuIdentity], spec: str | None) -> Selection:
-    """Choose devices as NVIDIA's container runtime and CUDA do, in the driver's order.
+    """Select GPUs like NVIDIA's container runtime and CUDA, in driver order.
 
-    `spec` is ``all`` (or nothing), ``none`` (or ``void``), or a comma list of indices, of UUIDs
-    and of beginnings of UUIDs that fit one device only. An entry that names no device selects
-    none, so a mistake never shows more than was asked for.
+    `spec` is ``all`` (or empty), ``none`` (or ``void``), or a comma-separated list of indices,
+    UUIDs and unique UUID prefixes. An unmatched entry selects nothing.
     """
     text = (spec or "").strip()
     if text.lower() in _ALL:
         return Selection(gpus=tuple(identities))
     if text.lower() in _NONE:
-        # Container runtimes set it so where devices come in by another way (CDI).
-        reason = f"{text!r} watches no GPU; set gpu_visible_devices to all to watch every one"
+        # Container runtimes set this value when they inject devices through CDI.
+        reason = f"{text!r} selects no GPU; set gpu_visible_devices to all to monitor every GPU"
         return Selection(gpus=(), absent=(Absence(what="visible_devices", reason=reason),))
     chosen: set[str] = set()
     absent: list[Absence] = []
@@ -74,7 +70,7 @@ def keep_largest(processes: Sequence[GpuProcess], count_max: int) -> tuple[GpuPr
 
 
 class GpuCollector:
-    """One worker per device, over any `GpuDriver`."""
+    """Reads GPUs through any `GpuDriver`, with one worker per device."""
 
     name = "gpu"
 
@@ -96,16 +92,12 @@ class GpuCollector:
         self._has_looked = threading.Event()
 
     def wait_for_listing(self, seconds: float) -> tuple[GpuIdentity, ...]:
-        """The devices of the last discovery; waits for the first one, however it ends."""
+        """Return the last discovered GPUs, waiting up to `seconds` for the first attempt."""
         self._has_looked.wait(seconds)
         return self._watched
 
     def discover(self) -> Discovery[GpuInventory, GpuIdentity]:
-        """List the devices that are to be watched; the inventory tells of the others.
-
-        Raises:
-            CollectFailed: the driver cannot be used now.
-        """
+        """List the monitored GPUs; raise `CollectFailed` if the driver is unavailable."""
         try:
             discovery = self._discover()
             self._watched = tuple(discovery.targets.values())
@@ -124,7 +116,7 @@ class GpuCollector:
         present = {gpu.uuid for gpu in inventory.gpus}
         lost = tuple(loss for loss in inventory.lost if self._is_watched(loss))
         left_out = tuple(
-            Absence(what=loss.what, reason=f"{loss.reason}; it is not watched")
+            Absence(what=loss.what, reason=f"{loss.reason}; it is not monitored")
             for loss in inventory.lost
             if loss not in lost
         )
@@ -139,10 +131,9 @@ class GpuCollector:
         )
 
     def _is_watched(self, loss: Absence) -> bool:
-        """Whether a device that cannot be opened is one that the operator wants watched.
+        """Whether a lost GPU is selected for monitoring.
 
-        One that was never seen is known by its index alone: where devices are chosen by UUID it may
-        be any of those that are missing, so it counts.
+        A GPU that was never seen has only an index, so any UUID entry counts as a match.
         """
         seen = self._seen.get(loss.what)
         if seen is not None:
@@ -155,7 +146,7 @@ class GpuCollector:
         return any(entry == index or not entry.isdigit() for entry in entries)
 
     def _still_missed(self, inventory: GpuInventory) -> list[GpuIdentity]:
-        """Devices seen before that the driver counts and cannot open: still watched, as down."""
+        """Return previously seen GPUs that are now lost, so they are reported as down."""
         missed = [
             identity
             for absence in inventory.lost
@@ -166,11 +157,7 @@ class GpuCollector:
         return [identity for identity in missed if identity.uuid not in present]
 
     def read(self, target: GpuIdentity) -> GpuReading:
-        """Read one device.
-
-        Raises:
-            CollectFailed: it did not answer.
-        """
+        """Read one GPU; raise `CollectFailed` if it does not respond."""
         try:
             reading = self._driver.read(target)
         except (DeviceFault, DriverUnavailable) as error:
@@ -184,7 +171,7 @@ class GpuCollector:
             return replace(reading, processes=kept)
         absence = Absence(
             what="processes",
-            reason=f"the {len(kept)} with most memory are kept, {left_out} more are not",
+            reason=f"only the top {len(kept)} by memory are listed; {left_out} more are omitted",
         )
         return replace(
             reading,
@@ -203,9 +190,9 @@ class GpuCollector:
 
 
 def _match(identities: Sequence[GpuIdentity], entry: str) -> tuple[list[str], str | None]:
-    """Give the UUID that an entry names, or why it names none."""
+    """Return (matching UUIDs, error message) for a selection entry."""
     if entry.startswith("mig-"):
-        return [], "MIG instances are not watched one by one; name the whole GPU"
+        return [], "MIG instances cannot be selected individually; name the whole GPU"
     if entry.isascii() and entry.isdigit():
         index = entry.lstrip("0") or "0"
         matches = [gpu.uuid for gpu in identities if str(gpu.index) == index]
@@ -214,7 +201,7 @@ def _match(identities: Sequence[GpuIdentity], entry: str) -> tuple[list[str], st
             gpu.uuid for gpu in identities if gpu.uuid.lower().startswith(entry)
         ]
     if not matches:
-        return [], "no GPU that answers has this index or UUID"
+        return [], "no responsive GPU has this index or UUID"
     if len(matches) > 1:
-        return [], f"fits {len(matches)} GPUs: write more of the UUID"
+        return [], f"matches {len(matches)} GPUs: use a longer UUID prefix"
     return matches, None

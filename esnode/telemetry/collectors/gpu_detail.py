@@ -1,8 +1,4 @@
-"""What is slow to ask of GPUs, in its own time: one worker per device, beside the quick one's.
-
-Its own file because a device that blocks here must not delay its power and temperature. It finds no
-devices itself: it takes those that `GpuCollector` watches.
-"""
+"""Slow GPU queries, on separate workers so that they never delay power and temperature reads."""
 
 from collections.abc import Sequence
 
@@ -13,11 +9,11 @@ from esnode.telemetry.collectors.base import CollectFailed, Discovery
 from esnode.telemetry.collectors.gpu import GpuCollector, select_visible
 
 LISTING_WAIT_SECONDS = 1.0
-"""How long the first look waits for the driver to open; a slower one is there for the next look."""
+"""Time to wait for the first GPU discovery; a slower driver is picked up in the next cycle."""
 
 
 class GpuDetailCollector:
-    """Reads `GpuDetail` of the devices that another collector watches."""
+    """Reads `GpuDetail` for the GPUs that `GpuCollector` monitors."""
 
     name = "gpu_detail"
 
@@ -29,7 +25,7 @@ class GpuDetailCollector:
         has_instances: bool = True,
         mig_devices: str | None = None,
     ) -> None:
-        """Prepare; `mig_devices` chooses those asked for instances, as `select_visible` does."""
+        """`mig_devices` selects the GPUs queried for MIG instances; see `select_visible`."""
         self._driver = driver
         self._gpus = gpus
         self._has_instances = has_instances
@@ -37,17 +33,13 @@ class GpuDetailCollector:
         self._split: frozenset[str] = frozenset()
 
     def discover(self) -> Discovery[None, GpuIdentity]:
-        """The devices that are watched now; none while there is no driver."""
+        """List the monitored GPUs; empty while no driver is available."""
         gpus = self._gpus.wait_for_listing(LISTING_WAIT_SECONDS)
         self._split = self._choose(gpus)
         return Discovery(part=None, targets={gpu.uuid: gpu for gpu in gpus})
 
     def read(self, target: GpuIdentity) -> GpuDetail:
-        """Read one device.
-
-        Raises:
-            CollectFailed: it did not answer.
-        """
+        """Read one GPU; raise `CollectFailed` if it does not respond."""
         try:
             return self._driver.read_detail(target, has_instances=target.uuid in self._split)
         except (DeviceFault, DriverUnavailable) as error:

@@ -1,7 +1,5 @@
-"""Parts of the machine that change seldom: memory errors, drives, buses, fans, all temperatures.
+"""EDAC, NVMe, PCIe AER and hwmon collector. Polled slowly: many sensors are on a 100 kHz bus.
 
-It is its own file as one subject with one slow worker: reading all sensors of a board takes
-milliseconds, because many of them hang on a bus of 100 kHz. It must not know what is healthy.
 Sources: kernel documentation, admin-guide/ras, PCI/pcieaer-howto, hwmon/sysfs-interface.
 """
 
@@ -34,12 +32,12 @@ _CONTROLLER = re.compile(r"mc(\d{1,5})")
 _PLACE = re.compile(r"(?:csrow|dimm|rank)\d{1,5}")
 _NVME = re.compile(r"nvme\d{1,5}")
 _CLASSES = {"0x01": "storage", "0x02": "network", "0x06": "bridge"}
-"""PCI class to our word. GPUs are left out: their drivers count more."""
+"""Device kind by PCI class. GPUs are covered by their own drivers."""
 _AER_TOTAL = re.compile(r"^TOTAL_ERR_(?:COR|NONFATAL|FATAL) (\d{1,20})$", re.MULTILINE)
 
 
 class HardwareCollector:
-    """Reads what the kernel knows of the board and what is plugged into it."""
+    """Reads hardware error counters and sensors."""
 
     name = "hardware"
 
@@ -57,7 +55,7 @@ class HardwareCollector:
         self._nvme = nvme or NvmeDrives()
 
     def read(self) -> HardwareReading:
-        """Read everything once; what a machine does not have is an absence.
+        """Read all hardware; missing components are reported in `absent`.
 
         Raises:
             CollectFailed: there is no sysfs.
@@ -84,7 +82,7 @@ class HardwareCollector:
         )
 
     def _read_kernel(self) -> KernelReading:
-        """As uname(2) has it, of the host whose /proc this is."""
+        """Read the uname(2) fields from the host's /proc."""
         names = ("hostname", "domainname", "osrelease", "version")
         told = [self._text(self._root.proc(f"sys/kernel/{name}")) for name in names]
         return KernelReading(
@@ -95,8 +93,6 @@ class HardwareCollector:
             machine=os.uname().machine,
         )
 
-    # -- memory ----------------------------------------------------------------------------------
-
     def _read_memory_errors(self, absent: list[Absence]) -> tuple[MemoryErrorsReading, ...]:
         base = self._root.sys("devices/system/edac/mc")
         names = list_folder(base)
@@ -104,9 +100,8 @@ class HardwareCollector:
         controllers = [match for name in numbers if (match := _CONTROLLER.fullmatch(name))]
         if not controllers:
             reason = (
-                "no memory controller is watched: load the EDAC driver of this processor "
-                "(i10nm_edac, skx_edac, amd64_edac ...); memory without ECC and virtual machines "
-                "have none"
+                "no EDAC memory controller found: load the EDAC driver for this CPU (i10nm_edac, "
+                "skx_edac, amd64_edac ...); normal without ECC memory and in virtual machines"
             )
             absent.append(Absence(what="memory_errors", reason=reason))
         found: list[MemoryErrorsReading] = []
@@ -141,8 +136,6 @@ class HardwareCollector:
             corrected_errors_total=known[0],
             uncorrected_errors_total=known[1],
         )
-
-    # -- drives and buses ------------------------------------------------------------------------
 
     def _read_drives(self, absent: list[Absence]) -> tuple[NvmeReading, ...]:
         base = self._root.sys("class/nvme")
@@ -183,7 +176,7 @@ class HardwareCollector:
                 self._section(f"{base}/{device}/aer_dev_{severity}", _parse_aer)
                 for severity in ("correctable", "nonfatal", "fatal")
             ]
-            # A server has a hundred ports of bridges, nearly all of which never see an error.
+            # A server has about a hundred bridge ports; report only those with errors.
             if any(counts) or (kind != "bridge" and counts != [None, None, None]):
                 found.append(
                     PcieErrorsReading(
@@ -195,11 +188,9 @@ class HardwareCollector:
                     )
                 )
         if not found:
-            reason = "no PCIe device reports errors: the firmware keeps them, or it is virtual"
+            reason = "no PCIe error counters: firmware handles AER, or the machine is virtual"
             absent.append(Absence(what="pcie_errors", reason=reason))
         return tuple(found)
-
-    # -- sensors ---------------------------------------------------------------------------------
 
     def _read_sensors(
         self, absent: list[Absence]
@@ -208,7 +199,7 @@ class HardwareCollector:
         chips = () if isinstance(listed, Unreadable) else listed
         chips = tuple(chip for chip in chips if chip.driver not in self._skipped_chips)
         if not chips:
-            reason = "no hwmon chip: usual in virtual machines, else load the board's driver"
+            reason = "no hwmon chip: load the board's sensor driver (normal in virtual machines)"
             absent.append(Absence(what="sensors", reason=reason))
             return (), (), ()
         temperatures: list[TemperatureReading] = []
@@ -232,6 +223,6 @@ class HardwareCollector:
 
 
 def _parse_aer(text: str) -> int | None:
-    """The total of one severity: the last line of the kernel's table."""
+    """Parse the total from an AER statistics file."""
     match = _AER_TOTAL.search(text)
     return parse_count(match[1]) if match else None

@@ -1,8 +1,4 @@
-"""The baseboard controller: the draw of the chassis, its power supplies, temperatures and fans.
-
-It is its own file as one subject with one worker, and a slow one. It must not know the formats
-of `ipmitool`, nor which of the draws is the node's.
-"""
+"""BMC collector: chassis power, power supplies, temperatures and fans."""
 
 from collections.abc import Sequence
 
@@ -24,11 +20,11 @@ from esnode.readings.power import DcmiPowerReading, IpmiReading, SupplyReading
 from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
 
 DEADLINE_SECONDS = 15.0
-"""Of each command: a healthy controller lists its sensors in 1 to 8 s over the local interface."""
+"""Per command; a healthy BMC lists its sensors in 1 to 8 s over the local interface."""
 
 
 class IpmiCollector:
-    """Asks the host's own controller, one process at a time."""
+    """Queries the local BMC with one ipmitool process at a time."""
 
     name = "ipmi"
 
@@ -44,11 +40,11 @@ class IpmiCollector:
         self._run = run or ProcessRunner()
 
     def read(self) -> IpmiReading:
-        """Ask for the draw, then for the sensors, then for the power supplies.
+        """Query DCMI power, then sensors, then power supplies.
 
         Raises:
-            CollectFailed: the program or the device is missing, the controller hangs, or it
-                answers neither question.
+            CollectFailed: ipmitool or the device is missing, the BMC hangs, or both the power and
+                sensor queries fail.
         """
         absent: list[Absence] = []
         draw, draw_failed = self._ask(DCMI_COMMAND)
@@ -62,13 +58,13 @@ class IpmiCollector:
             else:
                 dcmi = answer
         if draw.is_overdue:
-            # The list of sensors takes far longer than this one question: do not try it.
+            # Skip the sensor query, which is much slower.
             raise CollectFailed(draw_failed)
         listed, list_failed = self._ask(SENSORS_COMMAND)
-        # A list that was cut short, by an error or the deadline, is still good up to there.
+        # Output truncated by an error or timeout is still usable.
         table = parse_sensors(listed.output)
         if list_failed or table is None:
-            reason = list_failed or "the answer has no line of a sensor"
+            reason = list_failed or "the output contains no sensors"
             absent.append(Absence(what="sensors", reason=reason))
         supplies = self._ask_supplies(absent) if table and not listed.is_overdue else ()
         if dcmi is None and table is None:
@@ -85,12 +81,12 @@ class IpmiCollector:
         told, failed = self._ask(SUPPLIES_COMMAND)
         supplies = parse_supplies(told.output)
         if not supplies:
-            reason = failed or "the controller tells the state of no power supply"
+            reason = failed or "the BMC reports no power supply status"
             absent.append(Absence(what="supplies", reason=reason))
         return supplies
 
     def _ask(self, question: Sequence[str]) -> tuple[ProcessOutcome, str]:
-        """The outcome, and one line on what went wrong; an empty one when nothing did."""
+        """Run ipmitool; return its outcome and an error message, empty on success."""
         asked = f"{self._binary} {' '.join(question)}"
         try:
             outcome = self._run((self._binary, *question), self._deadline_seconds)
@@ -100,9 +96,9 @@ class IpmiCollector:
             return ProcessOutcome(exit_status=-1, output="", errors=""), str(unavailable)
         if outcome.is_overdue:
             seconds = f"{self._deadline_seconds:g} s"
-            return outcome, f"{asked} had no answer after {seconds} and was killed"
+            return outcome, f"{asked} timed out after {seconds} and was killed"
         if outcome.is_cut:
-            return outcome, f"{asked} printed more than fits"
+            return outcome, f"{asked} exceeded the output size limit"
         if has_no_device(outcome):
             raise CollectUnavailable(explain_exit(outcome))
         if outcome.exit_status != 0:

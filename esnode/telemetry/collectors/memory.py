@@ -1,8 +1,4 @@
-"""Memory and swap of the whole host.
-
-It is its own file as one subject with one worker. It must not know NUMA nodes, which have a
-collector of their own.
-"""
+"""Host memory and swap collector."""
 
 import re
 
@@ -25,7 +21,7 @@ MEMINFO_WORDS = {
     "swap_free_bytes": "SwapFree",
     "swap_cached_bytes": "SwapCached",
 }
-"""Our field to the kernel's line. Source: kernel documentation, filesystems/proc (meminfo)."""
+"""Kernel name by field. Source: kernel documentation, filesystems/proc (meminfo)."""
 
 VMSTAT_WORDS = {
     "page_in_bytes_total": "pgpgin",
@@ -44,7 +40,7 @@ _COUNTER = re.compile(r"^(\S+)[ \t]+([0-9]{1,20})[ \t]*$", re.MULTILINE)
 _SERVED = re.compile(
     _COUNTER.pattern.replace(r"\S+", "|".join(VMSTAT_WORDS.values())), re.MULTILINE
 )
-"""Few of the two hundred that a kernel counts."""
+"""Matches only the exported counters, out of about 200."""
 _HUGE_PAGES = re.compile(r"^HugePages_(\w+): +(\d{1,18})$", re.MULTILINE)
 
 
@@ -54,17 +50,14 @@ def parse_huge_pages(text: str) -> tuple[tuple[str, int], ...]:
 
 
 def parse_meminfo(text: str) -> dict[str, int] | None:
-    """Line name to bytes; lines in other units (counts of huge pages) are left out.
-
-    ``None`` when there is no line of the form ``MemTotal: 3742148 kB``.
-    """
+    """Parse sizes such as ``MemTotal: 3742148 kB`` into bytes; ``None`` if there are none."""
     return {name.strip(): kib * 1024 for name, kib in parse_rows(_SIZE, text).items()} or None
 
 
 def parse_vmstat(text: str) -> dict[str, int] | None:
-    """Counter name to its value: bytes for the two paging counters, else as the kernel counts.
+    """Parse vmstat-style counters, converting the two paging counters to bytes.
 
-    Where there are any that we serve, those alone.
+    If any `VMSTAT_WORDS` counters are present, only those are returned.
     """
     counters = parse_rows(_SERVED, text) or parse_rows(_COUNTER, text)
     for name in _KIBIBYTE_COUNTERS:
@@ -74,7 +67,7 @@ def parse_vmstat(text: str) -> dict[str, int] | None:
 
 
 class MemoryCollector:
-    """Reads the memory of one host."""
+    """Reads the host's memory statistics."""
 
     name = "memory"
 
@@ -82,11 +75,7 @@ class MemoryCollector:
         self._root = root
 
     def read(self) -> MemoryReading:
-        """Read everything once.
-
-        Raises:
-            CollectFailed: neither `/proc/meminfo` nor `/proc/vmstat` has anything to say.
-        """
+        """Read meminfo and vmstat; raise `CollectFailed` if both are unusable."""
         absent: list[Absence] = []
         meminfo, vmstat = self._root.proc("meminfo"), self._root.proc("vmstat")
         pages: list[tuple[str, int]] = []

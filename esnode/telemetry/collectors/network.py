@@ -1,7 +1,4 @@
-"""Network interfaces, and the TCP counters of the host's network namespace.
-
-It is its own file as one subject with one worker. It must not know the agent's own traffic.
-"""
+"""Interface and TCP counters of the host's network namespace."""
 
 import re
 from functools import lru_cache, partial
@@ -42,7 +39,7 @@ _EXTENDED_WORDS = {"tcp_listen_drops_total": "ListenDrops"}
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Link:
-    """What sysfs says of an interface's link."""
+    """An interface's link state from sysfs."""
 
     is_up: bool | None = None
     speed_bytes_per_second: float | None = None
@@ -51,21 +48,18 @@ class Link:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Interfaces:
-    """What `/proc/net/dev` says."""
+    """Parsed `/proc/net/dev`."""
 
     counters: dict[str, list[int]]
     damaged: tuple[str, ...]
 
 
 def parse_net_dev(text: str) -> Interfaces | None:
-    """Interface to its 16 columns; ``None`` when there is no line of an interface.
-
-    Source: proc(5), /proc/net/dev.
-    """
+    """Parse `/proc/net/dev` (proc(5)); ``None`` if it lists no interface."""
     counters: dict[str, list[int]] = {}
     damaged: list[str] = []
     for line in text.splitlines():
-        # Old aliases hold a colon in their name; the numbers never do, but may touch the last.
+        # Split at the last colon: alias names contain one, and no space need follow it.
         name, colon, rest = line.rpartition(":")
         name = name.strip()
         if not colon or not name or "|" in line:
@@ -81,14 +75,13 @@ def parse_net_dev(text: str) -> Interfaces | None:
 
 
 _KeptRows = dict[str, tuple[str, str, dict[str, int]]]
-"""Of each protocol the line of names, the line of values, and what they say."""
+"""(header line, value line, parsed counters) by protocol."""
 
 
 def parse_protocols(text: str, kept: _KeptRows | None = None) -> dict[str, int] | None:
-    """``Tcp_InSegs`` to its count, of `/proc/net/snmp` or `netstat`.
+    """Parse `/proc/net/snmp` or `netstat` into counters such as ``Tcp_InSegs``.
 
-    Each protocol has a line of names and one of values. ``None`` when there is no such pair. `kept`
-    holds the last values of each: most protocols count nothing from one second to the next.
+    Returns ``None`` if there are none. `kept` caches parsed rows, most of which rarely change.
     """
     kept = {} if kept is None else kept
     counters: dict[str, int] = {}
@@ -108,14 +101,14 @@ def parse_protocols(text: str, kept: _KeptRows | None = None) -> dict[str, int] 
     return counters or None
 
 
-@lru_cache(maxsize=64)  # they stay the same as long as the kernel
+@lru_cache(maxsize=64)  # headers are constant for a given kernel
 def _columns(header: str) -> tuple[str, ...]:
     protocol, *names = header.split()
     return tuple(f"{protocol.rstrip(':')}_{name}" for name in names)
 
 
 def parse_softnet(text: str) -> tuple[SoftnetReading, ...] | None:
-    """One line a CPU, in hexadecimal; newer kernels say in the 13th column which CPU it is.
+    """Parse `softnet_stat`: one hexadecimal row per CPU, with its ID in column 13 if present.
 
     Source: kernel, net/core/net-procfs.c (softnet_seq_show).
     """
@@ -147,10 +140,10 @@ class NetworkCollector:
         self._read_link_file = KeptFiles()
         self._parse_protocols = partial(parse_protocols, kept={})
         self._net = ""
-        """Where the host's namespace was found; until then it is looked for each time."""
+        """Cached procfs directory of the host's network namespace; empty until found."""
 
     def read(self) -> NetworkReading:
-        """Read everything once.
+        """Read network counters.
 
         Raises:
             CollectFailed: neither interfaces nor TCP counters could be read.
@@ -164,7 +157,7 @@ class NetworkCollector:
         extended = read_section(
             f"{net}/netstat", self._parse_protocols, what="tcp_listen_drops_total", absent=absent
         )
-        # It counts for the whole machine, whatever namespace it is read in.
+        # softnet_stat is host-wide in every namespace.
         softnet = read_section(f"{net}/softnet_stat", parse_softnet, what="softnet", absent=absent)
         if interfaces is None and tcp is None and extended is None:
             raise CollectFailed(absent[0].reason)
@@ -190,7 +183,7 @@ class NetworkCollector:
         return replace(found, interfaces=read, absent=tuple(absent))
 
     def _find_net(self) -> str:
-        """The folder of process 1, which is in the host's namespace, before our own.
+        """Return PID 1's net directory (the host's namespace) if readable, else the agent's.
 
         `<procfs>/net` follows the reader, so in a container it shows the container even when
         the host's `/proc` is mounted there.
@@ -203,7 +196,7 @@ class NetworkCollector:
         self, interfaces: Interfaces, path: str, absent: list[Absence]
     ) -> tuple[InterfaceReading, ...]:
         absent.extend(
-            Absence(what=f"interface:{name}", reason=f"{path} has a damaged line for {name!r}")
+            Absence(what=f"interface:{name}", reason=f"{path} has a malformed line for {name!r}")
             for name in interfaces.damaged
         )
         listed = list_folder(self._root.sys("class/net"))
@@ -237,10 +230,9 @@ class NetworkCollector:
         return tuple(readings)
 
     def _read_link(self, interface: str) -> Link:
-        """Read the link's state.
+        """Read the link state.
 
-        What it does not say is left out without an absence: the kernel refuses `speed` for every
-        interface that is down or has no wire.
+        Missing values are not reported in `absent`: `speed` is unreadable on down or virtual links.
         """
         folder = self._root.sys(f"class/net/{interface}")
         state = self._read_link_file(f"{folder}/operstate")

@@ -1,7 +1,5 @@
-"""What changes seldom on the network, or is long to read: links, bonds, neighbours, NFS.
+"""Slowly polled network collector: links, bonds, ARP and NFS.
 
-It is its own file beside `network` because it needs no reading each few seconds. It must not know
-which link matters.
 Sources: kernel documentation, ABI/testing/sysfs-class-net and networking/bonding;
 net/sunrpc/stats.c and include/linux/nfs4.h (NFSPROC4_CLNT_*) for the order of the operations.
 """
@@ -42,13 +40,13 @@ NFS_OPERATIONS = {
 
 
 def parse_neighbours(text: str) -> tuple[tuple[str, int], ...]:
-    """Entries by interface, which is the last word of each line but the first."""
+    """Count `/proc/net/arp` entries by interface."""
     lines = (line.split() for line in text.splitlines()[1:])
     return tuple(sorted(Counter(words[-1] for words in lines if len(words) >= 6).items()))
 
 
 def parse_udp_queues(text: str) -> tuple[int, int]:
-    """(received, to be sent) bytes that wait in the sockets of `/proc/net/udp`."""
+    """Return the (receive, transmit) bytes queued in `/proc/net/udp`."""
     received = sent = 0
     for line in text.splitlines()[1:]:
         words = line.split()
@@ -59,7 +57,7 @@ def parse_udp_queues(text: str) -> tuple[int, int]:
 
 
 def parse_nfs(text: str) -> NfsReading | None:
-    """The client's counters; ``None`` when they are not of the kernel's form."""
+    """Parse NFS client counters; ``None`` if malformed."""
     lines = {}
     for line in text.splitlines():
         name, *words = line.split() or [""]
@@ -90,7 +88,7 @@ ReadDrops = Callable[[str], tuple[QueueDrop, ...] | None]
 
 
 class NetworkDetailCollector:
-    """Reads the slow part of one host's network."""
+    """Reads link, bond, ARP, UDP queue and NFS statistics."""
 
     name = "network_detail"
 
@@ -106,11 +104,7 @@ class NetworkDetailCollector:
         self._read_drops = read_drops
 
     def read(self) -> NetworkDetail:
-        """Read everything once.
-
-        Raises:
-            CollectFailed: there is no sysfs.
-        """
+        """Read network details; raise `CollectFailed` without sysfs."""
         require_sysfs(self._root)
         absent: list[Absence] = []
         base = self._root.sys("class/net")
@@ -122,7 +116,7 @@ class NetworkDetailCollector:
         bonds = filter(self._is_wanted, self._text(f"{base}/bonding_masters").split())
         neighbours = self._read_net("arp")
         if neighbours is None:
-            reason = "the kernel lists no neighbours: /proc/net/arp cannot be read"
+            reason = "/proc/net/arp cannot be read"
             absent.append(Absence(what="neighbours", reason=reason))
         return NetworkDetail(
             links=tuple(
@@ -143,7 +137,7 @@ class NetworkDetailCollector:
         return not is_excluded(interface, self._exclude)
 
     def _read_net(self, name: str) -> str | None:
-        """A file of the host's network namespace, which process 1 is in."""
+        """Read a procfs net file, preferring the host's namespace (PID 1)."""
         for folder in ("1/net", "net"):
             text = read_text(self._root.proc(f"{folder}/{name}"))
             if not isinstance(text, Unreadable):
@@ -162,19 +156,19 @@ class NetworkDetailCollector:
     def _read_queue_drops(
         self, names: Iterable[str], absent: list[Absence]
     ) -> Iterator[tuple[str, str, str, int]]:
-        """Of cards alone: what has no device, as a container's link, has nothing that overflows."""
+        """Yield per-queue drops of physical NICs."""
         for name in names:
             folder = self._root.sys(f"class/net/{name}")
             if not os.path.exists(f"{folder}/device"):
                 continue
-            drops, reason = None, "it is in another network namespace than this agent"
+            drops, reason = None, "the interface is in another network namespace"
             if self._count(f"{folder}/ifindex") == _index_of(name):
                 drops = self._read_drops(name)
-                reason = "its driver counts no losses by queue; `ethtool -S` shows what it counts"
+                reason = "the driver has no per-queue drop counters; see `ethtool -S`"
             if drops is None:
                 absent.append(Absence(what=f"queue_drops:{name}", reason=reason))
             for queue, word, packets in drops or ():
-                if packets:  # cards have hundreds of queues, most of which never lose any
+                if packets:  # omit zeros: NICs have hundreds of queues
                     yield name, queue, word, packets
 
     def _read_link(self, folder: str, name: str) -> LinkReading | None:
@@ -215,7 +209,7 @@ class NetworkDetailCollector:
 
 
 def _index_of(interface: str) -> int | None:
-    """By which number this process knows an interface, if it is in its own network namespace."""
+    """Return the interface's index in the agent's network namespace, or None."""
     try:
         return socket.if_nametoindex(interface)
     except OSError:

@@ -1,8 +1,4 @@
-"""NUMA nodes: their memory, their CPUs, and how far they are from each other.
-
-It is its own file as one subject with one worker. It must not know which GPU hangs on which
-node; the GPU's driver says that.
-"""
+"""NUMA collector: memory, CPUs and distances of each node."""
 
 import re
 
@@ -13,14 +9,14 @@ from esnode.telemetry.collectors.memory import parse_meminfo, parse_vmstat
 from esnode.telemetry.collectors.root import HostRoot, read_section, require_sysfs
 
 MAX_CPU = 65_535
-"""Eight times the largest CONFIG_NR_CPUS of any architecture: beyond it a list is damaged."""
+"""Sanity limit: eight times the largest CONFIG_NR_CPUS of any architecture."""
 
 _NODE_FOLDER = re.compile(r"node(\d{1,5})")
 _MEMINFO_PREFIX = re.compile(r"^Node\s+\d+\s+", re.MULTILINE)
 
 
 def parse_cpu_list(text: str) -> tuple[int, ...] | None:
-    """The CPUs of ``0-3,8,10-11``; ``()`` for an empty list, ``None`` for a damaged one."""
+    """Parse a CPU list such as ``0-3,8,10-11``; ``None`` if malformed."""
     cpus: set[int] = set()
     for part in text.strip().split(",") if text.strip() else []:
         first, dash, last = part.partition("-")
@@ -37,7 +33,7 @@ def parse_node_meminfo(text: str) -> dict[str, int] | None:
 
 
 def parse_distances(text: str) -> tuple[int, ...] | None:
-    """The row of the distance table; ``None`` when it is damaged or empty."""
+    """Parse a row of NUMA distances; ``None`` if malformed or empty."""
     row = [parse_count(word) for word in text.split()]
     known = tuple(distance for distance in row if distance is not None)
     return known if known and len(known) == len(row) else None
@@ -61,7 +57,7 @@ class NumaCollector:
         base = self._root.sys("devices/system/node")
         names = list_folder(base)
         if isinstance(names, Unreadable):
-            reason = f"{names.reason}: a kernel with CONFIG_NUMA has it"
+            reason = f"{names.reason}: requires a kernel with CONFIG_NUMA"
             return NumaReading(absent=(Absence(what="numa", reason=reason),))
         numbers = sorted(
             {int(match[1]) for name in names if (match := _NODE_FOLDER.fullmatch(name))}

@@ -1,8 +1,4 @@
-"""The power meters that the kernel offers: RAPL zones and hwmon power sensors.
-
-It is its own file as one subject with one worker. It must not know which meter is the node's
-power: it lists them as they are, and `esnode.telemetry.derive` chooses.
-"""
+"""Collector of raw RAPL and hwmon power readings."""
 
 import os
 
@@ -34,7 +30,7 @@ class PowerCollector:
         self._chips = KeptChips(os.fspath(root.sysfs), self._read)
 
     def read(self) -> PowerReading:
-        """Read every meter once. A host without any is a reading with absences, not a failure.
+        """Read all meters; missing ones are reported in `absent`.
 
         Raises:
             CollectFailed: there is no sysfs.

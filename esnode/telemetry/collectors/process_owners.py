@@ -1,9 +1,7 @@
-"""Who looks after a process: its systemd unit, Slurm job, pod or container, by its control groups.
+"""Identify a process's systemd unit, Slurm job, pod or container from its cgroup path.
 
-Its own file because each of these writes its own form of path, and all are public contracts of
-theirs. Nothing is asked: a scheduler that hangs delays nobody. It must not know what a process
-does.
-Source: systemd.special(7); Slurm's cgroup.conf(5); kubelet's cgroup names with both of its drivers.
+No scheduler is contacted. Source: systemd.special(7); Slurm's cgroup.conf(5); kubelet's cgroup
+names with both of its drivers.
 """
 
 import re
@@ -18,12 +16,12 @@ _POD = re.compile(r"kubepods.*?pod([0-9a-f]{8}[-_0-9a-f]{24,28})(?:\.slice)?(?:/
 _CONTAINER = re.compile(r"/(?:docker|libpod|crio|cri-containerd|containerd|lxc)[-/]([0-9a-f]{12})")
 _SESSION = re.compile(r"/user-(\d+)\.slice/session-([^/]+)\.scope")
 _USERS_UNIT = re.compile(r"/user@(\d+)\.service/(?:.*/)?([^/]+\.(?:service|scope))(?=/|$)")
-"""Each user's own systemd has units of the same names as the machine's."""
+"""User units can have the same names as system units."""
 _UNIT = re.compile(r"/([^/]+\.(?:service|scope))(?=/|$)")
 
 
 def read_keeper(procfs: Path, pid: int | str) -> Keeper | None:
-    """Who looks after a process; None for nobody that is known, and for one that is gone."""
+    """Return the workload that owns a process; None if unknown or the process exited."""
     try:
         text = (procfs / str(pid) / "cgroup").read_text(encoding="utf-8", errors="replace")
     except OSError:
@@ -32,7 +30,7 @@ def read_keeper(procfs: Path, pid: int | str) -> Keeper | None:
 
 
 def read_user(procfs: Path, pid: int | str) -> str:
-    """The uid that a process runs as; empty for one that is gone."""
+    """Return a process's UID; empty if the process exited."""
     try:
         return str((procfs / str(pid)).stat().st_uid)
     except OSError:
@@ -40,7 +38,7 @@ def read_user(procfs: Path, pid: int | str) -> str:
 
 
 def keeper_of(text: str) -> Keeper | None:
-    """Who that is by `/proc/PID/cgroup`: what is nearest to the work first, units last."""
+    """Parse the owner from `/proc/PID/cgroup`, preferring jobs and containers to systemd units."""
     paths = [line.split(":", 2)[2] for line in text.split("\n") if line.count(":") >= 2]
     for kind, pattern in (
         ("esnode", _ESNODE),
@@ -63,5 +61,5 @@ def keeper_of(text: str) -> Keeper | None:
 
 
 def _printable(name: str) -> str:
-    """Whoever makes a group names it."""
+    """Sanitize an untrusted cgroup name."""
     return "".join(one if one.isprintable() else "?" for one in name)[:NAME_MAX]

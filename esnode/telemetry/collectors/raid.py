@@ -1,7 +1,5 @@
-"""Software RAID and which disks there are, for whoever must take the right one out.
+"""Software RAID state and disk identities.
 
-Its own file because `/proc/mdstat` is written for people and takes some reading. It must not know
-what is urgent.
 Sources: kernel, drivers/md/md.c (md_seq_show, status_resync); udev's database in `/run/udev/data`.
 """
 
@@ -21,7 +19,7 @@ _ACTION = re.compile(
 _STATES = {"recovery": "recovering", "reshape": "resync"}
 _BLOCK_BYTES = 1024
 _STRIPED = re.compile(r"\b(raid0|linear)\b")
-"""Without a disk to spare: all of them are needed, and none is counted as missing."""
+"""Levels without redundancy: all members are required and none is reported missing."""
 
 _UDEV = {
     "ID_MODEL": "model", "ID_SERIAL_SHORT": "serial", "ID_REVISION": "revision",
@@ -35,7 +33,8 @@ def parse_arrays(text: str) -> tuple[ArrayReading, ...]:
     ends = [start.start() for start in starts[1:]] + [len(text)]
     return tuple(
         _parse_array(start, text[start.end() : end])
-        for start, end in zip(starts, ends, strict=False)  # without an array there is one end
+        # `ends` has one entry even without arrays
+        for start, end in zip(starts, ends, strict=False)
     )
 
 
@@ -52,7 +51,7 @@ def _parse_array(head: re.Match[str], rest: str) -> ArrayReading:
     synced_bytes = size_bytes
     if (action := _ACTION.search(rest)) is not None:
         state = _STATES.get(action[1], action[1])
-        # One that waits for its turn (DELAYED, PENDING) has not begun.
+        # DELAYED and PENDING operations have no progress yet.
         synced_bytes = int(action[2] or 0) * _BLOCK_BYTES
     return ArrayReading(
         array=name,
@@ -67,7 +66,7 @@ def _parse_array(head: re.Match[str], rest: str) -> ArrayReading:
 
 
 def read_disks(root: HostRoot) -> tuple[DiskIdentity, ...]:
-    """Every whole disk, with what udev found out about it."""
+    """Read the udev identity of every disk."""
     names = list_folder(root.sys("block"))
     found = []
     for name in () if isinstance(names, Unreadable) else names:

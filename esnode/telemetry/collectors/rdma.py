@@ -1,7 +1,5 @@
-"""Ports of InfiniBand and RoCE adapters: their links, traffic, errors, and what RDMA counts.
+"""InfiniBand and RoCE port collector.
 
-It is its own file as one subject with one worker: a firmware that hangs answers none of its
-counters. It must not know which job uses a port.
 Source: kernel documentation, ABI/stable/sysfs-class-infiniband.
 """
 
@@ -30,7 +28,7 @@ class RdmaCollector:
         self._read_file = KeptFiles()
 
     def read(self) -> RdmaReading:
-        """Read everything once. A host without such adapters is a reading with an absence.
+        """Read all ports; a lack of adapters is reported in `absent`.
 
         Raises:
             CollectFailed: there is no sysfs.
@@ -40,7 +38,7 @@ class RdmaCollector:
         base = self._root.sys("class/infiniband")
         devices = list_folder(base)
         if isinstance(devices, Unreadable) or not devices:
-            reason = f"no RDMA adapter: {base} lists none (its driver makes it: mlx5_ib, irdma ...)"
+            reason = f"no RDMA adapter: {base} lists none (needs a driver: mlx5_ib, irdma ...)"
             return RdmaReading(absent=(Absence(what="rdma", reason=reason),))
         absent: list[Absence] = []
         ports: list[RdmaPortReading] = []
@@ -68,7 +66,7 @@ class RdmaCollector:
         by_name, by_wide_name = dict(counters), dict(wide)
 
         def count(name: str) -> int | None:
-            # The plain one may have 32 bits and stop at its end; the wide one may stay at 0.
+            # The 32-bit counter may saturate, and the 64-bit one may be stuck at 0.
             both = (by_name.get(name), by_wide_name.get(f"{name}_64"))
             return max((value for value in both if value is not None), default=None)
 
@@ -97,7 +95,7 @@ class RdmaCollector:
         return int(match[1]) if match else None
 
     def _counters(self, folder: str, what: str, absent: list[Absence]) -> Counters:
-        """Every counter of a folder; one that the adapter does not give is told if `what` is."""
+        """Read all counters in a directory; report unreadable ones if `what` is set."""
         names = list_folder(folder)
         if isinstance(names, Unreadable):
             if what:
@@ -108,7 +106,7 @@ class RdmaCollector:
             count = read_number(f"{folder}/{name}", parse_count, self._read_file)
             if not isinstance(count, Unreadable):
                 found.append((name, count))
-            elif what and "N/A" not in count.reason:  # iWARP adapters say so of most
+            elif what and "N/A" not in count.reason:  # most iWARP counters are N/A
                 absent.append(Absence(what=f"rdma:{what}:{name}", reason=count.reason))
         return tuple(found)
 

@@ -1,7 +1,5 @@
-"""Sockets and tracked connections of the host's network namespace: tables that can run full.
+"""Socket and conntrack statistics of the host's network namespace.
 
-Its own file because `network` has its hands full with interfaces and protocols. It must not know
-how full is too full.
 Sources: net/ipv4/proc.c (sockstat_seq_show), net/ipv6/proc.c, and
 net/netfilter/nf_conntrack_standalone.c (ct_cpu_seq_show).
 """
@@ -21,16 +19,16 @@ _HEXADECIMAL_ROW = re.compile(r"(?:[0-9a-f]{1,16} +)*[0-9a-f]{1,16} *")
 
 
 def parse_hexadecimal(word: str) -> int | None:
-    """A number of at most 64 bits, as the kernel's tables of sockets have them."""
+    """Parse a hexadecimal number of at most 64 bits; None if malformed."""
     return int(word, 16) if _HEXADECIMAL.fullmatch(word) else None
 
 
 def parse_sockets(text: str) -> Counters:
-    """``TCP: inuse 4 mem 1`` as ``TCP_inuse`` and ``TCP_mem``, which are pages, and in bytes."""
+    """Parse ``TCP: inuse 4 mem 1`` into ``TCP_inuse``, ``TCP_mem`` (pages), ``TCP_mem_bytes``."""
     return {name: count for line in text.splitlines() for name, count in _read_protocol(line)}
 
 
-@lru_cache(maxsize=16)  # most of them are the same for long
+@lru_cache(maxsize=16)  # most lines rarely change
 def _read_protocol(line: str) -> tuple[tuple[str, int], ...]:
     protocol, _, rest = line.partition(":")
     words = rest.split()
@@ -45,7 +43,7 @@ def _read_protocol(line: str) -> tuple[tuple[str, int], ...]:
 
 
 def parse_protocols_6(text: str) -> Counters:
-    """``Udp6InErrors 3`` as ``Udp6_InErrors``, in the form that IPv4's counters have."""
+    """Parse `/proc/net/snmp6`, renaming ``Udp6InErrors`` to the IPv4-style ``Udp6_InErrors``."""
     found = {}
     for line in text.splitlines():
         name, _, rest = line.partition("6")
@@ -56,7 +54,7 @@ def parse_protocols_6(text: str) -> Counters:
 
 
 def parse_tracking(text: str) -> Counters | None:
-    """One line of names, then one for each CPU in hexadecimal; the entries are those of all."""
+    """Sum the per-CPU conntrack counters, except ``entries``, which is already global."""
     header, *lines = text.splitlines() or [""]
     names = header.split()
     found: Counters = {}
@@ -70,22 +68,21 @@ def parse_tracking(text: str) -> Counters | None:
 
 def _read_row(line: str) -> list[int | None]:
     words = line.split()
-    if _HEXADECIMAL_ROW.fullmatch(line):  # as the kernel writes it; there is a row for each CPU
+    if _HEXADECIMAL_ROW.fullmatch(line):  # fast path; there is one row per CPU
         return [int(word, 16) for word in words]
     return list(map(parse_hexadecimal, words))
 
 
 def read_sockets(net: str) -> Counters:
-    """Both families of addresses; what the kernel does not have is left out."""
+    """Read the available IPv4 and IPv6 socket statistics."""
     texts = [read_text(f"{net}/{name}") for name in ("sockstat", "sockstat6")]
     return {k: v for text in texts if isinstance(text, str) for k, v in parse_sockets(text).items()}
 
 
 def read_tracking(root: HostRoot, net: str) -> tuple[Counters, int | None]:
-    """(the firewall's counters, the most connections that it follows); nothing without one.
+    """Return (conntrack counters, table capacity); empty without conntrack.
 
-    The number under `/proc/sys` is that of our own namespace, so it is only asked where the kernel
-    tells nothing of the host's.
+    The count in `/proc/sys` is only a fallback, because it covers the agent's own namespace.
     """
     limit = read_number(root.proc("sys/net/netfilter/nf_conntrack_max"), parse_count, read_text)
     if isinstance(limit, Unreadable):

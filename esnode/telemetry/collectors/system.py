@@ -1,6 +1,5 @@
-"""The operating system: what it is, and what it may run out of.
+"""Collector of OS identity and resource limits.
 
-It is its own file as one subject with one slow worker. It must not know which of it is urgent.
 Sources: os-release(5); kernel documentation, admin-guide/sysctl/fs (file-nr) and
 watchdog/watchdog-api; ABI/testing/sysfs-class-watchdog; drivers/firmware/dmi-id.c.
 """
@@ -33,7 +32,7 @@ _CLOCK_SOURCES = "devices/system/clocksource/clocksource0"
 
 
 def parse_os_release(text: str) -> Texts | None:
-    """``ID=debian`` lines, with or without quotes; ``None`` when there is none."""
+    """Parse os-release assignments such as ``ID=debian``; ``None`` if there are none."""
     found = {}
     for line in text.splitlines():
         name, is_one, value = line.strip().partition("=")
@@ -43,13 +42,13 @@ def parse_os_release(text: str) -> Texts | None:
 
 
 def parse_file_handles(text: str) -> tuple[int, int] | None:
-    """(in use, the most there may be), of ``1024	0	1631329``."""
+    """Parse `/proc/sys/fs/file-nr` into (in use, maximum)."""
     counts = [count for word in text.split() if (count := parse_count(word)) is not None]
     return (counts[0] - counts[1], counts[2]) if len(counts) == 3 else None
 
 
 class SystemCollector:
-    """Reads the operating system of one host."""
+    """Reads OS identity, resource limits, RAID arrays and watchdogs."""
 
     name = "system"
 
@@ -57,7 +56,7 @@ class SystemCollector:
         self._root = root
 
     def read(self) -> SystemReading:
-        """Read everything once; what a machine does not have is an absence.
+        """Read OS state; unavailable values are reported in `absent`.
 
         Raises:
             CollectFailed: there is no sysfs.
@@ -136,8 +135,6 @@ class SystemCollector:
                 kind=self._text(f"{folder}/type"),
                 temperature_celsius=celsius,
             )
-
-    # -- files -----------------------------------------------------------------------------------
 
     def _list(self, folder: str, prefix: str) -> list[str]:
         names = list_folder(self._root.sys(folder))

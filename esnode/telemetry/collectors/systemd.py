@@ -1,8 +1,6 @@
-"""The units of systemd: how many are in which state, and which have failed.
+"""Collector of systemd unit states.
 
-It is its own file as one subject with one slow worker. Control groups cannot tell it, because a
-unit that failed has none. `systemctl` is asked, a program that can be killed; systemd itself
-answers from memory. It must not know which unit matters.
+Uses `systemctl`, which can be killed on timeout. Cgroups do not suffice: failed units have none.
 """
 
 from collections import Counter
@@ -22,10 +20,7 @@ _NO_SYSTEMD = (
 
 
 def parse_units(text: str) -> UnitsReading | None:
-    """Lines of name, load state, state, finer state and description; ``None`` when there is none.
-
-    Source: systemctl(1), list-units.
-    """
+    """Parse the output of ``systemctl list-units``; ``None`` if it lists no unit."""
     states: Counter[str] = Counter()
     failed = []
     for line in text.splitlines():
@@ -42,7 +37,7 @@ def parse_units(text: str) -> UnitsReading | None:
 
 
 class UnitsCollector:
-    """Asks the systemd of this machine."""
+    """Reads unit states from the local systemd."""
 
     name = "units"
 
@@ -50,11 +45,11 @@ class UnitsCollector:
         self._run = run or ProcessRunner()
 
     def read(self) -> UnitsReading:
-        """List every unit once.
+        """List all units.
 
         Raises:
-            CollectUnavailable: this machine was not started by systemd, or we are in a container.
-            CollectFailed: it does not answer.
+            CollectUnavailable: systemd is not running or not reachable, as in a container.
+            CollectFailed: systemctl failed or timed out.
         """
         try:
             outcome = self._run(COMMAND, DEADLINE_SECONDS)
@@ -62,7 +57,7 @@ class UnitsCollector:
             kind = CollectUnavailable if unavailable.is_absent else CollectFailed
             raise kind(str(unavailable)) from None
         if outcome.is_overdue:
-            raise CollectFailed(f"systemctl had no answer after {DEADLINE_SECONDS:g} s")
+            raise CollectFailed(f"systemctl timed out after {DEADLINE_SECONDS:g} s")
         found = parse_units(outcome.output)
         if found is None or outcome.exit_status != 0:
             said = " ".join(outcome.errors.split())[:200] or "it listed no unit"

@@ -1,11 +1,7 @@
-"""The folder of `*.prom` files that scripts write for node_exporter, taken over as it is.
+"""Collector of `*.prom` files, compatible with node_exporter's textfile collector.
 
-It is its own file as one subject with one worker. It must not know what the metrics mean, nor which
-names are taken: that is seen where they are served.
-
-A file is taken whole or not at all, so that nobody sees half of what a script had to say. As there,
-a script writes beside its file and renames it. Source: Prometheus documentation,
-instrumenting/exposition_formats.
+Each file is accepted or rejected as a whole. Writers should replace files by atomic rename. Source:
+Prometheus documentation, instrumenting/exposition_formats.
 """
 
 import os
@@ -22,11 +18,11 @@ from esnode.readings.textfile import TextfileReading, WrittenFamily, WrittenFile
 from esnode.telemetry.collectors.base import CollectFailed
 
 FILE_BYTES_MAX = 1 << 20
-"""Ten thousand series: more than a script has to say of one machine."""
+"""About ten thousand series."""
 
 FOLDER_BYTES_MAX = 4 * FILE_BYTES_MAX
 FILES_MAX = 1000
-"""A script that puts the time into its file's name fills the folder until somebody looks."""
+"""Guards against scripts that create a new file on every run."""
 
 _PAIR = r'([a-zA-Z_][a-zA-Z0-9_]*)\s*=\s*"((?:[^"\\\n]|\\["\\n])*)"'
 _SAMPLE = re.compile(
@@ -41,21 +37,21 @@ _SHOWN_CHARACTERS = 60
 
 
 class BadLine(ValueError):
-    """What is wrong with a file, in one line."""
+    """A textfile contains an invalid line."""
 
 
 @dataclass(slots=True)
 class _Family:
-    """One name while its samples are gathered: labels, sorted by name, to value."""
+    """A family being parsed: values by sorted label text."""
 
     samples: dict[str, str] = field(default_factory=dict)
 
 
 def parse_text(text: str) -> tuple[WrittenFamily, ...]:
-    """Every name that has samples.
+    """Parse a textfile into the families that have samples.
 
     Raises:
-        BadLine: a line is none of the format, comes twice, or has a time stamp.
+        BadLine: a line is malformed, is a duplicate or has a timestamp.
     """
     told: dict[tuple[str, str], str] = {}
     found: dict[str, _Family] = {}
@@ -68,18 +64,18 @@ def parse_text(text: str) -> tuple[WrittenFamily, ...]:
         sample = _SAMPLE.fullmatch(line)
         if sample is None:
             shown = line[:_SHOWN_CHARACTERS]
-            raise BadLine(f"line {number} is no sample without a time stamp: {shown!r}")
+            raise BadLine(f"line {number} is malformed or has a timestamp: {shown!r}")
         pairs = _LABEL.findall(sample["labels"] or "")
         labels = ",".join(f'{name}="{text}"' for name, text in sorted(pairs))
         family = found.setdefault(sample["name"], _Family())
         if "__name__" in dict(pairs):
-            raise BadLine(f"line {number} has the label __name__, which is the metric's own")
+            raise BadLine(f"line {number} has the label __name__, which is reserved")
         if labels in family.samples or len(dict(pairs)) < len(pairs):
-            raise BadLine(f"line {number} has a series or a label for the second time")
+            raise BadLine(f"line {number} has a duplicate series or label")
         try:
             value = float(sample["value"])
         except ValueError:
-            raise BadLine(f"line {number} ends with no number") from None
+            raise BadLine(f"line {number} has a non-numeric value") from None
         family.samples[labels] = _word(value)
     return tuple(_finish(name, family, told) for name, family in found.items())
 
@@ -89,7 +85,7 @@ def _word(value: float) -> str:
 
 
 def _escape(found: re.Match[str]) -> str:
-    """One escape that a scraper does not know would cost it the whole body."""
+    """Normalize an escape sequence; an unknown one would fail the whole scrape."""
     if found[1] in ("\\", "n"):
         return found[0]
     return '"' if found[1] == '"' else f"\\\\{found[1]}"
@@ -100,7 +96,7 @@ def _finish(name: str, family: _Family, told: dict[tuple[str, str], str]) -> Wri
     match told.get(("TYPE", name), "").strip():
         case "gauge":
             kind = "gauge"
-        case "counter" if name.endswith("_total"):  # OpenMetrics knows no other counters
+        case "counter" if name.endswith("_total"):  # OpenMetrics requires the suffix
             kind = "counter"
         case _:
             pass
@@ -109,11 +105,11 @@ def _finish(name: str, family: _Family, told: dict[tuple[str, str], str]) -> Wri
 
 
 Mark = tuple[int, int, int, int]
-"""What changes whenever a file does."""
+"""(device, inode, mtime, size), for change detection."""
 
 
 class TextfileCollector:
-    """Reads one folder; a file that has not changed is not parsed again."""
+    """Reads the textfile directory, caching unchanged files."""
 
     name = "textfile"
 
@@ -170,18 +166,18 @@ class TextfileCollector:
 
 
 def _refuse(status: os.stat_result, room_bytes: int) -> str:
-    """Why a file is not even opened, if so: a pipe would keep the reader for ever."""
+    """Return the reason to skip a file, or empty. Opening a FIFO would block forever."""
     if not stat.S_ISREG(status.st_mode):
         return "is not a regular file"
     if status.st_size > FILE_BYTES_MAX:
         return f"is longer than {FILE_BYTES_MAX} bytes"
     if status.st_size > room_bytes:
-        return f"has no room: all files together may have {FOLDER_BYTES_MAX} bytes"
+        return f"exceeds the directory's total limit of {FOLDER_BYTES_MAX} bytes"
     return ""
 
 
 def _read_file(path: str) -> tuple[WrittenFamily, ...] | str:
-    """Its families, or what is wrong with it."""
+    """Return the file's families, or an error message."""
     text = read_written_text(path)
     if isinstance(text, Unreadable):
         return text.reason.removeprefix(path).strip()
@@ -192,15 +188,15 @@ def _read_file(path: str) -> tuple[WrittenFamily, ...] | str:
 
 
 class _Joined:
-    """The families of all files, where several may have samples of one name."""
+    """Merges families of the same name from several files."""
 
     def __init__(self) -> None:
         self._parts: dict[str, list[WrittenFamily]] = {}
         self._taken: dict[str, set[str]] = {}
-        """The series of each name that more than one file has."""
+        """Label sets of families that occur in several files."""
 
     def add(self, more: tuple[WrittenFamily, ...]) -> str:
-        """Take in one file, or give why that cannot be."""
+        """Add a file's families; on a conflict, add nothing and return an error message."""
         found: dict[str, set[str]] = {}
         for family in more:
             before = self._parts.get(family.name)
@@ -211,7 +207,7 @@ class _Joined:
                 taken = self._taken[family.name] = _series(before[0])
             found[family.name] = _series(family)
             if not taken.isdisjoint(found[family.name]):
-                return f"{family.name} has a series that another file has, too"
+                return f"{family.name} duplicates a series in another file"
         for family in more:
             self._parts.setdefault(family.name, []).append(family)
         for name, labels in found.items():
@@ -219,7 +215,7 @@ class _Joined:
         return ""
 
     def families(self) -> Iterator[WrittenFamily]:
-        """Each name once; what the first file says of it holds."""
+        """Yield the merged families, with the type and help text of the first file."""
         for first, *others in self._parts.values():
             samples = (sample for part in (first, *others) for sample in part.samples)
             yield replace(first, samples=tuple(samples)) if others else first

@@ -1,5 +1,4 @@
-"""From raw readings to what follows from them: rates, totals, choices. Pure; `now` is handed in.
+"""Derive rates and totals from raw readings. No I/O; the caller passes `now`.
 
-Each file keeps the little memory that its subject needs (the last sample, a running total) in one
-object with one verb, `fold`.
+Each deriver holds its previous sample and running totals, and updates them in `fold`.
 """

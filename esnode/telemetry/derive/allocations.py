@@ -1,7 +1,7 @@
-"""Which job has which GPU, from all who know: the kubelet, a scheduler's files, the process table.
+"""Map GPUs to workloads using the kubelet, job mapping files and process cgroups.
 
-Pure. What a source said last stays while it is silent, with its age: a kubelet that restarts does
-not take the names off a day's work. Everybody who shares a device is listed.
+A source's last data is retained, with its age, during outages such as a kubelet restart. All
+workloads that share a GPU are listed.
 """
 
 import re
@@ -13,7 +13,7 @@ from esnode.readings.snapshot import GpuJob, GpuJobs, GpuState
 from esnode.readings.work import AllocationReading
 
 KEEP_SECONDS = 900.0
-"""How long the last word of a silent source is shown. After that a pod is more likely gone."""
+"""Retention of an unavailable source's allocations; after this the pods are probably gone."""
 
 _BY_MINOR = re.compile(r"(?:nvidia|gpu-)(\d{1,4})(?:[/-].*)?")
 """`nvidia0/gi1` of GKE's device plugin, `gpu-0-mig-19-0-1` of NVIDIA's driver for DRA."""
@@ -25,11 +25,11 @@ _OLD_MIG = re.compile(r"MIG-(GPU-[0-9a-f-]+)/\d+/\d+")
 def find_gpu(
     device: str, gpus: Iterable[GpuIdentity], parents: Mapping[str, str]
 ) -> tuple[str | None, str]:
-    """(the GPU's UUID, its MIG instance's) by any name that devices are given out under.
+    """Resolve an allocated device name to (GPU UUID, MIG instance UUID).
 
-    `parents` are the GPUs of the MIG instances that are known.
+    `parents` maps MIG instance UUIDs to GPU UUIDs.
     """
-    device = device.partition("::")[0]  # the replicas of time slicing
+    device = device.partition("::")[0]  # strip the time-slicing replica suffix
     if old := _OLD_MIG.fullmatch(device):
         return old[1], device
     if device.startswith("MIG-"):
@@ -55,7 +55,7 @@ def _parents(gpus: Iterable[GpuState]) -> dict[str, str]:
 
 
 def fold_gpu_jobs(reading: Reading, gpus: tuple[GpuState, ...], *, now: float) -> GpuJobs:
-    """Who has each GPU now, ordered by device."""
+    """Return the workloads on each GPU, ordered by GPU UUID."""
     known = reading.gpu.value.gpus if reading.gpu else ()
     parents = _parents(gpus)
     given: dict[GpuJob, None] = {}
@@ -104,7 +104,7 @@ def _allocated(
 
 
 def _seen(gpus: Iterable[GpuState], pods: Mapping[str, tuple[str, str]]) -> Iterator[GpuJob]:
-    """Who has processes on the GPUs, each once a device."""
+    """Yield the distinct owners of each GPU's processes."""
     for gpu in gpus:
         processes = () if gpu.reading is None else gpu.reading.processes or ()
         found = {
@@ -126,7 +126,7 @@ def _seen(gpus: Iterable[GpuState], pods: Mapping[str, tuple[str, str]]) -> Iter
 
 
 def _is_seen_better(job: GpuJob, seen: list[GpuJob]) -> bool:
-    """Whether the processes of a scheduler's job tell the same, and their user too."""
+    """Whether a mapping file entry duplicates a process-derived one, which also has the user."""
     return job.kind == "hpc" and any(
         (one.uuid, one.job_id) == (job.uuid, job.job_id) for one in seen if one.kind == "slurm"
     )

@@ -1,4 +1,4 @@
-"""Tokens per second and per joule: counters over one window, never a ratio of two samples."""
+"""Token throughput and energy efficiency over a sliding window."""
 
 from collections import deque
 
@@ -14,7 +14,7 @@ MINIMUM_WINDOW_SECONDS = 2.0
 
 
 class AppFold:
-    """Work done by all endpoints, from successive scrapes."""
+    """Derives combined inference throughput from successive scrapes."""
 
     def __init__(self) -> None:
         self._last: dict[str, Sample[AppReading]] = {}
@@ -30,7 +30,7 @@ class AppFold:
         price: EnergyPrice,
         now: float,
     ) -> AppState:
-        """The state at `now`; the ratios are ``None`` until the window says something."""
+        """Return the state at `now`; rates are ``None`` until the window has enough data."""
         fresh = [
             (url, sample) for url, sample in reading.apps.items() if sample.fresh(now) is not None
         ]
@@ -82,9 +82,9 @@ class AppFold:
 
 
 def _tokens_since(last: Sample[AppReading] | None, sample: Sample[AppReading]) -> float:
-    """Tokens counted between two scrapes; a counter that restarted counts from zero.
+    """Return the tokens between two scrapes; a reset counter counts from zero.
 
-    What was counted in a gap is left out: it is the work of a time that no window covers.
+    Tokens from a collection gap are excluded, because the window does not cover that time.
     """
     if last is None:
         return 0.0

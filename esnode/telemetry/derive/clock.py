@@ -1,22 +1,22 @@
-"""Steps of the wall clock, noticed by comparing it with the time since boot."""
+"""Detect wall clock steps by comparison with the time since boot."""
 
 from esnode.readings.hardware import ClockReading
 from esnode.readings.sample import Sample
 from esnode.readings.snapshot import ClockState
 
 STEP_SECONDS = 0.005
-"""Above what two readings of the clocks differ by themselves, below what chrony ever steps."""
+"""Above measurement jitter and below chrony's smallest step."""
 
 
 class ClockFold:
-    """What follows from successive readings of the clocks."""
+    """Counts wall clock steps across successive readings."""
 
     def __init__(self) -> None:
         self._lead_seconds: float | None = None
         self._state = ClockState()
 
     def fold(self, sample: Sample[ClockReading] | None, *, now: float) -> ClockState:
-        """How often the wall clock was set since the agent started, and by how much last."""
+        """Return the step count since the agent started and the size of the last step."""
         reading = sample.fresh(now) if sample else None
         if reading is None or reading.wall_lead_seconds is None:
             return self._state

@@ -1,4 +1,4 @@
-"""Counters that reset, wrap or step back a little, and what may be concluded from them."""
+"""Arithmetic for counters that reset, wrap around or decrease slightly."""
 
 from typing import Generic, TypeVar
 
@@ -21,7 +21,7 @@ class Span(Generic[T]):
 
 
 class SpanTracker(Generic[T]):
-    """Turns a stream of samples into spans, each new sample once."""
+    """Pairs each new sample with the previous one."""
 
     def __init__(self) -> None:
         self._last: Sample[T] | None = None
@@ -56,24 +56,23 @@ def increase(before: float | None, after: float | None) -> float | None:
 
 
 def rate_per_second(before: float | None, after: float | None, seconds: float) -> float | None:
-    """`increase` over time."""
+    """Return a counter's rate; ``None`` if unknown or after a reset."""
     grown = increase(before, after)
     return None if grown is None or seconds <= 0 else grown / seconds
 
 
 def held(before: float, after: float, tolerance: float) -> float:
-    """A counter that may not step back: small steps are held, large ones are resets."""
+    """Suppress a counter decrease within `tolerance`; pass larger ones through as resets."""
     return before if before - tolerance <= after < before else after
 
 
 class WrappingEnergy:
-    """Joules counted by a hardware counter that wraps at a known range.
+    """Accumulates joules from a hardware counter that wraps at a known range.
 
-    The first reading only sets the base, so the total starts at 0 and never with a huge value. A
-    jump that would mean more than `ceiling_watts` is not believed and sets a new base; so does an
-    interval in which the counter may have gone round more than once, because nobody can tell how
-    often: 262 kJ at `SUSTAINED_WATTS` are 4.4 minutes.
-    Source: kernel documentation, power/powercap (energy_uj, max_energy_range_uj).
+    The first reading sets the baseline. An interval is discarded if it implies more than
+    `ceiling_watts`, or if the counter may have wrapped more than once (262 kJ at `SUSTAINED_WATTS`
+    takes 4.4 minutes). Source: kernel documentation, power/powercap (energy_uj,
+    max_energy_range_uj).
     """
 
     SUSTAINED_WATTS = 1000.0
@@ -86,7 +85,7 @@ class WrappingEnergy:
         self.power_watts: float | None = None
 
     def fold(self, microjoules: int, range_microjoules: int | None, taken_at: float) -> None:
-        """Take one raw reading; one already taken is ignored."""
+        """Add a raw reading; ignore it unless it is newer than the last."""
         last, self._last = self._last, (microjoules, taken_at)
         if last is None:
             return
@@ -108,17 +107,14 @@ class WrappingEnergy:
 
 
 class Integral:
-    """The area under a value that is sampled now and then (trapezoid rule).
-
-    Gaps longer than `gap_seconds` are left out: nothing is known of them, so nothing is added.
-    """
+    """Integrates a sampled value by the trapezoid rule, skipping gaps over `gap_seconds`."""
 
     def __init__(self) -> None:
         self._last: tuple[float, float] | None = None
         self.total: float | None = None
 
     def fold(self, value: float | None, taken_at: float, *, gap_seconds: float) -> float:
-        """Take one sample; the part of the area that it added."""
+        """Add a sample and return the increase of the integral."""
         if value is None:
             self._last = None
             return 0.0

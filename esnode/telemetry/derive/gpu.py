@@ -1,4 +1,4 @@
-"""What the agent counts of each GPU: throttled seconds, joules, new errors. Keyed by UUID."""
+"""Per-GPU derived counters: throttled time, energy and new ECC errors."""
 
 from dataclasses import field
 
@@ -16,28 +16,28 @@ ECC_MEMORY_SECONDS = 600.0
 
 @dataclass(slots=True)
 class _Device:
-    """The memory kept of one GPU."""
+    """Accumulated state of one GPU."""
 
     identity: GpuIdentity | None = None
     last: Sample[GpuReading] | None = None
     throttle_seconds: dict[str, float] = field(default_factory=dict)
     energy: Integral = field(default_factory=Integral)
     energy_source: str = ""
-    """Decided by the first reading that tells either: a change would be a jump in the total."""
+    """Fixed by the first usable reading; switching would make the total jump."""
     last_uncorrected: int | None = None
     uncorrected_at: float | None = None
     detail: DetailMemory = field(default_factory=DetailMemory)
 
 
 class GpuFold:
-    """The GPUs' states from successive readings."""
+    """Derives GPU states from successive readings."""
 
     def __init__(self) -> None:
         self._devices: dict[str, _Device] = {}
-        """Kept of GPUs that are gone as well: they come back, and totals must not start anew."""
+        """Includes removed GPUs, so that their totals continue if they return."""
 
     def fold(self, reading: Reading, *, now: float) -> tuple[GpuState, ...]:
-        """One state for each GPU that the driver lists or that a source still waits for."""
+        """Return the state of each GPU that is a collection target."""
         statuses = {s.target: s for s in reading.sources if s.collector == "gpu" and s.target}
         listed = reading.gpu.fresh(now) if reading.gpu else None
         found = {gpu.uuid: gpu for gpu in listed.gpus} if listed else {}
@@ -49,7 +49,7 @@ class GpuFold:
             states.append(
                 self._state(uuid, device, reading.gpus.get(uuid), detail, status, now=now)
             )
-        # One whose index is not known comes last.
+        # GPUs with an unknown index sort last.
         states.sort(key=lambda state: (state.index is None, state.index or 0, state.uuid))
         return tuple(states)
 
@@ -98,7 +98,7 @@ class GpuFold:
 def _silence(sample: Sample[GpuReading] | None, now: float) -> str:
     if sample is None:
         return "not read yet"
-    return f"last answered {now - sample.taken_at_seconds:.0f} s ago"
+    return f"last responded {now - sample.taken_at_seconds:.0f} s ago"
 
 
 def _take(device: _Device, sample: Sample[GpuReading]) -> None:
@@ -117,7 +117,7 @@ def _take(device: _Device, sample: Sample[GpuReading]) -> None:
         reading.power_watts, sample.taken_at_seconds, gap_seconds=sample.stale_after_seconds
     )
     if reading.identity.is_superchip and device.energy_source == "counter":
-        device.energy_source = ""  # the module did not answer when it was first asked
+        device.energy_source = ""  # the first query did not detect the superchip
     if not device.energy_source:
         if reading.energy_joules_total is not None and not reading.identity.is_superchip:
             device.energy_source = "counter"
@@ -132,7 +132,7 @@ def _take(device: _Device, sample: Sample[GpuReading]) -> None:
 
 
 def uncorrected_errors(reading: GpuReading) -> int | None:
-    """Uncorrected errors since the driver was loaded; ``None`` when the part does not count."""
+    """Return uncorrected ECC errors since driver load; ``None`` if unsupported."""
     counts = [
         count.errors_total
         for count in reading.ecc
@@ -142,10 +142,10 @@ def uncorrected_errors(reading: GpuReading) -> int | None:
 
 
 def total_draw_watts(reading: Reading, states: tuple[GpuState, ...], *, now: float) -> float | None:
-    """What all GPUs of the machine draw; 0 where there are none, or where nobody is to look.
+    """Return the total GPU power draw; 0 if there are no GPUs or collection is disabled.
 
-    ``None`` when one that the driver counts does not tell, be it down or not watched, and when it
-    cannot be said which there are: a part of the sum would pass for the whole.
+    Returns ``None`` instead of a partial sum if the inventory is unknown or any GPU is down,
+    unmonitored or reports no draw.
     """
     listing = next((s for s in reading.sources if s.collector == "gpu" and not s.target), None)
     if listing is None or listing.state == "unavailable":

@@ -1,4 +1,4 @@
-"""What follows from successive slow readings of a GPU: bytes over PCIe, and rates of its links."""
+"""Derive PCIe byte totals and NVLink rates from GPU detail readings."""
 
 from collections.abc import Callable, Iterable
 from dataclasses import field
@@ -11,18 +11,18 @@ from esnode.telemetry.derive.counters import Integral, rate_per_second
 
 @dataclass(slots=True)
 class DetailMemory:
-    """The memory kept of one GPU."""
+    """Accumulated PCIe and NVLink state of one GPU."""
 
     last: Sample[GpuDetail] | None = None
     served: GpuDetail | None = None
-    """The last one, with the rates that it did not tell itself."""
+    """The last reading, with derived rates filled in."""
     links: dict[int, GpuLink] = field(default_factory=dict)
-    """With the last value that each gave of each counter."""
+    """Last known counter values by link."""
     transmit: Integral = field(default_factory=Integral)
     receive: Integral = field(default_factory=Integral)
 
     def fold(self, sample: Sample[GpuDetail] | None, *, now: float) -> GpuDetail | None:
-        """The latest reading, unless it is too old to be shown."""
+        """Return the latest reading with derived rates, or None if it is stale."""
         if sample is None:
             return None
         if sample is not self.last:
@@ -56,7 +56,7 @@ class DetailMemory:
 
 
 def _kept(before: GpuLink | None, now: GpuLink) -> GpuLink:
-    """A link with what it last counted where it gives no value now, so that no sum steps back."""
+    """Fill missing link counters with their last values, so that sums never decrease."""
     sent, received = now.transmit_bytes_total, now.receive_bytes_total
     is_whole = sent is not None and received is not None
     if before is None or (is_whole and before.errors == now.errors):
@@ -75,7 +75,7 @@ def _rate(
     seconds: float,
     count: Callable[[GpuLink], int | None],
 ) -> float | None:
-    """Over all links that gave a value at both ends; ``None`` where none did."""
+    """Return the total rate of links with a value in both samples; ``None`` if there are none."""
     then = {one.link: count(one) for one in before}
     pairs = [(then.get(one.link), count(one)) for one in after]
     both = [(begun, ended) for begun, ended in pairs if begun is not None and ended is not None]
@@ -85,7 +85,7 @@ def _rate(
 
 
 def link_bytes(links: Iterable[GpuLink]) -> tuple[int | None, int | None]:
-    """Sent and received over all links that count; ``None`` where none does."""
+    """Return total (sent, received) bytes; ``None`` if no link reports the counter."""
     links = tuple(links)
     sent = [link.transmit_bytes_total for link in links if link.transmit_bytes_total is not None]
     received = [link.receive_bytes_total for link in links if link.receive_bytes_total is not None]

@@ -1,4 +1,4 @@
-"""Rates of the processor, the disks, the network and the swap between two samples."""
+"""CPU, disk, network and swap rates between two samples."""
 
 from operator import le
 
@@ -24,14 +24,14 @@ from esnode.telemetry.derive.counters import (
 )
 
 MINIMUM_SENT_SEGMENTS = 50
-"""Below this many sent TCP segments in an interval one retransmission is no sign of trouble."""
+"""The retransmission ratio is too noisy below this many sent segments per interval."""
 
 _IDLE_MODES = (CPU_MODES.index("idle"), CPU_MODES.index("iowait"))
 _COUNTED_MODES = CPU_MODES.index("guest")  # guest time is contained in user time
 
 
 class HostFold:
-    """What follows from successive host readings."""
+    """Derives utilization and rates from successive host readings."""
 
     def __init__(self) -> None:
         self._cpu = SpanTracker[CpuReading]()
@@ -44,7 +44,7 @@ class HostFold:
         self._held_cpus: dict[int, CpuTimes] = {}
 
     def fold_cpu(self, reading: Reading, *, now: float) -> tuple[CpuReading | None, CpuUsage]:
-        """The processor's reading with its counters held, and its utilisation."""
+        """Return the CPU reading, with small counter decreases suppressed, and utilization."""
         span, _ = self._cpu.fold(reading.cpu, now=now)
         usage = CpuUsage()
         if span is not None:
@@ -53,7 +53,7 @@ class HostFold:
         return self._hold(reading.cpu, now=now), usage
 
     def _hold(self, sample: Sample[CpuReading] | None, *, now: float) -> CpuReading | None:
-        """The reading with seconds by mode that never step back a little."""
+        """Return the reading with small decreases of CPU time suppressed."""
         current = sample.fresh(now) if sample else None
         if sample is None or current is None or sample is self._cpu_before:
             return self._held_cpu if current is not None else None
@@ -76,7 +76,7 @@ class HostFold:
         return current
 
     def fold_rates(self, reading: Reading, *, now: float) -> RatesState:
-        """Disks, interfaces, TCP and swap."""
+        """Return disk, interface, TCP and swap rates."""
         disk, _ = self._disk.fold(reading.disk, now=now)
         network, _ = self._network.fold(reading.network, now=now)
         memory, _ = self._memory.fold(reading.memory, now=now)
@@ -89,7 +89,6 @@ class HostFold:
 
 
 def _held_times(before: CpuTimes, now: CpuTimes) -> CpuTimes:
-    """Seconds by mode that do not step back a little."""
     # Hot path: 256 CPUs with ten modes, of which hardly any ever steps back.
     if len(before) != len(now) or all(map(le, before, now)):
         return now
@@ -99,7 +98,7 @@ def _held_times(before: CpuTimes, now: CpuTimes) -> CpuTimes:
 
 
 def busy_ratio(before: CpuTimes, after: CpuTimes) -> float | None:
-    """Share of the time between two readings that was not idle; ``None`` after a reset."""
+    """Return the non-idle fraction of time between two readings; ``None`` after a reset."""
     total = idle = 0.0
     for mode, (old, new) in enumerate(zip(before, after, strict=False)):
         if mode >= _COUNTED_MODES:
@@ -139,7 +138,7 @@ def cpu_usage(span: Span[CpuReading], numa: NumaReading | None) -> CpuUsage:
 
 
 def disk_usages(span: Span[DiskReading]) -> tuple[DiskUsage, ...]:
-    """Busy share and mean request time of each device present in both samples."""
+    """Return the busy ratio and mean latency of each device present in both samples."""
     usages = []
     old = {device.device: device for device in span.before.devices}
     for after in span.after.devices:
@@ -194,7 +193,7 @@ def interface_usages(span: Span[NetworkReading]) -> tuple[InterfaceUsage, ...]:
 
 
 def retransmission_ratio(span: Span[NetworkReading]) -> float | None:
-    """Retransmitted per sent segments, when enough were sent to tell."""
+    """Return the fraction of TCP segments retransmitted; ``None`` if too few were sent."""
     again = increase(
         span.before.tcp_retransmitted_segments_total, span.after.tcp_retransmitted_segments_total
     )
@@ -205,7 +204,7 @@ def retransmission_ratio(span: Span[NetworkReading]) -> float | None:
 
 
 def swap_pages_per_second(span: Span[MemoryReading]) -> float | None:
-    """Pages swapped in and out a second."""
+    """Return pages swapped in plus out per second."""
     before, after = span.before, span.after
     read = rate_per_second(before.swap_in_pages_total, after.swap_in_pages_total, span.seconds)
     written = rate_per_second(before.swap_out_pages_total, after.swap_out_pages_total, span.seconds)

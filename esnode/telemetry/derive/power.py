@@ -1,10 +1,8 @@
-"""Which meter speaks for the node, and the joules that follow.
+"""Select the node's power source and integrate energy.
 
-The order of trust: a simulated machine's own meter where there is one (the real meters measure
-another machine), the baseboard controller's DCMI reading (the whole chassis, at the supply), the
-sum of its power supplies' input sensors, an ACPI power meter of the whole machine under hwmon, and
-last a model that is marked as an estimate. Sources are never mixed and never averaged: users found
-10 W between DCMI and sensors and wanted to know which (prometheus-community/ipmi_exporter#242).
+In order of preference: the simulated meter, DCMI, the sum of power supply input sensors, an ACPI
+power meter in hwmon, and a model flagged as an estimate. Sources are never mixed or averaged,
+because they disagree (prometheus-community/ipmi_exporter#242).
 """
 
 import re
@@ -37,7 +35,7 @@ _TOTAL_WORDS = frozenset({"total", "sum", "all"})
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EnergyPrice:
-    """What a kilowatt-hour costs, in money and in carbon; ``None`` where not configured."""
+    """Price and carbon intensity per kilowatt-hour; ``None`` if not configured."""
 
     price_per_kilowatt_hour: float | None = None
     currency: str = ""
@@ -45,7 +43,7 @@ class EnergyPrice:
 
 
 class PowerFold:
-    """The node's power and energy from successive readings."""
+    """Derives node power and energy from successive readings."""
 
     def __init__(self) -> None:
         self._zones: dict[str, WrappingEnergy] = {}
@@ -63,7 +61,7 @@ class PowerFold:
         envelope_watts: float | None,
         now: float,
     ) -> PowerState:
-        """The state at `now`. `gpu_watts` is what all GPUs draw; ``None`` when unknown."""
+        """Return the state at `now`. `gpu_watts` is the total GPU draw; ``None`` if unknown."""
         zones = self._fold_zones(reading.power, now=now)
         node = choose_node_power(reading, now=now)
         if node is None:
@@ -96,7 +94,7 @@ class PowerFold:
         )
 
     def _charge(self, joules: float, price: EnergyPrice) -> None:
-        # Each joule is charged at the tariff of its moment, so a reload never rewrites the past.
+        # Accumulate at the current price, so that a reload does not reprice past energy.
         kilowatt_hours = joules / 3.6e6
         if price.price_per_kilowatt_hour is not None:
             self._cost = (self._cost or 0.0) + kilowatt_hours * price.price_per_kilowatt_hour
@@ -130,7 +128,7 @@ def _gap(reading: Reading) -> float:
 
 
 def choose_node_power(reading: Reading, *, now: float) -> NodePower | None:
-    """The best meter that answered recently; ``None`` when the machine has none."""
+    """Return the draw from the best meter with a fresh reading, or ``None``."""
     chassis = reading.chassis.fresh(now) if reading.chassis else None
     if chassis is not None and reading.chassis is not None:
         return NodePower(
@@ -168,7 +166,7 @@ def choose_node_power(reading: Reading, *, now: float) -> NodePower | None:
 
 
 def supply_input_watts(sensors: tuple[PowerSensorReading, ...]) -> float | None:
-    """The sum over power supplies of what each takes from the wall; outputs are not counted."""
+    """Sum the power supply input sensors; ``None`` if there are none."""
     inputs = [s.power_watts for s in sensors if _is_supply_input(f"{s.sensor} {s.label}")]
     return sum(inputs) if inputs else None
 
@@ -176,7 +174,7 @@ def supply_input_watts(sensors: tuple[PowerSensorReading, ...]) -> float | None:
 def _is_supply_input(name: str) -> bool:
     """Whether a sensor is the input of one supply: ``PS1 Input Power``, ``PSU2_PIN``."""
     words = set(re.findall(r"[a-z]+", name.lower()))
-    if words & _TOTAL_WORDS:  # the others are in it already
+    if words & _TOTAL_WORDS:  # would count the supplies twice
         return False
     return bool(words & _SUPPLY_WORDS) and bool(words & _INPUT_WORDS)
 
@@ -189,10 +187,9 @@ def model_node_power(
     gpu_watts: float | None,
     now: float,
 ) -> NodePower | None:
-    """An estimate: board, processors (RAPL, else by their load) and GPUs, plus supply losses.
+    """Estimate node power from the board, CPUs (RAPL, else load), GPUs and supply losses.
 
-    ``None`` before the processors' load is known, and while the draw of a GPU is not: the rest
-    would pass for the whole machine. The constants are at the top of this file.
+    Returns ``None`` instead of a partial estimate while the CPU load or any GPU's draw is unknown.
     """
     cpu = reading.cpu.fresh(now) if reading.cpu else None
     if cpu is None or reading.cpu is None or gpu_watts is None:

@@ -1,11 +1,8 @@
-"""Who uses the processors, and the share of their energy that follows: an estimate, and named so.
+"""Estimate CPU energy per cgroup and process.
 
-Energy is split as Kepler does it. The part of a package's joules that goes with its utilisation is
-active, and given to units of work by their share of CPU time; the rest is drawn whatever runs, and
-is nobody's. Hardware tells no more: work that keeps wide vector units busy costs more than this
-says. Only the largest are shown, but all are counted, so that a total does not fall when its unit
-comes back into view.
-Source: Kepler, docs/design (power attribution).
+As in Kepler (docs/design, power attribution), package energy is split by utilization into active
+and idle parts, and the active part is apportioned by CPU time. This underestimates vector-heavy
+workloads. All workloads are accounted, so totals do not drop when one re-enters the exported top N.
 """
 
 import heapq
@@ -19,9 +16,9 @@ from esnode.readings.work import GroupReading, ProcessReading, WorkReading
 from esnode.telemetry.derive.counters import Span, SpanTracker, increase
 
 KEEP_FACTOR = 1.5
-"""Who is shown stays until others use this much more: two of a size do not take turns."""
+"""Hysteresis for the top N, so that similar workloads do not alternate."""
 MEMORY_WEIGHT = 0.5
-"""What a share of memory counts beside an equal share of the CPU time."""
+"""Ranking weight of memory relative to CPU time."""
 _ENERGY_ZONES = ("package", "dram")
 
 Unit = TypeVar("Unit", GroupReading, ProcessReading)
@@ -29,7 +26,7 @@ Unit = TypeVar("Unit", GroupReading, ProcessReading)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Spent:
-    """What a span cost."""
+    """CPU energy and time consumed in one interval."""
 
     joules: float
     cpu_seconds: float
@@ -38,12 +35,12 @@ class _Spent:
 
     @property
     def active_joules(self) -> float:
-        """The part that goes with the load."""
+        """The load-dependent part of the energy."""
         return self.joules * min(1.0, self.cpu_seconds / (self.seconds * self.cpus))
 
 
 class WorkFold:
-    """What follows from successive readings of the units of work."""
+    """Ranks cgroups and processes and attributes CPU energy to them."""
 
     def __init__(self) -> None:
         self._span = SpanTracker[WorkReading]()
@@ -55,7 +52,7 @@ class WorkFold:
         self._state = WorkState()
 
     def fold(self, reading: Reading, power: PowerState, *, count_max: int, now: float) -> WorkState:
-        """The largest `count_max` units, and the energy of all."""
+        """Update all energy totals and return the top `count_max` cgroups and processes."""
         span, is_new = self._span.fold(reading.work, now=now)
         work = reading.work.fresh(now) if reading.work else None
         if work is None:
@@ -87,7 +84,7 @@ class WorkFold:
         return self._state
 
     def _spend(self, span: Span[WorkReading] | None, power: PowerState, cpus: int) -> _Spent | None:
-        """What the processors took since the last reading; ``None`` where nobody measures it."""
+        """Return CPU consumption since the last reading; ``None`` if it is not measured."""
         zones = [zone for zone in power.zones if zone.zone in _ENERGY_ZONES]
         total = sum(zone.energy_joules_total for zone in zones) if zones else None
         before, self._joules_before = self._joules_before, total
@@ -126,10 +123,10 @@ class WorkFold:
 
 
 def _grown(span: Span[WorkReading] | None, cpus: int) -> dict[Hashable, float]:
-    """CPU seconds of each unit in the span; what began within it counts from its start.
+    """Return each workload's CPU seconds in the span; new workloads count from zero.
 
-    One that is new and has used more than all processors could give in the span was there before,
-    and not seen: its total is where counting begins.
+    A newly seen workload whose total exceeds the span's CPU capacity must be older, so that total
+    becomes its baseline.
     """
     if span is None:
         return {}

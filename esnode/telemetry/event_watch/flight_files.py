@@ -1,7 +1,6 @@
-"""Flights on disk: one file for each, few and small, the oldest go first.
+"""Flight recording storage: one file each, with the oldest deleted at the count or size limit.
 
-Its own file because the flight recorder must not fill a disk that the node's ledger needs. Samples
-are rows under one head, which takes a third of what objects would.
+Samples are stored as rows, which take a third of the space of JSON objects.
 """
 
 import json
@@ -12,7 +11,7 @@ from cluster.base.files import replace_file
 from esnode.telemetry.events.flight_recorder import SAMPLE_FIELDS, Flight
 
 FOLDER = "flights"
-"""In the folder of events."""
+"""Relative to the events directory."""
 SCHEMA = "esnode.flight/1"
 FILES_MAX = 64
 BYTES_MAX = 16 << 20
@@ -22,11 +21,11 @@ Document = dict[str, object]
 
 
 def keep_flight(folder: Path, flight: Flight) -> None:
-    """Put a flight on disk, 0600, in the place of an earlier part of it, and make room.
+    """Write or replace a recording (mode 0600), then delete old ones over the limits.
 
     Raises:
-        IdentityUnusable: it cannot be written.
-        OSError: the folder cannot be made or read.
+        IdentityUnusable: the file cannot be written.
+        OSError: the directory cannot be created or read.
     """
     folder = folder / FOLDER
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -35,7 +34,7 @@ def keep_flight(folder: Path, flight: Flight) -> None:
 
 
 def read_flight(folder: Path, event_id: int) -> Document | None:
-    """The flight that an event began; ``None`` where there is none, or none that can be read."""
+    """Return an event's recording; ``None`` if it is missing or unreadable."""
     try:
         document = json.loads((folder / FOLDER / f"{event_id}.json").read_bytes())
     except (OSError, ValueError, RecursionError):
@@ -45,12 +44,12 @@ def read_flight(folder: Path, event_id: int) -> Document | None:
 
 
 def newest_id(folder: Path) -> int:
-    """The highest number of a flight; 0 without any."""
+    """Return the highest event ID that has a recording, or 0."""
     return max((number for number, _ in _files(folder / FOLDER)), default=0)
 
 
 def describe(flight: Flight) -> Document:
-    """A flight as a document: `columns` names what stands in each row of `samples`."""
+    """Serialize a recording; `columns` names the fields of each row in `samples`."""
     return {
         "schema": SCHEMA,
         "event_id": flight.event_id,
@@ -64,7 +63,7 @@ def describe(flight: Flight) -> Document:
 
 
 def _files(folder: Path) -> list[tuple[int, Path]]:
-    """All flights, the oldest first."""
+    """List the recordings, oldest first."""
     try:
         found = [(_NAME.fullmatch(path.name), path) for path in folder.iterdir()]
     except FileNotFoundError:

@@ -1,10 +1,8 @@
-"""The kernel's log, read from where the agent before this one left it.
+"""Resumable kernel log readers. They block, so run them in a thread.
 
-`/dev/kmsg` numbers its messages since boot, so nothing is counted twice and a gap shows: the kernel
-overwrites what nobody read in time. A plain file (what a syslog daemon or `dmesg -w` writes) has
-its length instead, and is followed through rotation. Everything here blocks, so it runs in a
-thread. It must not know what a message means.
-Source: Documentation/ABI/testing/dev-kmsg.
+`/dev/kmsg` sequence numbers prevent duplicates and reveal overwritten messages. A plain file
+(syslog, `dmesg -w`) is tracked by offset and followed across rotation. Source:
+Documentation/ABI/testing/dev-kmsg.
 """
 
 import errno
@@ -22,72 +20,65 @@ from esnode.telemetry.events.kernel_text import read_message
 from esnode.telemetry.events.reports import Finding
 
 MESSAGES_AT_ONCE = 1000
-"""A flood is read in steps, with pauses between them; what the kernel overwrites meanwhile is a
-gap."""
+"""Batch size. Messages overwritten between batches count as a gap."""
 RECORD_BYTES_MAX = 8192
 """The kernel's own limit for one record with its fields (CONSOLE_EXT_LOG_MAX)."""
 FILE_BYTES_AT_ONCE = 64 << 10
 LINE_BYTES_MAX = 32 << 10
 HEAD_BYTES_MAX = 4096
-"""A file is known again by its first line, as far as that."""
+"""Maximum length of the first line used to fingerprint a file."""
 FIRST_BYTES_MAX = 16 << 20
-"""How far back a file is read that was not read before: it may hold years."""
+"""Only this much of a file's tail is read on first open."""
 _CONTINUED = re.compile(rb"\n +(?=NVRM: )")
 """`dmesg` writes a message of several lines like this."""
 
 
 class KernelLogUnavailable(Exception):
-    """The log cannot be read; one line that says what would help."""
+    """The kernel log cannot be read."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Position:
-    """Up to where a log has been read."""
+    """A resume position in the kernel log."""
 
     log: str
-    """The boot whose numbers these are, or which file it is: its inode and its first line, since
-    inodes are used again."""
+    """Boot ID, or a file's inode plus first-line hash (inodes are reused)."""
     number: int
-    """Of the last message, or how many bytes."""
+    """Last sequence number, or byte offset in a file."""
     offset_seconds: float | None = None
-    """Unix time less the log's own clock, when a message last came in as it was written. The log's
-    clock drifts by seconds a week."""
+    """Unix time minus log time at the last live message. The log clock drifts seconds per week."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Batch:
-    """What one turn has read."""
+    """The result of one read of the kernel log."""
 
     findings: tuple[Finding, ...] = ()
     messages_total: int = 0
     lost_count: int = 0
-    """Messages that were overwritten before anybody read them."""
+    """Messages overwritten before they were read."""
     gaps_count: int = 0
     is_more: bool = False
-    """There was no end to it yet."""
+    """More data may be available immediately."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LogClocks:
-    """Where times come from."""
+    """Clocks for converting kernel log timestamps."""
 
     unix_seconds: Callable[[], float]
     monotonic_seconds: Callable[[], float]
     """Since the boot."""
 
     def booted_at(self) -> float:
-        """Unix time."""
+        """Return the Unix time of the boot."""
         return self.unix_seconds() - self.monotonic_seconds()
 
 
 def open_log(
     path: str, boot_id: str, position: Position | None, clocks: LogClocks
 ) -> "DeviceLog | FileLog":
-    """Open the log at a path, behind what was read of it before.
-
-    Raises:
-        KernelLogUnavailable: it cannot be read.
-    """
+    """Open the log and resume at `position`; raise `KernelLogUnavailable` on failure."""
     try:
         handle = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError as error:
@@ -108,16 +99,16 @@ def open_log(
 def _explain(path: str, error: OSError) -> str:
     if error.errno in (errno.EACCES, errno.EPERM):
         return (
-            f"{path}: no permission, so Xids come from the GPU driver alone; run as root or grant "
-            "CAP_SYSLOG"
+            f"{path}: permission denied, so Xids come only from the GPU driver; run as root or "
+            "grant CAP_SYSLOG"
         )
     if error.errno == errno.ENOENT:
-        return f"{path} is not there, so Xids come from the GPU driver alone; set kernel_log_path"
+        return f"{path} does not exist, so Xids come only from the GPU driver; set kernel_log_path"
     return f"{path}: {error.strerror}"
 
 
 class DeviceLog:
-    """``/dev/kmsg``."""
+    """Reads the kernel log from ``/dev/kmsg``."""
 
     is_device = True
 
@@ -131,7 +122,7 @@ class DeviceLog:
         *,
         read: Callable[[int, int], bytes] = os.read,
     ) -> None:
-        """Take over an open device; `read` gives one record."""
+        """Take ownership of an open descriptor; `read` returns one record."""
         self._read_record = read
         is_same_boot = position is not None and boot_id != "" and position.log == boot_id
         self._path = path
@@ -141,17 +132,17 @@ class DeviceLog:
         self._last = position.number if position is not None and is_same_boot else None
         self._offset = position.offset_seconds if position is not None and is_same_boot else None
         self._is_live = False
-        """Whether all that was there has been read, so that what comes was written just now."""
+        """Whether the backlog is drained, so that further messages are current."""
 
     @property
     def position(self) -> Position | None:
-        """Up to where it has been read."""
+        """The resume position, or None if nothing has been read."""
         if self._last is None:
             return None
         return Position(log=self._boot_id, number=self._last, offset_seconds=self._offset)
 
     def read(self) -> Batch:
-        """All messages that are there, up to a limit; never waits.
+        """Read one batch of messages without blocking.
 
         Raises:
             KernelLogUnavailable: the device is gone.
@@ -166,9 +157,9 @@ class DeviceLog:
                 break
             except OSError as error:
                 if error.errno == errno.EPIPE:
-                    continue  # overwritten: the next read goes on with the oldest that is left
+                    continue  # overwritten: the next read returns the oldest remaining record
                 if error.errno == errno.EINVAL:
-                    count += 1  # longer than any record may be: passed over
+                    count += 1  # skip an oversized record
                     continue
                 raise KernelLogUnavailable(_explain(self._path, error)) from None
             if not data:
@@ -211,7 +202,7 @@ class DeviceLog:
 
 
 class FileLog:
-    """A text file that somebody else writes."""
+    """Follows the kernel log in a text file."""
 
     is_device = False
     handle = -1
@@ -219,14 +210,14 @@ class FileLog:
     def __init__(
         self, path: str, handle: int, position: Position | None, clocks: LogClocks
     ) -> None:
-        """Take over an open file."""
+        """Take ownership of an open descriptor."""
         self._path = Path(path)
         self._file = handle
         self._clocks = clocks
         status = os.fstat(handle)
         self._name = _name_of(status)
         self._head = _head_of(handle)
-        """Empty as long as there is no whole line."""
+        """Empty until the first line is complete."""
         is_same = position is not None and position.log in (self._name, self._full_name)
         begin = max(0, status.st_size - FIRST_BYTES_MAX)
         self._read = position.number if position is not None and is_same else begin
@@ -234,7 +225,7 @@ class FileLog:
 
     @property
     def position(self) -> Position | None:
-        """Up to where it has been read."""
+        """The resume position."""
         return Position(log=self._full_name, number=self._read)
 
     @property
@@ -242,7 +233,7 @@ class FileLog:
         return f"{self._name}:{self._head}" if self._head else self._name
 
     def read(self) -> Batch:
-        """The whole lines that are new, up to a limit.
+        """Read one batch of new, complete lines.
 
         Raises:
             KernelLogUnavailable: the file cannot be read any more.
@@ -251,12 +242,12 @@ class FileLog:
         self._lost_file = False
         try:
             if os.fstat(self._file).st_size < self._read:
-                self._read, self._head = 0, ""  # it was emptied, and begins anew
+                self._read, self._head = 0, ""  # the file was truncated
             self._head = self._head or _head_of(self._file)
             data = os.pread(self._file, FILE_BYTES_AT_ONCE, self._read)
             whole = data.rfind(b"\n") + 1
             if not whole and len(data) > LINE_BYTES_MAX:
-                whole = len(data)  # no line of a kernel
+                whole = len(data)  # too long for a kernel message: skip it
             self._read += whole
             is_more = len(data) == FILE_BYTES_AT_ONCE or (not whole and self._follow_rotation())
         except OSError as error:
@@ -278,7 +269,7 @@ class FileLog:
                     yield finding
 
     def _follow_rotation(self) -> bool:
-        """Go on with the file that has taken this one's name, once this one is read to its end."""
+        """Reopen the path if the file was rotated; return whether it was. Call at end of file."""
         try:
             handle = os.open(self._path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
         except FileNotFoundError:
@@ -295,7 +286,7 @@ class FileLog:
         now, booted_at = self._clocks.unix_seconds(), self._clocks.booted_at()
         dated = read_date(line.date, now) if line.date else None
         if dated is not None and (dated < booted_at or line.uptime_seconds is None):
-            return min(now, dated)  # the log's own clock was another one before this boot
+            return min(now, dated)  # uptime stamps of earlier boots are meaningless
         if line.uptime_seconds is None:
             return now
         return min(now, booted_at + line.uptime_seconds)
@@ -306,7 +297,7 @@ def _name_of(status: os.stat_result) -> str:
 
 
 def _head_of(handle: int) -> str:
-    """A short hash of a file's first line; empty while that is not whole."""
+    """Return a short hash of the file's first line; empty while that line is incomplete."""
     head, found, _ = os.pread(handle, HEAD_BYTES_MAX, 0).partition(b"\n")
     is_whole = found or len(head) == HEAD_BYTES_MAX
     return hashlib.blake2b(head, digest_size=8).hexdigest() if is_whole else ""

@@ -1,20 +1,17 @@
-"""Dates as they stand before lines of a log, as Unix time.
-
-Its own file because three programs write three forms, and none says which.
-"""
+"""Parse log line timestamps."""
 
 import time
 from datetime import datetime
 
 _AHEAD_SECONDS = 86400.0
-"""A clock or a zone may be ahead of ours by less; what is later was a year ago."""
+"""Tolerance for clock and time zone skew; later dates belong to the previous year."""
 
 
 def read_date(text: str, now: float) -> float | None:
-    """The Unix time of a date by the forms of RFC 3339, RFC 3164 and ``dmesg -T``.
+    """Parse an RFC 3339, RFC 3164 or ``dmesg -T`` date into Unix time.
 
-    RFC 3164 has no year ("Nov  1 12:00:00"): it is the latest such date that is not in the future.
-    Where no zone stands it is that of this process. `now` is Unix time.
+    RFC 3164 has no year, so the latest matching date up to `now` (Unix time) is used. The default
+    time zone is local.
     """
     try:
         return datetime.fromisoformat(text.replace(",", ".")).timestamp()

@@ -1,8 +1,7 @@
-"""The two sources of events as tasks: the kernel's log, and what drivers report by themselves.
+"""Tasks that follow the kernel log and GPU driver events.
 
-Its own file because both are followed the same way: calls that may hang are made one at a time in a
-thread, what fails is tried again ever more seldom, and how it goes is told as of any collector. It
-must not know what becomes of a report.
+Each makes one blocking call at a time in a thread, retries with backoff, and reports its status
+like a collector.
 """
 
 from collections.abc import Callable
@@ -32,11 +31,11 @@ log = structlog.get_logger("esnode.events")
 FIRST_PAUSE_SECONDS = 1.0
 LONGEST_PAUSE_SECONDS = 30.0
 FLOOD_PAUSE_SECONDS = 0.2
-"""Between two turns at a log that has no end: 5000 messages a second are read, and no more."""
+"""Delay between full batches; limits reading to 5000 messages per second."""
 FILE_LOOK_SECONDS = 1.0
 WAIT_SECONDS = 0.5
 LISTEN_SECONDS = 10.0
-"""A thread listens as long before the event loop hears of it again, however slow the machine."""
+"""Time that the listener thread waits for events before returning to the event loop."""
 DEADLINE_SECONDS = 15.0
 
 T = TypeVar("T")
@@ -44,7 +43,7 @@ Take = Callable[[list[Finding]], None]
 
 
 class Progress:
-    """How one source is doing, as `/status` tells it of every collector."""
+    """Tracks an event source's health for `/status`."""
 
     def __init__(self, name: str, clock: Callable[[], float]) -> None:
         self._clock = clock
@@ -52,7 +51,7 @@ class Progress:
         self._begun_at: float | None = None
 
     async def call(self, function: Callable[[], T], limiter: trio.CapacityLimiter) -> T:
-        """One call in a thread; whoever is cancelled leaves it behind."""
+        """Run a call in a thread, abandoning the thread on cancellation."""
         self._begun_at = self._clock()
         try:
             return await trio.to_thread.run_sync(function, abandon_on_cancel=True, limiter=limiter)
@@ -60,11 +59,11 @@ class Progress:
             self._begun_at = None
 
     def good(self) -> None:
-        """It works."""
+        """Mark the source healthy."""
         self._status = replace(self._status, state="ok", reason="")
 
     def bad(self, reason: str, *, is_absent: bool) -> None:
-        """It does not, and why; told once."""
+        """Mark the source failed or unavailable, logging only changes."""
         state = "unavailable" if is_absent else "failed"
         if (state, reason) != (self._status.state, self._status.reason):
             log.info("events_source", source=self._status.name, state=state, detail=reason)
@@ -77,13 +76,13 @@ class Progress:
         )
 
     def status(self) -> SourceStatus:
-        """How it is now."""
+        """Return the current status; ``stalled`` if a call has exceeded its deadline."""
         now, begun = self._clock(), self._begun_at
         if begun is not None and now - begun > DEADLINE_SECONDS:
             return replace(
                 self._status,
                 state="stalled",
-                reason=f"no answer within {DEADLINE_SECONDS:g} s; waiting for it to come back",
+                reason=f"no response within {DEADLINE_SECONDS:g} s; the read is still pending",
                 stalled_since_seconds=begun,
             )
         if self._status.state != "ok":
@@ -92,24 +91,24 @@ class Progress:
 
 
 class Source(Protocol):
-    """What the watch runs."""
+    """An event source run by `EventWatch`."""
 
     progress: Progress
 
     async def run(self) -> None:
-        """Follow it until cancelled."""
+        """Deliver events until cancelled."""
         ...
 
 
 class KernelLogSource:
-    """The kernel's log, from where it was left."""
+    """Follows the kernel log from the saved position."""
 
     def __init__(
         self, path: str, read_boot_id: Callable[[], str], clocks: LogClocks, take: Take
     ) -> None:
         self.progress = Progress("kernel_log", clocks.monotonic_seconds)
         self.position: Position | None = None
-        """Up to where all reports have been handed on."""
+        """All reports up to this position have been delivered."""
         self.gaps_total = 0
         self.lost_messages_total = 0
         self._path = path
@@ -119,7 +118,7 @@ class KernelLogSource:
         self._limiter = trio.CapacityLimiter(1)
 
     async def run(self) -> None:
-        """Follow the log, and look for it again where it cannot be read."""
+        """Follow the log, reopening it with backoff after errors."""
         pause = FIRST_PAUSE_SECONDS
         while True:
             try:
@@ -141,7 +140,7 @@ class KernelLogSource:
                 try:
                     batch = await self.progress.call(opened.read, self._limiter)
                 except trio.Cancelled:
-                    is_left = True  # the thread may still read: it keeps the file
+                    is_left = True  # the thread may still be reading: do not close the file
                     raise
                 self.progress.good()
                 self._note(batch, opened.position)
@@ -164,7 +163,7 @@ class KernelLogSource:
 
 
 async def _wait_for_more(opened: DeviceLog | FileLog) -> None:
-    """Until there may be something new: files tell nobody, and /dev/null never has anything."""
+    """Wait for new data. Files are polled, and so are unpollable devices such as /dev/null."""
     if not opened.is_device:
         await trio.sleep(FILE_LOOK_SECONDS)
         return
@@ -175,7 +174,7 @@ async def _wait_for_more(opened: DeviceLog | FileLog) -> None:
 
 
 class DriverSource:
-    """What the GPUs' driver reports."""
+    """Listens for GPU driver events."""
 
     def __init__(self, driver: Callable[[], GpuDriver], clocks: LogClocks, take: Take) -> None:
         self.progress = Progress("gpu_events", clocks.monotonic_seconds)
@@ -186,14 +185,14 @@ class DriverSource:
         self._is_over = False
 
     async def run(self) -> None:
-        """Listen until cancelled; after a reload of the driver, again."""
+        """Listen until cancelled, reconnecting after a driver reload."""
         pause = FIRST_PAUSE_SECONDS
         try:
             while True:
                 try:
                     events = await self.progress.call(self._listen, self._limiter)
                 except DriverUnavailable as error:
-                    self.progress.bad(f"nobody to listen to: {error}", is_absent=True)
+                    self.progress.bad(f"GPU driver unavailable: {error}", is_absent=True)
                     pause = min(2 * pause, LONGEST_PAUSE_SECONDS if error.is_absent else 4.0)
                 except DeviceFault as error:
                     self.progress.bad(error.reason, is_absent=False)
@@ -208,7 +207,7 @@ class DriverSource:
             self._is_over = True
 
     def _listen(self) -> tuple[GpuEvent, ...]:
-        """In a thread: short waits, so that nobody who closes the session is kept."""
+        """Wait for events in a thread, in short calls so that closing the session is quick."""
         driver = self._driver()
         is_known_to_work = self.progress.status().state == "ok"
         clock = self._clocks.monotonic_seconds

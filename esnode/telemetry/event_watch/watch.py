@@ -1,8 +1,7 @@
-"""The events of this machine: heard, counted once, kept over restarts, and told.
+"""Connect event sources to the event state, its storage and subscribers.
 
-Its own file because it is where the pure `book` meets sources, disk and readers. Counts are served
-once they are on disk, so that no restart of the agent makes one step back; where the disk refuses
-they are served all the same, and that is said. It must not know HTTP.
+Counts are exported only once persisted, so a restart never makes them decrease. If the write fails,
+they are exported anyway and a warning is logged.
 """
 
 from collections.abc import Callable, Sequence
@@ -40,49 +39,48 @@ if TYPE_CHECKING:
 log = structlog.get_logger("esnode.events")
 
 KEEP_SECONDS = 30.0
-"""How long what asks for nothing may wait for the disk: the place in the log, changes of clocks."""
+"""Maximum delay before persisting non-urgent changes, such as the log position."""
 KEEP_PAUSE_SECONDS = 1.0
-"""A flood costs one write a second."""
+"""Limits writes during an event flood."""
 FLIGHTS_AT_ONCE = 64
 STOP_SECONDS = 0.5
 FRESH_SECONDS = 10.0
-"""What is told later than this has no flight: the samples around it are gone."""
+"""Events reported later than this get no flight recording, because samples have expired."""
 
 
 class AmbiguousGpu(ValueError):
-    """Several GPUs are meant where one must be; one line."""
+    """A UUID prefix matches more than one GPU."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WatchMeans:
-    """All that the watch is given."""
+    """Dependencies of `EventWatch`."""
 
     folder: Path
-    """The state folder."""
+    """The state directory."""
     kernel_log_path: str
-    """Empty where no log is read."""
+    """Empty disables the kernel log source."""
     driver: Callable[[], GpuDriver] | None
     read_host_boot_id: Callable[[], str]
-    """Of the machine whose kernel writes the log."""
+    """Boot ID of the real host."""
     read_boot_id: Callable[[], str]
-    """Of the machine whose GPUs these are: a simulated one boots by itself."""
+    """Boot ID of the GPUs' machine, which differs if it is simulated."""
     clocks: LogClocks
     tell: Callable[[str], None]
-    """Told of each serious event, in one line."""
+    """Called with a description of each serious event."""
 
 
 class EventWatch:
-    """What has been reported on this machine."""
+    """Collects, persists and serves this node's hardware events."""
 
     def __init__(self, means: WatchMeans) -> None:
-        """Open nothing before `run`."""
         self._means = means
         self._folder: Path | None = means.folder / FOLDER
         self._book = EventBook()
         self._recorder = FlightRecorder()
         self._flights: list[Flight] = []
         self._served = Memory()
-        """What is counted, as far as it was on disk or never will be."""
+        """The exported state, updated after each write attempt."""
         self._boot_id = ""
         self._inventory: GpuInventory | None = None
         self._urgent = trio.Event()
@@ -90,7 +88,7 @@ class EventWatch:
         self._kept = Memory()
         self._is_closed = False
         self.trouble = ""
-        """Why nothing is kept."""
+        """The current persistence error, or empty."""
         clocks = means.clocks
         self._log = KernelLogSource(
             means.kernel_log_path, means.read_host_boot_id, clocks, self._take
@@ -100,7 +98,7 @@ class EventWatch:
             self._sources.append(DriverSource(means.driver, clocks, self._take))
 
     async def run(self, has_state: bool) -> None:
-        """Go on where the agent before this one was, and listen until cancelled."""
+        """Restore the persisted state and collect events until cancelled."""
         if not has_state:
             self._folder = None
         await trio.to_thread.run_sync(self._remember)
@@ -116,21 +114,19 @@ class EventWatch:
                 await self._keep()
 
     def close(self) -> None:
-        """End all waiting: the agent is going."""
+        """Release all subscribers for shutdown."""
         self._is_closed = True
         self._changed.set()
 
-    # -- what others see --------------------------------------------------------------------------
-
     def dress(self, reading: Reading) -> Reading:
-        """A reading with what is known of troubles, and how the sources of events are doing."""
+        """Add unresolved GPU faults and event source statuses to a reading."""
         statuses = tuple(source.progress.status() for source in self._sources)
         return replace(
             reading, sources=(*reading.sources, *statuses), troubles=self._book.troubles()
         )
 
     def tick(self, snapshot: Snapshot) -> None:
-        """Look at the GPUs: their names, whether one has begun anew, and what they do."""
+        """Update GPU addresses, detect GPU resets and feed the flight recorder."""
         now = self._means.clocks.unix_seconds()
         inventory = snapshot.gpu_inventory
         if inventory is not None and inventory is not self._inventory:
@@ -147,7 +143,7 @@ class EventWatch:
             self._urgent.set()
 
     def stats(self) -> EventStats:
-        """What there is to count."""
+        """Return the event counters for `/metrics`."""
         served, has_log = self._served, bool(self._means.kernel_log_path)
         return EventStats(
             counts=served.book.counts,
@@ -157,11 +153,11 @@ class EventWatch:
         )
 
     def after(self, event_id: int) -> Sequence[Event]:
-        """The events that are kept, after one; the oldest first."""
+        """Return the retained events after this ID, oldest first."""
         return [event for event in self._book.events() if event.id > event_id]
 
     async def newer(self, event_id: int) -> Sequence[Event]:
-        """The same, waiting for one; empty when the agent is going."""
+        """Wait for events after this ID; return an empty list on shutdown."""
         while not self._is_closed:
             events = self.after(event_id)
             if events:
@@ -170,10 +166,10 @@ class EventWatch:
         return []
 
     def resolve(self, gpu: str) -> list[str]:
-        """Take an operator's word that what a GPU needed has been done; returns what that was.
+        """Clear a GPU's faults at an operator's request and return their descriptions.
 
         Raises:
-            AmbiguousGpu: `gpu`, a UUID or how it begins, is how several begin.
+            AmbiguousGpu: the UUID prefix `gpu` matches several GPUs.
         """
         troubles = self._book.troubles()
         present = () if self._inventory is None else self._inventory.gpus
@@ -181,30 +177,28 @@ class EventWatch:
         meant = [one for one in known if one.lower().startswith(gpu.lower())]
         exact = [one for one in meant if one.lower() == gpu.lower()]
         if len(meant) > 1 and not exact:
-            raise AmbiguousGpu(f"{gpu[:60]!r} fits {len(meant)} GPUs: {', '.join(meant[:4])}"
-                               f"{' ...' if len(meant) > 4 else ''}")  # fmt: skip
+            raise AmbiguousGpu(f"{gpu[:60]!r} matches {len(meant)} GPUs: "
+f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
         resolved = [one for one in troubles if one.gpu in (exact or meant)]
         for one in resolved:
             self._book.settle(one.gpu)
             log.info("gpu_resolved", gpu=one.gpu, detail=one.line)
-            self._means.tell(f"GPU {one.gpu} is well, says an operator; it was: {one.line}")
+            self._means.tell(f"GPU {one.gpu} fault cleared by an operator: {one.line}")
         if resolved:
             self._urgent.set()
         return [one.line for one in resolved]
 
     async def flight(self, event_id: int) -> flight_files.Document | None:
-        """What the GPU of an event did around it, if it was recorded."""
+        """Return an event's flight recording, if there is one."""
         if self._folder is None:
             return None
         return await trio.to_thread.run_sync(flight_files.read_flight, self._folder, event_id)
-
-    # -- what comes in ----------------------------------------------------------------------------
 
     def _take(self, findings: list[Finding]) -> None:
         now = self._means.clocks.unix_seconds()
         booted_at = self._means.clocks.booted_at()
         for event in self._book.take(findings, now, booted_at=booted_at):
-            if event.at_unix_seconds >= booted_at:  # else it is history
+            if event.at_unix_seconds >= booted_at:  # skip events of earlier boots
                 self._announce(event, now)
         if any(isinstance(one, Report) and one.kind not in QUIET_KINDS for one in findings):
             self._urgent.set()
@@ -226,10 +220,8 @@ class EventWatch:
             if flight is not None:
                 self._flights.append(flight)
 
-    # -- what is kept -----------------------------------------------------------------------------
-
     def _remember(self) -> None:
-        """In a thread, before anything is heard."""
+        """Load the persisted state. Runs in a thread before the sources start."""
         self._boot_id = self._means.read_boot_id()
         if self._folder is None:
             return
@@ -237,12 +229,12 @@ class EventWatch:
         try:
             memory = read_memory(self._folder)
         except LaterMemory as error:
-            self._say(f"{self._folder}: a later version of esnode counted events here ({error}); "
-                      "nothing is kept over a restart")  # fmt: skip
+            self._say(f"{self._folder}: event state is from a newer esnode version ({error}); new "
+"events will not be persisted")  # fmt: skip
             self._folder = None
             return
         except BadMemory as error:
-            self._say(f"{self._folder}: what was known of events is damaged ({error}): set aside")
+            self._say(f"{self._folder}: event state is corrupt ({error}); moved aside")
             set_aside(self._folder)
         except OSError as error:
             self._say(f"{self._folder}: {error.strerror}")
@@ -266,7 +258,7 @@ class EventWatch:
             await trio.sleep(KEEP_PAUSE_SECONDS)
 
     async def _keep(self) -> None:
-        """Have on disk what has changed; then serve it."""
+        """Persist any changes, then export them."""
         flights, self._flights = self._flights[-FLIGHTS_AT_ONCE:], []
         memory = Memory(
             boot_id=self._boot_id,
@@ -280,8 +272,8 @@ class EventWatch:
         self._served = memory
 
     def _write(self, folder: Path, memory: Memory, flights: list[Flight]) -> None:
-        """In a thread."""
-        self._boot_id = self._means.read_boot_id()  # a simulated machine boots while we run
+        """Write the state and recordings. Runs in a thread."""
+        self._boot_id = self._means.read_boot_id()  # a simulated machine can reboot
         try:
             keep_memory(folder, replace(memory, boot_id=self._boot_id))
             self._kept = memory
@@ -290,9 +282,9 @@ class EventWatch:
                 flights.pop(0)
         except (IdentityUnusable, OSError) as error:
             if not self.trouble:
-                self._say(f"events cannot be kept: {error}")
+                self._say(f"cannot persist events: {error}")
             self.trouble = str(error)
-            self._flights = [*flights, *self._flights]  # for when there is room again
+            self._flights = [*flights, *self._flights]  # retry with the next write
         else:
             self.trouble = ""
 

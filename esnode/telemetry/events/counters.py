@@ -1,8 +1,4 @@
-"""How often what was reported, and when last. Pure.
-
-Its own file because counts outlive the list of events by far. Their number is bounded: a kernel log
-that is full of invented codes opens no more series than `SERIES_MAX`.
-"""
+"""Event counters, limited to `SERIES_MAX` series so that bogus codes cannot exhaust memory."""
 
 from collections.abc import Iterable
 
@@ -16,10 +12,10 @@ SERIES_MAX = 2000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Count:
-    """Of one subject."""
+    """The count and last time of events with the same device, kind and code."""
 
     device: str
-    """A GPU's UUID, a PCI address, or nothing for the node."""
+    """GPU UUID or PCI address; empty for node-wide events."""
     kind: str
     code: int | None
     events_total: int
@@ -27,18 +23,18 @@ class Count:
 
     @property
     def subject(self) -> Subject:
-        """What it counts."""
+        """The counter's key: (device, kind, code)."""
         return self.device, self.kind, self.code
 
 
 class Tally:
-    """All counts of one machine."""
+    """The event counters of one node."""
 
     def __init__(self, kept: Iterable[Count] = ()) -> None:
         self._counts = {one.subject: one for one in kept}
 
     def add(self, subject: Subject, at_unix_seconds: float) -> None:
-        """One more."""
+        """Count one occurrence. New subjects are ignored at the series limit."""
         before = self._counts.get(subject)
         if before is None:
             if len(self._counts) >= SERIES_MAX:
@@ -59,7 +55,7 @@ class Tally:
         )
 
     def rename(self, old: str, new: str) -> None:
-        """A device has got its name: what was counted at its address is its own."""
+        """Merge the counts of a PCI address into those of the GPU's UUID."""
         for subject in [subject for subject in self._counts if subject[0] == old]:
             moved = self._counts.pop(subject)
             target = (new, *subject[1:])
@@ -74,22 +70,22 @@ class Tally:
             )
 
     def counts(self) -> tuple[Count, ...]:
-        """Every count, in the order of the first time."""
+        """Return all counts in order of first occurrence."""
         return tuple(self._counts.values())
 
 
 def xid_counts(counts: Iterable[Count]) -> list[Count]:
-    """Those of Xids, one for each GPU and code."""
+    """Return Xid counts by GPU and code."""
     return [one for one in counts if one.kind == XID]
 
 
 def sxid_counts(counts: Iterable[Count]) -> list[Count]:
-    """Those of SXids, one for each switch and code."""
+    """Return SXid counts by switch and code."""
     return [one for one in counts if one.kind == SXID]
 
 
 def event_counts(counts: Iterable[Count], *, of_gpus: bool) -> list[Count]:
-    """By device and kind, whatever the code; of GPUs, or of what the kernel reports of the node."""
+    """Sum counts over codes: GPU events by device and kind, or node events by kind."""
     merged: dict[tuple[str, str], Count] = {}
     for one in counts:
         if (one.kind in NODE_EVENT_KINDS) == of_gpus:
@@ -110,10 +106,10 @@ def event_counts(counts: Iterable[Count], *, of_gpus: bool) -> list[Count]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EventStats:
-    """What GPUs and the kernel have reported, counted over restarts of the agent."""
+    """Event counters that persist across agent restarts."""
 
     counts: tuple[Count, ...] = ()
     is_listening: bool = False
-    """Whether any source of events works, so that none reported means none."""
+    """Whether any event source is healthy, so that a lack of events is meaningful."""
     kernel_log_gaps_total: int | None = None
     kernel_log_lost_messages_total: int | None = None

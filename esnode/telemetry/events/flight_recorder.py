@@ -1,9 +1,8 @@
-"""The flight recorder: what a GPU did in the minute before and the minute after a fault. Pure.
+"""Record GPU telemetry for one minute before and after a fault.
 
-Samples are kept at the rate at which the GPU is read, in memory only, until something serious is
-reported of it; then those before are a flight at once, so that a machine that dies of the fault
-leaves them, and those after are added when the minute is over. Bounded in every direction: one
-flight at a time for each GPU, which also takes in what else is reported of it meanwhile.
+Samples are buffered in memory. A serious event yields the earlier samples immediately, so they can
+be saved before the machine crashes; the rest follow a minute later. Each GPU has at most one open
+recording, which also covers its further events.
 """
 
 from collections import deque
@@ -20,7 +19,7 @@ if TYPE_CHECKING:
 BEFORE_SECONDS = 60.0
 AFTER_SECONDS = 60.0
 SAMPLES_MAX = 600
-"""For each GPU: a minute at ten readings a second."""
+"""Per GPU: one minute at ten readings per second."""
 GPUS_MAX = 64
 
 
@@ -30,7 +29,7 @@ class FlightSample:
 
     at_unix_seconds: float
     is_up: bool
-    """Whether the GPU answered."""
+    """Whether the GPU responded."""
     node_power_watts: float | None = None
     power_watts: float | None = None
     power_limit_watts: float | None = None
@@ -48,20 +47,20 @@ SAMPLE_FIELDS = tuple(one.name for one in fields(FlightSample))
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flight:
-    """What is kept of one fault."""
+    """The GPU telemetry recorded around one fault."""
 
     event_id: int
-    """The event that began it."""
+    """The triggering event."""
     gpu: str
     began_at_unix_seconds: float
     samples: tuple[FlightSample, ...] = ()
     also: tuple[int, ...] = ()
-    """Events of the same GPU while it was recorded."""
+    """IDs of further events on this GPU during the recording."""
     is_over: bool = False
 
 
 class FlightRecorder:
-    """The last minute of every GPU, and the flights that are being recorded."""
+    """Buffers the last minute of each GPU's samples and tracks open recordings."""
 
     def __init__(self) -> None:
         self._samples: dict[str, deque[FlightSample]] = {}
@@ -69,7 +68,7 @@ class FlightRecorder:
         self._open: dict[str, Flight] = {}
 
     def tick(self, snapshot: Snapshot, now: float) -> tuple[Flight, ...]:
-        """Take the newest readings; returns the flights that are over. `now` is Unix time."""
+        """Buffer new readings and return completed recordings. `now` is Unix time."""
         for state in snapshot.gpus[:GPUS_MAX]:
             is_known = state.uuid in self._last
             if state.is_up is None or (is_known and self._last[state.uuid] is state.reading):
@@ -88,7 +87,7 @@ class FlightRecorder:
         return tuple(self._end(one) for one in over)
 
     def begin(self, event_id: int, gpu: str, now: float) -> Flight | None:
-        """Record around an event; ``None`` where the GPU is not known or is being recorded."""
+        """Start a recording; ``None`` if the GPU is unknown or is already being recorded."""
         flight = self._open.get(gpu)
         if flight is not None:
             if len(flight.also) < SAMPLES_MAX:
@@ -101,7 +100,7 @@ class FlightRecorder:
         return replace(flight, samples=tuple(self._samples[gpu]))
 
     def end_all(self) -> tuple[Flight, ...]:
-        """End what is being recorded, with what there is: the agent goes."""
+        """Close and return all open recordings, marked incomplete, at shutdown."""
         return tuple(replace(self._end(one), is_over=False) for one in list(self._open.values()))
 
     def _end(self, flight: Flight) -> Flight:

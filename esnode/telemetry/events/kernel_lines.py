@@ -1,7 +1,5 @@
-"""The kernel's log as records: from `/dev/kmsg`, from `dmesg`, from a syslog file. Pure.
+"""Parse `/dev/kmsg`, `dmesg` and syslog lines. Other formats yield a message without a time.
 
-Its own file because the form of a line says nothing of what is in it (`kernel_text`). A line of no
-known form is a message without a time: nothing here refuses anything.
 Source: Documentation/ABI/testing/dev-kmsg ("priority,sequence,microseconds,flags;message").
 """
 
@@ -10,7 +8,7 @@ import re
 from cluster.base.structs import dataclass
 
 MESSAGE_CHARACTERS_MAX = 2048
-"""The kernel's own are no longer (PRINTK_MESSAGE_MAX); a file may hold anything."""
+"""The kernel's PRINTK_MESSAGE_MAX; longer lines from files are truncated."""
 
 _RECORD = re.compile(rb"(\d{1,6}),(\d{1,20}),(\d{1,20}),[^;\n]{0,200};")
 _PLAIN = re.compile(
@@ -25,19 +23,19 @@ _ESCAPED = re.compile(r"\\x([0-9a-f]{2})")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KernelLine:
-    """One message."""
+    """A kernel log message."""
 
     text: str
     sequence: int | None = None
-    """Its number in this boot, where the log has numbers."""
+    """Sequence number within this boot (`/dev/kmsg` only)."""
     uptime_seconds: float | None = None
-    """By the log's own clock, which began with the boot."""
+    """Kernel log timestamp."""
     date: str = ""
     """As `dmesg -T` or a syslog daemon writes it: with a year or without."""
 
 
 def read_line(data: bytes) -> KernelLine | None:
-    """One line or record; ``None`` for what continues one before it, and for nothing at all."""
+    """Parse a line or record; ``None`` for an empty or continuation line."""
     record = _RECORD.match(data)
     if record is not None:
         text = data[record.end() :].partition(b"\n")[0]
@@ -61,7 +59,7 @@ def read_line(data: bytes) -> KernelLine | None:
 
 
 def _decode(text: bytes) -> str:
-    """Readable text in one line; what the kernel has escaped to protect terminals is a ``?``."""
+    """Decode a message as one line, replacing the kernel's hex escapes with ``?``."""
     decoded = text[:MESSAGE_CHARACTERS_MAX].decode("utf-8", "replace")
     if "\\x" not in decoded:
         return decoded

@@ -1,7 +1,6 @@
-"""What a message of the kernel says of GPUs and of the hardware around them. Pure.
+"""Recognize GPU and hardware events in kernel log messages.
 
-Each pattern begins where the kernel's message begins, so that a program that writes a look-alike
-into the log under its own name is not believed. What none of them knows is no report.
+Patterns are anchored at the start, so look-alike messages with a program's prefix are ignored.
 """
 
 import re
@@ -27,13 +26,13 @@ Make = Callable[[Found, float], Finding | None]
 
 _PROCESS = re.compile(r"pid='?(\d{1,10}|<unknown>)'?,(?: name=([^,]{0,40}),)? ?")
 _INSTANCE = r"(?: GPU-I:\d{1,3})?(?: GPU-CI:\d{1,3})?"
-"""The part of a split GPU (MIG) that a report is about."""
+"""Optional MIG instance IDs."""
 TEXT_CHARACTERS_MAX = 500
-"""Of a report: five hundred of them are kept on disk."""
+"""Per report; 500 events are persisted."""
 
 
 def read_message(text: str, at_unix_seconds: float) -> Finding | None:
-    """The report in a message, if there is one."""
+    """Parse a kernel message; return None if it is not a recognized event."""
     for first_word, form, make in _FORMS:
         if text.startswith(first_word) or not first_word:
             found = re.match(form, text)
@@ -62,8 +61,8 @@ def _xid(found: Found, at: float) -> Report:
 
 
 def _fell_off(found: Found, at: float) -> Report | None:
-    # Some drivers say only this, without a number, and all do of a GPU that is dead when they are
-    # loaded: it is what 79 means.
+    # Equivalent to Xid 79. Some drivers omit the number, and all do for a GPU that is already lost
+    # at driver load.
     address = _ANY_ADDRESS.search(found[0])
     if address is None:
         return None
@@ -101,7 +100,7 @@ def _loaded(found: Found, at: float) -> DriverLoaded:
 
 
 def _plain(kind: str) -> Callable[[Found, float], Report]:
-    """A report about the node: the whole message is its text."""
+    """Return a factory for node-wide reports of this kind."""
 
     def make(found: Found, at: float) -> Report:
         return Report(source=KERNEL_LOG, kind=kind, at_unix_seconds=at, text=found.string[:300])
@@ -110,7 +109,7 @@ def _plain(kind: str) -> Callable[[Found, float], Report]:
 
 
 def _of_device(kind: str) -> Callable[[Found, float], Report]:
-    """A report about the device whose address is in the message."""
+    """Return a factory for reports about the PCI device named in the message."""
 
     def make(found: Found, at: float) -> Report:
         address = _ANY_ADDRESS.search(found.string[:120])
@@ -179,5 +178,4 @@ _FORMS: tuple[tuple[str, str, Make], ...] = (
     ("{", r"\{\d+\}\[Hardware Error\]: event severity: (\w+)", _firmware_report),
     ("", r"\S{1,40} [0-9a-f:.]{7,16}: (?:AER: )?PCIe Bus Error: severity=(\w+)", _bus_error),
 )  # fmt: skip
-"""(how the message begins, its form, what it is): the first that fits is taken. A form
-is compiled when a message begins so, which most machines never see."""
+"""(prefix, pattern, factory); the first match wins. Patterns are compiled on first use."""

@@ -1,7 +1,4 @@
-"""What each report means, whatever its kind: the one question to the catalogue.
-
-Its own file because Xids and SXids have numbers and tables, and the rest has a name only.
-"""
+"""Look up the name, severity and remedy of any event kind."""
 
 from cluster.base.structs import dataclass, replace
 from esnode.readings.events import RECOVERY_ACTION, XID
@@ -23,8 +20,8 @@ _PLAIN: dict[str, tuple[str, Severity, Remedy]] = {
     "ecc_single_bit": ("single-bit ECC error, corrected", _INFO, Remedy.NOTHING),
     "ecc_double_bit": ("double-bit ECC error", _INFO, Remedy.NOTHING),
     "ecc_single_bit_storm": ("many single-bit ECC errors", _INFO, Remedy.NOTHING),
-    "memory_retirement": ("memory to be replaced", _INFO, Remedy.NOTHING),
-    "memory_retirement_failure": ("memory not replaced", _INFO, Remedy.NOTHING),
+    "memory_retirement": ("memory retirement pending", _INFO, Remedy.NOTHING),
+    "memory_retirement_failure": ("memory retirement failed", _INFO, Remedy.NOTHING),
     "poison_contained": ("contained memory error", _INFO, Remedy.NOTHING),
     "poison_uncontained": ("uncontained memory error", _INFO, Remedy.NOTHING),
     "gpu_unavailable": ("GPU unavailable", _FATAL, Remedy.REBOOT_NODE),
@@ -32,12 +29,12 @@ _PLAIN: dict[str, tuple[str, Severity, Remedy]] = {
     "power_source": ("power source changed", _INFO, Remedy.NOTHING),
     "performance_state": ("performance state changed", _INFO, Remedy.NOTHING),
     "clock": ("clocks changed", _INFO, Remedy.NOTHING),
-    "oom_kill": ("a process was killed for want of memory", _APPLICATION, Remedy.GIVE_MEMORY),
-    "hung_task": ("a process hangs in the kernel", _DEGRADED, Remedy.CONTACT_MAKER),
+    "oom_kill": ("process killed by the OOM killer", _APPLICATION, Remedy.GIVE_MEMORY),
+    "hung_task": ("process hung in the kernel", _DEGRADED, Remedy.CONTACT_MAKER),
     "machine_check": ("machine check", _DEGRADED, Remedy.CONTACT_MAKER),
-    "memory_corrected": ("memory error of the host, corrected", _INFO, Remedy.NOTHING),
-    "memory_uncorrected": ("memory error of the host", _DEGRADED, Remedy.CONTACT_MAKER),
-    "hardware_error": ("hardware error told by the firmware", _DEGRADED, Remedy.CONTACT_MAKER),
+    "memory_corrected": ("host memory error, corrected", _INFO, Remedy.NOTHING),
+    "memory_uncorrected": ("host memory error, uncorrected", _DEGRADED, Remedy.CONTACT_MAKER),
+    "hardware_error": ("hardware error reported by firmware", _DEGRADED, Remedy.CONTACT_MAKER),
     "pcie_corrected": ("PCIe error, corrected", _INFO, Remedy.NOTHING),
     "pcie_uncorrected": ("PCIe error", _DEGRADED, Remedy.CHECK_CABLES),
     "gpu_ring_timeout": ("GPU stopped processing", _APPLICATION, Remedy.RESTART_PROGRAM),
@@ -45,12 +42,12 @@ _PLAIN: dict[str, tuple[str, Severity, Remedy]] = {
     "gpu_reset_failed": ("GPU reset failed", _FATAL, Remedy.REBOOT_NODE),
     "gpu_memory_uncorrected": ("uncorrected memory errors", _DEGRADED, Remedy.RESET_GPU),
 }
-"""Drivers tell of ECC errors and the like by an Xid as well, which carries the advice."""
+"""ECC and similar events are informational here: the accompanying Xid carries the remedy."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Told:
-    """What there is to explain."""
+    """The fields of an event that determine its classification."""
 
     kind: str
     code: int | None = None
@@ -58,7 +55,7 @@ class Told:
 
 
 def explain(told: Told) -> Meaning:
-    """What it means, and what to do."""
+    """Return an event's name, severity and remedy."""
     code = told.code
     if told.kind == XID and code is not None:
         if code == RECOVERY_ACTION_CHANGED:
@@ -80,7 +77,7 @@ def explain(told: Told) -> Meaning:
 
 
 def recovery_action(told: Told) -> int | None:
-    """What the driver wants done by this report; ``None`` where it says nothing of that."""
+    """Return the recovery action code in an event, or ``None``."""
     if told.kind == RECOVERY_ACTION:
         return told.code
     if told.kind == XID and told.code == RECOVERY_ACTION_CHANGED:

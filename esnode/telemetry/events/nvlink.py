@@ -1,9 +1,8 @@
-"""The sub-codes of NVLink 5: what an Xid from 144 to 150 means by its unit and its status.
+"""Decode the sub-codes of NVLink 5 errors (Xids 144 to 150).
 
-Such a line reads "UNIT Fatal XC0 i0 Link 08 (0xINTERRUPT 0xSTATUS ...)". The status is a set of
-bits, one for each error of the unit, but for the network port (149), where the unit's event counts
-and bits 20 to 25 of the interrupt say why a link went down.
-Source: NVIDIA's Xid catalogue, sheet "XID 144-150 Decode"
+Lines have the form "UNIT Fatal XC0 i0 Link 08 (0xINTERRUPT 0xSTATUS ...)". STATUS is a bit mask of
+the unit's errors. For the network port (149), UNIT names the event and INTERRUPT bits 20 to 25 give
+the link-down cause. Source: NVIDIA's Xid catalogue, sheet "XID 144-150 Decode"
 (https://docs.nvidia.com/deploy/xid-errors/analyzing-xid-catalog.html).
 """
 
@@ -34,7 +33,7 @@ _RESET_BITS = {
 """Errors of a unit after which the GPU has to be reset."""
 
 _FOLLOW_BITS = {"RLW_REMAP": 0x3F, "RLW_SRC_TRACK": 0xC}
-"""Errors that end a program; whether more is needed is told by an Xid 154."""
+"""Errors that terminate the application; an Xid 154 reports any further recovery action."""
 
 _MANAGEMENT_RESETS = frozenset({1, 4, 5, 7})
 """Statuses of the port's own firmware that need a reset."""
@@ -43,14 +42,14 @@ _CAUSES = {
     0: "no cause given",
     2: "bad signal",
     4: "bad signal",
-    10: "bad signal: too many frames sent again",
+    10: "bad signal: too many retransmissions",
     15: "taken down by software",
     16: "taken down by software, or bad signal",
     17: "taken down by software",
     18: "taken down by software, or bad signal",
-    21: "the other end",
+    21: "caused by the link peer",
     22: "taken down by software",
-    **dict.fromkeys(range(32, 38), "the other end"),
+    **dict.fromkeys(range(32, 38), "caused by the link peer"),
     38: "taken down by software",
     40: "taken down by the host",
     42: "bad signal or cable",
@@ -63,18 +62,18 @@ _ORDERLY_CAUSES = frozenset({38, 40})
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LinkReport:
-    """The parts of such a line."""
+    """The parsed fields of an NVLink 5 Xid message."""
 
     unit: str
     is_fatal: bool
     link: int | None
-    """``None`` where the error is of no one link."""
+    """``None`` if the error is not specific to a link."""
     sub_code: int | None
     status: int | None
 
 
 def read_link_report(text: str) -> LinkReport | None:
-    """Take the text after the number apart; ``None`` where it has another form."""
+    """Parse the text after the Xid number; ``None`` if the format is not recognized."""
     found = _LINE.search(text)
     if found is None:
         return None
@@ -89,7 +88,7 @@ def read_link_report(text: str) -> LinkReport | None:
 
 
 def explain_link(code: int, text: str) -> Meaning:
-    """What one such line means; without its sub-code, what the Xid means in general."""
+    """Classify an NVLink 5 Xid by sub-code, falling back to the Xid's general meaning."""
     general = explain_xid(code)
     report = read_link_report(text)
     if report is None:

@@ -1,8 +1,7 @@
-"""How bad a report is, and what is to be done about it: the words of the catalogue.
+"""Event severities and recommended actions.
 
-Its own file because the three tables and everybody who shows them share these.
-Source: the "resolution buckets" of https://docs.nvidia.com/deploy/xid-errors/analyzing-xid-catalog.html
-in our own sentences.
+Based on the "resolution buckets" of
+https://docs.nvidia.com/deploy/xid-errors/analyzing-xid-catalog.html.
 """
 
 from enum import StrEnum
@@ -11,21 +10,21 @@ from cluster.base.structs import dataclass
 
 
 class Severity(StrEnum):
-    """How bad it is for whoever runs work on the GPU."""
+    """An event's impact on GPU workloads."""
 
     FATAL = "fatal"
-    """The GPU does no work before it is reset or the node is rebooted."""
+    """The GPU is unusable until it is reset or the node is rebooted."""
     DEGRADED = "degraded"
-    """It works, with less than it had, or not for much longer."""
+    """The GPU works at reduced capacity or is likely to fail."""
     APPLICATION = "application"
-    """The program that used it has ended; the GPU goes on with the next."""
+    """The application failed; the GPU remains usable."""
     INFO = "info"
     UNKNOWN = "unknown"
-    """No public document says."""
+    """Not publicly documented."""
 
 
 class Remedy(StrEnum):
-    """What to do."""
+    """The recommended operator action for an event."""
 
     NOTHING = "nothing"
     RESTART_PROGRAM = "restart-program"
@@ -46,24 +45,23 @@ class Remedy(StrEnum):
 
 
 LINES = {
-    Remedy.NOTHING: "nothing by itself; look at what was reported with it",
-    Remedy.RESTART_PROGRAM: "start the program again",
-    Remedy.CHECK_PROGRAM: "look for the fault in the program (compute-sanitizer, cuda-gdb)",
-    Remedy.RESET_GPU: "stop what runs on the GPU and reset it: nvidia-smi --gpu-reset -i GPU",
-    Remedy.DRAIN_AND_RESET: "let its work end, give it none, then reset the GPU: "
-    "nvidia-smi --gpu-reset -i GPU",
+    Remedy.NOTHING: "no action needed; check accompanying events",
+    Remedy.RESTART_PROGRAM: "restart the application",
+    Remedy.CHECK_PROGRAM: "debug the application (compute-sanitizer, cuda-gdb)",
+    Remedy.RESET_GPU: "stop all processes on the GPU and reset it: nvidia-smi --gpu-reset -i GPU",
+    Remedy.DRAIN_AND_RESET: "drain the GPU, then reset it: nvidia-smi --gpu-reset -i GPU",
     Remedy.REBOOT_NODE: "drain the node and reboot it",
     Remedy.RESTART_MACHINE: "restart the virtual machine",
     Remedy.RESET_FABRIC: "drain the node and reset all its GPUs and NVSwitches together, or reboot",
-    Remedy.GIVE_MEMORY: "give it more memory, or run less beside it",
-    Remedy.CHECK_CABLES: "check that power and link cables and the board itself sit well",
+    Remedy.GIVE_MEMORY: "give the process more memory, or run fewer workloads on the node",
+    Remedy.CHECK_CABLES: "check that the board and its power and link cables are properly seated",
     Remedy.CHECK_COOLING: "check the cooling",
     Remedy.CHECK_FABRIC_MANAGER: "check the Fabric Manager's configuration",
     Remedy.FIELD_DIAGNOSTICS: "drain the node and run NVIDIA's field diagnostics",
-    Remedy.UPDATE_SOFTWARE: "bring driver and firmware to versions that go together",
-    Remedy.FOLLOW_RECOVERY_ACTION: "do what the Xid 154 beside it says; without one, start the "
-    "program again",
-    Remedy.CONTACT_MAKER: "send the output of nvidia-bug-report.sh to the maker",
+    Remedy.UPDATE_SOFTWARE: "update the driver and firmware to compatible versions",
+    Remedy.FOLLOW_RECOVERY_ACTION: "follow the accompanying Xid 154; if there is none, restart "
+    "the application",
+    Remedy.CONTACT_MAKER: "send the output of nvidia-bug-report.sh to the vendor",
 }
 
 LASTING = frozenset(
@@ -75,27 +73,26 @@ LASTING = frozenset(
         Remedy.RESET_FABRIC,
     }
 )
-"""Until this is done the GPU is not well: it stands in the status."""
+"""Remedies that mark the GPU as faulty until they are carried out."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Meaning:
-    """What one code stands for."""
+    """The name, severity and remedy of an event code."""
 
     code: int
     name: str
-    """A few words."""
     severity: Severity
     remedy: Remedy
     meaning: str = ""
-    """One or two sentences."""
+    """A longer description."""
     if_again: Remedy | None = None
-    """What to do when it comes back."""
+    """Remedy if the event recurs."""
 
     @property
     def advice(self) -> str:
-        """What to do, in one line."""
+        """The recommended action as one line of text."""
         line = LINES[self.remedy]
         if self.if_again is not None and self.if_again is not self.remedy:
-            line += f"; if it comes again, {LINES[self.if_again]}"
+            line += f"; if it recurs, {LINES[self.if_again]}"
         return line

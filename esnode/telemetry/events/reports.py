@@ -1,7 +1,4 @@
-"""One source's word for one thing that happened: what readers hand in and `book` takes.
-
-Its own file because the kernel's log and the drivers both make these, and neither knows the other.
-"""
+"""Raw event reports from the kernel log and GPU drivers, before deduplication."""
 
 from cluster.base.structs import dataclass
 from esnode.readings.events import XID
@@ -25,15 +22,15 @@ NODE_EVENT_KINDS = (
     "gpu_memory_uncorrected",
     SXID,
 )
-"""What the kernel reports besides Xids: the `event` label of `esnode_kernel_events_total`."""
+"""Kernel event kinds other than Xids: the `event` label of `esnode_kernel_events_total`."""
 
 QUIET_KINDS = frozenset({"clock", "performance_state", "pcie_corrected", "memory_corrected"})
-"""These come in masses and ask for nothing: they are counted, and not listed."""
+"""High-volume kinds that need no action; counted but not listed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Report:
-    """One thing that one source said."""
+    """An event as reported by one source."""
 
     source: str
     """`KERNEL_LOG` or `DRIVER`."""
@@ -43,17 +40,17 @@ class Report:
     device: str = ""
     """The UUID of a GPU, or a PCI address such as ``0000:9b:00``; empty for the whole node."""
     code: int | None = None
-    """Of an Xid, an SXid or a recovery action."""
+    """Xid, SXid or recovery action code."""
     text: str = ""
-    """The source's own words."""
+    """The original message."""
     process: str = ""
-    """Whose fault or loss it was, as far as the source says: name and pid."""
+    """Name and PID of the process involved, if reported."""
     is_echo: bool = False
-    """It may say again what was said already, and is no second fault beside that."""
+    """May repeat an earlier report, in which case it is not a separate fault."""
 
     @property
     def is_xid(self) -> bool:
-        """Whether it has an Xid's number."""
+        """Whether this is an Xid error."""
         return self.kind == XID
 
 
@@ -67,7 +64,7 @@ class Naming:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DriverLoaded:
-    """The GPU driver was loaded anew: whatever needed a reset has had it."""
+    """The GPU driver was loaded, which resets all GPUs."""
 
     at_unix_seconds: float
 
@@ -76,6 +73,6 @@ Finding = Report | Naming | DriverLoaded
 
 
 def short_address(text: str) -> str:
-    """A PCI address as the kernel's GPU lines write it: ``00000000:9B:00.0`` is ``0000:9b:00``."""
+    """Convert a PCI address to its kernel log form: ``00000000:9B:00.0`` to ``0000:9b:00``."""
     domain, _, rest = text.strip().lower().partition(":")
     return f"{domain[-4:].rjust(4, '0')}:{rest.partition('.')[0]}"

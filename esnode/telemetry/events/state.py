@@ -1,16 +1,11 @@
-"""All that is known of events on one machine: the list, the counts, what is still to be done. Pure.
+"""A node's event history, counters and unresolved GPU faults. No I/O or clock access.
 
-Rules:
+Each occurrence is counted once (see `deduplication`). Repeats within `SAME_EVENT_SECONDS` are
+merged into one event, so a flood cannot evict other events.
 
-1. Each occurrence is counted once, whoever tells of it and however often (`matching`).
-2. The same thing within `SAME_EVENT_SECONDS` is one event that happened several times, so that a
-   flood does not push everything else off the list.
-3. An Xid after which the GPU needs a reset or the node a reboot is a trouble until that is done:
-   until the driver is loaded anew, says that no recovery is due, or the GPU begins to count its
-   energy from nothing; and until the machine boots. What was reported before the machine booted is
-   counted and listed, and is no trouble.
-
-It reads no clock and no file: `esnode.telemetry.event_watch` hands everything in and keeps it on disk.
+An event that requires a reset or reboot opens a fault. The fault clears when the driver is reloaded
+or reports that no recovery is needed, when the GPU's energy counter resets, or on reboot. Events
+from earlier boots are counted and listed but open no fault.
 """
 
 from collections.abc import Iterable
@@ -29,24 +24,23 @@ SAME_EVENT_SECONDS = 60.0
 NAMES_MAX = 256
 TROUBLES_MAX = 64
 PROBE_SECONDS = 5.0
-"""The driver looks at its GPUs before it says that it is loaded: one that it finds lost is lost."""
+"""The driver probes GPUs before logging that it loaded; GPUs lost in this window stay lost."""
 IDLE_WATTS = 10.0
-"""No GPU of a data centre draws less for long. One that has counted less energy since a fault has
-begun anew after it."""
+"""Lower bound of a data center GPU's draw. Less energy than this since a fault implies a reset."""
 _LOSING = frozenset({Remedy.REBOOT_NODE, Remedy.RESTART_MACHINE})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Event:
-    """One line of the list."""
+    """An entry in the event history, covering one or more occurrences."""
 
     id: int
     at_unix_seconds: float
     last_at_unix_seconds: float
     events_total: int = 1
-    """How often it happened."""
+    """Number of occurrences."""
     device: str = ""
-    """A GPU's UUID, a PCI address where that is not known, or nothing for the node."""
+    """GPU UUID, or PCI address if the UUID is unknown; empty for node-wide events."""
     address: str = ""
     """The PCI address, where a source named it."""
     kind: str
@@ -57,18 +51,18 @@ class Event:
 
     @property
     def meaning(self) -> Meaning:
-        """What it means, and what to do."""
+        """The event's name, severity and remedy."""
         return explain(Told(kind=self.kind, code=self.code, text=self.text))
 
     @property
     def is_serious(self) -> bool:
-        """Whether somebody should look."""
+        """Whether the severity is fatal or degraded."""
         return self.meaning.severity in (Severity.FATAL, Severity.DEGRADED)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Trouble:
-    """What a GPU needs, since when."""
+    """An unresolved GPU fault."""
 
     device: str
     event_id: int
@@ -76,12 +70,12 @@ class Trouble:
     remedy: Remedy
     line: str
     energy_joules: float | None = None
-    """What the GPU had counted by then: when it says less, it has begun anew."""
+    """Energy counter at the time of the fault; a lower value later indicates a reset."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Kept:
-    """All that must outlive the agent."""
+    """The event state that is persisted across agent restarts."""
 
     next_id: int = 1
     events: tuple[Event, ...] = ()
@@ -93,10 +87,10 @@ class Kept:
 
 
 class EventBook:
-    """The events of one machine."""
+    """Tracks a node's event history, counters and unresolved GPU faults."""
 
     def __init__(self, kept: Kept | None = None) -> None:
-        """Go on where the book before this one was."""
+        """Restore the persisted state, if given."""
         kept = kept or Kept()
         self._next_id = kept.next_id
         self._events = {one.id: one for one in kept.events}
@@ -112,10 +106,7 @@ class EventBook:
     def take(
         self, findings: Iterable[Finding], now: float, *, booted_at: float = 0.0
     ) -> tuple[Event, ...]:
-        """Take in what sources told; returns the events that are new.
-
-        `now` and when the machine booted are Unix time.
-        """
+        """Apply findings and return the new events. `now` and `booted_at` are Unix times."""
         self._booted_at = booted_at
         news = []
         for finding in findings:
@@ -132,7 +123,7 @@ class EventBook:
         return tuple(self._events.get(one.id, one) for one in news)
 
     def name(self, address: str, uuid: str) -> None:
-        """The GPU at a PCI address; what was told of the address is the GPU's own from now on."""
+        """Map a PCI address to a GPU UUID, and reattribute its earlier events."""
         if self._names.get(address) == uuid or len(self._names) >= NAMES_MAX:
             return
         self._names[address] = uuid
@@ -145,17 +136,17 @@ class EventBook:
             self._troubles[uuid] = replace(self._troubles.pop(address), device=uuid)
 
     def settle(self, device: str) -> None:
-        """Forget what a GPU needed: it has begun anew."""
+        """Clear a GPU's fault."""
         self._troubles.pop(device, None)
 
     def read_energy(self, device: str, energy_joules: float, now: float) -> None:
-        """What a GPU counts since its driver was loaded: a reset begins at nothing."""
+        """Record a GPU's energy counter, and clear its fault if the counter was reset."""
         self._energies[device] = energy_joules
         trouble = self._troubles.get(device)
         if trouble is None:
             return
         least = trouble.energy_joules
-        if least is None:  # nobody read it by then
+        if least is None:  # no reading at the time of the fault
             least = IDLE_WATTS * (now - trouble.at_unix_seconds)
         if energy_joules < least:
             self.settle(device)
@@ -163,28 +154,26 @@ class EventBook:
             self._troubles[device] = replace(trouble, energy_joules=energy_joules)
 
     def settle_all(self) -> None:
-        """The machine has booted."""
+        """Clear all faults after a reboot."""
         self._troubles.clear()
 
-    # -- answers ----------------------------------------------------------------------------------
-
     def events(self) -> tuple[Event, ...]:
-        """The list, oldest first."""
+        """Return the retained events, oldest first."""
         return tuple(self._events.values())
 
     def counts(self) -> tuple[Count, ...]:
-        """How often what was reported."""
+        """Return the event counters."""
         return self._tally.counts()
 
     def troubles(self) -> tuple[GpuTrouble, ...]:
-        """What is still to be done."""
+        """Return the unresolved GPU faults."""
         return tuple(
             GpuTrouble(gpu=one.device, line=one.line, is_lost=one.remedy in _LOSING)
             for one in self._troubles.values()
         )
 
     def keep(self) -> Kept:
-        """What the next agent has to know."""
+        """Return the state to persist."""
         return Kept(
             next_id=self._next_id,
             events=self.events(),
@@ -193,8 +182,6 @@ class EventBook:
             names=tuple(self._names.items()),
             occurrences=tuple(self._matcher.kept()),
         )
-
-    # -- one report -------------------------------------------------------------------------------
 
     def _report(self, report: Report) -> Event | None:
         device = self._names.get(report.device, report.device)
@@ -220,7 +207,7 @@ class EventBook:
         return event if is_new else None
 
     def _echoed(self, device: str, subject: Subject) -> int:
-        """The event that a driver repeats as long as the GPU's trouble stands; 0 is none."""
+        """Return the ID of the event that an echo repeats during an open fault, or 0."""
         trouble, last = self._troubles.get(device), self._latest.get(subject, 0)
         return last if trouble is not None and last >= trouble.event_id else 0
 
@@ -262,7 +249,7 @@ class EventBook:
         return event, True
 
     def _confirm(self, event_id: int, report: Report) -> None:
-        """Another source, or an echo: it may know more."""
+        """Merge additional details from a duplicate report into its event."""
         event = self._events.get(event_id)
         if event is None:
             return
@@ -275,8 +262,6 @@ class EventBook:
         )
         if not event.text and report.text:
             self._judge(self._events[event.id])
-
-    # -- what is to be done -----------------------------------------------------------------------
 
     def _judge(self, event: Event) -> None:
         if not event.device or event.last_at_unix_seconds < self._booted_at:
@@ -307,7 +292,7 @@ class EventBook:
 
 
 def title_of(event: Event) -> str:
-    """A few words for an event: its number, if it has one, and its name."""
+    """Return the event's name, with its Xid or SXid number if it has one."""
     name = event.meaning.name
     if event.kind in ("xid", "sxid"):
         return f"{'Xid' if event.kind == 'xid' else 'SXid'} {event.code} ({name})"
@@ -315,7 +300,7 @@ def title_of(event: Event) -> str:
 
 
 def _is_same(last: Event, report: Report) -> bool:
-    """Whether it is one more of the same: sub-codes are in the text, and ask for other things."""
+    """Whether a report repeats the last event, including the meaning of any sub-code."""
     if not 0 <= report.at_unix_seconds - last.last_at_unix_seconds <= SAME_EVENT_SECONDS:
         return False
     told = Told(kind=report.kind, code=report.code, text=report.text or last.text)

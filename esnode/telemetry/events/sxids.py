@@ -1,10 +1,9 @@
-"""SXids: what NVSwitches report, by the part of the switch and by what is to be done.
+"""Catalog of NVSwitch SXid errors, grouped by remedy.
 
-A number is (part, error): 12028 is error 28 of the egress. There are some 300 of them and few
-remedies, so the table is by remedy. The kernel's line says besides whether this one was fatal.
-Source: NVIDIA's Fabric Manager user guide, "NVSwitch SXid errors"
-(https://docs.nvidia.com/datacenter/tesla/fabric-manager-user-guide), and the actions that NVIDIA's
-own health monitor takes on them (github.com/NVIDIA/NVSentinel, sxiderrorsmapping.csv).
+A code combines unit and error: 12028 is error 28 of the egress unit. Source: NVIDIA's Fabric
+Manager user guide, "NVSwitch SXid errors"
+(https://docs.nvidia.com/datacenter/tesla/fabric-manager-user-guide), and
+github.com/NVIDIA/NVSentinel, sxiderrorsmapping.csv.
 """
 
 from collections.abc import Iterator
@@ -13,26 +12,26 @@ from esnode.telemetry.events.remedies import Meaning, Remedy, Severity
 
 _PARTS = {
     10: "host interface",
-    11: "ingress of a port",
-    12: "egress of a port",
-    13: "forwarding state of a port",
-    14: "transaction state of a port",
-    15: "routing of a port",
-    16: "inside of a port",
+    11: "port ingress",
+    12: "port egress",
+    13: "port forwarding state",
+    14: "port transaction state",
+    15: "port routing",
+    16: "port internals",
     17: "link controller",
     18: "link interface",
-    19: "transaction layer of a link",
-    20: "data layer of a link",
+    19: "link transaction layer",
+    20: "link data layer",
     21: "crossbar",
     22: "link microcontroller",
     23: "crossbar",
-    24: "source tracking of a port",
-    25: "state of a link",
+    24: "port source tracking",
+    25: "link state",
     26: "switch microcontroller",
     27: "cable module",
     28: "optical module",
-    29: "multicast of a port",
-    30: "reduction of a port",
+    29: "port multicast",
+    30: "port reduction",
 }
 
 _BY_REMEDY: dict[Remedy, str] = {
@@ -52,7 +51,7 @@ _BY_REMEDY: dict[Remedy, str] = {
     "17007 19004-19006 19013-19017 19046-19048 19053 19054 19056 19058 19060 19061 19063 19064 "
     "19066 19067 19069 19070 22012 23009 23017 24004-24006 29002 29004 30002 30004",
 }
-"""Whatever a part reports besides these needs nothing by itself."""
+"""Other codes of known units need no action."""
 
 _SEVERITIES = {
     Remedy.RESET_FABRIC: Severity.FATAL,
@@ -69,11 +68,11 @@ def _numbers(text: str) -> Iterator[int]:
 
 
 SXIDS = {code: remedy for remedy, text in _BY_REMEDY.items() for code in _numbers(text)}
-"""Every SXid that asks for something."""
+"""Remedy by code, for SXids that need action."""
 
 
 def explain_sxid(code: int) -> Meaning:
-    """What a switch's number means; one of no known part says so."""
+    """Look up an SXid; codes of unknown units get severity `UNKNOWN`."""
     part = _PARTS.get(code // 1000)
     if part is None:
         return Meaning(

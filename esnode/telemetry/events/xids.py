@@ -1,10 +1,8 @@
-"""NVIDIA's Xids: what each number means and what to do about it.
+"""Catalog of NVIDIA Xid errors. See `nvlink` for the sub-codes of Xids 144 to 150.
 
-Numbers, their use and the remedies are those of NVIDIA's catalogue for Ampere and later; codes that
-only older GPUs report are from the error list before it. The sentences are ours. Xids 144 to 150
-say what they mean in sub-codes: see `nvlink`.
-Source: https://docs.nvidia.com/deploy/xid-errors/analyzing-xid-catalog.html (2025-10) and
-https://docs.nvidia.com/deploy/xid-errors/index.html (r555).
+Descriptions are paraphrased from
+https://docs.nvidia.com/deploy/xid-errors/analyzing-xid-catalog.html (2025-10, Ampere and later) and
+https://docs.nvidia.com/deploy/xid-errors/index.html (r555, older GPUs).
 """
 
 import re
@@ -29,82 +27,82 @@ _ENGINES: tuple[tuple[str, tuple[int, ...]], ...] = (
     ("JPEG decoder", (82, *range(99, 106))),
     ("optical flow engine", (86, 139)),
 )
-"""Engines of which there are several, each with a number of its own."""
+"""Engine types that have one Xid per instance."""
 
 _ROWS: tuple[Row, ...] = (
-    (8, "GPU stopped processing", _APPLICATION, _RESTART, _MAKER, "A channel made no progress and was ended."),
-    (11, "invalid command stream", _APPLICATION, _RESTART, _CHECK, "The GPU was sent commands that it does not know."),
-    (13, "graphics engine exception", _APPLICATION, _RESTART, _CHECK, "A kernel did what it may not, mostly an access out of bounds. On one GPU again and again, with programs that run well elsewhere, it is the hardware."),
-    (16, "display engine hung", _DEGRADED, _MAKER, None, "Older GPUs: the display engine does not answer."),
-    (18, "bus mastering disabled", _DEGRADED, _REBOOT, _MAKER, "Older GPUs: the device may not reach the machine's memory."),
-    (24, "semaphore timeout", _APPLICATION, _RESTART, _MAKER, "Older GPUs: work waited for other work that did not end."),
-    (25, "illegal command stream", _APPLICATION, _RESTART, _CHECK, "The GPU was sent commands that it may not run."),
-    (31, "memory page fault", _APPLICATION, _RESTART, _CHECK, "A program used an address that is not mapped. Mostly its own fault, seldom the driver's or the hardware's."),
-    (32, "corrupted command stream", _APPLICATION, _RESTART, _CHECK, "Commands arrived damaged or malformed, by the program or over PCIe."),
-    (37, "firmware error", _INFO, _NOTHING, _CHECK, "The firmware that switches contexts got a call that it does not know."),
-    (38, "firmware watchdog", _INFO, _NOTHING, _MAKER, "The firmware that switches contexts took too long."),
-    (43, "GPU stopped processing", _APPLICATION, _NOTHING, _MAKER, "A program was ended after a fault of its own; the GPU goes on."),
-    (44, "fault while switching contexts", _APPLICATION, _NOTHING, _MAKER, "The graphics engine failed between two programs."),
-    (45, "cleanup after another error", _APPLICATION, _NOTHING, _MAKER, "Work was taken off the GPU: a program ended, or another Xid before this one ended it."),
-    (46, "GPU stopped processing", _FATAL, _RESET, _MAKER, "The GPU does not come to an end with what it was given."),
-    (48, "double-bit ECC error", _FATAL, _DRAIN, _DIAGNOSE, "Memory held a value that error correction could not restore. With Xid 63 the row is replaced at the next reset."),
+    (8, "GPU stopped processing", _APPLICATION, _RESTART, _MAKER, "A channel made no progress and was terminated."),
+    (11, "invalid command stream", _APPLICATION, _RESTART, _CHECK, "The GPU received unrecognized commands."),
+    (13, "graphics engine exception", _APPLICATION, _RESTART, _CHECK, "A kernel performed an illegal operation, usually an out-of-bounds access. Suspect the hardware if it recurs on one GPU with applications that work elsewhere."),
+    (16, "display engine hung", _DEGRADED, _MAKER, None, "Older GPUs: the display engine is not responding."),
+    (18, "bus mastering disabled", _DEGRADED, _REBOOT, _MAKER, "Older GPUs: the device cannot access host memory."),
+    (24, "semaphore timeout", _APPLICATION, _RESTART, _MAKER, "Older GPUs: waiting for a GPU semaphore timed out."),
+    (25, "illegal command stream", _APPLICATION, _RESTART, _CHECK, "The GPU received illegal commands."),
+    (31, "memory page fault", _APPLICATION, _RESTART, _CHECK, "An application accessed an unmapped address. Usually an application bug, rarely a driver or hardware fault."),
+    (32, "corrupted command stream", _APPLICATION, _RESTART, _CHECK, "Commands were corrupted by the application or on the PCIe bus."),
+    (37, "firmware error", _INFO, _NOTHING, _CHECK, "The context switch firmware received an unknown call."),
+    (38, "firmware watchdog", _INFO, _NOTHING, _MAKER, "The context switch firmware timed out."),
+    (43, "GPU stopped processing", _APPLICATION, _NOTHING, _MAKER, "An application faulted and was terminated; the GPU remains usable."),
+    (44, "fault while switching contexts", _APPLICATION, _NOTHING, _MAKER, "The graphics engine faulted during a context switch."),
+    (45, "cleanup after another error", _APPLICATION, _NOTHING, _MAKER, "GPU work was aborted because the application exited or an earlier Xid terminated it."),
+    (46, "GPU stopped processing", _FATAL, _RESET, _MAKER, "The GPU timed out processing submitted work."),
+    (48, "double-bit ECC error", _FATAL, _DRAIN, _DIAGNOSE, "Uncorrectable memory error. If accompanied by Xid 63, the row is remapped at the next reset."),
     (54, "power cable missing", _DEGRADED, Remedy.CHECK_CABLES, _MAKER, "The board has no auxiliary power."),
     (60, "video processor exception", _APPLICATION, _RESTART, _UPDATE, "The security and video processor refused a command."),
     (61, "microcontroller breakpoint", _FATAL, _RESET, _MAKER, "Older GPUs: the power management controller stopped."),
     (62, "microcontroller halt", _FATAL, _RESET, _MAKER, "The power management controller has halted."),
-    (63, "memory row to be replaced", _DEGRADED, _NOTHING, None, "A bad row or page is noted, and replaced at the next reset. The GPU can work until then."),
-    (64, "memory row not replaced", _FATAL, _RESET, _MAKER, "A bad row or page could not be noted: the board may have no spare rows left."),
-    (66, "illegal access by the driver", _INFO, _NOTHING, _UPDATE, "The driver used a register that it may not."),
-    (67, "illegal access by the driver", _INFO, _NOTHING, _MAKER, "The driver used a register that it may not."),
-    (69, "graphics class error", _APPLICATION, _RESTART, _CHECK, "A program set the graphics engine to what it cannot do."),
-    (74, "NVLink error", _DEGRADED, _RESET, _MAKER, "A link to another GPU or switch failed. Where the other end reports errors as well, look there first."),
-    (78, "vGPU does not start", _DEGRADED, _UPDATE, _UPDATE, "Host and guest have drivers that do not go together."),
-    (FELL_OFF_BUS, "GPU has fallen off the bus", _FATAL, _REBOOT, _MAKER, "The GPU does not answer over PCIe any more: power, seating, heat, or the board itself."),
+    (63, "row remapping pending", _DEGRADED, _NOTHING, None, "A faulty row or page was recorded and will be remapped at the next reset. The GPU remains usable."),
+    (64, "row remapping failed", _FATAL, _RESET, _MAKER, "A faulty row or page could not be recorded; the board may have no spare rows left."),
+    (66, "illegal access by the driver", _INFO, _NOTHING, _UPDATE, "The driver made an illegal register access."),
+    (67, "illegal access by the driver", _INFO, _NOTHING, _MAKER, "The driver made an illegal register access."),
+    (69, "graphics class error", _APPLICATION, _RESTART, _CHECK, "An application put the graphics engine in an invalid state."),
+    (74, "NVLink error", _DEGRADED, _RESET, _MAKER, "A link to another GPU or switch failed. If the peer also reports errors, investigate it first."),
+    (78, "vGPU failed to start", _DEGRADED, _UPDATE, _UPDATE, "The host and guest drivers are incompatible."),
+    (FELL_OFF_BUS, "GPU has fallen off the bus", _FATAL, _REBOOT, _MAKER, "The GPU no longer responds over PCIe. Possible causes: power, seating, overheating or board failure."),
     (80, "corrupted data sent to the GPU", _APPLICATION, _RESTART, _CHECK, "Commands did not match their checksum."),
-    (92, "many single-bit ECC errors", _DEGRADED, _NOTHING, _MAKER, "Errors are corrected, and there are unusually many of them."),
-    (93, "board's own store is worn", _INFO, _NOTHING, _MAKER, "The InfoROM was written more often than planned."),
-    (94, "contained memory error", _APPLICATION, _RESTART, None, "Uncorrectable memory hit one program alone; the others are unharmed. A reset replaces the row."),
-    (95, "uncontained memory error", _FATAL, _RESET, _MAKER, "Uncorrectable memory may have hit every program on the GPU."),
-    (106, "test message", _INFO, _NOTHING, None, "Somebody tested the board's management bus."),
-    (107, "test message", _INFO, _NOTHING, None, "Somebody tested the board's management bus."),
-    (109, "context switch timeout", _FATAL, _RESET, _MAKER, "A program could not be taken off the GPU."),
-    (110, "security fault", _FATAL, _RESET, _UPDATE, "The GPU's security processor found something that it does not allow."),
-    (119, "GSP does not answer", _FATAL, _RESET, _UPDATE, "The GPU's system processor did not answer the driver in time. Where a reset does not help, reboot the node."),
+    (92, "many single-bit ECC errors", _DEGRADED, _NOTHING, _MAKER, "The rate of corrected memory errors is unusually high."),
+    (93, "InfoROM wear limit exceeded", _INFO, _NOTHING, _MAKER, "The InfoROM was written more often than planned."),
+    (94, "contained memory error", _APPLICATION, _RESTART, None, "An uncorrectable memory error affected only one application. A reset remaps the row."),
+    (95, "uncontained memory error", _FATAL, _RESET, _MAKER, "An uncorrectable memory error may have affected all applications on the GPU."),
+    (106, "test message", _INFO, _NOTHING, None, "Test message on the board's management bus."),
+    (107, "test message", _INFO, _NOTHING, None, "Test message on the board's management bus."),
+    (109, "context switch timeout", _FATAL, _RESET, _MAKER, "The GPU could not switch out an application's context."),
+    (110, "security fault", _FATAL, _RESET, _UPDATE, "The GPU's security processor detected a violation."),
+    (119, "GSP RPC timeout", _FATAL, _RESET, _UPDATE, "The GPU System Processor did not respond to the driver in time. If a reset does not help, reboot the node."),
     (120, "GSP error", _FATAL, _RESET, _UPDATE, "The GPU's system processor has failed."),
-    (121, "chip-to-chip link error", _DEGRADED, _NOTHING, _MAKER, "The link between CPU and GPU corrected errors; a reset trains it again."),
+    (121, "chip-to-chip link error", _DEGRADED, _NOTHING, _MAKER, "Corrected errors occurred on the CPU-GPU link; a reset retrains it."),
     (136, "link training failed", _FATAL, _RESET, Remedy.CHECK_CABLES, "An NVLink did not come up."),
-    (137, "NVLink access refused", _APPLICATION, _NOTHING, _CHECK, "Another GPU used memory of this one that it may not. Mostly the fault of a program there."),
-    (140, "uncorrected ECC error", _FATAL, _RESET, _MAKER, "Memory errors came so that the driver could not take the pages out of use."),
-    (141, "fast path error", _INFO, _NOTHING, _MAKER, "A shortcut of CUDA failed; the work takes the long way."),
+    (137, "NVLink access refused", _APPLICATION, _NOTHING, _CHECK, "A peer GPU made an illegal access to this GPU's memory, usually because of an application bug on the peer."),
+    (140, "uncorrected ECC error", _FATAL, _RESET, _MAKER, "Memory errors prevented the driver from retiring the affected pages."),
+    (141, "fast path error", _INFO, _NOTHING, _MAKER, "A CUDA fast path failed; the slower path is used instead."),
     (142, "video encoder error", _DEGRADED, _MAKER, None, "A video encoder failed."),
-    (143, "GPU does not start", _FATAL, _RESET, _MAKER, "The driver could not initialise the GPU."),
-    (144, "NVLink: SAW error", _DEGRADED, _FOLLOW, _MAKER, "NVLink 5, memory side. The sub-code says how bad it is."),
-    (145, "NVLink: RLW error", _DEGRADED, _FOLLOW, _MAKER, "NVLink 5, requests of others. The sub-code says how bad it is."),
-    (146, "NVLink: TLW error", _DEGRADED, _FOLLOW, _MAKER, "NVLink 5, transport. The sub-code says how bad it is."),
-    (147, "NVLink: TREX error", _INFO, _NOTHING, _MAKER, "NVLink 5, test unit."),
-    (148, "NVLink: control error", _INFO, _NOTHING, _MAKER, "NVLink 5, link control."),
-    (149, "NVLink: network port error", _DEGRADED, _FOLLOW, Remedy.CHECK_CABLES, "NVLink 5, a link has changed its state. The sub-code says why."),
-    (150, "NVLink: management engine halt", _FATAL, _RESET, _MAKER, "NVLink 5, the engine that manages the links does not answer."),
+    (143, "GPU initialization failed", _FATAL, _RESET, _MAKER, "The driver could not initialise the GPU."),
+    (144, "NVLink: SAW error", _DEGRADED, _FOLLOW, _MAKER, "NVLink 5 error on the memory side. Severity depends on the sub-code."),
+    (145, "NVLink: RLW error", _DEGRADED, _FOLLOW, _MAKER, "NVLink 5 error in handling remote requests. Severity depends on the sub-code."),
+    (146, "NVLink: TLW error", _DEGRADED, _FOLLOW, _MAKER, "NVLink 5 transport error. Severity depends on the sub-code."),
+    (147, "NVLink: TREX error", _INFO, _NOTHING, _MAKER, "NVLink 5 test unit error."),
+    (148, "NVLink: control error", _INFO, _NOTHING, _MAKER, "NVLink 5 link control error."),
+    (149, "NVLink: network port error", _DEGRADED, _FOLLOW, Remedy.CHECK_CABLES, "An NVLink 5 link changed state. The sub-code gives the cause."),
+    (150, "NVLink: management engine halt", _FATAL, _RESET, _MAKER, "The NVLink 5 management engine is not responding."),
     (151, "key rotation error", _FATAL, Remedy.RESTART_MACHINE, _MAKER, "Confidential computing: the encryption keys could not be changed."),
     (152, "accelerator memory error", _INFO, _NOTHING, _MAKER, "The deep learning accelerator used an address that is not mapped."),
     (153, "accelerator timeout", _INFO, _NOTHING, _MAKER, "The deep learning accelerator took too long."),
-    (RECOVERY_ACTION_CHANGED, "recovery action changed", _INFO, _NOTHING, None, "The driver says what must be done about the Xids before this one; its own words count, not the number."),
-    (155, "NVLink: error by software", _FATAL, _RESET, _CHECK, "Software has declared a link to be in error."),
-    (156, "part taken out of use", _FATAL, _RESET, None, "A failed part of the GPU is replaced at the next reset."),
-    (157, "part not taken out of use", _DEGRADED, _NOTHING, _MAKER, "A failed part of the GPU could not be noted."),
-    (158, "fatal timeout", _FATAL, _RESET, _MAKER, "The GPU did not come back from an operation."),
+    (RECOVERY_ACTION_CHANGED, "recovery action changed", _INFO, _NOTHING, None, "The message text names the recovery action required for the preceding Xids."),
+    (155, "NVLink: software-defined error", _FATAL, _RESET, _CHECK, "Software has declared a link to be in error."),
+    (156, "resource retirement", _FATAL, _RESET, None, "A failed GPU resource will be replaced at the next reset."),
+    (157, "resource retirement failed", _DEGRADED, _NOTHING, _MAKER, "A failed GPU resource could not be marked for retirement."),
+    (158, "fatal timeout", _FATAL, _RESET, _MAKER, "A GPU operation timed out."),
     (159, "coherent bus error", _APPLICATION, _CHECK, _MAKER, "An access over the coherent link between CPU and GPU failed."),
-    (160, "memory channel taken out of use", _DEGRADED, _NOTHING, _UPDATE, "A failed memory channel is left out; there is less memory."),
-    (161, "memory channel not taken out of use", _DEGRADED, _NOTHING, _UPDATE, "A failed memory channel could not be left out."),
-    (162, "power smoothing works again", _INFO, _NOTHING, None, "The circuit that smooths the GPU's draw is back."),
-    (163, "power smoothing off", _DEGRADED, _NOTHING, _MAKER, "The circuit that smooths the GPU's draw is out of use: its draw changes faster."),
-    (164, "power smoothing near its end", _INFO, _NOTHING, _MAKER, "The circuit that smooths the GPU's draw is nearly worn."),
-    (165, "power smoothing worn out", _DEGRADED, _NOTHING, _MAKER, "The circuit that smooths the GPU's draw has reached the end of its life."),
-    (167, "fatal PCIe timeout", _FATAL, _RESET, _MAKER, "The GPU waited in vain for an answer over PCIe."),
-    (168, "less memory", _DEGRADED, _NOTHING, _MAKER, "Errors in the protected region cost some of the memory."),
+    (160, "memory channel retired", _DEGRADED, _NOTHING, _UPDATE, "A failed memory channel was retired, reducing memory capacity."),
+    (161, "memory channel retirement failed", _DEGRADED, _NOTHING, _UPDATE, "A failed memory channel could not be retired."),
+    (162, "power smoothing restored", _INFO, _NOTHING, None, "The power smoothing circuit is active again."),
+    (163, "power smoothing off", _DEGRADED, _NOTHING, _MAKER, "The power smoothing circuit is disabled, so power draw changes faster."),
+    (164, "power smoothing near end of life", _INFO, _NOTHING, _MAKER, "The power smoothing circuit is close to the end of its lifetime."),
+    (165, "power smoothing worn out", _DEGRADED, _NOTHING, _MAKER, "The power smoothing circuit has reached the end of its lifetime."),
+    (167, "fatal PCIe timeout", _FATAL, _RESET, _MAKER, "A PCIe request from the GPU timed out."),
+    (168, "reduced memory capacity", _DEGRADED, _NOTHING, _MAKER, "Errors in the protected region reduced the usable memory."),
     (169, "security processor halt", _FATAL, _RESET, _MAKER, "The GPU's security processor has halted."),
-    (171, "uncorrectable DRAM error", _INFO, _NOTHING, None, "Says where the error of an Xid 48 was: in the memory chips."),
-    (172, "uncorrectable SRAM error", _INFO, _NOTHING, None, "Says where the error of an Xid 48 was: inside the GPU."),
+    (171, "uncorrectable DRAM error", _INFO, _NOTHING, None, "The accompanying Xid 48 occurred in DRAM."),
+    (172, "uncorrectable SRAM error", _INFO, _NOTHING, None, "The accompanying Xid 48 occurred in on-chip SRAM."),
 )  # fmt: skip
 
 
@@ -123,16 +121,16 @@ def _all_meanings() -> dict[int, Meaning]:
                 severity=_APPLICATION,
                 remedy=_RESTART,
                 if_again=_MAKER,
-                meaning=f"A {engine} could not do what a program gave it.",
+                meaning=f"The {engine} failed to execute an application's request.",
             )
     return dict(sorted(found.items()))
 
 
 XIDS = _all_meanings()
-"""Every Xid that a public document explains, ascending."""
+"""All publicly documented Xids, in ascending order."""
 
 _ACTIONS = {
-    0: ("no recovery action left", _INFO, _NOTHING),
+    0: ("no recovery action required", _INFO, _NOTHING),
     1: ("GPU reset required", _FATAL, _RESET),
     2: ("node reboot required", _FATAL, _REBOOT),
     3: ("drain of peer traffic required", _DEGRADED, _DRAIN),
@@ -147,18 +145,18 @@ _ACTION = re.compile(r"to 0x([0-9a-fA-F]{1,8})\b")
 
 
 def explain_xid(code: int) -> Meaning:
-    """What a number means; one that is in no document says so."""
+    """Look up an Xid; undocumented codes get severity `UNKNOWN`."""
     return XIDS.get(code) or Meaning(
         code=code,
         name="not in the public catalogue",
         severity=Severity.UNKNOWN,
         remedy=_MAKER,
-        meaning="NVIDIA documents no such Xid, or only in a newer catalogue than ours.",
+        meaning="This Xid is undocumented, or newer than the catalogue in this esnode version.",
     )
 
 
 def explain_action(action: int) -> Meaning:
-    """What the driver wants done now; 0 is nothing any more."""
+    """Look up a driver recovery action; 0 means that none is required."""
     name, severity, remedy = _ACTIONS.get(
         action, (f"recovery action {action}", Severity.UNKNOWN, _MAKER)
     )
@@ -172,6 +170,6 @@ def explain_action(action: int) -> Meaning:
 
 
 def read_action(text: str) -> int | None:
-    """The action that an Xid 154 ends with: "... changed from 0x0 (None) to 0x1 (...)"."""
+    """Parse the new action from an Xid 154: "... changed from 0x0 (None) to 0x1 (...)"."""
     found = _ACTION.search(text)
     return None if found is None else int(found[1], 16)
