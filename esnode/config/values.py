@@ -1,8 +1,7 @@
-"""How one configured value is written by people and read by us: durations, addresses, lists.
+"""Parsers for configuration values.
 
-Each parser takes what a flag, an environment variable (text) or a TOML file (text, number,
-boolean, list, table) holds, and returns our value or raises `BadValue` with the half of a sentence
-that says what would have been right. Nothing here knows which key it is parsing for.
+Each accepts text (from a flag or the environment) or a TOML value. On failure it raises `BadValue`
+with a sentence fragment, which the caller prefixes with the key and value.
 """
 
 import math
@@ -18,10 +17,11 @@ from esnode.inputs.errors import BadDocument, shortened
 from esnode.inputs.errors import BadValue as BadValue
 
 MINIMUM_INTERVAL_SECONDS = 0.1
-"""Shorter intervals are mistakes more often than wishes (an exporter read ``3`` as 3 ms and used
-131 % of a core: NVIDIA/dcgm-exporter#311)."""
+"""Shorter intervals are usually mistakes (an exporter read ``3`` as 3 ms and used 131 % of a core:
+NVIDIA/dcgm-exporter#311).
+"""
 MAXIMUM_INTERVAL_SECONDS = 3600.0
-"""Rarer reads leave out what happened between them, and most counters wrap before."""
+"""Longer intervals miss events and let most counters wrap."""
 
 MASK = "********"
 """Shown in place of a secret."""
@@ -39,34 +39,34 @@ def each_key_once(pairs: Sequence[tuple[str, object]]) -> dict[str, object]:
 
 
 class Address(NamedTuple):
-    """Where to listen: a host (name, IPv4 or IPv6 without brackets) and a TCP port."""
+    """A listen address: host (name, IPv4 or IPv6 without brackets) and TCP port."""
 
     host: str
     port: int
 
     def __str__(self) -> str:
-        """As written in the configuration: ``0.0.0.0:9100``, ``[::1]:9100``."""
+        """Format as ``0.0.0.0:9100`` or ``[::1]:9100``."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
 
 def parse_text(value: object) -> str:
-    """A non-empty text that could also be the name of a file."""
+    """Parse a non-empty string without NUL characters."""
     if not isinstance(value, str):
         raise BadValue(f"is {_kind_of(value)}, not text")
     if not value.strip():
         raise BadValue("is empty")
     if "\0" in value:
-        raise BadValue("holds a NUL character, which no name may")
+        raise BadValue("contains a NUL character")
     return value.strip()
 
 
 def parse_optional_text(value: object) -> str | None:
-    """Text; an empty value means that the key is unset."""
+    """Parse a string; return None if it is blank."""
     return None if isinstance(value, str) and not value.strip() else parse_text(value)
 
 
 def parse_gpu_list(value: object) -> str:
-    """A GPU selection as comma-separated text, with ranges such as ``0-3`` expanded."""
+    """Normalize a GPU selection to comma-separated text, expanding ranges such as ``0-3``."""
     items = value if isinstance(value, list) else [value]
     text = ",".join(str(item) if type(item) is int else parse_text(item) for item in items)
     text = re.sub(r" ?[-\u2013] ?", "-", " ".join(text.split()))
@@ -86,7 +86,7 @@ def parse_gpu_list(value: object) -> str:
 
 
 def parse_glob(value: object) -> str:
-    """A shell pattern. Regular expressions, which would silently match nothing, are refused."""
+    """Parse a shell pattern. Reject regular expressions, which would silently match nothing."""
     text = parse_text(value)
     if re.search(r"^\^|\$$|[|()]|\.[*+]", text):
         raise BadValue(
@@ -97,7 +97,7 @@ def parse_glob(value: object) -> str:
 
 
 def parse_boolean(value: object) -> bool:
-    """true/false, and the usual spellings in flags and the environment."""
+    """Parse true/false, yes/no, on/off or 1/0."""
     if isinstance(value, bool):
         return value
     word = str(value).strip().lower() if isinstance(value, str | int) else ""
@@ -109,14 +109,14 @@ def parse_boolean(value: object) -> bool:
 
 
 def parse_duration_seconds(value: object) -> float:
-    """A time span with its unit; a bare number is refused because 3 means 3 ms to some tools."""
+    """Parse a duration. A unit is required because some tools read 3 as 3 ms."""
     if not isinstance(value, str) and value != 0:
         raise BadValue('has no unit; write it as text with one, e.g. "5s", "250ms", "2m"')
     return quantities.parse_seconds(value)
 
 
 def parse_watts(value: object) -> float:
-    """Power above zero, in watts."""
+    """Parse a positive power value into watts."""
     return parse_positive(float(quantities.parse_watts(value)))
 
 
@@ -132,30 +132,30 @@ def size_in(unit_bytes: int, suffix: str = "") -> Callable[[object], int]:
 
 
 def word_duration(seconds: float) -> str:
-    """A time span as it is read again, to its last digit."""
+    """Format a duration so that it parses back to the same value."""
     return format(Decimal(repr(seconds)), "f").removesuffix(".0") + "s"
 
 
 def parse_interval_seconds(value: object) -> float:
-    """A duration between repeated actions, with a floor."""
+    """Parse a duration between 100 ms and 1 h."""
     return _within_limits(parse_duration_seconds(value))
 
 
 def _within_limits(seconds: float) -> float:
     if seconds < MINIMUM_INTERVAL_SECONDS:
-        raise BadValue("is below the floor of 100ms")
+        raise BadValue("is below the minimum of 100ms")
     if seconds > MAXIMUM_INTERVAL_SECONDS:
         raise BadValue("is above the limit of 1h")
     return seconds
 
 
 def parse_plain_seconds(value: object) -> float:
-    """The predecessor's ``scrape_interval_seconds``: a number of seconds, or a duration."""
+    """Parse the legacy ``scrape_interval_seconds``: a number of seconds or a duration."""
     return _within_limits(quantities.parse_seconds(value, bare_unit="s"))
 
 
 def parse_number(value: object) -> float:
-    """A finite number."""
+    """Parse a finite number."""
     if isinstance(value, bool) or not isinstance(value, str | int | float):
         raise BadValue(f"is {_kind_of(value)}, not a number")
     try:
@@ -171,7 +171,7 @@ def parse_number(value: object) -> float:
 
 
 def parse_positive(value: object) -> float:
-    """A number above zero."""
+    """Parse a positive number."""
     number = parse_number(value)
     if number <= 0:
         raise BadValue("must be above 0")
@@ -179,7 +179,7 @@ def parse_positive(value: object) -> float:
 
 
 def parse_not_negative(value: object) -> float:
-    """A number of zero or more."""
+    """Parse a non-negative number."""
     number = parse_number(value)
     if number < 0:
         raise BadValue("must not be below 0")
@@ -187,7 +187,7 @@ def parse_not_negative(value: object) -> float:
 
 
 def parse_ratio(value: object) -> float:
-    """A share from 0 to 1."""
+    """Parse a ratio from 0 to 1."""
     number = float(quantities.parse_ratio(value))
     if not 0 <= number <= 1:
         raise BadValue("must lie between 0 and 1 (0.8 is 80 %)")
@@ -195,7 +195,7 @@ def parse_ratio(value: object) -> float:
 
 
 def parse_count(value: object) -> int:
-    """A whole number of zero or more."""
+    """Parse a non-negative integer."""
     count = quantities.parse_count(value)
     if count >= 2**63:
         raise BadValue("is too large")
@@ -203,7 +203,7 @@ def parse_count(value: object) -> int:
 
 
 def parse_address(value: object) -> Address:
-    """``HOST:PORT``, ``[IPv6]:PORT`` or ``:PORT`` (all interfaces)."""
+    """Parse ``HOST:PORT``, ``[IPv6]:PORT`` or ``:PORT`` (all interfaces)."""
     text = parse_text(value)
     host, colon, port_text = text.rpartition(":")
     if not colon or not port_text.isascii() or not port_text.isdigit():
@@ -213,7 +213,7 @@ def parse_address(value: object) -> Address:
     elif ":" in host:
         raise BadValue("is an IPv6 address without brackets; write [::1]:9100")
     if not re.fullmatch(r"[A-Za-z0-9._:%-]*", host):
-        raise BadValue("has a host with characters that no host has; write e.g. 127.0.0.1:9100")
+        raise BadValue("has invalid characters in the host name; write e.g. 127.0.0.1:9100")
     port_digits = port_text.lstrip("0") or "0"
     if len(port_digits) > 5 or int(port_digits) > 65535:
         raise BadValue("has a port above 65535")
@@ -221,7 +221,7 @@ def parse_address(value: object) -> Address:
 
 
 def parse_url(value: object) -> str:
-    """One http or https URL."""
+    """Parse an HTTP or HTTPS URL."""
     text = parse_text(value)
     try:
         parts = urlsplit(text)
@@ -234,7 +234,7 @@ def parse_url(value: object) -> str:
 
 
 def list_of(parse_item: Callable[[object], str]) -> Callable[[object], tuple[str, ...]]:
-    """A TOML list, or text with commas."""
+    """Return a parser for a TOML list or comma-separated text."""
 
     def parse(value: object) -> tuple[str, ...]:
         if isinstance(value, str):
@@ -255,11 +255,11 @@ def _parse_one_of_many(parse_item: Callable[[object], str], item: object, count:
         if count == 1 and isinstance(item, str):
             raise
         shown = without_credentials(item) if isinstance(item, str) else item
-        raise BadValue(f"holds {shortened(repr(shown))}, which {bad}") from None
+        raise BadValue(f"contains {shortened(repr(shown))}, which {bad}") from None
 
 
 def without_credentials(text: str) -> str:
-    """The text with the user and password of every URL in it masked."""
+    """Mask the user and password of every URL in the text."""
 
     def mask(url: re.Match[str]) -> str:
         return f"://{MASK}@{url[0].rpartition('@')[2]}" if "@" in url[0] else url[0]
@@ -268,7 +268,7 @@ def without_credentials(text: str) -> str:
 
 
 def one_of(*words: str) -> Callable[[object], str]:
-    """One of a few words, in any case."""
+    """Return a case-insensitive parser for the given choices."""
 
     def parse(value: object) -> str:
         word = parse_text(value).lower()
@@ -280,7 +280,7 @@ def one_of(*words: str) -> Callable[[object], str]:
 
 
 def whole_number_to(highest: int) -> Callable[[object], int]:
-    """A whole number from 0 to this one."""
+    """Return a parser for integers from 0 to `highest`."""
 
     def parse(value: object) -> int:
         number = parse_count(value)
@@ -292,7 +292,7 @@ def whole_number_to(highest: int) -> Callable[[object], int]:
 
 
 def parse_pairs(value: object) -> tuple[tuple[str, str], ...]:
-    """A TOML table of texts, or ``key=value,key=value``, in the order of the names."""
+    """Parse a TOML table of strings or ``key=value,key=value``, sorted by key."""
     if isinstance(value, str):
         pairs = []
         for item in value.split(","):
@@ -306,12 +306,12 @@ def parse_pairs(value: object) -> tuple[tuple[str, str], ...]:
         raise BadValue(f'is {_kind_of(value)}, not a table; write e.g. {{ env = "prod" }}')
     for name, text in value.items():
         if not isinstance(text, str):
-            raise BadValue(f"has {_kind_of(text)} under {name!r}; tags are texts")
+            raise BadValue(f"has {_kind_of(text)} under {name!r}; tag values must be strings")
     return tuple(sorted((str(name), str(text)) for name, text in value.items()))
 
 
 def parse_tables(value: object) -> tuple[Mapping[str, object], ...]:
-    """A TOML array of tables."""
+    """Parse a TOML array of tables."""
     if not isinstance(value, list | tuple) or not all(isinstance(v, Mapping) for v in value):
         raise BadValue("is not an array of tables; write [[drivers]] sections")
     return tuple(dict(table) for table in value)

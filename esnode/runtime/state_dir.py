@@ -1,7 +1,4 @@
-"""The agent's state folder: one agent at a time, and where to find it.
-
-The lock is the kernel's (flock), so it is gone with the process however that ends.
-"""
+"""State directory locking (flock, released on any exit) and agent address discovery."""
 
 import contextlib
 import fcntl
@@ -18,25 +15,24 @@ SCHEMA = "esnode.agent/1"
 
 
 class StateInUse(Exception):
-    """Another agent holds the folder; one line that says which and what to do."""
+    """Another agent has locked the state directory."""
 
 
 class StateUnusable(Exception):
-    """The folder cannot be made or written; one line."""
+    """The state directory cannot be created or written."""
 
 
 class StateFolder:
-    """A folder that this process holds."""
+    """A state directory locked by this process."""
 
     def __init__(self, path: Path) -> None:
-        """Make the folder if need be and take its lock.
+        """Create the directory if needed and lock it.
 
-        Others may pass through it (0711), since jobs of other users have their folders in it;
-        each file in it is closed to them by itself.
+        Mode 0711 lets other users' jobs reach their directories; files are protected individually.
 
         Raises:
-            StateInUse: another agent has it.
-            StateUnusable: it cannot be made or written.
+            StateInUse: another agent holds the lock.
+            StateUnusable: the directory cannot be created or written.
         """
         self.path = path
         try:
@@ -50,18 +46,18 @@ class StateFolder:
             holder = os.read(self._lock, 32).decode("ascii", "replace").strip() or "unknown"
             os.close(self._lock)
             raise StateInUse(
-                f"another agent (pid {holder}) uses {path}; stop it, or give this one a folder of "
-                "its own with --state-dir"
+                f"another agent (pid {holder}) uses {path}; stop it, or choose a different "
+                "directory with --state-dir"
             ) from None
-        with contextlib.suppress(OSError):  # a full disk: the lock holds without the note in it
+        with contextlib.suppress(OSError):  # the lock works without the PID (full disk)
             os.ftruncate(self._lock, 0)
             os.pwrite(self._lock, f"{os.getpid()}\n".encode(), 0)
 
     def announce(self, addresses: Sequence[str], version: str) -> None:
-        """Leave word of where this agent listens, for commands that are given the folder.
+        """Publish the agent's listen addresses for CLI commands.
 
         Raises:
-            StateUnusable: it cannot be written.
+            StateUnusable: the address file cannot be written.
         """
         document = {
             "schema": SCHEMA,
@@ -73,32 +69,32 @@ class StateFolder:
         try:
             atomic_write(path, json.dumps(document).encode() + b"\n", mode=0o644, fsync=False)
         except OSError as error:
-            # What an agent before this one left there would send commands astray.
+            # A previous agent's file would direct clients to a stale address.
             with contextlib.suppress(OSError):
                 path.unlink()
             raise StateUnusable(f"{self.path}: {error.strerror}") from None
 
     def close(self) -> None:
-        """Give the folder back."""
+        """Remove the address file and release the lock."""
         with contextlib.suppress(OSError):  # the folder may be gone, or read-only by now
             (self.path / ADDRESS_NAME).unlink()
         os.close(self._lock)
 
 
 def announced_address(path: Path) -> str | None:
-    """Where the agent of a folder listens; ``None`` when none is running there."""
+    """Return the address of the agent using this state directory; ``None`` if none is running."""
     try:
         document = json.loads((path / ADDRESS_NAME).read_text())
         address = str(document["addresses"][0])
         if not _is_held(path / LOCK_NAME):
-            return None  # killed before it could take its word back
+            return None  # stale file of a killed agent
     except (OSError, ValueError, KeyError, IndexError, TypeError, OverflowError):
         return None
     return address.replace("//0.0.0.0:", "//127.0.0.1:").replace("//[::]:", "//[::1]:")
 
 
 def has_agent(path: Path) -> bool:
-    """Whether an agent has the folder, also one that could not leave word of its address there."""
+    """Whether an agent holds the directory's lock, even if it published no address."""
     try:
         return _is_held(path / LOCK_NAME)
     except OSError:
@@ -106,11 +102,11 @@ def has_agent(path: Path) -> bool:
 
 
 def _is_held(lock: Path) -> bool:
-    """Whether a process has the lock. Its pid would not do: another may have it by now."""
+    """Whether the lock is held. Checking the PID would be unreliable, as PIDs are reused."""
     try:
         handle = os.open(lock, os.O_RDONLY | os.O_CLOEXEC)
     except PermissionError:
-        return True  # an agent of another user, as far as we may see
+        return True  # assume an agent of another user
     try:
         fcntl.flock(handle, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except OSError:

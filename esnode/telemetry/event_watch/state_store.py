@@ -1,8 +1,7 @@
-"""What is kept of events over a restart: one file of the state folder, replaced whole.
+"""Persist event state in one atomically replaced file.
 
-Its own file because counters must not step back when the agent restarts, and nothing may be counted
-twice. A file that is damaged is set aside; one of a later version is left alone, and nothing is
-written. It must not know what events mean.
+Counters must neither decrease nor count an event twice after a restart. A corrupt file is moved
+aside; a file from a newer version is never overwritten.
 """
 
 import contextlib
@@ -18,7 +17,7 @@ from esnode.telemetry.event_watch.kernel_log import Position
 from esnode.telemetry.events.state import Kept
 
 FOLDER = "events"
-"""In the state folder."""
+"""Relative to the state directory."""
 FILE = "events.json"
 SCHEMA = "esnode.events_kept/1"
 FILE_BYTES_MAX = 8 << 20
@@ -27,16 +26,16 @@ T = TypeVar("T")
 
 
 class BadMemory(ValueError):
-    """The file is none of ours; one line."""
+    """The event state file is invalid."""
 
 
 class LaterMemory(BadMemory):
-    """A later version of the agent wrote it."""
+    """The event state file was written by a newer agent version."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Memory:
-    """All of it."""
+    """The contents of the event state file."""
 
     boot_id: str = ""
     position: Position | None = None
@@ -46,12 +45,12 @@ class Memory:
 
 
 def read_memory(folder: Path) -> Memory:
-    """What was kept; nothing where nothing was.
+    """Load the event state; empty if the file does not exist.
 
     Raises:
-        LaterMemory: a later version wrote it.
-        BadMemory: it is damaged.
-        OSError: it cannot be read.
+        LaterMemory: a newer version wrote the file.
+        BadMemory: the file is corrupt.
+        OSError: the file cannot be read.
     """
     try:
         with (folder / FILE).open("rb") as file:
@@ -62,7 +61,7 @@ def read_memory(folder: Path) -> Memory:
     schema = document.get("schema")
     if schema != SCHEMA:
         is_later = isinstance(schema, str) and schema.startswith(SCHEMA.partition("/")[0])
-        raise (LaterMemory if is_later else BadMemory)(f"schema: {SCHEMA} is needed")
+        raise (LaterMemory if is_later else BadMemory)(f"schema: expected {SCHEMA}")
     if missing := _document(Memory()).keys() - document.keys() - {"position"}:
         raise BadMemory(f"missing fields: {', '.join(sorted(missing))}")
     book = convert(document, Kept, BadMemory)
@@ -71,17 +70,17 @@ def read_memory(folder: Path) -> Memory:
 
 
 def set_aside(folder: Path) -> None:
-    """Keep a file that cannot be read for whoever wants to look at it, out of the way."""
+    """Rename a corrupt state file, preserving it for inspection."""
     with contextlib.suppress(OSError):
         (folder / FILE).replace(folder / f"{FILE}.unreadable")
 
 
 def keep_memory(folder: Path, memory: Memory) -> None:
-    """Put it on disk, mode 0600.
+    """Write the event state with mode 0600.
 
     Raises:
-        IdentityUnusable: it cannot be written. Nothing has changed.
-        OSError: the folder cannot be made.
+        IdentityUnusable: the write failed; the old file is unchanged.
+        OSError: the directory cannot be created.
     """
     document = _document(memory)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)

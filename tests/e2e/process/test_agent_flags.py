@@ -20,7 +20,7 @@ pytestmark = pytest.mark.process
         ),
         pytest.param(
             ["--scrape-interval=3ms"],
-            "esnode: --scrape-interval: '3ms' is below the floor of 100ms",
+            "esnode: --scrape-interval: '3ms' is below the minimum of 100ms",
             id="below the floor",
         ),
         pytest.param(

@@ -74,7 +74,7 @@ def test_a_good_file_is_applied(tmp_path: Path) -> None:
             "unknown key 'scrape_intervall'; did you mean scrape_interval?",
             id="an unknown key",
         ),
-        pytest.param("scrape_interval = '1ms'\n", "below the floor of 100ms", id="a bad value"),
+        pytest.param("scrape_interval = '1ms'\n", "below the minimum of 100ms", id="a bad value"),
     ],
 )
 def test_a_bad_file_is_refused_whole_and_counted(tmp_path: Path, text: str, problem: str) -> None:

@@ -67,8 +67,8 @@ def test_a_second_agent_on_the_folder_is_refused_in_one_line(tmp_path: Path) -> 
         assert second.returncode == 1
         assert second.stdout == ""
         assert second.stderr == (
-            f"esnode: another agent (pid {agent.pid}) uses {agent.state_dir}; stop it, or give "
-            "this one a folder of its own with --state-dir\n"
+            f"esnode: another agent (pid {agent.pid}) uses {agent.state_dir}; stop it, or choose "
+            "a different directory with --state-dir\n"
         )
         assert agent.get("/healthz").status == 200
         assert json.loads((agent.state_dir / "agent.json").read_text())["pid"] == agent.pid

@@ -64,7 +64,7 @@ def test_an_ipmitool_that_hangs_is_killed_and_delays_nothing(tmp_path: Path) -> 
         wait_until(lambda: state(agent, "ipmi")[0] == "failed", seconds=10, why="ipmi has failed")
 
         assert state(agent, "ipmi")[1] == (
-            "ipmitool dcmi power reading had no answer after 1 s and was killed"
+            "ipmitool dcmi power reading timed out after 1 s and was killed"
         )
         assert agent.get("/healthz").status == 200
         assert agent.value("esnode_cpu_load1") is not None

@@ -147,4 +147,4 @@ def test_a_reimaged_machine_comes_under_its_old_name_and_the_old_key_is_forgotte
     rack.run(first, "forget", "gpu-02", "--yes")
 
     assert refused == ""
-    assert "the name gpu-02 no longer means" in rack.run(reimaged, "log")
+    assert "the name gpu-02 was released from node" in rack.run(reimaged, "log")

@@ -114,7 +114,7 @@ async def test_a_member_that_an_operator_chose_renews_others_and_admits_nobody(
     async with agent(tmp_path / "a") as first, agent(tmp_path / "b") as second:
         await first.join(token_of(cluster, may_found=True), "n1")
         keys, _ = await second.join(token_of(cluster, first.running().address), "n2")
-        with pytest.raises(PeerFault, match="it renews nobody"):
+        with pytest.raises(PeerFault, match="not a certificate issuer"):
             await second.renewing.by_member()
 
         await trio.sleep(1.1)  # certificates are dated to the second
@@ -340,7 +340,7 @@ async def test_after_a_renewal_by_an_invite_that_is_used_up_the_old_certificate_
         async with agent(tmp_path / "c") as third:
             others, _ = await third.join(token_of(cluster, first.running().address), "n3")
 
-            with pytest.raises(PeerFault, match="this node goes on by the one before"):
+            with pytest.raises(PeerFault, match="this node keeps its previous certificate"):
                 await third.renewing.by_token(used)
 
             assert load_node(node_folder(tmp_path / "c")).identity == others.identity

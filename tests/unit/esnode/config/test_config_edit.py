@@ -182,7 +182,7 @@ def test_a_link_stays_a_link_and_its_file_is_changed(tmp_path: Path) -> None:
         pytest.param(
             "orchestrator.token",
             "a\0b",
-            "orchestrator.token: the value holds a NUL character, which no name may",
+            "orchestrator.token: the value contains a NUL character",
             id="secret",
         ),
         pytest.param(

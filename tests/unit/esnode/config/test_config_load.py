@@ -263,7 +263,7 @@ def test_every_key_explains_itself(key) -> None:  # type: ignore[no-untyped-def]
 @pytest.mark.parametrize("name", ["state_dir", "tls_key_path", "simulated_hardware_path"])
 def test_a_text_that_no_file_can_be_called_is_refused(tmp_path: Path, name: str) -> None:
     assert problems_of(tmp_path, file=f'{name} = "a\\u0000b"') == [
-        f"esnode.toml:1: {name}: 'a\\x00b' holds a NUL character, which no name may"
+        f"esnode.toml:1: {name}: 'a\\x00b' contains a NUL character"
     ]
 
 

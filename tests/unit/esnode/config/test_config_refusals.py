@@ -54,12 +54,12 @@ FILE_MISTAKES = [
     ),
     pytest.param(
         "scrape_interval = '99ms'",
-        "esnode.toml:1: scrape_interval: '99ms' is below the floor of 100ms",
+        "esnode.toml:1: scrape_interval: '99ms' is below the minimum of 100ms",
         id="below-the-floor",
     ),
     pytest.param(
         "scrape_interval_seconds = 0.00001",
-        "esnode.toml:1: scrape_interval_seconds: 0.00001 is below the floor of 100ms",
+        "esnode.toml:1: scrape_interval_seconds: 0.00001 is below the minimum of 100ms",
         id="old-spelling-below-the-floor",
     ),
     pytest.param(
@@ -165,8 +165,8 @@ FILE_MISTAKES = [
     ),
     pytest.param(
         "listen_address = 'a b:1'",
-        "esnode.toml:1: listen_address: 'a b:1' has a host with characters that no host has; "
-        "write e.g. 127.0.0.1:9100",
+        "esnode.toml:1: listen_address: 'a b:1' has invalid characters in the host name; write "
+        "e.g. 127.0.0.1:9100",
         id="host-with-a-blank",
     ),
     pytest.param(
@@ -215,7 +215,7 @@ FILE_MISTAKES = [
     ),
     pytest.param(
         "tags = { row = 7 }",
-        "esnode.toml:1: tags: {'row': 7} has a number under 'row'; tags are texts",
+        "esnode.toml:1: tags: {'row': 7} has a number under 'row'; tag values must be strings",
         id="number-for-a-tag",
     ),
     pytest.param(

@@ -45,6 +45,6 @@ def test_a_contradiction_is_one_line(tmp_path: Path) -> None:
         loaded(tmp_path, text)
 
     assert list(caught.value.problems) == [
-        "control_thermal: is observe, and orchestrator.enable_thermal_management = true means "
-        "enforce; take one of them out"
+        "control_thermal: is observe, but orchestrator.enable_thermal_management = true means "
+        "enforce; remove one of them"
     ]

@@ -202,8 +202,10 @@ def test_a_rack_whose_budget_is_not_held_is_degraded() -> None:
 @pytest.mark.parametrize(
     ("seconds", "severity", "says"),
     [
-        pytest.param(2.0, "warning", "its agent was stopped or starts anew", id="just now"),
-        pytest.param(90.0, "critical", "`esnode cluster remove` if it is gone", id="for long"),
+        pytest.param(2.0, "warning", "its agent is stopped or restarting", id="just now"),
+        pytest.param(
+            90.0, "critical", "`esnode cluster remove` if it is permanently gone", id="for long"
+        ),
     ],
 )
 def test_an_agent_that_was_only_just_stopped_is_not_given_up(
@@ -266,11 +268,11 @@ def test_a_certificate_that_ends_soon_is_told_in_time() -> None:
 @pytest.mark.parametrize(
     ("flaps_ratio", "text"),
     [
-        pytest.param(0.0, "hard to reach: it has not answered lately", id="silent-now"),
+        pytest.param(0.0, "intermittently reachable: missed recent probes", id="silent-now"),
         pytest.param(
             9.2,
-            "unsteady: restarted or suspected 9 times lately; a crash loop, a bad link, or a "
-            "cloned disk",
+            "flapping: restarted or suspected 9 times recently; check for a crash loop, a bad "
+            "link or a cloned disk",
             id="restarts",
         ),
     ],
@@ -293,7 +295,7 @@ def test_two_live_machines_of_one_name_are_a_conflict() -> None:
     document = describe_cluster(seen)
 
     assert "name-conflict" in codes(document)
-    assert any("join anew under another --name" in text for text in texts(document))
+    assert any("rejoin with another --name" in text for text in texts(document))
 
 
 def test_a_forgotten_key_is_not_shown_once_it_is_gone() -> None:

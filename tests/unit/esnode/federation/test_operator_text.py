@@ -49,7 +49,11 @@ def test_a_certificate_that_cannot_be_read_has_no_name() -> None:
 @pytest.mark.parametrize(
     ("decree", "said"),
     [
-        pytest.param(founded(), "rack:r01 was founded with 20,000 W and 5 slots", id="genesis"),
+        pytest.param(
+            founded(),
+            "power budget of rack:r01 was created with 20,000 W and 5 slots",
+            id="genesis",
+        ),
         pytest.param(
             BudgetSet(currency=RACK, budget_watts=9000),
             "the budget of rack:r01 is 9,000 W",
@@ -57,12 +61,12 @@ def test_a_certificate_that_cannot_be_read_has_no_name() -> None:
         ),
         pytest.param(
             BudgetSet(currency=RACK, budget_watts=9000, settles=(bytes(32),)),
-            "the budget of rack:r01 is 9,000 W, which settles a fork of the log",
+            "the budget of rack:r01 is 9,000 W, which resolves a fork of the operator log",
             id="settling",
         ),
         pytest.param(
             Joined(currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH),
-            "node a4a4a4a4 came into slot u41 of rack:r01",
+            "node a4a4a4a4 was assigned to slot u41 of rack:r01",
             id="join",
         ),
         pytest.param(
@@ -74,7 +78,7 @@ def test_a_certificate_that_cannot_be_read_has_no_name() -> None:
                 out=(node_id(2),),
                 evidence="outlet 2 is off",
             ),
-            "a2a2a2a2 retired from rack:r01 as off, rank 1 (outlet 2 is off)",
+            "a2a2a2a2 decommissioned from rack:r01 as powered off, rank 1 (outlet 2 is off)",
             id="retirement",
         ),
     ],
@@ -88,11 +92,11 @@ def test_a_node_is_called_by_its_name_where_it_is_known() -> None:
 
     line = record_line(said, lambda _: "gpu-04")
 
-    assert line.endswith(": node gpu-04 (a4a4a4a4) came into slot u41 of rack:r01")
+    assert line.endswith(": node gpu-04 (a4a4a4a4) was assigned to slot u41 of rack:r01")
 
 
 def test_a_decree_that_nobody_obeys_is_called_so() -> None:
     signed = Log().say(founded())
     broken = replace(signed.record, statement=Other(kind="power-budget", body=b"\x93"))
 
-    assert "power-budget that nobody obeys" in record_line(replace(signed, record=broken))
+    assert "malformed power-budget, ignored" in record_line(replace(signed, record=broken))

@@ -24,8 +24,8 @@ def test_a_second_agent_is_told_who_holds_the_folder(tmp_path: Path) -> None:
         first.close()
 
     assert str(caught.value) == (
-        f"another agent (pid {os.getpid()}) uses {tmp_path}; stop it, or give this one a folder "
-        "of its own with --state-dir"
+        f"another agent (pid {os.getpid()}) uses {tmp_path}; stop it, or choose a different "
+        "directory with --state-dir"
     )
 
 

@@ -157,7 +157,7 @@ def test_a_user_who_may_not_ask_the_kubelet_is_told_and_nothing_has_failed(tmp_p
         # Only this thread's own file system identity changes.
         before = ctypes.CDLL(None).setfsuid(65534)
         try:
-            with pytest.raises(CollectUnavailable, match="only root may ask"):
+            with pytest.raises(CollectUnavailable, match="only root can query"):
                 ask(path)
         finally:
             ctypes.CDLL(None).setfsuid(before)

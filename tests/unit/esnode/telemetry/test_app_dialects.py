@@ -155,7 +155,7 @@ def test_a_server_that_makes_up_model_names_fills_nothing() -> None:
 
     assert len(reading.tokens) == SERIES_MAX
     assert [a.reason for a in reading.absent if a.what == "tokens"] == [
-        f"the first {SERIES_MAX} models and kinds are kept, 50 more are not"
+        f"limit of {SERIES_MAX} token series reached; 50 more are omitted"
     ]
 
 

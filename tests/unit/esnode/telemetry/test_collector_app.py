@@ -146,7 +146,7 @@ def test_the_deadline_holds_whatever_the_server_does(answer: Answer) -> None:
 def test_a_body_of_100_megabytes_is_not_taken() -> None:
     line = fail_to_read(flood(100 * 1024 * 1024))
 
-    assert line == "the answer is larger than 8388608 bytes"
+    assert line == "the response is larger than 8388608 bytes"
 
 
 @pytest.mark.parametrize(
@@ -158,7 +158,7 @@ def test_a_body_of_100_megabytes_is_not_taken() -> None:
         pytest.param(answer_with("", status=304), "status 304", id="not-modified"),
         pytest.param(answer_with("", status=302), "status 302", id="redirect-to-nowhere"),
         pytest.param(
-            answer_with("<html>\n<body>"), "line 1 is no Prometheus text: '<html>'", id="html"
+            answer_with("<html>\n<body>"), "line 1 is not Prometheus text: '<html>'", id="html"
         ),
         pytest.param(answer_with('"# HELP llamacpp"'), "line 1 is no", id="json-string"),
         pytest.param(answer_with(b"\x00\xff\xfe"), "line 1 is no", id="binary"),

@@ -145,7 +145,9 @@ def test_a_host_without_disks_is_a_reading(tmp_path: Path) -> None:
     [
         pytest.param({}, "diskstats does not exist", id="missing"),
         pytest.param({"proc/diskstats": FOLDER}, "is a folder", id="folder"),
-        pytest.param({"proc/diskstats": "garbage\n\x00\n"}, "holds nothing of the form", id="bad"),
+        pytest.param(
+            {"proc/diskstats": "garbage\n\x00\n"}, "is not in the expected format", id="bad"
+        ),
     ],
 )
 def test_without_counters_it_fails_in_one_line(

@@ -99,22 +99,22 @@ def test_none_watches_none_and_says_how_to_watch_all(spec: str) -> None:
     (absence,) = selection.absent
     assert (selection.gpus, absence.what) == ((), "visible_devices")
     assert absence.reason == (
-        f"{spec.strip()!r} watches no GPU; set gpu_visible_devices to all to watch every one"
+        f"{spec.strip()!r} selects no GPU; set gpu_visible_devices to all to monitor every GPU"
     )
 
 
 @pytest.mark.parametrize(
     ("spec", "indices", "what", "reason"),
     [
-        pytest.param("7", [], "7", "no GPU that answers", id="no-such-index"),
-        pytest.param("-1", [], "-1", "no GPU that answers", id="negative"),
-        pytest.param("0,9", [0], "9", "no GPU that answers", id="one-of-two"),
-        pytest.param("GPU-1234", [], "GPU-1234", "no GPU that answers", id="no-such-uuid"),
+        pytest.param("7", [], "7", "no responsive GPU", id="no-such-index"),
+        pytest.param("-1", [], "-1", "no responsive GPU", id="negative"),
+        pytest.param("0,9", [0], "9", "no responsive GPU", id="one-of-two"),
+        pytest.param("GPU-1234", [], "GPU-1234", "no responsive GPU", id="no-such-uuid"),
         pytest.param("GPU-5f3", [], "GPU-5f3", "fits 2 GPUs", id="ambiguous"),
         pytest.param("MIG-5f3c/1/0,1", [1], "MIG-5f3c/1/0", "MIG instances", id="mig"),
-        pytest.param("9" * 5000, [], "9" * 5000, "no GPU that answers", id="very-long"),
-        pytest.param("0,all", [0], "all", "no GPU that answers", id="all-in-a-list"),
-        pytest.param("²", [], "²", "no GPU that answers", id="no-plain-digit"),
+        pytest.param("9" * 5000, [], "9" * 5000, "no responsive GPU", id="very-long"),
+        pytest.param("0,all", [0], "all", "no responsive GPU", id="all-in-a-list"),
+        pytest.param("²", [], "²", "no responsive GPU", id="no-plain-digit"),
     ],
 )
 def test_an_entry_that_names_no_gpu_is_told_and_selects_nothing(
@@ -223,7 +223,9 @@ def test_a_cut_list_of_processes_says_so() -> None:
     assert reading.process_count == 12
     assert [process.pid for process in reading.processes] == list(range(12, 2, -1))
     assert reading.absent == (
-        Absence(what="processes", reason="the 10 with most memory are kept, 2 more are not"),
+        Absence(
+            what="processes", reason="only the top 10 by memory are listed; 2 more are omitted"
+        ),
     )
 
 

@@ -129,7 +129,7 @@ def test_sensors_that_hang_leave_the_draw(tmp_path: Path) -> None:
 
     assert reading.dcmi is not None
     assert reading.absent[0].reason.endswith(
-        "ipmitool sdr elist full had no answer after 1 s and was killed"
+        "ipmitool sdr elist full timed out after 1 s and was killed"
     )
 
 
@@ -138,7 +138,7 @@ def test_a_controller_that_hangs_fails_at_the_deadline_and_is_asked_no_more(
 ) -> None:
     hanging = f"sleep 600 & echo $! > {tmp_path}/child; wait"
 
-    with pytest.raises(CollectFailed, match=r"dcmi power reading had no answer after 1 s"):
+    with pytest.raises(CollectFailed, match="dcmi power reading timed out after 1 s"):
         collector(program(tmp_path, hanging, SENSORS), 1.0).read()
 
     assert dies(int((tmp_path / "child").read_text()))
@@ -149,7 +149,7 @@ def test_a_program_that_floods_is_an_absence(tmp_path: Path) -> None:
     reading = collector(program(tmp_path, DCMI, "exec yes")).read()
 
     assert reading.dcmi is not None
-    assert reading.absent[0].reason.endswith("sdr elist full printed more than fits")
+    assert reading.absent[0].reason.endswith("sdr elist full exceeded the output size limit")
 
 
 @pytest.mark.parametrize(

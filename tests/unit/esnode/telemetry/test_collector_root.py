@@ -167,7 +167,7 @@ def test_a_section_that_fails_is_one_absence(tmp_path: Path) -> None:
         Absence(what="empty", reason=f"{tmp_path}/empty is empty"),
         Absence(
             what="garbage",
-            reason=f"{tmp_path}/garbage holds nothing of the form the kernel documents",
+            reason=f"{tmp_path}/garbage is not in the expected format",
         ),
     ]
 

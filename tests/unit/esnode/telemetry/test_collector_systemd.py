@@ -55,7 +55,7 @@ def test_a_machine_without_systemctl_is_no_fault() -> None:
     [
         pytest.param(
             ProcessOutcome(exit_status=-9, output=LISTED, errors="", is_overdue=True),
-            "no answer after 5 s",
+            "timed out after 5 s",
             id="hangs",
         ),
         pytest.param(

@@ -77,14 +77,14 @@ def test_a_script_is_served_word_for_word_in_both_formats(
 @pytest.mark.parametrize(
     ("line", "why"),
     [
-        ("a 1 1700000000000", "no sample without a time stamp"),
-        ("a one", "no sample"),
-        ('a{b="1} 1', "no sample"),
-        ("a 1.2.3", "ends with no number"),
-        ("a 1\na 2", "for the second time"),
-        ('a{b="1",c="2"} 1\na{c="2",b="1"} 2', "for the second time"),
-        ('a{b="1",b="2"} 1', "for the second time"),
-        ('a{__name__="b"} 1', "the metric's own"),
+        ("a 1 1700000000000", "malformed or has a timestamp"),
+        ("a one", "malformed"),
+        ('a{b="1} 1', "malformed"),
+        ("a 1.2.3", "non-numeric value"),
+        ("a 1\na 2", "duplicate series or label"),
+        ('a{b="1",c="2"} 1\na{c="2",b="1"} 2', "duplicate series or label"),
+        ('a{b="1",b="2"} 1', "duplicate series or label"),
+        ('a{__name__="b"} 1', "which is reserved"),
     ],
 )
 def test_one_bad_line_costs_the_file_and_no_other(tmp_path: Path, line: str, why: str) -> None:

@@ -45,7 +45,7 @@ def disk(busy: float | None = None, latency: float | None = None) -> RatesState:
         pytest.param(disk(), [], id="a-disk-of-which-nothing-is-known"),
         pytest.param(
             RatesState(interfaces=(InterfaceUsage(interface="eth0", drops_per_second=1.0),)),
-            [Flag(kind="network_drops", subject="eth0", detail="1.0 packets dropped a second")],
+            [Flag(kind="network_drops", subject="eth0", detail="1.0 packets dropped per second")],
             id="drops",
         ),
         pytest.param(
@@ -55,14 +55,16 @@ def disk(busy: float | None = None, latency: float | None = None) -> RatesState:
             RatesState(tcp_retransmission_ratio=0.02),
             [
                 Flag(
-                    kind="tcp_retransmissions", subject="", detail="2.0% of TCP segments sent again"
+                    kind="tcp_retransmissions",
+                    subject="",
+                    detail="2.0% of TCP segments retransmitted",
                 )
             ],
             id="retransmissions",
         ),
         pytest.param(
             RatesState(swap_pages_per_second=256.0),
-            [Flag(kind="swap", subject="", detail="256 pages swapped a second")],
+            [Flag(kind="swap", subject="", detail="256 pages swapped per second")],
             id="swapping",
         ),
         pytest.param(RatesState(swap_pages_per_second=255.0), [], id="a-little-swapping"),
@@ -77,7 +79,7 @@ def test_a_figure_at_its_threshold_raises_a_flag(rates: RatesState, expected: li
     [
         pytest.param(
             gpu(bare_gpu(0, throttle_reasons=("gpu_idle", "sw_power_cap", "hw_slowdown"))),
-            [("gpu_throttle", "clocks held back by sw_power_cap, hw_slowdown")],
+            [("gpu_throttle", "clocks throttled by sw_power_cap, hw_slowdown")],
             id="throttled",
         ),
         pytest.param(gpu(bare_gpu(0, throttle_reasons=("gpu_idle",))), [], id="idle"),
@@ -88,7 +90,7 @@ def test_a_figure_at_its_threshold_raises_a_flag(rates: RatesState, expected: li
         ),
         pytest.param(
             gpu(bare_gpu(0, throttle_reasons=("hw_thermal_slowdown",))),
-            [("gpu_throttle", "clocks held back by hw_thermal_slowdown")],
+            [("gpu_throttle", "clocks throttled by hw_thermal_slowdown")],
             id="heat",
         ),
         pytest.param(gpu(bare_gpu(0, throttle_reasons=None)), [], id="reasons-unknown"),

@@ -130,7 +130,7 @@ def test_a_call_that_passes_its_deadline_is_stalled_and_counted_once(bench: Benc
 
     status = bench.worker.status
     assert states == ["pending", "stalled", "stalled", "stalled"]
-    assert status.reason == "no answer within 2 s; waiting for it to come back"
+    assert status.reason == "no response within 2 s; the read is still pending"
     assert (status.stalls_total, status.stalled_since_seconds) == (1, 100.0)
     assert bench.worker.is_waiting
 
