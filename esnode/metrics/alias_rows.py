@@ -72,5 +72,5 @@ def node_row(
     """
     kind = "counter" if name.endswith("_total") else "info" if name.endswith("_info") else kind
     successor = successor or SUCCESSORS.get(name, "")
-    text = f"node_exporter alias; use esnode_{successor}." if successor else ALONE
+    text = f"Alias for node_exporter; use esnode_{successor}." if successor else ALONE
     return Metric(name=f"node_{name}", kind=kind, help=text, group=group, labels=labels, read=read)

@@ -79,7 +79,7 @@ def _old(
 ) -> Metric:
     return Metric(
         name=f"esnode_{name}", kind=kind, group=group, labels=labels, read=read,
-        help=f"esnode-core alias; use {successor}.",
+        help=f"Alias for esnode-core; use {successor}.",
     )  # fmt: skip
 
 

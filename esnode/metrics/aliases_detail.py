@@ -38,7 +38,7 @@ def old_gpu(
     """Declare a per-GPU esnode-core alias."""
     return Metric(
         name=f"esnode_{name}", kind=kind, group="gpu", labels=("uuid",), read=read,
-        help=f"esnode-core alias; use esnode_{successor}.",
+        help=f"Alias for esnode-core; use esnode_{successor}.",
     )  # fmt: skip
 
 
@@ -64,7 +64,7 @@ def _old_mig(
     return Metric(
         name=f"esnode_mig_{name}", kind=kind, group="gpu", read=read,
         labels=("gpu_uuid", "gpu_index", *labels),
-        help=f"esnode-core alias; use esnode_gpu_mig_{successor}.",
+        help=f"Alias for esnode-core; use esnode_gpu_mig_{successor}.",
     )  # fmt: skip
 
 

@@ -68,7 +68,7 @@ def _old(
     successor: str,
     labels: Labels = (),
 ) -> Metric:
-    text = f"esnode-core alias; use esnode_gpu_{successor}."
+    text = f"Alias for esnode-core; use esnode_gpu_{successor}."
     return Metric(
         name=f"esnode_gpu_{name}",
         kind=kind,
@@ -89,7 +89,7 @@ ESNODE_EVENTS = (
 ESNODE_SWITCHES = Metric(
     name="esnode_nvswitch_errors_total",
     kind="counter",
-    help="esnode-core alias; use esnode_nvswitch_sxid_errors_total.",
+    help="Alias for esnode-core; use esnode_nvswitch_sxid_errors_total.",
     group="kernel_log",
     labels=("switch", "port"),
     read=_switch_errors,

@@ -129,7 +129,7 @@ def test_a_fault_that_a_person_injects_is_told_with_what_to_do(tmp_path: Path) -
         run_esnode(tmp_path, "simulated", "fault", "--path", machine, "0", "xid", "119")
         wait_until(lambda: len(flags(agent)) == 2, seconds=15, why="the other as well")
         vague = run_esnode(tmp_path, "events", "resolve", "G", folder)
-        assert (vague.returncode, "fits 2 GPUs" in vague.stderr) == (2, True)
+        assert (vague.returncode, "matches 2 GPUs" in vague.stderr) == (2, True)
         assert len(flags(agent)) == 2
         gpu = str(events(agent)[-1]["gpu"])
         assert run_esnode(tmp_path, "events", "resolve", gpu, folder).returncode == 0

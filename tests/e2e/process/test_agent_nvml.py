@@ -51,7 +51,7 @@ def test_a_gpu_that_hangs_is_down_and_the_others_stay_fresh(
     wait_for_ups(agent, True, False, True)
     library.change({"temperature.0": 55}, gpu=2)
     wait_until(lambda: of_gpu(agent, "temperature_celsius", 2) == 55, seconds=5, why="fresh values")
-    assert "no answer" in str(gpus(agent)["1"]["reason"])
+    assert "no response" in str(gpus(agent)["1"]["reason"])
     assert agent.get("/healthz").status == 200
     assert of_gpu(agent, "temperature_celsius", 1) is None
 

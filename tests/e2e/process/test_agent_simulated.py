@@ -72,7 +72,7 @@ def test_eight_gpus_are_served(agent: AgentProcess) -> None:
     ("fault", "why"),
     [
         pytest.param("lost", "has fallen off the bus", id="lost"),
-        pytest.param("hang", "no answer within 0.4 s", id="hang"),
+        pytest.param("hang", "no response within 0.4 s", id="hang"),
     ],
 )
 def test_one_broken_gpu_is_down_and_the_others_stay_on_time(

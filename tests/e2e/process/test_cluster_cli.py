@@ -95,7 +95,7 @@ def test_a_node_that_dies_is_told_followed_and_removed(rack: Rack) -> None:
     rack.run(first, "remove", "gpu-02", "--yes")
     rack.wait_for(first, gpu_01="alive", gpu_02="removed")
 
-    assert "gpu-02: does not answer" in shown
+    assert "gpu-02: is not responding" in shown
     events = rack.run(first, "events")
     assert re.search("gpu-02 +suspect -> failed", events)
     assert "failed -> removed" in events

@@ -284,7 +284,7 @@ def test_a_node_behind_a_translator_is_told_where_peers_see_it(tmp_path: Path) -
         behind.flags = ("--cluster-advertise", router.seed)
         behind.start()
 
-        assert f"announces 192.168.9.2:{PORT}" in told
+        assert f"advertises 192.168.9.2:{PORT}" in told
         assert f"peers see it at {router.address}" in told
         assert told in " ".join(shown.split())
         wait_until(

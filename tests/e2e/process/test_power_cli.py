@@ -59,7 +59,7 @@ def test_an_operator_runs_a_rack_from_the_command_line(rack: PowerRack) -> None:
     assert "gpu-03" not in str(currency(rack)["closing"])
     log = rack.run("cluster", "log")
     assert f"the budget of rack:r01 is {cut:,} W" in log
-    assert "retired from rack:r01 as off" in log
+    assert "decommissioned from rack:r01 as powered off" in log
 
 
 def test_a_machine_whose_cap_is_not_set_for_a_torn_file_is_called_faulty(tmp_path: Path) -> None:

@@ -26,5 +26,5 @@ async def test_an_answer_of_any_part_that_goes_wrong_is_one_line_for_who_asks(
         await second.join(token_of(cluster, address), "n2")
 
         for _ in range(2):
-            with pytest.raises(StreamRefused, match="internal error: RuntimeError$"):
+            with pytest.raises(StreamRefused, match=r"internal error: RuntimeError$"):
                 await second.running().ask(address, "checkpoint")

@@ -178,7 +178,7 @@ async def test_an_issuer_whose_right_is_over_says_so_and_goes_on(
         end = issuer.rights.window.end_unix_seconds
         monkeypatch.setattr("esnode.federation.renewal.unix_seconds", lambda: end + 1.0)
 
-        with pytest.raises(PeerFault, match="has ended"):
+        with pytest.raises(PeerFault, match="has expired"):
             await second.renewing.by_member()
 
         assert first.running().view().gossip.members

@@ -156,7 +156,7 @@ def test_keys_are_set_in_the_file_that_is_named_and_it_need_not_exist(tmp_path: 
         ),
         pytest.param(
             "scrape_interval=10ms",
-            "scrape_interval: '10ms' is below the floor of 100ms",
+            "scrape_interval: '10ms' is below the minimum of 100ms",
             id="bad-value",
         ),
     ],

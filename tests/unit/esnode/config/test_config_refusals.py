@@ -177,13 +177,13 @@ FILE_MISTAKES = [
     ),
     pytest.param(
         "app_metrics_url = ['http://a/metrics', 'http://b:99999/']",
-        "esnode.toml:1: app_metrics_url: ['http://a/metrics', 'http://b:99999/'] holds "
+        "esnode.toml:1: app_metrics_url: ['http://a/metrics', 'http://b:99999/'] contains "
         "'http://b:99999/', which is not an http or https URL, e.g. http://127.0.0.1:8000/metrics",
         id="one-bad-url-of-two",
     ),
     pytest.param(
         "app_metrics_url = [7]",
-        "esnode.toml:1: app_metrics_url: [7] holds 7, which is a number, not text",
+        "esnode.toml:1: app_metrics_url: [7] contains 7, which is a number, not text",
         id="number-for-a-url",
     ),
     pytest.param(
@@ -193,7 +193,7 @@ FILE_MISTAKES = [
     ),
     pytest.param(
         "metric_aliases = 'dcgm,nodes'",
-        "esnode.toml:1: metric_aliases: 'dcgm,nodes' holds 'nodes', which is not one of "
+        "esnode.toml:1: metric_aliases: 'dcgm,nodes' contains 'nodes', which is not one of "
         "esnode-core, dcgm, node",
         id="unknown-alias-set",
     ),

@@ -164,7 +164,7 @@ def test_the_alias_sets_are_served_only_when_asked_for() -> None:
 
 @pytest.mark.parametrize("metric", ESNODE_CORE, ids=ids)
 def test_an_alias_names_a_successor_that_exists(metric: Metric) -> None:
-    match = re.fullmatch("esnode-core alias; use (\\w+)\\.", metric.help)
+    match = re.fullmatch("Alias for esnode-core; use (\\w+)\\.", metric.help)
 
     assert match is not None
     assert match.group(1) in {metric.name for metric in METRICS} | {"up"}

@@ -139,7 +139,7 @@ def test_the_deadline_holds_whatever_the_server_does(answer: Answer) -> None:
 
     line = fail_to_read(answer, timeout_seconds=0.3)
 
-    assert line == "no answer within 0.3 s"
+    assert line == "no response within 0.3 s"
     assert time.perf_counter() - started < LATEST_SECONDS
 
 

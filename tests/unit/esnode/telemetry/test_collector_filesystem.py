@@ -204,7 +204,7 @@ def test_no_list_at_all_fails_in_one_line(tmp_path: Path) -> None:
     [
         pytest.param(OSError(errno.ESTALE, "Stale file handle"), "Stale file handle", id="stale"),
         pytest.param(OSError(errno.EACCES, "x"), "permission denied", id="fuse of a user"),
-        pytest.param(ValueError("embedded null byte"), "not a possible file name", id="nul"),
+        pytest.param(ValueError("embedded null byte"), "not a valid file name", id="nul"),
     ],
 )
 def test_a_mount_that_fails_says_so_in_one_line(error: Exception, reason: str) -> None:

@@ -110,7 +110,7 @@ def test_none_watches_none_and_says_how_to_watch_all(spec: str) -> None:
         pytest.param("-1", [], "-1", "no responsive GPU", id="negative"),
         pytest.param("0,9", [0], "9", "no responsive GPU", id="one-of-two"),
         pytest.param("GPU-1234", [], "GPU-1234", "no responsive GPU", id="no-such-uuid"),
-        pytest.param("GPU-5f3", [], "GPU-5f3", "fits 2 GPUs", id="ambiguous"),
+        pytest.param("GPU-5f3", [], "GPU-5f3", "matches 2 GPUs", id="ambiguous"),
         pytest.param("MIG-5f3c/1/0,1", [1], "MIG-5f3c/1/0", "MIG instances", id="mig"),
         pytest.param("9" * 5000, [], "9" * 5000, "no responsive GPU", id="very-long"),
         pytest.param("0,all", [0], "all", "no responsive GPU", id="all-in-a-list"),

@@ -153,7 +153,7 @@ def test_a_folder_that_fills_up_costs_no_more_memory(tmp_path: Path) -> None:
     full = read(tmp_path / "full", **{f"f{i}": text.replace("{name}", str(i)) for i in range(9)})
 
     assert 0 < sum(not file.is_served for file in full.files) < 9
-    assert "has no room" in full.absent[0].reason
+    assert "exceeds the directory's total limit" in full.absent[0].reason
 
     many = read(tmp_path / "many", **{f"f{i}": f"x{i} 1\n" for i in range(FILES_MAX + 2)})
 

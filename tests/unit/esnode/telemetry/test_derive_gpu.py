@@ -183,7 +183,7 @@ def test_uncorrected_errors_are_those_since_the_driver_was_loaded(
             "late",
             id="it-hangs",
         ),
-        pytest.param(gpus_at(0.0, {0: bare_gpu(0)}), 18.0, "last answered 18 s ago", id="stale"),
+        pytest.param(gpus_at(0.0, {0: bare_gpu(0)}), 18.0, "last responded 18 s ago", id="stale"),
     ],
 )
 def test_a_gpu_that_did_not_answer_lately_is_down_with_its_reason(
