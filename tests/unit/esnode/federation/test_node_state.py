@@ -35,6 +35,7 @@ def test_an_empty_node_claims_nothing() -> None:
         "agent_version": "0.2.0",
         "is_power_draw_estimated": False,
         "is_power_unset": False,
+        "supports_layout_changes": False,
         "degradation_score": 0,
     }
 
