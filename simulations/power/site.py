@@ -193,7 +193,8 @@ class Site:
     def _deliver(self, sender: NodeId, to: NodeId, datagram: Datagram) -> None:
         node = self.nodes.get(to)
         if node is not None and node.is_up:
-            if isinstance(datagram, tuple):  # ledger messages pass through the real wire format
+            # Ledger messages pass through the wire format; the baselines have none.
+            if isinstance(datagram, tuple) and self._make is RackPower:
                 datagram = decode_message(encode_message(*datagram))
             node.receive(sender, datagram)
 

@@ -8,7 +8,6 @@ import contextlib
 import json
 from dataclasses import asdict, field
 from pathlib import Path
-from typing import TypeVar
 
 from cluster.base.files import replace_file
 from cluster.base.structs import dataclass, replace
@@ -21,8 +20,6 @@ FOLDER = "events"
 FILE = "events.json"
 SCHEMA = "esnode.events_kept/1"
 FILE_BYTES_MAX = 8 << 20
-
-T = TypeVar("T")
 
 
 class BadMemory(ValueError):
