@@ -106,20 +106,20 @@ def test_a_job_that_saves_is_stopped_after_its_save_and_goes_on_from_there(place
 def test_a_job_that_does_not_save_in_time_is_stopped_all_the_same_and_it_is_said(place):
     more = "checkpoint: {class: app, timeout: 1s}"
     with running_agent(place, HARDWARE) as agent:
-        job = submit(agent, "trap '' USR1; sleep 600", more)
+        job = submit(agent, "trap : USR1; sleep 600", more)
         wait_for(agent, job, "running")
 
         order(agent, "stop", job)
 
         wait_for(agent, job, "stopped", seconds=10)
-        assert "did not save its state in time" in jobs(agent)[job]["reason"]
+        assert "progress lost: the job wrote no checkpoint" in jobs(agent)[job]["reason"]
 
 
 def test_a_cancel_does_not_wait_for_a_drain_or_a_save(place):
     with running_agent(place, HARDWARE) as agent:
-        job = submit(agent, "trap '' USR1; sleep 600", "checkpoint: {class: app, timeout: 600s}")
+        job = submit(agent, "trap : USR1; sleep 600", "checkpoint: {class: app, timeout: 600s}")
         wait_for(agent, job, "running")
-        order(agent, "stop", job)
+        order(agent, "stop", "--no-wait", job)
         wait_for(agent, job, "saving")
 
         order(agent, "cancel", job)

@@ -199,7 +199,9 @@ def test_a_command_that_is_none_has_failed_with_its_reason(place):
         (place / "bad.yaml").write_text("name: bad\ncommand: [/nowhere/program]\n")
         order(agent, "submit", "--wait", str(place / "bad.yaml"), code=1)
 
-        assert "/nowhere/program: No such file" in order(agent, "list", "--all")
+        assert "/nowhere/program: No such file" in order(agent, "show", "bad")
+        assert "cannot start: No such file" in order(agent, "list", "--all")
+        assert "/nowhere" not in str(agent.get("/v1/cluster/events").json())
 
 
 def test_nobody_takes_orders_about_jobs_over_tcp(place):
