@@ -1,1 +1,1 @@
-"""Jobs go to the node where they are best off: chosen, offered, given and taken."""
+"""Cluster-wide job scheduling and job migration between nodes."""

@@ -1,8 +1,4 @@
-"""Whether this machine takes a job of another node: now, and ever.
-
-Its own file because these are the rules by which a node guards itself against its peers: as whom it
-runs their jobs, and what it cannot run at all. It must not know how a place is chosen.
-"""
+"""Admission checks for jobs from other nodes: user policy, files, disk space and capacity."""
 
 from collections.abc import Callable
 from dataclasses import field
@@ -32,37 +28,35 @@ TAKES_NONE, TAKES_USERS, TAKES_ALL = "none", "users", "all"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Account:
-    """Who a user is on this machine."""
+    """The agent's uid and the local user database."""
 
     own_uid: int
-    """As whom the agent runs."""
     name_of: Callable[[int], str | None]
-    """What a user is called here; None for one that is not."""
+    """Maps a uid to a user name; None if the user does not exist."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class MachineJudge:
-    """The judge of one machine."""
+    """Decides whether this node accepts a remote job, and reserves capacity for it."""
 
     work: Workloads
     placer: LocalPlacer
     account: Account
     takes: str
-    """Whose jobs are taken from other nodes: `TAKES_NONE`, `TAKES_USERS` (not root's), all."""
+    """The `jobs_from_peers` policy: `TAKES_NONE`, `TAKES_USERS` (all but root) or `TAKES_ALL`."""
     unix_clock: Callable[[], float]
     why_closed: Callable[[], str]
-    """Why nothing new is to come here (drained, paused); empty while it may."""
+    """Why this node accepts no new jobs; empty if it does."""
     check_room: Callable[[int], None]
-    """Raises CheckpointRefused where so many bytes that a job has saved have no room."""
+    """Raises `CheckpointRefused` if a checkpoint of the given size in bytes does not fit."""
     _names: dict[int, str | None] = field(default_factory=dict)
-    """Of users, as they were looked up last."""
     _lacking: dict[bytes, str] = field(default_factory=dict)
-    """What this machine lacks of the works that were looked at last."""
+    """Missing-file errors, by job digest."""
     _crowded: dict[bytes, str] = field(default_factory=dict)
-    """Why what they have saved has no room here now."""
+    """Disk space errors, by job digest."""
 
     async def look_up(self, uid: int) -> None:
-        """Find out who a user is here; a directory of users may hang, and the agent must not."""
+        """Resolve and cache a user name, with a timeout because directory services can hang."""
         self._names.pop(uid, None)
         with trio.move_on_after(FILES_SECONDS):
             name = await trio.to_thread.run_sync(self.account.name_of, uid, abandon_on_cancel=True)
@@ -71,13 +65,13 @@ class MachineJudge:
             del self._names[next(iter(self._names))]
 
     async def look_for_files(self, work: bytes) -> None:
-        """Find out whether a job would find its files here, before anything is said about it."""
+        """Check that the job's files exist and cache the result for the admission check."""
         try:
             read = decode_work(work)
         except Malformed:
-            return  # it is declined for that
+            return  # `why_never` rejects the job
         await self.look_up(read.owner.uid)
-        line = "its files are on a disk there that hangs"
+        line = "checking the job's files on the destination timed out"
         with trio.move_on_after(FILES_SECONDS):
             line = await trio.to_thread.run_sync(
                 why_not_runnable, read.spec, read.paths, abandon_on_cancel=True
@@ -85,14 +79,14 @@ class MachineJudge:
         _remember(self._lacking, work, line)
 
     async def look_for_room(self, work: bytes) -> None:
-        """Find out whether what a job has saved has room here, before it is stopped for that."""
+        """Check for checkpoint disk space before the source stops the job; cache the result."""
         try:
             saved_bytes = decode_work(work).saved_bytes
         except Malformed:
             return
         line = ""
         if saved_bytes:
-            line = "the disk there hangs on which what it has saved would lie"
+            line = "checking disk space for the checkpoint on the destination timed out"
             with trio.move_on_after(FILES_SECONDS):
                 line = await trio.to_thread.run_sync(
                     self._why_no_room, saved_bytes, abandon_on_cancel=True
@@ -107,12 +101,12 @@ class MachineJudge:
         return ""
 
     def why_no_place(self, job: str, giver: NodeId, work: bytes) -> str:
-        """Why it cannot be placed now; empty where a place has been kept."""
+        """Reserve capacity for a job; return the reason on failure, else an empty string."""
         never = self.why_never(giver, work) or self._crowded.get(digest_of(work), "")
         if never:
             return never
         if not self.work.means.gate.is_open:
-            return f"this machine starts no work now: {self.work.means.gate.reason}"
+            return f"job starts are blocked on the node: {self.work.means.gate.reason}"
         read = decode_work(work)
         kept = Job(
             id=JobId(job),
@@ -129,9 +123,9 @@ class MachineJudge:
         return "; ".join(refusals)
 
     def why_never(self, giver: NodeId, work: bytes) -> str:
-        """Why it could not be run here at all; empty where it could."""
+        """Return why the job cannot run here even with free capacity; empty if it can."""
         if self.work.trouble:
-            return f"this node takes no jobs: {self.work.trouble}"
+            return f"the destination is not accepting jobs: {self.work.trouble}"
         closed = self.why_closed()
         if closed:
             return closed
@@ -143,38 +137,43 @@ class MachineJudge:
         return self.why_not_as(read.owner) or self._why_not_here(read) or lacking
 
     def why_not_as(self, owner: Owner) -> str:
-        """Why nothing of this user's is run here; empty where it is."""
+        """Return why this user's remote jobs are rejected; empty if they are accepted."""
         account = self.account
         if self.takes == TAKES_NONE:
-            return 'it takes no jobs of other nodes (jobs_from_peers = "none" there)'
+            return 'the destination rejects remote jobs (jobs_from_peers = "none")'
         if owner.uid == 0 and self.takes != TAKES_ALL:
-            return 'it runs no jobs of other nodes\' root; jobs_from_peers = "all" there lets it'
+            return (
+                "the destination rejects remote jobs that run as root; set "
+                'jobs_from_peers = "all" there and restart its agent'
+            )
         if account.own_uid not in (0, owner.uid):
-            return f"the agent there runs as user {account.own_uid} and can run its own jobs only"
+            return (
+                f"the destination's agent can only run jobs as its own user, uid {account.own_uid}"
+            )
         if owner.uid not in self._names:
-            return f"who user {owner.uid} is cannot be looked up there"
+            return f"lookup of user {owner.uid} failed on the destination"
         name = self._names[owner.uid]
         if name is None:
-            return f"there is no user {owner.uid} ({owner.user}) there"
+            return f"user {owner.uid} ({owner.user}) does not exist on the destination"
         if owner.user and name != owner.user:
-            return f"user {owner.uid} is {owner.user} at its node and {name} there"
+            return f"user {owner.uid} is {owner.user} on the source but {name} on the destination"
         return ""
 
     def drop_place(self, job: str) -> None:
-        """The place is not kept any more."""
+        """Release the job's reservation."""
         self.placer.drop_place(JobId(job))
 
     def _why_not_here(self, work: Work) -> str:
         spec, snapshot = work.spec, self.work.snapshot
         name = self.placer.node()
         if spec.nodes and name.name not in spec.nodes and name.id not in spec.nodes:
-            return "it is not one of the nodes that the job wants"
+            return "the destination is not in the job's placement.nodes"
         if spec.racks and name.rack not in spec.racks:
-            return "it is not in one of the racks that the job wants"
+            return "the destination is not in the job's placement.racks"
         if spec.is_pinned:
             return "the job is pinned to its node"
         if snapshot is None:
-            return "the machine is not read yet"
+            return "the node has no telemetry yet"
         if not spec.gpu_count:
             return ""
         kept = Job(id=JobId("0"), epoch=1, phase=Phase.RUNNING, spec=spec)
@@ -182,12 +181,11 @@ class MachineJudge:
         need = need_of(kept)
         count = len(usable_gpus(need, at_its_best(machine, need)))
         if count < spec.gpu_count:
-            return f"it needs {spec.gpu_count} GPUs, of which {count} are there that could take it"
+            return f"the job needs {spec.gpu_count} GPUs; suitable GPUs on the destination: {count}"
         return ""
 
 
 def _remember(known: dict[bytes, str], work: bytes, line: str) -> None:
-    """What was found out last stands last, and the oldest goes."""
     known.pop(digest_of(work), None)
     known[digest_of(work)] = line
     while len(known) > LOOKED_MAX:
@@ -195,8 +193,10 @@ def _remember(known: dict[bytes, str], work: bytes, line: str) -> None:
 
 
 def at_its_best(machine: MachinePlace, need: Need) -> MachinePlace:
-    """The machine once its GPUs are cool and answer: a right that comes while one is silent for a
-    second is not to be declined for ever. A place was kept for the job before, by all rules.
+    """Return the node as if all GPUs were cool and responsive.
+
+    The reservation already passed every filter, so a brief GPU fault must not cause the ownership
+    token to be declined permanently.
     """
     gpus = (
         replace(

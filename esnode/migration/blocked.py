@@ -1,8 +1,4 @@
-"""Which jobs of a node should leave it and stay for now, told to other nodes as well.
-
-Its own file because whoever has a node drained is rarely on it, and wants to know at once what
-keeps a job there. It must not know why one should leave.
-"""
+"""Reports jobs that should be evacuated from a node but are blocked."""
 
 from collections.abc import Callable, Sequence
 
@@ -18,31 +14,30 @@ from esnode.workloads.ids import JobId
 from esnode.workloads.manager import Workloads
 
 STAYING = "job-staying"
-"""The kind of question by which a node is asked for them."""
+"""The peer RPC kind."""
 TOLD_JOBS_MAX = 100
 _FORMAT = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stay:
-    """One job that should leave."""
+    """A job whose evacuation is blocked."""
 
     job: str
     name: str
     reason: str
-    """Why it does not, in one line."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Staying:
-    """Those of this node, and of others by their word."""
+    """Lists blocked evacuations on this node or a peer."""
 
     work: Workloads
     held: Callable[[], Sequence[Held]]
     neighbours: Neighbours
 
     def own(self) -> tuple[Stay, ...]:
-        """Those of this node."""
+        """Return this node's blocked jobs."""
         found = [(one, self.work.book.get(JobId(one.job))) for one in self.held()]
         return tuple(
             Stay(job=one.job, name="" if job is None else job.name, reason=one.reason)
@@ -50,16 +45,12 @@ class Staying:
         )
 
     def answer(self, body: bytes) -> bytes:
-        """The same for another node.
-
-        Raises:
-            Malformed: it is no such question.
-        """
+        """Serve a peer's request for blocked jobs. Raises `Malformed`."""
         match decode_document(body):
             case (1, *_):
                 pass
             case _:
-                raise Malformed("not a question about jobs that stay")
+                raise Malformed("malformed blocked-jobs request")
         rows = tuple(
             (one.job, one.name, printable(one.reason[:REASON_CHARACTERS_MAX]))
             for one in self.own()[:TOLD_JOBS_MAX]
@@ -67,11 +58,7 @@ class Staying:
         return encode_document((_FORMAT, rows))
 
     async def at(self, node: NodeId) -> tuple[Stay, ...]:
-        """Those of any node.
-
-        Raises:
-            AskFailed: it does not answer, or is of a version that does not tell.
-        """
+        """Return any node's blocked jobs. Raises `AskFailed` if it is unreachable or too old."""
         own = self.neighbours.own()
         if own is not None and own.node_id == node:
             return self.own()
@@ -79,7 +66,7 @@ class Staying:
         try:
             return _read(answer)
         except Malformed as malformed:
-            raise AskFailed(f"it answers what cannot be read: {malformed}") from None
+            raise AskFailed(f"invalid response: {malformed}") from None
 
 
 def _read(data: bytes) -> tuple[Stay, ...]:
@@ -87,7 +74,7 @@ def _read(data: bytes) -> tuple[Stay, ...]:
         case (1, tuple(rows)) if len(rows) <= TOLD_JOBS_MAX:
             return tuple(map(_read_row, rows))
         case _:
-            raise Malformed("no answer about jobs that stay")
+            raise Malformed("malformed blocked-jobs response")
 
 
 def _read_row(row: object) -> Stay:
@@ -96,4 +83,4 @@ def _read_row(row: object) -> Stay:
             name, reason = (printable(one[:REASON_CHARACTERS_MAX]) for one in (name, reason))
             return Stay(job=read_job(job), name=name, reason=reason)
         case _:
-            raise Malformed("no answer about a job that stays")
+            raise Malformed("malformed blocked-job entry")

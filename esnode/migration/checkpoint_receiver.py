@@ -1,9 +1,4 @@
-"""What a job takes along, at the taker: fetched, laid out, and forgotten once it may go.
-
-Its own file because it is where jobs meet checkpoints: which folder it is, for how long it is kept,
-and when a copy that lies here may go. A job that saves nothing takes nothing, and begins anew. It
-must not know who runs where.
-"""
+"""Destination side of checkpoint migration: fetch, restore and garbage collection."""
 
 import os
 import random
@@ -47,17 +42,16 @@ from esnode.workloads.spec import JobSpec
 log = structlog.get_logger("esnode.jobs")
 
 KEPT_SECONDS = 600.0
-"""A copy stays for so long after it was laid out, or last spoken of. Source: work, section 2.3,
-step 8."""
+"""Retention of a staged checkpoint after it was restored or last referenced."""
 MANIFESTS_BYTES_MAX = 2 * MANIFEST_BYTES_MAX
-"""Of all descriptions that are held at once, by what their givers say."""
+"""Limit on the total declared size of manifests held in memory."""
 COLLECT_SECONDS = 60.0
 REMOVE_SECONDS = 600.0
-"""For the disk to let go of what nobody needs."""
+"""Timeout for deleting unused checkpoints."""
 
 
 def takes_along(job: Job) -> bool:
-    """Whether there is something without which it would begin anew."""
+    """Return whether the job may have a checkpoint that must migrate with it."""
     return (
         job.spec is not None
         and job.spec.checkpoint == "app"
@@ -66,21 +60,25 @@ def takes_along(job: Job) -> bool:
 
 
 def why_not_carried(spec: JobSpec) -> str:
-    """Why what a job saves cannot come to another node; empty where it can. Both sides ask this:
-    what a job or a peer names, the agent neither copies from there nor writes there.
+    """Return why the job's checkpoint cannot migrate; empty if it can.
+
+    Both nodes check this: the agent never copies from or to a path chosen by a job or a peer.
     """
     if spec.checkpoint_is_shared and spec.workdir is None:
-        return "checkpoint.shared needs a workdir that both nodes see: name it, or leave shared out"
+        return (
+            "checkpoint.shared needs a workdir on shared storage: set workdir, or remove "
+            "checkpoint.shared"
+        )
     if spec.workdir is not None and not spec.checkpoint_is_shared:
         return (
-            "what it saves lies in a folder of its node: say checkpoint.shared, or leave workdir "
-            "out"
+            "the checkpoint is in a node-local workdir: set checkpoint.shared if the workdir is "
+            "on shared storage, or remove workdir"
         )
     return ""
 
 
 def place_of(spec: JobSpec, folder: Path) -> Place:
-    """Where a job saves; `folder` is its own one in the state folder."""
+    """Return the job's checkpoint location; `folder` is the job's state directory."""
     if spec.workdir is not None:
         return Place(base=Path(spec.workdir), within=_below(spec))
     return Place(base=folder, within="/".join(filter(None, (WORK, _below(spec)))))
@@ -91,7 +89,7 @@ def _below(spec: JobSpec) -> str:
 
 
 def owner_id_of(owner: JobOwner) -> int | None:
-    """Whose everything has to be that is read for a job; root's may read all."""
+    """Return the uid that must own all checkpoint files; None (unrestricted) for root."""
     return owner.uid or None
 
 
@@ -100,7 +98,7 @@ class _Coming:
     pull: Pull
     manifest_bytes: int
     trouble: str = ""
-    """Why it did not come; empty while it is coming."""
+    """The transfer error; empty while in progress."""
 
 
 @dataclass(slots=True, eq=False)
@@ -109,7 +107,6 @@ class _Carrier:
     giver: NodeId
 
     async def ask(self, question: bytes) -> tuple[bytes, ...]:
-        """The answer of the giver."""
         try:
             return (await self.neighbours.ask(self.giver, QUESTION, question),)
         except AskFailed as failed:
@@ -118,7 +115,7 @@ class _Carrier:
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Luggage:
-    """The taker's half."""
+    """Fetches, restores and expires the checkpoints of inbound jobs."""
 
     work: Workloads
     neighbours: Neighbours
@@ -128,27 +125,24 @@ class Luggage:
     unix_clock: Callable[[], float]
     rng: random.Random
     kept_job: Callable[[JobId], Job | None]
-    """A job of another node for which a place is kept here."""
+    """Looks up a remote job that has a reservation on this node."""
     settings: FetchSettings = field(default_factory=FetchSettings)
     _coming: dict[bytes, _Coming] = field(default_factory=dict)
-    """Until they are whole, or their trouble is told."""
+    """Transfers, until they complete or their error is reported."""
     _whole: set[bytes] | None = None
-    """Those that lie here, or are seen from here; None until the disk was read. Kept in memory, so
-    that no question of a peer waits for a disk."""
+    """Complete checkpoints, cached so that RPCs never wait for the disk; None until loaded."""
     _spoken_of: dict[bytes, float] = field(default_factory=dict)
-    """When something was last heard of them, on the clock of the agent."""
+    """Time of each checkpoint's last reference, on the agent's clock."""
     _needed: set[bytes] = field(default_factory=set)
-    """What stays. Always this one set: a thread that removes looks at it while more comes, also one
-    that was given up on a silent disk."""
+    """Digests to retain. Mutate in place: cleanup threads, even abandoned ones, read this set."""
     _proved: Proved = field(init=False)
-    """Of the whole ones, those that are shared."""
     _nursery: trio.Nursery | None = None
 
     def __post_init__(self) -> None:
         self._proved = Proved(self.work.means.journal.folder, self.threads)
 
     async def run(self) -> None:
-        """Fetch what is asked for, and let go of what nobody needs, until cancelled."""
+        """Run transfers and garbage collection until cancelled."""
         await self.work.begun.wait()
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
@@ -159,7 +153,7 @@ class Luggage:
                 await trio.sleep(COLLECT_SECONDS)
 
     async def _learn(self) -> None:
-        """What lies here from before: it may still be asked for."""
+        """Load checkpoints staged before the agent restarted."""
         try:
             held = await self.threads.run(self.staging.folder, self.staging.held)
             proved = await self._proved.read()
@@ -172,17 +166,17 @@ class Luggage:
         self._whole = {one.claim.digest for one in held if one.is_whole} | proved
 
     def progress_of(self, digest: bytes) -> Progress:
-        """How far a checkpoint is; a trouble is told once, and then it may be tried again.
+        """Return transfer progress. An error is reported once, then the fetch can be retried.
 
         Raises:
-            PeerFault: that is not known yet.
+            PeerFault: staged checkpoints are not loaded yet.
         """
         if self._whole is None:
-            raise PeerFault("the checkpoints of this node are not read yet; ask again")
+            raise PeerFault("the destination has not loaded its checkpoints yet; retry")
         coming = self._coming.get(digest)
         if coming is None:
             if digest in self._whole:
-                self._speak_of(digest)  # whoever asks is about to rely on it
+                self._speak_of(digest)  # the caller is about to rely on the checkpoint
             return Progress(is_whole=digest in self._whole)
         if coming.trouble:
             del self._coming[digest]
@@ -191,7 +185,7 @@ class Luggage:
         return Progress(verified_bytes=0 if progress is None else progress.verified_bytes)
 
     def fetch(self, fetch: Fetch) -> None:
-        """Begin to fetch a checkpoint, unless that is under way."""
+        """Start fetching a checkpoint unless the transfer is already running."""
         stage = fetch.stage
         if stage.digest in self._coming or self._nursery is None:
             return
@@ -215,7 +209,7 @@ class Luggage:
         held_bytes = sum(one.manifest_bytes for one in self._coming.values() if not one.trouble)
         coming = self._coming[stage.digest] = _Coming(pull, stage.manifest_bytes)
         if held_bytes + stage.manifest_bytes > MANIFESTS_BYTES_MAX:
-            coming.trouble = "this node reads the descriptions of other checkpoints; try again"
+            coming.trouble = "the destination is busy with other checkpoint manifests; try again"
             return
         self._nursery.start_soon(self._carry, coming, stage)
 
@@ -238,29 +232,23 @@ class Luggage:
     async def _bring(self, pull: Pull, stage: Stage) -> None:
         job = self.kept_job(JobId(stage.job))
         if job is None or job.spec is None:
-            raise CheckpointRefused("no place is kept for its job any more")
+            raise CheckpointRefused("the job no longer has a reservation on the destination")
         fault = why_not_carried(job.spec)
         if not fault and stage.is_shared != job.spec.checkpoint_is_shared:
-            fault = "its job says otherwise whether it is shared"
+            fault = "the transfer does not match the job's checkpoint.shared setting"
         if fault:
             raise CheckpointRefused(fault)
         if not stage.is_shared:
             await pull.run()
             return
         manifest = await pull.manifest()
-        place = place_of(job.spec, Path("/"))  # a workdir, as was just made sure of
+        place = place_of(job.spec, Path("/"))  # workdir is set, as checked above
         digest, owner_id = Digest(stage.digest), owner_id_of(job.owner)
         await prove(place, manifest, digest, self.threads, owner_id=owner_id)
         await self._proved.add(stage.digest)
 
-    # -- before the first start -------------------------------------------------------------------
-
     async def lay_out(self, job: Job) -> None:
-        """Put what a job brought to where it will look for it, once.
-
-        Raises:
-            AdapterFailed: that cannot be done now; one line.
-        """
+        """Restore a migrated checkpoint into the job's workdir, once. Raises `AdapterFailed`."""
         if job.spec is None or not _has_brought(job):
             return
         home, run = self._home_of(job), partial(self.threads.run, seconds=REMOVE_SECONDS)
@@ -279,7 +267,7 @@ class Luggage:
         digest = Digest(bytes.fromhex(job.data_digest))
         staged = await self.threads.run(home.folder, partial(self.staging.find, digest))
         if staged is None or not staged.is_whole:
-            raise AdapterFailed("the checkpoint that it goes on from is not on this disk")
+            raise AdapterFailed("the checkpoint to resume from is missing on the job's node")
         owner = None
         if os.geteuid() == 0:
             owner = Owner(user_id=job.owner.uid, group_id=job.owner.gid)
@@ -290,12 +278,8 @@ class Luggage:
         mark = f"{job.came_epoch} {job.data_digest}\n"
         return Home(folder=self.work.folder_of(job.id), work=WORK, mark=mark)
 
-    # -- letting go -------------------------------------------------------------------------------
-
     async def _collect(self) -> None:
-        """What neither comes, nor was spoken of lately, nor is still to be laid out, goes; and the
-        folders of jobs that are forgotten.
-        """
+        """Delete unused checkpoints and the directories of expired jobs."""
         run = partial(self.threads.run, seconds=REMOVE_SECONDS)
         homes = {job.id: self._home_of(job) for job in self.work.book if _has_brought(job)}
         try:
@@ -311,7 +295,7 @@ class Luggage:
             log.warning("job_folder_not_removed", detail=str(refused))
 
     def _let_go(self, laid: Mapping[JobId, float | None]) -> None:
-        """Know no more of what is not needed; the disk follows."""
+        """Drop unused checkpoints from memory, before they are deleted from disk."""
         oldest, oldest_unix = self.clock() - KEPT_SECONDS, self.unix_clock() - KEPT_SECONDS
         self._spoken_of = {
             digest: at
@@ -335,5 +319,5 @@ class Luggage:
 
 
 def _has_brought(job: Job) -> bool:
-    """Whether it came with a checkpoint that was copied."""
+    """Return whether the job arrived with a copied checkpoint."""
     return bool(job.data_digest) and job.spec is not None and not job.spec.checkpoint_is_shared

@@ -1,8 +1,4 @@
-"""What a job takes along, at its giver: looked at, described, and offered to one taker.
-
-Its own file because a giver reads what a job has saved, and a taker (`luggage`) writes it. It must
-not know who runs where.
-"""
+"""Source side of checkpoint migration: build the manifest and offer it to one destination."""
 
 from functools import partial
 
@@ -27,11 +23,11 @@ from esnode.workloads.job import Job
 from esnode.workloads.manager import Workloads
 
 LOOK_SECONDS = 5.0
-"""For the sizes of some 100 000 files; a job does not wait for more to be sent away."""
+"""Timeout for estimating checkpoint size; enough for about 100,000 files."""
 
 
 class Offers(CheckpointOf):
-    """What the jobs of this node have saved."""
+    """Offers the checkpoints of this node's jobs for transfer."""
 
     def __init__(self, work: Workloads, serving: Serving, threads: Threads, luggage: Luggage):
         self._work = work
@@ -41,10 +37,10 @@ class Offers(CheckpointOf):
         self._passages = dict[JobId, Passage]()
 
     async def __call__(self, trip: Trip) -> Checkpoint | None:
-        """Describe what a stopped job has saved, and offer it to the taker alone.
+        """Hash a stopped job's checkpoint and offer it to the destination only.
 
         Raises:
-            NoCheckpoint: it cannot be taken along.
+            NoCheckpoint: the checkpoint cannot be transferred.
         """
         job = self._work.book.get(trip.job)
         if job is None or job.spec is None or not takes_along(job):
@@ -53,11 +49,11 @@ class Offers(CheckpointOf):
             raise NoCheckpoint(fault)
         place, owner_id = place_of(job.spec, self._work.folder_of(job.id)), owner_id_of(job.owner)
         try:
-            await self._luggage.lay_out(job)  # it may have come, and never have been started
+            await self._luggage.lay_out(job)  # the job may have arrived but never started
             await put_on_disk(place, self._threads, owner_id=owner_id)
             taken = await take(place, self._threads, owner_id=owner_id)
         except (CheckpointRefused, AdapterFailed) as refused:
-            raise NoCheckpoint(f"what it has saved cannot be taken along: {refused}") from None
+            raise NoCheckpoint(f"cannot transfer the checkpoint: {refused}") from None
         plan = trip.departure.plan
         passage = Passage(job=plan.job, epoch=plan.epoch, digest=taken.digest)
         token = self._serving.offer(
@@ -82,19 +78,19 @@ class Offers(CheckpointOf):
         )
 
     async def expected_bytes(self, job: Job) -> int | None:
-        """How much a job that still runs has saved so far; None where that cannot be told soon."""
+        """Estimate the size of the checkpoint to transfer; None if unknown."""
         if job.spec is None or not takes_along(job) or job.spec.checkpoint_is_shared:
             return 0
         place = place_of(job.spec, self._work.folder_of(job.id))
         look = partial(survey, place, owner_id_of(job.owner))
         try:
             seen = await self._threads.run(place, look, seconds=LOOK_SECONDS)
-        except CheckpointRefused:  # it is written to at this moment
+        except CheckpointRefused:  # the job may be writing to it
             return None
         return sum(one.mark.size_bytes for one in seen.files())
 
     def forget(self, trip: Trip) -> None:
-        """The trip is over: nobody fetches it any more."""
+        """Withdraw the checkpoint offer of a finished migration."""
         passage = self._passages.pop(trip.job, None)
         if passage is not None:
             self._serving.withdraw(passage)

@@ -1,8 +1,4 @@
-"""The other nodes for whoever moves jobs, as the running cluster shows them.
-
-Its own file because it is all that moving jobs knows of gossip, certificates and streams. It must
-not know what is asked.
-"""
+"""Implements the migration peer interface on top of gossip, certificates and streams."""
 
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -34,7 +30,7 @@ ASK_SECONDS = 10.0
 
 
 class ClusterNeighbours:
-    """Whoever is in the cluster of this agent."""
+    """The peers of this agent's running cluster."""
 
     def __init__(self, peering: Peering, state_folder: Path) -> None:
         self._peering = peering
@@ -43,7 +39,7 @@ class ClusterNeighbours:
         self._decrees: tuple[tuple[SignedRecord, ...], WorkDecrees] = ((), WorkDecrees())
 
     def own(self) -> Neighbour | None:
-        """The node itself; None while it is in no cluster."""
+        """Return this node; None if it is not in a cluster."""
         host = self._host()
         if host is None:
             return None
@@ -51,7 +47,7 @@ class ClusterNeighbours:
         return Neighbour(node_id=identity.node_id, name=identity.name, rack=identity.rack)
 
     def others(self) -> tuple[Neighbour, ...]:
-        """All others that are known and may be given work, by id."""
+        """Return all known peers that may run jobs, sorted by id."""
         host = self._host()
         if host is None:
             return ()
@@ -65,7 +61,7 @@ class ClusterNeighbours:
         )
 
     def has_others(self) -> bool:
-        """Whether this node's cluster has other members; not known is yes."""
+        """Return whether the cluster has other members, up or down; True if unknown."""
         host = self._host()
         if host is None:
             return is_node(self._folder) and not has_left(self._folder)
@@ -73,19 +69,19 @@ class ClusterNeighbours:
         return any(node_id != host.keys.identity.node_id for node_id in identities)
 
     def why_not_now(self) -> str:
-        """Why nothing is decided about others now; or empty."""
+        """Return why cluster scheduling is suspended; empty if it is not."""
         host = self._host()
         if host is None:
             return self._peering.trouble
         standing = host.standing()
         if standing.is_isolated:
-            return "this node is cut off from the others"
+            return "the node is isolated from the cluster"
         if standing.is_contested:
-            return "somebody else goes on with the key of this node"
-        return "this node is leaving" if standing.is_leaving else ""
+            return "another agent is using the node's key"
+        return "the node is leaving the cluster" if standing.is_leaving else ""
 
     def decrees(self) -> WorkDecrees:
-        """What operators have said about work, as far as this node has heard."""
+        """Return the operator drain and reclaim commands known to this node."""
         host = self._host()
         if host is None:
             return self._decrees[1]
@@ -95,7 +91,7 @@ class ClusterNeighbours:
         return self._decrees[1]
 
     def steady_seconds(self) -> float:
-        """For how long nobody has come, gone or been suspected, as this node sees it."""
+        """Return the time since a member last joined, left or became suspect."""
         host = self._host()
         if host is None:
             return 0.0
@@ -103,39 +99,31 @@ class ClusterNeighbours:
         return 1e9 if steady_seconds is None else steady_seconds
 
     def name_of(self, node_id: NodeId) -> str:
-        """What a node is called."""
+        """Return a node's name."""
         return self._peering.name_of(node_id)
 
     def sign(self, right: Right) -> SignedRight:
-        """Give a right of this node.
-
-        Raises:
-            AskFailed: it is in no cluster.
-        """
+        """Sign an ownership token. Raises `AskFailed` outside a cluster."""
         host = self._host()
         if host is None:
             raise AskFailed(self._peering.trouble)
         return sign_right(right, host.keys.signer)
 
     def is_signed(self, right: SignedRight) -> bool:
-        """Whether the giver that it names has signed it."""
+        """Return whether the token is signed by the source node it names."""
         host = self._host()
         identity = None if host is None else host.peer.roster.identity_of(right.right.giver)
         return identity is not None and right.is_of(identity.public_key, self._verifier)
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
-        """Ask a node; the parts of its answer as one.
-
-        Raises:
-            AskFailed: it does not answer, or refuses.
-        """
+        """Send an RPC and return the whole response. Raises `AskFailed`."""
         try:
             host = self._peering.running()
         except NotInCluster as error:
             raise AskFailed(str(error)) from None
         address = host.peer.gossip.contacts.places().get(node_id)
         if address is None:
-            raise AskFailed(f"nobody knows where {self.name_of(node_id)} is")
+            raise AskFailed(f"no known address for {self.name_of(node_id)}")
         try:
             with trio.fail_after(ASK_SECONDS):
                 answer = await host.stream_client.ask(address, kind, body)
@@ -145,7 +133,7 @@ class ClusterNeighbours:
             line = str(error) or f"no answer within {ASK_SECONDS:g} s"
             raise AskFailed(line) from None
         if node_id_of(answer.peer.hello.certificate) != node_id:
-            raise AskFailed(f"another node is where {self.name_of(node_id)} was")
+            raise AskFailed(f"a different node responds at the address of {self.name_of(node_id)}")
         return b"".join(answer.parts)
 
     def _host(self) -> Host | None:
@@ -171,7 +159,7 @@ def _neighbour(member: MemberView, *, is_mate: bool, free: dict[RackId, int]) ->
 
 
 def _free_of_racks(host: Host) -> dict[RackId, int]:
-    """By the racks' own summaries; those that do not tell are not in it."""
+    """Return free GPUs per rack from rack summaries, omitting unknown counts."""
     free = {}
     for rack, view in host.peer.gossip.outlook.racks(host.now).items():
         try:

@@ -1,9 +1,7 @@
-"""Looks for the best node for jobs that wait here.
+"""Finds the best node in the cluster for locally queued jobs.
 
-Its own file because this is the cluster's placement: each job is taken in where it was submitted,
-and goes to where it is best off before it is ever started. Whoever is asked answers for itself and
-keeps the place that it offers, so nobody is chosen twice for one GPU. It must not know how a job is
-handed over.
+A job is accepted where it is submitted and may migrate before it first starts. Each destination
+reserves its own capacity, so no GPU is assigned twice.
 """
 
 import random
@@ -47,26 +45,26 @@ from esnode.workloads.scheduler.request import Need
 log = structlog.get_logger("esnode.jobs")
 
 MACHINE = "machine"
-"""The kind of question by which a node is asked what it has."""
-ASKED = "the other nodes are asked whether it is better off there"
+"""The peer RPC kind."""
+ASKED = "checking other nodes for a better placement"
 LOOK_SECONDS = 1.0
 ASK_SECONDS = 1.5
-"""How long a job waits for the others' answers before it is started here."""
+"""How long a job waits for peer responses before starting locally."""
 AGAIN_SECONDS = (5.0, 10.0, 20.0, 30.0)
-"""After how long a job that waits is looked for a place again; the last one for ever."""
+"""Delays between placement attempts; the last one repeats."""
 AT_ONCE_MAX = 4
 OFFERS_MAX = 3
-"""To so many nodes a job is offered, one after another, before it is looked anew."""
+"""Destinations tried in sequence per placement attempt."""
 PATIENT_SECONDS = 5.0
-"""After how long it is looked again for faster GPUs than are free."""
+"""Retry interval for a job that waits for faster GPUs."""
 FIRST_LOOK_SECONDS = 15.0
-"""So long a job with patience waits for the first look, if the other nodes are not heard yet."""
+"""How long a job with `placement.patience` waits for its first cluster search."""
 BEGIN_SECONDS = 30.0
-"""A job that somebody chose this node for is not sent on before it has had the time to begin."""
+"""Time a newly arrived job gets to start before it may be forwarded again."""
 LOOKED_MAX = 500
-"""Of so many jobs it is known why they went where they are."""
+"""Limit on retained search results."""
 STALE_SECONDS = 1.0
-"""What a node said of itself is used for so long: many jobs are often submitted together."""
+"""Cache lifetime of a peer's capacity report; jobs often arrive in bursts."""
 
 
 @dataclass(slots=True)
@@ -74,11 +72,11 @@ class _Sought:
     tries: int = 0
     next_at: float = 0.0
     is_looked_for: bool = False
-    """Whether the first look is over."""
+    """Whether the first search has finished."""
     pace: Pace = field(default_factory=Pace)
-    """How fast it could go on another node, if it has patience."""
+    """Best speed on another node, for a job with patience."""
     made_no_room: set[str] = field(default_factory=set)
-    """Nodes that refused to make room for it after all."""
+    """Nodes that refused to preempt for the job."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,19 +89,19 @@ class _Asked:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Looked:
-    """What was found when a place was last looked for."""
+    """The result of a job's last placement search."""
 
     options: tuple[Option, ...]
     silent: tuple[str, ...]
     """Nodes that did not answer."""
     not_asked_count: int
-    """The others: too small or full by what they tell, or too many to be asked at once."""
+    """Nodes skipped as too small, full, or beyond the query limit."""
     at_seconds: float
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Seeker:
-    """The seeker of one node."""
+    """Offers this node's queued jobs to better nodes."""
 
     work: Workloads
     placer: LocalPlacer
@@ -113,42 +111,42 @@ class Seeker:
     unix_clock: Callable[[], float]
     rng: random.Random
     why_closed: Callable[[], str]
-    """Why this node takes no new work; empty where it does."""
+    """Why this node accepts no new jobs; empty if it does."""
     _sought: dict[JobId, _Sought] = field(default_factory=dict)
     _looked: dict[JobId, Looked] = field(default_factory=dict)
-    """The latest last."""
+    """Oldest first."""
     _free: FreeGpus = field(default_factory=FreeGpus)
     _asking: dict[JobId, str] = field(default_factory=dict)
     _busy: set[JobId] = field(default_factory=set)
     _machines: dict[tuple[NodeId, bytes], tuple[float, MachinePlace]] = field(default_factory=dict)
-    """By node and by whose work was asked about."""
+    """Capacity reports, by node and job owner."""
     _woken: trio.Event = field(default_factory=trio.Event)
     _ready_at: float | None = None
-    """Since when jobs may leave this node; None before."""
+    """When outbound migration became available; None until then."""
 
     def why_held_back(self) -> Mapping[JobId, str]:
-        """Jobs that are not to be started before the others have been asked."""
+        """Return jobs that must wait for the cluster search before starting, with reasons."""
         jobs = self.work.book.held(Phase.QUEUED)
         return {**{job.id: ASKED for job in jobs if self._waits_for_look(job)}, **self._asking}
 
     def pace_elsewhere(self, job: JobId) -> Pace:
-        """How fast a job with patience could go on another node, by the last look."""
+        """Return the job's best speed on another node, from the last search."""
         sought = self._sought.get(job)
         return Pace() if sought is None else sought.pace
 
     def looked_for(self, job: JobId) -> Looked | None:
-        """What was last found for a job, wherever that is by now; None where nobody looked."""
+        """Return the job's last search result, if any."""
         return self._looked.get(job)
 
     def wake(self) -> None:
-        """A job has come."""
+        """Trigger a search after a submission."""
         for job in self._due():
             if job.id not in self._sought:
                 self._hold_back(job)
         self._woken.set()
 
     async def run(self) -> None:
-        """Look for places until cancelled."""
+        """Schedule queued jobs until cancelled."""
         await self.work.begun.wait()
         limiter = trio.CapacityLimiter(AT_ONCE_MAX)
         async with trio.open_nursery() as nursery:
@@ -164,8 +162,8 @@ class Seeker:
                     await self._woken.wait()
 
     async def look(self, job: Job, *, with_full: bool = False, include: str = "") -> list[Option]:
-        """Every machine that could be asked about a job, the best first."""
-        if job.spec is None:  # what was declined here is not known here
+        """Query candidate nodes for a job and rank them, best first."""
+        if job.spec is None:  # declined jobs have no spec
             return []
         asked = await self._ask_about(job, are_full_asked=with_full, known=include)
         return rank(need_of(job), asked.own, asked.others, self.unix_clock())
@@ -177,7 +175,7 @@ class Seeker:
     async def _ask_about(
         self, job: Job, *, are_full_asked: bool = False, known: str = ""
     ) -> _Asked:
-        """Find where a job could have a place: this machine, if it takes work, and others."""
+        """Collect capacity reports from candidate peers and, unless draining, this node."""
         own = self.neighbours.own()
         if own is None:
             return _Asked()
@@ -198,10 +196,8 @@ class Seeker:
             not_asked_count=sum(one.is_here for one in others) - len(chosen),
         )
 
-    # -- one job ----------------------------------------------------------------------------------
-
     def _due(self) -> list[Job]:
-        """Jobs that wait here, and may go elsewhere."""
+        """Return queued jobs that are due for a search and may migrate."""
         own = self.neighbours.own()
         if own is None or self.neighbours.why_not_now() or self.work.trouble:
             return []
@@ -224,7 +220,7 @@ class Seeker:
         )
 
     def _hear_of_room(self) -> None:
-        """Where GPUs have become free, whoever comes first is looked a place for at once."""
+        """Retry the head of the queue immediately when peers report more free GPUs."""
         now = self.clock()
         if not self._free.are_more(self.neighbours.others(), now):
             return
@@ -234,17 +230,17 @@ class Seeker:
                 sought.next_at = min(sought.next_at, now)
 
     def _has_just_come(self, job: Job) -> bool:
-        """Else two nodes that look equal to each other would pass it to and fro."""
+        """Prevents two equally ranked nodes from passing a job back and forth."""
         since = self.unix_clock() - job.submitted_unix_seconds
         return bool(job.from_node) and 0.0 <= since < BEGIN_SECONDS
 
     def _hold_back(self, job: Job) -> None:
-        """Until its first answers are there; later looks do not keep it from a place here."""
+        """Delay a local start for the first search only."""
         if job.id not in self._sought and not job.from_node and not job.attempt:
             self._asking[job.id] = ASKED
 
     def _waits_for_look(self, job: Job) -> bool:
-        """Whether it has patience, and nobody knows yet what for: as after a start of the agent."""
+        """Return whether a job with patience still awaits its first search."""
         assert job.spec is not None
         sought, now = self._sought.get(job.id), self.unix_clock()
         if not is_patient(need_of(job), now) or job.spec.is_pinned or self._has_just_come(job):
@@ -268,7 +264,7 @@ class Seeker:
                 job = self.work.book.get(job_id)
                 if job is None or job.phase is not Phase.QUEUED:
                     return
-                # Whoever found no place the first time may come before others elsewhere.
+                # On retries, include full nodes: the job may be able to preempt there.
                 asked = await self._ask_about(
                     job, are_full_asked=sought.tries > 1, known=sought.pace.node
                 )
@@ -295,7 +291,7 @@ class Seeker:
                 await self._send(job_id, better_ones(fast))
                 if sought.tries > 1 and all(one.score is None for one in options):
                     await self._send_for_room(job_id, sought, asked)
-        except Exception:  # in what others say, or of one job: it stays here, and all others go on
+        except Exception:  # one bad job or response must not stop scheduling
             log.exception("job_not_sought", job=job_id)
         finally:
             self._asking.pop(job_id, None)
@@ -303,10 +299,7 @@ class Seeker:
             self.work.wake()
 
     def _pace(self, before: Pace, need: Need, others: Sequence[MachinePlace], now: float) -> Pace:
-        """The best that another node could offer a job with patience, if it were empty.
-
-        A node that does not answer just now is believed for as long as it takes part.
-        """
+        """Return the best speed on any peer if idle; keep the last value of a live, silent peer."""
         if not is_patient(need, now):
             return Pace()
         found = fastest_of(need, others, now)
@@ -315,7 +308,7 @@ class Seeker:
         return before if is_silent and before.work > found.work else found
 
     async def _send_for_room(self, job_id: JobId, sought: _Sought, asked: _Asked) -> None:
-        """To where jobs of lower priority make room for it, if nobody does here; once."""
+        """Send a job, at most once, to a node where it can preempt, unless it can do so locally."""
         job = self.work.book.get(job_id)
         if job is None or job.from_node:
             return
@@ -325,24 +318,24 @@ class Seeker:
         makers = room_makers(need, asked.others)
         makers.sort(key=lambda one: one.node in sought.made_no_room)
         for machine in makers[:OFFERS_MAX]:
-            reason = f"comes before others at {machine.shown}"
+            reason = f"can preempt lower-priority jobs on {machine.shown}"
             if await self._offer(job_id, machine.node, reason, is_room_wanted=True):
                 return
             sought.made_no_room.add(machine.node)
 
     async def _send(self, job_id: JobId, options: Sequence[Option]) -> None:
-        """To the best node that keeps a place for it; else it stays."""
+        """Send the job to the best node that grants a reservation, if any."""
         for option in options[:OFFERS_MAX]:
-            reason = f"is better off at {option.name}"
+            reason = f"better placement on {option.name}"
             if self.work.waits.get(job_id):
-                reason = f"has a place at {option.name}"
+                reason = f"capacity available on {option.name}"
             if await self._offer(job_id, option.node, reason):
                 return
 
     async def _offer(
         self, job_id: JobId, node: str, reason: str, *, is_room_wanted: bool = False
     ) -> bool:
-        """Whether nobody else is to be offered it: that node has a place for it, or it stays."""
+        """Offer the job to a node; return False if the next node should be tried."""
         job = self.work.book.get(job_id)
         if job is None or job.phase is not Phase.QUEUED or self.mover.why_not(job):
             return True
@@ -354,7 +347,7 @@ class Seeker:
         except (JobRefused, ValueError) as refused:
             log.debug("job_not_sent", job=job_id, detail=str(refused))
             return True
-        self._asking.pop(job_id, None)  # from here on the mover holds it
+        self._asking.pop(job_id, None)  # the migration now holds the job back
         await trip.reserved.wait()
         return not trip.departure.is_over
 
@@ -372,7 +365,7 @@ class Seeker:
             except (AskFailed, Malformed, ArithmeticError) as failed:
                 log.debug("machine_unknown", node=one.name, detail=str(failed))
                 return
-            # What it is called is not its own to say.
+            # Use the roster's identity, not the self-reported one.
             machine = _named(machine, one)
             self._machines[one.node_id, question] = (self.clock(), machine)
             found[one.node_id] = machine
@@ -384,7 +377,7 @@ class Seeker:
         return [found[node_id] for node_id in sorted(found)]
 
     def _forget(self) -> None:
-        """Jobs that wait here no more, and machines of long ago."""
+        """Drop state of dequeued jobs and stale capacity reports."""
         waiting = {job.id for job in self.work.book.held(Phase.QUEUED)}
         self._sought = {job: one for job, one in self._sought.items() if job in waiting}
         while len(self._looked) > LOOKED_MAX:

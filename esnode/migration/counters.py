@@ -1,7 +1,4 @@
-"""Hand-overs in figures, since the agent began.
-
-Its own file because figures outlive the trips that they count. It must not know metrics' names.
-"""
+"""Migration counters since the agent started."""
 
 from collections import Counter
 from dataclasses import field
@@ -16,19 +13,18 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True, eq=False)
 class MoveCounts:
-    """What this node gave, or did not."""
+    """Totals over finished outbound migrations."""
 
     ends: Counter[tuple[str, str]] = field(default_factory=Counter)
-    """By how they ended and why they began."""
+    """Counts by outcome and cause."""
     step_seconds: dict[str, float] = field(default_factory=dict)
-    """Spent in each step."""
     checkpoint_bytes: int = 0
-    """Of checkpoints that other nodes have fetched."""
+    """Total size of migrated checkpoints."""
     downtime_seconds: float = 0.0
-    """From a job's stop here to the word of the other node that it has it."""
+    """Time from job stop to the destination's acknowledgement."""
 
     def add(self, trip: "Trip") -> None:
-        """One that has ended."""
+        """Count a finished migration."""
         departure = trip.departure
         assert departure.outcome is not None
         self.ends[str(departure.outcome), trip.cause] += 1

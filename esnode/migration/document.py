@@ -1,7 +1,6 @@
-"""Moves of jobs as documents, for the API and the command line.
+"""Migration documents for the API and CLI.
 
-Pure. Its own file because it is a contract with programs: keys are only added within a schema's
-version, and what is not known is null.
+Within a schema version keys are only added. Unknown values are null.
 """
 
 from collections.abc import Mapping, Sequence
@@ -30,7 +29,7 @@ CLUSTER_JOBS_SCHEMA = "esnode.cluster_jobs/1"
 
 
 def describe_trip(trip: Trip, name: str) -> dict[str, Any]:
-    """One hand-over, as its giver has it; `name` is the job's."""
+    """Describe an outbound migration; `name` is the job's name."""
     departure = trip.departure
     plan, checkpoint = departure.plan, departure.checkpoint
     outcome = departure.outcome
@@ -61,7 +60,7 @@ def describe_trip(trip: Trip, name: str) -> dict[str, Any]:
 
 
 def describe_place(place: Place, neighbours: Neighbours, now_seconds: float) -> dict[str, Any]:
-    """A place that is kept here for a job of another node."""
+    """Describe a reservation for an inbound job."""
     return {
         "job": place.job,
         "epoch": place.epoch,
@@ -72,7 +71,7 @@ def describe_place(place: Place, neighbours: Neighbours, now_seconds: float) -> 
 
 
 def describe_replacement(one: Replacement) -> dict[str, Any]:
-    """A server whose second copy takes its place."""
+    """Describe a model server's replacement."""
     return {
         "job": one.original,
         "name": one.name,
@@ -85,7 +84,7 @@ def describe_replacement(one: Replacement) -> dict[str, Any]:
 
 
 def describe_held(held: Held) -> dict[str, Any]:
-    """A job that should leave, and stays for now."""
+    """Describe a job whose evacuation is blocked."""
     return {"job": held.job, "cause": held.cause.word, "reason": held.reason}
 
 
@@ -98,7 +97,7 @@ def describe_options(
     not_asked_count: int = 0,
     age_seconds: float = 0.0,
 ) -> dict[str, Any]:
-    """What was found when a place was looked for, that long ago."""
+    """Describe the result of a placement search."""
     return {
         "schema": OPTIONS_SCHEMA,
         "job": job,
@@ -135,7 +134,7 @@ def describe_whereabouts(
     known: Mapping[NodeId, Sighting | str],
     neighbours: Neighbours,
 ) -> dict[str, Any]:
-    """What every node knows of a job; this one first."""
+    """Describe every node's record of a job."""
     return {
         "schema": WHEREABOUTS_SCHEMA,
         "job": job.id,
@@ -161,7 +160,7 @@ def describe_whereabouts(
 
 
 def describe_cluster_jobs(found: ClusterJobs) -> dict[str, Any]:
-    """The jobs of all nodes, and who told nothing, or not all."""
+    """Describe the cluster's jobs, including nodes with failed or truncated listings."""
     names = {one.node.node_id: one.node.name for one in found.nodes}
     return {
         "schema": CLUSTER_JOBS_SCHEMA,
@@ -182,7 +181,7 @@ def describe_cluster_jobs(found: ClusterJobs) -> dict[str, Any]:
 
 
 def describe_trace(job: Job, found: Trace) -> dict[str, Any]:
-    """Where a job is now, as far as it could be followed."""
+    """Describe a job's last traceable location."""
     return {
         "schema": TRACE_SCHEMA,
         "job": job.id,

@@ -1,8 +1,7 @@
-"""Has jobs leave this node when they are better off elsewhere: drained, failing, hot, short.
+"""Migrates jobs off a node that is draining, failing, overheating or short of power.
 
-Its own file because it joins the policy (`cluster.rack.migration.policy`) with what this machine
-sees. An operator's drain is carried out as ordered; everything else asks the common rules first. It
-must not know how a job is handed over.
+Applies `cluster.rack.migration.policy`. Every cause except an operator's drain needs a permit from
+the guardrails.
 """
 
 from collections.abc import Callable
@@ -33,28 +32,28 @@ log = structlog.get_logger("esnode.jobs")
 
 LOOK_SECONDS = 2.0
 AGAIN_SECONDS = 15.0
-"""After a look for a place that found none."""
+"""Retry delay after finding no destination."""
 OWN_CAUSES = tuple(cause.word for cause in Cause if cause is not Cause.DRAIN)
-"""Of moves that nobody ordered: an hour has room for a few."""
+"""Causes of automatic migrations, which are rate limited per hour."""
 MOVE_SECONDS = 30.0
-"""What a move is taken to last before one was measured."""
+"""Assumed migration duration until one has been measured."""
 
 
 class LeavingRules(Protocol):
-    """Who allows that a job leaves, and keeps how it went."""
+    """Authorizes evacuations and audits their outcome."""
 
     async def ask(self, wish: Proposal, job: Job, to: str) -> Leave:
-        """Whether this job may be sent to the node of that name now."""
+        """Request a permit to migrate the job to the named node."""
         ...
 
     async def follow(self, leave: Leave, trip: Trip | None, why_not: str) -> None:
-        """Hear how it goes, until it has ended; without a trip it was refused at once."""
+        """Wait for the outcome and record it; `trip` is None if the migration never started."""
         ...
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Evacuator:
-    """The evacuator of one node."""
+    """Evaluates node conditions and starts evacuations."""
 
     work: Workloads
     mover: Mover
@@ -64,12 +63,12 @@ class Evacuator:
     clock: Callable[[], float]
     unix_clock: Callable[[], float]
     held: tuple[Held, ...] = ()
-    """Jobs that should leave and do not now, with why."""
+    """Blocked evacuations, with reasons."""
     _next_at: dict[JobId, float] = field(default_factory=dict)
     _waits: dict[JobId, str] = field(default_factory=dict)
 
     async def run(self) -> None:
-        """Look after that until cancelled."""
+        """Evacuate jobs as needed until cancelled."""
         await self.work.begun.wait()
         async with trio.open_nursery() as nursery:
             while True:
@@ -93,7 +92,7 @@ class Evacuator:
         for proposal in proposals:
             job = self.work.book.get(JobId(proposal.job))
             if job is None or self._next_at.get(job.id, 0.0) > now:
-                line = self._waits.get(JobId(proposal.job), "it is looked for a place")
+                line = self._waits.get(JobId(proposal.job), "searching for a destination")
                 waits.append(Held(job=proposal.job, cause=proposal.cause, reason=line))
                 continue
             line = await self._send(nursery, proposal, job, by_id[proposal.job], condition)
@@ -112,12 +111,12 @@ class Evacuator:
         candidate: Candidate,
         condition: Condition,
     ) -> str:
-        """Send a job to the best other node; why it stays, or empty."""
+        """Start a migration to the best peer; return the failure reason, or an empty string."""
         options = [one for one in await self.seeker.look(job) if not one.is_own]
         fine = [one for one in options if one.score is not None]
         if not fine:
             told = "; ".join(f"{one.name}: {one.reason}" for one in options[:3])
-            return f"no other node has a place for it{': ' + told if told else ''}"
+            return f"no other node can run the job{': ' + told if told else ''}"
         if proposal.cause is Cause.SHORT:
             why_not = self._why_not_worth(job, fine[0], candidate, condition)
             if why_not:
@@ -150,8 +149,6 @@ class Evacuator:
             short_seconds=0.0 if since is None else self.clock() - since,
         )
 
-    # -- facts ------------------------------------------------------------------------------------
-
     def _jobs(self) -> list[Job]:
         return [
             job
@@ -177,7 +174,7 @@ class Evacuator:
         )
 
     def _move_seconds(self) -> float:
-        """What moves of running jobs took of late, with their stop."""
+        """Estimate migration duration, including the stop, from recent migrations."""
         took = [
             sum(trip.step_seconds.values())
             for trip in self.mover.past

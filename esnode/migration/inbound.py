@@ -1,7 +1,6 @@
-"""What other nodes ask about jobs, and how this one answers.
+"""Serves migration requests on the destination node.
 
-Its own file because the promise is here: an answer goes out after its record is on disk, and where
-the disk refuses there is no answer. One question at a time. It must not know streams.
+Requests are serialized, and a reply is sent only after its record is persisted.
 """
 
 from collections.abc import Callable
@@ -41,7 +40,7 @@ EXPIRE_SECONDS = 5.0
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Answering:
-    """The taker of one node."""
+    """Handles inbound migration and capacity requests."""
 
     work: Workloads
     placer: LocalPlacer
@@ -56,7 +55,7 @@ class Answering:
     _turn: trio.Lock = field(default_factory=trio.Lock)
 
     async def run(self) -> None:
-        """Give up places that nobody asks for any more, until cancelled."""
+        """Expire abandoned reservations until cancelled."""
         while True:
             await trio.sleep(EXPIRE_SECONDS)
             self.arrivals.advance(self.clock())
@@ -65,22 +64,18 @@ class Answering:
                 self.arrivals.give_up(gone)
 
     async def answer_job(self, asker: NodeId, body: bytes) -> bytes:
-        """One question of a giver.
-
-        Raises:
-            PeerFault: there is no answer to that; one line.
-        """
+        """Serve one migration request from a source node. Raises `PeerFault` to refuse it."""
         question = decode_message(body)
         if not isinstance(question, Reserve | Cancel | Stage | Commit | Settle):
-            raise Malformed("an answer where a question belongs")
+            raise Malformed("expected a request, got a reply")
         try:
             parse_job_id(question.job)
         except BadJobId:
-            raise Malformed("a job by no id of a job") from None
+            raise Malformed("invalid job id") from None
         if self.work.trouble:
-            raise PeerFault(f"this node takes no jobs now: {self.work.trouble}")
+            raise PeerFault(f"the destination is not accepting jobs: {self.work.trouble}")
         if isinstance(question, Commit) and not self.neighbours.is_signed(question.right):
-            raise PeerFault("the right is not signed by the node that it names")
+            raise PeerFault("the ownership token is not signed by its source node")
         if isinstance(question, Reserve | Commit):
             await self.judge.look_for_files(question.work)
         if isinstance(question, Reserve):
@@ -95,14 +90,10 @@ class Answering:
         return encode_message(answer.reply)
 
     async def answer_machine(self, body: bytes) -> bytes:
-        """How this machine is as a place for work of the user that the body names.
-
-        Raises:
-            PeerFault: it is not read yet.
-        """
+        """Report this node's capacity for the requested user. Raises `PeerFault` if unknown."""
         snapshot = self.work.snapshot
         if snapshot is None or self.work.trouble:
-            raise PeerFault(self.work.trouble or "the machine is not read yet")
+            raise PeerFault(self.work.trouble or "the node has no telemetry yet")
         gate = self.work.means.gate
         owner = decode_owner(body)
         await self.judge.look_up(owner.uid)
@@ -118,11 +109,11 @@ class Answering:
             await self.work.means.journal.add(kept)
         except DurableFailed as failed:
             log.warning("job_not_taken", job=job, detail=str(failed))
-            raise PeerFault(f"the disk of this node refuses: {failed}") from None
+            raise PeerFault(f"journal write failed on the destination: {failed}") from None
         except Contradicted as contradicted:
             raise PeerFault(str(contradicted)) from None
         if record.kind is Kind.ACCEPTED:
-            self.placer.expect(job)  # before its place is given up for it
+            self.placer.expect(job)  # before the reservation is released
         self.arrivals.kept(record)
         giver = self.neighbours.name_of(record.giver)
         if record.kind is Kind.ACCEPTED:

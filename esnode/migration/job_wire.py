@@ -1,8 +1,7 @@
-"""A job as it travels: what is to be run, as whom, and since when it waits.
+"""The wire format of a migrating job.
 
-Pure. Its own file because these bytes are what a run right names by digest: one job has one text.
-What is read here comes from another node, and is judged like a submitter's. It must not know how it
-travels.
+The encoding is canonical because the ownership token contains its digest. Decoded jobs are
+untrusted and validated like submissions.
 """
 
 import json
@@ -24,24 +23,24 @@ _NAME_CHARACTERS_MAX = 256
 
 
 class TooLarge(Exception):
-    """A job that does not fit a message; one line."""
+    """The encoded job exceeds the message size limit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Work:
-    """One job without its place."""
+    """The node-independent part of a job."""
 
     spec: JobSpec
     owner: Owner
     waits_since_unix_seconds: float
     moved_unix_seconds: tuple[float, ...] = ()
-    """When it was moved before, the latest last: its next owner damps by that too."""
+    """Times of earlier migrations, oldest first, for rate limiting on the destination."""
     paths: tuple[str, ...] = ()
-    """What its command names and its present node has: its next one must have it too."""
+    """Paths in the command that exist on the source and must exist on the destination."""
     saved_bytes: int | None = None
-    """What it had saved when it was to leave, and needs room; None where that is not known."""
+    """Estimated checkpoint size; None if unknown."""
     is_room_wanted: bool = False
-    """It has no free place anywhere, and comes first: others are to make room for it."""
+    """No node has free capacity, so the destination should preempt for this job."""
 
 
 def encode_work(
@@ -52,11 +51,7 @@ def encode_work(
     *,
     is_room_wanted: bool = False,
 ) -> bytes:
-    """The text of a job that is moved now; `paths` are the files that it needs.
-
-    Raises:
-        TooLarge: it cannot be sent.
-    """
+    """Encode a job for migration; `paths` are its required files. Raises `TooLarge`."""
     assert job.spec is not None
     owner = job.owner
     document = {
@@ -77,21 +72,17 @@ def encode_work(
     data = json.dumps(document, separators=(",", ":"), sort_keys=True).encode()
     if len(data) > WORK_BYTES_MAX:
         raise TooLarge(
-            f"its spec takes {len(data)} bytes; at most {WORK_BYTES_MAX} can go to another node"
+            f"the job spec is {len(data)} bytes; the limit for migration is {WORK_BYTES_MAX}"
         )
     return data
 
 
 def decode_work(data: bytes) -> Work:
-    """A job from its text.
-
-    Raises:
-        Malformed: it is none that this version can run; one line.
-    """
+    """Decode a migrating job. Raises `Malformed` if it is invalid or in a newer format."""
     try:
         document: dict[str, Any] = json.loads(data)
         if document["format"] != _FORMAT:
-            raise Malformed("a job of a later version: update this agent")
+            raise Malformed("the job is from a later version; upgrade the destination's agent")
         owner = Owner(
             uid=_id(document["uid"]),
             gid=_id(document["gid"]),
@@ -108,22 +99,18 @@ def decode_work(data: bytes) -> Work:
             is_room_wanted=document.get("room_wanted") is True,
         )
     except (ValueError, KeyError, TypeError, ArithmeticError, RecursionError):
-        raise Malformed("not a job") from None
+        raise Malformed("malformed job") from None
     except SpecRefused as refused:
-        raise Malformed(f"its spec is refused here: {refused}") from None
+        raise Malformed(f"the destination rejects the job spec: {refused}") from None
 
 
 def encode_owner(owner: Owner) -> bytes:
-    """Whose job is looked a place for: not every node runs everybody's."""
+    """Encode the job owner for a capacity request, since admission depends on the user."""
     return json.dumps([_FORMAT, owner.uid, owner.user], separators=(",", ":")).encode()
 
 
 def decode_owner(data: bytes) -> Owner:
-    """The same from its text.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Decode the job owner of a capacity request. Raises `Malformed`."""
     try:
         document = json.loads(data)
     except (ValueError, RecursionError):
@@ -132,18 +119,18 @@ def decode_owner(data: bytes) -> Owner:
         case [int(), int() as uid, str() as user, *_]:
             return Owner(uid=_id(uid), gid=0, user=_name(user))
         case _:
-            raise Malformed("not a user")
+            raise Malformed("malformed job owner")
 
 
 def _id(value: object) -> int:
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= _ID_MAX:
-        raise Malformed("not the id of a user or group")
+        raise Malformed("invalid user or group id")
     return value
 
 
 def _path(value: object) -> str:
     if not isinstance(value, str) or not value.startswith("/") or "\0" in value:
-        raise Malformed("not a path")
+        raise Malformed("invalid path")
     return value
 
 
@@ -151,17 +138,17 @@ def _size(value: object) -> int | None:
     if value is None:
         return None
     if not isinstance(value, int) or isinstance(value, bool) or not 0 <= value <= DATA_BYTES_MAX:
-        raise Malformed("not a size")
+        raise Malformed("invalid checkpoint size")
     return value
 
 
 def _time(value: object) -> float:
     if not isinstance(value, int | float) or not 0.0 <= value < 2**40:
-        raise Malformed("a job with a time that cannot be")
+        raise Malformed("invalid job timestamp")
     return float(value)
 
 
 def _name(value: object) -> str:
     if not isinstance(value, str) or len(value) > _NAME_CHARACTERS_MAX or not value.isprintable():
-        raise Malformed("not the name of a user")
+        raise Malformed("invalid user name")
     return value

@@ -1,9 +1,4 @@
-"""The jobs of all nodes, asked for at any of them.
-
-Its own file because looking means asking everybody, which takes time and costs others: each is
-asked once within a deadline, few at once, and whoever looks again soon sees the same. It must not
-know how jobs are shown.
-"""
+"""Cluster-wide job listing, with bounded concurrency, timeouts and a short cache."""
 
 from collections import deque
 from collections.abc import Callable
@@ -20,66 +15,62 @@ from esnode.migration.peers import AskFailed, Neighbour, Neighbours
 from esnode.workloads.manager import Workloads
 
 LISTING = "job-list"
-"""The kind of question by which a node is asked for its jobs."""
+"""The peer RPC kind."""
 NODE_SECONDS = 2.0
-"""For one node to answer, once it is its turn."""
+"""Timeout per node."""
 ALL_SECONDS = 5.0
-"""For all of them; people wait for it."""
+"""Timeout for the whole listing."""
 AT_ONCE = 16
 KEPT_SECONDS = 1.0
-"""Whoever looks within a second sees the same answers."""
+"""Minimum cache lifetime."""
 _FORMAT = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Told:
-    """What one node told."""
+    """One node's job listing."""
 
     node: Neighbour
     jobs: tuple[ListedJob, ...] = ()
     more_count: int = 0
-    """Jobs that it has besides."""
+    """Jobs omitted because of the size limit."""
     trouble: str = ""
-    """Why it told nothing; one line."""
+    """Why the listing failed; empty on success."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClusterJobs:
-    """The jobs of a cluster, each at the node that has it, and what every node told."""
+    """The cluster's deduplicated jobs and each node's listing."""
 
     jobs: tuple[tuple[NodeId, ListedJob], ...]
     nodes: tuple[Told, ...]
-    """This one first, then by name."""
+    """The local node first, then by name."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Listing:
-    """Asks, and answers."""
+    """Queries and serves job listings."""
 
     work: Workloads
     neighbours: Neighbours
     clock: Callable[[], float]
     _asking: trio.Lock = field(default_factory=trio.Lock)
     _kept: dict[bool, tuple[float, ClusterJobs]] = field(default_factory=dict)
-    """Until when each answer holds, by whether jobs that are over are in it."""
+    """Expiry time and cached result, by `is_all`."""
 
     def answer(self, body: bytes) -> bytes:
-        """The jobs of this node for another one.
-
-        Raises:
-            Malformed: it is no such question.
-        """
+        """Serve this node's job list to a peer. Raises `Malformed`."""
         match decode_document(body):
             case (1, bool() as is_all, *_):
                 return encode_told(*select(self.work.views(), is_all=is_all))
             case _:
-                raise Malformed("not a question for jobs")
+                raise Malformed("malformed job list request")
 
     async def look(self, *, is_all: bool) -> ClusterJobs:
-        """The jobs of all nodes; with `is_all` also those that have ended.
+        """List the jobs of all nodes; `is_all` includes ended jobs.
 
         Raises:
-            AskFailed: this node is in no cluster.
+            AskFailed: this node is not in a cluster.
         """
         async with self._asking:
             own = self.neighbours.own()
@@ -90,7 +81,7 @@ class Listing:
             if found is None or began >= until:
                 found = await self._ask_everybody(own, is_all=is_all)
                 now = self.clock()
-                # Where asking takes long it is done for at most half of the time.
+                # Cache slow listings longer, so that querying takes at most half the time.
                 self._kept[is_all] = now + max(KEPT_SECONDS, now - began), found
             return found
 
@@ -113,9 +104,7 @@ class Listing:
                     nursery.start_soon(ask_some)
         for one in others:
             why = (
-                "there was no time to ask it"
-                if one.is_here
-                else "it takes no part in the cluster now"
+                "not queried before the timeout" if one.is_here else "the node is down or has left"
             )
             told.setdefault(one.node_id, Told(node=one, trouble=why))
         return ClusterJobs(
@@ -132,5 +121,5 @@ class Listing:
         except AskFailed as failed:
             return Told(node=node, trouble=str(failed))
         except Malformed as malformed:
-            return Told(node=node, trouble=f"it answers what cannot be read: {malformed}")
+            return Told(node=node, trouble=f"invalid response: {malformed}")
         return Told(node=node, jobs=tuple(jobs), more_count=more_count)

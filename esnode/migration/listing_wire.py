@@ -1,7 +1,6 @@
-"""One job as its node tells it to other members, and a whole cluster's jobs out of such words.
+"""The wire format of job listings, and merging across nodes.
 
-Pure. Its own file because it is what leaves a machine: no more than `GET /v1/jobs` shows there to
-everybody, so no command and no environment. It must not know who is asked.
+Exposes only what `GET /v1/jobs` shows publicly: no command and no environment.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -19,14 +18,14 @@ from esnode.workloads.job import HELD, LIVE, Phase
 Node = TypeVar("Node")
 
 TOLD_BYTES_MAX = 56 * 1024
-"""Of one answer, which has to fit in one document: some hundred jobs."""
+"""A response must fit in one document: a few hundred jobs."""
 TOLD_JOBS_MAX = 1000
 OPEN = (*HELD, Phase.HANDED)
-"""Neither over, nor another node's."""
+"""Phases of jobs that have neither ended nor finished migrating away."""
 _NAME_CHARACTERS_MAX = 256
 _NUMBER_MAX = 2**32
 _UNIX_SECONDS_MAX = 2**37
-"""Some thousand years on; later ones cannot be written as a date."""
+"""Keeps timestamps within the range of printable dates."""
 _FORMAT = 1
 
 
@@ -38,7 +37,7 @@ class ListedJob:
     epoch: int
     phase: str
     state: str
-    """The same in a word for people."""
+    """The state as displayed to users."""
     name: str
     user: str
     priority: int | None
@@ -47,14 +46,14 @@ class ListedJob:
     started_unix_seconds: int | None
     ended_unix_seconds: int | None
     why: str
-    """What it waits for, what is wrong, or why it is as it is: the first of them that is known."""
+    """The error, else the pending reason, else the reason for the current state."""
 
 
 def select(views: Iterable[JobView], *, is_all: bool) -> tuple[list[ListedJob], int]:
-    """What a node tells of its jobs, and how many more it has than fit in an answer.
+    """Return the jobs that fit in a response and the number omitted.
 
-    Those that run come first, then those that wait, the oldest first; with `is_all` also those
-    that have ended here, the latest first. What went to another node is told there.
+    Running jobs come first, then queued jobs (oldest first), then with `is_all` ended jobs (newest
+    first). Migrated jobs are listed by their destination.
     """
     live, waiting, over = [], [], []
     for view in views:
@@ -77,7 +76,7 @@ def select(views: Iterable[JobView], *, is_all: bool) -> tuple[list[ListedJob], 
 
 
 def listed(view: JobView) -> ListedJob:
-    """What others may know of a job."""
+    """Return the public fields of a job."""
     job, spec = view.job, view.job.spec
     return ListedJob(
         job=job.id,
@@ -98,28 +97,24 @@ def listed(view: JobView) -> ListedJob:
 
 
 def encode_told(told: Sequence[ListedJob], more_count: int) -> bytes:
-    """A node's answer."""
+    """Encode a job list response."""
     return encode_document((_FORMAT, tuple(map(_row, told)), more_count))
 
 
 def decode_told(data: bytes) -> tuple[list[ListedJob], int]:
-    """The same, read.
-
-    Raises:
-        Malformed: it is no such answer.
-    """
+    """Decode a job list response. Raises `Malformed`."""
     match decode_document(data):
         case (1, tuple(rows), int() as more_count, *_) if 0 <= more_count < _NUMBER_MAX:
             return [_read_row(row) for row in rows], more_count
         case _:
-            raise Malformed("no list of jobs")
+            raise Malformed("malformed job list")
 
 
 def each_once(told: Mapping[Node, Iterable[ListedJob]]) -> list[tuple[Node, ListedJob]]:
-    """Every job at the node that has it, the oldest first.
+    """Return each job once with its owning node, oldest first.
 
-    Two may name the same one while it goes from one to the other, or where a machine that was off
-    has not heard that it was reclaimed: the later right counts, and before it is taken its giver.
+    Two nodes can list a job during a migration or after a reclaim. The higher epoch wins; the
+    source is shown until the destination has accepted the job.
     """
     found: dict[str, tuple[Node, ListedJob]] = {}
     for node, jobs in told.items():
@@ -130,7 +125,7 @@ def each_once(told: Mapping[Node, Iterable[ListedJob]]) -> list[tuple[Node, List
 
 
 def describe_listed(one: ListedJob) -> dict[str, Any]:
-    """As the jobs of one node are described, with fewer keys and one line of reasons."""
+    """Describe a listed job, as a reduced form of the local job summary."""
     return {
         "id": one.job,
         "name": one.name,
@@ -152,7 +147,7 @@ def _rank(one: ListedJob) -> tuple[int, bool]:
 
 
 def _row(one: ListedJob) -> tuple[str | int | None, ...]:
-    """By position; fields are only added, at the end."""
+    """Encode positionally; new fields may only be appended."""
     return (
         one.job,
         one.epoch,
@@ -190,14 +185,14 @@ def _read_row(row: object) -> ListedJob:
                 ended_unix_seconds=_read_number(ended, _UNIX_SECONDS_MAX),
             )
         case _:
-            raise Malformed("no job of a list")
+            raise Malformed("malformed job list entry")
 
 
 def _read_number(value: object, most: int = _NUMBER_MAX) -> int | None:
     if value is None:
         return None
     if type(value) is not int or not 0 <= value < most:
-        raise Malformed("no number of a job")
+        raise Malformed("invalid number in job list entry")
     return value
 
 

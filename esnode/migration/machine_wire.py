@@ -1,8 +1,6 @@
-"""A machine as a place for work, to bytes and back.
+"""The wire format of a node's capacity report.
 
-Its own file because nodes of two versions tell each other how they are: what the other does not
-know is passed over, what it left out has its default, and what cannot be is refused. It must not
-know who asks.
+For mixed-version clusters, unknown fields are ignored and missing fields take their defaults.
 """
 
 import json
@@ -23,7 +21,7 @@ _SKIPPED = ("running", "labels", "resident")
 
 
 def encode_machine(machine: MachinePlace) -> bytes:
-    """Without the jobs on it: whoever asks looks for what is free."""
+    """Encode a capacity report, without running jobs or labels."""
     document = {
         name: value for name, value in asdict(machine).items() if name not in ("running", "labels")
     }
@@ -31,11 +29,7 @@ def encode_machine(machine: MachinePlace) -> bytes:
 
 
 def decode_machine(data: bytes) -> MachinePlace:
-    """How a node says that its machine is.
-
-    Raises:
-        Malformed: it says what cannot be.
-    """
+    """Decode and range-check a capacity report. Raises `Malformed`."""
     document = parse_object(data, Malformed)
     for name in _SKIPPED:
         document.pop(name, None)

@@ -1,8 +1,4 @@
-"""Which nodes are asked for a place, and which of those that have one gets the job.
-
-Pure. Its own file because both are advice: the node that is asked has the last word. It must not
-know how anybody is asked.
-"""
+"""Selects and ranks candidate nodes for a job. Advisory: the destination decides on admission."""
 
 from collections.abc import Mapping, Sequence
 from itertools import islice, zip_longest
@@ -18,24 +14,23 @@ from esnode.workloads.scheduler.reservations import Rooms
 from esnode.workloads.scheduler.scoring import TermRow
 
 ASKED_MAX = 8
-"""So many nodes are asked about one job at once."""
+"""Limit on nodes queried per search."""
 FAR_MIN = ASKED_MAX // 2
-"""So many of them in other racks, if there are any."""
+"""Query slots reserved for other racks."""
 BETTER_BY = 0.15
-"""So much higher a score has to be than that of staying: giving a job away costs something too."""
+"""Score margin over the local node that justifies the cost of a migration."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Option:
-    """One machine, as one job sees it."""
+    """A node's score for one job."""
 
     node: str
     name: str
     is_own: bool
     score: float | None
-    """None where it has no place for the job."""
+    """None if the job does not fit; see `reason`."""
     reason: str = ""
-    """Why not."""
     terms: tuple[TermRow, ...] = ()
 
 
@@ -48,10 +43,10 @@ def candidates(
     are_full_asked: bool = False,
     known: str = "",
 ) -> list[Neighbour]:
-    """Whom to ask, the most promising first; `turn` spreads jobs over racks and equal nodes.
+    """Return the nodes to query, most promising first; `turn` rotates racks and ties.
 
-    Who has no free GPUs by what is told is left out, unless `are_full_asked`: somebody there may
-    make room, or have the GPUs that a job with patience waits for. `known` is asked in any case.
+    Nodes without free GPUs are skipped unless `are_full_asked` or the job has patience. The node
+    `known` is included even if full.
     """
     are_full_asked = are_full_asked or need.patience_seconds > 0.0
     fit_to_ask = [
@@ -74,7 +69,7 @@ def candidates(
             racks.setdefault(one.rack, []).append(one)
     near, far = mates[:ASKED_MAX], _one_of_each(free, turn)
     if are_full_asked:
-        # One of them each time, so that free GPUs are found first and full racks are heard of, too.
+        # Always include one full rack, while preferring racks with free GPUs.
         others_far = _one_of_each(full, turn)
         far = [*far[: FAR_MIN - 1], *others_far[:1], *far[FAR_MIN - 1 :], *others_far[1:]]
     near = near[: max(ASKED_MAX - len(far), ASKED_MAX - FAR_MIN)]
@@ -83,7 +78,7 @@ def candidates(
 
 
 def _one_of_each(racks: Mapping[str, Sequence[Neighbour]], turn: int) -> list[Neighbour]:
-    """A node of each rack, beginning with another rack at each turn; then a second one of each."""
+    """Pick nodes round-robin across racks, starting at rack `turn`."""
     names = sorted(racks)
     start = turn % max(1, len(names))
     rounds = zip_longest(*(racks[name] for name in (*names[start:], *names[:start])))
@@ -94,7 +89,7 @@ def _one_of_each(racks: Mapping[str, Sequence[Neighbour]], turn: int) -> list[Ne
 def rank(
     need: Need, own: MachinePlace | None, others: Sequence[MachinePlace], now_unix_seconds: float
 ) -> list[Option]:
-    """Every machine for a job, the best first, then those without a place with why."""
+    """Rank nodes for a job, best first; unsuitable nodes come last, with reasons."""
     machines = [*([own] if own is not None else []), *others]
     own_node = None if own is None else own.node
     scores: dict[str, float] = {}
@@ -117,7 +112,7 @@ def rank(
 
 
 def would_make_room(need: Need, machine: MachinePlace) -> bool:
-    """Whether a machine has enough GPUs that are free or whose jobs would make room for this."""
+    """Return whether a node has enough free or preemptible GPUs for the job."""
     could = [
         gpu
         for gpu in usable_gpus(need, machine)
@@ -128,7 +123,7 @@ def would_make_room(need: Need, machine: MachinePlace) -> bool:
 
 
 def room_makers(need: Need, machines: Sequence[MachinePlace]) -> list[MachinePlace]:
-    """Where others would make room for a job, the least important of them first."""
+    """Return nodes where the job could preempt, lowest victim priority first."""
 
     def harm(machine: MachinePlace) -> tuple[list[int], str]:
         known = [one.yields_above for one in machine.gpus if one.yields_above is not None]
@@ -140,7 +135,7 @@ def room_makers(need: Need, machines: Sequence[MachinePlace]) -> list[MachinePla
 def why_patient(
     need: Need, own: MachinePlace | None, others: Sequence[MachinePlace], now_unix_seconds: float
 ) -> tuple[frozenset[str], str]:
-    """Which nodes are too slow for a job that has patience, and why it waits if all are."""
+    """Return the nodes too slow for a job with patience, and the pending reason if all are."""
     rooms = Rooms([*([own] if own is not None else []), *others], now_unix_seconds)
     found = rooms.candidates(need)
     kept, why = worth_taking(need, rooms, found, now_unix_seconds)
@@ -149,12 +144,12 @@ def why_patient(
 
 
 def fastest_of(need: Need, machines: Sequence[MachinePlace], now_unix_seconds: float) -> Pace:
-    """The machine that would be the fastest for a job if it were empty."""
+    """Return the node that would run the job fastest if idle."""
     return best_pace(need, Rooms(machines, now_unix_seconds))
 
 
 def better_ones(options: Sequence[Option]) -> list[Option]:
-    """Those that the job should leave for, the best first; none where it is as well off here."""
+    """Return the peers that beat the local node by `BETTER_BY`, best first."""
     own = next((one for one in options if one.is_own), None)
     least = None if own is None or own.score is None else own.score + BETTER_BY
     return [
@@ -171,11 +166,11 @@ def _order(option: Option) -> tuple[bool, float, bool, str]:
 
 def _why_not(need: Need, machine: MachinePlace) -> str:
     refusals = fit(need, machine).refusals
-    return "; ".join(one.line for one in refusals) or "a place is kept there for others"
+    return "; ".join(one.line for one in refusals) or "capacity is reserved for other jobs"
 
 
 def free_gpus(one: Neighbour) -> int | None:
-    """How many it has by what it told last; None where that is not known."""
+    """Return a peer's last reported free GPU count; None if unknown."""
     state = one.state
     if state is None or state.gpu_count is None:
         return None
@@ -193,18 +188,18 @@ def _rack_may_have_free(need: Need, one: Neighbour) -> bool:
 
 
 HEAR_SECONDS = 3.0
-"""GPUs that are busy now and then are no reason to ask all the time."""
+"""Minimum interval between triggers, to damp intermittently busy GPUs."""
 
 
 class FreeGpus:
-    """How many were free, by node, and by rack of the others."""
+    """Tracks free GPU counts per rack peer and per remote rack."""
 
     def __init__(self) -> None:
         self._known: dict[str, int] = {}
         self._told_at = -HEAR_SECONDS
 
     def are_more(self, others: Sequence[Neighbour], now: float) -> bool:
-        """Whether there are more than when this was last said, or than at any look since."""
+        """Return whether any count rose above its minimum since the last True result."""
         free = {
             one.rack if one.state is None else one.name: count
             for one in others
@@ -215,6 +210,6 @@ class FreeGpus:
         if is_more and now >= self._told_at + HEAR_SECONDS:
             self._known, self._told_at = free, now
             return True
-        # What is not told now is still news at the next look.
+        # A rate-limited increase stays pending for the next call.
         self._known = {where: min(count, before.get(where, 0)) for where, count in free.items()}
         return False

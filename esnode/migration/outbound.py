@@ -1,8 +1,6 @@
-"""One job on its way to another node: carries out what its `Departure` asks for.
+"""Drives one outbound migration by executing the effects of its `Departure`.
 
-Its own file because here the giver's table meets the disk, the network and the job. Every order is
-carried out again after a restart from what the journal says. It must not know why a job is moved,
-nor how a place was found.
+After an agent restart, the migration resumes from the journal.
 """
 
 from collections.abc import Callable
@@ -47,9 +45,9 @@ from esnode.workloads.manager import Workloads
 from esnode.workloads.records import Purpose
 
 JOB = "job"
-"""The kind of question by which jobs are given."""
+"""The peer RPC kind."""
 LOOK_SECONDS = 0.5
-"""How often a job that is to stop is looked at, if nobody tells of its end."""
+"""Fallback poll interval while the job stops."""
 CANCEL_SECONDS = 3.0
 BY = "esnode"
 SAVE_TIMED_OUT = (
@@ -59,12 +57,12 @@ SAVE_TIMED_OUT = (
 
 
 class NoCheckpoint(Exception):
-    """What a job has saved cannot be taken along; one line."""
+    """The job's checkpoint cannot be transferred."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class TripMeans:
-    """What a trip has at hand."""
+    """The dependencies of an outbound migration."""
 
     work: Workloads
     neighbours: Neighbours
@@ -72,53 +70,49 @@ class TripMeans:
     unix_clock: Callable[[], float]
     checkpoint_of: "CheckpointOf"
     tell: Callable[["Trip", str], None]
-    """Told of every step, with a line."""
+    """Called with a message at every step."""
 
 
 class CheckpointOf:
-    """What a stopped job goes on from: nothing, where nothing has to travel."""
+    """Provides a stopped job's checkpoint; this base class provides none."""
 
     async def __call__(self, trip: "Trip") -> Checkpoint | None:
-        """What has to be brought to the other node; None for nothing.
-
-        Raises:
-            NoCheckpoint: there is something, and it cannot be taken along.
-        """
+        """Return the checkpoint to transfer, if any. Raises `NoCheckpoint`."""
         return None
 
     async def expected_bytes(self, job: Job) -> int | None:
-        """How much that will be about; None where it cannot be told."""
+        """Estimate the size of the checkpoint to transfer; None if unknown."""
         return 0
 
     def forget(self, trip: "Trip") -> None:
-        """The trip is over: nobody fetches it any more."""
+        """Withdraw the checkpoint offer of a finished migration."""
 
 
 @dataclass(slots=True, eq=False)
 class Trip:
-    """One hand-over, at its giver."""
+    """One migration, on its source node."""
 
     means: TripMeans
     departure: Departure
     cause: str
-    """In a word: ``operator``, ``placement``, ``resumed`` after a restart, or that of a policy."""
+    """``operator``, ``placement``, ``resumed`` (after a restart) or an evacuation cause."""
     by: str = BY
     began_unix_seconds: float = 0.0
     ended_unix_seconds: float | None = None
     step_seconds: dict[str, float] = field(default_factory=dict)
-    """How long each step took that is over."""
+    """Duration of each completed step."""
     down_since_unix_seconds: float | None = None
-    """Since when the job does not run; None while it runs, or if it did not."""
+    """When the job stopped; None if it is still running or was only queued."""
     down_seconds: float | None = None
-    """From its stop to the other node's word that it has it."""
+    """Time from job stop to the destination's acknowledgement."""
     last_trouble: str = ""
-    """Why the other node gave no answer."""
+    """The last RPC or journal error."""
     reserved: trio.Event = field(default_factory=trio.Event)
-    """Set once it is known whether the other node keeps a place."""
+    """Set once the reservation has succeeded or failed."""
     decided: trio.Event = field(default_factory=trio.Event)
-    """Set once it is on disk whose the job is."""
+    """Set once the job's final ownership is persisted."""
     is_told: bool = False
-    """Its end has been told."""
+    """The outcome event has been emitted."""
     _step: Step | None = None
     _step_at: float = 0.0
     _inputs: list[Input] = field(default_factory=list)
@@ -127,36 +121,36 @@ class Trip:
     _nursery: trio.Nursery | None = None
     _stopping: bool = False
     has_stopped: bool = False
-    """It ran until it was asked to stop for this."""
+    """The job was running and was stopped for this migration."""
     is_unsaved: bool = False
-    """It was asked to save for this, and did not."""
+    """The checkpoint request timed out."""
     loss: str = ""
-    """What that has cost it, in a line."""
+    """Describes any lost progress."""
 
     @property
     def job(self) -> JobId:
-        """Which job."""
+        """The id of the migrating job."""
         return JobId(self.departure.plan.job)
 
     @property
     def is_unanswered(self) -> bool:
-        """The other node may have it, and does not say so: nobody else may run it meanwhile."""
+        """Whether the commit is unacknowledged, so only the destination may run the job."""
         return self.departure.step in (Step.COMMITTING, Step.HANDING) and bool(self.last_trouble)
 
     @property
     def line(self) -> str:
-        """What is going on, for people."""
+        """The status for display."""
         name = self.means.neighbours.name_of(self.departure.plan.to)
         if self.is_unanswered:
             return f"is handed to {name}, which does not answer: {self.last_trouble}"
-        return f"is going to {name} ({self.departure.step})"
+        return f"is migrating to {name} ({self.departure.step})"
 
     def wake(self) -> None:
-        """Something has changed: look."""
+        """Recheck the job's state now."""
         self._woken.set()
 
     async def run(self) -> None:
-        """Carry it out to its end."""
+        """Run the migration to completion."""
         means = self.means
         self.began_unix_seconds = self.began_unix_seconds or means.unix_clock()
         async with trio.open_nursery() as nursery:
@@ -194,12 +188,10 @@ class Trip:
         self._inputs.append(came)
         self._woken.set()
 
-    # -- effects ----------------------------------------------------------------------------------
-
     async def _carry_out(self, effect: Effect, nursery: trio.Nursery) -> None:
         match effect:
             case Say(message=Cancel()):
-                with trio.move_on_after(CANCEL_SECONDS):  # the last thing that is said
+                with trio.move_on_after(CANCEL_SECONDS):  # final message, best effort
                     await self._ask(effect)
             case Say():
                 kind = type(effect.message)
@@ -223,7 +215,7 @@ class Trip:
             self.last_trouble = str(failed)
             return
         except Malformed as malformed:
-            self.last_trouble = f"it answers what cannot be read: {malformed}"
+            self.last_trouble = f"invalid response: {malformed}"
             return
         finally:
             self._asking.discard(type(say.message))
@@ -232,11 +224,11 @@ class Trip:
             self._come(message)
 
     async def _stop(self, reason: str) -> None:
-        """Beside the trip, which keeps its place meanwhile."""
+        """Checkpoint and stop the job; runs concurrently so the reservation is renewed."""
         plan = self.departure.plan
         before = self.means.work.book.get(self.job)
         if self.cause == "placement" and before is not None and before.is_live:
-            self._come(Dropped(reason="the job has started on this node"))
+            self._come(Dropped(reason="the job has started on the source node"))
             return
         if not await self._has_saved():
             self.is_unsaved = True
@@ -263,10 +255,7 @@ class Trip:
         self._stopping = True
 
     async def _has_saved(self) -> bool:
-        """Whether it may be stopped: what it has not saved it would lose, and nobody forces that.
-
-        An engine saves nothing of its own; whatever ends meanwhile is not stopped either.
-        """
+        """Request a checkpoint if the job needs one; return whether the job may be stopped."""
         work = self.means.work
         job, tender = work.book.get(self.job), work.tenders.get(self.job)
         if job is None or job.spec is None or job.phase is not Phase.RUNNING or tender is None:
@@ -279,24 +268,24 @@ class Trip:
         return now is None or now.phase is not Phase.RUNNING
 
     def _look_at_right(self) -> None:
-        """Whether the right that is being given is worth anything: an operator may have spoken."""
+        """Detect that an operator's reclaim has superseded the token being committed."""
         plan, job = self.departure.plan, self.means.work.book.get(self.job)
         if self.departure.step is Step.COMMITTING and job and job.epoch > plan.epoch + 1:
             self._come(Superseded(job=plan.job, epoch=plan.epoch, later_epoch=job.epoch))
 
     def _look_at_stopping(self) -> None:
-        """Whether the job that was asked to stop has: by the journal, which waits for the proof."""
+        """Advance once the journal confirms that the job has stopped."""
         if not self._stopping:
             return
         job = self.means.work.book.get(self.job)
         if job is not None and job.is_live:
             if job.stop is None or job.stop.purpose is not Purpose.MOVE:
                 self._stopping = False
-                self._come(Dropped(reason="it was asked to end for another reason"))
+                self._come(Dropped(reason="the job was stopped for another reason"))
             return
         self._stopping = False
         if job is None or job.phase is not Phase.QUEUED:
-            self._come(Dropped(reason="it has ended"))
+            self._come(Dropped(reason="the job has ended"))
             return
         self.down_since_unix_seconds = job.ended_unix_seconds if self.has_stopped else None
         if self.has_stopped and job.progress_lost_unix_seconds == job.ended_unix_seconds:
@@ -305,7 +294,7 @@ class Trip:
         self._nursery.start_soon(self._describe)
 
     async def _describe(self) -> None:
-        """What it has saved; beside the trip, which keeps its place meanwhile."""
+        """Hash the checkpoint; runs concurrently so the reservation is renewed."""
         try:
             checkpoint = await self.means.checkpoint_of(self)
         except NoCheckpoint as missing:
@@ -314,11 +303,11 @@ class Trip:
         self._come(Dead(checkpoint=checkpoint))
 
     async def _give(self, data_digest: bytes) -> None:
-        """The point of no return: on disk before anybody is told."""
+        """Persist the ownership transfer before sending it. This is the point of no return."""
         means, plan = self.means, self.departure.plan
         own = means.neighbours.own()
         if own is None:
-            self._come(NotKept(reason="this node is in no cluster any more"))
+            self._come(NotKept(reason="the source node is no longer in a cluster"))
             return
         try:
             signed = means.neighbours.sign(right_of(plan, own.node_id, data_digest))
@@ -347,7 +336,7 @@ class Trip:
             self._come(NotKept(reason=str(failed)))
             return
         except Contradicted:
-            pass  # kept before
+            pass  # already persisted
         self.means.work.wake()
         self._come(Kept())
 

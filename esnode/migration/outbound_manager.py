@@ -1,8 +1,4 @@
-"""All hand-overs that this node gives: begun, gone on with after a restart, and remembered.
-
-Its own file because it is the one place that decides whether a job of this node may be on its way,
-and how often. It must not know HTTP, nor why a job should go (`seeking`, orders, policy).
-"""
+"""Starts, resumes and tracks outbound migrations, and decides whether a job may migrate."""
 
 from collections import deque
 from collections.abc import Callable, Mapping
@@ -34,22 +30,22 @@ log = structlog.get_logger("esnode.jobs")
 KEPT_TRIPS = 200
 PATHS_SECONDS = 5.0
 DESCRIBE_SECONDS = 1800.0
-"""Beyond its own times to drain, save and stop: a large checkpoint is read and hashed."""
+"""Allowance for hashing a large checkpoint, added to the drain, save and stop timeouts."""
 FAULT_SECONDS = 5.0
-"""After a fault of ours, until it is gone on with what the journal says."""
+"""Delay before resuming from the journal after an internal error."""
 RESUMED = "resumed"
-"""The cause of one that an earlier life began: why is in its reason."""
+"""The cause of a migration resumed after a restart; the original cause is in its reason."""
 
 _NOT_HERE = {
-    Phase.GONE: "it has gone to {to}",
-    Phase.HANDED: "it is being handed to {to}",
-    Phase.ENDED: "it has ended",
+    Phase.GONE: "the job has migrated to {to}",
+    Phase.HANDED: "the job is being handed to {to}",
+    Phase.ENDED: "the job has ended",
 }
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Mover:
-    """The giver of one node."""
+    """Manages this node's outbound migrations."""
 
     work: Workloads
     neighbours: Neighbours
@@ -58,21 +54,18 @@ class Mover:
     checkpoint_of: CheckpointOf
     tell: Callable[[str, JobId, str], None]
     trips: dict[JobId, Trip] = field(default_factory=dict)
-    """Those under way, by job."""
+    """Active migrations, by job."""
     past: deque[Trip] = field(default_factory=lambda: deque(maxlen=KEPT_TRIPS))
     counts: MoveCounts = field(default_factory=MoveCounts)
     copies: Copies = field(init=False)
-    """Second copies of servers that may serve twice at once."""
+    """Replacements of replicated model servers."""
     _nursery: trio.Nursery | None = None
 
     def __post_init__(self) -> None:
         self.copies = Copies(work=self.work, unix_clock=self.unix_clock)
 
     async def run(self, cleared: trio.Event) -> None:
-        """Carry out hand-overs until cancelled; what is given by then stays given.
-
-        Nothing is said about rights of before until it is `cleared` what they are worth.
-        """
+        """Run migrations until cancelled, starting once `cleared` confirms job ownership."""
         await self.work.begun.wait()
         await cleared.wait()
         async with trio.open_nursery() as nursery:
@@ -82,25 +75,25 @@ class Mover:
 
     @property
     def is_ready(self) -> bool:
-        """Whether jobs may leave: what the rights of before are worth is known."""
+        """Whether job ownership is confirmed, so that migrations may start."""
         return self._nursery is not None
 
     def why_held_back(self) -> Mapping[JobId, str]:
-        """Jobs that are on their way, with a line."""
+        """Return the status of each migrating job."""
         return {job: trip.line for job, trip in self.trips.items() if not trip.departure.outcome}
 
     @property
     def unanswered(self) -> frozenset[JobId]:
-        """Jobs whose next node does not say whether it has them."""
+        """Jobs whose destination has not acknowledged the commit."""
         return frozenset(job for job, trip in self.trips.items() if trip.is_unanswered)
 
     @property
     def leaving_count(self) -> int:
-        """Jobs that are leaving; those that are given away and wait for an answer do not count."""
+        """The number of migrations that have not committed yet."""
         return sum(trip.departure.may_be_given_up for trip in self.trips.values())
 
     def why_paused(self, job: JobId) -> str:
-        """Why nobody but an operator sends this job away now: it was troubled in vain before."""
+        """Return why automatic migration of the job is backing off; empty if it is not."""
         if why_not := self.copies.why_paused(job):
             return why_not
         vain = [
@@ -116,10 +109,10 @@ class Mover:
         left = pause_left_seconds(len(vain), last_unix, self.unix_clock())
         if not left:
             return ""
-        return f"its last move came to nothing ({vain[-1].departure.reason}); again in {left:.0f} s"
+        return f"the last migration failed ({vain[-1].departure.reason}); retrying in {left:.0f} s"
 
     def wake(self) -> None:
-        """Something has happened to a job."""
+        """Notify active migrations of a job state change."""
         for trip in self.trips.values():
             trip.wake()
 
@@ -133,19 +126,18 @@ class Mover:
         by: str = BY,
         is_room_wanted: bool = False,
     ) -> Trip:
-        """Send a job to another node; it goes on here if that comes to nothing. Of a server that
-        may serve twice at once a second copy is sent, and this one goes on until that answers.
+        """Start a migration; if it fails, the job continues on this node.
 
-        `cause` is a word for metrics, `reason` a line for people. Where room is wanted, the other
-        node may have jobs of lower priority make it.
+        A replicated server keeps running until its replacement is ready. `cause` is a metric label
+        and `reason` a message. `is_room_wanted` lets the destination preempt.
 
         Raises:
-            JobRefused: it cannot be sent.
+            JobRefused: the job cannot migrate.
         """
-        job = self.work.book.get(job.id) or job  # it may have begun since a place was looked for
+        job = self.work.book.get(job.id) or job  # the job may have started since the search
         why_not = self.why_not(job)
         if why_not:
-            raise JobRefused(f"job {job.id} is not moved: {why_not}")
+            raise JobRefused(f"job {job.id} cannot migrate: {why_not}")
         if not may_overlap(job):
             return await self._send(job, to, cause, reason, by, is_room_wanted=is_room_wanted)
         copy = await self.copies.make(job)
@@ -153,7 +145,7 @@ class Mover:
         try:
             return await self._send(copy, to, cause, reason, by, is_room_wanted=is_room_wanted)
         finally:
-            self.copies.placing.pop(copy.id, None)  # whoever ordered the same may have been first
+            self.copies.placing.pop(copy.id, None)  # a concurrent request may have removed it
 
     async def _send(
         self, job: Job, to: NodeId, cause: str, reason: str, by: str, *, is_room_wanted: bool
@@ -161,13 +153,13 @@ class Mover:
         assert job.spec is not None
         paths = await self._paths_of(job)
         saved_bytes = await self.checkpoint_of.expected_bytes(job)
-        if why_not := self.why_not(self.work.book.get(job.id) or job):  # while files were read
-            raise JobRefused(f"job {job.id} is not moved: {why_not}")
+        if why_not := self.why_not(self.work.book.get(job.id) or job):  # recheck after I/O
+            raise JobRefused(f"job {job.id} cannot migrate: {why_not}")
         try:
             now = self.unix_clock()
             work = encode_work(job, now, paths, saved_bytes, is_room_wanted=is_room_wanted)
         except TooLarge as large:
-            raise JobRefused(f"job {job.id} is not moved: {large}") from None
+            raise JobRefused(f"job {job.id} cannot migrate: {large}") from None
         spec = job.spec
         plan = Plan(
             job=job.id,
@@ -187,38 +179,38 @@ class Mover:
         assert job.spec is not None
         with trio.move_on_after(PATHS_SECONDS):
             return await trio.to_thread.run_sync(named_paths, job.spec, abandon_on_cancel=True)
-        raise JobRefused(f"job {job.id} is not moved: a disk that its command names hangs")
+        raise JobRefused(
+            f"job {job.id} cannot migrate: checking the paths in its command timed out"
+        )
 
     def why_not(self, job: Job) -> str:
-        """Why a job cannot be sent anywhere; empty where it can."""
+        """Return why a job cannot migrate; empty if it can."""
         if self.work.trouble or self._nursery is None:
-            return self.work.trouble or "this agent has just begun"
+            return self.work.trouble or "the agent is still starting"
         if self.neighbours.own() is None:
-            return "this node is in no cluster"
+            return "the job's node is not in a cluster"
         if job.id in self.why_held_back():
-            return f"it {self.trips[job.id].line}"
+            return f"the job {self.trips[job.id].line}"
         if not job.is_held or job.spec is None:
             to = job.to_name or job.to_node or "another node"
-            return _NOT_HERE.get(job.phase, f"it is {job.phase}").format(to=to)
+            return _NOT_HERE.get(job.phase, f"the job is {job.phase}").format(to=to)
         if job.spec.is_pinned:
-            return "it is pinned to this node (placement.pinned)"
+            return "the job is pinned to its node (placement.pinned)"
         if job.phase is Phase.STOPPING:
-            return "it is stopping"
+            return "the job is stopping"
         if may_overlap(job):
             return self.copies.why_not(job)
         if takes_along(job) and (why_not := why_not_carried(job.spec)):
             return why_not
         if job.is_live and not job.spec.may_run_again:
             return (
-                "it can neither save its state (checkpoint.class) nor be run again (idempotent); "
-                "it would lose its work"
+                "the job has neither `checkpoint.class: app` nor `idempotent: true`; it would "
+                "lose its work"
             )
         return ""
 
-    # -- after a restart --------------------------------------------------------------------------
-
     def _go_on(self) -> None:
-        """What the journal says is on its way."""
+        """Resume the migrations recorded in the journal."""
         for job in self.work.book:
             self._resume(job)
 
@@ -226,7 +218,10 @@ class Mover:
         try:
             departure = departure_of(job, now_unix_seconds=self.unix_clock())
         except Malformed:
-            line = f"job {job.id}: its right cannot be read back; an operator has to reclaim it"
+            line = (
+                f"job {job.id}: the ownership token is unreadable; an operator has to "
+                "reclaim the job"
+            )
             log.error("job_right_unreadable", detail=line)
             return
         if departure is None:
@@ -255,13 +250,13 @@ class Mover:
     async def _run_trip(self, trip: Trip) -> None:
         try:
             await trip.run()
-        except Exception:  # of one job: as if the agent had been killed, for it alone
+        except Exception:  # recover this job from the journal, as after a crash
             log.exception("job_trip_failed", job=trip.job)
             trip.reserved.set()
             trip.decided.set()
             await trio.sleep(FAULT_SECONDS)
             if self.trips.get(trip.job) is not trip:
-                return  # it was sent anew meanwhile
+                return  # a newer migration has started
             del self.trips[trip.job]
             if (job := self.work.book.get(trip.job)) is not None:
                 self._resume(job)

@@ -1,8 +1,4 @@
-"""The journal of jobs as hand-overs ask it, and what they put into it.
-
-Its own file because it is the only place where the words of the protocol become records on disk.
-It must not know who asks.
-"""
+"""Maps between the migration protocol and job journal records."""
 
 from collections.abc import Callable
 
@@ -29,7 +25,7 @@ from esnode.workloads.records import (
 from esnode.workloads.state import Book, kept_spec
 
 STOP_SECONDS = 3600.0
-"""For a job that was asked to stop in an earlier life: its own patience was spent then."""
+"""Stop timeout for a migration resumed after an agent restart."""
 
 _STANDINGS = {
     Phase.QUEUED: Standing.HELD,
@@ -43,7 +39,7 @@ _STANDINGS = {
 
 
 def known_of(job: Job | None) -> Known | None:
-    """What a node's disk says about one job."""
+    """Return a job's ownership state in the protocol's terms."""
     if job is None:
         return None
     return Known(
@@ -57,18 +53,18 @@ def known_of(job: Job | None) -> Known | None:
 
 
 class BookRights:
-    """The rights in a book."""
+    """Looks up job ownership in the journal and the operator log."""
 
     def __init__(self, book: Callable[[], Book], neighbours: Neighbours) -> None:
         self._book = book
         self._neighbours = neighbours
 
     def known(self, job: str) -> Known | None:
-        """What is on disk about a job; None for nothing."""
+        """Return a job's persisted ownership state, if any."""
         return known_of(self._book().get(JobId(job)))
 
     def decreed_epoch(self, job: str) -> int:
-        """With which epoch an operator has given it to another node; 0 for never."""
+        """Return the epoch at which another node reclaimed the job; 0 if none did."""
         decree = self._neighbours.decrees().reclaimed.get(job)
         own = self._neighbours.own()
         if decree is None or own is None or decree.to_node == own.node_id:
@@ -77,11 +73,7 @@ class BookRights:
 
 
 def record_of(record: Record, *, now_unix_seconds: float) -> AnyRecord:
-    """A taker's record as the journal keeps it.
-
-    Raises:
-        Malformed: its work cannot be read.
-    """
+    """Convert a destination's protocol record to a journal record. Raises `Malformed`."""
     job = JobId(record.job)
     giver = record.giver.hex()
     match record.kind:
@@ -116,7 +108,7 @@ def record_of(record: Record, *, now_unix_seconds: float) -> AnyRecord:
 
 
 def right_of(plan: Plan, own: NodeId, data_digest: bytes) -> Right:
-    """What a giver signs: the next epoch is the taker's."""
+    """Build the token that grants the next epoch to the destination."""
     return Right(
         job=plan.job,
         epoch=plan.epoch + 1,
@@ -131,7 +123,7 @@ def right_of(plan: Plan, own: NodeId, data_digest: bytes) -> Right:
 def handed_record(
     plan: Plan, signed: SignedRight, to_name: str, *, now_unix_seconds: float
 ) -> Handed:
-    """The giver's record at the point of no return."""
+    """Build the source's journal record for the irrevocable ownership transfer."""
     return Handed(
         job=JobId(plan.job),
         epoch=signed.right.epoch,
@@ -145,16 +137,16 @@ def handed_record(
 
 
 def departure_of(job: Job, *, now_unix_seconds: float) -> Departure | None:
-    """The hand-over with which an earlier life of the agent was busy; None for none.
+    """Rebuild a migration interrupted by an agent restart, if there is one.
 
     Raises:
-        Malformed: the right that was given cannot be read back.
+        Malformed: the stored ownership token is unreadable.
     """
     if job.phase is Phase.HANDED:
         try:
             right = read_right(bytes.fromhex(job.right))
         except ValueError:
-            raise Malformed("not a run right") from None
+            raise Malformed("invalid ownership token") from None
         plan = Plan(
             job=job.id,
             epoch=job.epoch - 1,
@@ -177,14 +169,14 @@ def departure_of(job: Job, *, now_unix_seconds: float) -> Departure | None:
             stop_seconds=STOP_SECONDS,
         )
     except (TooLarge, ValueError):
-        return None  # it stops, and is queued here again
+        return None  # the job stops and is requeued locally
     return Departure(plan)
 
 
 def end_record(
     what: Keeping, job: JobId, giver_epoch: int, reason: str, *, now_unix_seconds: float
 ) -> Released | Reowned:
-    """A giver's record of how a hand-over ended; `giver_epoch` is the one before it."""
+    """Build the source's final record; `giver_epoch` is the epoch before the migration."""
     if what is Keeping.RELEASED:
         return Released(job=job, epoch=giver_epoch + 1, at_unix_seconds=now_unix_seconds)
     return Reowned(job=job, epoch=giver_epoch + 2, at_unix_seconds=now_unix_seconds, reason=reason)

@@ -1,8 +1,4 @@
-"""The other nodes, as far as moving jobs needs them.
-
-Its own file because the part of the agent that is in a cluster begins and ends while jobs go on:
-whoever moves jobs asks here each time. It must not know streams.
-"""
+"""The cluster interface used by migration. Do not cache results: membership can change."""
 
 from typing import Protocol
 
@@ -14,12 +10,12 @@ from cluster.rack.model import NodeState
 
 
 class AskFailed(Exception):
-    """Another node gave no answer, or said no; one line."""
+    """A peer RPC failed or was refused."""
 
     def __init__(self, line: str, *, is_refused: bool = False) -> None:
         super().__init__(line)
         self.is_refused = is_refused
-        """It did answer, and said no."""
+        """The peer responded with a refusal."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,62 +26,54 @@ class Neighbour:
     name: str
     rack: str
     is_here: bool = True
-    """Whether it takes part now."""
+    """Whether the node is currently an active member."""
     is_fine: bool = True
     """Neither suspected nor hard to reach."""
     state: NodeState | None = None
-    """What it told last; None where only its own rack hears it."""
+    """The last gossiped state; None for nodes in other racks."""
     free_gpus_of_rack: int | None = None
-    """What its rack's summary says, for nodes of other racks; None where nobody told."""
+    """From the rack summary, for nodes in other racks; None if unknown."""
 
 
 class Neighbours(Protocol):
-    """Who there is."""
+    """Cluster membership, token signing and peer RPC."""
 
     def own(self) -> Neighbour | None:
-        """The node itself; None while it is in no cluster."""
+        """Return this node; None if it is not in a cluster."""
         ...
 
     def others(self) -> tuple[Neighbour, ...]:
-        """All others that are known, by id."""
+        """Return all known peers that may run jobs, sorted by id."""
         ...
 
     def has_others(self) -> bool:
-        """Whether this node's cluster has other members, here or not."""
+        """Return whether the cluster has other members, up or down; True if unknown."""
         ...
 
     def why_not_now(self) -> str:
-        """Why nothing is decided about others now (cut off, members come and go); or empty."""
+        """Return why cluster scheduling is suspended; empty if it is not."""
         ...
 
     def decrees(self) -> WorkDecrees:
-        """What operators have said about work."""
+        """Return the operator drain and reclaim commands known to this node."""
         ...
 
     def steady_seconds(self) -> float:
-        """For how long nobody has come, gone or been suspected, as this node sees it."""
+        """Return the time since a member last joined, left or became suspect."""
         ...
 
     def name_of(self, node_id: NodeId) -> str:
-        """What a node is called."""
+        """Return a node's name."""
         ...
 
     def sign(self, right: Right) -> SignedRight:
-        """Give a right of this node.
-
-        Raises:
-            AskFailed: it is in no cluster.
-        """
+        """Sign an ownership token. Raises `AskFailed` outside a cluster."""
         ...
 
     def is_signed(self, right: SignedRight) -> bool:
-        """Whether the giver that it names has signed it."""
+        """Return whether the token is signed by the source node it names."""
         ...
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
-        """Ask a node; the parts of its answer as one.
-
-        Raises:
-            AskFailed: it does not answer, or refuses.
-        """
+        """Send an RPC and return the whole response. Raises `AskFailed`."""
         ...

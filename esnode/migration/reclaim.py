@@ -1,9 +1,7 @@
-"""Who has which job: asked of all members, and obeyed where an operator has given one away.
+"""Queries job ownership across the cluster and applies operator reclaims.
 
-Its own file because it guards the two moments at which a right could be held twice without any
-hand-over: a node that comes back after its job was reclaimed, and the reclaiming itself. A machine
-that has started anew acts on none of its rights before another member has said what became of them
-meanwhile. It must not know operators' keys.
+After a reboot, a node starts none of its earlier jobs until a peer confirms that they were not
+reclaimed. Otherwise a job could run twice.
 """
 
 from collections.abc import Callable, Sequence
@@ -32,52 +30,50 @@ from esnode.workloads.records import Overtaken, Reclaimed, Result
 log = structlog.get_logger("esnode.jobs")
 
 STANDING = "job-standing"
-"""The kind of question by which a node is asked what it knows of jobs."""
+"""The peer RPC kind."""
 LOOK_SECONDS = 1.0
 RECORD_SECONDS = 120.0
-"""Members compare operators' records every 20 s."""
+"""How long to wait for a reported reclaim record; operator logs sync every 20 s."""
 ASKED_JOBS_MAX = 200
-"""In one question."""
+"""Jobs per request."""
 BOOT = "boot"
-"""In the folder of jobs: in which life of the machine its rights were last cleared."""
+"""File in the jobs directory with the boot id at which ownership was last confirmed."""
 _FORMAT = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sighting:
-    """What one node knows of one job."""
+    """One node's record of a job."""
 
     job: str
     epoch: int
     phase: str
     reclaimed_epoch: int
-    """By the operators' log as that node has it; 0 for not."""
+    """From that node's operator log; 0 if not reclaimed."""
     to_node: str = ""
-    """Where it went from there, as an id; empty where it did not, or an older version answers."""
+    """Id of the next destination; empty if there is none or the peer is an older version."""
     result: str = ""
-    """How it ended there."""
     reason: str = ""
-    """Why it is as it is; told where one job alone is asked about."""
+    """Included only in single-job queries."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Standing:
-    """What is known of who has which job."""
+    """Confirms job ownership after a reboot and applies reclaims."""
 
     work: Workloads
     neighbours: Neighbours
     unix_clock: Callable[[], float]
     tell: Callable[[str, JobId, str], None]
     cleared: trio.Event = field(default_factory=trio.Event)
-    """Set once this node may act on the rights that it had when it began."""
+    """Set once ownership of the jobs found at startup is confirmed."""
     _before: dict[JobId, None] | None = None
-    """Jobs that it had then; None before the journal is read."""
+    """Jobs found at startup; None until the journal is loaded."""
     _claimed: dict[NodeId, float] = field(default_factory=dict)
-    """Who says that a job of this node was reclaimed, and since when by the loop's clock: that of
-    the machine is often set just after a boot."""
+    """When each peer first reported a reclaim. Monotonic: wall clocks often step after boot."""
 
     async def run(self) -> None:
-        """Find out what this node's rights are worth, then obey what operators say of them."""
+        """Confirm ownership and apply reclaims until cancelled."""
         await self.work.begun.wait()
         self._before = {job.id: None for job in self.work.book}
         while True:
@@ -88,13 +84,12 @@ class Standing:
             await sleep_to_beat(LOOK_SECONDS)
 
     def why_waiting(self) -> dict[JobId, str]:
-        """Jobs of before that may not be started yet, with why."""
+        """Return queued jobs that await ownership confirmation, with the reason."""
         if self.cleared.is_set():
             return {}
         line = (
-            "this machine has started anew, and has not heard yet from another node whether its "
-            "jobs were reclaimed meanwhile; remove those that are off for good (`esnode cluster "
-            "remove`)"
+            "the job's node rebooted and is waiting for a peer to confirm that its jobs were not "
+            "reclaimed; remove permanently offline nodes with `esnode cluster remove`"
         )
         return {
             job.id: line
@@ -103,16 +98,12 @@ class Standing:
         }
 
     def answer(self, body: bytes) -> bytes:
-        """What this node knows of some jobs.
-
-        Raises:
-            Malformed: it is no such question.
-        """
+        """Serve this node's records of the requested jobs. Raises `Malformed`."""
         match decode_document(body):
             case (1, tuple(jobs)) if len(jobs) <= ASKED_JOBS_MAX:
                 names = [read_job(one) for one in jobs if isinstance(one, str)]
             case _:
-                raise Malformed("not a question about jobs")
+                raise Malformed("malformed job ownership request")
         reclaimed = self.neighbours.decrees().reclaimed
         rows = []
         for name in names:
@@ -126,11 +117,7 @@ class Standing:
         return encode_document((_FORMAT, tuple(rows)))
 
     async def ask(self, node: Neighbour, jobs: Sequence[JobId]) -> tuple[Sighting, ...]:
-        """What another node knows of these jobs.
-
-        Raises:
-            AskFailed: it does not answer.
-        """
+        """Fetch a peer's records of these jobs. Raises `AskFailed`."""
         found: list[Sighting] = []
         for first in range(0, len(jobs), ASKED_JOBS_MAX):
             body = encode_document((_FORMAT, tuple(jobs[first : first + ASKED_JOBS_MAX])))
@@ -138,12 +125,12 @@ class Standing:
             try:
                 found += _read(answer)
             except Malformed as malformed:
-                line = f"{node.name} answers what cannot be read: {malformed}"
+                line = f"invalid response from {node.name}: {malformed}"
                 raise AskFailed(line) from None
         return tuple(found)
 
     async def whereabouts(self, job: JobId) -> dict[NodeId, Sighting | str]:
-        """What every other member knows of a job, or why it did not answer."""
+        """Return each peer's record of a job, or its RPC error."""
         found: dict[NodeId, Sighting | str] = {}
 
         async def ask(one: Neighbour) -> None:
@@ -160,10 +147,8 @@ class Standing:
                 nursery.start_soon(ask, one)
         return {node_id: found[node_id] for node_id in sorted(found)}
 
-    # -- after the machine has started anew -------------------------------------------------------
-
     async def _is_clear(self) -> bool:
-        """Whether this node's rights are known to be worth what its disk says."""
+        """Return whether the ownership recorded in the journal can be trusted."""
         boot_id = self.work.means.read_boot_id()
         path = self.work.means.journal.folder / BOOT
         jobs = [
@@ -179,7 +164,7 @@ class Standing:
         return True
 
     async def _have_asked(self, jobs: Sequence[Job]) -> bool:
-        """Whether another member has told; a node without others need not ask."""
+        """Return whether a peer confirmed ownership; always True in a single-node cluster."""
         if not self.neighbours.has_others():
             return True
         here = [one for one in self.neighbours.others() if one.is_here]
@@ -194,18 +179,16 @@ class Standing:
                 job = self.work.book.get(JobId(row.job))
                 if job is not None and row.reclaimed_epoch > job.epoch and self._believes(one):
                     log.warning("job_reclaimed", job=row.job, by=one.name)
-                    return False  # the record itself is on its way: it is obeyed first
+                    return False  # wait for the signed record and apply it first
         return has_answer
 
     def _believes(self, member: Neighbour) -> bool:
-        """For as long as an operator's record takes to come: a word alone stops nobody for ever."""
+        """Honor an unsigned reclaim report for a limited time, so it cannot block forever."""
         now = trio.current_time()
         if now - self._claimed.setdefault(member.node_id, now) < RECORD_SECONDS:
             return True
         log.warning("reclaim_without_record", by=member.name)
         return False
-
-    # -- what operators say -----------------------------------------------------------------------
 
     async def _obey(self) -> None:
         own = self.neighbours.own()
@@ -230,7 +213,7 @@ class Standing:
             self.work.wake()
 
     async def _give_up(self, job: Job, decree: Reclaim) -> None:
-        """Another node has it: on disk first, then whatever runs of it here ends."""
+        """Persist that another node reclaimed the job, then kill its local processes."""
         name = self.neighbours.name_of(decree.to_node)
         record = Overtaken(
             job=job.id,
@@ -238,7 +221,7 @@ class Standing:
             at_unix_seconds=self.unix_clock(),
             to_node=decree.to_node.hex(),
             to_name=name,
-            reason=f"an operator gave it to {name} while this machine was off",
+            reason=f"an operator reassigned the job to {name} while its node was off",
         )
         if await self._keep(record):
             await trio.to_thread.run_sync(self.work.means.adapter.kill, job, abandon_on_cancel=True)
@@ -257,7 +240,7 @@ class Standing:
 
 
 def _fate(job: Job | None, is_reason_told: bool) -> tuple[str, str, str]:
-    """Where it went, how it ended, and why: 200 reasons would not fit in one answer."""
+    """Return destination, result and reason; reasons would overflow a multi-job response."""
     if job is None:
         return "", "", ""
     reason = printable(job.public_reason[:REASON_CHARACTERS_MAX]) if is_reason_told else ""
@@ -276,7 +259,7 @@ def _read(data: bytes) -> tuple[Sighting, ...]:
         case (1, tuple(rows)) if len(rows) <= ASKED_JOBS_MAX:
             return tuple(map(_read_row, rows))
         case _:
-            raise Malformed("no answer about jobs")
+            raise Malformed("malformed job ownership response")
 
 
 def _read_row(row: object) -> Sighting:
@@ -293,7 +276,7 @@ def _read_row(row: object) -> Sighting:
                 reason=reason,
             )
         case _:
-            raise Malformed("no answer about a job")
+            raise Malformed("malformed job ownership entry")
 
 
 def _read_fate(fields: Sequence[object]) -> tuple[str, str, str]:

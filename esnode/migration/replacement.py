@@ -1,10 +1,8 @@
-"""Has a second copy of a model server take the place of the first, and never leaves none.
+"""Replaces a model server with a copy on another node, without downtime.
 
-Its own file because it is the only place where one job's state ends another. The first copy is
-drained only while the second answers, and stopped only if it still does afterwards; whatever goes
-wrong before that leaves the first as it is. Nothing is remembered but what the journal has: an
-agent that starts anew looks at its copies and goes on. It must not know how a copy came to its
-node.
+The original is drained only while the replacement is ready, and stopped only if the replacement is
+still ready afterwards. Any earlier failure leaves the original running. State is rebuilt from the
+journal after a restart.
 """
 
 from collections.abc import Callable
@@ -32,12 +30,12 @@ from esnode.workloads.records import Purpose
 log = structlog.get_logger("esnode.jobs")
 
 SERVING = "job-serving"
-"""The kind of question by which a node is asked whether a server answers there."""
+"""The peer RPC kind."""
 LOOK_SECONDS = 1.0
 LOST_LOOKS = 3
-"""So often a copy is seen that is neither here nor on its way, before it is given up."""
+"""Consecutive polls in which a replacement is queued but not migrating before it is abandoned."""
 SILENT_SECONDS_MAX = 300.0
-"""So long a copy is asked after at a node that does not answer; then another may be made."""
+"""A replacement on an unresponsive node is abandoned after this long."""
 LINE_CHARACTERS_MAX = 200
 KEPT_MAX = 200
 BY = "esnode"
@@ -45,13 +43,13 @@ _FORMAT = 1
 
 
 class Stage(StrEnum):
-    """How far a second copy is."""
+    """The stage of a replacement."""
 
     PLACING = "placing"
     STARTING = "starting"
-    """It is at its node, and does not answer requests yet."""
+    """The replacement is on its node but not ready."""
     DRAINING = "draining"
-    """It answers; the first gets no new requests, and finishes those that it has."""
+    """The replacement is ready; the original is finishing in-flight requests."""
     STOPPING = "stopping"
     REPLACED = "replaced"
     GIVEN_UP = "given up"
@@ -62,7 +60,7 @@ OVER = (Stage.REPLACED, Stage.GIVEN_UP)
 
 @dataclass(slots=True, kw_only=True)
 class Replacement:
-    """One first copy and its second."""
+    """An original server and the copy that replaces it."""
 
     original: JobId
     copy: JobId
@@ -72,51 +70,51 @@ class Replacement:
     detail: str = ""
     began_unix_seconds: float
     heir: JobId | None = None
-    """Who has taken the copy's own place meanwhile, as its node was drained too."""
+    """The replacement's own replacement, if its node was drained too."""
     silent_since_seconds: float | None = None
-    """Since when its node has not answered, by the loop's clock; None while it does."""
+    """When the destination stopped responding, on the loop's clock; None while it responds."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Serving:
-    """What a node says of a server there."""
+    """A peer's report on a model server."""
 
     phase: str
-    """Empty where it knows of none."""
+    """Empty if the peer does not know the job."""
     why_silent: str
-    """Why it does not answer requests; empty where it does."""
+    """Why the server is not ready; empty if it is."""
     to_node: NodeId | None = None
-    """Where it went from there, or where its heir is."""
+    """The node to which the job or its replacement migrated."""
     heir: JobId | None = None
-    """The second copy that has taken its place; None where none has."""
+    """The job that replaced this server, if any."""
 
     @property
     def is_serving(self) -> bool:
-        """Whether it answers requests."""
+        """Whether the server is ready for requests."""
         return self.phase == Phase.RUNNING and not self.why_silent
 
     @property
     def is_over(self) -> bool:
-        """Whether it will never serve there."""
+        """Whether the server can no longer become ready on that node."""
         return self.phase in ("", Phase.ENDED, Phase.DECLINED)
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Replacer:
-    """Looks after the second copies that this node has ordered."""
+    """Monitors the replacements started by this node and retires their originals."""
 
     work: Workloads
     neighbours: Neighbours
     copies: Copies
     is_leaving: Callable[[JobId], bool]
-    """Whether a job is on its way to another node."""
+    """Whether a job is migrating."""
     unix_clock: Callable[[], float]
     tell: Callable[[str, JobId, str], None]
     known: dict[JobId, Replacement] = field(default_factory=dict)
-    """By copy, the latest last."""
+    """By replacement job id, oldest first."""
 
     async def run(self, cleared: trio.Event) -> None:
-        """Look after them until cancelled."""
+        """Monitor replacements until cancelled."""
         await self.work.begun.wait()
         await cleared.wait()
         async with trio.open_nursery() as nursery:
@@ -137,16 +135,12 @@ class Replacer:
                 await sleep_to_beat(LOOK_SECONDS)
 
     async def answer(self, body: bytes) -> bytes:
-        """Whether a server answers here.
-
-        Raises:
-            Malformed: it is no such question.
-        """
+        """Serve a peer's readiness query for a local server. Raises `Malformed`."""
         match decode_document(body):
             case (1, str() as name, *_):
                 job = self.work.book.get(JobId(read_job(name)))
             case _:
-                raise Malformed("not a question about a server")
+                raise Malformed("malformed readiness request")
         if job is None:
             return encode_document((_FORMAT, "", "", b""))
         why = job.reason
@@ -158,8 +152,6 @@ class Replacer:
         name = "" if heir is None else heir.id
         return encode_document((_FORMAT, str(job.phase), line, to_node, name))
 
-    # -- one copy ---------------------------------------------------------------------------------
-
     async def _follow(self, one: Replacement) -> None:
         lost_count = 0
         asked: NodeId | None = None
@@ -167,25 +159,27 @@ class Replacer:
             copy, original = self.work.book.get(one.copy), self.work.book.get(one.original)
             if copy is None or original is None or not original.is_held:
                 await self._judge_end(one, copy, original)
-                await trio.sleep(LOOK_SECONDS)  # a full disk keeps a copy from being cancelled
+                await trio.sleep(LOOK_SECONDS)  # cancelling can fail while the disk is full
                 continue
             one.to_name = copy.to_name or one.to_name
             if copy.phase is Phase.QUEUED:
                 is_lost = not self.is_leaving(copy.id) and copy.id not in self.copies.placing
                 lost_count = lost_count + 1 if is_lost else 0
                 if lost_count >= LOST_LOOKS:
-                    await self._give_up(one, "no other node took it")
+                    await self._give_up(one, "no other node accepted the replacement")
             elif copy.phase is Phase.GONE:
                 at = asked or NodeId(bytes.fromhex(copy.to_node))
                 asked = await self._look_at(one, original, at)
             elif copy.phase is Phase.HANDED:
-                await self._note_silence(one, f"{copy.to_name} has not confirmed that it has it")
+                await self._note_silence(
+                    one, f"{copy.to_name} has not confirmed receipt of the replacement"
+                )
             else:
                 await self._give_up(one, copy.reason)
             await trio.sleep(LOOK_SECONDS)
 
     async def _look_at(self, one: Replacement, original: Job, at: NodeId) -> NodeId:
-        """Look once; whom to ask next."""
+        """Poll the replacement once; return the node to poll next."""
         try:
             serving = await self._ask(at, one)
         except AskFailed as failed:
@@ -198,7 +192,9 @@ class Replacer:
             one.to_name = self.neighbours.name_of(serving.to_node)
             return serving.to_node
         if serving.is_over:
-            await self._give_up(one, serving.why_silent or f"{one.to_name} does not know it")
+            await self._give_up(
+                one, serving.why_silent or f"{one.to_name} has no record of the replacement"
+            )
         elif not serving.is_serving:
             one.stage, one.detail = Stage.STARTING, serving.why_silent
         elif original.phase is not Phase.STOPPING:
@@ -206,19 +202,22 @@ class Replacer:
         return at
 
     async def _note_silence(self, one: Replacement, why: str) -> None:
-        """Two copies may serve, so one that is silent for long does not keep others from it."""
+        """Abandon an unresponsive replacement after a timeout; safe as replicas may overlap."""
         one.detail = why
         now = trio.current_time()
         if one.silent_since_seconds is None:
             one.silent_since_seconds = now
         if now - one.silent_since_seconds >= SILENT_SECONDS_MAX:
             minutes = SILENT_SECONDS_MAX / 60
-            line = f"no answer for {minutes:g} min; if it still runs there, it is a job of its own"
+            line = (
+                f"no answer for {minutes:g} min; if the replacement still runs, it is now "
+                "an independent job"
+            )
             await self._give_up(one, f"{why}: {line}")
 
     async def _relieve(self, one: Replacement, original: Job, at: NodeId) -> None:
-        """Drain the first while the second answers; stop it if it still does then."""
-        self._enter(one, Stage.DRAINING, f"{one.to_name} answers; requests under way are finished")
+        """Drain the original, then stop it if the replacement is still ready."""
+        self._enter(one, Stage.DRAINING, f"ready on {one.to_name}; draining in-flight requests")
         tender = self.work.tenders.get(original.id)
         if tender is not None:
             tender.stage = "draining"
@@ -226,14 +225,14 @@ class Replacer:
             if not is_drained or not await self._answers(one, at):
                 if self.work.tenders.get(original.id) is tender and tender.job.stop is None:
                     tender.stage = ""
-                self._enter(one, Stage.STARTING, f"{one.to_name} does not answer any more")
+                self._enter(one, Stage.STARTING, f"no longer ready on {one.to_name}")
                 return
         try:
             await self.work.stop(
                 original.id,
                 Purpose.END,
                 by=BY,
-                reason=f"job {one.heir or one.copy} serves at {one.to_name} in its place",
+                reason=f"replaced by job {one.heir or one.copy} on {one.to_name}",
                 decision=one.copy,
             )
         except JobRefused as refused:
@@ -244,7 +243,7 @@ class Replacer:
         self._enter(one, Stage.STOPPING, "")
 
     async def _drained(self, one: Replacement, original: Job, at: NodeId) -> bool:
-        """Whether nothing is under way any more, or time is up; not if the second falls silent."""
+        """Drain until idle or timed out; return False if the replacement stops being ready."""
         assert original.spec is not None
         is_drained = False
         async with trio.open_nursery() as nursery:
@@ -274,26 +273,26 @@ class Replacer:
         try:
             return _read(answer)
         except Malformed as malformed:
-            raise AskFailed(f"it answers what cannot be read: {malformed}") from None
-
-    # -- ends -------------------------------------------------------------------------------------
+            raise AskFailed(f"invalid response: {malformed}") from None
 
     async def _judge_end(self, one: Replacement, copy: Job | None, original: Job | None) -> None:
-        """The first is not here any more, or the second is forgotten."""
+        """Conclude after the original has ended or left, or the replacement's record expired."""
         if original is not None and original.is_held:
-            await self._give_up(one, "it has not answered for so long that it is forgotten here")
+            await self._give_up(one, "the replacement's record expired before it became ready")
             return
         stop = None if original is None else original.stop
         if stop is not None and stop.decision == one.copy:
-            self._enter(one, Stage.REPLACED, f"job {one.heir or one.copy} serves at {one.to_name}")
+            self._enter(
+                one, Stage.REPLACED, f"job {one.heir or one.copy} is serving on {one.to_name}"
+            )
             return
         is_wanted = original is not None and copy and not is_superfluous(copy, self.work.book)
         if copy is not None and copy.phase is Phase.QUEUED and not is_wanted:
-            await self._give_up(one, "the first copy was stopped meanwhile")
+            await self._give_up(one, "the original job was stopped")
             return
-        where = f" at {one.to_name}" if one.to_name else ""
+        where = f" on {one.to_name}" if one.to_name else ""
         why = "" if original is None else f" ({original.reason})"
-        line = f"the first copy has ended{why}; job {one.copy} is a job of its own{where}"
+        line = f"the original job has ended{why}; job {one.copy} is now an independent job{where}"
         self._enter(one, Stage.REPLACED, line)
 
     async def _give_up(self, one: Replacement, reason: str) -> None:
@@ -302,7 +301,7 @@ class Replacer:
             try:
                 await self.work.stop(copy.id, Purpose.CANCEL, by=BY, reason=reason)
             except JobRefused as refused:
-                one.detail = str(refused)  # the disk is full: it is looked at again
+                one.detail = str(refused)  # disk full; retried on the next poll
                 return
         self.copies.vain[one.copy] = Vain(
             original=one.original, reason=reason, at_unix_seconds=self.unix_clock()
@@ -312,7 +311,7 @@ class Replacer:
     def _enter(self, one: Replacement, stage: Stage, detail: str) -> None:
         if one.stage is not stage:
             log.info("job_copy", job=one.original, copy=one.copy, stage=str(stage), detail=detail)
-            self.tell(f"second copy {stage}", one.original, detail or f"at {one.to_name}")
+            self.tell(f"second copy {stage}", one.original, detail or f"on {one.to_name}")
         one.stage, one.detail = stage, detail
 
     def _forget(self) -> None:
@@ -329,10 +328,10 @@ def _read(data: bytes) -> Serving:
             "",
             *map(str, Phase),
         ) and len(to_node) in (0, KEY_ID_BYTES):
-            name = more[0] if more else ""  # older agents name no heir
+            name = more[0] if more else ""  # older agents omit this field
             heir = JobId(read_job(name)) if isinstance(name, str) and name else None
             why = printable(why[:LINE_CHARACTERS_MAX])
             to = NodeId(to_node) if to_node else None
             return Serving(phase=phase, why_silent=why, to_node=to, heir=heir)
         case _:
-            raise Malformed("no answer about a server")
+            raise Malformed("malformed readiness response")

@@ -1,9 +1,7 @@
-"""Second copies of model servers that may serve twice at once: which is whose, and how it went.
+"""Creates and tracks replacements for model servers with `engine.replicated`.
 
-Its own file because it is the one exception to "once at a time", and stands beside the run right
-instead of in it: the second copy is a job of its own with a right of its own, and the journal says
-in whose place it is to serve. What is not `engine.replicated` never has one. It must not know how a
-copy is brought to its node.
+This is the only case in which two copies run at once. A replacement is a separate job with its own
+ownership token; the journal links it to the original.
 """
 
 from collections.abc import Callable
@@ -24,32 +22,32 @@ from esnode.workloads.state import Book, kept_spec
 
 
 def may_overlap(job: Job) -> bool:
-    """Whether a job that runs is moved by having a second copy serve first."""
+    """Return whether the job migrates by starting a replacement first."""
     return job.spec is not None and job.spec.is_replicated and job.phase is Phase.RUNNING
 
 
 def original_of(copy: Job, book: Book) -> Job | None:
-    """In whose place a job is to serve, while that one is still here; None for a job of its own."""
+    """Return the job that `copy` replaces, if this node still owns that job."""
     original = book.get(JobId(copy.replaces)) if copy.replaces else None
     return original if original is not None and original.is_held else None
 
 
 def heir_of(job: Job, book: Book) -> Job | None:
-    """The second copy that serves elsewhere since this job was stopped for it."""
+    """Return the remote replacement for which this job was stopped, if any."""
     heir = book.get(JobId(job.stop.decision)) if job.stop and job.stop.decision else None
     is_away = heir is not None and heir.replaces == job.id and bool(heir.to_node)
     return heir if is_away and job.phase is Phase.ENDED else None
 
 
 def is_superfluous(copy: Job, book: Book) -> bool:
-    """Whether a job was to serve in the place of one that was ended on purpose meanwhile."""
+    """Return whether the original of this replacement was stopped or has succeeded."""
     original = book.get(JobId(copy.replaces)) if copy.replaces else None
     return original is not None and original.result in (Result.STOPPED, Result.SUCCEEDED)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Vain:
-    """A copy that came to nothing."""
+    """A failed replacement."""
 
     original: JobId
     reason: str
@@ -58,18 +56,18 @@ class Vain:
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Copies:
-    """The second copies that this node has ordered."""
+    """The replacement jobs created by this node."""
 
     work: Workloads
     unix_clock: Callable[[], float]
     vain: dict[JobId, Vain] = field(default_factory=dict)
-    """By copy."""
+    """Failures, by replacement job id."""
     placing: dict[JobId, None] = field(default_factory=dict)
-    """Those that are about to be sent away."""
+    """Replacements whose migration is about to start."""
     _turn: trio.Lock = field(default_factory=trio.Lock)
 
     def copy_of(self, original: JobId) -> Job | None:
-        """The second copy of a job that is on its way, or about to serve."""
+        """Return the job's pending replacement, if any."""
         open_phases = (Phase.QUEUED, Phase.HANDED, Phase.GONE)
         return next(
             (
@@ -81,44 +79,44 @@ class Copies:
         )
 
     def why_not(self, job: Job) -> str:
-        """Why a job gets no second copy now; empty where it may."""
+        """Return why no replacement can be created; empty if one can."""
         copy = self.copy_of(job.id)
         if copy is None or copy.phase is Phase.QUEUED:
-            return ""  # one that did not get away is sent elsewhere
-        return f"its second copy, job {copy.id}, is at {copy.to_name} already"
+            return ""  # a replacement that is still queued is reused
+        return f"replacement job {copy.id} is already on {copy.to_name}"
 
     def why_waiting(self) -> dict[JobId, str]:
-        """Copies that are not to be started here, beside their originals or after them."""
+        """Return replacements that must not start on this node, with reasons."""
         found: dict[JobId, str] = {}
         for job in self.work.book.held(Phase.QUEUED):
             original = original_of(job, self.work.book)
             if original is not None:
-                found[job.id] = f"it is to serve elsewhere in the place of job {original.id}"
+                found[job.id] = f"waiting to replace job {original.id} on another node"
             elif is_superfluous(job, self.work.book):
-                found[job.id] = f"job {job.replaces}, in whose place it was to serve, was ended"
+                found[job.id] = f"the job to be replaced, {job.replaces}, has ended"
         return found
 
     def why_paused(self, job: JobId) -> str:
-        """Why nobody but an operator has a job copied now: the last copies never served."""
+        """Return why automatic replacement is backing off; empty if it is not."""
         vain = [one for one in self.vain.values() if one.original == job]
         if not vain:
             return ""
         left = pause_left_seconds(len(vain), vain[-1].at_unix_seconds, self.unix_clock())
         if not left:
             return ""
-        return f"its second copy came to nothing ({vain[-1].reason}); again in {left:.0f} s"
+        return f"the last replacement failed ({vain[-1].reason}); retrying in {left:.0f} s"
 
     async def make(self, original: Job) -> Job:
-        """A second copy on disk, which waits to be sent away.
+        """Persist and return a queued replacement job.
 
         Raises:
-            JobRefused: the disk refuses, or there is one elsewhere by now.
+            JobRefused: the write failed, or a replacement is already on another node.
         """
         assert may_overlap(original)
         assert original.spec is not None
-        async with self._turn:  # two who order it at once have one copy
+        async with self._turn:  # concurrent requests share one replacement
             if why_not := self.why_not(original):
-                raise JobRefused(f"job {original.id} is not moved: {why_not}")
+                raise JobRefused(f"job {original.id} cannot migrate: {why_not}")
             return self.copy_of(original.id) or await self._submit(original, original.spec)
 
     async def _submit(self, original: Job, spec: JobSpec) -> Job:
@@ -140,5 +138,5 @@ class Copies:
         try:
             await self.work.means.journal.add(record)
         except DurableFailed as failed:
-            raise JobRefused(f"job {original.id} is not moved: {failed}") from None
+            raise JobRefused(f"job {original.id} cannot migrate: {failed}") from None
         return self.work.find(copy)

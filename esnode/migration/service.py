@@ -1,8 +1,4 @@
-"""All that this node does about jobs and other nodes: gives, takes, seeks.
-
-Its own file because the rest of the agent knows this one object: what to run, what to answer, what
-to show. It must not know HTTP or streams.
-"""
+"""The agent's single entry point to cluster scheduling and migration."""
 
 from collections.abc import Mapping
 
@@ -30,25 +26,25 @@ from esnode.workloads.job import HELD, Job, Phase
 
 
 class NotMoved(JobRefused):
-    """A job stays where it is; one line says why."""
+    """A requested migration did not start."""
 
 
 DRAINING = "draining"
-"""It is to be empty, and has jobs: running, waiting, or on their way."""
+"""A drain is active and the node still has running, queued or migrating jobs."""
 DRAINED = "drained"
 MOVING = "moving"
 
 
 def why_closed(neighbours: Neighbours) -> str:
-    """Why nothing new may be started on this node, or come to it; empty where it may."""
+    """Return why this node accepts no new jobs; empty if it does."""
     own = neighbours.own()
     reason = "" if own is None else neighbours.decrees().drained.get(own.node_id, "")
-    return f"this node is being drained: {reason}" if reason else ""
+    return f"the node is being drained: {reason}" if reason else ""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Moves:
-    """Jobs on their way from and to one node."""
+    """Runs a node's inbound and outbound migration components."""
 
     mover: Mover
     seeker: Seeker
@@ -61,10 +57,10 @@ class Moves:
     listing: Listing
     neighbours: Neighbours
     is_sending: bool
-    """Whether jobs leave this node without an operator's word."""
+    """Whether queued jobs are automatically scheduled on other nodes."""
 
     async def run(self) -> None:
-        """Look after them until cancelled."""
+        """Run all components until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.mover.run, self.standing.cleared)
             nursery.start_soon(self.replacer.run, self.standing.cleared)
@@ -76,13 +72,13 @@ class Moves:
                 nursery.start_soon(self.seeker.run)
 
     def hear(self, kind: str) -> None:
-        """Something has happened to a job of this node."""
+        """Handle a local job event."""
         self.mover.wake()
         if kind == "submitted" and self.is_sending:
             self.seeker.wake()
 
     def why_held_back(self) -> Mapping[JobId, str]:
-        """Jobs that are not to be started here now, with why."""
+        """Return jobs that must not start locally now, with reasons."""
         sought = self.seeker.why_held_back() if self.is_sending else {}
         held = {**sought, **self.mover.why_held_back()}
         held = {**self.standing.why_waiting(), **self.mover.copies.why_waiting(), **held}
@@ -91,13 +87,13 @@ class Moves:
             queued = [
                 job.id
                 for job in self.mover.work.book.held(Phase.QUEUED)
-                if not self.mover.why_paused(job.id)  # it ran here, and could not leave
+                if not self.mover.why_paused(job.id)  # after a failed migration, restart locally
             ]
             return {**dict.fromkeys(queued, closed), **held}
         return held
 
     def flags(self) -> tuple[str, ...]:
-        """What the rack is told in a word each."""
+        """Return the status flags gossiped to the rack."""
         moving = (MOVING,) if self.mover.leaving_count else ()
         if not why_closed(self.neighbours):
             return moving
@@ -105,51 +101,49 @@ class Moves:
         return (DRAINING if has_jobs else DRAINED, *moving)
 
     def trips(self) -> tuple[Trip, ...]:
-        """Those under way, then those that have ended, the latest first."""
+        """Return active migrations, then finished ones, newest first."""
         return (*self.mover.trips.values(), *reversed(self.mover.past))
 
     def places(self) -> tuple[Place, ...]:
-        """What is kept here for jobs of others."""
+        """Return the reservations for inbound jobs."""
         return tuple(self.answering.arrivals.places.values())
 
     async def look(self, job: Job, include: str = "") -> list[Option]:
-        """Every machine that could be asked about a job, the best first."""
+        """Query candidate nodes for a job and rank them, best first."""
         return await self.seeker.look(job, with_full=True, include=include)
 
     def find_node(self, text: str) -> Neighbour:
-        """A node by name or id.
+        """Resolve a destination by name or id prefix.
 
         Raises:
-            JobRefused: there is none, or it takes no part.
+            JobRefused: the node is unknown, ambiguous, down or the local node.
         """
         others = self.neighbours.others()
-        # A name like `c1` is the beginning of many an id.
+        # Names take precedence: `c1` is also a valid id prefix.
         found = [one for one in others if one.name == fold_name(text)] or [
             one for one in others if one.node_id.hex().startswith(text.lower())
         ]
         own = self.neighbours.own()
         if own is not None and text in (own.name, own.node_id.hex()):
-            raise JobRefused(f"{text} is this node")
+            raise JobRefused(f"the job is already on {text}")
         if not found:
             names = ", ".join(one.name for one in others) or "none"
-            raise JobRefused(f"no node {text!r} that takes jobs is known; known: {names}")
+            raise JobRefused(f"no node {text!r} that accepts jobs is known; known: {names}")
         if len(found) > 1:
-            raise JobRefused(f"{text!r} is more than one node: say its id")
+            raise JobRefused(f"{text!r} matches more than one node; use the node id")
         if not found[0].is_here:
-            raise JobRefused(f"{found[0].name} does not take part in the cluster now")
+            raise JobRefused(f"{found[0].name} is down or has left the cluster")
         return found[0]
 
     async def send(self, job: Job, to: str | None, *, by: str) -> Trip:
-        """Send a job away, by an operator's word; to the best node if none is named.
-
-        Returns once the other node keeps a place for it, or not.
+        """Start a manual migration to `to` or the best node; return once capacity is reserved.
 
         Raises:
-            NotMoved: it stays here; one line.
+            NotMoved: the migration could not start.
         """
         why_not = self.mover.why_not(job)
         if why_not:
-            raise NotMoved(f"job {job.id} is not moved: {why_not}")
+            raise NotMoved(f"job {job.id} cannot migrate: {why_not}")
         reason = f"moved by {by}"
         targets = [self.find_node(to).node_id] if to else await self._best(job)
         trip: Trip | None = None
@@ -161,7 +155,7 @@ class Moves:
         assert trip is not None
         name = self.neighbours.name_of(trip.departure.plan.to)
         why = trip.last_trouble or trip.departure.reason
-        raise NotMoved(f"job {job.id} is not moved: {name}: {why}")
+        raise NotMoved(f"job {job.id} cannot migrate: {name}: {why}")
 
     async def _best(self, job: Job) -> list[NodeId]:
         options = await self.look(job)
@@ -170,7 +164,7 @@ class Moves:
         if not fine:
             lines = "; ".join(f"{one.name}: {one.reason}" for one in others[:3])
             raise NotMoved(
-                f"job {job.id} is not moved: no other node has a place for it"
+                f"job {job.id} cannot migrate: no other node can run the job"
                 + (f" ({lines})" if lines else "")
             )
         return fine

@@ -1,8 +1,4 @@
-"""How fast a job goes here with the watts that it has, and how fast it would go elsewhere.
-
-Pure. Its own file because it is the measure by which a move for power pays: work a second, in units
-of one reference GPU. It must not know who decides.
-"""
+"""Job speed estimates, in reference GPUs, to judge whether migrating for power is worthwhile."""
 
 from esnode.migration.node_selection import Option
 from esnode.readings.snapshot import Snapshot
@@ -10,11 +6,11 @@ from esnode.workloads.job import Job
 from esnode.workloads.scheduler.curves import CURVES, peak_work
 
 SPEED = "speed"
-"""The term of the score that tells it."""
+"""The name of the scoring term."""
 
 
 def speed_of(job: Job, snapshot: Snapshot | None) -> float | None:
-    """By the limits of its GPUs now; the slowest sets the pace. None where one is not known."""
+    """Estimate speed at current power limits, bounded by the slowest GPU; None if unknown."""
     if snapshot is None or job.spec is None or not job.gpus:
         return None
     readings = {gpu.uuid: gpu.reading for gpu in snapshot.gpus}
@@ -33,5 +29,5 @@ def speed_of(job: Job, snapshot: Snapshot | None) -> float | None:
 
 
 def speed_there(option: Option) -> float | None:
-    """What the other node's watts would give it."""
+    """Return the estimated speed on a candidate node."""
     return next((row.raw for row in option.terms if row.term == SPEED), None)

@@ -1,4 +1,4 @@
-"""The jobs of this node in figures: for `/metrics`, when somebody scrapes, and for its rack."""
+"""Job statistics for `/metrics` and rack gossip."""
 
 from collections import Counter
 
@@ -12,7 +12,7 @@ STATES = (Phase.QUEUED, Phase.RUNNING, Phase.STOPPING, Phase.HANDED)
 
 
 def count_for_rack(workloads: Workloads, moves: Moves) -> JobCounts:
-    """Each job that this node answers for, once; nothing while its journal is not read."""
+    """Count each of this node's jobs once; counts are unknown until the journal is loaded."""
     if workloads.trouble:
         return JobCounts()
     under_way, unanswered = moves.mover.why_held_back(), moves.mover.unanswered
@@ -30,7 +30,7 @@ def count_for_rack(workloads: Workloads, moves: Moves) -> JobCounts:
 
 
 def count_jobs(workloads: Workloads, moves: Moves) -> JobStats:
-    """How many there are, and what became of them."""
+    """Collect job and migration metrics."""
     counts = Counter(job.phase for job in workloads.book)
     is_known = not workloads.trouble
     other_gpus: dict[str, set[str]] = {}

@@ -1,8 +1,4 @@
-"""Where a job that left this node is now.
-
-Its own file because a job may have gone on since: each node knows only to whom it gave it, so they
-are asked one after another. It must not know what is done with the answer.
-"""
+"""Locates a migrated job by following its chain of destinations."""
 
 from cluster.base.structs import dataclass
 from esnode.migration.peers import AskFailed, Neighbour
@@ -10,26 +6,26 @@ from esnode.migration.reclaim import Standing
 from esnode.workloads.job import Job, Phase
 
 FORGOTTEN = "forgotten"
-"""The node to which it went does not know it: its end was long ago, or its disk was lost."""
+"""The destination has no record of the job: the record expired or the disk was lost."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Trace:
-    """The last node to which a job could be followed, and how it is there."""
+    """The last node to which a job could be traced, and its state there."""
 
     node: str
-    """Its id; empty while this node is in no cluster."""
+    """Node id; empty if this node is not in a cluster."""
     name: str
     phase: str = ""
-    """Empty where that node does not say."""
+    """Empty if unknown."""
     result: str = ""
     reason: str = ""
     trouble: str = ""
-    """Why nothing more is known; one line."""
+    """Why tracing stopped early."""
 
 
 async def trace(job: Job, standing: Standing) -> Trace:
-    """Follow a job from node to node, from this one on."""
+    """Follow a job's migrations, starting at this node."""
     own = standing.neighbours.own()
     found = Trace(
         node="" if own is None else own.node_id.hex(),
@@ -41,23 +37,27 @@ async def trace(job: Job, standing: Standing) -> Trace:
     others = {one.node_id.hex(): one for one in standing.neighbours.others()}
     to, name = job.to_node, job.to_name
     while found.phase == Phase.GONE and to:
-        node = others.pop(to, None)  # each is asked once: what they say may contradict itself
+        node = others.pop(to, None)  # query each node once, since responses may form a cycle
         if node is None:
-            return Trace(node=to, name=name or to, trouble="it is not known here, or just moves")
+            return Trace(
+                node=to,
+                name=name or to,
+                trouble="the node is unknown, or the job is still migrating",
+            )
         found, to = await _ask(job, node, standing)
         name = others[to].name if to in others else ""
     return found
 
 
 async def _ask(job: Job, node: Neighbour, standing: Standing) -> tuple[Trace, str]:
-    """How a job is at a node, and where it went from there."""
+    """Return the job's state on a node and its next destination."""
     at, name = node.node_id.hex(), node.name
     try:
         rows = await standing.ask(node, [job.id])
     except AskFailed as failed:
         return Trace(node=at, name=name, trouble=str(failed)), ""
     if not rows or not rows[0].phase:
-        trouble = "it knows nothing of the job any more"
+        trouble = "the node no longer has a record of the job"
         return Trace(node=at, name=name, phase=FORGOTTEN, trouble=trouble), ""
     row = rows[0]
     found = Trace(node=at, name=name, phase=row.phase, result=row.result, reason=row.reason)

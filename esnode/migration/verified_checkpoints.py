@@ -1,7 +1,6 @@
-"""Which shared checkpoints this node has seen to be right, over a restart of its agent.
+"""Persists the digests of verified shared-storage checkpoints.
 
-Its own file because nothing else of them lies here: without this a right that is given just after a
-restart would be declined, and the job go back. They are kept as long as somebody may rely on them.
+Without them, a migration that commits just after an agent restart would be declined.
 """
 
 from collections.abc import Collection
@@ -17,13 +16,13 @@ from esnode.migration.checkpoints.blocking import Threads
 from esnode.migration.checkpoints.errors import CheckpointRefused
 
 FILE = "proved"
-"""In the folder of jobs: a digest a line, in hexadecimal."""
+"""File in the jobs directory, one hexadecimal digest per line."""
 _DIGEST_CHARACTERS = 64
 
 
 @dataclass(slots=True, eq=False)
 class Proved:
-    """Those of one node."""
+    """The set of verified shared checkpoints."""
 
     folder: Path
     threads: Threads
@@ -31,27 +30,23 @@ class Proved:
     _turn: trio.Lock = field(default_factory=trio.Lock)
 
     async def read(self) -> frozenset[bytes]:
-        """What an earlier life has kept; a file that cannot be read proves nothing.
+        """Load the digests; an unreadable file counts as empty.
 
         Raises:
-            CheckpointRefused: the disk does not answer.
+            CheckpointRefused: the read timed out.
         """
         self.digests = await self.threads.run(self.folder, partial(_read, self.folder / FILE))
         return self.digests
 
     async def add(self, digest: bytes) -> None:
-        """One more; on disk when this returns.
-
-        Raises:
-            CheckpointRefused: the disk refuses.
-        """
+        """Add a digest and persist the set. Raises `CheckpointRefused`."""
         async with self._turn:
             self.digests |= {digest}
             keep = partial(_keep, self.folder / FILE, self.digests)
             await self.threads.run(self.folder, keep)
 
     def let_go(self, needed: Collection[bytes]) -> None:
-        """Nobody relies on others than these; the disk follows with the next one."""
+        """Retain only `needed`; the file is updated by the next `add`."""
         self.digests = frozenset(one for one in self.digests if one in needed)
 
 

@@ -1,1 +1,1 @@
-"""Work on this machine: jobs, their journal, and the processes that they are."""
+"""Local job management: specs, the journal, scheduling and process supervision."""

@@ -1,8 +1,6 @@
-"""What runs a job, seen from the agent: start, look, ask to end, end, prove.
+"""The interface between the agent and a job runtime.
 
-Its own file because the agent's side is the same for every kind of job; processes are the first
-kind, units and schedulers have the same verbs. Each verb may block; none is called twice at once
-for one job. It must not know why a job is started or ended.
+Every method may block. Calls for one job are never concurrent.
 """
 
 from collections.abc import Mapping
@@ -16,37 +14,37 @@ from esnode.workloads.outcome import CheckpointOutcome
 
 
 class StartRefused(Exception):
-    """It cannot be started as it is: the job's own fault; one line."""
+    """A permanent start failure caused by the job itself."""
 
 
 class AdapterFailed(Exception):
-    """The machine refuses (a full disk, no permission); one line. It may go later."""
+    """A retryable failure of the node, such as a full disk or missing permission."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Given:
-    """What a job gets of the machine."""
+    """The resources allocated to a job."""
 
     gpus: tuple[str, ...] = ()
     """UUIDs."""
     cpus: tuple[int, ...] = ()
-    """Near its GPUs; empty: all."""
+    """CPUs local to the job's GPUs; empty means all."""
     environment: tuple[tuple[str, str], ...] = ()
     boot_id: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Seen:
-    """One look at a job."""
+    """The observed status of a job attempt."""
 
     is_supervised: bool
-    """Somebody is there who will keep its end."""
+    """A supervisor is alive and will record the exit."""
     is_running: bool
-    """Its own processes run now; not while it waits for a restart."""
+    """The job's processes are running; False during restart backoff."""
     is_ended: bool
-    """Its end is kept, and nothing of it is left."""
+    """The exit is recorded and no process remains."""
     may_have_run: bool = True
-    """False where it is certain that this run was never begun: nothing is lost by starting it."""
+    """False only if the attempt certainly never started."""
     main_pid: int | None = None
     pids: tuple[int, ...] = ()
     restarts: int = 0
@@ -64,39 +62,39 @@ class Seen:
 
 
 class Adapter(Protocol):
-    """One kind of job."""
+    """A job runtime."""
 
     def prepare(self) -> None:
-        """Get ready, once, before anything else is asked."""
+        """Initialize the runtime; called once, before any other method."""
         ...
 
     def start(self, job: Job, given: Given) -> Seen:
-        """Start it; nothing of it may run yet.
+        """Start a job that has no running processes.
 
         Raises:
-            StartRefused: it can never be started like this.
-            AdapterFailed: not now; nothing runs.
+            StartRefused: permanent failure.
+            AdapterFailed: temporary failure; nothing was started.
         """
         ...
 
     def look(self, job: Job) -> Seen:
-        """How it is now."""
+        """Return the job's current status."""
         ...
 
     def groups_of(self, job: Job) -> tuple[Path, ...]:
-        """The control groups of a run; none where it has none."""
+        """Return the job's existing cgroups."""
         ...
 
     def group_parents(self) -> tuple[Path, ...]:
-        """Below which folders the control groups of runs are."""
+        """Return the parent directories of job cgroups."""
         ...
 
     def why_no_groups(self) -> str:
-        """Why runs have no control groups, or what theirs cannot do; empty where all is well."""
+        """Return why cgroups are unavailable or limited; empty if fully supported."""
         ...
 
     def checkpoint(self, job: Job) -> None:
-        """Ask it to save its state."""
+        """Request a checkpoint."""
         ...
 
     def is_saved(self, job: Job) -> bool:
@@ -104,25 +102,25 @@ class Adapter(Protocol):
         ...
 
     def saved_at_unix_seconds(self, job: Job) -> float | None:
-        """When this run has last saved its state, asked or not; None where that is not seen."""
+        """Return when this attempt last wrote a checkpoint; None if unknown."""
         ...
 
     def stop(self, job: Job) -> None:
-        """Ask it to end, with its own grace; at once is `kill`."""
+        """Request a graceful stop."""
         ...
 
     def kill(self, job: Job) -> None:
-        """End all of it now."""
+        """Kill all of the job's processes."""
         ...
 
     def why_not_dead(self, job: Job) -> str:
-        """Empty once it is proved that nothing of it runs; else what is left, in one line."""
+        """Describe the job's remaining processes; empty once all are confirmed gone."""
         ...
 
     def sweep(self, owned: Mapping[JobId, int]) -> tuple[str, ...]:
-        """End whatever runs without a right of this node; a line for each."""
+        """Kill job epochs that this node does not own; return a message for each."""
         ...
 
     def clean(self, job: Job) -> None:
-        """Take away what an ended run left, except its output."""
+        """Release an ended attempt's resources, keeping its logs and working directory."""
         ...

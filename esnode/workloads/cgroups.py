@@ -1,8 +1,5 @@
-"""The control groups of jobs: where this machine lets us make them, and what is done with them.
+"""Job cgroups (v1 and v2): detection, limits, usage, freezing and killing.
 
-Its own file because there are two kinds, and machines that have neither for us. On version 2 a
-group is ended at once by the kernel; on version 1 it is frozen and its processes are killed one by
-one. Weights and limits are set where a controller is there for it. It must not know what a job is.
 Source: kernel documentation, cgroup-v2 and cgroup-v1.
 """
 
@@ -21,12 +18,12 @@ V2_CONTROLLERS = ("cpu", "memory")
 _SHARES_PER_CPU = 1024
 _READ_BYTES = 65_536
 _GONE = (errno.ENOENT, errno.ENODEV, errno.EOPNOTSUPP)
-"""A group that went away, or one of threads, whose processes are those of its parent."""
+"""The cgroup was removed, or is threaded and its parent lists the processes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CgroupUse:
-    """What a group has used and holds."""
+    """CPU and memory usage of a cgroup."""
 
     cpu_seconds: float | None = None
     memory_bytes: int | None = None
@@ -34,22 +31,17 @@ class CgroupUse:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cgroups:
-    """Where groups can be made."""
+    """The cgroup hierarchies available for jobs."""
 
     kind: str
-    """``v2`` (ended by the kernel), ``v1`` (by its freezer) or ``none``."""
+    """``v2`` (killed atomically), ``v1`` (frozen, then killed) or ``none``."""
     parents: tuple[Path, ...] = ()
-    """Folders in which a job's groups are made: one on version 2, one a controller on version 1,
-    and both where version 2 has no controllers."""
+    """Parents of job cgroups: one on v2, one per controller on v1, both on hybrid systems."""
     reason: str = ""
-    """Why there are none, or what they cannot do."""
+    """Why cgroups are unavailable or limited."""
 
     def make(self, name: str, *, memory_bytes: int = 0, cpu_count: int = 0) -> tuple[str, ...]:
-        """The groups of one job; a limit that no controller takes is left out.
-
-        Raises:
-            OSError: one cannot be made.
-        """
+        """Create a job's cgroups, skipping limits without a controller. Raises `OSError`."""
         paths = []
         for parent in self.parents:
             path = parent / name
@@ -64,15 +56,11 @@ class Cgroups:
         return tuple(paths)
 
     def paths_of(self, name: str) -> tuple[Path, ...]:
-        """The groups of one job that are there."""
+        """Return the job's existing cgroups."""
         return tuple(path for parent in self.parents if (path := parent / name).is_dir())
 
     def names(self) -> tuple[str, ...]:
-        """All groups of jobs that are there.
-
-        Raises:
-            OSError: it cannot be seen.
-        """
+        """List the names of all job cgroups. Raises `OSError`."""
         found: dict[str, None] = {}
         for parent in self.parents:
             with contextlib.suppress(FileNotFoundError):
@@ -81,10 +69,10 @@ class Cgroups:
 
 
 def probe(root: Path = ROOT, own: str | None = None) -> Cgroups:
-    """Where this process may make groups.
+    """Detect where this process can create cgroups.
 
-    Under systemd that is below its own unit's group, which must be delegated (Delegate=yes); else a
-    group of ours beside all others.
+    Under systemd that is below the agent's unit, which needs Delegate=yes; otherwise at the top
+    level.
     """
     own = _own_groups() if own is None else own
     for mount in (root, root / "unified"):
@@ -99,11 +87,11 @@ def probe(root: Path = ROOT, own: str | None = None) -> Cgroups:
     parents = _v1_parents(root, own, V1_CONTROLLERS)
     if any((parent / "freezer.state").exists() for parent in parents):
         return Cgroups(kind="v1", parents=parents)
-    return Cgroups(kind="none", reason=f"no control group can be made below {root}")
+    return Cgroups(kind="none", reason=f"cannot create a cgroup under {root}")
 
 
 def _v1_parents(root: Path, own: str, names: Sequence[str]) -> tuple[Path, ...]:
-    """One a mount: some controllers are mounted together, under each of their names."""
+    """Return one parent per mount; some controllers share a mount."""
     found: dict[Path, None] = {}
     for name in names:
         mount = root / name
@@ -115,10 +103,10 @@ def _v1_parents(root: Path, own: str, names: Sequence[str]) -> tuple[Path, ...]:
 
 
 def _pass_controllers_on(mount: Path, parent: Path) -> None:
-    """Groups have the controllers that their parent passes on.
+    """Enable controllers for child cgroups.
 
-    Not below a unit: its own group would have to be empty of processes for that, and systemd could
-    not start it anew. Source: cgroup-v2, "No Internal Process Constraint".
+    Skipped below a systemd unit: the unit's cgroup would have to stay empty, so systemd could not
+    restart it. Source: cgroup-v2, "No Internal Process Constraint".
     """
     if parent.parent == mount:
         for folder in (mount, parent):
@@ -129,7 +117,7 @@ def _pass_controllers_on(mount: Path, parent: Path) -> None:
 
 
 def _below(own: str, controller: str) -> str:
-    """Below the own unit where systemd made one, else beside everything."""
+    """Return the parent path: below the agent's systemd unit, or at the top level."""
     for line in own.splitlines():
         _, names, path = line.split(":", 2)
         if controller in names.split(",") and path.endswith(".service"):
@@ -156,11 +144,7 @@ def _can_make(parent: Path) -> bool:
 
 
 def pids_in(paths: Sequence[Path]) -> tuple[int, ...]:
-    """Everyone in these groups and below them.
-
-    Raises:
-        OSError: that cannot be seen; a group that is gone has nobody.
-    """
+    """List the pids in these cgroups, recursively, ignoring removed ones. Raises `OSError`."""
     found: dict[int, None] = {}
     for path in paths:
         for folder in _with_all_below(str(path)):
@@ -175,31 +159,29 @@ def pids_in(paths: Sequence[Path]) -> tuple[int, ...]:
 
 
 def _with_all_below(path: str) -> Iterable[str]:
-    """A folder and those in it. Most groups have none, and their link count says so: all jobs are
-    looked at every other second.
-    """
+    """Return a directory and its descendants; the link count avoids a walk on most polls."""
     try:
-        is_alone = os.stat(path).st_nlink == 2  # itself and its entry above
+        is_alone = os.stat(path).st_nlink == 2  # no subdirectories
     except OSError:
-        return (path,)  # its own file says why
+        return (path,)  # reading cgroup.procs reports the error
     return (path,) if is_alone else (folder for folder, _, _ in os.walk(path))
 
 
 def kill_groups(paths: Sequence[Path]) -> bool:
-    """End everyone in these groups where the kernel can do it at once; whether it can."""
+    """Kill through `cgroup.kill`; return whether the kernel supports it."""
     written = [_try_write(path / "cgroup.kill", "1") for path in paths]
     return any(written)
 
 
 def freeze(paths: Sequence[Path], *, is_frozen: bool) -> None:
-    """Let nobody in these groups run, or let them go on."""
+    """Freeze or thaw these cgroups."""
     for path in paths:
         _try_write(path / "cgroup.freeze", "1" if is_frozen else "0")
         _try_write(path / "freezer.state", "FROZEN" if is_frozen else "THAWED")
 
 
 def remove(paths: Sequence[Path]) -> None:
-    """Take empty groups away; one that is not empty stays."""
+    """Remove the cgroups that are empty."""
     for path in paths:
         for folder, _, _ in os.walk(path, topdown=False):
             with contextlib.suppress(OSError):
@@ -207,7 +189,7 @@ def remove(paths: Sequence[Path]) -> None:
 
 
 def use_of(paths: Sequence[Path]) -> CgroupUse:
-    """What these groups have used, as far as a controller counts it."""
+    """Read CPU and memory usage from the available controllers."""
     cpu_seconds: float | None = None
     memory_bytes: int | None = None
     for path in paths:
@@ -233,7 +215,7 @@ def _read(path: Path | str) -> str:
 
 
 def _content(path: Path | str) -> str:
-    """A small file of the kernel's, without what Python's own files cost."""
+    """Read a small kernel file without the overhead of buffered I/O."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         pieces = [os.read(descriptor, _READ_BYTES)]
@@ -248,7 +230,7 @@ def _content(path: Path | str) -> str:
 
 
 def _try_write(path: Path, text: str) -> bool:
-    """Write a setting that may not be there; never makes a file."""
+    """Write a setting if its file exists; return whether that succeeded."""
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
     except OSError:

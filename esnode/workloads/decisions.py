@@ -1,8 +1,4 @@
-"""What a pass over the queue comes to, and who makes it.
-
-Its own file because the driver acts on a decision, and the rules behind it (`esnode.workloads.scheduler`) are
-another matter: neither knows the other.
-"""
+"""The interface between the workload manager and the local scheduler."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
@@ -27,95 +23,95 @@ class Chosen:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Making:
-    """A run that is to make room."""
+    """A running job selected for preemption."""
 
     job: JobId
     purpose: Purpose
     reason: str
     promised_by_unix_seconds: float = 0.0
-    """When it is to be on again; 0: no promise."""
+    """Target time for restarting a preempted job; 0 if none."""
     level: str = ""
-    """Of `placing.ladder.STEPS`."""
+    """A level from `preemption_levels.STEPS`."""
     owner: str = ""
     priority: int = 0
     gpus: tuple[str, ...] = ()
     lost_gpu_seconds: float = 0.0
     line: str = ""
-    """What it frees and what is lost, for the audit."""
+    """Audit text: resources freed and work lost."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RoomMaking:
-    """Runs that are to make room for one job that waits: all of them, or none."""
+    """An all-or-nothing preemption for one queued job."""
 
     for_job: JobId
     node: str
     level: str
-    """The harshest of its steps."""
+    """The most disruptive preemption level used."""
     makings: tuple[Making, ...]
     victims_shown: str
-    """Who they are, for people."""
+    """The victims' names, for display."""
     reading_age_seconds: float | None
-    """Of the oldest reading of a GPU that it rests on; None where one was not read."""
+    """Age of the oldest GPU reading used; None if one is missing."""
 
     def told(self, leave: "Leave") -> str:
-        """What is being done, or is not and why, for whoever waits."""
+        """Return the pending reason shown for the queued job."""
         if leave.ticket:
-            return f"{self.victims_shown} makes room for it ({self.level}, {leave.ticket})"
-        return f"would have {self.victims_shown} make room ({self.level}), but {leave.why_not}"
+            return f"preempting {self.victims_shown} ({self.level}, {leave.ticket})"
+        return f"would preempt {self.victims_shown} ({self.level}), but {leave.why_not}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Leave:
-    """What the rules say to an order."""
+    """The guardrails' response to a preemption or evacuation request."""
 
     ticket: str = ""
-    """Under which it is done; empty where it may not be."""
+    """The authorized action's id; empty if denied."""
     why_not: str = ""
 
 
 class RoomRules(Protocol):
-    """Who allows that runs make room, and keeps how it went."""
+    """Authorizes preemptions and audits their outcome."""
 
     async def ask(
         self, room: RoomMaking, book: Book, pids_of: Callable[[JobId], Sequence[int]]
     ) -> Leave:
-        """Whether this may be done now; `pids_of` says which processes a job has."""
+        """Request a permit to preempt; `pids_of` lists a job's processes."""
         ...
 
     async def follow(self, ticket: str, room: RoomMaking, book: Book) -> None:
-        """Wait until it has been done, or does not come about, and keep which."""
+        """Wait for the preemption to succeed or fail, and record the outcome."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Decided:
-    """One pass over the queue."""
+    """The result of one scheduling pass."""
 
     starts: tuple[Chosen, ...] = ()
     rooms: tuple[RoomMaking, ...] = ()
-    """Room that should be made, if the rules allow it."""
+    """Proposed preemptions, subject to the guardrails."""
     waits: Mapping[JobId, tuple[str, ...]] = field(default_factory=dict)
-    """Why each of the others waits."""
+    """Pending reasons, by job."""
 
 
 class Placer(Protocol):
-    """Chooses: pure, asked once a second."""
+    """An I/O-free scheduler, called about once per second."""
 
     def made_room(self, room: RoomMaking, now_unix_seconds: float) -> None:
-        """It is being done."""
+        """Record a preemption, reserving the freed capacity and protecting the victims."""
         ...
 
     def explain(
         self, job: Job, book: Book, snapshot: Snapshot | None, now_unix_seconds: float
     ) -> dict[str, Any]:
-        """Why a job has its place, or has none, as a document."""
+        """Return a document that explains the job's placement or why it is pending."""
         ...
 
     def freed(self, gpus: Sequence[str], now_unix_seconds: float) -> None:
-        """Nothing of a job is on these any more: proved, whatever an older reading shows."""
+        """Mark GPUs as confirmed free, overriding older telemetry."""
         ...
 
     def decide(self, book: Book, snapshot: Snapshot | None, now_unix_seconds: float) -> Decided:
-        """What to start, what has to make room, and why the rest waits."""
+        """Run one scheduling pass: starts, preemptions and pending reasons."""
         ...

@@ -1,7 +1,4 @@
-"""What work has at hand on this machine, and how an order about it is refused.
-
-Its own file so that whoever builds it and whoever uses it need not know each other.
-"""
+"""The workload manager's dependencies and its request error."""
 
 import random
 from collections.abc import Awaitable, Callable, Collection
@@ -20,7 +17,7 @@ from esnode.workloads.metering import JobMeter
 
 
 class JobRefused(Exception):
-    """An order about a job is not done; one line."""
+    """A job request was rejected."""
 
     def __init__(self, line: str, *, is_unknown: bool = False) -> None:
         super().__init__(line)
@@ -28,12 +25,12 @@ class JobRefused(Exception):
 
 
 async def nothing_to_lay_out(job: Job) -> None:
-    """Where no job ever brings anything."""
+    """Do nothing; the default when migration is not configured."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class WorkMeans:
-    """What work has at hand on this machine."""
+    """The dependencies of the workload manager."""
 
     journal: JobJournal
     adapter: Adapter
@@ -46,11 +43,11 @@ class WorkMeans:
     rng: random.Random
     read_boot_id: Callable[[], str]
     lay_out: Callable[[Job], Awaitable[None]] = nothing_to_lay_out
-    """Puts what a job brought from another node where it finds it; raises `AdapterFailed`."""
+    """Restores a migrated checkpoint before the job starts; raises `AdapterFailed`."""
     why_left_on_gpus: Callable[[Collection[str], Collection[int]], Awaitable[str]] = none_left
-    """Which of these processes the driver still lists on these GPUs; empty for none."""
+    """Describes any of these pids that the driver still lists on these GPUs; empty if none."""
     health: EngineHealth = field(default_factory=lambda: EngineHealth(clock=monotonic_seconds))
     tell: Callable[[str, Job, str], None] = lambda kind, job, line: None
-    """Told of every turn of a job: a word, the job, a line."""
+    """Called for every job event with its kind, the job and a message."""
     power_shortfall: Callable[[], tuple[int, int] | None] = lambda: None
     """The node's demand and its cap in watts, while the rack budget keeps the cap below demand."""

@@ -1,8 +1,7 @@
-"""Jobs as documents, for the API and the command line.
+"""Job documents for the API and CLI.
 
-Pure. Its own file because it is a contract with programs: keys are only added within a schema's
-version, and what is not known is null. What may hold secrets (the command, the environment) stands
-in a job's own document alone, which only those who may give orders can read.
+Within a schema version keys are only added. Unknown values are null. The command and environment
+may contain secrets, so they appear only in the authenticated single-job document.
 """
 
 from collections.abc import Sequence
@@ -22,7 +21,7 @@ JOBS_SCHEMA = "esnode.jobs/1"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobView:
-    """One job with what is known of its run."""
+    """A job with its runtime status and usage."""
 
     job: Job
     seen: Seen | None = None
@@ -36,7 +35,7 @@ class JobView:
 
 
 def state_word(view: JobView) -> str:
-    """The job in one word, for people."""
+    """Return the state displayed to users."""
     job, seen = view.job, view.seen
     if job.phase is Phase.ENDED:
         return "ended" if job.result is None else str(job.result)
@@ -45,14 +44,14 @@ def state_word(view: JobView) -> str:
     if job.phase is not Phase.RUNNING:
         return str(job.phase)
     if view.stage:
-        return view.stage  # another copy of it takes over
+        return view.stage  # a replacement is taking over
     if seen is None or not seen.is_supervised:
         return "starting"
     return "running" if seen.is_running else "restarting"
 
 
 def summarize(view: JobView) -> dict[str, Any]:
-    """What everybody may see of a job."""
+    """Return the public fields of a job."""
     job, seen = view.job, view.seen
     energy = _sum(job.energy_joules, view.run_energy_joules)
     tokens = _sum(job.tokens, view.run_tokens)
@@ -101,7 +100,7 @@ def summarize(view: JobView) -> dict[str, Any]:
 
 
 def describe_job(view: JobView) -> dict[str, Any]:
-    """All of a job, for those who may give orders about it."""
+    """Describe a job in full, for authorized callers."""
     spec = view.job.spec
     return {
         "schema": JOB_SCHEMA,
@@ -114,7 +113,7 @@ def describe_job(view: JobView) -> dict[str, Any]:
 def describe_jobs(
     views: Sequence[JobView], *, others: Sequence[OtherWork] = (), trouble: str
 ) -> dict[str, Any]:
-    """All jobs of a node, and what others have on its GPUs."""
+    """Describe a node's jobs and its external GPU workloads."""
     return {
         "schema": JOBS_SCHEMA,
         "trouble": trouble,

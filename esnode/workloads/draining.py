@@ -1,9 +1,7 @@
-"""Waiting until a model server has nothing under way.
+"""Waits for a model server to finish its in-flight requests.
 
-Its own file because it is the one place where a job's own metrics decide something. While it waits,
-`/v1/jobs/ID/ready` answers 503, so that a balancer that asks there sends nothing new. A server that
-does not tell how many requests it has is waited for as long as its spec allows; one that does not
-answer any more has none. It must not know who sends requests.
+Meanwhile `/v1/jobs/ID/ready` returns 503, so load balancers stop sending traffic. A server without
+request metrics gets the full drain timeout; an unresponsive server counts as idle.
 """
 
 from functools import partial
@@ -19,11 +17,11 @@ from esnode.workloads.metering import metrics_url_of
 ASK_SECONDS = 1.0
 SILENT_MAX = 5
 IDLE_MIN = 2
-"""Asked twice: a request may be on its way while a balancer still believes the server ready."""
+"""Consecutive idle scrapes required, since a load balancer may still have a request in transit."""
 
 
 async def drain(job: Job) -> None:
-    """Return once nothing is under way; whoever calls limits how long that may take."""
+    """Return once the server is idle. The caller must apply a timeout."""
     assert job.spec is not None
     url = metrics_url_of(job.spec)
     assert url is not None  # an engine's spec has its URL

@@ -1,8 +1,6 @@
-"""Whether a model server answers requests yet: it may load weights for minutes before it does.
+"""Readiness probes for model servers, which may load weights for minutes after starting.
 
-Its own file because a balancer, and whoever stops another copy of it, must not believe a process
-that merely runs. vLLM, SGLang, TGI and llama.cpp all answer 200 at `/health` once they can serve.
-It must not know who wants to know.
+vLLM, SGLang, TGI and llama.cpp all return 200 at `/health` when ready.
 """
 
 from collections.abc import Callable, Collection
@@ -19,16 +17,16 @@ from esnode.workloads.document import JobView
 from esnode.workloads.ids import JobId
 
 HEALTH_SECONDS = 2.0
-"""How long an answer may take."""
+"""Probe timeout."""
 FRESH_SECONDS = 0.5
-"""However many ask, the server itself is asked twice a second at most."""
+"""Cache lifetime of a probe result."""
 _AT_ONCE_MAX = 4
 _BODY_BYTES_MAX = 64 * 1024
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class EngineHealth:
-    """What the model servers of one node answered last."""
+    """Probes this node's model servers and caches the results."""
 
     clock: Callable[[], float]
     _limiter: trio.CapacityLimiter = field(
@@ -37,12 +35,14 @@ class EngineHealth:
     _answers: dict[JobId, tuple[float, str]] = field(default_factory=dict)
 
     async def why_not_ready(self, view: JobView) -> str:
-        """Why a job should get no requests; empty where it may. Others than servers have to run."""
+        """Return why a job is not ready; empty if it is. Non-server jobs only need to be
+        running.
+        """
         job, seen = view.job, view.seen
         if view.stage:
-            return f"it is {view.stage}"
+            return f"the job is {view.stage}"
         if seen is None or not seen.is_running:
-            return "it does not run yet" if job.is_held else f"it is {job.phase}"
+            return "the job is not running yet" if job.is_held else f"the job is {job.phase}"
         if job.spec is None or job.spec.engine_url is None:
             return ""
         main = () if seen.main_pid is None else (seen.main_pid,)
@@ -50,7 +50,7 @@ class EngineHealth:
         kept = self._answers.get(job.id)
         if kept is not None and now - kept[0] < FRESH_SECONDS:
             return kept[1]
-        line = f"{job.spec.name} gives no answer within {HEALTH_SECONDS:g} s"
+        line = f"health check of {job.spec.name} timed out after {HEALTH_SECONDS:g} s"
         with trio.move_on_after(2 * HEALTH_SECONDS):
             line = await trio.to_thread.run_sync(
                 partial(self._ask, job.spec.engine_url, (*seen.pids, *main)),
@@ -78,12 +78,11 @@ class EngineHealth:
 
 
 def _why_anothers(url: str, pids: Collection[int]) -> str:
-    """Whether it was another process that answered: the job's own then fails to get the port.
+    """Return an error if a process outside the job listens on its port.
 
-    A server whose port no process here is known to have (in a container, behind a proxy) is
-    believed.
+    A port with no visible listener (container, proxy) is trusted.
     """
-    import psutil  # takes 1 MiB, and few nodes have a job that answers
+    import psutil  # imported late: it takes 1 MiB
 
     parts = urlsplit(url)
     port = parts.port or (443 if parts.scheme == "https" else 80)
@@ -97,4 +96,4 @@ def _why_anothers(url: str, pids: Collection[int]) -> str:
         return ""
     if not listening or any(pid in pids for pid in listening):
         return ""
-    return f"port {port} is answered by another process (pid {listening[0]})"
+    return f"port {port} is in use by another process (pid {listening[0]})"

@@ -1,8 +1,6 @@
-"""Why a job has its place, or has none: every rule and every term, as of now.
+"""Explains a job's placement by re-evaluating all filters and scoring terms.
 
-Pure. Its own file because people ask it long after anything was decided: so nothing is remembered,
-and a job that runs is judged as if it were placed anew on the machine without it. It must not know
-who asks.
+A running job is evaluated as if it were being scheduled now.
 """
 
 from typing import Any
@@ -19,10 +17,12 @@ SCHEMA = "esnode.job_explained/1"
 
 
 def explain_job(job: Job, need: Need, machine: MachinePlace | None, now: float) -> dict[str, Any]:
-    """All of it as one document; without a machine that was read, nothing is known."""
+    """Build the explanation; `machine` is None if there is no telemetry yet."""
     document: dict[str, Any] = {"schema": SCHEMA, "id": job.id, "terms": [], "filters": []}
     if machine is None:
-        return document | {"filters": [{"rule": "machine", "line": "it is not read yet"}]}
+        return document | {
+            "filters": [{"rule": "machine", "line": "the node has no telemetry yet"}]
+        }
     if job.is_live:
         machine = _without(job, machine)
     fitted = fit(need, machine)
@@ -56,10 +56,10 @@ def explain_job(job: Job, need: Need, machine: MachinePlace | None, now: float) 
 
 
 def _without(job: Job, machine: MachinePlace) -> MachinePlace:
-    """The machine without the job, whose own draw says nothing of what it would add."""
+    """Return the node without the job's reservations and power draw."""
     released = release(machine, [job.id])
     if machine.power.bound_watts is not None:
-        return released  # what was promised counts there, not what is drawn
+        return released  # under a cap, guaranteed power counts instead of draw
     gpus = (replace(one, draw_watts=one.idle_watts) for one in released.gpus)
     kept = zip(released.gpus, gpus, strict=True)
     own = tuple(idle if gpu.uuid in job.gpus else gpu for gpu, idle in kept)

@@ -1,8 +1,6 @@
-"""Work on this machine's GPUs that is no job of ours: seen and counted, never owned.
+"""Read-only accounting of GPU workloads managed by systemd, Slurm, Kubernetes or users.
 
-Pure. Its own file because nothing is ever done to what is in here: systemd, Slurm, Kubernetes and
-people remain the authority over their work, and placement only leaves its GPUs alone. What a GPU
-uses is counted for whoever has it alone; where several share it, nobody knows whose it is.
+A GPU's power and energy are attributed only to a workload that uses it exclusively.
 """
 
 from collections.abc import Iterable, Mapping
@@ -16,49 +14,47 @@ from esnode.workloads.metering import Counted
 
 OURS = "esnode"
 OLD_LOOKS = 3
-"""A reading is up to two seconds old, and there is a look each second."""
+"""Polls (one per second) until a reading, up to two seconds old, reflects a job's exit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OtherWork:
-    """What one keeper has on the GPUs."""
+    """The GPU usage of one external workload."""
 
     keeper: Keeper
     pids: tuple[int, ...]
     gpus: tuple[str, ...]
     memory_bytes: int | None
-    """On the GPUs."""
+    """GPU memory."""
     power_watts: float | None
-    """Of its GPUs; None where it shares one."""
+    """GPU draw; None if a GPU is shared."""
     energy_joules: float | None
-    """Of the GPUs that it had alone, since this agent saw it first."""
+    """Energy of exclusively used GPUs since the agent first saw the workload."""
     tokens: float | None
-    """By the metrics endpoints that are said to be its."""
+    """From the metrics endpoints configured for the workload."""
 
 
 @dataclass(slots=True, kw_only=True)
 class _Seen:
-    """One keeper's processes, by GPU."""
-
     processes: list[tuple[GpuState, GpuProcess]] = field(default_factory=list)
 
 
 class Others:
-    """The work of all others."""
+    """Tracks external GPU workloads."""
 
     def __init__(self) -> None:
         self.now: tuple[OtherWork, ...] = ()
-        """What there is, by the last look; ordered by keeper."""
+        """The latest workloads, sorted by owner."""
         self._counted: dict[Keeper, Counted] = {}
         self._left: dict[str, int] = {}
-        """GPUs that a job of ours has just left, and after how many looks they show it."""
+        """Recently freed GPUs, with the polls left until their readings are current."""
 
     def left(self, gpus: Iterable[str]) -> None:
-        """A job of ours is off these: what was read of them before still lists it."""
+        """Note that a job has freed these GPUs, which older readings still show as used."""
         self._left |= dict.fromkeys(gpus, OLD_LOOKS)
 
     def take(self, snapshot: Snapshot, live: Iterable[Job]) -> None:
-        """What the machine says now, and which jobs of ours are on it."""
+        """Update usage from a snapshot and the running jobs."""
         held = {uuid for job in live for uuid in job.gpus} | self._left.keys()
         self._left = {uuid: count - 1 for uuid, count in self._left.items() if count > 1}
         seen: dict[Keeper, _Seen] = {}
@@ -85,7 +81,7 @@ class Others:
         counted = self._counted[keeper]
         gpus = {gpu.uuid: gpu for gpu, _ in seen.processes}
         own = [gpu for uuid, gpu in gpus.items() if alone.get(uuid) == keeper]
-        # A GPU that was given back counts anew when it comes again.
+        # Restart the baseline when a GPU is released and later reacquired.
         counted.gpu_joules = {
             gpu.uuid: counted.gpu_joules[gpu.uuid] for gpu in own if gpu.uuid in counted.gpu_joules
         }
@@ -107,7 +103,7 @@ class Others:
 
 
 def _keeper_of(process: GpuProcess, *, is_held: bool) -> Keeper | None:
-    """Whose it is; None for what is a job of ours, or may be one."""
+    """Return the process's external owner; None if it may belong to an esnode job."""
     keeper = process.keeper
     if keeper is None:
         name = f"{process.name or 'hidden'} (pid {process.pid})"

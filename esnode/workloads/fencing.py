@@ -1,9 +1,8 @@
-"""Output that an old copy of a job can no longer write: the resource itself checks the run right.
+"""Fenced output files, which a superseded copy of a job cannot write.
 
-Its own file because a fence that the holder checks is none. Beside the output lies `NAME.fence`
-with the job and the highest epoch that ever wrote; whoever comes with a lower one is refused, on
-any machine that sees the files. It must not know how a job is run.
-Source: fencing tokens, as in Designing Data-Intensive Applications, chapter 8.
+`NAME.fence` stores the job id and the highest epoch that has written. Lower epochs are rejected on
+every node that shares the files. Source: fencing tokens, Designing Data-Intensive Applications,
+chapter 8.
 """
 
 import fcntl
@@ -24,23 +23,23 @@ _FENCE_BYTES_MAX = 4096
 
 
 class Fenced(Exception):
-    """A run may not write there any more, or never might; one line."""
+    """The fence rejected a write."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Run:
-    """Who writes."""
+    """The job and epoch of a writer."""
 
     job: str
     epoch: int
 
 
 def append(path: Path, run: Run, source: BinaryIO) -> None:
-    """Add what comes, in whole lines, each looked at under the fence; blocks until the end.
+    """Append whole lines from `source` until EOF, checking the fence on each write.
 
     Raises:
-        Fenced: a later run has written meanwhile; what was added before stays.
-        OSError: the file cannot be written.
+        Fenced: a later epoch has written; earlier lines remain.
+        OSError: the write failed.
     """
     held = b""
     while block := source.read1(BLOCK_BYTES):  # type: ignore[attr-defined]  # of buffered readers
@@ -53,11 +52,11 @@ def append(path: Path, run: Run, source: BinaryIO) -> None:
 
 
 def replace(path: Path, run: Run, source: BinaryIO) -> None:
-    """Put what comes in the place of the file, all of it or nothing; blocks until the end.
+    """Atomically replace the file with the content of `source`.
 
     Raises:
-        Fenced: a later run has written; the file is as it was.
-        OSError: the file cannot be written.
+        Fenced: a later epoch has written; the file is unchanged.
+        OSError: the write failed.
     """
     new = path.with_name(f".{path.name}.{run.epoch}.new")
     try:
@@ -82,26 +81,29 @@ def _add(path: Path, run: Run, data: bytes) -> None:
 
 @contextmanager
 def _fence(path: Path, run: Run) -> Iterator[None]:
-    """Within it, nobody with a lower epoch has written, nor can anybody write."""
+    """Lock the fence, reject superseded epochs, and record this epoch."""
     fence = path.with_name(f"{path.name}.fence")
     with os.fdopen(os.open(fence, _FENCE_FLAGS, 0o666), "r+b", buffering=0) as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         text = file.read(_FENCE_BYTES_MAX).decode(errors="replace")
         known = _FENCE.fullmatch(text)
         if text and known is None:
-            raise Fenced(f"{fence} is no fence; remove it if no other run writes to {path}")
+            raise Fenced(
+                f"{fence} is not a valid fence file; remove it if no other run writes to {path}"
+            )
         if known and known[1] != run.job:
             raise Fenced(
-                f"{path} is the output of job {known[1]}; remove {fence} to give it to another"
+                f"{path} is the output of job {known[1]}; remove {fence} to use it for another job"
             )
         if known and int(known[2]) > run.epoch:
             raise Fenced(
-                f"{path}: this run is of epoch {run.epoch}, and epoch {known[2]} has written: the "
-                "job goes on elsewhere"
+                f"{path}: write from epoch {run.epoch} rejected because epoch {known[2]} has "
+                "written; a newer run of the job has taken over"
             )
         if not known or int(known[2]) < run.epoch:
             file.seek(0)
-            file.write(f"{run.job} {run.epoch}\n".encode())  # over the old one: never without one
+            # in place, so the fence is never empty
+            file.write(f"{run.job} {run.epoch}\n".encode())
             os.fsync(file.fileno())
             if not known:
                 sync_folder(fence.parent)

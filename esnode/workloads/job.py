@@ -1,8 +1,4 @@
-"""One job as one node knows it: its phase, its right, its run.
-
-Its own file because everything about jobs speaks of it, and the book alone changes it. It must not
-know how it came to be as it is.
-"""
+"""A node's view of one job. Only journal records change it."""
 
 import re
 from dataclasses import field
@@ -15,36 +11,36 @@ from esnode.workloads.spec import JobSpec
 
 
 class Contradicted(Exception):
-    """A record does not follow from what is known of the job; one line."""
+    """A journal record is inconsistent with the job's current state."""
 
 
 class Phase(StrEnum):
-    """Where a job is with this node."""
+    """A job's lifecycle phase on this node."""
 
     QUEUED = "queued"
     RUNNING = "running"
-    """It may run: from just before its start until its end is proved."""
+    """From just before the start until the exit is confirmed."""
     STOPPING = "stopping"
-    """It may run, and is to end."""
+    """A stop was requested; processes may still be running."""
     ENDED = "ended"
     HANDED = "handed"
-    """Given to another node, which has not said yet that it has it."""
+    """Ownership was transferred, but the destination has not acknowledged it."""
     GONE = "gone"
-    """Another node has it."""
+    """Another node owns the job."""
     DECLINED = "declined"
-    """Offered to this node, which has promised never to start it."""
+    """This node rejected the migration and will never start that epoch."""
 
 
 HELD = (Phase.QUEUED, Phase.RUNNING, Phase.STOPPING)
-"""This node has the run right."""
+"""Phases in which this node owns the job."""
 LIVE = (Phase.RUNNING, Phase.STOPPING)
-"""Something of it may run here."""
+"""Phases in which the job may have processes on this node."""
 _CANNOT_START = "cannot start: "
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Owner:
-    """As whom a job runs."""
+    """The user that a job runs as."""
 
     uid: int
     gid: int
@@ -60,33 +56,33 @@ class Job:
     epoch: int
     phase: Phase
     spec: JobSpec | None = None
-    """None for one that was declined."""
+    """None for a declined job."""
     owner: Owner = field(default_factory=lambda: Owner(uid=0, gid=0))
     submitted_unix_seconds: float = 0.0
-    """To this node."""
+    """When the job arrived on this node."""
     waits_since_unix_seconds: float = 0.0
     from_node: str = ""
     came_epoch: int = 1
-    """The one by which it came to this node, or with which it began here."""
+    """The epoch at which the job was submitted or migrated to this node."""
     is_settled: bool = False
-    """Whoever handed it over will not ask about that again."""
+    """The source node will not retry the commit."""
     right: str = ""
-    """The last signed word about it, in hexadecimal: by which it came, or was given on."""
+    """The last ownership token received or issued, in hexadecimal."""
     handed_work: str = ""
-    """The job as it is being handed over; empty otherwise."""
+    """The encoded job during an ownership transfer; empty otherwise."""
     data_digest: str = ""
-    """Of the checkpoint that came with it, in hexadecimal."""
+    """Digest of the migrated checkpoint, in hexadecimal; empty if none."""
     attempt: int = 0
-    """Which start here, from 1 on."""
+    """The number of starts on this node."""
     gpus: tuple[str, ...] = ()
     boot_id: str = ""
     started_unix_seconds: float | None = None
     ended_unix_seconds: float | None = None
-    """Also when it was last stopped to be queued again."""
+    """Also set when the job is requeued."""
     stop: StopAsked | None = None
     result: Result | None = None
     reason: str = ""
-    """Why it is as it is, in one line."""
+    """The reason for the current phase."""
     exit_code: int | None = None
     exit_signal: int | None = None
     not_before_unix_seconds: float = 0.0
@@ -94,13 +90,13 @@ class Job:
     requeues_count: int = 0
     requeued_unix_seconds: float | None = None
     energy_joules: float | None = None
-    """Of the GPUs, of runs that have ended; None while nothing is known."""
+    """GPU energy of finished attempts; None if unknown."""
     tokens: float | None = None
     to_node: str = ""
     to_name: str = ""
     moved_unix_seconds: tuple[float, ...] = ()
     replaces: str = ""
-    """The job of this node in whose place it is to serve, at another; empty for none."""
+    """The local job that this job will replace on another node; empty if none."""
     is_final: bool = False
     """The job has ended and must not be resumed."""
     progress_lost: str = ""
@@ -129,15 +125,15 @@ class Job:
 
     @property
     def is_held(self) -> bool:
-        """Whether this node has its run right."""
+        """Whether this node owns the job."""
         return self.phase in HELD
 
     @property
     def is_live(self) -> bool:
-        """Whether something of it may run here."""
+        """Whether the job may have processes on this node."""
         return self.phase in LIVE
 
     @property
     def name(self) -> str:
-        """As people call it."""
+        """The job's name; empty if it has no spec."""
         return "" if self.spec is None else self.spec.name

@@ -1,9 +1,7 @@
-"""The journal of jobs on disk: written before anything is done that it says, read at each start.
+"""The write-ahead journal of jobs.
 
-Its own file because of the promise: `add` returns when the record is on disk, or raises and nothing
-has happened. One write at a time. A torn end is cut and told; a journal that contradicts itself, or
-that a later version wrote, is left alone, and no job is started then. It must not know what follows
-from a record.
+Writes are serialized; `add` either persists its records or has no effect. A torn tail is truncated
+and reported. An inconsistent or newer-format journal is left untouched, and no job starts.
 """
 
 import contextlib
@@ -23,38 +21,38 @@ NAME = "journal.log"
 KIND = "jobs"
 COMPACT_RECORDS = 5000
 _ADVICE = (
-    "no job is started; put back the file as it was, or move it away, which forgets its jobs and "
-    "ends those that run"
+    "no job can start; restore the file, or move it away, which discards its jobs and kills the "
+    "running ones"
 )
 
 
 class JournalUnusable(Exception):
-    """There is a journal that is not to be believed, or cannot be read; one line."""
+    """The journal is unreadable or inconsistent."""
 
 
 class JobJournal:
-    """The journal of one node, and the book that it makes."""
+    """A node's job journal and the state replayed from it."""
 
     def __init__(self, state_folder: Path, unix_clock: Callable[[], float]) -> None:
         self.folder = state_folder / FOLDER
         self.path = self.folder / NAME
         self.book = Book()
-        """As on disk."""
+        """Reflects persisted records only."""
         self._unix_clock = unix_clock
         self._file = RecordLog(self.path, KIND, _ADVICE)
         self._records_count = 0
         self._turn = trio.Lock()
 
     def load(self) -> str:
-        """Read it; a line about what was damaged, or none. Blocks.
+        """Replay the journal (blocking); return a warning if its tail was truncated.
 
         Raises:
-            JournalUnusable: nothing may be started.
+            JournalUnusable: no job may be started.
         """
         try:
             self.folder.mkdir(mode=0o711, exist_ok=True)
             self._file = RecordLog(self.path, KIND, _ADVICE)
-            # What is lost may be that another node has a job by now.
+            # A lost record could be an ownership transfer.
             kept = self._file.load(may_lose_records=False)
             records = [decode_record(data) for data in kept.records if data]
             self.book = Book(records)
@@ -63,26 +61,23 @@ class JobJournal:
         except DurableFailed as error:
             raise JournalUnusable(str(error)) from None
         except (BadRecord, Contradicted) as error:
-            raise JournalUnusable(f"{self.path}: contradicts itself ({error}): {_ADVICE}") from None
+            raise JournalUnusable(f"{self.path}: is inconsistent ({error}): {_ADVICE}") from None
         self._records_count = len(records)
         if not kept.cut_bytes:
             return ""
-        return f"{self.path}: cut a damaged end of {kept.cut_bytes} bytes, kept as .cut"
+        return f"{self.path}: truncated a damaged tail of {kept.cut_bytes} bytes, saved as .cut"
 
     async def add(self, *records: AnyRecord) -> None:
-        """Write records together, and then take them in. Not cancelled half-way.
+        """Persist records together, then apply them. The write is shielded from cancellation.
 
         Raises:
-            Contradicted: they do not follow; nothing was written.
-            DurableFailed: the disk refuses; nothing has happened.
+            Contradicted: a record is inconsistent; nothing was written.
+            DurableFailed: the write failed; nothing changed.
         """
         await self.add_made(lambda: records)
 
     async def add_made(self, make: Callable[[], Sequence[AnyRecord]]) -> None:
-        """The same with records that are made when their turn has come, from the book by then.
-
-        Raises what `make` raises, too.
-        """
+        """Like `add`, but build the records under the write lock. Errors from `make` propagate."""
         async with self._turn:
             records = make()
             for record in records:
@@ -97,7 +92,7 @@ class JobJournal:
                 await self._compact()
 
     async def _compact(self) -> None:
-        """A full disk leaves the records as they are."""
+        """Rewrite the journal with one record per job; a failed write leaves it unchanged."""
         summed = self.book.sum_up(self._unix_clock())
         data = list(map(encode_record, summed))
         with contextlib.suppress(DurableFailed), trio.CancelScope(shield=True):

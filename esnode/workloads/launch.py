@@ -1,7 +1,6 @@
-"""What a supervisor is told, and what it keeps of its job: two JSON files.
+"""The supervisor's launch and state files.
 
-Its own file because both are contracts between two programs of maybe two versions: an agent that
-was updated adopts jobs whose supervisors are old. It must not know how either is run.
+Both formats must stay compatible, because an upgraded agent adopts older supervisors.
 """
 
 import hashlib
@@ -28,15 +27,14 @@ PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 RESTART_BACKOFF_SECONDS_MAX = 60.0
 RESTART_RESET_SECONDS = 600.0
 DAMAGE = (ValueError, KeyError, TypeError, AttributeError, ArithmeticError, RecursionError)
-"""What a file that is not as it was written may raise while it is read: it lies where a job of the
-agent's own user can write."""
+"""Errors from parsing a corrupt file; jobs running as the agent's user can write to it."""
 _ROCM_UUID = re.compile(r"GPU-[0-9a-f]{16}")
-"""NVIDIA's have hyphens."""
+"""NVIDIA UUIDs contain further hyphens."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Process:
-    """One process that cannot be mistaken for another."""
+    """A process identity that survives pid reuse and reboots."""
 
     pid: int
     start_ticks: int
@@ -45,11 +43,11 @@ class Process:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class State:
-    """What the supervisor has kept."""
+    """The state persisted by a supervisor."""
 
     epoch: int
     attempt: int | None
-    """Which of the epoch's runs; None where an earlier version did not say."""
+    """None if written by an older version."""
     phase: str
     """``starting``, ``running``, ``waiting``, ``stopping`` or ``ended``."""
     supervisor: Process
@@ -66,38 +64,34 @@ class State:
 
 
 class StateUnreadable(Exception):
-    """The file is none of a supervisor's, or of a later version's; one line."""
+    """The supervisor's state file is corrupt or from a newer version."""
 
 
 def launch_file(epoch: int) -> str:
-    """The name of what the supervisor of an epoch is told."""
+    """Return the launch file name for an epoch."""
     return f"launch-{epoch}.json"
 
 
 def was_told(folder: Path, job: Job) -> bool:
-    """Whether a supervisor may ever have been told of this run: its file is written before that."""
+    """Return whether this attempt may have been launched; the launch file is written first."""
     try:
         document = json.loads((folder / launch_file(job.epoch)).read_bytes())
         return bool(document.get("attempt", job.attempt) == job.attempt)
     except FileNotFoundError:
         return False
     except (OSError, *DAMAGE):
-        return True  # it cannot be known
+        return True  # unknown, so assume it was
 
 
 def launch_document(
     job: Job, given: Given, folder: Path, home: str, cgroups: tuple[str, Sequence[str]]
 ) -> dict[str, Any]:
-    """What the supervisor of a job is told.
-
-    Raises:
-        StartRefused: the spec cannot be run.
-    """
+    """Build the launch file's content. Raises `StartRefused` if the spec cannot run."""
     spec = job.spec
     assert spec is not None
     workdir = str(folder / WORK) if spec.workdir is None else spec.workdir
     if not workdir.startswith("/"):
-        raise StartRefused(f"workdir: {workdir!r} does not begin at /")
+        raise StartRefused(f"workdir: {workdir!r} is not an absolute path")
     kind, paths = cgroups
     return {
         "schema": LAUNCH_SCHEMA,
@@ -130,14 +124,14 @@ def launch_document(
 
 @lru_cache(maxsize=8)
 def agent_of(folder: Path) -> str:
-    """Tells an agent from others on the same machine, by where it keeps its jobs."""
+    """Derive an id from the jobs directory, to distinguish agents on one host."""
     return hashlib.sha256(os.fsencode(folder.resolve())).hexdigest()[:8]
 
 
 def _environment(
     job: Job, spec: JobSpec, given: Given, home: str, workdir: str, agent: str
 ) -> dict[str, str]:
-    """All that the job finds in its environment; nothing of the agent's."""
+    """Build the job's environment; nothing is inherited from the agent."""
     return {
         "PATH": PATH,
         "HOME": home,
@@ -156,9 +150,9 @@ def _environment(
 
 
 def visible_devices(gpus: Sequence[str]) -> dict[str, str]:
-    """What shows a job its GPUs alone. AMD's are told to ROCm, by the ids that it knows.
+    """Return the environment variables that restrict a job to its GPUs.
 
-    A job of theirs finds no `CUDA_VISIBLE_DEVICES`: HIP reads it as well, and takes numbers only.
+    AMD jobs get no `CUDA_VISIBLE_DEVICES`, because HIP also reads it and accepts only indexes.
     """
     rocm = [gpu for gpu in gpus if _ROCM_UUID.fullmatch(gpu)]
     others = [gpu for gpu in gpus if gpu not in rocm and not gpu.startswith("PCI-")]
@@ -167,11 +161,7 @@ def visible_devices(gpus: Sequence[str]) -> dict[str, str]:
 
 
 def read_state(folder: Path) -> State | None:
-    """What the supervisor has kept; None where it has kept nothing.
-
-    Raises:
-        StateUnreadable: what is there is none of its.
-    """
+    """Read the supervisor's state; None if there is none. Raises `StateUnreadable`."""
     path = folder / STATE
     try:
         document = json.loads(path.read_bytes())
@@ -182,15 +172,19 @@ def read_state(folder: Path) -> State | None:
     except OSError as error:
         raise StateUnreadable(f"{path}: {error.strerror}") from None
     except DAMAGE:
-        raise StateUnreadable(f"{path}: is torn, or no state of a job; move it away") from None
+        raise StateUnreadable(f"{path}: is corrupt or not a job state file; move it away") from None
 
 
 def _check_schema(path: Path, schema: object) -> None:
     if schema == STATE_SCHEMA:
         return
     if str(schema).startswith(STATE_SCHEMA.partition("/")[0] + "/"):
-        raise StateUnreadable(f"{path}: is {schema}, of a later version; run that one")
-    raise StateUnreadable(f"{path}: is {schema!r}, no state of a job; move it away")
+        raise StateUnreadable(
+            f"{path}: has schema {schema} from a later version; upgrade the agent"
+        )
+    raise StateUnreadable(
+        f"{path}: has schema {schema!r} and is not a job state file; move it away"
+    )
 
 
 def _state_of(document: dict[str, Any]) -> State:

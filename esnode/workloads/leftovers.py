@@ -1,9 +1,7 @@
-"""What is left of jobs on this machine: found, ended, proved to be gone.
+"""Finds and kills leftover job processes, and confirms that none remain before a restart.
 
-Its own file because it is the agent's word that nothing of a job runs, on which a second start may
-rest. A job is looked for in its groups and by the name in its environment; its supervisor by the
-lock that it has while it lives. What cannot be looked at is never taken for gone. It must not know
-why a job is started or ended.
+Processes are found by cgroup and by the job id in their environment; supervisors by their lock. A
+process that cannot be inspected is never assumed dead.
 """
 
 import contextlib
@@ -22,9 +20,9 @@ from esnode.workloads.supervisor.processes import Environments
 
 LOOK_SECONDS = 0.01
 ASK_SECONDS = 1.0
-"""For a supervisor to end its job by itself, which keeps how it ended."""
+"""Time for the supervisor to kill the job itself, which records the exit status."""
 KILL_SECONDS = 2.0
-"""One call takes at most so long after that; it is made again."""
+"""Time limit for one direct kill attempt; callers retry."""
 HOLD_ROUNDS = 10
 SHOWN_PIDS = 5
 Identity = tuple[int, int]
@@ -33,19 +31,19 @@ Identity = tuple[int, int]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Runs:
-    """Some runs of a job: those of these epochs."""
+    """The attempts of one job within an epoch range."""
 
     job: JobId
     lowest: int = 0
     highest: int
 
     def has(self, job: str, epoch: int) -> bool:
-        """Whether that is one of them."""
+        """Return whether the job and epoch are in this range."""
         return job == self.job and self.lowest <= epoch <= self.highest
 
 
 class Remains:
-    """What is left of jobs whose folders are in one folder."""
+    """Manages leftover processes of one agent's jobs."""
 
     def __init__(self, folder: Path, groups: cgroups.Cgroups) -> None:
         self._folder = folder
@@ -54,28 +52,25 @@ class Remains:
         self._environments = Environments()
 
     def why_not_dead(self, runs: Runs) -> str:
-        """Empty once nothing of these runs is left; else what is."""
+        """Describe the job's remaining processes; empty once all are confirmed gone."""
         try:
             if self._has_supervisor(runs):
                 return "its supervisor still runs"
             looked = processes.look_for_named(self._environments)
             left = self._of(runs, looked.named)
-            # Of this very look: who hung then may have answered since, and was not found.
+            # Use the same scan: a process that hung during it was missed, even if it has recovered.
             silent = [] if left else self._may_be_of(runs, looked.silent)
         except OSError as error:
-            return f"it cannot be looked at: {error.filename}: {error.strerror}"
+            return f"cannot inspect processes: {error.filename}: {error.strerror}"
         if silent:
-            return f"process {silent[0]} may be of it, and hangs so that it cannot be looked at"
+            return f"process {silent[0]} may belong to the job, but hangs and cannot be inspected"
         if not left:
             return ""
         shown = ", ".join(str(pid) for pid, _ in left[:SHOWN_PIDS])
         return f"{len(left)} of its processes are left ({shown})"
 
     def kill(self, runs: Runs) -> None:
-        """End all of these runs now, by their supervisor or without.
-
-        A supervisor that has ended its job, and only waits for the disk to take its end, is left.
-        """
+        """Kill these attempts, sparing the supervisor so that it can persist the exit."""
         spared = self._tell_supervisor(runs, signal.SIGQUIT, signal.SIGCONT)
         ends = monotonic_seconds() + ASK_SECONDS
         with contextlib.suppress(OSError):
@@ -86,7 +81,7 @@ class Remains:
             self._end(runs, spared)
 
     def _tell_supervisor(self, runs: Runs, *numbers: signal.Signals) -> Identity | None:
-        """Signal the supervisor; who it is, where that is known."""
+        """Signal the supervisor and return its identity, if known."""
         state = read_state(self._folder / runs.job)
         if state is None or not runs.has(runs.job, state.epoch):
             return None
@@ -102,11 +97,7 @@ class Remains:
         return state is None or runs.has(runs.job, state.epoch)
 
     def _end(self, runs: Runs, spared: Identity | None) -> None:
-        """Nobody may go on first, so that nobody forks away in between.
-
-        Raises:
-            OSError: it cannot be looked at who is left.
-        """
+        """Freeze all processes so that none can fork, then kill them. Raises `OSError`."""
         ends = monotonic_seconds() + KILL_SECONDS
         while (left := self._find(runs, spared)) and monotonic_seconds() < ends:
             paths = self._paths(runs)
@@ -124,11 +115,7 @@ class Remains:
             time.sleep(LOOK_SECONDS)
 
     def _find(self, runs: Runs, spared: Identity | None = None) -> list[Identity]:
-        """Whatever lives in their groups or carries their name.
-
-        Raises:
-            OSError: that cannot be looked at.
-        """
+        """Find processes by cgroup or job id. Raises `OSError`."""
         return self._of(runs, processes.look_for_named(self._environments).named, spared)
 
     def _of(
@@ -147,15 +134,15 @@ class Remains:
         ]
 
     def _may_be_of(self, runs: Runs, silent: Mapping[int, int]) -> list[int]:
-        """Who of those that could not be asked for their name may be of these runs by all else.
+        """Return hung processes that may belong to the job, by owner and start time.
 
-        Where jobs have groups nobody is in doubt: only root leaves one.
+        Unnecessary with cgroups, which only root can leave.
         """
         if self._groups.parents:
             return []
         state = read_state(self._folder / runs.job)
         if state is None:
-            return []  # nothing of it has been started here
+            return []  # never started on this node
         return [
             pid
             for pid, ticks in silent.items()
@@ -178,10 +165,10 @@ class Remains:
         ]
 
     def _is_ours(self, one: processes.Named) -> bool:
-        """Whether it can be of a job of this agent: a name that somebody else carries is no sign.
+        """Return whether a tagged process belongs to this agent and the job's user.
 
-        Root's are: what has not yet become its user, and what lets nobody look into it. Another
-        agent of this machine may have the same job, which was moved from one to the other.
+        The agent's own uid also counts: it covers processes before setuid and non-dumpable ones.
+        Another agent on the host may run the same job after a migration.
         """
         if one.agent not in ("", self._agent):
             return False
@@ -189,14 +176,14 @@ class Remains:
         return owner is not None and one.uid in (owner, os.geteuid())
 
     def sweep(self, owned: Mapping[JobId, int]) -> tuple[str, ...]:
-        """End whatever runs as a job without a right of this node; a line for each."""
+        """Kill job epochs that this node does not own; return a message for each."""
         strangers = {key: None for key in self._running() if owned.get(key[0]) != key[1]}
         lines = []
         for job, epoch in sorted(strangers):
             runs = Runs(job=job, lowest=epoch, highest=epoch)
             self.kill(runs)
             left = self._end_supervisor(runs)
-            line = f"ended what ran of job {job} as epoch {epoch}: not ours to run"
+            line = f"killed processes of job {job}, epoch {epoch}: not owned by this node"
             lines.append(line + (f"; but {left}" if left else ""))
         for name in self._groups.names():
             known = split_group(name, self._agent)
@@ -205,7 +192,7 @@ class Remains:
         return tuple(lines)
 
     def _running(self) -> list[tuple[JobId, int]]:
-        """All of which something seems to run, with its supervisor or without."""
+        """Return the job and epoch of all running job processes."""
         named = processes.look_for_named(self._environments).named
         found = [(one.job, one.epoch) for one in named if self._is_ours(one)]
         for name in self._groups.names():
@@ -217,11 +204,11 @@ class Remains:
         return found
 
     def _is_known(self, job: JobId) -> bool:
-        """Other agents on this machine have jobs as well."""
+        """Exclude jobs of other agents on this host."""
         return (self._folder / job).is_dir()
 
     def _end_supervisor(self, runs: Runs) -> str:
-        """Without a right there is nothing to keep: its end is not waited for long."""
+        """Wait briefly for an unowned job's supervisor, then kill it."""
         ends = monotonic_seconds() + ASK_SECONDS
         while (left := self.why_not_dead(runs)) and monotonic_seconds() < ends:
             time.sleep(LOOK_SECONDS)
@@ -232,18 +219,18 @@ class Remains:
         return left
 
     def clean(self, runs: Runs) -> None:
-        """Take their groups away, if that can be now: the next start of the agent does it else."""
+        """Remove the cgroups if possible; otherwise the next agent start does."""
         with contextlib.suppress(OSError):
             cgroups.remove(self._paths(runs))
 
 
 def group_of(job: JobId, epoch: int, folder: Path) -> str:
-    """How the group of a run is called; `folder` is that of all jobs of its agent."""
+    """Return the cgroup name for a job epoch; `folder` is the agent's jobs directory."""
     return f"{job}-{epoch}-{launch.agent_of(folder)}"
 
 
 def split_group(name: str, agent: str) -> tuple[JobId, int] | None:
-    """Whose group that is; None for one of somebody else, as of another agent."""
+    """Parse a cgroup name into job and epoch; None if it is not this agent's."""
     job, _, rest = name.partition("-")
     epoch, _, of = rest.partition("-")
     is_ours = is_job_id(job) and epoch.isdecimal() and of in ("", agent)
@@ -251,7 +238,7 @@ def split_group(name: str, agent: str) -> tuple[JobId, int] | None:
 
 
 def read_state(folder: Path) -> launch.State | None:
-    """What the supervisor has kept; None where that is nothing that can be read."""
+    """Read the supervisor's state; None if missing or unreadable."""
     try:
         return launch.read_state(folder)
     except launch.StateUnreadable:
@@ -259,11 +246,7 @@ def read_state(folder: Path) -> launch.State | None:
 
 
 def is_locked(path: Path) -> bool:
-    """Whether a supervisor has the job.
-
-    Raises:
-        OSError: it cannot be seen.
-    """
+    """Return whether a supervisor holds the job's lock. Raises `OSError`."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     except (FileNotFoundError, NotADirectoryError):

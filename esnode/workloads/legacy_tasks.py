@@ -1,8 +1,7 @@
-"""The predecessor's devices and tasks, for programs that still speak its shapes.
+"""Devices and tasks of the legacy orchestrator API.
 
-Pure. Its own file because it is kept for compatibility alone. This machine's GPUs are devices from
-the start; others can be registered. A task that names a command becomes a job, see `job_spec_of`;
-one that names none is placed and answered, as it always was. It must not know HTTP.
+Local GPUs are always devices; more can be registered. A task with a command becomes a job. Other
+tasks are only assigned to a device.
 """
 
 import re
@@ -36,11 +35,11 @@ _NUMBERS = (
 
 
 class TaskRefused(Exception):
-    """A body is no device, or no task; one line."""
+    """A device or task request was rejected."""
 
 
 class Tasks:
-    """What was registered, and what waits."""
+    """Registered devices and pending tasks."""
 
     def __init__(self) -> None:
         self._devices: dict[str, Device] = {}
@@ -48,34 +47,30 @@ class Tasks:
 
     @property
     def pending(self) -> tuple[str, ...]:
-        """Ids of tasks that no device takes."""
+        """Ids of unassigned tasks."""
         return tuple(self._pending)
 
     def register(self, body: Mapping[str, Any]) -> Device:
-        """Take in a device, in the place of one of the same id.
-
-        Raises:
-            TaskRefused: it is none.
-        """
+        """Add or replace a device. Raises `TaskRefused`."""
         device = read_device(body)
         if device.id not in self._devices and len(self._devices) >= DEVICES_MAX:
-            raise TaskRefused(f"there are {DEVICES_MAX} devices already")
+            raise TaskRefused(f"the limit of {DEVICES_MAX} devices is reached")
         self._devices[device.id] = device
         return device
 
     def devices(self, snapshot: Snapshot | None) -> tuple[Device, ...]:
-        """The GPUs of this machine, and what was registered."""
+        """Return local GPUs and registered devices."""
         own = [] if snapshot is None else list(filter(None, map(_own_device, snapshot.gpus)))
         names = {one.id for one in own}
         return (*own, *(one for one in self._devices.values() if one.id not in names))
 
     def submit(self, task: Task, snapshot: Snapshot | None, *, is_thermal_on: bool) -> Submission:
-        """Place a task, or keep it until a device takes it."""
+        """Assign a task, or queue it until a device is available."""
         self._try_pending(snapshot, is_thermal_on=is_thermal_on)
         result = submit(task, self.devices(snapshot), is_thermal_on=is_thermal_on)
         if result.assigned_device is None:
             if task.id not in self._pending and len(self._pending) >= PENDING_MAX:
-                raise TaskRefused(f"{PENDING_MAX} tasks wait already")
+                raise TaskRefused(f"the limit of {PENDING_MAX} pending tasks is reached")
             self._pending[task.id] = task
         self._keep(result.devices)
         return result
@@ -94,20 +89,16 @@ class Tasks:
 
 
 def read_device(body: Mapping[str, Any]) -> Device:
-    """The device that a body describes.
-
-    Raises:
-        TaskRefused: it describes none.
-    """
+    """Parse a device from a request body. Raises `TaskRefused`."""
     values = {name: _number(body, name) for name in _NUMBERS}
     kind = body.get("kind", "gpu")
     if not isinstance(kind, str) or kind.lower() not in KINDS:
-        raise TaskRefused(f"kind: one of {', '.join(KINDS)}")
+        raise TaskRefused(f"kind: must be one of {', '.join(KINDS)}")
     tasks = body.get("assigned_tasks", [])
     if not isinstance(tasks, list) or not all(isinstance(one, str) for one in tasks):
-        raise TaskRefused("assigned_tasks: a list of ids")
+        raise TaskRefused("assigned_tasks: must be a list of ids")
     if not 0 <= values["current_load"] <= 1:
-        raise TaskRefused("current_load: 0 to 1")
+        raise TaskRefused("current_load: must be 0 to 1")
     return Device(
         id=_id(body),
         kind=kind.lower(),
@@ -119,19 +110,15 @@ def read_device(body: Mapping[str, Any]) -> Device:
 
 
 def read_task(body: Mapping[str, Any]) -> Task:
-    """The task that a body describes.
-
-    Raises:
-        TaskRefused: it describes none.
-    """
+    """Parse a task from a request body. Raises `TaskRefused`."""
     latency = str(body.get("latency_class", "medium")).lower()
     if latency not in LATENCY_WEIGHTS:
-        raise TaskRefused(f"latency_class: one of {', '.join(LATENCY_WEIGHTS)}")
+        raise TaskRefused(f"latency_class: must be one of {', '.join(LATENCY_WEIGHTS)}")
     kinds = body.get("preferred_kinds")
     if kinds is not None and not (
         isinstance(kinds, list) and all(isinstance(one, str) for one in kinds)
     ):
-        raise TaskRefused(f"preferred_kinds: a list of {', '.join(KINDS)}")
+        raise TaskRefused(f"preferred_kinds: must be a list of {', '.join(KINDS)}")
     return Task(
         id=_id(body),
         est_flops=_number(body, "est_flops"),
@@ -142,11 +129,7 @@ def read_task(body: Mapping[str, Any]) -> Task:
 
 
 def job_spec_of(body: Mapping[str, Any], task: Task) -> JobSpec | None:
-    """The job that a task is; None for one that names no command.
-
-    Raises:
-        TaskRefused: its command is none.
-    """
+    """Convert a task to a job spec; None if it has no command. Raises `TaskRefused`."""
     command = body.get("command")
     if command is None:
         return None
@@ -165,12 +148,12 @@ def job_spec_of(body: Mapping[str, Any], task: Task) -> JobSpec | None:
 
 
 def document_of_device(device: Device) -> dict[str, Any]:
-    """A device in the predecessor's shape."""
+    """Serialize a device in the legacy format."""
     return {**asdict(device), "assigned_tasks": list(device.assigned_tasks)}
 
 
 def _own_device(gpu: GpuState) -> Device | None:
-    """A GPU of this machine; None where it does not say what the shape cannot leave out."""
+    """Convert a local GPU to a device; None if a required value is unknown."""
     reading = gpu.reading
     if reading is None or reading.utilization_ratio is None:
         return None
@@ -196,7 +179,7 @@ def _own_device(gpu: GpuState) -> Device | None:
 
 
 def with_tasks(devices: Sequence[Device], held: Mapping[str, str]) -> tuple[Device, ...]:
-    """Devices with the jobs that have them."""
+    """Return the devices with their assigned jobs."""
     return tuple(
         replace(one, assigned_tasks=(held[one.id],)) if one.id in held else one for one in devices
     )
@@ -205,7 +188,7 @@ def with_tasks(devices: Sequence[Device], held: Mapping[str, str]) -> tuple[Devi
 def _id(body: Mapping[str, Any]) -> str:
     value = body.get("id")
     if not isinstance(value, str) or not value or len(value) > 200:
-        raise TaskRefused("id: a text is needed")
+        raise TaskRefused("id: must be a string of 1 to 200 characters")
     return value
 
 
@@ -219,5 +202,5 @@ def _number(body: Mapping[str, Any], name: str, default: Any = _NEEDED) -> Any:
             raise TaskRefused(f"{name}: a number is needed")
         return default
     if isinstance(value, bool) or not isinstance(value, int | float) or not abs(value) < 1e300:
-        raise TaskRefused(f"{name}: {value!r} is no number")
+        raise TaskRefused(f"{name}: {value!r} is not a number")
     return float(value)

@@ -1,8 +1,6 @@
-"""Jobs that are processes of this machine, each under its own supervisor.
+"""Runs jobs as local processes, each under its own supervisor. All calls block.
 
-Its own file because it is one adapter among others. Everything blocks, and nothing is kept between
-calls: what is true is in the job's folder, in its groups and in the process table, so an agent that
-starts anew sees the same. It must not know why a job is started or ended.
+State lives in the job directory, cgroups and the process table, so it survives agent restarts.
 """
 
 import json
@@ -27,26 +25,26 @@ from esnode.workloads.output import mark_epoch, output_size
 
 SUPERVISOR = Path(__file__).with_name("supervisor") / "main.py"
 START_SECONDS = 10.0
-"""For the supervisor to say that it has begun; one that takes longer is looked at later."""
+"""How long to wait for the supervisor to start; a slower one is polled later."""
 _NAMES = ("ESNODE_JOB_ID", "ESNODE_JOB_EPOCH", "ESNODE_JOB_AGENT")
-"""By these a supervisor is found, before it has a group."""
+"""Variables that identify a supervisor outside any job cgroup."""
 LOOK_SECONDS = 0.01
 LEAVE_SECONDS = 2.0
-"""For the supervisor of the run before to end: its end is kept a moment earlier."""
+"""Time for the previous supervisor to exit after it has persisted its state."""
 STATE_BYTES = 4096
-"""A supervisor's state takes one block of most disks."""
+"""Disk space needed for the supervisor's state: one typical block."""
 
 _FOLDER_MODE = 0o711
-"""The submitter may read its own files in it, by their names."""
+"""Lets the job's user reach their files by name."""
 
 
 class LocalProcesses:
-    """The adapter."""
+    """The `Adapter` for local processes."""
 
     def __init__(self, folder: Path, groups: cgroups.Cgroups | None = None) -> None:
-        """`folder` holds a folder for each job; without groups `prepare` looks for them."""
+        """`folder` is the jobs directory. If `groups` is None, `prepare` detects cgroups."""
         self._folder = folder
-        self._use(groups or cgroups.Cgroups(kind="none", reason="not looked for yet"))
+        self._use(groups or cgroups.Cgroups(kind="none", reason="cgroups not probed yet"))
         self._is_given = groups is not None
         self._checkpointers: dict[tuple[JobId, int], Checkpointer] = {}
 
@@ -55,25 +53,23 @@ class LocalProcesses:
         self._remains = Remains(self._folder, groups)
 
     def prepare(self) -> None:
-        """Look where control groups can be made; makes the folder for them."""
+        """Detect cgroup support and create the parent cgroups."""
         if not self._is_given:
             self._use(cgroups.probe())
 
-    # -- starting ---------------------------------------------------------------------------------
-
     def start(self, job: Job, given: Given) -> Seen:
-        """Start a job's supervisor, which starts the job.
+        """Start a job that has no running processes.
 
         Raises:
-            StartRefused: it can never be started like this.
-            AdapterFailed: not now; nothing runs.
+            StartRefused: permanent failure.
+            AdapterFailed: temporary failure; nothing was started.
         """
         folder = self._folder / job.id
         ends = monotonic_seconds() + LEAVE_SECONDS
         while (left := self.why_not_dead(job)) and monotonic_seconds() < ends:
             time.sleep(LOOK_SECONDS)
         if left:
-            raise AdapterFailed(f"something of it still runs: {left}")
+            raise AdapterFailed(f"a previous attempt still runs: {left}")
         try:
             self._prepare(folder, job)
             spec = job.spec
@@ -93,11 +89,11 @@ class LocalProcesses:
         except OSError as error:
             raise AdapterFailed(f"{error.filename or folder}: {error.strerror}") from None
         if not self._run_supervisor(path, document["environment"]) and self._is_blank(job):
-            raise AdapterFailed(f"its supervisor did not begin within {START_SECONDS:g} s")
+            raise AdapterFailed(f"the job's supervisor did not start within {START_SECONDS:g} s")
         return self._await_begin(job)
 
     def _is_blank(self, job: Job) -> bool:
-        """Whether whoever was ended before it had begun has left nobody who goes on."""
+        """Return whether a timed-out launch left no state and no processes."""
         is_state_there = (self._folder / job.id / launch.STATE).exists()
         return not is_state_there and not self.why_not_dead(job)
 
@@ -114,7 +110,7 @@ class LocalProcesses:
         replace_file(folder / launch.FENCE, f"{job.epoch}\n".encode())
 
     def _run_supervisor(self, path: Path, environment: Mapping[str, str]) -> bool:
-        """Start it; False where it took so long that it was ended, and may have begun or not."""
+        """Launch the supervisor; False on timeout, in which case it may still have started."""
         command = [sys.executable, "-I", "-S", str(SUPERVISOR), str(path)]
         try:
             done = subprocess.run(
@@ -123,7 +119,7 @@ class LocalProcesses:
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.PIPE,
                 cwd="/",
-                # By its name it is found, and its child before that is the job's program.
+                # These identify the supervisor, and its child before exec.
                 env={name: environment[name] for name in _NAMES},
                 timeout=START_SECONDS,
                 start_new_session=True,
@@ -135,7 +131,7 @@ class LocalProcesses:
             raise AdapterFailed(f"{sys.executable}: {error.strerror}") from None
         if done.returncode:
             line = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-            raise AdapterFailed(line or f"its supervisor ended with {done.returncode}")
+            raise AdapterFailed(line or f"the job's supervisor exited with code {done.returncode}")
         return True
 
     def _await_begin(self, job: Job) -> Seen:
@@ -148,10 +144,8 @@ class LocalProcesses:
                 return seen
             time.sleep(LOOK_SECONDS)
 
-    # -- looking ----------------------------------------------------------------------------------
-
     def look(self, job: Job) -> Seen:
-        """How a job is now."""
+        """Return the job's current status."""
         folder = self._folder / job.id
         paths = self.groups.paths_of(group_of(job.id, job.epoch, self._folder))
         is_supervised = True
@@ -196,15 +190,15 @@ class LocalProcesses:
         )
 
     def groups_of(self, job: Job) -> tuple[Path, ...]:
-        """The control groups of a run that are there."""
+        """Return the job's existing cgroups."""
         return self.groups.paths_of(group_of(job.id, job.epoch, self._folder))
 
     def group_parents(self) -> tuple[Path, ...]:
-        """Below which folders the control groups of jobs are."""
+        """Return the parent directories of job cgroups."""
         return self.groups.parents
 
     def why_no_groups(self) -> str:
-        """Why jobs have no control groups here, or what these cannot do."""
+        """Return why cgroups are unavailable or limited; empty if fully supported."""
         return self.groups.reason
 
     def checkpoint(self, job: Job) -> None:
@@ -228,44 +222,42 @@ class LocalProcesses:
         state = read_state(self._folder / job.id)
         return state if state is not None and _is_of_run(state, job) else None
 
-    # -- ending -----------------------------------------------------------------------------------
-
     def stop(self, job: Job) -> None:
-        """Ask the supervisor to end the job with its own grace."""
+        """Request a graceful stop."""
         if (state := self._state(job)) is not None:
             one = state.supervisor
             processes.signal_all([(one.pid, one.start_ticks)], signal.SIGTERM)
 
     def kill(self, job: Job) -> None:
-        """End all of it now, with its supervisor or without."""
+        """Kill all of the job's processes."""
         self._remains.kill(_runs(job))
 
     def why_not_dead(self, job: Job) -> str:
-        """Empty once nothing of any run up to this one is left; else what is."""
+        """Describe the job's remaining processes; empty once all are confirmed gone."""
         return self._remains.why_not_dead(_runs(job))
 
     def sweep(self, owned: Mapping[JobId, int]) -> tuple[str, ...]:
-        """End whatever runs as a job without a right of this node."""
+        """Kill job epochs that this node does not own; return a message for each."""
         return self._remains.sweep(owned)
 
     def clean(self, job: Job) -> None:
-        """Take its groups away; its output and its working folder stay."""
+        """Release an ended attempt's resources, keeping its logs and working directory."""
         self._checkpointers.pop((job.id, job.attempt), None)
         self._remains.clean(_runs(job))
 
 
 def _why_not_kept(folder: Path, state: launch.State) -> str:
-    """Why the end of a job that is over is not known: its supervisor waits for the disk."""
+    """Return an error if a full disk prevents the supervisor from recording the exit."""
     main = state.main
     try:
         if state.phase == "ended" or main is None or processes.is_alive(main.pid, main.start_ticks):
             return ""
         disk = os.statvfs(folder)
-    except OSError:  # it cannot be seen now, and the next look comes soon
+    except OSError:  # retried on the next poll
         return ""
     free_blocks = disk.f_bfree if os.geteuid() == 0 else disk.f_bavail
     is_full = free_blocks * disk.f_frsize < STATE_BYTES
-    return f"it is over, and that cannot be kept: the disk of {folder} is full" if is_full else ""
+    return f"cannot record the job's exit: the disk of {folder} is full" if is_full else ""
 
 
 def _runs(job: Job) -> Runs:
@@ -273,7 +265,7 @@ def _runs(job: Job) -> Runs:
 
 
 def _is_of_run(state: launch.State, job: Job) -> bool:
-    """Whether it is the state of this run; the folder may still have that of the one before."""
+    """Return whether the state belongs to the current attempt."""
     return state.epoch == job.epoch and state.attempt in (None, job.attempt)
 
 

@@ -1,8 +1,4 @@
-"""Asks placement who starts on this machine, and keeps places for jobs of other nodes.
-
-Pure. Its own file because it is the line between what the agent knows and what placement decides
-by. It must not know how a place is chosen.
-"""
+"""Schedules this node's queue and reserves capacity for inbound jobs. Performs no I/O."""
 
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
@@ -40,42 +36,42 @@ PREEMPTIONS_KEPT = 200
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class LocalPlacer:
-    """The placer of one machine."""
+    """The scheduler for one node."""
 
     node: Callable[[], NodeName]
     power: Callable[[], PowerRoom]
     boot_id: Callable[[], str]
     refusals: Callable[[], Mapping[str, str]] = dict
-    """GPUs that take no new work, with why."""
+    """GPUs that accept no new jobs, with reasons."""
     why_held_back: Callable[[], Mapping[JobId, str]] = dict
-    """Jobs that are not to be started here now, with why: they may be going to another node."""
+    """Jobs that must not start locally, such as migrating jobs, with reasons."""
     pace_elsewhere: Callable[[JobId], Pace] = lambda _: Pace()
-    """How fast a job with patience could go on another node, as far as that was looked for."""
+    """The best known speed on another node, for a job with patience."""
     saved_at: Callable[[JobId], float | None] = lambda _: None
-    """When a job that runs has last saved its state; None where nobody knows."""
+    """Time of the job's last checkpoint; None if unknown."""
     kept: dict[JobId, Job] = field(default_factory=dict)
-    """Jobs of other nodes for which a place is kept here, as if they ran."""
+    """Reservations for inbound jobs, counted as running."""
     policy: Policy = field(default_factory=Policy)
     why_no_preemption: Callable[[], str] = lambda: "control_preemption is off"
-    """Why nobody is made to go; empty where somebody may be."""
+    """Why preemption is disabled; empty if it is enabled."""
     preemptions: deque[Preemption] = field(default_factory=lambda: deque(maxlen=PREEMPTIONS_KEPT))
     _freed: dict[str, float] = field(default_factory=dict)
-    """When it was proved that a job has left a GPU."""
+    """When each GPU was confirmed free."""
     _room_for: dict[JobId, str] = field(default_factory=dict)
-    """On which node room is being made for a job."""
+    """The node on which capacity is being freed for each job."""
     _latest: tuple[Sequence[Need], Sequence[Decision]] = ((), ())
-    """What was asked in the last pass, and what came of it."""
+    """The requests and decisions of the last pass."""
 
     def freed(self, gpus: Sequence[str], now_unix_seconds: float) -> None:
-        """Nothing of a job is on these any more: proved, whatever an older reading shows."""
+        """Mark GPUs as confirmed free, overriding older telemetry."""
         self._freed |= dict.fromkeys(gpus, now_unix_seconds)
 
     def decide(self, book: Book, snapshot: Snapshot | None, now_unix_seconds: float) -> Decided:
-        """One pass."""
+        """Run one scheduling pass: starts, preemptions and pending reasons."""
         now = now_unix_seconds
         queued = book.held(Phase.QUEUED)
         if snapshot is None:
-            return Decided(waits={job.id: ("the machine is not read yet",) for job in queued})
+            return Decided(waits={job.id: ("the node has no telemetry yet",) for job in queued})
         here = {job.id for job in queued}
         self._room_for = {job: node for job, node in self._room_for.items() if job in here}
         waits: dict[JobId, tuple[str, ...]] = {}
@@ -85,7 +81,7 @@ class LocalPlacer:
             if job.id in held_back:
                 waits[job.id] = (held_back[job.id],)
             elif (left := again_in_seconds(job, now)) > 0.0:
-                waits[job.id] = (f"is tried again in {left:.0f} s: {job.reason}",)
+                waits[job.id] = (f"retrying in {left:.0f} s: {job.reason}",)
             else:
                 ready.append(self._need(job))
         machine = self.machine(book, snapshot, now)
@@ -122,7 +118,7 @@ class LocalPlacer:
         return Decided(starts=tuple(starts), rooms=made, waits=waits)
 
     def _need(self, job: Job) -> Need:
-        """What a job that waits here needs, with what is known of it beyond its spec."""
+        """Build a queued job's request, including its reservation and best remote speed."""
         pace = self.pace_elsewhere(job.id)
         return replace(
             need_of(job),
@@ -132,7 +128,7 @@ class LocalPlacer:
         )
 
     def made_room(self, room: RoomMaking, now_unix_seconds: float) -> None:
-        """It is being done: the place is for whom it was made, and who went is spared next time."""
+        """Record a preemption, reserving the freed capacity and protecting the victims."""
         self._room_for[room.for_job] = room.node
         self.preemptions += [
             Preemption(job=one.job, node=room.node, at_seconds=now_unix_seconds)
@@ -142,7 +138,7 @@ class LocalPlacer:
     def explain(
         self, job: Job, book: Book, snapshot: Snapshot | None, now_unix_seconds: float
     ) -> dict[str, Any]:
-        """Why a job has its place, or has none, as a document."""
+        """Return a document that explains the job's placement or why it is pending."""
         now = now_unix_seconds
         machine = None if snapshot is None else self.machine(book, snapshot, now)
         if machine is not None and job.phase is Phase.QUEUED:
@@ -151,15 +147,15 @@ class LocalPlacer:
         return explain_job(job, need_of(job), machine, now)
 
     def machine(self, book: Book, snapshot: Snapshot, now: float) -> MachinePlace:
-        """The machine, by what is seen of it and what the journal has given away."""
+        """Build the node's capacity from telemetry and job allocations."""
         jobs = (*book.held(*LIVE), *self.kept.values())
         machine = machine_of(snapshot, jobs, self.power(), self.refusals(), self.node())
-        # A proof that is still to come is of before the clock was set back: it says nothing.
+        # Ignore future timestamps, which predate a backward clock step.
         freed = {uuid: at for uuid, at in self._freed.items() if at <= now}
         ages = {gpu.uuid: gpu.age_seconds or 0.0 for gpu in snapshot.gpus}
         return replace(
             machine,
-            # Whoever is still on the way here has nothing to give up.
+            # Reservations cannot be preempted.
             running=tuple(
                 replace(
                     one,
@@ -177,12 +173,12 @@ class LocalPlacer:
     def keep_place(
         self, job: Job, book: Book, snapshot: Snapshot | None, now_unix_seconds: float
     ) -> tuple[str, ...]:
-        """Keep a place for another node's job, if it could be started now; else why not.
+        """Reserve capacity for an inbound job; return the reasons on failure.
 
-        What waits here goes first, as if the job were queued here as well.
+        The job competes with the local queue as if it were queued here.
         """
         if snapshot is None:
-            return ("the machine is not read yet",)
+            return ("the node has no telemetry yet",)
         machine = self.machine(book, snapshot, now_unix_seconds)
         needs = [*self._ready(book, now_unix_seconds), need_of(job)]
         for decision in decide(needs, [_with_nobody_to_ask(machine)], History(), now_unix_seconds):
@@ -194,10 +190,10 @@ class LocalPlacer:
                     return decision.lines
                 case _:
                     pass
-        return ("it has no place now",)
+        return ("no capacity is available for the job",)
 
     def machine_with_yields(self, book: Book, snapshot: Snapshot, now: float) -> MachinePlace:
-        """The machine, and on which of its GPUs somebody would make room, by the rules of now."""
+        """Return the node's capacity with preemptible GPUs marked."""
         machine = self.machine(book, snapshot, now)
         is_any = not self.why_no_preemption()
         return with_yields(machine, self._history(), self.policy, now) if is_any else machine
@@ -205,13 +201,13 @@ class LocalPlacer:
     def promise_room(
         self, job: Job, book: Book, snapshot: Snapshot | None, now_unix_seconds: float
     ) -> tuple[str, ...]:
-        """Take another node's job for which others here would make room; else why not.
+        """Accept an inbound job that could preempt local jobs; return the reasons on failure.
 
-        Nobody has to go before it is here, and then by the rules.
+        Nothing is preempted until the job arrives and the guardrails permit it.
         """
         why_not = self.why_no_preemption()
         if why_not or snapshot is None:
-            return (why_not or "the machine is not read yet",)
+            return (why_not or "the node has no telemetry yet",)
         machine = self.machine(book, snapshot, now_unix_seconds)
         kept = [need_of(one) for one in self.kept.values() if not one.gpus and one.id != job.id]
         promised = [one for one in kept if one.gpu_count]
@@ -220,10 +216,10 @@ class LocalPlacer:
         if any(isinstance(one, Preempt) and one.job == job.id for one in made):
             self.kept[job.id] = replace(job, phase=Phase.RUNNING)
             return ()
-        return ("nobody there would make room for it now",)
+        return ("no job on the destination can be preempted now",)
 
     def _ready(self, book: Book, now: float) -> list[Need]:
-        """What waits here and may be started now."""
+        """Return the requests of queued jobs that may start now."""
         held_back = self.why_held_back()
         queued = [one for one in book.held(Phase.QUEUED) if one.id not in held_back]
         return [self._need(one) for one in queued if not again_in_seconds(one, now)]
@@ -232,13 +228,13 @@ class LocalPlacer:
         return History(preemptions=tuple(self.preemptions))
 
     def drop_place(self, job_id: JobId) -> None:
-        """The place is not kept any more."""
+        """Release a reservation."""
         self.kept.pop(job_id, None)
 
     def expect(self, job_id: JobId) -> None:
-        """A job comes for the place that is kept for it, if one is: then it goes first.
+        """Put an arriving job first in the queue if it has reserved capacity.
 
-        One that was only promised that others would make room comes as any other does.
+        A job that was accepted to preempt others is queued normally.
         """
         kept = self.kept.get(job_id)
         if kept is not None and (kept.gpus or not need_of(kept).gpu_count):
@@ -255,7 +251,7 @@ class LocalPlacer:
 
 
 def _kept_for(job: JobId, needs: Sequence[Need], decisions: Sequence[Decision]) -> list[Need]:
-    """Whose places were kept before it was the turn of a job that found none."""
+    """Return the jobs that reserved capacity ahead of this pending job."""
     kept: list[str] = []
     for one in decisions:
         if one.job == job:
@@ -267,13 +263,13 @@ def _kept_for(job: JobId, needs: Sequence[Need], decisions: Sequence[Decision]) 
 
 
 def _with_nobody_to_ask(machine: MachinePlace) -> MachinePlace:
-    """Nothing is set aside for who would need it."""
+    """Return the node with every job marked non-preemptible."""
     running = tuple(replace(one, is_preemptible=False) for one in machine.running)
     return replace(machine, running=running)
 
 
 def _left(gpu: GpuPlace) -> GpuPlace:
-    """A GPU whose reading is older than the proof that its job has gone."""
+    """Return the GPU as idle, for a reading that predates its job's confirmed exit."""
     return replace(
         gpu, foreign="", memory_used_bytes=gpu.memory_baseline_bytes or 0, utilization_ratio=0.0
     )

@@ -1,9 +1,4 @@
-"""A machine as placement sees it: its GPUs, what they are given to, and what is left of it.
-
-Pure. Its own file because everything here is derived anew from what is seen, each time: a
-reservation is what the journal says, and never less than what the machine shows. It must not know
-who wants a place.
-"""
+"""Builds the scheduler's inputs from telemetry and the journal, afresh for every pass."""
 
 from collections.abc import Mapping, Sequence
 
@@ -17,15 +12,14 @@ from esnode.workloads.state import Book
 from esnode.workloads.topology import groups_of
 
 GPU_OLD_SECONDS = 15.0
-"""A GPU that was not read for so long is given to nobody."""
+"""A GPU with an older reading is not allocated."""
 CPU_OWN_RATIO = 0.1
-"""So much of its processors a machine may use in passing: the system, its agents, a login (a choice
-of ours)."""
+"""CPU share assumed to be system overhead: daemons, agents and logins."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeName:
-    """What this machine is called in its cluster."""
+    """This node's id, name and rack."""
 
     id: str = ""
     name: str = ""
@@ -34,17 +28,16 @@ class NodeName:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PowerRoom:
-    """What rack power says about new work, at the inlet."""
+    """The power available for jobs, in watts at the inlet."""
 
     cap_watts: int | None = None
-    """What this node may draw; None where nothing bounds it."""
+    """The node's cap; None if uncapped."""
     lowest_watts: int = 0
-    """What it draws at most with all devices at their lowest limits: work can always be held to
-    that, so only what was promised beyond it counts as taken."""
+    """Maximum draw with all devices at minimum limits. Only guarantees above it count as used."""
 
 
 def need_of(job: Job) -> Need:
-    """What a job needs."""
+    """Build a job's scheduling request."""
     spec = job.spec
     assert spec is not None
     return Need(
@@ -70,7 +63,7 @@ def need_of(job: Job) -> Need:
 
 
 def running_of(job: Job) -> Running:
-    """A job that is on this machine, as whoever needs its place sees it."""
+    """Build the scheduler's view of a running job."""
     spec = job.spec
     assert spec is not None
     return Running(
@@ -96,7 +89,7 @@ def machine_of(
     refusals: Mapping[str, str],
     node: NodeName,
 ) -> MachinePlace:
-    """The machine of a snapshot, with what its jobs have been given."""
+    """Build the node's capacity from telemetry and job allocations."""
     holders = {uuid: job for job in live for uuid in job.gpus}
     near = groups_of(snapshot.gpus)
     gpus = tuple(
@@ -130,10 +123,7 @@ def machine_of(
 
 
 def _busy_cpu_count(snapshot: Snapshot) -> float | None:
-    """How many of its processors are busy, whoever has them; None where that is not known.
-
-    Without what every machine does by itself: else no job would ever get all of them.
-    """
+    """Return busy CPUs less system overhead, so a job can request all CPUs; None if unknown."""
     ratio = snapshot.cpu_usage.utilization_ratio
     if snapshot.cpu is None or ratio is None:
         return None
@@ -174,29 +164,29 @@ def _gpu_place(gpu: GpuState, holder: Job | None, refusal: str, power: PowerRoom
 
 
 def _foreign(gpu: GpuState) -> str:
-    """Whose processes are on a GPU that nobody of ours has; empty where there are none."""
+    """Describe the external processes on an unallocated GPU; empty if none."""
     reading = gpu.reading
     assert reading is not None
     processes = reading.processes or ()
     if processes:
         first = processes[0]
         more = f" and {len(processes) - 1} more" if len(processes) > 1 else ""
-        of = ", which is no job" if first.keeper is None else f" of {first.keeper.line}"
+        of = ", which is not an esnode job" if first.keeper is None else f" of {first.keeper.line}"
         return f"{first.name or 'a hidden process'} (pid {first.pid}){more}{of}"
-    return "processes that cannot be seen here" if reading.process_count else ""
+    return "processes that the agent cannot see" if reading.process_count else ""
 
 
 def cpus_of(nodes: set[int], snapshot: Snapshot) -> tuple[int, ...]:
-    """The processors of these NUMA nodes; none, which means all, where that is not known."""
+    """Return the CPUs of these NUMA nodes; empty (meaning all) if unknown."""
     if snapshot.numa is None:
         return ()
     return tuple(cpu for one in snapshot.numa.nodes if one.node in nodes for cpu in one.cpus)
 
 
 def extra_watts(book: Book, snapshot: Snapshot | None) -> int:
-    """What jobs here must be able to draw beyond the lowest limits of the GPUs, at the inlet.
+    """Return the inlet watts that jobs require above the GPUs' minimum limits.
 
-    Also for those that wait: a rack that is never asked never gives.
+    Includes queued jobs, so that the node requests their power from the rack.
     """
     gpus = () if snapshot is None else snapshot.gpus
     limits = [gpu.reading.power_limit_min_watts for gpu in gpus if gpu.reading is not None]
@@ -213,7 +203,7 @@ def extra_watts(book: Book, snapshot: Snapshot | None) -> int:
 
 
 def oldest_age_seconds(snapshot: Snapshot) -> float | None:
-    """Of the readings of its GPUs; None where one was never read."""
+    """Return the age of the oldest GPU reading; None if one is missing."""
     ages = [gpu.age_seconds for gpu in snapshot.gpus if gpu.is_up]
     known = [age for age in ages if age is not None]
     return max(known, default=0.0) if len(known) == len(ages) else None

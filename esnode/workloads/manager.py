@@ -1,9 +1,7 @@
-"""The work of one node: takes jobs in, starts them where there is room, follows them to their end.
+"""Accepts, starts and monitors the jobs of one node.
 
-Its own file because it is the whole of what may start a job here, in an order that is a promise:
-the journal is read, strangers' runs are ended, what still runs is adopted, and only then anything
-is started; a start is on disk before it is done. The agent's end leaves every run alone. It must
-not know HTTP, nor how a place is chosen (`placing`).
+Startup order: replay the journal, kill unowned job processes, adopt running jobs, and only then
+start jobs. Every start is persisted first. Jobs keep running when the agent exits.
 """
 
 from collections import Counter
@@ -47,23 +45,23 @@ T = TypeVar("T")
 
 
 class Workloads:
-    """The jobs of one node."""
+    """The workload manager of one node."""
 
     def __init__(self, means: WorkMeans) -> None:
         self.means = means
-        self.trouble = "the journal of jobs is not read yet"
-        """Why no job can be taken in or started; empty while all is well."""
+        self.trouble = "the job journal is not loaded yet"
+        """Why jobs cannot be accepted or started; empty if healthy."""
         self.notes: list[str] = []
         self.turns: Counter[str] = Counter()
-        """What happened to jobs since the agent started."""
+        """Job event counts since the agent started."""
         self.waits: dict[JobId, tuple[str, ...]] = {}
         self.tenders: dict[JobId, Tender] = {}
         self.others = Others()
         self.snapshot: Snapshot | None = None
         self.tasks = Tasks()
-        """The predecessor's."""
+        """Tasks of the legacy orchestrator API."""
         self.begun = trio.Event()
-        """Set once the journal is read, and what still runs is adopted."""
+        """Set once the journal is loaded and running jobs are adopted."""
         self._nursery: trio.Nursery | None = None
         self._woken = trio.Event()
         self._passed = trio.Event()
@@ -71,18 +69,16 @@ class Workloads:
 
     @property
     def book(self) -> Book:
-        """All jobs, as on disk."""
+        """The persisted state of all jobs."""
         return self.means.journal.book
 
     @property
     def is_any_held(self) -> bool:
-        """Whether a job of this node waits or runs."""
+        """Whether this node has any queued or running job."""
         return bool(self.book.held(*HELD))
 
-    # -- life -------------------------------------------------------------------------------------
-
     async def run(self) -> None:
-        """Look after this node's jobs until cancelled; what runs goes on after that."""
+        """Manage jobs until cancelled; running jobs outlive the call."""
         means = self.means
         await self._begin()
         async with trio.open_nursery() as nursery:
@@ -98,9 +94,9 @@ class Workloads:
                 self._woken = trio.Event()
                 try:
                     await self._decide()
-                except Exception as fault:  # what runs is looked after all the same
+                except Exception as fault:  # keep monitoring running jobs
                     log.exception("jobs_not_placed")
-                    reason = f"a fault of this agent: {type(fault).__name__}"
+                    reason = f"internal scheduler error: {type(fault).__name__}"
                     self.waits = {job.id: (reason,) for job in self.book.held(Phase.QUEUED)}
                     await trio.sleep(READ_AGAIN_SECONDS)
                 passed, self._passed = self._passed, trio.Event()
@@ -117,7 +113,7 @@ class Workloads:
         self._has_new_jobs = False
 
     async def _begin(self) -> None:
-        """Read the journal, and end what has no right."""
+        """Load the journal and kill processes of jobs that this node does not own."""
         note = await self._insist(self.means.journal.load)
         if note:
             log.warning("jobs_note", detail=note)
@@ -127,7 +123,7 @@ class Workloads:
             log.warning("jobs_note", detail=line)
 
     async def _insist(self, call: Callable[[], T]) -> T:
-        """Make a call until it can be done: no job is started before, and nothing else waits."""
+        """Retry a blocking startup step until it succeeds; no job starts meanwhile."""
         while True:
             try:
                 return await trio.to_thread.run_sync(call)
@@ -138,28 +134,22 @@ class Workloads:
                 await trio.sleep(READ_AGAIN_SECONDS)
 
     def tick(self, snapshot: Snapshot) -> None:
-        """What the machine does now."""
+        """Update usage accounting from a telemetry snapshot."""
         self.snapshot = snapshot
         live = self._live()
         self.means.meter.take(snapshot, live)
         self.others.take(snapshot, live)
 
     def wake(self) -> None:
-        """Something has changed: decide at once."""
+        """Trigger a scheduling pass."""
         self._woken.set()
 
-    # -- views ------------------------------------------------------------------------------------
-
     def view(self, job_id: JobId) -> JobView:
-        """One job with what is known of its run.
-
-        Raises:
-            JobRefused: this node knows none of that id.
-        """
+        """Return a job with its runtime status. Raises `JobRefused` if it is unknown."""
         return self._view(self.find(job_id))
 
     def views(self) -> tuple[JobView, ...]:
-        """All of them, oldest first."""
+        """Return all jobs with their runtime status, oldest first."""
         return tuple(map(self._view, self.book))
 
     def _view(self, job: Job) -> JobView:
@@ -179,20 +169,14 @@ class Workloads:
         )
 
     def folder_of(self, job_id: JobId) -> Path:
-        """Where a job's own files lie."""
+        """Return the job's state directory."""
         return self.means.journal.folder / job_id
 
     def _live(self) -> tuple[Job, ...]:
         return self.book.held(Phase.RUNNING, Phase.STOPPING)
 
-    # -- orders -----------------------------------------------------------------------------------
-
     async def submit(self, spec: JobSpec, owner: Owner, job_id: JobId | None = None) -> Job:
-        """Take a job in; on disk when this returns. The same id again is the same job.
-
-        Raises:
-            JobRefused: it is not taken in.
-        """
+        """Persist and queue a job; idempotent per job id. Raises `JobRefused`."""
         now = self.means.unix_clock()
         job_id = job_id or make_job_id(now, self.means.rng)
         known = self.book.get(job_id)
@@ -213,9 +197,9 @@ class Workloads:
         try:
             await self.means.journal.add(submitted)
         except DurableFailed as failed:
-            raise JobRefused(f"not taken in: {failed}") from None
+            raise JobRefused(f"job not submitted: {failed}") from None
         except Contradicted:
-            return _same(self.find(job_id), spec, owner)  # the same, asked twice at once
+            return _same(self.find(job_id), spec, owner)  # concurrent duplicate submission
         job = self.find(job_id)
         self._tell("submitted", job, f"by {owner.user or owner.uid}")
         self._has_new_jobs = True
@@ -224,17 +208,13 @@ class Workloads:
         return job
 
     async def settle(self, job_id: JobId) -> None:
-        """Wait until a pass has looked at a job that was just taken in; not for ever."""
+        """Wait briefly for a scheduling pass to consider a new job."""
         with trio.move_on_after(2 * DECIDE_SECONDS):
             while self.find(job_id).phase is Phase.QUEUED and job_id not in self.waits:
                 await self._passed.wait()
 
     def find(self, job_id: JobId) -> Job:
-        """A job that this node knows.
-
-        Raises:
-            JobRefused: it knows none of that id.
-        """
+        """Return a job by id. Raises `JobRefused` if it is unknown."""
         job = self.book.get(job_id)
         if job is None:
             raise JobRefused(f"no job {job_id} on this node", is_unknown=True)
@@ -251,11 +231,7 @@ class Workloads:
         to_node: str = "",
         decision: str = "",
     ) -> Job:
-        """Have a job end; what is queued ends at once.
-
-        Raises:
-            JobRefused: it is not to be ended here.
-        """
+        """Request a stop; a queued job ends immediately. Raises `JobRefused`."""
         await self._check_usable()
         order = StopOrder(
             purpose=purpose,
@@ -303,12 +279,10 @@ class Workloads:
         return job
 
     async def _check_usable(self) -> None:
-        with trio.move_on_after(2 * DECIDE_SECONDS):  # an agent that has just begun
+        with trio.move_on_after(2 * DECIDE_SECONDS):  # the agent may still be starting
             await self.begun.wait()
         if self.trouble:
-            raise JobRefused(f"no job is taken in or changed: {self.trouble}")
-
-    # -- deciding ---------------------------------------------------------------------------------
+            raise JobRefused(f"jobs cannot be submitted or changed: {self.trouble}")
 
     async def _decide(self) -> None:
         now = self.means.unix_clock()
@@ -317,7 +291,7 @@ class Workloads:
             self.waits = {}
             return
         if not self.means.gate.is_open:
-            reason = f"this machine starts no work now: {self.means.gate.reason}"
+            reason = f"job starts are blocked on the node: {self.means.gate.reason}"
             self.waits = {job.id: (reason,) for job in queued}
             return
         decided = self.means.placer.decide(self.book, self.snapshot, now)
@@ -349,12 +323,12 @@ class Workloads:
         self._nursery.start_soon(means.room_rules.follow, leave.ticket, room, self.book)
 
     def pids_of(self, job_id: JobId) -> tuple[int, ...]:
-        """The processes of a job, by the last look at it."""
+        """Return the job's pids from the last poll."""
         tender = self.tenders.get(job_id)
         return () if tender is None or tender.seen is None else tender.seen.pids
 
     def saved_at(self, job_id: JobId) -> float | None:
-        """When a job that runs has last saved its state, by Unix time; None where nobody knows."""
+        """Return the Unix time of a running job's last checkpoint; None if unknown."""
         tender = self.tenders.get(job_id)
         return None if tender is None else tender.saved_unix_seconds
 
@@ -373,9 +347,9 @@ class Workloads:
         try:
             await self.means.journal.add(starting)
         except Contradicted:
-            return  # it was ended, or given away, since it was chosen
+            return  # stopped or migrated since it was scheduled
         except DurableFailed as failed:
-            self.waits = {**self.waits, job.id: (f"its start cannot be kept: {failed}",)}
+            self.waits = {**self.waits, job.id: (f"cannot persist the job's start: {failed}",)}
             return
         job = self.find(job.id)
         self._tell("started", job, ", ".join(job.gpus) or "no GPU")
@@ -410,7 +384,7 @@ class Workloads:
         self.means.meter.end(job)
         self.means.placer.freed(tender.gpus, self.means.unix_clock())
         self.others.left(tender.gpus)
-        if job.phase is not Phase.GONE:  # who gave it to another node has told
+        if job.phase is not Phase.GONE:  # otherwise the reclaim already emitted an event
             kind = "ended" if job.phase is Phase.ENDED else "queued again"
             self._tell(kind, job, job.public_reason)
         self.wake()
@@ -423,11 +397,7 @@ class Workloads:
 
 
 def _same(job: Job, spec: JobSpec, owner: Owner) -> Job:
-    """The job that was asked for once more.
-
-    Raises:
-        JobRefused: another one has that id.
-    """
+    """Return the job for a repeated submission. Raises `JobRefused` if they differ."""
     if job.spec != spec or job.owner.uid != owner.uid:
-        raise JobRefused(f"job {job.id} is here already, with another spec or submitter")
+        raise JobRefused(f"job {job.id} already exists with another spec or submitter")
     return job

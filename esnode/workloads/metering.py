@@ -1,8 +1,6 @@
-"""What jobs use: the energy of their GPUs, and the tokens that they count themselves.
+"""Per-job accounting of GPU energy and tokens.
 
-Pure. Its own file because use is folded over time, beside jobs and apart from them. A device's own
-counter goes on while the agent is down; what nobody counted is missing, and never estimated. It
-must not know how use is kept.
+Device counters keep running while the agent is down. Missing data is never estimated.
 """
 
 from collections.abc import Iterable, Mapping
@@ -18,7 +16,7 @@ from esnode.workloads.spec import JobSpec
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Use:
-    """What a run has used."""
+    """The energy and tokens of one attempt."""
 
     energy_joules: float | None = None
     tokens: float | None = None
@@ -26,17 +24,17 @@ class Use:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Served:
-    """What a run serves, as its own server says."""
+    """The engine and models that a server reports."""
 
     engine: str
     """See `AppReading.engine`."""
     models: tuple[str, ...]
-    """By the names that clients ask for."""
+    """Model names as used by clients."""
 
 
 @dataclass(slots=True, kw_only=True)
 class Counted:
-    """The use of one run so far."""
+    """Accumulates one attempt's usage from counter readings."""
 
     gpu_joules: dict[str, float] = field(default_factory=dict)
     """Last counter of each GPU."""
@@ -47,7 +45,7 @@ class Counted:
     served: Served | None = None
 
     def take_energy(self, gpu: GpuState) -> None:
-        """What a GPU's own counter says."""
+        """Add the increase of a GPU's energy counter."""
         joules = gpu.energy_joules_total
         if joules is None:
             return
@@ -57,7 +55,7 @@ class Counted:
             self.joules = (self.joules or 0.0) + joules - before
 
     def take_tokens(self, readings: Iterable[AppReading]) -> None:
-        """What its servers have counted."""
+        """Add the increase of the servers' token counters."""
         for reading in readings:
             if models := tuple(dict.fromkeys(one.model for one in reading.tokens if one.model)):
                 self.served = Served(engine=reading.engine, models=models)
@@ -70,27 +68,27 @@ class Counted:
 
 
 class JobMeter:
-    """The use of all runs of one node."""
+    """Tracks the usage of all running jobs on a node."""
 
     def __init__(self) -> None:
-        """Begin; runs are told by the ids of their jobs."""
+        """Start with no jobs."""
         self.joules_total = 0.0
-        """Of all runs, since the agent started."""
+        """Total for all jobs since the agent started."""
         self._runs: dict[str, Counted] = {}
 
     def begin(self, job: Job, kept: Mapping[str, Any] | None = None) -> None:
-        """A run begins, or was found running, with what was kept of its use."""
+        """Start metering an attempt, resuming from persisted usage if given."""
         self._runs[job.id] = _run_of(job, kept or {})
 
     def kept(self, job: Job) -> dict[str, Any] | None:
-        """What to keep of a run's use, so that an agent that starts anew goes on from there."""
+        """Return the usage to persist across agent restarts."""
         run = self._runs.get(job.id)
         if run is None:
             return None
         return {
             "epoch": job.epoch,
             "attempt": job.attempt,
-            "gpu_joules": dict(run.gpu_joules),  # written by a thread while it goes on here
+            "gpu_joules": dict(run.gpu_joules),  # copied because another thread writes it out
             "joules": run.joules,
             "token_counts": dict(run.token_counts),
             "tokens": run.tokens,
@@ -98,11 +96,11 @@ class JobMeter:
         }
 
     def end(self, job: Job) -> None:
-        """It is over, and its use is kept."""
+        """Stop metering an ended attempt."""
         self._runs.pop(job.id, None)
 
     def take(self, snapshot: Snapshot, jobs: Iterable[Job]) -> None:
-        """What the machine says now."""
+        """Update usage from a snapshot and the running jobs."""
         gpus = {gpu.uuid: gpu for gpu in snapshot.gpus}
         for job in jobs:
             run = self._runs.get(job.id)
@@ -125,23 +123,23 @@ class JobMeter:
                 run.take_tokens(one for one in snapshot.app.endpoints if one.endpoint == endpoint)
 
     def use_of(self, job: Job) -> Use:
-        """What a run has used so far."""
+        """Return the current attempt's usage."""
         run = self._runs.get(job.id, Counted())
         return Use(energy_joules=run.joules, tokens=run.tokens)
 
     def served_by(self, job: Job) -> Served | None:
-        """Which models it serves; None for none, or where it has not said."""
+        """Return the models that the job serves, if it reports any."""
         run = self._runs.get(job.id)
         return None if run is None else run.served
 
     def power_watts_of(self, job: Job) -> float | None:
-        """What its GPUs draw now."""
+        """Return the current draw of the job's GPUs."""
         run = self._runs.get(job.id)
         return None if run is None else run.power_watts
 
 
 def _run_of(job: Job, kept: Mapping[str, Any]) -> Counted:
-    """What was kept of another run, or by another version, is none of this one."""
+    """Restore persisted usage, ignoring other attempts and unknown formats."""
     try:
         if (kept["epoch"], kept["attempt"]) != (job.epoch, job.attempt):
             return Counted()
@@ -157,20 +155,20 @@ def _run_of(job: Job, kept: Mapping[str, Any]) -> Counted:
 
 
 def _served_of(kept: Mapping[str, Any] | None) -> Served | None:
-    """None as well where an earlier version kept nothing of it."""
+    """Restore the served models; older versions did not persist them."""
     if kept is None:
         return None
     return Served(engine=str(kept["engine"]), models=tuple(map(str, kept["models"])))
 
 
 def metrics_url_of(spec: JobSpec) -> str | None:
-    """Where a job tells of its own work; an engine does beside its other routes."""
+    """Return the job's metrics URL; an engine defaults to its `/metrics`."""
     if spec.metrics_url is not None:
         return spec.metrics_url
     return None if spec.engine_url is None else f"{spec.engine_url.rstrip('/')}/metrics"
 
 
 def metrics_urls_of(jobs: Iterable[Job]) -> tuple[str, ...]:
-    """Where these jobs tell of their tokens, each once."""
+    """Return the distinct metrics URLs of these jobs."""
     urls = (metrics_url_of(job.spec) for job in jobs if job.spec is not None)
     return tuple(dict.fromkeys(url for url in urls if url is not None))

@@ -1,22 +1,18 @@
-"""What follows for a job from what is seen of it: still running, over, to be queued again.
-
-Pure. Its own file because here it is decided what an end means, and the rule is short: nothing ends
-for the journal before it is proved that nothing of it runs. It must not know processes.
-"""
+"""Decides whether a job whose exit is confirmed has ended or is requeued."""
 
 from cluster.base.structs import dataclass
 from esnode.workloads.job import Job
 from esnode.workloads.records import AnyRecord, Ended, Purpose, Result, Stopped
 
-MACHINE_RESTARTED = "its machine started anew"
-SUPERVISOR_GONE = "its supervisor was killed"
+MACHINE_RESTARTED = "the job's node rebooted"
+SUPERVISOR_GONE = "the job's supervisor was killed"
 NOT_SAVED = "progress lost: the job wrote no checkpoint before it stopped"
 INCOMPLETE = "progress may be lost: the job failed or was killed while writing its checkpoint"
 FAILED_SAVES = (NOT_SAVED, INCOMPLETE)
 """The losses that a job with `checkpoint.class: app` does not expect."""
-NOT_STARTED = "nothing of it had been started yet"
+NOT_STARTED = "the job had not started yet"
 AGAIN_SECONDS = 10.0
-"""Before another try to start what the machine refused to."""
+"""Retry delay after a temporary start failure."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -34,20 +30,19 @@ class CheckpointOutcome:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class End:
-    """How a run has ended; nothing of it runs any more."""
+    """The confirmed end of an attempt."""
 
     reason: str
-    """In one line."""
     is_own: bool
-    """It ended by itself: what it returned is its result."""
+    """The job exited by itself, so its exit code determines the result."""
     is_refused: bool = False
-    """It can never be started as it is."""
+    """The start failed permanently."""
     has_run: bool = True
-    """Something of it may have run; if not, nothing is lost by starting it later."""
+    """False only if the attempt certainly never started."""
     is_fenced: bool = False
-    """Another node has a later right to it."""
+    """Another node owns a later epoch."""
     has_saved: bool = True
-    """If it was asked to, before it was stopped."""
+    """False if a requested checkpoint timed out."""
     exit_code: int | None = None
     exit_signal: int | None = None
     energy_joules: float | None = None
@@ -56,7 +51,7 @@ class End:
 
 
 def fold_end(job: Job, end: End, *, now_unix_seconds: float) -> AnyRecord:
-    """The record of an end."""
+    """Build the journal record for an ended attempt."""
     result = _result(job, end)
     loss = _progress_lost(job, end, result)
     if result is None:
@@ -87,14 +82,14 @@ def fold_end(job: Job, end: End, *, now_unix_seconds: float) -> AnyRecord:
 
 
 def _result(job: Job, end: End) -> Result | None:
-    """How the job is over; None where it is to be queued again."""
+    """Return the job's result; None if it is requeued."""
     stop = job.stop
     if end.is_fenced:
         return Result.STOPPED
     if end.is_refused:
         return Result.FAILED
     if end.is_own and end.exit_code == 0:
-        return Result.SUCCEEDED  # also when it was asked to stop: it had done all that it had to
+        return Result.SUCCEEDED  # even if a stop was requested
     if stop is not None and stop.purpose in (Purpose.REQUEUE, Purpose.MOVE):
         return None
     if stop is not None:
@@ -107,13 +102,13 @@ def _result(job: Job, end: End) -> Result | None:
 
 
 def again_in_seconds(job: Job, now_unix_seconds: float) -> float:
-    """How long a job still has to wait for its next try; a clock that was set back adds nothing."""
+    """Return the remaining retry delay; a backward clock step never extends it."""
     left = job.not_before_unix_seconds - now_unix_seconds
     return left if 0.0 < left <= AGAIN_SECONDS else 0.0
 
 
 def may_go_on(job: Job) -> bool:
-    """Whether a run that was ended from outside is followed by another."""
+    """Return whether an interrupted job is restarted."""
     assert job.spec is not None
     return job.spec.may_run_again or job.spec.restart_policy != "never"
 

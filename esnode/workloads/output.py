@@ -1,8 +1,4 @@
-"""Reading what a job has written: the newest part, and on from there, across rotated files.
-
-Its own file because it must say what is missing: whoever reads on after the files have gone round
-is told, not given a seam without a mark. It must not know who writes.
-"""
+"""Reads job logs across rotated files, reporting any gap caused by rotation."""
 
 import codecs
 import contextlib
@@ -17,22 +13,22 @@ from cluster.base.structs import dataclass
 NAME = "output.log"
 PIECE_BYTES_MAX = 256 * 1024
 TURNS_MAX = 3
-"""So often the files may go round while they are opened."""
+"""Rotations tolerated while the files are being opened."""
 _CURSOR = re.compile(r"(\d{1,20}):(\d{1,20})", re.ASCII)
 _EPOCH_MARK = re.compile(r"--- esnode: end of epoch (\d{1,18}), start of epoch (\d{1,18}) ---\n")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Output:
-    """One piece."""
+    """A chunk of a job's log."""
 
     text: str
     cursor: str
-    """Where the next piece begins; empty where nothing was ever written."""
+    """Position of the next chunk; empty if there is no log yet."""
     is_more: bool
-    """There is more now."""
+    """More output is available now."""
     has_gap: bool = False
-    """What came after the cursor given is gone."""
+    """Output after the given cursor was lost to rotation."""
 
 
 def read_output(
@@ -42,13 +38,10 @@ def read_output(
     tail_bytes: int = PIECE_BYTES_MAX,
     is_growing: bool = False,
 ) -> Output:
-    """What begins `tail_bytes` before the end, or comes after a cursor. Blocks.
+    """Read up to `PIECE_BYTES_MAX` after `cursor`, or from `tail_bytes` before the end.
 
-    One piece of it, at most `PIECE_BYTES_MAX`. Half a character at its end is left for the next
-    piece where there is more, or may be: a job that runs writes in blocks, whatever they cut.
-
-    Raises:
-        OSError: it cannot be read.
+    A trailing partial UTF-8 character is deferred if more output may follow. Blocks; raises
+    `OSError`.
     """
     with ExitStack() as stack:
         files = _open_all(folder, stack)
@@ -108,11 +101,11 @@ def split_epochs(text: str, latest: int) -> list[tuple[int, str]]:
 
 
 def output_size(folder: Path) -> int:
-    """How much is kept now, in bytes."""
+    """Return the total size of the retained logs in bytes."""
     total = 0
     with contextlib.suppress(OSError):
         for path in _files(folder):
-            with contextlib.suppress(FileNotFoundError):  # it has gone round
+            with contextlib.suppress(FileNotFoundError):  # rotated meanwhile
                 total += path.stat().st_size
     return total
 
@@ -128,10 +121,9 @@ def _files(folder: Path) -> list[Path]:
 
 
 def _open_all(folder: Path, stack: ExitStack) -> list[int]:
-    """All files, oldest first, each once.
+    """Open each log file once and return the descriptors, oldest first.
 
-    They go round meanwhile: each becomes older by one. So the newest is opened first, and who moves
-    on is met twice and never missed.
+    Files are opened newest first, so a concurrent rotation can repeat a file but never skip one.
     """
     found: dict[int, int] = {}
     for number in range(len(_files(folder)) + TURNS_MAX):

@@ -1,8 +1,4 @@
-"""What a plan to make room means for the jobs of this node: who goes, how, and with what promise.
-
-Pure. Its own file because an order to take something from somebody is made here, and has to say for
-whom, what it frees, and what is lost. It must not know whether anybody allows it.
-"""
+"""Turns the scheduler's preemption plans into stop requests and pending reasons."""
 
 from cluster.base.structs import replace
 from esnode.workloads.decisions import Making, RoomMaking
@@ -16,13 +12,11 @@ from esnode.workloads.scheduler.preemption_levels import STEP_OF
 from esnode.workloads.state import Book
 
 STOPPING_LEVELS = ("L4", "L6")
-"""Steps that free what a job holds. L1 takes no place and has no order: a job's power is lowered
-with its machine's cap down to the lowest limits without anybody being asked, and its weight while
-somebody of higher priority runs beside it (`sharing`)."""
+"""Levels that free a job's resources. Power capping and priority throttling already cover L1."""
 
 
 def room_of(preempt: Preempt, book: Book, *, age_seconds: float | None) -> RoomMaking | None:
-    """The order; None where the plan only presses, which frees no place."""
+    """Build the preemption request; None if the plan only throttles."""
     if any(one.level not in STOPPING_LEVELS for one in preempt.victims):
         return None
     waiter = book.get(JobId(preempt.job))
@@ -36,7 +30,7 @@ def room_of(preempt: Preempt, book: Book, *, age_seconds: float | None) -> RoomM
             Making(
                 job=job.id,
                 purpose=Purpose.REQUEUE if job.spec.may_run_again else Purpose.END,
-                reason=f"makes room for {shown(waiter)} ({one.level})",
+                reason=f"preempted for {shown(waiter)} ({one.level})",
                 promised_by_unix_seconds=one.promised_at_seconds or 0.0,
                 level=one.level,
                 owner=job.owner.user or str(job.owner.uid),
@@ -57,7 +51,7 @@ def room_of(preempt: Preempt, book: Book, *, age_seconds: float | None) -> RoomM
 
 
 def shown(job: Job | None, job_id: str = "") -> str:
-    """A job, for people."""
+    """Format a job's name and short id."""
     return job_id if job is None else f"{job.name} ({job.id[-8:]})"
 
 
@@ -92,10 +86,7 @@ def why_not_preempted(
 def with_yields(
     machine: MachinePlace, history: History, policy: Policy, now: float
 ) -> MachinePlace:
-    """The machine as others are told of it: which of its GPUs are to be had by who comes first.
-
-    None are once as many have gone within the hour as may.
-    """
+    """Mark the node's preemptible GPUs for peers; none once the hourly limit is reached."""
     if not history.remaining_count(machine.node, policy, now):
         return machine
     yields = {

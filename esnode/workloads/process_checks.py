@@ -1,8 +1,6 @@
-"""Whether a job's processes may be touched by what this node does by itself.
+"""Checks a job's processes against `protected_processes` before an automatic action.
 
-Its own file because it joins the list that nobody can lift (`esnode.workloads.protected_processes`) with what
-the process table says. A job's group can hold more than the job: a service that somebody started
-from within it carries its name. Who orders a stop by hand knows what they stop, and is not asked.
+A system service started from within a job counts among its processes. Manual stops skip this check.
 """
 
 import contextlib
@@ -15,10 +13,7 @@ from esnode.workloads.protected_processes import Described, forbidden_line
 
 
 def why_untouchable(pids: Iterable[int], owner_uid: int, proc: Path = PROC) -> str:
-    """Why a job with these processes is left alone, in one line; empty where it is not.
-
-    One that has ended meanwhile forbids nothing.
-    """
+    """Return why one of these live processes is protected; empty if none is."""
     for pid in pids:
         described = describe_process(pid, proc)
         if described is None:
@@ -30,7 +25,7 @@ def why_untouchable(pids: Iterable[int], owner_uid: int, proc: Path = PROC) -> s
 
 
 def describe_process(pid: int, proc: Path = PROC) -> Described | None:
-    """A process as the rules want to know it; None for one that is gone."""
+    """Read a process's attributes from /proc; None if it has exited."""
     folder = proc / str(pid)
     try:
         text = (folder / "stat").read_bytes()

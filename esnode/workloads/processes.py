@@ -1,8 +1,7 @@
-"""Processes that cannot be mistaken: by their start, through a descriptor, never by a bare number.
+"""Process lookup and signalling that is safe against pid reuse.
 
-Its own file because every signal that the agent sends goes through here. A pid may be another
-process by the time one acts on it; a pidfd whose start was checked after it was opened may not.
-Source: pidfd_open(2); proc_pid_stat(5), field 22.
+Signals go through a pidfd whose start time is checked after opening. Source: pidfd_open(2);
+proc_pid_stat(5), field 22.
 """
 
 import contextlib
@@ -21,17 +20,16 @@ JOB_VARIABLE = b"ESNODE_JOB_ID="
 EPOCH_VARIABLE = b"ESNODE_JOB_EPOCH="
 AGENT_VARIABLE = b"ESNODE_JOB_AGENT="
 ROUNDS_MAX = 10
-"""Where processes begin and end all the time, somebody is always new."""
+"""Bounds rescans on hosts that constantly start processes."""
 
 
 def start_ticks(pid: int, proc: Path = PROC) -> int | None:
-    """When a process started, in ticks since the boot; None for one that is gone or a zombie.
+    """Return a process's start time in ticks since boot; None if exited or a zombie.
 
-    One whose first thread has ended while others run is no zombie, whatever its state letter says:
-    that is how a process looks that is stuck in a driver.
+    A zombie leader with live threads counts as alive: processes stuck in a driver look like that.
 
     Raises:
-        OSError: nothing more can be opened, which says nothing of a process.
+        OSError: out of descriptors or memory.
     """
     try:
         fields = (proc / str(pid) / "stat").read_bytes().rpartition(b")")[2].split()
@@ -45,21 +43,21 @@ def start_ticks(pid: int, proc: Path = PROC) -> int | None:
 
 
 def _raise_if_crowded(error: OSError) -> None:
-    """Whoever cannot be looked at for that may be there: a job is not dead by it."""
+    """Re-raise resource exhaustion, which must not be mistaken for a dead process."""
     if error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):
         raise error
 
 
 def is_alive(pid: int, ticks: int) -> bool:
-    """Whether exactly this process lives."""
+    """Return whether the process with this pid and start time is alive."""
     return start_ticks(pid) == ticks
 
 
 def send(pid: int, ticks: int, number: signal.Signals) -> bool:
-    """Signal exactly this process; whether it was there to be signalled.
+    """Signal the process with this pid and start time; return whether it existed.
 
     Raises:
-        PermissionError: it is another user's.
+        PermissionError: the process belongs to another user.
     """
     try:
         descriptor = os.pidfd_open(pid)
@@ -79,20 +77,20 @@ def send(pid: int, ticks: int, number: signal.Signals) -> bool:
 
 
 def signal_all(pids: Iterable[tuple[int, int]], number: signal.Signals) -> None:
-    """Signal each of these, given as (pid, start in ticks); those that are others' are left."""
+    """Signal each (pid, start ticks), ignoring permission errors."""
     for pid, ticks in pids:
         with contextlib.suppress(PermissionError):
             send(pid, ticks, number)
 
 
 def kill_all(pids: Iterable[tuple[int, int]]) -> None:
-    """End each of these, given as (pid, start in ticks)."""
+    """Send SIGKILL to each (pid, start ticks)."""
     signal_all(pids, signal.SIGKILL)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Named:
-    """A process that carries the name of a job in its environment."""
+    """A process with a job id in its environment."""
 
     job: JobId
     epoch: int
@@ -100,32 +98,31 @@ class Named:
     start_ticks: int
     uid: int
     agent: str = ""
-    """Which agent of this machine it says to be of; empty where it says nothing."""
+    """The value of `ESNODE_JOB_AGENT`; empty if unset."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Looked:
-    """What one look at all processes has shown."""
+    """The result of scanning all processes."""
 
     named: tuple[Named, ...]
     silent: Mapping[int, int]
-    """Who hangs so that it cannot be asked for its name: start in ticks by pid."""
+    """Start ticks, by pid, of hung processes whose environment could not be read."""
 
 
 def find_named(proc: Path = PROC) -> tuple[Named, ...]:
-    """All processes that carry the name of a job and can be asked for it; see `look_for_named`."""
+    """Return the readable processes tagged with a job id; see `look_for_named`."""
     return look_for_named(Environments(), proc).named
 
 
 def look_for_named(environments: Environments, proc: Path = PROC) -> Looked:
-    """All processes that carry the name of a job, whoever gave it to them.
+    """Scan for processes with a valid job id in their (untrusted) environment.
 
-    Those of other users are not seen unless we are root; our own jobs are ours to see. A name that
-    is no job's id is none: what is in an environment was written by whoever likes to. Whoever has
-    begun during the look is looked at as well: its parent may have ended before it was asked.
+    Only root sees other users' processes. The scan repeats for new pids, since a parent may fork
+    and exit during it.
 
     Raises:
-        OSError: it cannot be seen who there is.
+        OSError: the process table cannot be read.
     """
     found: list[Named] = []
     silent: dict[int, int] = {}
@@ -164,11 +161,7 @@ def _named(pid: int, environment: bytes | OSError, proc: Path) -> Named | None:
 
 
 def owner_of(pid: int, proc: Path = PROC) -> int | None:
-    """Whose a process is; None for one that is gone.
-
-    Raises:
-        OSError: nothing more can be opened, which says nothing of a process.
-    """
+    """Return a process's uid; None if it has exited. Raises `OSError` on resource exhaustion."""
     try:
         return (proc / str(pid)).stat().st_uid
     except OSError as error:

@@ -1,10 +1,7 @@
-"""Processes that nothing here may ever touch, whatever a configuration says.
+"""The deny list of processes that no automatic action may touch, regardless of configuration.
 
-Pure, over a process that somebody described. Its own file so that it is one list, read by people
-before they trust a feature. What is not known about a process forbids it: there is no benefit of
-the doubt. It must not know why anybody would want to.
-Source: the deny-list of the rules common to every actuator. Kernel threads: kthreadd is pid 2 and
-their parent (kernel/kthread.c). Names are cut to 15 characters by the kernel (TASK_COMM_LEN).
+A process with unknown attributes is protected. Kernel threads are children of kthreadd, pid 2
+(kernel/kthread.c). The kernel truncates names to 15 characters (TASK_COMM_LEN).
 """
 
 from cluster.base.structs import dataclass
@@ -31,44 +28,44 @@ _CUT = frozenset(name[:COMM_CHARACTERS_MAX] for name in NAMES)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Described:
-    """A process as it was found; ``None`` is unknown."""
+    """Process attributes; ``None`` means unknown."""
 
     pid: int
     parent_pid: int | None
     uid: int | None
     name: str | None
-    """As the kernel has it (`comm`)."""
+    """The kernel's `comm`."""
     executable_name: str | None
-    """The last part of the path of what it runs; ``None`` too where it has none."""
+    """Base name of the executable, if any."""
     is_ours: bool | None
-    """The agent, one of its supervisors, or a child of it that is no job."""
+    """The agent, a supervisor, or a non-job child of the agent."""
     has_terminal: bool | None
     is_session_leader: bool | None
 
 
 def forbidden_line(process: Described, *, allowed_uids: tuple[int, ...] = ()) -> str | None:
-    """Why this process must not be touched; None where it may be.
+    """Return why a process is protected; None if it is not.
 
-    `allowed_uids` are system users that a configuration lists; they lift that one rule alone.
+    `allowed_uids` are exempt from the system-user rule only.
     """
     who = f"pid {process.pid}"
     if process.pid <= 1:
-        return f"{who} is the first process"
+        return f"{who} is the init process"
     if KTHREADD_PID in (process.pid, process.parent_pid):
-        return f"{who} is a thread of the kernel"
+        return f"{who} is a kernel thread"
     unknown = _unknown_of(process)
     if unknown:
         return f"{who}: its {unknown} is unknown"
     if process.is_ours:
-        return f"{who} is this agent's own"
+        return f"{who} is part of the agent"
     for name in (process.name or "", process.executable_name or ""):
         if name in NAMES or name in _CUT or name.startswith(PREFIXES):
-            return f"{who} is {name}, which the machine needs"
+            return f"{who} is {name}, a protected system service"
     uid = process.uid
     if uid is None or (uid < FIRST_USER_UID and uid not in allowed_uids):
         return f"{who} belongs to the system user {uid}"
     if process.has_terminal and process.is_session_leader and process.name in SHELLS:
-        return f"{who} is a shell that somebody is logged in to"
+        return f"{who} is a login shell"
     return None
 
 
@@ -77,7 +74,7 @@ def _unknown_of(process: Described) -> str:
         "parent": process.parent_pid,
         "owner": process.uid,
         "name": process.name,
-        "kinship to this agent": process.is_ours,
+        "relationship to the agent": process.is_ours,
         "terminal": process.has_terminal,
         "session": process.is_session_leader,
     }

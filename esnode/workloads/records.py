@@ -1,8 +1,6 @@
-"""What happens to jobs at one node, as it is kept on its disk: one record for each turn.
+"""The record format of the job journal. Changes within a version must be additive.
 
-Its own file because it is the journal's format: additive within its version, read years later. A
-record is written before what it says is done (a start, an answer to a submitter), or after it is
-known (an end). What a run right is: the design's section on work. It must not know files.
+Starts and submissions are recorded before they take effect; exits after they are confirmed.
 """
 
 import json
@@ -16,7 +14,7 @@ from esnode.workloads.ids import BadJobId, JobId, parse_job_id
 
 
 class BadRecord(Exception):
-    """Bytes are no record that this version knows; one line."""
+    """A record is corrupt or of an unknown kind."""
 
 
 class Result(StrEnum):
@@ -25,27 +23,27 @@ class Result(StrEnum):
     SUCCEEDED = "succeeded"
     FAILED = "failed"
     STOPPED = "stopped"
-    """Somebody with the right to do so ended it."""
+    """Stopped on request."""
     INTERRUPTED = "interrupted"
-    """Its machine or its supervisor ended under it, and it may not run again."""
+    """The node or supervisor died, and the job may not be restarted."""
 
 
 class Purpose(StrEnum):
-    """Why a job that runs is to end."""
+    """Why a running job is being stopped."""
 
     CANCEL = "cancel"
-    """For good: somebody does not want it any more."""
+    """Cancelled permanently."""
     REQUEUE = "requeue"
-    """It makes room, and is queued again."""
+    """Preempted and requeued."""
     END = "end"
-    """It makes room for good: it may not run again."""
+    """Stopped without being requeued."""
     MOVE = "move"
-    """It is to go on at another node."""
+    """Stopped for migration."""
 
 
 @base_dataclass(frozen=True, slots=True, kw_only=True)
 class Record:
-    """Part of all records."""
+    """Fields common to all records."""
 
     kind: ClassVar[str] = ""
     job: JobId
@@ -55,7 +53,7 @@ class Record:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Submitted(Record):
-    """The job is the own of this node from now on."""
+    """This node took ownership of the job, by submission or migration."""
 
     kind: ClassVar[str] = "submitted"
     spec: str
@@ -65,23 +63,22 @@ class Submitted(Record):
     groups: tuple[int, ...] = ()
     user: str = ""
     from_node: str = ""
-    """Id of the node that handed it over; empty where it was submitted here."""
+    """Id of the source node; empty for a local submission."""
     right: str = ""
-    """That node's signed word, in hexadecimal."""
+    """The ownership token, in hexadecimal."""
     data_digest: str = ""
-    """Of the checkpoint that came with it, in hexadecimal; empty for none."""
+    """Digest of the migrated checkpoint, in hexadecimal; empty if none."""
     waits_since_unix_seconds: float
-    """When it was first submitted, anywhere: its age in the queue."""
+    """Time of the original submission on any node; determines queue age."""
     moved_unix_seconds: tuple[float, ...] = ()
-    """When it was moved from node to node before."""
+    """Times of earlier migrations."""
     replaces: str = ""
-    """The job of this node whose second copy it is, to serve elsewhere; empty for a job of its own.
-    """
+    """The local job that this job will replace on another node; empty if none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Starting(Record):
-    """It is about to be started with these GPUs; whatever follows, it may run from now on."""
+    """The job is about to start on these GPUs and must be assumed running from now on."""
 
     kind: ClassVar[str] = "starting"
     attempt: int
@@ -91,29 +88,29 @@ class Starting(Record):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StopAsked(Record):
-    """It is to end."""
+    """A stop was requested."""
 
     kind: ClassVar[str] = "stop"
     purpose: Purpose
     by: str
     reason: str
     promised_by_unix_seconds: float = 0.0
-    """When it is to be on again, where it makes room; 0: no promise."""
+    """Target time for restarting a preempted job; 0 if none."""
     to_node: str = ""
-    """To which node it is to be moved."""
+    """The migration's destination."""
     decision: str = ""
-    """By which decision."""
+    """The id of the migration decision or replacement job."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stopped(Record):
-    """Nothing of it runs any more: proved, and it is queued again."""
+    """The attempt's exit is confirmed and the job is requeued."""
 
     kind: ClassVar[str] = "requeued"
     reason: str
     not_before_unix_seconds: float = 0.0
     promised_by_unix_seconds: float = 0.0
-    """Until then it is started again if anything can be; 0: no promise."""
+    """Target time for restarting a preempted job; 0 if none."""
     energy_joules: float | None = None
     tokens: float | None = None
     progress_lost: str = ""
@@ -121,7 +118,7 @@ class Stopped(Record):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ended(Record):
-    """It is over: proved, or it never ran."""
+    """The job has ended: its exit is confirmed, or it never ran."""
 
     kind: ClassVar[str] = "ended"
     result: Result
@@ -145,28 +142,28 @@ class Resumed(Record):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Handed(Record):
-    """The run right of `epoch` is another node's: never to be started here again."""
+    """Ownership of `epoch` was transferred; this node must not start the job."""
 
     kind: ClassVar[str] = "handed"
     to_node: str
     to_name: str = ""
     reason: str = ""
     right: str = ""
-    """This node's signed word, in hexadecimal: said again until the other has answered."""
+    """The ownership token, in hexadecimal; resent until the destination responds."""
     work: str = ""
-    """The job as the other was told it: the word names its digest."""
+    """The encoded job whose digest is in the token."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Released(Record):
-    """The other node has it on its disk."""
+    """The destination has persisted the job."""
 
     kind: ClassVar[str] = "released"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reowned(Record):
-    """The other node has promised never to start it: this one has it again, as `epoch`."""
+    """The destination declined, so this node owns the job again at `epoch`."""
 
     kind: ClassVar[str] = "reowned"
     reason: str = ""
@@ -174,7 +171,7 @@ class Reowned(Record):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reclaimed(Record):
-    """An operator says that whoever had it is off: it is this node's again, as `epoch`."""
+    """An operator reassigned the job from a powered-off node to this node at `epoch`."""
 
     kind: ClassVar[str] = "reclaimed"
     reason: str = ""
@@ -182,7 +179,7 @@ class Reclaimed(Record):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Overtaken(Record):
-    """An operator has given it to another node as `epoch`, while this one was thought to be off."""
+    """An operator reassigned the job to another node at `epoch`, believing this node was off."""
 
     kind: ClassVar[str] = "overtaken"
     to_node: str
@@ -192,7 +189,7 @@ class Overtaken(Record):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Declined(Record):
-    """A promise never to start the job as `epoch`, whoever hands it over."""
+    """This node will never start the job at `epoch`."""
 
     kind: ClassVar[str] = "declined"
     reason: str = ""
@@ -201,21 +198,21 @@ class Declined(Record):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settled(Record):
-    """Who handed it over as `epoch` will never ask about that again."""
+    """The source will not retry the commit of `epoch`."""
 
     kind: ClassVar[str] = "settled"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Forgotten(Record):
-    """An old end is no longer shown."""
+    """The job's record has expired."""
 
     kind: ClassVar[str] = "forgotten"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Kept(Record):
-    """A whole job, in the place of all its records before."""
+    """A snapshot that replaces a job's earlier records during compaction."""
 
     kind: ClassVar[str] = "kept"
     state: str
@@ -248,11 +245,7 @@ def encode_record(record: AnyRecord) -> bytes:
 
 
 def decode_record(data: bytes) -> AnyRecord:
-    """The record that these bytes are.
-
-    Raises:
-        BadRecord: they are none that this version knows.
-    """
+    """Decode a journal record. Raises `BadRecord`."""
     try:
         document = json.loads(data)
         kind = _KINDS[document.pop("kind")]
@@ -264,5 +257,5 @@ def decode_record(data: bytes) -> AnyRecord:
     except (ValueError, BadJobId) as error:
         raise BadRecord(f"a damaged record of kind {kind.kind!r}: {error}") from None
     if record.epoch < 1:
-        raise BadRecord(f"a record of epoch {record.epoch}")
+        raise BadRecord(f"a record with invalid epoch {record.epoch}")
     return record

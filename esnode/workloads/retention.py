@@ -1,9 +1,7 @@
-"""Which ends of jobs are no longer shown.
+"""Expires the records of finished jobs.
 
-Its own file because an end that is forgotten could be run again by whoever asks with its id once
-more, and takes the job's output along: it is kept for longer than anybody asks. Only time that this
-node has seen pass counts, however often that was interrupted. A clock that was wrong at the boot
-and is set right jumps by years, and makes nothing old; neither does a machine that was off.
+Expiry deletes a job's logs and lets its id run again, so retention must outlast client retries. Age
+counts only time that the agent observed; large clock jumps and long downtime do not age a job.
 """
 
 import contextlib
@@ -27,9 +25,9 @@ from esnode.workloads.state import Book
 ENDED_KEPT_MAX = 1000
 ENDED_KEPT_SECONDS = 7 * 86_400.0
 RECENT_SECONDS = 3600.0
-"""However many there are: a submitter that got no answer asks again within minutes."""
+"""Minimum retention regardless of job count; clients retry within minutes."""
 GAP_SECONDS = 86_400.0
-"""More than that between two looks did not pass here."""
+"""A longer gap between polls is treated as a clock jump."""
 LOOK_SECONDS = 60.0
 KEEP_SECONDS = 3600.0
 NAME = "seen.json"
@@ -41,16 +39,16 @@ UNREADABLE = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Seen:
-    """How much time has passed here, as far as this node has looked at its clock."""
+    """A clock that accumulates only observed time."""
 
     last_unix_seconds: float
     total_seconds: float = 0.0
-    """Of all times between two looks that can have passed."""
+    """The sum of plausible intervals between polls."""
     ended_at: Mapping[JobId, float] = field(default_factory=dict)
-    """How much it was when a job was first seen to be over."""
+    """The value of `total_seconds` when each job was first seen finished."""
 
     def at(self, now: float, over: Iterable[JobId]) -> "Seen":
-        """One look later, with these jobs over."""
+        """Advance to `now`; `over` lists the finished jobs."""
         passed = now - self.last_unix_seconds
         total = self.total_seconds + (passed if 0.0 <= passed <= GAP_SECONDS else 0.0)
         return Seen(
@@ -60,12 +58,12 @@ class Seen:
         )
 
     def age_seconds(self, job: Job) -> float:
-        """How long ago a job ended, as far as that was seen."""
+        """Return the observed time since the job finished."""
         return self.total_seconds - self.ended_at.get(job.id, self.total_seconds)
 
 
 def old_ends(book: Book, seen: Seen) -> tuple[Forgotten, ...]:
-    """A record for each, the oldest first."""
+    """Return expiry records for jobs past retention, oldest first."""
     over = sorted((job for job in book if _is_over(job)), key=lambda job: _order(job, seen))
     excess = len(over) - ENDED_KEPT_MAX
     return tuple(
@@ -85,10 +83,7 @@ def _is_kept_in_full(job: Job) -> bool:
 async def forget_for_ever(
     journal: JobJournal, unix_clock: Callable[[], float], busy: Container[JobId]
 ) -> None:
-    """Now and then forget ends that nobody asks for any more, until cancelled.
-
-    `busy` has jobs whose last run is still being ended: that can be hard.
-    """
+    """Expire finished jobs until cancelled, except `busy` jobs that are still being killed."""
     path, now = journal.folder / NAME, unix_clock()
     kept = seen = await trio.to_thread.run_sync(_read, path, now, abandon_on_cancel=True)
     while True:
@@ -99,12 +94,12 @@ async def forget_for_ever(
             await trio.to_thread.run_sync(_write, path, seen, abandon_on_cancel=True)
         records = [one for one in old_ends(journal.book, seen) if one.job not in busy]
         if records:
-            with contextlib.suppress(DurableFailed, Contradicted):  # a later pass
+            with contextlib.suppress(DurableFailed, Contradicted):  # retried next pass
                 await journal.add(*records)
 
 
 def _read(path: Path, now: float) -> Seen:
-    """What cannot be read was never seen: everything is kept for longer."""
+    """Load the clock; an unreadable file resets it, which only extends retention."""
     try:
         document = json.loads(path.read_bytes())
         last, total = (float(document[name]) for name in ("last", "total_seconds"))
@@ -131,7 +126,7 @@ def _order(job: Job, seen: Seen) -> tuple[float, float, JobId]:
 
 
 def _is_over(job: Job) -> bool:
-    """What came from another node is kept until that node asks no more: it would be run again."""
+    """Return whether a job is finished and no retried migration commit could rerun it."""
     if job.from_node and not job.is_settled:
         return False
     return job.phase in (Phase.ENDED, Phase.GONE, Phase.DECLINED)

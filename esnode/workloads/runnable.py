@@ -1,9 +1,4 @@
-"""Whether a job that runs on one machine would find its files on another.
-
-Its own file because a job that is sent to where its program is not would only fail there. What is
-looked for are the files that its command names and that are there at its present node. Blocks. It
-must not know who asks, nor how an answer travels.
-"""
+"""Checks that the files in a job's command exist on the destination node. All calls block."""
 
 import contextlib
 import os
@@ -62,7 +57,7 @@ def _script_names(command: Sequence[str]) -> Iterator[str]:
 
 
 def named_paths(spec: JobSpec) -> tuple[str, ...]:
-    """Files and folders from the root on that the command names, and that this machine has."""
+    """Return the absolute paths that the job references and that exist on this node."""
     named = []
     if spec.workdir:
         named = [spec.workdir, *local_scripts(spec.command, spec.workdir)]
@@ -79,12 +74,12 @@ def named_paths(spec: JobSpec) -> tuple[str, ...]:
 
 
 def why_not_runnable(spec: JobSpec, paths: tuple[str, ...]) -> str:
-    """What this machine lacks of it; empty where it has all."""
+    """Return which required file is missing on this node; empty if none."""
     missing = [path for path in paths if not os.path.exists(path)]
     if missing:
-        return f"there is no {missing[0]} there"
+        return f"{missing[0]} does not exist on the destination"
     program = spec.command[0]
     where = dict(spec.environment).get("PATH", PATH)
     if "/" not in program and shutil.which(program, path=where) is None:
-        return "the job's program is not on its PATH there"  # public: must not quote the command
+        return "the job's program is not on its PATH on the destination"  # public: must not quote the command
     return ""

@@ -1,8 +1,7 @@
-"""One run of one job, from its start or from where an earlier agent left it, to its end.
+"""Runs one job attempt from start or adoption to its persisted exit.
 
-Its own file because everything that waits for a job waits here, one task for each. The end of a run
-is kept when it is proved, however often the disk refuses. The agent's own end leaves the run alone.
-It must not know why a job is to end, nor what else runs.
+The exit is recorded only once confirmed, and failed writes are retried indefinitely. The job keeps
+running if the agent exits.
 """
 
 from collections.abc import Awaitable, Callable, Collection
@@ -27,16 +26,16 @@ log = structlog.get_logger("esnode.jobs")
 LOOK_SECONDS = 2.0
 LOOK_OFTEN_SECONDS = 0.2
 LOOK_AGE_RATIO = 0.25
-"""Of the time that a run has been looked at: so long later, at most, its end is seen."""
+"""Poll interval as a fraction of the time the attempt has been monitored."""
 RETRY_SECONDS = 1.0
 FAULT_SECONDS = 5.0
-"""After a fault of ours, until it is tried again."""
+"""Retry delay after an internal error."""
 SAVED_LOOK_SECONDS = 0.2
 FOLLOW_SAVES_SECONDS = 15.0
 SAVED_JUST_NOW_SECONDS = 2.0
-"""What was saved by then is not saved again before the job ends."""
+"""A checkpoint this recent is not requested again before a stop."""
 KILL_AFTER_SECONDS = 10.0
-"""Beyond a job's own grace: then its supervisor is not waited for."""
+"""Time past the grace period after which the agent kills the job itself."""
 
 FOR_GOOD = (Purpose.CANCEL, Purpose.END)
 
@@ -45,7 +44,7 @@ T = TypeVar("T")
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class TendMeans:
-    """What a run's task has at hand."""
+    """The dependencies of a job runner."""
 
     journal: JobJournal
     adapter: Adapter
@@ -53,17 +52,17 @@ class TendMeans:
     unix_clock: Callable[[], float]
     read_boot_id: Callable[[], str]
     drain: Callable[[Job], Awaitable[None]]
-    """Waits until an engine has no more requests under way."""
+    """Waits until an engine has no in-flight requests."""
     lay_out: Callable[[Job], Awaitable[None]]
-    """Before the first start: what the job brought from another node."""
+    """Restores a migrated checkpoint before the job starts; raises `AdapterFailed`."""
     use_of: Callable[[Job], Use]
-    """What the run has used, asked once it has ended."""
+    """Returns the attempt's usage; called after it ends."""
     why_left_on_gpus: Callable[[Collection[str], Collection[int]], Awaitable[str]]
-    """Which of these processes the driver still lists on these GPUs; empty for none."""
+    """Describes any of these pids that the driver still lists on these GPUs; empty if none."""
 
 
 class Tender:
-    """The task of one run."""
+    """Starts, monitors and stops one job attempt."""
 
     def __init__(self, means: TendMeans, job: JobId) -> None:
         self._means = means
@@ -71,80 +70,77 @@ class Tender:
         self._woken = trio.Event()
         self._limiter = trio.CapacityLimiter(1)
         self.gpus = means.journal.book.gpus_of(job)
-        """Those that it was given; none once it is queued again."""
+        """The attempt's GPUs; the job record drops them on requeue."""
         self._stopping: trio.CancelScope | None = None
         self._stopping_for: Purpose | None = None
         self._unkept: StopAsked | None = None
-        """An order to end that the disk refused: kept with the end, and followed before."""
+        """A stop request that could not be persisted; it is executed now and written at exit."""
         self._why_unkept = ""
         self.seen: Seen | None = None
         self._pids: tuple[int, ...] = ()
-        """Its processes by the last look that found any: who may still be on its GPUs."""
+        """The last observed pids, to check for leftover GPU contexts."""
         self.trouble = ""
-        """Why its end is not kept yet, or why it does not end."""
+        """Why the job cannot be stopped or its exit cannot be persisted."""
         self._has_saved = True
         self._saved_at_seconds = -SAVED_JUST_NOW_SECONDS
-        """When it last saved because it was asked to, by the event loop's clock."""
+        """Time of the last requested checkpoint, on the event loop's clock."""
         self.saved_unix_seconds: float | None = None
-        """When it last saved, asked or not; None where that was not seen."""
+        """Time of the job's last checkpoint; None if unknown."""
         self.waiting_for = ""
         """Describes the save that is awaited; empty if there is none."""
         self.stage = ""
-        """What is done to end it: ``draining``, ``saving``, ``stopping``."""
+        """The stop stage: ``draining``, ``saving`` or ``stopping``."""
 
     @property
     def job(self) -> Job:
-        """As the journal has it."""
+        """The job's persisted state."""
         job = self._means.journal.book.get(self._id)
         assert job is not None
         return job
 
     @property
     def _stop(self) -> StopAsked | None:
-        """The last order to end it, on disk or not yet."""
+        """The latest stop request, persisted or not."""
         kept, unkept = self.job.stop, self._unkept
         if kept is None or unkept is None:
             return kept or unkept
         return max(kept, unkept, key=lambda one: one.at_unix_seconds)
 
     def wake(self) -> None:
-        """Look at once: it was asked to end, or its supervisor has ended."""
+        """Poll the job immediately."""
         self._woken.set()
 
     def end_unkept(self, order: AnyRecord, why: str) -> bool:
-        """End it though the disk does not take the order: maybe it is this job that fills it.
+        """Stop the job although the request was not persisted; the job may be filling the disk.
 
-        Only where it is to end for good: should the agent end before there is room, it is as if the
-        job had been ended from outside. Returns whether that is done.
+        Returns False for requeues and migrations. If the agent exits before the write succeeds, the
+        job appears to have been stopped externally.
         """
         if not isinstance(order, StopAsked) or order.purpose not in FOR_GOOD:
             return False
         self._unkept, self.stage = order, "stopping"
-        self._why_unkept = self.trouble = f"that it was asked to end is not kept yet: {why}"
+        self._why_unkept = self.trouble = f"the stop request is not persisted yet: {why}"
         self.wake()
         return True
 
     async def save(self) -> bool:
-        """Ask it to save its state while it goes on; whether it says in time that it has."""
+        """Request a checkpoint without stopping the job; return whether it finished in time."""
         job = self.job
         assert job.spec is not None
         return await self._saved(job, job.spec.checkpoint_timeout_seconds)
 
     async def run(self, given: Given | None) -> None:
-        """Start it with what it is given, or go on with a run that is there; until its end.
+        """Start the job, or adopt it if `given` is None, and monitor it until it ends.
 
-        A fault that nobody foresaw ends neither the agent nor the care for this run: it is taken up
-        anew, as after a restart of the agent.
+        After an unexpected error the job is adopted again, as after an agent restart.
         """
         while True:
             try:
                 await self._run(given)
                 return
-            except Exception as fault:  # of one job, which is no reason to leave all others alone
+            except Exception as fault:  # one job's failure must not affect the others
                 log.exception("job_not_tended", job=self._id)
-                self.trouble = (
-                    f"a fault of this agent ({type(fault).__name__}): it is looked at again"
-                )
+                self.trouble = f"internal agent error ({type(fault).__name__}); retrying"
             given, self._stopping, self._stopping_for = None, None, None
             await trio.sleep(FAULT_SECONDS)
 
@@ -160,7 +156,7 @@ class Tender:
     async def _start(self, given: Given) -> End | None:
         try:
             await self._means.lay_out(self.job)
-            job = self.job  # that may have taken minutes
+            job = self.job  # reload: the restore may have taken minutes
             if job.stop is not None or not job.is_live:
                 return End(reason=NOT_STARTED, is_own=False, has_run=False)
             if not self._means.gate.is_open:
@@ -179,7 +175,7 @@ class Tender:
             end = await self._look()
             if end is not None:
                 return end
-            if not self.job.is_live:  # another node has it: here it ends, however often that takes
+            if not self.job.is_live:  # another node owns the job; keep killing it
                 await self._ask(lambda: self._means.adapter.kill(self.job))
             stop = self._stop
             if stop is not None and stop.purpose is not self._stopping_for:
@@ -187,13 +183,13 @@ class Tender:
                     self._stopping.cancel()
                 self._stopping, self._stopping_for = trio.CancelScope(), stop.purpose
                 nursery.start_soon(self._end_it, stop.purpose, self._stopping)
-            # The end of a short run is seen soon, since others wait for its place.
+            # Poll young attempts more often, so that short jobs free their resources quickly.
             pause = min(LOOK_SECONDS, (trio.current_time() - begun) * LOOK_AGE_RATIO)
             with trio.move_on_after(LOOK_OFTEN_SECONDS if stop else max(pause, LOOK_OFTEN_SECONDS)):
                 await self._woken.wait()
 
     async def _look(self) -> End | None:
-        """How the run has ended; None while it goes on or its end is not proved."""
+        """Return the attempt's end; None while it runs or its exit is unconfirmed."""
         job = self.job
         seen = await self._ask(lambda: self._means.adapter.look(job))
         self._saw(seen)
@@ -207,7 +203,7 @@ class Tender:
         if not is_new_boot:
             await self._ask(lambda: self._means.adapter.kill(job))
         left = await self._ask(lambda: self._means.adapter.why_not_dead(job))
-        self.trouble = f"it cannot be ended: {left}" if left else ""
+        self.trouble = f"cannot kill the job: {left}" if left else ""
         if left:
             return None
         if seen.end:
@@ -218,13 +214,13 @@ class Tender:
         return await self._proved(End(reason=reason, is_own=False))
 
     async def _proved(self, end: End) -> End | None:
-        """An end whose processes are gone, once they are off the GPUs as well."""
+        """Return `end` once the driver has released the job's GPU contexts."""
         left = await self._means.why_left_on_gpus(self.job.gpus, self._pids)
-        self.trouble = f"it is not off its GPUs: {left}" if left else ""
+        self.trouble = f"the job has not released its GPUs: {left}" if left else ""
         return None if left else end
 
     async def _end_it(self, purpose: Purpose, scope: trio.CancelScope) -> None:
-        """Drain, save, stop, kill: as far as this purpose wants, until the run is over."""
+        """Drain, checkpoint, stop and finally kill the job; a cancel skips the first two."""
         means, job = self._means, self.job
         assert job.spec is not None
         with scope:
@@ -265,7 +261,7 @@ class Tender:
         return False
 
     async def _follow_saves(self) -> None:
-        """Beside all else: where it saves may be a disk that hangs."""
+        """Track the last checkpoint time in a separate thread, since that disk may hang."""
         job, adapter = self.job, self._means.adapter
         limiter = trio.CapacityLimiter(1)
         while job.spec is not None and job.spec.checkpoint == "app":
@@ -275,7 +271,7 @@ class Tender:
             await trio.sleep(FOLLOW_SAVES_SECONDS)
 
     async def _keep(self, end: End) -> None:
-        """Keep the end on disk, whatever it takes; then take away what is left of the run."""
+        """Persist the exit, retrying until that succeeds, then clean up."""
         use = self._means.use_of(self.job)
         end = replace(
             end,
@@ -283,7 +279,7 @@ class Tender:
             tokens=use.tokens,
             has_saved=self._has_saved,
         )
-        while self.job.is_live:  # else it was kept before a fault of ours, and may wait again
+        while self.job.is_live:  # otherwise already persisted before an internal error
             stop, now = self._stop, self._means.unix_clock()
             job = replace(self.job, stop=stop)
             orders = [stop] if stop is not None and stop is not self.job.stop else []
@@ -291,12 +287,12 @@ class Tender:
                 await self._means.journal.add(*orders, fold_end(job, end, now_unix_seconds=now))
                 break
             except DurableFailed as failed:
-                self.trouble = f"its end is not kept yet: {failed}"
+                self.trouble = f"the job's exit is not persisted yet: {failed}"
                 await trio.sleep(RETRY_SECONDS)
             except Contradicted as contradicted:
                 if not self.job.is_live:
-                    break  # kept before
-                self.trouble = f"its end is not kept yet: {contradicted}"
+                    break  # already persisted
+                self.trouble = f"the job's exit is not persisted yet: {contradicted}"
                 await trio.sleep(RETRY_SECONDS)
         await self._ask(lambda: self._means.adapter.clean(self.job))
 
@@ -306,7 +302,7 @@ class Tender:
         self._pids = (*seen.pids, *main) or self._pids
 
     async def _ask(self, verb: Callable[[], T]) -> T:
-        """One verb of the adapter, in a thread; it may hang, and only this run waits for it."""
+        """Call the adapter in a thread, so that a hang blocks only this job."""
         return await trio.to_thread.run_sync(verb, abandon_on_cancel=True, limiter=self._limiter)
 
 

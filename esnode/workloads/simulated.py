@@ -1,8 +1,4 @@
-"""Jobs on a machine whose GPUs are a file: their work is put on the GPUs, as kernels would be.
-
-Its own file because it is the fake at the lowest door: the job's processes, their supervisor and
-all decisions about them are the real ones. It must not know why a job is started or ended.
-"""
+"""Applies load to simulated GPUs while a job runs. Processes and supervision are real."""
 
 from collections.abc import Mapping
 from pathlib import Path
@@ -15,7 +11,7 @@ from esnode.workloads.job import Job
 
 
 class LoadDoor(Protocol):
-    """The door of a simulated machine through which work comes."""
+    """The load interface of a simulated machine."""
 
     def set_load(
         self,
@@ -26,80 +22,80 @@ class LoadDoor(Protocol):
         owner_pid: int | None = None,
         memory_bytes: int | None = None,
     ) -> None:
-        """Put work on a GPU, in place of what it did."""
+        """Replace a GPU's simulated load."""
         ...
 
 
 class OnSimulatedGpus:
-    """An adapter whose jobs work on simulated GPUs."""
+    """Wraps an adapter so that its jobs load simulated GPUs."""
 
     def __init__(self, adapter: Adapter, door: LoadDoor) -> None:
         self._adapter = adapter
         self._door = door
         self._put: dict[str, int | None] = {}
-        """The process whose work is on each GPU."""
+        """The pid whose load is on each GPU."""
 
     def prepare(self) -> None:
-        """As the adapter."""
+        """Delegate to the wrapped adapter."""
         self._adapter.prepare()
 
     def start(self, job: Job, given: Given) -> Seen:
-        """As the adapter; then its GPUs work."""
+        """Start the job and load its GPUs."""
         seen = self._adapter.start(job, given)
         self._work(job, seen)
         return seen
 
     def look(self, job: Job) -> Seen:
-        """As the adapter; its GPUs work while it runs, and for nobody when it does not."""
+        """Poll the job and match its GPU load to its status."""
         seen = self._adapter.look(job)
         self._work(job, seen)
         return seen
 
     def groups_of(self, job: Job) -> tuple[Path, ...]:
-        """As the adapter."""
+        """Delegate to the wrapped adapter."""
         return self._adapter.groups_of(job)
 
     def group_parents(self) -> tuple[Path, ...]:
-        """As the adapter."""
+        """Delegate to the wrapped adapter."""
         return self._adapter.group_parents()
 
     def why_no_groups(self) -> str:
-        """As the adapter."""
+        """Delegate to the wrapped adapter."""
         return self._adapter.why_no_groups()
 
     def checkpoint(self, job: Job) -> None:
-        """As the adapter."""
+        """Delegate to the wrapped adapter."""
         self._adapter.checkpoint(job)
 
     def is_saved(self, job: Job) -> bool:
-        """As the adapter."""
+        """Delegate to the wrapped adapter."""
         return self._adapter.is_saved(job)
 
     def saved_at_unix_seconds(self, job: Job) -> float | None:
-        """As the adapter."""
+        """Delegate to the wrapped adapter."""
         return self._adapter.saved_at_unix_seconds(job)
 
     def stop(self, job: Job) -> None:
-        """As the adapter."""
+        """Delegate to the wrapped adapter."""
         self._adapter.stop(job)
 
     def kill(self, job: Job) -> None:
-        """As the adapter."""
+        """Delegate to the wrapped adapter."""
         self._adapter.kill(job)
 
     def why_not_dead(self, job: Job) -> str:
-        """As the adapter; nothing of it is on its GPUs then."""
+        """Check for leftover processes, and clear the GPU load if there are none."""
         left = self._adapter.why_not_dead(job)
         if not left:
             self._take_away(job)
         return left
 
     def sweep(self, owned: Mapping[JobId, int]) -> tuple[str, ...]:
-        """As the adapter."""
+        """Delegate to the wrapped adapter."""
         return self._adapter.sweep(owned)
 
     def clean(self, job: Job) -> None:
-        """As the adapter."""
+        """Clear the GPU load and clean up."""
         self._take_away(job)
         self._adapter.clean(job)
 
@@ -133,5 +129,5 @@ class OnSimulatedGpus:
         try:
             self._door.set_load(uuid, ratio, kind, owner_pid=owner_pid, memory_bytes=memory_bytes)
         except (DriverUnavailable, ValueError):
-            return False  # the next look tries again
+            return False  # retried on the next poll
         return True

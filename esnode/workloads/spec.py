@@ -1,9 +1,4 @@
-"""What a job is, as its submitter wrote it: one table of keys.
-
-Its own file because everything about specs is made from this table: reading, `job lint --explain`,
-the document in the journal, the documentation. A key is the path in the YAML file; a name's last
-word is the unit. It must not know how a file is read (`spec_reading`), nor what a job does.
-"""
+"""The job spec fields. This table drives parsing, `job lint --explain`, storage and the docs."""
 
 from collections.abc import Callable
 from dataclasses import MISSING, field, fields
@@ -20,7 +15,7 @@ ENGINES = ("vllm", "sglang", "tgi", "llama.cpp")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SpecKey:
-    """What is known of one key besides its value."""
+    """The metadata of one spec field."""
 
     path: str
     attribute: str
@@ -28,11 +23,11 @@ class SpecKey:
     metavar: str
     why: str
     default: object
-    """`MISSING` for a key without which there is no job."""
+    """`MISSING` for a required field."""
 
     @property
     def is_needed(self) -> bool:
-        """Whether a spec without it is none."""
+        """Whether the field is required."""
         return self.default is MISSING
 
 
@@ -47,11 +42,14 @@ def _key(
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobSpec:
-    """One job as its submitter wants it. Durations are seconds, memory is bytes."""
+    """A job specification. Durations are in seconds, sizes in bytes."""
 
-    name: str = _key("name", "NAME", values.parse_name, "How people call it.")
+    name: str = _key("name", "NAME", values.parse_name, "Job name; need not be unique.")
     command: tuple[str, ...] = _key(
-        "command", "[PROGRAM, ARGUMENT...]", values.parse_command, "What is run; no shell reads it."
+        "command",
+        "[PROGRAM, ARGUMENT...]",
+        values.parse_command,
+        "Program and arguments, run without a shell.",
     )
     adapter: str = _key(
         "adapter",
@@ -64,208 +62,233 @@ class JobSpec:
         "workdir",
         "PATH",
         values.parse_path,
-        "Where it runs. None: a folder of its own.",
+        "Working directory. Default: a new directory for the job.",
         None,
     )
     environment: tuple[tuple[str, str], ...] = _key(
         "environment",
         "{NAME: TEXT}",
         values.parse_environment,
-        "Beside PATH and HOME.",
+        "Environment variables, in addition to PATH and HOME.",
         (),
     )
     gpu_count: int = _key(
         "devices.gpu",
         "N",
         values.whole_between(0, GPUS_MAX),
-        "Whole GPUs, which it has to itself.",
+        "Number of whole GPUs, allocated exclusively.",
         0,
     )
     gpu_memory_bytes: int = _key(
-        "devices.gpu_memory", "SIZE", values.parse_size_bytes, "What each of its GPUs must have.", 0
+        "devices.gpu_memory", "SIZE", values.parse_size_bytes, "Minimum memory per GPU.", 0
     )
     gpu_models: tuple[str, ...] = _key(
         "devices.gpu_model",
         "TEXT|[TEXT...]",
         values.parse_texts,
-        "Only GPUs with one of these in their name: h100, b200.",
+        "Use only GPUs whose model name contains one of these, e.g. h100, b200.",
         (),
     )
     cpu_count: int = _key(
         "cpus",
         "N",
         values.whole_between(0, 4096),
-        "Cores that are counted for it; it may use more while they are idle.",
+        "CPU cores to reserve. The job may use more while they are idle.",
         0,
     )
     memory_bytes: int = _key(
         "memory",
         "SIZE",
         values.parse_size_bytes,
-        "Memory that is counted for it, and its limit where cgroups can set one; 0: neither.",
+        "Memory to reserve; also the limit if cgroups support one. 0: no reservation or limit.",
         0,
     )
     priority: int = _key(
-        "priority", "0..9", values.whole_between(0, PRIORITY_MAX), "9 goes first.", 4
+        "priority",
+        "0..9",
+        values.whole_between(0, PRIORITY_MAX),
+        "Scheduling priority; 9 is highest.",
+        4,
     )
     is_preemptible: bool = _key(
         "preemptible",
         "true|false",
         values.truth,
-        "Whether a job of higher priority may have its place.",
+        "Whether a higher-priority job may preempt this job.",
         False,
     )
     latency: str = _key(
         "latency",
         "low|medium|high",
         one_of("low", "medium", "high"),
-        "How soon an answer is wanted; weighs when a place is chosen.",
+        "Latency sensitivity; `high` favors faster GPUs the most.",
         "medium",
     )
     load: str = _key(
         "load",
         "compute|mixed|decode",
         one_of("compute", "mixed", "decode"),
-        "What more watts bring it: much, some, nearly nothing.",
+        "Workload type: `compute` (compute-bound), `mixed` or `decode` (memory-bound). Sets "
+        "sensitivity to power capping.",
         "mixed",
     )
     minimum_watts: int | None = _key(
         "power.minimum",
         "WATTS",
         values.watts,
-        "Of each GPU: it is not started with less. None: the lowest limit of the GPU.",
+        "Power per GPU required to start the job. Default: the GPU's minimum limit.",
         None,
     )
     expected_watts: int | None = _key(
         "power.expected",
         "WATTS",
         values.watts,
-        "Of each GPU: what it will draw when nothing holds it back. None: as others have.",
+        "Expected uncapped draw per GPU. Default: estimated from `load`.",
         None,
     )
     restart_policy: str = _key(
         "restart.policy",
         "never|on-failure|always",
         one_of("never", "on-failure", "always"),
-        "When it ends by itself, or its machine starts anew.",
+        "Whether to restart the job after it exits or its node reboots.",
         "never",
     )
     restarts_max: int = _key(
-        "restart.maximum", "N", values.whole_between(0, 1_000_000), "Then it has failed.", 5
+        "restart.maximum",
+        "N",
+        values.whole_between(0, 1_000_000),
+        "Maximum number of consecutive restarts.",
+        5,
     )
     restart_backoff_seconds: float = _key(
         "restart.backoff",
         "DURATION",
         parse_duration_seconds,
-        "Before the first restart; doubled each time, at most 60 s.",
+        "Delay before the first restart; doubles each time, up to 60 s.",
         1.0,
     )
     stop_signal: str = _key(
-        "stop.signal", "SIGNAL", values.parse_signal, "How it is asked to end.", "TERM"
+        "stop.signal", "SIGNAL", values.parse_signal, "Signal sent to stop the job.", "TERM"
     )
     stop_grace_seconds: float = _key(
         "stop.grace",
         "DURATION",
         parse_duration_seconds,
-        "How long that may take; then KILL.",
+        "Time between the stop signal and SIGKILL.",
         30.0,
     )
     checkpoint: str = _key(
         "checkpoint.class",
         "none|app",
         one_of("none", "app"),
-        "`app` saves its state when signalled, and goes on from it when started again.",
+        "`app`: the job writes a checkpoint when signalled and resumes from it on restart.",
         "none",
     )
     checkpoint_signal: str = _key(
-        "checkpoint.signal", "SIGNAL", values.parse_signal, "Asks it to save.", "USR1"
+        "checkpoint.signal",
+        "SIGNAL",
+        values.parse_signal,
+        "Signal that requests a checkpoint.",
+        "USR1",
     )
     checkpoint_ready: str = _key(
         "checkpoint.ready",
         "PATH",
         values.parse_path,
-        "The file that it writes last; newer than the signal means saved. Relative to workdir.",
+        "File that the job writes when a checkpoint is complete. Relative to workdir.",
         "checkpoint_ready",
     )
     checkpoint_timeout_seconds: float = _key(
-        "checkpoint.timeout", "DURATION", parse_duration_seconds, "How long a save may take.", 600.0
+        "checkpoint.timeout",
+        "DURATION",
+        parse_duration_seconds,
+        "Time limit for writing a checkpoint.",
+        600.0,
     )
     checkpoint_path: str = _key(
         "checkpoint.path",
         "PATH",
         values.parse_below,
-        "The folder that it saves to, below workdir: this goes with it to another node.",
+        "Checkpoint directory, relative to workdir. Migrates with the job.",
         ".",
     )
     checkpoint_is_shared: bool = _key(
         "checkpoint.shared",
         "true|false",
         values.truth,
-        "Whether other nodes see that folder under the same path; if not, it is copied to them.",
+        "Whether the checkpoint directory is on shared storage at the same path on all nodes. If "
+        "not, migration copies it.",
         False,
     )
     is_idempotent: bool = _key(
         "idempotent",
         "true|false",
         values.truth,
-        "Whether it may be run again from its beginning.",
+        "Whether the job can safely be rerun from the start.",
         False,
     )
     engine: str | None = _key(
-        "engine.kind", "|".join(ENGINES), one_of(*ENGINES), "Which model server it is.", None
+        "engine.kind", "|".join(ENGINES), one_of(*ENGINES), "Model server type.", None
     )
     engine_url: str | None = _key(
-        "engine.url", "URL", values.parse_site, "Where it answers: http://127.0.0.1:8000.", None
+        "engine.url",
+        "URL",
+        values.parse_site,
+        "Base URL of the model server, e.g. http://127.0.0.1:8000.",
+        None,
     )
     drain_timeout_seconds: float = _key(
         "engine.drain_timeout",
         "DURATION",
         parse_duration_seconds,
-        "How long requests under way may take before it is stopped.",
+        "Time allowed for in-flight requests before the server is stopped.",
         300.0,
     )
     is_replicated: bool = _key(
         "engine.replicated",
         "true|false",
         values.truth,
-        "Whether two copies may serve at once: it is moved by starting the second before the first "
-        "is stopped.",
+        "Whether two copies may serve at once. Migration then starts a replacement before "
+        "stopping the original.",
         False,
     )
     metrics_url: str | None = _key(
-        "metrics_url", "URL", values.parse_site, "Its own metrics: tokens are counted for it.", None
+        "metrics_url",
+        "URL",
+        values.parse_site,
+        "The job's Prometheus endpoint, scraped for token counts.",
+        None,
     )
     log_bytes_max: int = _key(
-        "logs.size", "SIZE", values.parse_size_bytes, "Of one file of its output.", 10 * 1024**2
+        "logs.size", "SIZE", values.parse_size_bytes, "Maximum size of one log file.", 10 * 1024**2
     )
     log_files_count: int = _key(
-        "logs.files", "N", values.whole_between(1, 100), "So many are kept.", 3
+        "logs.files", "N", values.whole_between(1, 100), "Number of log files to retain.", 3
     )
     nodes: tuple[str, ...] = _key(
-        "placement.nodes", "NAME|[NAME...]", values.parse_texts, "Only on these.", ()
+        "placement.nodes", "NAME|[NAME...]", values.parse_texts, "Run only on these nodes.", ()
     )
     racks: tuple[str, ...] = _key(
-        "placement.racks", "NAME|[NAME...]", values.parse_texts, "Only in these.", ()
+        "placement.racks", "NAME|[NAME...]", values.parse_texts, "Run only in these racks.", ()
     )
     patience_seconds: float = _key(
         "placement.patience",
         "DURATION",
         parse_duration_seconds,
-        "For how long it rather waits than take GPUs that are three times slower than others of "
-        "the cluster, which are busy.",
+        "How long to wait for busy GPUs that are at least three times as fast as the free ones.",
         0.0,
     )
     is_pinned: bool = _key(
         "placement.pinned",
         "true|false",
         values.truth,
-        "Stays on the node that it was submitted to.",
+        "Keep the job on the node where it was submitted.",
         False,
     )
 
     @property
     def may_run_again(self) -> bool:
-        """Whether stopping it and starting it later loses nothing that it does not allow to."""
+        """Whether the job can safely be stopped and restarted."""
         return self.is_idempotent or self.is_replicated or self.checkpoint == "app"
 
 

@@ -1,9 +1,4 @@
-"""A job's spec from a file and back: YAML or JSON to `JobSpec`, with every mistake named.
-
-Its own file because it is a contract with people. All mistakes are told at once, each with its
-path; an unknown key is a mistake and the nearest known one is named. What a spec leaves out has the
-table's default. It must not know where the text comes from.
-"""
+"""Converts between YAML or JSON and `JobSpec`, reporting all errors with their field paths."""
 
 import difflib
 import json
@@ -48,7 +43,7 @@ _FOREIGN_FIELDS = {
 
 
 class SpecRefused(Exception):
-    """A text is no spec of a job; one line for each mistake."""
+    """An invalid job spec; `lines` has one entry per error."""
 
     def __init__(self, lines: tuple[str, ...]) -> None:
         super().__init__("; ".join(lines))
@@ -56,11 +51,7 @@ class SpecRefused(Exception):
 
 
 def read_spec(text: str | bytes) -> JobSpec:
-    """The spec that a text holds; JSON is YAML too.
-
-    Raises:
-        SpecRefused: with one line for each mistake.
-    """
+    """Parse a spec from YAML or JSON text. Raises `SpecRefused`."""
     try:
         check_size(len(text), TEXT_BYTES_MAX)
         document = parse_yaml(decode_text(text), verbatim=_VERBATIM)
@@ -90,11 +81,7 @@ def _names(path: str, texts: tuple[str, ...], validate: Callable[[str], str]) ->
 
 
 def spec_of(document: object) -> JobSpec:
-    """The spec that a document holds.
-
-    Raises:
-        SpecRefused: with one line for each mistake.
-    """
+    """Parse a spec from a decoded document. Raises `SpecRefused`."""
     if not isinstance(document, Mapping):
         raise SpecRefused(("is not a mapping; the smallest spec is `name:` and `command:`",))
     lines: list[str] = []
@@ -130,7 +117,7 @@ def spec_of(document: object) -> JobSpec:
 
 
 def document_of(spec: JobSpec) -> dict[str, Any]:
-    """The document that reads as this spec, without what is as in the table."""
+    """Serialize a spec, omitting default values."""
     document: dict[str, Any] = {}
     for one in KEYS.values():
         value = getattr(spec, one.attribute)
@@ -145,7 +132,7 @@ def document_of(spec: JobSpec) -> dict[str, Any]:
 
 
 def spec_notes(spec: JobSpec) -> tuple[str, ...]:
-    """What is no mistake, and yet may not be meant."""
+    """Return warnings about valid but probably unintended settings."""
     notes = []
     if spec.is_preemptible and not spec.may_run_again:
         notes.append(
@@ -153,13 +140,16 @@ def spec_notes(spec: JobSpec) -> tuple[str, ...]:
             "Set checkpoint.class: app, or idempotent: true to let it start over."
         )
     if spec.restart_policy != "never" and not spec.may_run_again:
-        notes.append("restart.policy: it is run again from its beginning, see idempotent")
+        notes.append(
+            "restart.policy: a restart reruns the job from its beginning; set "
+            "idempotent: true if that is safe"
+        )
     if _lacks_dash_c(spec.command):
         notes.append(
             'command: a shell with one argument runs a file of that name; "-c" is missing?'
         )
     if spec.workdir is not None and not spec.workdir.startswith("/"):
-        notes.append(f"workdir: {spec.workdir!r} does not begin at /, so it cannot be started")
+        notes.append(f"workdir: {spec.workdir!r} is not an absolute path, so the job cannot start")
     for path, size in (
         ("memory", spec.memory_bytes),
         ("devices.gpu_memory", spec.gpu_memory_bytes),
@@ -181,7 +171,7 @@ def _lacks_dash_c(command: tuple[str, ...]) -> bool:
 
 
 def plain_value(one: SpecKey, value: Any) -> Any:
-    """As YAML and JSON write it."""
+    """Convert a field value to its YAML or JSON form."""
     if one.attribute == "environment":
         return dict(value)
     if one.attribute.endswith("_seconds"):
@@ -218,17 +208,21 @@ def _unknown_line(path: str) -> str:
 
 def _contradictions(spec: JobSpec) -> Iterator[str]:
     if spec.adapter == "engine" and spec.engine_url is None:
-        yield "engine.url: is needed by adapter: engine, to ask it whether it is ready"
+        yield "engine.url: is needed by adapter: engine, for readiness checks"
     if spec.adapter == "engine" and spec.engine is None:
         yield f"engine.kind: is needed by adapter: engine; one of {', '.join(ENGINES)}"
     if spec.adapter != "engine" and (spec.engine or spec.engine_url):
-        yield "engine: is for adapter: engine"
+        yield "engine: requires adapter: engine"
     if spec.is_replicated and spec.adapter != "engine":
-        yield "engine.replicated: is for adapter: engine; any other job runs once at a time"
+        yield (
+            "engine.replicated: requires adapter: engine; other jobs never run two copies at once"
+        )
     if spec.is_replicated and spec.checkpoint != "none":
-        yield "engine.replicated: two copies would save two states; leave out checkpoint"
+        yield (
+            "engine.replicated: two copies would write conflicting checkpoints; remove checkpoint"
+        )
     if spec.gpu_count == 0 and (spec.gpu_memory_bytes or spec.gpu_models):
-        yield "devices: gpu_memory and gpu_model are of GPUs, and devices.gpu is 0"
+        yield "devices: gpu_memory and gpu_model require a GPU, but devices.gpu is 0"
     if (
         spec.minimum_watts is not None
         and spec.expected_watts is not None
@@ -236,9 +230,9 @@ def _contradictions(spec: JobSpec) -> Iterator[str]:
     ):
         yield f"power.minimum: is above power.expected ({spec.expected_watts} W)"
     if spec.log_bytes_max < 4096:
-        yield "logs.size: is below 4 KiB, which is a few lines"
+        yield "logs.size: is below 4 KiB, the minimum"
     if spec.is_pinned and (spec.nodes or spec.racks):
-        yield "placement.pinned: stays where it is submitted; leave out nodes and racks"
+        yield "placement.pinned: cannot be combined with placement.nodes or placement.racks"
 
 
 def _shown(value: object) -> str:
@@ -246,6 +240,6 @@ def _shown(value: object) -> str:
         return shortened(str(value))
     try:
         text = repr(value) if isinstance(value, str) else json.dumps(value, default=str)
-    except TypeError:  # a mapping whose keys are dates, which JSON has not
+    except TypeError:  # JSON cannot encode date keys
         text = str(value)
     return shortened(text)

@@ -1,9 +1,4 @@
-"""How one value of a job's spec is written by people and read by us: sizes, words, signals.
-
-Its own file because these kinds occur in no configuration key. Each parser takes what YAML or JSON
-holds, and returns our value or raises `BadValue` with the half of a sentence that says what would
-have been right. It must not know which key it is parsing for.
-"""
+"""Parsers for job spec values. Each raises `BadValue` with a phrase that follows the value."""
 
 import re
 from collections.abc import Callable, Mapping, Sequence
@@ -19,13 +14,13 @@ _VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]*", re.ASCII)
 SIGNALS = ("TERM", "INT", "HUP", "QUIT", "USR1", "USR2", "KILL")
 RESERVED_PREFIX = "ESNODE_"
 RESERVED = ("CUDA_VISIBLE_DEVICES", "NVIDIA_VISIBLE_DEVICES", "ROCR_VISIBLE_DEVICES")
-"""Set by us, from what the job was given."""
+"""Set by the agent from the job's GPU allocation."""
 WORDS_MAX = 1000
 WORD_CHARACTERS_MAX = 32_000
 
 
 def parse_name(value: object) -> str:
-    """A short name for people; several jobs may have one."""
+    """Parse a job name; names need not be unique."""
     if not isinstance(value, str) or not _NAME.fullmatch(fold_name(value)):
         raise BadValue(
             "is not a name: 1 to 63 of a-z, 0-9, '.', '_' and '-', a letter or digit at both ends"
@@ -34,7 +29,7 @@ def parse_name(value: object) -> str:
 
 
 def parse_below(value: object) -> str:
-    """A path that stays below where it begins."""
+    """Parse a relative path without `..`."""
     if not isinstance(value, str) or not value or not value.isprintable():
         raise BadValue("is not a path")
     if value.startswith("/") or ".." in value.split("/"):
@@ -59,16 +54,19 @@ def parse_word(value: object) -> str:
     if word is None:
         raise BadValue(f"contains {shortened(repr(value))}, which is not text; put it in quotes")
     if "\0" in word:
-        raise BadValue("holds a NUL character")
+        raise BadValue("contains a NUL character")
     if not _is_of_bytes(word):
-        raise BadValue(f"holds {shortened(word)!r}, which is no text")
+        raise BadValue(f"contains {shortened(word)!r}, which is not valid Unicode")
     if len(word) > WORD_CHARACTERS_MAX:
-        raise BadValue(f"holds a text of {len(word)} characters; at most {WORD_CHARACTERS_MAX}")
+        raise BadValue(
+            f"contains a string of {len(word)} characters; at most {WORD_CHARACTERS_MAX} "
+            "are allowed"
+        )
     return word
 
 
 def _is_of_bytes(text: str) -> bool:
-    """Whether a program can be given it: bytes that are no UTF-8 are written as Python does."""
+    """Return whether the text can be encoded for exec, allowing surrogate escapes."""
     try:
         text.encode(errors="surrogateescape")
     except UnicodeEncodeError:
@@ -77,10 +75,10 @@ def _is_of_bytes(text: str) -> bool:
 
 
 def parse_path(value: object) -> str:
-    """The name of a file or folder, as people can read it."""
+    """Parse a printable path."""
     text = parse_text(value)
     if not text.isprintable():
-        raise BadValue(f"holds {shortened(text)!r}, with characters that cannot be shown")
+        raise BadValue(f"contains non-printable characters: {shortened(text)!r}")
     return text
 
 
@@ -88,15 +86,15 @@ def parse_site(value: object) -> str:
     """An http or https URL without blanks and control characters."""
     url = parse_url(value)
     if not url.isprintable() or " " in url:
-        raise BadValue(f"is {shortened(url)!r}, with characters that no URL has")
+        raise BadValue(f"contains characters not allowed in a URL: {shortened(url)!r}")
     return url
 
 
 def parse_command(value: object) -> tuple[str, ...]:
-    """A program and its arguments, each by itself: no shell reads them."""
+    """Parse an argument list; no shell splitting is done."""
     if isinstance(value, str):
         raise BadValue(
-            'is one text; write a list: [bash, -c, "..."] for a shell, [python, train.py] else'
+            'is a string; write a list: [python, train.py], or [bash, -c, "..."] for a shell'
         )
     if not isinstance(value, Sequence) or isinstance(value, bytes) or not value:
         raise BadValue("is not a list of a program and its arguments")
@@ -104,29 +102,29 @@ def parse_command(value: object) -> tuple[str, ...]:
         raise BadValue(f"has {len(value)} words; at most {WORDS_MAX}")
     words = tuple(map(parse_word, value))
     if not words[0]:
-        raise BadValue("begins with an empty text; a program is needed")
+        raise BadValue("begins with an empty string; a program is needed")
     return words
 
 
 def parse_texts(value: object) -> tuple[str, ...]:
-    """One text or a list of texts."""
+    """Parse a string or a list of strings."""
     items = value if isinstance(value, Sequence) and not isinstance(value, str) else [value]
     words = tuple(map(parse_word, items))
     if not all(word.strip() for word in words):
-        raise BadValue("holds an empty text")
+        raise BadValue("contains an empty string")
     if not all(word.isprintable() for word in words):
-        raise BadValue("holds characters that cannot be shown")
+        raise BadValue("contains non-printable characters")
     return words
 
 
 def parse_environment(value: object) -> tuple[tuple[str, str], ...]:
-    """Variables by name; ours are refused, since they would not hold what the job wrote."""
+    """Parse environment variables, rejecting those that the agent sets."""
     if not isinstance(value, Mapping):
-        raise BadValue("is not a mapping of names to texts")
+        raise BadValue("is not a mapping of names to strings")
     pairs = []
     for name, text in value.items():
         if not isinstance(name, str) or not _VARIABLE.fullmatch(name):
-            raise BadValue(f"names {shortened(repr(name))}, which is no variable")
+            raise BadValue(f"contains an invalid variable name: {shortened(repr(name))}")
         if name.startswith(RESERVED_PREFIX) or name in RESERVED:
             raise BadValue(f"sets {name}, which the agent sets")
         pairs.append((name, "" if text is None else parse_word(text)))
@@ -167,7 +165,7 @@ def watts(value: object) -> int:
 
 
 def not_none(parse: Callable[[object], object]) -> Callable[[object], object]:
-    """YAML's empty value is a mistake, not a default."""
+    """Wrap a parser to reject an empty YAML value."""
 
     def check(value: object) -> object:
         if value is None:

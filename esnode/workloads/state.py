@@ -1,8 +1,7 @@
-"""The jobs of one node, as its journal says: the run rights that it holds, held, or gave away.
+"""Job state replayed from the journal.
 
-Pure. Its own file because everything that may start a job asks it first, and because what it
-refuses is what would make two copies: a start without the right, a right that is passed twice, an
-epoch that goes down. It must not know processes, nor why a job is started or stopped.
+Rejects transitions that could run a job twice: a start without ownership, a repeated ownership
+transfer, or a decreasing epoch.
 """
 
 import json
@@ -48,39 +47,31 @@ class Book:
             self.apply(record)
 
     def __iter__(self) -> Iterator[Job]:
-        """In the order in which they came."""
+        """Iterate in arrival order."""
         return iter(self._jobs.values())
 
     def __len__(self) -> int:
         return len(self._jobs)
 
     def get(self, job: JobId) -> Job | None:
-        """One job."""
+        """Return a job by id, if known."""
         return self._jobs.get(job)
 
     def gpus_of(self, job: JobId) -> tuple[str, ...]:
-        """The GPUs that a job has."""
+        """Return the GPUs allocated to a job."""
         found = self._jobs.get(job)
         return () if found is None else found.gpus
 
     def held(self, *phases: Phase) -> tuple[Job, ...]:
-        """Those in one of these phases."""
+        """Return the jobs in any of these phases."""
         return tuple(job for job in self._jobs.values() if job.phase in phases)
 
     def check(self, record: AnyRecord) -> None:
-        """Whether a record may be written.
-
-        Raises:
-            Contradicted: it may not.
-        """
+        """Validate a record without applying it. Raises `Contradicted`."""
         _after(self._jobs.get(record.job), record)
 
     def apply(self, record: AnyRecord) -> Job | None:
-        """Take in a record that is on disk; the job after it.
-
-        Raises:
-            Contradicted: it does not follow.
-        """
+        """Apply a persisted record and return the updated job. Raises `Contradicted`."""
         after = _after(self._jobs.get(record.job), record)
         if after is None:
             del self._jobs[record.job]
@@ -89,7 +80,7 @@ class Book:
         return after
 
     def sum_up(self, at_unix_seconds: float) -> tuple[AnyRecord, ...]:
-        """Records that make the same book, one for each job."""
+        """Return one snapshot record per job, for compaction."""
         return tuple(
             Kept(job=job.id, epoch=job.epoch, at_unix_seconds=at_unix_seconds, state=_state_of(job))
             for job in self._jobs.values()
@@ -118,19 +109,19 @@ def _after(job: Job | None, record: AnyRecord) -> Job | None:
                 ended_unix_seconds=record.at_unix_seconds,
             )
         case _ if job is None:
-            raise Contradicted(f"job {record.job} is not known here")
+            raise Contradicted(f"job {record.job} is not in the journal")
         case Handed() | Reowned():
             return _passed(job, record)
         case Reclaimed() | Overtaken():
             return _reassigned(job, record)
         case Settled():
             if record.epoch != job.came_epoch:
-                raise Contradicted(f"job {job.id} came as epoch {job.came_epoch}")
+                raise Contradicted(f"job {job.id} arrived at epoch {job.came_epoch}")
             return replace(job, is_settled=True)
         case _ if record.epoch != job.epoch:
-            raise Contradicted(f"job {job.id} is of epoch {job.epoch} here, not {record.epoch}")
+            raise Contradicted(f"job {job.id} is at epoch {job.epoch}, not {record.epoch}")
         case Released():
-            _check_phase(job, "is released", Phase.HANDED)
+            _check_phase(job, "be released", Phase.HANDED)
             return replace(
                 job,
                 phase=Phase.GONE,
@@ -138,7 +129,7 @@ def _after(job: Job | None, record: AnyRecord) -> Job | None:
                 ended_unix_seconds=record.at_unix_seconds,
             )
         case Forgotten():
-            _check_phase(job, "is forgotten", Phase.ENDED, Phase.GONE, Phase.DECLINED)
+            _check_phase(job, "expire", Phase.ENDED, Phase.GONE, Phase.DECLINED)
             return None
         case Resumed():
             if not job.is_resumable:
@@ -168,10 +159,9 @@ def _with_loss(job: Job, loss: str, at_unix_seconds: float | None) -> Job:
 
 
 def _lived(job: Job, record: Starting | StopAsked | Stopped | Ended) -> Job:
-    """What happens to a job of this node's own."""
     match record:
         case Starting():
-            _check_phase(job, "is started", Phase.QUEUED)
+            _check_phase(job, "be started", Phase.QUEUED)
             return replace(
                 job,
                 phase=Phase.RUNNING,
@@ -184,12 +174,12 @@ def _lived(job: Job, record: Starting | StopAsked | Stopped | Ended) -> Job:
                 reason="",
             )
         case StopAsked():
-            _check_phase(job, "is stopped", *LIVE)
+            _check_phase(job, "be stopped", *LIVE)
             if job.is_cancelled:
                 raise Contradicted(f"job {job.id} is cancelled already")
             return replace(job, phase=Phase.STOPPING, stop=record, reason=record.reason)
         case Stopped():
-            _check_phase(job, "is queued again", *LIVE)
+            _check_phase(job, "be requeued", *LIVE)
             return replace(
                 job,
                 phase=Phase.QUEUED,
@@ -205,7 +195,7 @@ def _lived(job: Job, record: Starting | StopAsked | Stopped | Ended) -> Job:
                 tokens=_added(job.tokens, record.tokens),
             )
         case Ended():
-            _check_phase(job, "ends", *HELD)
+            _check_phase(job, "end", *HELD)
             return replace(
                 job,
                 phase=Phase.ENDED,
@@ -222,9 +212,9 @@ def _lived(job: Job, record: Starting | StopAsked | Stopped | Ended) -> Job:
 
 def _passed(job: Job, record: Handed | Reowned) -> Job:
     if record.epoch <= job.epoch:
-        raise Contradicted(f"job {job.id} is of epoch {job.epoch} here already")
+        raise Contradicted(f"job {job.id} is already at epoch {job.epoch}")
     if isinstance(record, Handed):
-        _check_phase(job, "is handed over", Phase.QUEUED)
+        _check_phase(job, "be handed over", Phase.QUEUED)
         return replace(
             job,
             epoch=record.epoch,
@@ -236,7 +226,7 @@ def _passed(job: Job, record: Handed | Reowned) -> Job:
             handed_work=record.work,
             started_unix_seconds=None,
         )
-    _check_phase(job, "is taken back", Phase.HANDED)
+    _check_phase(job, "be taken back", Phase.HANDED)
     return replace(
         job,
         epoch=record.epoch,
@@ -250,12 +240,12 @@ def _passed(job: Job, record: Handed | Reowned) -> Job:
 
 
 def _reassigned(job: Job, record: Reclaimed | Overtaken) -> Job:
-    """An operator's word about a job whose owner was off."""
+    """Apply an operator's reclaim of a job from a powered-off node."""
     if record.epoch <= job.epoch:
-        raise Contradicted(f"job {job.id} is of epoch {job.epoch} here already")
+        raise Contradicted(f"job {job.id} is already at epoch {job.epoch}")
     if isinstance(record, Overtaken):
         if not job.is_resumable:  # resuming a reclaimed job would start a second copy
-            _check_phase(job, "can be another's", *HELD, Phase.HANDED)
+            _check_phase(job, "be reassigned", *HELD, Phase.HANDED)
         return replace(
             job,
             epoch=record.epoch,
@@ -267,9 +257,9 @@ def _reassigned(job: Job, record: Reclaimed | Overtaken) -> Job:
             reason=record.reason,
             ended_unix_seconds=record.at_unix_seconds,
         )
-    _check_phase(job, "can be reclaimed", Phase.GONE, Phase.HANDED)
+    _check_phase(job, "be reclaimed", Phase.GONE, Phase.HANDED)
     if job.spec is None:
-        raise Contradicted(f"job {job.id}: what it is is not known here")
+        raise Contradicted(f"job {job.id} has no spec in the journal")
     return replace(
         job,
         epoch=record.epoch,
@@ -306,16 +296,16 @@ def _submitted(record: Submitted) -> Job:
 
 
 def _check_new(job: Job | None, record: AnyRecord) -> None:
-    """A right comes to this node once, and again only with a higher epoch."""
+    """Accept a known job again only if it left or was declined, and at a higher epoch."""
     if job is None:
         return
     if job.phase not in (Phase.HANDED, Phase.GONE, Phase.DECLINED) or record.epoch <= job.epoch:
-        raise Contradicted(f"job {job.id} is here already, {job.phase} as epoch {job.epoch}")
+        raise Contradicted(f"job {job.id} already exists, {job.phase} at epoch {job.epoch}")
 
 
 def _check_phase(job: Job, what: str, *phases: Phase) -> None:
     if job.phase not in phases:
-        raise Contradicted(f"job {job.id} is {job.phase}: it is none that {what}")
+        raise Contradicted(f"job {job.id} is {job.phase} and cannot {what}")
 
 
 def _added(before: float | None, more: float | None) -> float | None:
@@ -323,11 +313,7 @@ def _added(before: float | None, more: float | None) -> float | None:
 
 
 def read_kept_spec(text: str) -> JobSpec:
-    """The spec in a journal.
-
-    Raises:
-        Contradicted: it is none.
-    """
+    """Decode a spec stored in the journal. Raises `Contradicted`."""
     try:
         return spec_of(json.loads(text))
     except (ValueError, SpecRefused) as error:
@@ -335,7 +321,7 @@ def read_kept_spec(text: str) -> JobSpec:
 
 
 def kept_spec(spec: JobSpec) -> str:
-    """The spec as it is kept in a journal."""
+    """Encode a spec for the journal."""
     return json.dumps(document_of(spec), separators=(",", ":"))
 
 
@@ -346,17 +332,13 @@ def _state_of(job: Job) -> str:
 
 
 def _built(kind: type[T], values: dict[str, Any]) -> T:
-    """Names that a later version added are left out, as in records."""
+    """Build a dataclass, ignoring fields added by later versions."""
     known = {one.name for one in fields(kind)}
     return kind(**{name: value for name, value in values.items() if name in known})
 
 
 def job_of(state: str) -> Job:
-    """The job that a summed-up record keeps.
-
-    Raises:
-        Contradicted: it is none.
-    """
+    """Decode a job from a snapshot record. Raises `Contradicted`."""
     try:
         document: dict[str, Any] = json.loads(state)
         spec, stop, result = document["spec"], document["stop"], document["result"]
@@ -372,4 +354,4 @@ def job_of(state: str) -> Job:
         }
         return _built(Job, document)
     except (ValueError, KeyError, TypeError, SpecRefused) as error:
-        raise Contradicted(f"a summed-up job cannot be read: {error}") from None
+        raise Contradicted(f"a job snapshot cannot be read: {error}") from None

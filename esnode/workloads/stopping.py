@@ -1,8 +1,6 @@
-"""What it means that somebody wants a job to end: one record, made from how the job is by then.
+"""Builds journal records for stop and resume requests.
 
-Pure. Its own file because the record has to follow from what is on disk when it is written, and not
-from what was there when the order came: meanwhile the job may have been started. It must not know
-how anything is stopped.
+Call under the journal's write lock, since the job may have started after the request arrived.
 """
 
 from cluster.base.structs import dataclass
@@ -13,33 +11,29 @@ from esnode.workloads.records import Ended, Purpose, Result, Resumed, StopAsked
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StopOrder:
-    """Somebody wants a job to end."""
+    """A request to stop a job."""
 
     purpose: Purpose
     by: str
     reason: str
     promised_by_unix_seconds: float = 0.0
-    """When it is to be on again, where it makes room; 0: no promise."""
+    """Target time for restarting a preempted job; 0 if none."""
     to_node: str = ""
     decision: str = ""
 
 
 def stop_record(job: Job, order: StopOrder, now_unix_seconds: float) -> Ended | StopAsked:
-    """What is to be kept; what is queued ends at once.
-
-    Raises:
-        JobRefused: it is not to be ended here.
-    """
+    """Return the record for a stop; a queued job ends immediately. Raises `JobRefused`."""
     if job.phase is Phase.QUEUED and order.purpose in (Purpose.REQUEUE, Purpose.MOVE):
         raise JobRefused(f"job {job.id} is queued already")
     if not job.is_held:
         to = job.to_name or job.to_node
         if job.phase is Phase.GONE and to:
-            raise JobRefused(f"job {job.id} has gone to {to}: stop it there")
+            raise JobRefused(f"job {job.id} has migrated to {to}: stop it there")
         if job.phase is Phase.ENDED:
-            raise JobRefused(f"job {job.id} has ended: there is nothing to stop here")
+            raise JobRefused(f"job {job.id} has ended: there is nothing to stop")
         where = f" to {to}" if to else ""
-        raise JobRefused(f"job {job.id} is {job.phase}{where}: there is nothing to stop here")
+        raise JobRefused(f"job {job.id} is {job.phase}{where}: there is nothing to stop")
     if job.phase is Phase.QUEUED:
         return Ended(
             job=job.id,
@@ -52,8 +46,11 @@ def stop_record(job: Job, order: StopOrder, now_unix_seconds: float) -> Ended | 
     if order.purpose is Purpose.MOVE and job.stop is not None and job.stop.purpose is Purpose.END:
         raise JobRefused(f"job {job.id} is being stopped by {job.stop.by}")
     if order.purpose is Purpose.MOVE and job.spec is not None and not job.spec.may_run_again:
-        # It waited when somebody decided to move it, and was started since.
-        raise JobRefused(f"job {job.id} runs by now, and would lose its work: it may not run again")
+        # The job was still queued when the migration was planned.
+        raise JobRefused(
+            f"job {job.id} has started and would lose its work: it has no checkpoint and "
+            "is not idempotent"
+        )
     return StopAsked(
         job=job.id,
         epoch=job.epoch,

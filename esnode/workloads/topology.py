@@ -1,8 +1,4 @@
-"""Which GPUs of a machine are near each other, by what each says of its way to the others.
-
-Pure. Its own file because NVML tells of pairs and placement asks for groups. It must not know who
-gets a GPU.
-"""
+"""Derives NVLink and PCIe switch groups from pairwise GPU topology."""
 
 from collections.abc import Callable, Mapping, Sequence
 
@@ -16,16 +12,16 @@ ONE_SWITCH = "PIX"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Groups:
-    """By UUID the number of a group; a GPU that is near no other, or does not tell, has none."""
+    """Group numbers by GPU UUID. Isolated GPUs and GPUs of unknown topology are omitted."""
 
     islands: Mapping[str, int]
-    """All of one are linked to each other by NVLink."""
+    """Groups fully connected by NVLink."""
     switches: Mapping[str, int]
-    """All of one are behind one PCIe switch."""
+    """Groups behind one PCIe switch."""
 
 
 def groups_of(gpus: Sequence[GpuState]) -> Groups:
-    """The groups of a machine's GPUs."""
+    """Group a node's GPUs by topology."""
     return Groups(
         islands=_cliques(gpus, lambda way: way.has_nvlink is True),
         switches=_cliques(gpus, lambda way: way.path == ONE_SWITCH),
@@ -33,10 +29,9 @@ def groups_of(gpus: Sequence[GpuState]) -> Groups:
 
 
 def _cliques(gpus: Sequence[GpuState], is_near: Callable[[GpuNeighbour], bool]) -> dict[str, int]:
-    """Groups in which every GPU is near every other, numbered by their first.
+    """Partition GPUs greedily into cliques.
 
-    Each GPU joins the first group that takes it. Where all are linked to all, by switches or by
-    bridges in pairs, that is exact; a cube of eight with four links each comes apart in two halves.
+    Exact for switched and pairwise-bridged systems; an eight-GPU cube mesh splits into two halves.
     """
     near = {
         gpu.uuid: {way.uuid: None for way in gpu.detail.neighbours if is_near(way)}

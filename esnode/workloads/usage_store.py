@@ -1,8 +1,4 @@
-"""What runs have used, kept beside them: an agent that starts anew goes on counting from there.
-
-Its own file because nothing depends on it: a disk that refuses loses seconds of a count, and no
-run.
-"""
+"""Persists job usage across agent restarts. Best effort: write errors never affect a job."""
 
 import contextlib
 import json
@@ -25,7 +21,7 @@ NAME = "use.json"
 async def keep_use(
     meter: JobMeter, live: Callable[[], tuple[Job, ...]], folder_of: Callable[[JobId], Path]
 ) -> None:
-    """Keep the use of all runs now and then, until cancelled."""
+    """Periodically persist the usage of running jobs until cancelled."""
     while True:
         await trio.sleep(KEEP_SECONDS)
         for job in live():
@@ -36,7 +32,7 @@ async def keep_use(
 
 
 async def read_use(folder: Path) -> dict[str, Any] | None:
-    """What was kept of a run; None where nothing was."""
+    """Load a job's persisted usage, if any."""
     return await trio.to_thread.run_sync(_read, folder / NAME, abandon_on_cancel=True)
 
 

@@ -1,10 +1,7 @@
-"""The share of processors that a job's control group has: read, set, and read back.
+"""Reads and sets the CPU weight of a job's cgroup.
 
-Its own file because it is the one setting of a running job that is changed from outside, and put
-back. On version 2 that is `cpu.weight`, on version 1 `cpu.shares`. A weight counts only against
-groups beside it, and only while processors are short. It must not know why one is changed.
-Source: kernel documentation, cgroup-v2 (cpu.weight, 1 to 10000) and sched-design-CFS (cpu.shares,
-from 2 on).
+Weights apply only among sibling cgroups under CPU contention. Source: kernel documentation,
+cgroup-v2 (cpu.weight, 1 to 10000) and sched-design-CFS (cpu.shares, at least 2).
 """
 
 import os
@@ -19,7 +16,7 @@ SETTINGS = (("cpu.weight", 1), ("cpu.shares", 2))
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CpuWeight:
-    """The setting of one group."""
+    """A cgroup's CPU weight setting."""
 
     path: Path
     value: int
@@ -27,7 +24,7 @@ class CpuWeight:
 
 
 def read_cpu_weight(groups: Iterable[Path]) -> CpuWeight | None:
-    """The weight of a job by its groups; None where no controller gives it one."""
+    """Read a job's CPU weight; None without a cpu controller."""
     for folder in groups:
         for name, lowest in SETTINGS:
             value = read_weight(folder / name)
@@ -37,7 +34,7 @@ def read_cpu_weight(groups: Iterable[Path]) -> CpuWeight | None:
 
 
 def read_weight(path: Path) -> int | None:
-    """What is set there; None where it cannot be read."""
+    """Read a weight file; None on error."""
     try:
         return int(path.read_text(encoding="ascii"))
     except (OSError, ValueError):
@@ -45,7 +42,7 @@ def read_weight(path: Path) -> int | None:
 
 
 def set_weight(path: Path, value: int) -> str:
-    """Set it; why not, in one line, or nothing. Never makes a file."""
+    """Write an existing weight file and verify it; return the error, or an empty string."""
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
         try:
@@ -59,7 +56,7 @@ def set_weight(path: Path, value: int) -> str:
 
 
 def why_no_weights(parents: Iterable[Path]) -> str:
-    """Why jobs have no weight of their own here; empty where they have one."""
+    """Return why CPU weights are unavailable; empty if they are available."""
     for parent in parents:
         controllers = parent / "cgroup.subtree_control"
         try:
@@ -68,4 +65,4 @@ def why_no_weights(parents: Iterable[Path]) -> str:
             has_new = False
         if has_new or (parent / "cpu.shares").exists():
             return ""
-    return "no control group of jobs has a controller for processors"
+    return "job cgroups have no cpu controller"

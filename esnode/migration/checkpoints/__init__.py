@@ -1,1 +1,1 @@
-"""Checkpoints: what a job has saved, described, carried to another node and laid out there."""
+"""Checkpoint manifests, transfer between nodes, and restore."""

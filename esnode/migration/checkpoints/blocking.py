@@ -1,7 +1,6 @@
-"""Work on files, in threads of this room's own and with a deadline each.
+"""A bounded thread pool with timeouts, so that a hung disk cannot block the agent.
 
-Its own file so that no disk can hold up an agent: a thread that does not come back is given up and
-keeps its place among the few that there are. Each piece of work is bounded by whoever hands it in.
+A thread that times out is abandoned but keeps its slot.
 """
 
 from collections.abc import Awaitable, Callable
@@ -18,11 +17,11 @@ DISK_SECONDS = 60.0
 
 
 class DiskSilent(CheckpointRefused):
-    """The disk has not answered in time; what was asked of it may still happen."""
+    """A disk operation timed out; it may still complete."""
 
 
 class Threads:
-    """At most so many calls at once, none waited for longer than so long."""
+    """Runs blocking calls with a concurrency limit and a timeout."""
 
     def __init__(self, *, count: int = THREADS_COUNT, seconds: float = DISK_SECONDS) -> None:
         self._limiter = trio.CapacityLimiter(count)
@@ -31,11 +30,7 @@ class Threads:
     async def run(
         self, what: object, work: Callable[[], Result], *, seconds: float | None = None
     ) -> Result:
-        """Do this in a thread.
-
-        Raises:
-            DiskSilent: it takes too long.
-        """
+        """Run `work` in a thread. Raises `DiskSilent` on timeout."""
         limit_seconds = self._seconds if seconds is None else seconds
         try:
             with trio.fail_after(limit_seconds):
@@ -43,17 +38,12 @@ class Threads:
                     work, abandon_on_cancel=True, limiter=self._limiter
                 )
         except trio.TooSlowError:
-            line = (
-                f"{what}: the disk has not answered for {limit_seconds:g} s; see the kernel's log"
-            )
+            line = f"{what}: disk I/O timed out after {limit_seconds:g} s; see the kernel's log"
             raise DiskSilent(line) from None
 
 
 async def side_by_side(work: Callable[[], Awaitable[None]], *, count: int) -> None:
-    """Several tasks at the same work, until each finds nothing left.
-
-    The first refusal ends all, and is raised as itself.
-    """
+    """Run `count` workers; the first `CheckpointRefused` cancels all and is raised unwrapped."""
     refused: list[CheckpointRefused] = []
 
     async def one() -> None:

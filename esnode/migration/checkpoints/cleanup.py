@@ -1,9 +1,7 @@
-"""Folders of jobs, removed, whatever their users have made of them.
+"""Safe removal of user-controlled job directories. All calls block.
 
-Its own file because the agent may remove everything, and somebody else chose what lies there. What
-goes is first renamed into a folder that only the agent can write to, and each folder within it in
-turn: so no link is followed, nothing that is mounted there is gone through, and no depth is too
-much. Everything here blocks: call it in threads.
+Each directory is first renamed into a trash directory that only the agent can write to. Removal
+therefore follows no symlinks, crosses no mounts and has no depth limit.
 """
 
 import contextlib
@@ -17,14 +15,14 @@ from esnode.migration.checkpoints.errors import lines_for
 from esnode.migration.checkpoints.safe_open import FOLDER_MODE, Place, opened_folder
 
 HEAP = ".gone"
-"""Beside what is removed; what a killed agent left in it goes with the next removal."""
+"""The trash directory. Leftovers from a crash are deleted by the next removal."""
 
 
 def remove_tree(path: Path) -> None:
-    """Remove what is there, if anything is; only the agent can write to the folder that it is in.
+    """Remove a tree if it exists. Its parent must be writable only by the agent.
 
     Raises:
-        OSError: not all of it can be removed; it is out of the way.
+        OSError: part of the tree remains in the trash directory.
     """
     _set_aside(path)
     _empty(path.with_name(HEAP))
@@ -33,13 +31,12 @@ def remove_tree(path: Path) -> None:
 def remove_folders(
     folder: Path, is_forgotten: Callable[[str], bool], *, unchanged_since_unix_seconds: float
 ) -> tuple[str, ...]:
-    """Remove those folders in this one whose names are forgotten; the names of what went.
+    """Remove the directories of expired jobs and return their names.
 
-    What was changed since then stays: a journal that was moved away knows none, and whoever did
-    that has as long to think of it.
+    Recently modified directories are kept, in case the journal was moved away.
 
     Raises:
-        CheckpointRefused: something cannot be removed. The rest has gone.
+        CheckpointRefused: an entry could not be removed; the others were.
     """
     gone = []
     with lines_for(folder):
@@ -60,7 +57,7 @@ def _set_aside(path: Path) -> None:
         heap = path.with_name(HEAP)
         heap.mkdir(mode=FOLDER_MODE, exist_ok=True)
         if os.geteuid() != 0 and path.is_dir() and not path.is_symlink():
-            path.chmod(FOLDER_MODE)  # who is not root moves only folders that he can write to
+            path.chmod(FOLDER_MODE)  # without root, moving a directory needs write access
         path.rename(heap / secrets.token_hex(8))
 
 
@@ -73,7 +70,7 @@ def _empty(heap: Path) -> None:
                 try:
                     waiting += _take_apart(waiting.pop(), top)
                 except FileNotFoundError:
-                    continue  # by a thread that was given up and goes on after all
+                    continue  # already removed by an abandoned thread
                 except OSError as error:
                     refused = refused or error
         heap.rmdir()
@@ -84,7 +81,7 @@ def _empty(heap: Path) -> None:
 
 
 def _take_apart(name: str, heap: int) -> list[str]:
-    """Remove one thing; the folders that were in it lie in the heap then, under these names."""
+    """Remove one entry, moving its subdirectories into the trash; return their new names."""
     if not stat.S_ISDIR(os.stat(name, dir_fd=heap, follow_symlinks=False).st_mode):
         os.unlink(name, dir_fd=heap)
         return []
@@ -98,7 +95,7 @@ def _take_apart(name: str, heap: int) -> list[str]:
             try:
                 os.unlink(inner, dir_fd=folder)
             except IsADirectoryError:
-                if os.geteuid() != 0:  # as above
+                if os.geteuid() != 0:
                     os.chmod(inner, FOLDER_MODE, dir_fd=folder)
                 found.append(secrets.token_hex(8))
                 os.rename(inner, found[-1], src_dir_fd=folder, dst_dir_fd=heap)

@@ -1,9 +1,4 @@
-"""The taker's end: carries a checkpoint here, however often the way breaks.
-
-Its own file because it is where waiting happens: what to ask next is `fetching`'s business, what to
-do with the bytes is `filling`'s. Two tasks ask and write; everything that ends a transfer is one
-line, and what has been verified until then lies on the disk for the next try.
-"""
+"""Resumable checkpoint download: the I/O driver for `fetch_state` and `writer`."""
 
 import random
 from collections.abc import Callable
@@ -41,16 +36,16 @@ from esnode.migration.checkpoints.writer import Filling
 
 MANIFEST_RANGE_BYTES = 1024 * 1024
 WHOLE_TREE_SECONDS = 600.0
-"""For all names of a tree to be made or looked at, and for what is written to reach the disk."""
+"""Timeout for creating, scanning or syncing a whole tree."""
 
 
 class PullFailed(CheckpointRefused):
-    """The checkpoint did not come. What did lies there; another try goes on from it."""
+    """The download failed. A retry resumes from the data already on disk."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ticket:
-    """What the giver tells whoever may take a checkpoint."""
+    """The identity, size and access token of a checkpoint offered by the source."""
 
     passage: Passage
     claim: Claim
@@ -58,7 +53,7 @@ class Ticket:
 
 
 class Pull:
-    """One transfer to here."""
+    """One checkpoint download."""
 
     def __init__(
         self,
@@ -82,28 +77,26 @@ class Pull:
         self._changed = trio.Event()
 
     def progress(self) -> Progress | None:
-        """How far it is; None while that is not known: before the manifest is here, and while what
-        lies here from an earlier try is looked at.
-        """
+        """Return progress; None until the manifest is fetched and existing chunks are verified."""
         return None if self._fetching is None else self._fetching.progress(self._clock())
 
     async def manifest(self) -> Manifest:
-        """The description alone, for whoever sees the same files.
+        """Fetch only the manifest, for a checkpoint on shared storage.
 
         Raises:
-            PullFailed: it does not come, or is not the one that it should be.
-            CheckpointRefused: it is said to be larger than any.
+            PullFailed: the fetch failed or the digest does not match.
+            CheckpointRefused: the declared size exceeds the limits.
         """
         check_claim(self._ticket.claim)
         return await self._fetch_manifest()
 
     async def run(self) -> Staged:
-        """Carry it here.
+        """Download and verify the checkpoint.
 
         Raises:
-            NoRoom: there is no place for it.
-            PullFailed: the giver does not answer, or what it gives is not what it described.
-            CheckpointRefused: the disk refuses, or the manifest is none.
+            NoRoom: not enough disk space.
+            PullFailed: the source is unreachable or its data does not match the manifest.
+            CheckpointRefused: disk error or invalid manifest.
         """
         folder = self._staging.folder
         claim = self._ticket.claim
@@ -128,8 +121,6 @@ class Pull:
     async def _in_thread(self, work: Callable[[], None]) -> None:
         await self._threads.run(self._staging.folder, work, seconds=WHOLE_TREE_SECONDS)
 
-    # -- the manifest -----------------------------------------------------------------------------
-
     async def _fetch_manifest(self) -> Manifest:
         claim = self._ticket.claim
         gathered = bytearray()
@@ -146,19 +137,19 @@ class Pull:
                     failures_count >= self._settings.refusals_max
                 )
                 if is_over or self._clock() >= deadline:
-                    raise PullFailed(f"no manifest came: {line}") from None
+                    raise PullFailed(f"cannot fetch the manifest: {line}") from None
                 await trio.sleep(self._wait_seconds(failures_count))
                 continue
             gathered += b"".join(parts)
             failures_count, deadline = 0, self._clock() + self._settings.stall_seconds
         if digest_of(bytes(gathered)) != claim.digest:
             raise PullFailed(
-                "the manifest that came is not that of the checkpoint; ask for another"
+                "the received manifest does not match the checkpoint digest; retry the migration"
             )
         try:
             return decode_manifest(bytes(gathered))
         except Malformed as error:
-            raise PullFailed(f"the manifest that came cannot be used: {error}") from None
+            raise PullFailed(f"the received manifest is invalid: {error}") from None
 
     def _wait_seconds(self, failures_count: int) -> float:
         seconds = self._settings.retry_seconds_min * 2.0 ** min(failures_count - 1, 16)
@@ -169,13 +160,11 @@ class Pull:
         question = Question(passage=ticket.passage, token=ticket.token, wanted=wanted)
         parts = await self._carrier.ask(encode_question(question))
         if sum(map(len, parts)) != size_bytes:
-            raise CarryFailed(f"an answer of {sum(map(len, parts))} bytes, not of {size_bytes}")
+            raise CarryFailed(f"received {sum(map(len, parts))} bytes, expected {size_bytes}")
         return parts
 
-    # -- what lies here already -------------------------------------------------------------------
-
     async def _verify_written(self, filling: Filling) -> list[Chunk]:
-        """The chunks of an earlier try that are right."""
+        """Return the valid chunks left by an earlier attempt."""
         folder = filling.staged.folder
         written = await self._threads.run(
             folder, lambda: dict(filling.written()), seconds=WHOLE_TREE_SECONDS
@@ -185,8 +174,6 @@ class Pull:
         return [
             chunk_of[of] for of, found in hashes.items() if filling.hash_of(chunk_of[of]) == found
         ]
-
-    # -- the content ------------------------------------------------------------------------------
 
     async def _fetch(self, fetching: Fetching, filling: Filling) -> None:
         while True:

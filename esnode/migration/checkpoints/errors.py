@@ -1,8 +1,4 @@
-"""Why a checkpoint cannot be taken, carried or used.
-
-Its own file because every other one of this room raises these. The text of each is one line that
-says what was wrong, where, and what to do; it may hold names that strangers chose, made harmless.
-"""
+"""Checkpoint errors. Messages are single lines with untrusted names escaped."""
 
 import contextlib
 import errno
@@ -12,19 +8,19 @@ SHOWN_CHARACTERS_MAX = 160
 
 
 class CheckpointRefused(Exception):
-    """It does not work, for the reason that the text gives. Nothing is half done."""
+    """A checkpoint operation failed and was not partially applied."""
 
 
 class NoRoom(CheckpointRefused):
-    """The disk, or what is set aside for checkpoints, has no place for it."""
+    """The checkpoint exceeds the free disk space or the staging quota."""
 
 
 class NotTheSame(CheckpointRefused):
-    """What lies here is not what the manifest describes."""
+    """The files do not match the manifest."""
 
 
 def shown(text: str) -> str:
-    """A name that somebody else chose, fit to stand within a line: of a long one both ends."""
+    """Escape an untrusted name for display, eliding the middle if it is long."""
     half = SHOWN_CHARACTERS_MAX // 2
     cut = text if len(text) <= SHOWN_CHARACTERS_MAX else f"{text[:half]}...{text[-half:]}"
     return "".join(
@@ -35,11 +31,11 @@ def shown(text: str) -> str:
 
 @contextlib.contextmanager
 def lines_for(what: object) -> Iterator[None]:
-    """Whatever the system says about this file, in one line."""
+    """Convert `OSError` into a checkpoint error that names the path."""
     try:
         yield
     except OSError as error:
         reason = error.strerror or "cannot be used"
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
-            raise NoRoom(f"{shown(str(what))}: {reason}; free some of the disk") from None
+            raise NoRoom(f"{shown(str(what))}: {reason}; free some disk space") from None
         raise CheckpointRefused(f"{shown(str(what))}: {reason}") from None

@@ -1,17 +1,8 @@
-"""What to ask next: one transfer as a pure state machine, driven by `pulling`.
+"""I/O-free state machine for a checkpoint download: windowing, pacing, retries and timeouts.
 
-Its own file because everything about time and failure is decided here and nowhere else: how many
-questions are under way, how large they are, how long to wait after a failure, how fast to go, and
-when to give up. The theory of operation:
-
-1. Chunks are taken in order, and one is asked for to its end before the next is begun. A question
-   asks for pieces of chunks, small ones together, up to a range that grows while answers are quick.
-2. What failed is asked for again first, in smaller pieces, after a wait that doubles.
-3. A chunk counts when its hash is right. One that was wrong three times is the end: the giver's
-   file is not what it described.
-4. Refusals in a row, and a minute without a chunk that counts, are the end too.
-
-It must not know sockets, files or hashes.
+Chunks are requested in order, small ones batched. Request size grows while responses are fast.
+Failed ranges are retried first, in smaller requests, with exponential backoff. The download fails
+after repeated hash mismatches of one chunk, consecutive refusals, or a stall.
 """
 
 import random
@@ -27,53 +18,52 @@ from esnode.migration.checkpoints.progress import Meter, Progress
 from esnode.migration.checkpoints.requests import PIECES_MAX, RANGE_BYTES_MAX, Piece
 
 Chunk: TypeAlias = tuple[int, int]
-"""The file's place in the manifest, and the chunk's in the file."""
+"""Manifest entry index and chunk index."""
 
 RANGE_BYTES_MIN = 64 * 1024
 RANGE_BYTES_FIRST = 1024 * 1024
 RATE_BYTES_PER_SECOND_MIN = 1024 * 1024
-"""Much slower, a chunk takes longer than the minute after which a transfer is given up."""
+"""At much lower rates, one chunk takes longer than the stall timeout."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FetchSettings:
-    """How a transfer goes about it."""
+    """Tuning parameters of a download."""
 
     window_count: int = 2
-    """Questions under way: one travels while the other's answer is written and hashed."""
+    """Concurrent requests: one is in flight while the other response is written and hashed."""
     rate_bytes_per_second_max: int | None = None
-    """So that it never fights with the jobs' own traffic; None for as fast as it goes."""
+    """Rate limit that protects job traffic; None for unlimited."""
     burst_seconds: float = 0.05
-    """How far ahead of that rate one question may run."""
+    """How far a request may run ahead of the rate limit."""
     quick_seconds: float = 0.25
-    """An answer that is faster lets the next question be larger; one that takes four times as long,
-    smaller: others may want the connection in between."""
+    """Faster responses double the request size; responses four times slower halve it."""
     retry_seconds_min: float = 0.25
     retry_seconds_max: float = 10.0
     stall_seconds: float = 60.0
-    """So long without a verified byte, and it is given up."""
+    """The download fails after this long without a verified chunk."""
     refusals_max: int = 5
-    """In a row; some pass, as those of a giver that is just starting."""
+    """Limit on consecutive refusals; a source that is starting up refuses briefly."""
     spoils_max: int = 3
-    """How often one chunk may come out wrong."""
+    """Limit on hash mismatches per chunk."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ask:
-    """Ask for these, under a number."""
+    """Send a numbered request for these pieces."""
 
     number: int
     pieces: tuple[Piece, ...]
 
     @property
     def size_bytes(self) -> int:
-        """How long the answer has to be."""
+        """The expected response size."""
         return sum(one.size_bytes for one in self.pieces)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wait:
-    """Nothing to ask before then, unless an answer comes."""
+    """Wait until the deadline or the next response."""
 
     until_seconds: float
 
@@ -85,7 +75,7 @@ class Finished:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GivenUp:
-    """It will not come to an end; the line says why."""
+    """The download failed; `line` is the reason."""
 
     line: str
 
@@ -101,14 +91,14 @@ class _Begun:
     asked_bytes: int = 0
     stored_bytes: int = 0
     again: list[tuple[int, int]] = field(default_factory=list)
-    """Ranges (offset, size) that were asked for and did not come."""
+    """Failed (offset, size) ranges to retry."""
 
     @property
     def is_all_asked(self) -> bool:
         return not self.again and self.asked_bytes == self.size_bytes
 
     def take(self, bytes_max: int) -> tuple[int, int]:
-        """The next range to ask for, of those that did not come first."""
+        """Return the next range to request, retries first."""
         if self.again:
             offset_bytes, left_bytes = self.again.pop(0)
             size_bytes = min(left_bytes, bytes_max)
@@ -123,8 +113,6 @@ class _Begun:
 
 @dataclass(slots=True, kw_only=True)
 class _Troubles:
-    """What has gone wrong lately."""
-
     failures_count: int = 0
     refusals_count: int = 0
     line: str = ""
@@ -134,7 +122,7 @@ class _Troubles:
 
 
 class Fetching:
-    """One transfer."""
+    """The state of one download."""
 
     def __init__(
         self,
@@ -145,7 +133,7 @@ class Fetching:
         rng: random.Random,
         now: float,
     ) -> None:
-        """Begin, where these chunks are here already; `rng` spreads the waits."""
+        """Start with the `verified` chunks already present; `rng` adds retry jitter."""
         self._manifest = manifest
         self._settings = settings
         self._rng = rng
@@ -158,9 +146,9 @@ class Fetching:
         )
         self._next_fresh = next(self._fresh, None)
         self._begun: dict[Chunk, _Begun] = {}
-        """Until they are checked."""
+        """Chunks started but not yet verified."""
         self._open: dict[Chunk, None] = {}
-        """Those of them of which something is still to be asked for."""
+        """Started chunks with ranges left to request."""
         self._under_way: dict[int, Ask] = {}
         self._number = 0
         self._range_bytes = RANGE_BYTES_FIRST
@@ -173,10 +161,8 @@ class Fetching:
             now=now,
         )
 
-    # -- what to do -------------------------------------------------------------------------------
-
     def next(self, now: float) -> Step:
-        """What to do now; an `Ask` is under way from here on."""
+        """Return the next action. A returned request counts as in flight."""
         troubles = self._troubles
         if troubles.end is not None:
             return GivenUp(line=troubles.end)
@@ -184,7 +170,7 @@ class Fetching:
             return Finished()
         stalled_at = self._verified_at_seconds + self._settings.stall_seconds
         if now >= stalled_at:
-            because = f": {troubles.line}" if troubles.line else "; the other node is too slow"
+            because = f": {troubles.line}" if troubles.line else "; the source is too slow"
             line = f"no byte was verified for {self._settings.stall_seconds:g} s{because}"
             return self._give_up(line)
         if len(self._under_way) >= self._settings.window_count:
@@ -220,7 +206,7 @@ class Fetching:
             count += 1
 
     def _choose(self, left_bytes: int, *, is_first: bool) -> Chunk | None:
-        """The chunk to go on with; a fresh one that does not fit begins a question of its own."""
+        """Pick the next chunk; a new chunk that does not fit waits for its own request."""
         if self._open:
             return min(self._open)
         fresh = self._next_fresh
@@ -247,10 +233,8 @@ class Fetching:
         file = self._manifest.file(chunk[0])
         return 0 if file is None else file.chunk_bytes(chunk[1])
 
-    # -- what happened ----------------------------------------------------------------------------
-
     def arrived(self, took_seconds: float) -> None:
-        """An answer is here, whole; `took_seconds` since it was asked for."""
+        """Record a complete response and adapt the request size to its latency."""
         self._troubles.failures_count = 0
         self._troubles.refusals_count = 0
         self._troubles.line = ""
@@ -260,7 +244,7 @@ class Fetching:
             self._range_bytes = max(self._range_bytes // 2, RANGE_BYTES_MIN)
 
     def stored(self, number: int) -> tuple[Chunk, ...]:
-        """What an answer brought is written; the chunks that are complete by it, to be checked."""
+        """Record that a response was written; return the chunks now ready for verification."""
         complete = []
         for piece in self._under_way.pop(number).pieces:
             chunk = (piece.entry, piece.chunk)
@@ -271,7 +255,7 @@ class Fetching:
         return tuple(complete)
 
     def checked(self, complete: Sequence[Chunk], wrong: Sequence[Chunk], now: float) -> None:
-        """Of these complete chunks, some are not what they should be."""
+        """Record verification results; `wrong` lists the chunks with a hash mismatch."""
         for chunk in complete:
             begun = self._begun.pop(chunk)
             if chunk in wrong:
@@ -281,7 +265,7 @@ class Fetching:
                 self._verified_at_seconds = now
 
     def failed(self, number: int, line: str, now: float, *, is_refused: bool = False) -> None:
-        """Under this number no answer came, or no whole one."""
+        """Record a failed request and schedule its retry."""
         for piece in self._under_way.pop(number).pieces:
             chunk = (piece.entry, piece.chunk)
             self._begun[chunk].again.append((piece.offset_bytes, piece.size_bytes))
@@ -307,8 +291,8 @@ class Fetching:
             path = "" if file is None else shown(file.path)
             times = self._settings.spoils_max
             self._give_up(
-                f"{path}: chunk {chunk[1]} came {times} times with other content than described;"
-                " the file has changed, or the disk it lies on is broken"
+                f"{path}: chunk {chunk[1]} failed its checksum {times} times; the file has "
+                "changed, or its disk is faulty"
             )
 
     def _give_up(self, line: str) -> GivenUp:
@@ -316,5 +300,5 @@ class Fetching:
         return GivenUp(line=self._troubles.end)
 
     def progress(self, now: float) -> Progress:
-        """How far it is."""
+        """Return the current progress."""
         return self._meter.progress(now)

@@ -1,13 +1,11 @@
-"""What a checkpoint consists of, and its one form as bytes.
+"""The checkpoint manifest and its canonical encoding.
 
-Pure. Its own file because the digest of a checkpoint is the SHA-256 of these bytes: two nodes that
-have the same digest have the same names, modes, links and content. A manifest is read from
-strangers, so every bound is checked here and nothing else has to. It must not know where the files
-lie.
+Equal digests imply equal names, modes, links and content. Manifests are untrusted input; all bounds
+are checked here.
 
-The bytes are documents, each behind its length (u32): `[1, "checkpoint", bytes of a chunk, entries,
-bytes of content]`, then the entries in order of their paths as bytes. A file's chunks have 16 MiB,
-the last one the rest; of each the SHA-256 is kept. Bits of ownership and setuid are not kept.
+The encoding is a sequence of documents with u32 length prefixes: `[1, "checkpoint", chunk bytes,
+entries, content bytes]`, then the entries sorted bytewise by path. Files have one SHA-256 per 16
+MiB chunk. Ownership and setuid bits are not stored.
 """
 
 import hashlib
@@ -24,7 +22,7 @@ from esnode.migration.checkpoints.errors import shown
 from esnode.migration.checkpoints.paths import fault_of_link, fault_of_path, parent_of
 
 Digest = NewType("Digest", bytes)
-"""The SHA-256 of a manifest's bytes: the name of a checkpoint."""
+"""The SHA-256 of an encoded manifest; identifies a checkpoint."""
 
 FORMAT = 1
 CHUNK_BYTES = 16 * 1024 * 1024
@@ -33,9 +31,9 @@ MODE_MAX = 0o777
 ENTRIES_MAX = 200_000
 CONTENT_BYTES_MAX = 16 * 2**40
 MANIFEST_BYTES_MAX = 64 * 1024 * 1024
-"""Holds the hashes of the longest content, and more names than any job has saved."""
+"""Fits the hashes for `CONTENT_BYTES_MAX` plus a realistic number of paths."""
 _HASHES_AT_ONCE = 1024 * HASH_BYTES
-"""In one document; a file of more than 16 GiB takes several."""
+"""Hash bytes per document; files over 16 GiB span several documents."""
 _LENGTH = struct.Struct(">I")
 
 
@@ -59,15 +57,15 @@ class FileEntry:
 
     @property
     def chunk_count(self) -> int:
-        """How many chunks it has; an empty file none."""
+        """The number of chunks; 0 for an empty file."""
         return chunks_of(self.size_bytes)
 
     def chunk_bytes(self, chunk: int) -> int:
-        """How long a chunk is."""
+        """Return the size of a chunk."""
         return min(CHUNK_BYTES, self.size_bytes - chunk * CHUNK_BYTES)
 
     def chunk_hash(self, chunk: int) -> bytes:
-        """What a chunk's SHA-256 has to be."""
+        """Return the expected SHA-256 of a chunk."""
         return self.hashes[chunk * HASH_BYTES : (chunk + 1) * HASH_BYTES]
 
 
@@ -84,43 +82,39 @@ Entry: TypeAlias = FolderEntry | FileEntry | LinkEntry
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Manifest:
-    """A checkpoint's entries; each folder before what lies in it."""
+    """A checkpoint's entries; directories precede their contents."""
 
     entries: tuple[Entry, ...]
 
     @property
     def content_bytes(self) -> int:
-        """What all files hold together."""
+        """The total size of all files."""
         return sum(one.size_bytes for one in self.entries if isinstance(one, FileEntry))
 
     def files(self) -> Iterator[tuple[int, FileEntry]]:
-        """The files, each with its place among the entries."""
+        """Yield each file with its entry index."""
         return (
             (number, one) for number, one in enumerate(self.entries) if isinstance(one, FileEntry)
         )
 
     def file(self, entry: int) -> FileEntry | None:
-        """The file at this place; None if there is none."""
+        """Return the file at an entry index, if any."""
         found = self.entries[entry] if 0 <= entry < len(self.entries) else None
         return found if isinstance(found, FileEntry) else None
 
 
 def chunks_of(size_bytes: int) -> int:
-    """How many chunks so much content has."""
+    """Return the number of chunks in a file of this size."""
     return -(-size_bytes // CHUNK_BYTES)
 
 
 def digest_of(encoded: bytes) -> Digest:
-    """The name of the checkpoint that has this manifest."""
+    """Return the digest of an encoded manifest."""
     return Digest(hashlib.sha256(encoded).digest())
 
 
 def encode_manifest(manifest: Manifest) -> bytes:
-    """Its one form.
-
-    Raises:
-        Malformed: there is none, since it breaks a rule; the line says which.
-    """
+    """Validate a manifest and return its canonical encoding. Raises `Malformed`."""
     check_entries(manifest.entries)
     head = (FORMAT, "checkpoint", CHUNK_BYTES, len(manifest.entries), manifest.content_bytes)
     encoded = bytearray()
@@ -128,40 +122,32 @@ def encode_manifest(manifest: Manifest) -> bytes:
         data = encode_document(document)
         encoded += _LENGTH.pack(len(data)) + data
         if len(encoded) > MANIFEST_BYTES_MAX:
-            raise Malformed(f"a manifest of more than {MANIFEST_BYTES_MAX} bytes; save fewer files")
+            raise Malformed(f"manifest exceeds {MANIFEST_BYTES_MAX} bytes; save fewer files")
     return bytes(encoded)
 
 
 def decode_manifest(data: bytes) -> Manifest:
-    """The manifest that these bytes are.
-
-    Raises:
-        Malformed: they are none.
-    """
+    """Decode and validate a manifest. Raises `Malformed`."""
     if len(data) > MANIFEST_BYTES_MAX:
-        raise Malformed(f"a manifest of {len(data)} bytes; at most {MANIFEST_BYTES_MAX} are read")
+        raise Malformed(f"manifest has {len(data)} bytes; the limit is {MANIFEST_BYTES_MAX}")
     documents = _cut(data)
     head = next(documents, ())
     if len(head) != 5 or head[:3] != (FORMAT, "checkpoint", CHUNK_BYTES):
-        raise Malformed("a manifest of an unknown format")
+        raise Malformed("manifest has an unknown format")
     entries = tuple(_read_entries(documents))
     check_entries(entries)
     manifest = Manifest(entries=entries)
     if head[3:] != (len(entries), manifest.content_bytes):
-        raise Malformed("a manifest whose entries are not those that it announces")
+        raise Malformed("manifest entries do not match the header")
     if encode_manifest(manifest) != data:
-        raise Malformed("a manifest that is not in its one form")
+        raise Malformed("manifest encoding is not canonical")
     return manifest
 
 
 def check_entries(entries: Sequence[Entry]) -> None:
-    """Whether these may be a checkpoint.
-
-    Raises:
-        Malformed: not so; the line says where.
-    """
+    """Validate the paths, order and sizes of manifest entries. Raises `Malformed`."""
     if len(entries) > ENTRIES_MAX:
-        raise Malformed(f"{len(entries)} files and folders; at most {ENTRIES_MAX} are carried")
+        raise Malformed(f"{len(entries)} files and folders; the limit is {ENTRIES_MAX}")
     folders = {""}
     before = b""
     total_bytes = 0
@@ -170,17 +156,17 @@ def check_entries(entries: Sequence[Entry]) -> None:
         if fault is not None:
             raise Malformed(f"{shown(entry.path)}: {fault}")
         if parent_of(entry.path) not in folders:
-            raise Malformed(f"{shown(entry.path)}: lies in no folder of the checkpoint")
+            raise Malformed(f"{shown(entry.path)}: parent directory is not in the manifest")
         encoded = entry.path.encode()
         if encoded <= before:
-            raise Malformed(f"{shown(entry.path)}: stands twice, or out of order")
+            raise Malformed(f"{shown(entry.path)}: duplicate or out of order")
         before = encoded
         if isinstance(entry, FolderEntry):
             folders.add(entry.path)
         elif isinstance(entry, FileEntry):
             total_bytes += entry.size_bytes
     if total_bytes > CONTENT_BYTES_MAX:
-        raise Malformed(f"{total_bytes} bytes of content; at most {CONTENT_BYTES_MAX} are carried")
+        raise Malformed(f"{total_bytes} bytes of content; the limit is {CONTENT_BYTES_MAX}")
 
 
 def _fault_of(entry: Entry) -> str | None:
@@ -190,13 +176,13 @@ def _fault_of(entry: Entry) -> str | None:
     if isinstance(entry, LinkEntry):
         return fault_of_link(entry.path, entry.target)
     if not 0 <= entry.mode <= MODE_MAX:
-        return "its mode is none that is carried"
+        return "unsupported file mode"
     if isinstance(entry, FolderEntry):
         return None
     if not 0 <= entry.size_bytes <= CONTENT_BYTES_MAX:
-        return "its size is none that is carried"
+        return "file size is out of range"
     if len(entry.hashes) != entry.chunk_count * HASH_BYTES:
-        return "its hashes are not one for each chunk"
+        return "hash count does not match chunk count"
     return None
 
 
@@ -217,11 +203,11 @@ def _cut(data: bytes) -> Iterator[Document]:
     view, begin = memoryview(data), 0
     while begin < len(data):
         if len(data) - begin < _LENGTH.size:
-            raise Malformed("a manifest that ends within a length")
+            raise Malformed("manifest ends within a length prefix")
         (length,) = _LENGTH.unpack_from(view, begin)
         begin += _LENGTH.size
         if not 0 < length <= min(DOCUMENT_BYTES_MAX, len(data) - begin):
-            raise Malformed("a manifest that ends within an entry")
+            raise Malformed("manifest ends within an entry")
         yield decode_document(bytes(view[begin : begin + length]))
         begin += length
 
@@ -232,7 +218,7 @@ def _read_entries(documents: Iterator[Document]) -> Iterator[Entry]:
     while held is not None:
         count += 1
         if count > ENTRIES_MAX:
-            raise Malformed(f"a manifest of more than {ENTRIES_MAX} entries")
+            raise Malformed(f"manifest has more than {ENTRIES_MAX} entries")
         kind, *fields = held if held else (None,)
         held = next(documents, None)
         match kind, fields:
@@ -252,4 +238,4 @@ def _read_entries(documents: Iterator[Document]) -> Iterator[Entry]:
                     hashes=bytes(gathered),
                 )
             case _:
-                raise Malformed("a manifest with an entry of an unknown kind")
+                raise Malformed("manifest has an entry of an unknown kind")

@@ -1,26 +1,24 @@
-"""Which names and which symbolic links a checkpoint may hold.
+"""Path and symlink validation, shared by source and destination.
 
-Pure. Its own file because one rule serves both ends: what a node refuses to describe, the other
-refuses to believe. A path is relative, of plain names with `/` between. A link may lead up only at
-the start of its target, and never above the tree: with `..` behind a name, that name could be a
-link itself, and the whole lead out.
+Paths are relative and normalized. A link target may contain `..` only at its start and must stay
+inside the tree: in `name/..`, `name` could itself be a link that escapes.
 """
 
 from esnode.migration.checkpoints.errors import shown
 
 PATH_BYTES_MAX = 1024
 NAME_BYTES_MAX = 255
-"""Of all file systems that jobs write to. Source: limits.h, NAME_MAX."""
+"""NAME_MAX from limits.h."""
 DEPTH_MAX = 64
 
 
 def parent_of(path: str) -> str:
-    """The path of the folder that it lies in; empty for the top."""
+    """Return the parent path; empty at the top level."""
     return path.rpartition("/")[0]
 
 
 def fault_of_path(path: str) -> str | None:
-    """Why this is no path of a checkpoint, in a few words; None if it is one."""
+    """Return why a checkpoint path is invalid; None if it is valid."""
     try:
         encoded = path.encode()
     except UnicodeEncodeError:
@@ -31,19 +29,19 @@ def fault_of_path(path: str) -> str | None:
         return f"its path is longer than {PATH_BYTES_MAX} bytes; shorten it"
     names = path.split("/")
     if len(names) > DEPTH_MAX:
-        return f"it lies more than {DEPTH_MAX} folders deep; move it up"
+        return f"the path is more than {DEPTH_MAX} folders deep; move it up"
     for name in names:
         if name in ("", ".", ".."):
             return "its path is not relative to the folder"
         if len(name.encode()) > NAME_BYTES_MAX:
             return f"a name in its path is longer than {NAME_BYTES_MAX} bytes; shorten it"
         if any(ord(one) < 32 or ord(one) == 127 for one in name):
-            return "its name holds a line end or another control character; rename it"
+            return "its name contains a newline or another control character; rename it"
     return None
 
 
 def fault_of_link(path: str, target: str) -> str | None:
-    """Why a symbolic link at this path may not lead there; None if it may."""
+    """Return why a symlink target is invalid; None if it is valid."""
     where = shown(target)
     if target.startswith("/"):
         return f"the link leads to {where}, an absolute path; make it relative"
@@ -57,5 +55,5 @@ def fault_of_link(path: str, target: str) -> str | None:
     if rest and (fault := fault_of_path(rest)) is not None:
         return f"the link leads to {where}, which cannot be followed safely ({fault})"
     if not names[0] or len(target.encode(errors="replace")) > PATH_BYTES_MAX:
-        return f"the link leads to {where}, which is no path"
+        return f"the link leads to {where}, which is not a valid path"
     return None

@@ -1,8 +1,4 @@
-"""How far a transfer is, as a value to show.
-
-Pure. Its own file because the command line shows it and must not know how data travel. The rate is
-that of the last ten seconds; before there is one, it and the time left are unknown, not zero.
-"""
+"""Transfer progress. Rate and remaining time are None until enough samples exist."""
 
 from collections import deque
 
@@ -10,27 +6,27 @@ from cluster.base.structs import dataclass
 
 RATE_SECONDS = 10.0
 _RATE_SECONDS_MIN = 1.0
-"""Less says nothing yet."""
+"""Minimum observation time for a rate."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Progress:
-    """How far it is."""
+    """A snapshot of a transfer's progress."""
 
     verified_bytes: int
-    """On this node's disk and right."""
+    """Bytes written to disk with a matching hash."""
     total_bytes: int
     rate_bytes_per_second: float | None
     left_seconds: float | None
 
     @property
     def done_ratio(self) -> float:
-        """0 to 1."""
+        """The completed fraction, 0 to 1."""
         return self.verified_bytes / self.total_bytes if self.total_bytes else 1.0
 
 
 class Meter:
-    """Remembers ten seconds of how much was verified."""
+    """Measures transfer rate over a sliding window of `RATE_SECONDS`."""
 
     def __init__(self, *, total_bytes: int, verified_bytes: int, now: float) -> None:
         self._total_bytes = total_bytes
@@ -38,18 +34,18 @@ class Meter:
         self._seen: deque[tuple[float, int]] = deque([(now, verified_bytes)])
 
     def add(self, size_bytes: int, now: float) -> None:
-        """So much more is verified."""
+        """Count newly verified bytes."""
         self.verified_bytes += size_bytes
         self._seen.append((now, self.verified_bytes))
         self._forget(now)
 
     def _forget(self, now: float) -> None:
-        # One older than the window stays: it is where the window begins.
+        # Keep one sample older than the window as its baseline.
         while len(self._seen) > 1 and self._seen[1][0] <= now - RATE_SECONDS:
             self._seen.popleft()
 
     def progress(self, now: float) -> Progress:
-        """How far it is now."""
+        """Return the current progress."""
         self._forget(now)
         begin_seconds, begin_bytes = self._seen[0]
         passed_seconds = min(now - begin_seconds, RATE_SECONDS)

@@ -1,9 +1,8 @@
-"""What the taker of a checkpoint asks its giver, as bytes, and the token that allows it.
+"""Wire format and access tokens for checkpoint requests.
 
-Pure. Its own file because it is the wire. A question is one document: for which passage it is, the
-token, and which ranges. The answer is the bytes asked for and nothing else, cut into parts. A token
-is made from a secret of the giver and says for which job, epoch, taker and checkpoint it was made;
-who the taker is comes from its certificate, never from the question.
+A request names a transfer, a token and byte ranges; the response is the raw bytes. The token binds
+job, epoch, destination and digest. The destination's identity comes from its certificate, never
+from the request.
 """
 
 import hashlib
@@ -26,21 +25,21 @@ from esnode.migration.checkpoints.manifest import (
 )
 
 QUESTION = "checkpoint"
-"""The kind of the question, among those that members ask each other over streams."""
+"""The peer RPC kind."""
 FORMAT = 1
 TOKEN_BYTES = 32
 SECRET_BYTES = 32
 JOB_CHARACTERS_MAX = 64
 EPOCH_MAX = 2**32
 RANGE_BYTES_MAX = 4 * 1024 * 1024
-"""Of one answer, all its pieces together: both ends hold so much in memory."""
+"""Limit on one response, which both nodes hold in memory."""
 PIECES_MAX = 128
 _TOKEN_LABEL = "esnode checkpoint 1"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Passage:
-    """What is carried for whom: a job's checkpoint, under one epoch of its run right."""
+    """Identifies a transfer by job, ownership epoch and checkpoint digest."""
 
     job: str
     epoch: int
@@ -52,7 +51,7 @@ class Piece:
     """A range within one chunk of one file."""
 
     entry: int
-    """Its place in the manifest."""
+    """Index in the manifest."""
     chunk: int
     offset_bytes: int
     """Within the chunk."""
@@ -61,7 +60,7 @@ class Piece:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ManifestRange:
-    """Asks for a part of the manifest's bytes."""
+    """Requests a byte range of the encoded manifest."""
 
     offset_bytes: int
     size_bytes: int
@@ -69,13 +68,13 @@ class ManifestRange:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pieces:
-    """Asks for ranges of files; the answer holds them one after another."""
+    """Requests file ranges; the response concatenates them."""
 
     pieces: tuple[Piece, ...]
 
     @property
     def size_bytes(self) -> int:
-        """All together."""
+        """The expected response size."""
         return sum(one.size_bytes for one in self.pieces)
 
 
@@ -84,7 +83,7 @@ Wanted: TypeAlias = ManifestRange | Pieces
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Question:
-    """One question."""
+    """A request for checkpoint data."""
 
     passage: Passage
     token: bytes = field(repr=False)
@@ -92,21 +91,18 @@ class Question:
 
 
 def make_token(secret: bytes, passage: Passage, taker_id: bytes) -> bytes:
-    """What lets this node ask for this checkpoint, and nobody else and nothing else.
-
-    Source: RFC 2104 (HMAC), with SHA-256.
-    """
+    """Return a token valid for one destination and one transfer (HMAC-SHA-256, RFC 2104)."""
     said = (_TOKEN_LABEL, passage.job, passage.epoch, taker_id, passage.digest)
     return hmac.digest(secret, encode_document(said), hashlib.sha256)
 
 
 def is_token(token: bytes, secret: bytes, passage: Passage, taker_id: bytes) -> bool:
-    """Whether it is that token; takes as long for a wrong one as for a right one."""
+    """Verify a token in constant time."""
     return hmac.compare_digest(token, make_token(secret, passage, taker_id))
 
 
 def encode_question(question: Question) -> bytes:
-    """A question as one document."""
+    """Encode a checkpoint request."""
     passage = question.passage
     head = (FORMAT, passage.job, passage.epoch, passage.digest, question.token)
     match question.wanted:
@@ -121,21 +117,17 @@ def encode_question(question: Question) -> bytes:
 
 
 def decode_question(data: bytes) -> Question:
-    """The question that these bytes are.
-
-    Raises:
-        Malformed: they are none.
-    """
+    """Decode a checkpoint request. Raises `Malformed`."""
     document = decode_document(data)
     if len(document) < 7 or document[0] is True or document[0] != FORMAT:
-        raise Malformed("a question about a checkpoint in an unknown format")
+        raise Malformed("checkpoint request in an unknown format")
     _, job, epoch, digest, token, kind, *rest = document
     if not isinstance(job, str) or not 0 < len(job) <= JOB_CHARACTERS_MAX or not job.isprintable():
-        raise Malformed("a question about a checkpoint without a job")
+        raise Malformed("checkpoint request without a job")
     if not isinstance(digest, bytes) or len(digest) != HASH_BYTES:
-        raise Malformed("a question about a checkpoint without its digest")
+        raise Malformed("checkpoint request without its digest")
     if not isinstance(token, bytes) or len(token) != TOKEN_BYTES:
-        raise Malformed("a question about a checkpoint without a token")
+        raise Malformed("checkpoint request without a token")
     return Question(
         passage=Passage(job=job, epoch=read_number(epoch, EPOCH_MAX), digest=Digest(digest)),
         token=token,
@@ -152,18 +144,18 @@ def _read_wanted(kind: Value, fields: Sequence[Value]) -> Wanted:
             )
         case "pieces", [tuple(pieces), *_]:
             if not 0 < len(pieces) <= PIECES_MAX:
-                raise Malformed(f"a question for no piece, or for more than {PIECES_MAX}")
+                raise Malformed(f"checkpoint request must have 1 to {PIECES_MAX} pieces")
             wanted = Pieces(pieces=tuple(map(_read_piece, pieces)))
             if wanted.size_bytes > RANGE_BYTES_MAX:
-                raise Malformed(f"a question for more than {RANGE_BYTES_MAX} bytes")
+                raise Malformed(f"checkpoint request for more than {RANGE_BYTES_MAX} bytes")
             return wanted
         case _:
-            raise Malformed("a question about a checkpoint of an unknown kind")
+            raise Malformed("checkpoint request of an unknown kind")
 
 
 def _read_piece(value: Value) -> Piece:
     if not isinstance(value, tuple) or len(value) != 4:
-        raise Malformed("a question with a piece that is none")
+        raise Malformed("checkpoint request with a malformed piece")
     entry, chunk, offset, size = value
     piece = Piece(
         entry=read_number(entry, ENTRIES_MAX),
@@ -172,5 +164,5 @@ def _read_piece(value: Value) -> Piece:
         size_bytes=read_number(size, RANGE_BYTES_MAX, at_least=1),
     )
     if piece.offset_bytes + piece.size_bytes > CHUNK_BYTES:
-        raise Malformed("a question for a piece that reaches into the next chunk")
+        raise Malformed("requested piece extends into the next chunk")
     return piece

@@ -1,9 +1,7 @@
-"""A staged checkpoint, laid out as a folder of a job.
+"""Restores a staged checkpoint into a job's directory, applying modes and ownership.
 
-Its own file because it is where a checkpoint gets the modes and the owner that it had no right to
-on its way. It is always a copy: whatever the job does to its folder, the staged one stays as it was
-for the next try. Each chunk is hashed once more as it is copied, so that what a job starts from is
-what was described. The folder appears whole, by a rename, or not at all.
+Files are copied, so the staged checkpoint survives for a retry. Every chunk is verified again
+during the copy, and the directory appears atomically.
 """
 
 import hashlib
@@ -43,23 +41,19 @@ WHOLE_TREE_SECONDS = 600.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Owner:
-    """To whom the files are given."""
+    """The uid and gid of restored files."""
 
     user_id: int
     group_id: int
 
 
 def manifest_of(staged: Staged) -> Manifest:
-    """The manifest that lies beside a staged tree.
-
-    Raises:
-        CheckpointRefused: it is missing, or not the one that it should be.
-    """
+    """Read a staged manifest. Raises `CheckpointRefused` if it is missing or corrupt."""
     path = staged.folder / MANIFEST
     with lines_for(path):
         encoded = path.read_bytes()
     if digest_of(encoded) != staged.claim.digest:
-        raise CheckpointRefused(f"{path}: is damaged; remove {staged.folder} and carry it again")
+        raise CheckpointRefused(f"{path}: is damaged; remove {staged.folder} and transfer it again")
     try:
         return decode_manifest(encoded)
     except Malformed as error:
@@ -69,14 +63,14 @@ def manifest_of(staged: Staged) -> Manifest:
 async def lay_out(
     staged: Staged, folder: Path, owner: Owner | None, threads: Threads, *, within: str = ""
 ) -> None:
-    """Copy a whole checkpoint to a folder that is not there yet; its parent is the agent's own.
+    """Copy a complete checkpoint to `folder/within`.
 
-    `within` is a path below the folder, of plain names: the checkpoint lies there, and the folders
-    on the way are made. Without an owner all belongs to whoever runs the agent.
+    `folder` must not exist, and its parent must belong to the agent. Without `owner`, files belong
+    to the agent's user.
 
     Raises:
-        CheckpointRefused: the folder is there, or the disk refuses. There is no folder then.
-        NotTheSame: the staged files are not what they were.
+        CheckpointRefused: `folder` exists, or a disk error prevented its creation.
+        NotTheSame: the staged files are corrupt.
     """
     manifest = await threads.run(staged.folder, partial(manifest_of, staged))
     aside = Place(base=folder.with_name(f".{folder.name}.new"), within=within)
@@ -92,8 +86,8 @@ async def lay_out(
 def _begin(folder: Path, aside: Place, manifest: Manifest) -> None:
     with lines_for(folder):
         if os.path.lexists(folder):
-            raise CheckpointRefused(f"{folder}: is there already; move it away first")
-        remove_tree(aside.base)  # of a run that was killed
+            raise CheckpointRefused(f"{folder}: already exists; move it away first")
+        remove_tree(aside.base)  # left by an interrupted restore
         os.mkdir(aside.base, FOLDER_MODE)
         for parent, name in _way(aside):
             with opened_folder(parent) as into:
@@ -111,7 +105,7 @@ def _begin(folder: Path, aside: Place, manifest: Manifest) -> None:
 
 
 def _way(aside: Place) -> list[tuple[Place, str]]:
-    """The folders between the top and the checkpoint, from above: in which each lies, its name."""
+    """Return (parent, name) for each directory in `aside.within`, top down."""
     names = aside.within.split("/") if aside.within else []
     return [
         (Place(base=aside.base, within="/".join(names[:depth])), name)
@@ -135,12 +129,14 @@ def _copy(
                 offset_bytes += len(data)
         if sha.digest() != files[one.path].chunk_hash(one.chunk):
             where = shown(f"{source}/{one.path}")
-            raise NotTheSame(f"{where}: chunk {one.chunk} is damaged; carry the checkpoint again")
+            raise NotTheSame(
+                f"{where}: chunk {one.chunk} is damaged; transfer the checkpoint again"
+            )
 
 
 def _end(folder: Path, aside: Place, manifest: Manifest, owner: Owner | None) -> None:
     with lines_for(folder):
-        for entry in reversed(manifest.entries):  # what lies in a folder before the folder
+        for entry in reversed(manifest.entries):  # children before parents
             above, _, name = entry.path.rpartition("/")
             with opened_folder(aside, above) as into:
                 if owner is not None:
@@ -153,7 +149,7 @@ def _end(folder: Path, aside: Place, manifest: Manifest, owner: Owner | None) ->
             for parent, name in reversed(_way(aside)):
                 with opened_folder(parent) as into:
                     os.chown(name, *ids, dir_fd=into, follow_symlinks=False)
-            os.chown(aside.base, *ids)  # the last: until then nobody else can reach into it
+            os.chown(aside.base, *ids)  # last, so the user has no access until now
         sync_file_system(aside)
         aside.base.rename(folder)
         sync_folder(folder.parent)

@@ -1,9 +1,7 @@
-"""Files and folders below a place, opened without following any symbolic link.
+"""File access below a trusted base directory, without following symlinks.
 
-Its own file because a job may change its folders while the agent, which may read everything, walks
-through them: each name is opened in the folder before it, and a link in the way is an error. Every
-function opens anew and closes behind itself, so that a thread that was given up never uses a number
-that means another file by now.
+A job can modify its tree while the privileged agent walks it, so each component is opened relative
+to its parent. Descriptors are not cached, so an abandoned thread cannot use a recycled one.
 """
 
 import contextlib
@@ -20,17 +18,17 @@ FILE_MODE = 0o600
 _FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
 _ONCE_BYTES = 1024 * 1024
 _PARTS_ONCE_MAX = 512
-"""Below what any kernel takes in one call (IOV_MAX, 1024)."""
+"""Below IOV_MAX (1024)."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Place:
-    """Where a tree lies."""
+    """The location of a directory tree."""
 
     base: Path
-    """Chosen by the operator or by the agent: believed."""
+    """Trusted path, chosen by the operator or the agent."""
     within: str = ""
-    """A path below it that somebody else can change: walked name by name, no link followed."""
+    """Untrusted path below `base`, resolved without following symlinks."""
 
     def __str__(self) -> str:
         return str(self.base / self.within) if self.within else str(self.base)
@@ -38,7 +36,7 @@ class Place:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Mark:
-    """What changes if a file does."""
+    """File metadata used to detect modification."""
 
     device: int
     inode: int
@@ -47,7 +45,7 @@ class Mark:
 
 
 def mark_of(status: os.stat_result) -> Mark:
-    """What a file is now."""
+    """Return the fingerprint of a stat result."""
     return Mark(
         device=status.st_dev,
         inode=status.st_ino,
@@ -58,7 +56,7 @@ def mark_of(status: os.stat_result) -> Mark:
 
 @contextlib.contextmanager
 def opened_folder(place: Place, path: str = "") -> Iterator[int]:
-    """The folder at a path below a place."""
+    """Open a directory below `place` and yield its descriptor."""
     held = os.open(place.base, _FOLDER)
     try:
         for name in f"{place.within}/{path}".split("/"):
@@ -73,14 +71,10 @@ def opened_folder(place: Place, path: str = "") -> Iterator[int]:
 
 @contextlib.contextmanager
 def opened_file(place: Place, path: str, flags: int = os.O_RDONLY) -> Iterator[int]:
-    """The plain file at a path below a place; anything else there is an error.
-
-    Raises:
-        CheckpointRefused: it is no plain file.
-    """
+    """Open a regular file below `place`. Raises `CheckpointRefused` for other file types."""
     above, _, name = path.rpartition("/")
     with opened_folder(place, above) as folder:
-        # Without waiting: a pipe in the place of a file must not hold the thread.
+        # O_NONBLOCK: a FIFO must not block the thread.
         wanted = flags | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
         descriptor = os.open(name, wanted, FILE_MODE, dir_fd=folder)
     try:
@@ -92,7 +86,7 @@ def opened_file(place: Place, path: str, flags: int = os.O_RDONLY) -> Iterator[i
 
 
 def read_range(descriptor: int, offset_bytes: int, size_bytes: int) -> Iterator[bytes]:
-    """A range of a file, a piece at a time; less where the file ends before."""
+    """Yield a byte range in blocks, stopping early at end of file."""
     end_bytes = offset_bytes + size_bytes
     while offset_bytes < end_bytes:
         data = os.pread(descriptor, min(_ONCE_BYTES, end_bytes - offset_bytes), offset_bytes)
@@ -103,7 +97,7 @@ def read_range(descriptor: int, offset_bytes: int, size_bytes: int) -> Iterator[
 
 
 def write_range(descriptor: int, offset_bytes: int, data: bytes | memoryview) -> None:
-    """All of it at this offset, however many calls that takes."""
+    """Write all data at an offset, retrying short writes."""
     view = memoryview(data)
     while view:
         written = os.pwrite(descriptor, view, offset_bytes)
@@ -112,11 +106,11 @@ def write_range(descriptor: int, offset_bytes: int, data: bytes | memoryview) ->
 
 
 def write_parts(descriptor: int, offset_bytes: int, parts: Sequence[memoryview]) -> None:
-    """All of these, one behind the other from this offset on, without joining them first."""
+    """Write buffers consecutively at an offset, without joining them."""
     for first in range(0, len(parts), _PARTS_ONCE_MAX):
         some = parts[first : first + _PARTS_ONCE_MAX]
         size_bytes = sum(map(len, some))
         written = os.pwritev(descriptor, some, offset_bytes)
-        if written < size_bytes:  # the disk is nearly full: what is left says so by itself
+        if written < size_bytes:  # disk nearly full; writing the rest raises the error
             write_range(descriptor, offset_bytes + written, b"".join(some)[written:])
         offset_bytes += size_bytes

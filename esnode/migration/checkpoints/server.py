@@ -1,9 +1,8 @@
-"""The giver's end: answers whoever holds a token with the ranges of an offered checkpoint.
+"""Serves ranges of offered checkpoints to authorized destinations.
 
-Its own file because every limit on a taker stands here. Who asks is told by its certificate, what
-for by the token, and whether it is still offered by this object; which of them is wrong is not
-said. A file that is no longer what it was when the checkpoint was taken is refused; what changed
-unseen is found by the taker, by its hash. It must not know what a stream is.
+A request needs the right certificate, a valid token and an active offer; the error does not reveal
+which check failed. Files modified since hashing are refused, and the destination's hash check
+catches undetected changes.
 """
 
 import os
@@ -31,23 +30,23 @@ from esnode.migration.checkpoints.safe_open import Mark, Place, mark_of, opened_
 from esnode.migration.checkpoints.tree import changed
 
 PART_BYTES = 60 * 1024
-"""Of a part of an answer; a frame around it still fits what a stream carries."""
+"""Response part size; leaves room for stream framing."""
 ANSWERS_MAX = 4
-"""Of one taker, read and not yet taken: each may hold as much as one range."""
-NO_SUCH_OFFER = "this checkpoint is not offered to this node"
+"""Limit on buffered responses per destination."""
+NO_SUCH_OFFER = "this checkpoint is not offered to the requesting node"
 
 
 class Caller(Protocol):
-    """Whoever asks, as its certificate proves."""
+    """A peer authenticated by its certificate."""
 
     @property
     def node_id(self) -> KeyId:
-        """Its id."""
+        """The peer's node id."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Offer:
-    """A checkpoint that one node may take."""
+    """A checkpoint that one destination may download."""
 
     passage: Passage
     taker_id: KeyId
@@ -55,13 +54,13 @@ class Offer:
     manifest: Manifest
     encoded: bytes
     marks: Mapping[str, Mark]
-    """What each file was when it was described."""
+    """File fingerprints at hashing time, to detect later changes."""
     is_shared: bool = False
-    """The taker sees the same files: it is told what they should be, and given none."""
+    """The files are on shared storage, so only the manifest is served."""
 
 
 class _Parts:
-    """An answer; an object, so that it is noticed when the last one drops it."""
+    """A response buffer; a class so that a finalizer can track its lifetime."""
 
     def __init__(self, data: bytes) -> None:
         self._data = data
@@ -73,35 +72,29 @@ class _Parts:
 
 
 class Serving:
-    """All checkpoints that others may take from here."""
+    """Serves this node's offered checkpoints."""
 
     def __init__(self, *, secret: bytes, threads: Threads) -> None:
-        """Make tokens of this secret: 32 bytes that nobody else knows, the same after a restart if
-        tokens that were given out shall hold.
-        """
+        """`secret` is the 32-byte token key; reuse it to keep tokens valid across restarts."""
         self._secret = secret
         self._threads = threads
         self._offers: dict[Passage, Offer] = {}
         self._held: Counter[KeyId] = Counter()
-        """Answers that are read and not taken yet, by taker."""
+        """Buffered responses, by destination."""
         self.sent_bytes_total = 0
         self.refused_total = 0
 
     def offer(self, offer: Offer) -> bytes:
-        """Let a node take this; the token that it needs."""
+        """Register an offer and return its access token."""
         self._offers[offer.passage] = offer
         return make_token(self._secret, offer.passage, offer.taker_id)
 
     def withdraw(self, passage: Passage) -> None:
-        """Nobody takes it any more."""
+        """Stop serving a checkpoint."""
         self._offers.pop(passage, None)
 
     async def answer(self, caller: Caller, body: bytes) -> Iterable[bytes]:
-        """Answer one question.
-
-        Raises:
-            PeerFault: it is refused; one line.
-        """
+        """Serve one request. Raises `PeerFault` to refuse it."""
         try:
             parts = await self._answer(caller, body)
         except PeerFault:
@@ -116,8 +109,8 @@ class Serving:
         if not is_allowed or offer is None or offer.taker_id != caller.node_id:
             raise PeerFault(NO_SUCH_OFFER)
         if self._held[offer.taker_id] >= ANSWERS_MAX:
-            raise PeerFault("too many answers are not taken yet; ask again")
-        # Counted while it is read, and from then on for as long as anybody holds it.
+            raise PeerFault("too many pending responses; retry")
+        # The slot is held from the read until the response is garbage collected.
         self._held[offer.taker_id] += 1
         parts: _Parts | None = None
         try:
@@ -126,7 +119,9 @@ class Serving:
                     parts = _Parts(offer.encoded[begin : begin + size])
                     self.sent_bytes_total += len(offer.encoded[begin : begin + size])
                 case Pieces() if offer.is_shared:
-                    raise PeerFault("the files are shared: their description alone is given")
+                    raise PeerFault(
+                        "the checkpoint is on shared storage; only its manifest is served"
+                    )
                 case Pieces() as pieces:
                     read = partial(_read, offer, pieces)
                     try:
@@ -153,9 +148,9 @@ def _read(offer: Offer, wanted: Pieces) -> bytes:
     for piece in wanted.pieces:
         entry = offer.manifest.file(piece.entry)
         if entry is None or piece.chunk >= entry.chunk_count:
-            raise PeerFault("a question for a file or chunk that there is not")
+            raise PeerFault("requested file or chunk does not exist")
         if piece.offset_bytes + piece.size_bytes > entry.chunk_bytes(piece.chunk):
-            raise PeerFault("a question for a piece that reaches behind its chunk")
+            raise PeerFault("requested piece extends past the end of its chunk")
         begin_bytes = piece.chunk * CHUNK_BYTES + piece.offset_bytes
         with (
             lines_for(f"{offer.place}/{entry.path}"),

@@ -1,14 +1,11 @@
-"""A checkpoint that both nodes can reach: only its manifest travels, and the taker proves the rest.
+"""Verifies checkpoints on shared storage; only the manifest is transferred.
 
-Its own file because nothing is copied here. The giver puts everything on disk (`fsync` of each file
-and folder, then `syncfs`) before it describes it. The taker reads it back: that a mount has the
-same name, or even the same id, proves nothing. NFS shows what was closed elsewhere to whoever opens
-afterwards (close-to-open), so the taker opens every file anew, after it was told.
+The source syncs all files before hashing. The destination reopens and reads them, because a
+matching mount name or id proves nothing and NFS only guarantees close-to-open consistency.
 
-Up to 100 GB everything is read; above that, of every file its size, and chunks that the digest
-chooses, the same ones at every node. A sample finds another file system or a lost write of some
-size, not one flipped bit: `prove` with `is_whole` reads everything, and belongs before the giver
-lets its copy go.
+Above 100 GB, only file sizes and a deterministic sample of chunks are checked. That detects a wrong
+file system or a large lost write, but not a flipped bit. Verify with `is_whole` before the source
+deletes its copy.
 """
 
 import hashlib
@@ -41,22 +38,22 @@ SYNC_SECONDS = 600.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Proof:
-    """What of a shared checkpoint was read here and found right."""
+    """The verified chunks of a shared checkpoint."""
 
     is_sampled: bool
     checked: tuple[ChunkOf, ...]
 
     @property
     def checked_bytes(self) -> int:
-        """So much was read."""
+        """The total size of the verified chunks."""
         return sum(one.size_bytes for one in self.checked)
 
 
 async def put_on_disk(place: Place, threads: Threads, *, owner_id: int | None = None) -> None:
-    """At the giver, before the checkpoint is described; with an owner, all has to be his.
+    """Flush a checkpoint before hashing. If `owner_id` is given, it must own every file.
 
     Raises:
-        CheckpointRefused: the file system says that something could not be written.
+        CheckpointRefused: write error.
     """
     await threads.run(place, partial(_sync_all, place, owner_id), seconds=SYNC_SECONDS)
 
@@ -82,7 +79,7 @@ def sample(
     above_bytes: int = SAMPLED_ABOVE_BYTES,
     count: int = SAMPLE_COUNT,
 ) -> tuple[ChunkOf, ...]:
-    """The chunks that are read: all, or those that the digest chooses."""
+    """Return the chunks to verify: all, or a sample seeded by the digest."""
     every = _every_chunk(manifest)
     if manifest.content_bytes <= above_bytes:
         return tuple(every)
@@ -108,12 +105,13 @@ async def prove(
     is_whole: bool = False,
     owner_id: int | None = None,
 ) -> Proof:
-    """At the taker: whether the same checkpoint lies at this place here; all has to be its owner's,
-    or whoever names a folder to an agent would be told what lies in it.
+    """Verify that the destination sees the same checkpoint at `place`.
+
+    `owner_id` must own every file; otherwise a peer could probe other users' directories.
 
     Raises:
-        NotTheSame: it does not; the line says what differs.
-        CheckpointRefused: it cannot be read.
+        NotTheSame: the files differ from the manifest.
+        CheckpointRefused: the files cannot be read.
     """
     names = partial(check_same_names, place, manifest, owner_id)
     await threads.run(place, names, seconds=SURVEY_SECONDS)
@@ -125,7 +123,7 @@ async def prove(
         if found[one] != files[one.path].chunk_hash(one.chunk):
             where = shown(f"{place}/{one.path}")
             raise NotTheSame(
-                f"{where}: chunk {one.chunk} has other content here than at the giver; this node"
-                " does not see the same file system, or not yet what was written to it"
+                f"{where}: chunk {one.chunk} differs from the source; the destination does not "
+                "see the same file system, or the writes are not visible yet"
             )
     return Proof(is_sampled=manifest.content_bytes > above_bytes, checked=chosen)

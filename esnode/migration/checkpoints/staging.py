@@ -1,10 +1,8 @@
-"""Checkpoints on their way in: room for them, and which there are.
+"""The staging area for inbound checkpoints, and its disk quota. All calls block.
 
-Its own file because it answers for the disk. `STATE_DIR/checkpoints/<digest>.part/` is a checkpoint
-that is coming, `<digest>/` one that is whole and right; the rename between the two is the only way.
-Room is taken before a byte travels and lasts as long as the folder, also across restarts. What is
-removed is told by the caller, who reads it from the journal: age says nothing about whether a job
-still needs its checkpoint. Everything here blocks: call it in threads.
+`STATE_DIR/checkpoints/<digest>.part/` is renamed to `<digest>/` once verified. Space is reserved
+before the transfer and for as long as the directory exists, across restarts. The caller decides
+what to delete, because age does not show whether a job still needs its checkpoint.
 """
 
 import contextlib
@@ -36,24 +34,24 @@ MANIFEST = "manifest"
 CLAIM = "claim"
 PART = ".part"
 BLOCK_BYTES = 4096
-"""What each file takes at least, about."""
+"""Approximate minimum disk usage per file."""
 _NAME = re.compile(rf"([0-9a-f]{{{2 * HASH_BYTES}}})(\.part)?")
 _GONE = ".gone-"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StagingLimits:
-    """What checkpoints of others may take of this node's disk."""
+    """Disk limits for staged checkpoints."""
 
     budget_bytes: int
-    """All of them together."""
+    """Quota for all checkpoints together."""
     free_bytes_min: int
-    """What stays free for everybody else."""
+    """Disk space that must remain free."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Claim:
-    """How large a checkpoint will be, told before it comes and checked against its manifest."""
+    """A checkpoint's declared size, later checked against its manifest."""
 
     digest: Digest
     manifest_bytes: int
@@ -62,13 +60,13 @@ class Claim:
 
     @property
     def room_bytes(self) -> int:
-        """What it takes on a disk."""
+        """The estimated disk usage."""
         return self.manifest_bytes + self.content_bytes + BLOCK_BYTES * self.entries_count
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Staged:
-    """A checkpoint that lies here."""
+    """A partial or complete checkpoint in the staging area."""
 
     claim: Claim
     folder: Path
@@ -76,12 +74,12 @@ class Staged:
 
     @property
     def tree(self) -> Place:
-        """Where its files are."""
+        """The location of the checkpoint's files."""
         return Place(base=self.folder, within=TREE)
 
 
 class Staging:
-    """The folder of checkpoints."""
+    """Manages the checkpoint staging directory."""
 
     def __init__(
         self,
@@ -95,11 +93,11 @@ class Staging:
         self._free = free
 
     def claim(self, claim: Claim) -> Staged:
-        """Take room for a checkpoint, or find the room that it has taken before.
+        """Reserve disk space for a checkpoint, or return the existing reservation.
 
         Raises:
-            NoRoom: there is none.
-            CheckpointRefused: the disk refuses, or the claim is none.
+            NoRoom: not enough space.
+            CheckpointRefused: disk error or invalid claim.
         """
         check_claim(claim)
         held = self.held()
@@ -107,25 +105,25 @@ class Staging:
             if one.claim == claim:
                 return one
             if one.claim.digest == claim.digest and one.is_whole:
-                raise CheckpointRefused(f"{one.folder}: has other sizes than are claimed for it")
+                raise CheckpointRefused(f"{one.folder}: size differs from the declared size")
         self._check_room(f"checkpoint {claim.digest.hex()[:12]}", claim.room_bytes, held)
         part = self.folder / f"{claim.digest.hex()}{PART}"
         with lines_for(self.folder):
             self.folder.mkdir(mode=FOLDER_MODE, parents=True, exist_ok=True)
-            self._remove(part.name)  # of a run that was killed before its claim was written
+            self._remove(part.name)  # left by a crash before the claim was written
             part.mkdir(mode=FOLDER_MODE)
             _write(part / CLAIM, _encode_claim(claim))
             sync_folder(self.folder)
         return Staged(claim=claim, folder=part, is_whole=False)
 
     def check_room(self, content_bytes: int) -> None:
-        """Whether there would be room now for as much that somebody has saved.
+        """Check that a checkpoint of this size would fit now.
 
         Raises:
-            NoRoom: there is none.
-            CheckpointRefused: the disk refuses.
+            NoRoom: not enough space.
+            CheckpointRefused: disk error.
         """
-        self._check_room("what it has saved", content_bytes, self.held())
+        self._check_room("the checkpoint", content_bytes, self.held())
 
     def _check_room(self, what: str, room_bytes: int, held: Collection[Staged]) -> None:
         limits = self._limits
@@ -133,9 +131,9 @@ class Staging:
         left_bytes = limits.budget_bytes - taken_bytes
         if room_bytes > left_bytes:
             raise NoRoom(
-                f"{what} needs {room_bytes} bytes and checkpoints may take"
-                f" {max(left_bytes, 0)} more of {limits.budget_bytes}; wait until one is released,"
-                " or allow more"
+                f"{what} needs {room_bytes} bytes but the checkpoint quota has "
+                f"{max(left_bytes, 0)} of {limits.budget_bytes} left; wait until a checkpoint is "
+                "released, or raise the quota"
             )
         with lines_for(self.folder):
             existing = next(one for one in (self.folder, *self.folder.parents) if one.exists())
@@ -147,13 +145,12 @@ class Staging:
             free_now_bytes = self._free(existing) - promised_bytes
         if free_now_bytes - room_bytes < limits.free_bytes_min:
             raise NoRoom(
-                f"{what} needs {room_bytes} bytes, {self.folder} has"
-                f" {max(free_now_bytes, 0)} free, of which {limits.free_bytes_min} stay free;"
-                " free some of the disk"
+                f"{what} needs {room_bytes} bytes, {self.folder} has {max(free_now_bytes, 0)} "
+                f"free, of which {limits.free_bytes_min} must stay free; free some disk space"
             )
 
     def held(self) -> tuple[Staged, ...]:
-        """What lies here, by digest; what has no claim is not finished and counts for nothing."""
+        """List staged checkpoints by digest, ignoring directories without a valid claim."""
         found = []
         for name in self._names():
             match = _NAME.fullmatch(name)
@@ -166,7 +163,7 @@ class Staging:
         return tuple(found)
 
     def find(self, digest: Digest) -> Staged | None:
-        """One of them."""
+        """Return the staged checkpoint with this digest, if any."""
         return next((one for one in self.held() if one.claim.digest == digest), None)
 
     def _names(self) -> list[str]:
@@ -177,10 +174,10 @@ class Staging:
                 return []
 
     def settle(self, staged: Staged) -> Staged:
-        """A checkpoint of which everything was verified and is on disk becomes a whole one.
+        """Mark a verified and synced checkpoint as complete.
 
         Raises:
-            CheckpointRefused: the disk refuses; it is still coming.
+            CheckpointRefused: disk error; the checkpoint stays partial.
         """
         whole = self.folder / staged.claim.digest.hex()
         with lines_for(whole):
@@ -190,12 +187,12 @@ class Staging:
         return Staged(claim=staged.claim, folder=whole, is_whole=True)
 
     def collect(self, referenced: Container[bytes]) -> tuple[str, ...]:
-        """Remove all that nobody speaks of any more; the names of what went.
+        """Delete unreferenced checkpoints and return their names.
 
-        Each is looked up just before it goes: what is asked for again meanwhile stays.
+        `referenced` is checked just before each deletion, so it may grow concurrently.
 
         Raises:
-            CheckpointRefused: something cannot be removed. The rest has gone.
+            CheckpointRefused: an entry could not be removed; the others were.
         """
         gone: list[str] = []
         refused: CheckpointRefused | None = None
@@ -213,31 +210,27 @@ class Staging:
         return tuple(gone)
 
     def _remove(self, name: str) -> None:
-        """Under another name first: what is half gone is never taken for a checkpoint."""
+        """Rename before deleting, so a half-deleted tree is never mistaken for a checkpoint."""
         path = self.folder / name
         if not name.startswith(_GONE):
             with contextlib.suppress(FileNotFoundError):
                 path.rename(self.folder / f"{_GONE}{name}")
             path = self.folder / f"{_GONE}{name}"
         if path.is_dir():
-            shutil.rmtree(path)  # which follows no link, by way of dir_fd
+            shutil.rmtree(path)  # uses dir_fd and follows no symlinks
         else:
             path.unlink(missing_ok=True)
 
 
 def check_claim(claim: Claim) -> None:
-    """Whether there may be a checkpoint of these sizes: before any of it is asked for.
-
-    Raises:
-        CheckpointRefused: not so.
-    """
+    """Validate declared sizes before downloading. Raises `CheckpointRefused`."""
     for number, what, most in (
         (claim.manifest_bytes, "bytes", MANIFEST_BYTES_MAX),
         (claim.content_bytes, "bytes", CONTENT_BYTES_MAX),
         (claim.entries_count, "files and folders", ENTRIES_MAX),
     ):
         if not 0 <= number <= most:
-            raise CheckpointRefused(f"a checkpoint of {number} {what}; at most {most} are taken")
+            raise CheckpointRefused(f"checkpoint has {number} {what}; the limit is {most}")
 
 
 def _written_bytes(folder: Path) -> int:

@@ -1,26 +1,23 @@
-"""A transfer's way to the other node: one question, the bytes of its answer.
-
-Its own file because a transfer must not know how nodes are asked, only how that can fail.
-"""
+"""The transport interface for checkpoint downloads."""
 
 from typing import Protocol
 
 
 class CarryFailed(Exception):
-    """There was no answer; one line says where and why. Another try may go well."""
+    """A request failed; a retry may succeed."""
 
 
 class CarryRefused(CarryFailed):
-    """The other side says no; the line ends with its own words."""
+    """The source refused the request; the message ends with its reason."""
 
 
 class Carrier(Protocol):
-    """Asks the giver."""
+    """Sends checkpoint requests to the source node."""
 
     async def ask(self, question: bytes) -> tuple[bytes, ...]:
-        """The parts of the answer.
+        """Send a request and return the response parts.
 
         Raises:
-            CarryRefused: the other side says no.
-            CarryFailed: there is none.
+            CarryRefused: the source refused.
+            CarryFailed: no response.
         """

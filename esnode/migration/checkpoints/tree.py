@@ -1,8 +1,7 @@
-"""A folder tree, described: what lies in it, and the hash of every chunk.
+"""Scans and hashes a checkpoint directory to build its manifest.
 
-Its own file because describing is the only thing that reads what a job has written, while the job
-may still be about. What is no file, folder or harmless link is refused, and so is a file that
-changes while it is read or that has a second name elsewhere: it may be somebody else's.
+Rejects special files, unsafe symlinks, files that change during the read, and files with hard links
+outside the tree, which may be another user's.
 """
 
 import hashlib
@@ -40,7 +39,7 @@ from esnode.migration.checkpoints.safe_open import (
 )
 
 HASHERS_COUNT = 2
-"""At once: hashing a job's checkpoint must not take all processors from the other jobs."""
+"""Concurrent hashing threads; kept low to leave CPUs for jobs."""
 PIECES_AT_ONCE = 256
 SURVEY_SECONDS = 300.0
 
@@ -56,24 +55,24 @@ class FoundFile:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Survey:
-    """What lies in a tree, in the order of a manifest."""
+    """The entries of a tree, in manifest order."""
 
     found: tuple[FoundFile | FolderEntry | LinkEntry, ...]
 
     def files(self) -> Iterator[FoundFile]:
-        """The files alone."""
+        """Yield the regular files."""
         return (one for one in self.found if isinstance(one, FoundFile))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Taken:
-    """A tree that was described."""
+    """A hashed tree with its manifest and digest."""
 
     manifest: Manifest
     encoded: bytes
     digest: Digest
     marks: Mapping[str, Mark]
-    """What each file was, to notice that it changes later."""
+    """File fingerprints at hashing time, to detect later changes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,10 +85,10 @@ class ChunkOf:
 
 
 def survey(place: Place, owner_id: int | None = None) -> Survey:
-    """What lies there, without reading any file; with an owner, all of it has to be his.
+    """List a tree without reading files. If `owner_id` is given, it must own every entry.
 
     Raises:
-        CheckpointRefused: something that no checkpoint holds.
+        CheckpointRefused: an entry is not allowed in a checkpoint.
     """
     found: list[FoundFile | FolderEntry | LinkEntry] = []
     names_seen: dict[tuple[int, int], tuple[str, int, int]] = {}
@@ -108,17 +107,17 @@ def survey(place: Place, owner_id: int | None = None) -> Survey:
                 names_seen[key] = (one.path, count + 1, status.st_nlink)
     for path, count, link_count in names_seen.values():
         if count < link_count:
-            raise _refused(place, path, "has a second name outside the folder; copy it instead")
+            raise _refused(place, path, "has a hard link outside the folder; copy it instead")
     return Survey(found=tuple(sorted(found, key=lambda one: one.path.encode())))
 
 
 def _check_owner(place: Place, path: str, status: os.stat_result, owner_id: int | None) -> None:
-    """The agent may read everything; whom it reads for may not."""
+    """Prevent the privileged agent from reading another user's files for a job."""
     if owner_id is not None and status.st_uid != owner_id:
         where = shown(f"{place}/{path}" if path else str(place))
         raise CheckpointRefused(
-            f"{where}: belongs to user {status.st_uid}, and the job is user {owner_id}'s; give it"
-            " to him, or save to a folder of his own"
+            f"{where}: belongs to user {status.st_uid}, but the job runs as user {owner_id}; "
+            "change its owner, or save to a directory that the job's user owns"
         )
 
 
@@ -140,7 +139,9 @@ def _walk(
             yield FoundFile(path=path, mode=mode, mark=mark_of(status)), status
         elif stat.S_ISDIR(status.st_mode):
             if status.st_dev != device:
-                raise _refused(place, path, "is another file system; save within one")
+                raise _refused(
+                    place, path, "is another file system; keep the checkpoint on one file system"
+                )
             yield FolderEntry(path=path, mode=mode), status
             flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
             deeper = os.open(name, flags, dir_fd=folder)
@@ -157,16 +158,12 @@ def _refused(place: Place, path: str, fault: str) -> CheckpointRefused:
 
 
 def changed(place: Place, path: str) -> CheckpointRefused:
-    """A file that is not what it was when the checkpoint was taken."""
+    """Return the error for a file modified after it was scanned."""
     return _refused(place, path, "has changed since the checkpoint was taken; take it again")
 
 
 def hash_chunk(place: Place, chunk: ChunkOf, mark: Mark | None = None) -> bytes:
-    """The SHA-256 of what the file holds there now; shorter content has another one.
-
-    Raises:
-        CheckpointRefused: the file is not what its mark says.
-    """
+    """Return a chunk's SHA-256. Raises `CheckpointRefused` if the file differs from `mark`."""
     sha = hashlib.sha256()
     with lines_for(f"{place}/{chunk.path}"), opened_file(place, chunk.path) as descriptor:
         if mark is not None and mark_of(os.fstat(descriptor)) != mark:
@@ -186,7 +183,7 @@ def chunks(path: str, size_bytes: int) -> Iterator[ChunkOf]:
 
 
 def batches(of: Iterable[ChunkOf]) -> Iterator[tuple[ChunkOf, ...]]:
-    """Chunks in turns of about one large one, so that a thread is not asked for every small."""
+    """Group small chunks into batches of about `CHUNK_BYTES`, to reduce thread overhead."""
     held: list[ChunkOf] = []
     held_bytes = 0
     for one in of:
@@ -223,10 +220,10 @@ async def hash_all(
 
 
 async def take(place: Place, threads: Threads, *, owner_id: int | None = None) -> Taken:
-    """Describe what lies there; with an owner, all of it has to be his.
+    """Build the manifest of a tree. If `owner_id` is given, it must own every entry.
 
     Raises:
-        CheckpointRefused: it cannot be a checkpoint, or it changed meanwhile.
+        CheckpointRefused: the tree is invalid or changed during hashing.
     """
     look = partial(survey, place, owner_id)
     seen = await threads.run(place, look, seconds=SURVEY_SECONDS)

@@ -1,15 +1,12 @@
-"""The work folder of a job, and how another takes its place: whole, or not at all.
+"""Crash-safe replacement of a job's working directory.
 
-Its own file because it is the one order in which that is safe, whenever the agent is killed:
-
-1. `work.new` appears, whole (`laying`), and `laying` says what it is.
-2. `work` becomes `work.old`; the one before that goes. One is kept.
+1. `work.new` is restored completely, then the `laying` marker is written.
+2. `work` becomes `work.old`, replacing the previous backup.
 3. `work.new` becomes `work`.
-4. `laid` says what it is.
+4. The `laid` marker is written.
 
-Whoever finds `laying` goes on from there. Only the agent can write to the folder in which all of
-this lies; whoever owns `work` can neither replace it nor put a link in the way. Everything here
-blocks: call it in threads.
+Recovery resumes from `laying`. Only the agent can write to the parent directory, so the job's user
+cannot replace `work` or plant a symlink. All calls block; disk errors raise `CheckpointRefused`.
 """
 
 import contextlib
@@ -30,31 +27,26 @@ Key = TypeVar("Key")
 LAYING = "laying"
 LAID = "laid"
 _FOLDER_MODE = 0o711
-"""The job's user may reach his own files in it, by their names."""
+"""Lets the job's user reach their files by name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Home:
-    """Of one job, for one thing that it brought."""
+    """Installs one restored checkpoint as a job's working directory."""
 
     folder: Path
-    """The job's; only the agent can write to it."""
+    """The job's state directory, writable only by the agent."""
     work: str
-    """The name of its work folder."""
     mark: str
-    """What it brought: another each time that the job comes."""
+    """Marker content, unique to each arrival of the job."""
 
     @property
     def new(self) -> Path:
-        """What is to take the place of the work folder."""
+        """The path of the replacement directory."""
         return self.folder / f"{self.work}.new"
 
     def laid_unix_seconds(self) -> float | None:
-        """Since when the work folder is the one that was brought; None while it is not.
-
-        Raises:
-            CheckpointRefused: the disk refuses.
-        """
+        """Return when the checkpoint was installed; None if it has not been."""
         return self._said(LAID)
 
     def _said(self, name: str) -> float | None:
@@ -66,11 +58,7 @@ class Home:
                 return None
 
     def is_built(self) -> bool:
-        """Whether the new one is whole; if not, there is room for it now.
-
-        Raises:
-            CheckpointRefused: the disk refuses.
-        """
+        """Return whether the replacement is complete; if not, clear any partial one."""
         work = self.folder / self.work
         with lines_for(self.folder):
             self.folder.mkdir(mode=_FOLDER_MODE, exist_ok=True)
@@ -84,30 +72,22 @@ class Home:
         return False
 
     def _remove_old(self) -> None:
-        """Unless it is the last that the job has."""
+        """Remove the backup unless it is the job's only copy."""
         if os.path.lexists(self.folder / self.work):
             remove_tree(self.folder / f"{self.work}.old")
 
     def built(self) -> None:
-        """The new one is whole, and on disk.
-
-        Raises:
-            CheckpointRefused: the disk refuses.
-        """
+        """Record that the replacement is complete and synced."""
         self._say(LAYING)
 
     def move_in(self) -> None:
-        """Put the new one in the place of the old.
-
-        Raises:
-            CheckpointRefused: the disk refuses, or another thread is still at it.
-        """
+        """Swap the replacement in; fails if another thread is still doing so."""
         work = self.folder / self.work
         with lines_for(self.folder), opened_folder(Place(base=self.folder)) as held:
             try:
                 fcntl.flock(held, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
-                line = f"{self.folder}: is still being laid out; the disk is slow"
+                line = f"{self.folder}: is still being restored; the disk is slow"
                 raise CheckpointRefused(line) from None
             if os.path.lexists(self.new):
                 if os.path.lexists(work):
@@ -127,7 +107,7 @@ class Home:
 
 
 def laid_since(homes: Mapping[Key, Home]) -> dict[Key, float | None]:
-    """Since when each is laid out; None for those that are not, as far as is known."""
+    """Return when each checkpoint was installed; None if not installed or unknown."""
     found: dict[Key, float | None] = dict.fromkeys(homes)
     for key, home in homes.items():
         with contextlib.suppress(CheckpointRefused):

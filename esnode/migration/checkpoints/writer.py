@@ -1,10 +1,7 @@
-"""One checkpoint on its way in: its files, while they are being filled.
+"""Writes untrusted checkpoint data to the staging area, without following symlinks.
 
-Its own file because nothing else writes what a stranger sent. Names were checked with the manifest,
-and each is still opened in the folder before it, following no link. A chunk is right if, read back
-from its file, it has the hash of the manifest; which chunks are right is kept nowhere, but found by
-the same reading after a restart. Folders are 0700 and files 0600, whatever the manifest says: the
-modes are given when the tree is laid out for a job. Everything here blocks: call it in threads.
+Chunks are verified by reading them back, and again after a restart. Directories are 0700 and files
+0600 until restore applies their modes. All calls block; disk errors raise `CheckpointRefused`.
 """
 
 import contextlib
@@ -38,7 +35,7 @@ from esnode.migration.checkpoints.tree import ChunkOf, FoundFile, hash_chunk, su
 
 
 class Filling:
-    """A claimed checkpoint whose manifest is known."""
+    """Writes and verifies the files of one staged checkpoint."""
 
     def __init__(self, staged: Staged, manifest: Manifest) -> None:
         self.staged = staged
@@ -49,16 +46,12 @@ class Filling:
         return self.staged.tree
 
     def prepare(self) -> None:
-        """Make all folders and files, empty; what is there already stays.
-
-        Raises:
-            CheckpointRefused: the manifest is not the one that was claimed, or the disk refuses.
-        """
+        """Check the manifest against the claim, then create missing directories and files."""
         encoded = encode_manifest(self.manifest)
         claim = self.staged.claim
         sizes = (len(encoded), self.manifest.content_bytes, len(self.manifest.entries))
         if digest_of(encoded) != claim.digest:
-            raise CheckpointRefused(f"{self.staged.folder}: the manifest is that of another")
+            raise CheckpointRefused(f"{self.staged.folder}: manifest digest mismatch")
         if sizes != (claim.manifest_bytes, claim.content_bytes, claim.entries_count):
             raise CheckpointRefused(
                 f"{self.staged.folder}: the manifest has {sizes[1]} bytes of content in {sizes[2]}"
@@ -93,7 +86,7 @@ class Filling:
                 os.ftruncate(descriptor, entry.size_bytes)
 
     def written(self) -> Iterator[tuple[Chunk, ChunkOf]]:
-        """Chunks that may be here already: those that lie within what a file holds."""
+        """Yield chunks that may already be present, judging by file size."""
         for number, entry in self.manifest.files():
             path = entry.path
             with (
@@ -107,16 +100,11 @@ class Filling:
                     yield (number, chunk), ChunkOf(path=path, chunk=chunk, size_bytes=size_bytes)
 
     def hash_of(self, chunk: Chunk) -> bytes:
-        """What the manifest says of it."""
+        """Return the expected SHA-256 of a chunk."""
         return self._file(chunk[0]).chunk_hash(chunk[1])
 
     def store(self, pieces: Sequence[Piece], parts: Sequence[bytes]) -> None:
-        """Write what an answer brought.
-
-        Raises:
-            NoRoom: the disk is full.
-            CheckpointRefused: the disk refuses.
-        """
+        """Write the pieces of a response. Raises `NoRoom` if the disk is full."""
         left = deque(memoryview(part) for part in parts)
         for piece in pieces:
             path = self._file(piece.entry).path
@@ -128,11 +116,7 @@ class Filling:
                 write_parts(descriptor, offset_bytes, _take(left, piece.size_bytes))
 
     def check(self, complete: Sequence[Chunk]) -> tuple[Chunk, ...]:
-        """Read these back; those that are not what was described.
-
-        Raises:
-            CheckpointRefused: the disk refuses.
-        """
+        """Read chunks back and return those with a hash mismatch."""
         wrong = []
         for chunk in complete:
             path, size_bytes = self._file(chunk[0]).path, self._file(chunk[0]).chunk_bytes(chunk[1])
@@ -140,7 +124,7 @@ class Filling:
             if hash_chunk(self._tree, one) != self.hash_of(chunk):
                 wrong.append(chunk)
             elif size_bytes == CHUNK_BYTES:
-                # A little each time, not all at the end; small files wait for the end.
+                # Sync full chunks incrementally; small files are synced at the end.
                 with (
                     lines_for(f"{self._tree}/{path}"),
                     opened_file(self._tree, path) as descriptor,
@@ -154,12 +138,7 @@ class Filling:
         return entry
 
     def finish(self) -> None:
-        """Make the links, look at the whole tree, and put it on disk.
-
-        Raises:
-            NotTheSame: something is there that the manifest does not name, or the reverse.
-            CheckpointRefused: the disk refuses.
-        """
+        """Create symlinks, check the tree and sync it. Raises `NotTheSame`."""
         for entry in self.manifest.entries:
             if isinstance(entry, LinkEntry):
                 above, _, name = entry.path.rpartition("/")
@@ -174,7 +153,7 @@ class Filling:
 
 
 def _take(left: deque[memoryview], size_bytes: int) -> list[memoryview]:
-    """So many bytes from the front of what came, without copying them."""
+    """Pop `size_bytes` from the front of the buffers without copying."""
     taken: list[memoryview] = []
     while size_bytes:
         part = left.popleft()
@@ -187,12 +166,10 @@ def _take(left: deque[memoryview], size_bytes: int) -> list[memoryview]:
 
 
 def check_same_names(place: Place, manifest: Manifest, owner_id: int | None = None) -> None:
-    """Whether a tree has the names, kinds, sizes and links of a manifest; modes aside.
-
-    With an owner, all of it has to be his.
+    """Compare names, types, sizes and links with the manifest, and check `owner_id` if given.
 
     Raises:
-        NotTheSame: not so; the line says where.
+        NotTheSame: an entry differs.
     """
     wanted = {one.path: _shape(one) for one in manifest.entries}
     found = {one.path: _shape(one) for one in survey(place, owner_id).found}

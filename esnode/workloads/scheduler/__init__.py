@@ -1,12 +1,6 @@
-"""Where a job goes, in which order jobs wait, and who makes room: pure rules over plain values.
+"""I/O-free scheduling rules, shared by the agent, simulations and benchmarks.
 
-Its own package because the agent, simulations and benchmarks decide by the same rules. What is
-known of machines and jobs is handed in, `now` with it; what is decided is returned. It must not
-know how a job is started or stopped, how a machine is read, or who pays for the watts.
-
-    need + machine -> fitting (may it?) -> packing (which GPUs) -> scoring (which machine)
-    queue          -> queueing (who is next, what is set aside) -> preempting (who makes room)
-    one pass       -> decide
-
-`devices` is apart: the predecessor's score, for those who still ask in its shapes.
+`decide` runs one pass: `queueing` orders jobs, `filters` finds feasible nodes, `packing` picks
+GPUs, `scoring` picks a node, and `preemption` picks victims. `legacy_devices` serves the legacy API
+only.
 """

@@ -1,8 +1,4 @@
-"""How much work a GPU does for its watts, by kind of load and by model.
-
-Its own file because these are figures with sources, and two rules use them. Work is counted
-relative to an H100 at its full power with the same load. It must not know any machine.
-"""
+"""GPU throughput by power, workload type and model, relative to an uncapped H100."""
 
 from functools import lru_cache
 
@@ -11,20 +7,18 @@ from cluster.base.structs import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Curve:
-    """``((p - floor) / (knee - floor)) ** exponent``, p as a ratio of the highest limit.
+    """``((p - floor) / (knee - floor)) ** exponent``, with p a fraction of the maximum limit.
 
-    Source: the specification of rack power, section 6.1: fitted by us to published sweeps. They
-    are the same as those of the simulated machine (`drivers/simulated/parts`), which a test
-    compares.
+    Fitted to published power sweeps. A test checks that the simulated GPUs use the same curves.
     """
 
     floor_ratio: float
     knee_ratio: float
-    """What this load draws when nothing holds it, as a ratio of the highest limit."""
+    """Uncapped draw as a fraction of the maximum limit."""
     exponent: float
 
     def work_ratio(self, power_ratio: float) -> float:
-        """Work done at so much power, relative to what is done unhindered."""
+        """Return throughput at this power, relative to uncapped throughput."""
         if power_ratio >= self.knee_ratio:
             return 1.0
         if power_ratio <= self.floor_ratio:
@@ -42,7 +36,7 @@ CURVES = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Peak:
-    """What a model's data sheet promises."""
+    """A GPU model's data sheet performance."""
 
     tensor_teraflops_per_second: float
     """Dense BF16."""
@@ -57,19 +51,20 @@ PEAKS = {
     "a100": Peak(tensor_teraflops_per_second=312.0, memory_terabytes_per_second=2.04),
     "l40s": Peak(tensor_teraflops_per_second=362.0, memory_terabytes_per_second=0.864),
 }
-"""Source: NVIDIA's data sheets of the SXM parts (half of the figure with sparsity) and of the L40S;
-for the H100 of 80 GB. What a job really gets out of a GPU depends on its code: these only rank
-models where nothing was measured. A text in the model's name; the first that is in it counts."""
+"""Used only to rank models. The first key contained in the model name applies.
+
+Source: NVIDIA data sheets for the SXM parts (half the sparse figure; 80 GB H100) and the L40S.
+"""
 
 REFERENCE = PEAKS["h100"]
 
 
 @lru_cache(maxsize=256)
 def peak_work(model: str, load: str) -> float | None:
-    """Work of an unhindered GPU relative to an H100; None for a model that is not listed.
+    """Return uncapped throughput relative to an H100; None for an unknown model.
 
-    Compute goes by arithmetic, decode by memory bandwidth, mixed by their geometric mean (an
-    assumption of ours, between the two).
+    Compute scales with FLOPS, decode with memory bandwidth, and mixed (by assumption) with their
+    geometric mean.
     """
     name = model.lower()
     peak = next((one for key, one in PEAKS.items() if key in name), None)

@@ -1,9 +1,4 @@
-"""One pass over the queue: who starts where, who waits and why, who makes room for whom.
-
-Its own file because it only puts the rules together: order, place, score, what is set aside, and
-room made. The same input gives the same answer. Nothing is chosen twice within a pass (`room`). It
-must not know how any of it is carried out.
-"""
+"""One deterministic scheduling pass. No resource is allocated twice within a pass."""
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import field
@@ -27,10 +22,10 @@ from esnode.workloads.scheduler.reservations import Room, Rooms
 from esnode.workloads.scheduler.scoring import Candidate, TermRow, best, explain
 
 LINES_MAX = 4
-"""So many reasons of a waiting job are told."""
+"""Limit on pending reasons per job."""
 
 Choice = Callable[[Need, Sequence[Candidate]], int]
-"""Which of the machines that have a place; there is at least one."""
+"""Picks an index from a non-empty list of feasible nodes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,35 +37,35 @@ class Placed:
     gpus: tuple[str, ...] = ()
     """UUIDs, by index."""
     level: str = ""
-    """What they share, see `packing.LEVELS`."""
+    """The GPUs' shared topology level; see `packing.LEVELS`."""
     minimum_watts: tuple[tuple[str, float], ...] = ()
-    """What each of them is promised, by UUID."""
+    """Guaranteed board power, by GPU UUID."""
     has_passed: bool = False
-    """It goes before one that waits longer, within what is set aside for that."""
+    """The job is backfilled into another job's reservation."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Waiting:
-    """A job that has no place yet."""
+    """A job that stays queued."""
 
     job: str
     priority: int
-    """Its effective one now."""
+    """The effective priority, including ageing."""
     lines: tuple[str, ...]
-    """Why, most machines first."""
+    """Pending reasons, most common first."""
     kept_on: str = ""
-    """Where a place is kept for it; empty for none."""
+    """The node with a reservation for the job; empty if none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Preempt:
-    """Jobs that are to make room for one that waits."""
+    """A decision to preempt running jobs for a queued job."""
 
     job: str
-    """For whom."""
+    """The queued job that benefits."""
     node: str
     level: str
-    """The harshest step, see `ladder.STEPS`."""
+    """The most disruptive preemption level used."""
     victims: tuple[Victim, ...]
     lines: tuple[str, ...]
     """For the audit."""
@@ -87,11 +82,11 @@ class _Pass:
     choose: Choice
     now: float
     keepers: int = 0
-    """How many jobs of this pass have set something aside."""
+    """Jobs that reserved capacity in this pass."""
     planned: list[Preemption] = field(default_factory=list)
-    """Of this pass: they count against the nodes' budgets."""
+    """This pass's preemptions, which count toward the hourly limits."""
     told: dict[int, tuple[str, ...]] = field(default_factory=dict)
-    """Why a shape waits, by its number."""
+    """Cached pending reasons, by shape number."""
 
 
 def decide(
@@ -103,7 +98,7 @@ def decide(
     policy: Policy | None = None,
     choose: Choice = best,
 ) -> tuple[Decision, ...]:
-    """What becomes of each waiting job now, in the order of the queue."""
+    """Return a decision for each queued job, in queue order."""
     state = _Pass(
         rooms=Rooms(machines, now),
         history=history,
@@ -115,7 +110,7 @@ def decide(
 
 
 def explain_places(need: Need, machines: Sequence[MachinePlace], now: float) -> tuple[TermRow, ...]:
-    """Every term of every machine that has a place for a job, the best machine first."""
+    """Return the scoring terms of every feasible node, best node first."""
     return explain(need, Rooms(machines, now).candidates(need))
 
 
@@ -151,7 +146,7 @@ def _placed(need: Need, chosen: Candidate, *, has_passed: bool = False) -> Place
 
 
 def _passed(need: Need, state: _Pass) -> Placed | None:
-    """A place within what is set aside, for a job that is over before it is needed."""
+    """Backfill a job into a reservation if it will finish in time."""
     if need.runs_for_seconds is None:
         return None
     for room in state.rooms.rooms:
@@ -164,12 +159,12 @@ def _passed(need: Need, state: _Pass) -> Placed | None:
 
 
 def _waiting_for_room(need: Need, state: _Pass) -> Waiting | None:
-    """Where jobs are making room already, nobody else is asked to."""
+    """Wait for preemptions in progress instead of starting more."""
     for room in state.rooms.rooms:
         yielding = room.yielding
         if yielding and state.rooms.claim(need, room, room.future):
             name = room.plain.shown
-            line = f"room is being made on {name}: {', '.join(yielding)} must go first"
+            line = f"preemption in progress on {name}: waiting for {', '.join(yielding)} to yield"
             return _wait(need, state, (line,), kept_on=name)
     return None
 
@@ -220,7 +215,7 @@ def _wait(need: Need, state: _Pass, lines: tuple[str, ...], *, kept_on: str) -> 
 
 
 def _reasons(need: Need, state: _Pass) -> tuple[str, ...]:
-    """One line for each rule that refuses it, with how many machines say so."""
+    """Return one reason per failed filter, with the number of nodes affected."""
     if not state.rooms.rooms:
         return ("no machine is known",)
     number = state.rooms.number_of(need.shape)
@@ -230,11 +225,11 @@ def _reasons(need: Need, state: _Pass) -> tuple[str, ...]:
         one.shown
         for room in state.rooms.rooms
         for one in room.asides
-        if need.gpu_count <= len(room.plain.gpus)  # else it would not fit there alone either
+        if need.gpu_count <= len(room.plain.gpus)  # otherwise the node is too small anyway
     ]
     if not kept_for:
         return state.told[number]
-    kept = f"a place is kept for {', '.join(kept_for)}, which came before"
+    kept = f"capacity is reserved for {', '.join(kept_for)}, ahead in the queue"
     return (*state.told[number], kept)
 
 

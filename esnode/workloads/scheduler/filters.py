@@ -1,10 +1,7 @@
-"""Whether a job may be started on a machine, and if not, why.
+"""Hard placement constraints for one job on one node.
 
-Its own file because these are the hard rules: no score outweighs one. What is reserved and what is
-observed count alike, whichever is more, so that a process of which nobody told is never started
-upon. A value that is not known refuses a job only if the job depends on it. It must not know the
-queue, nor any other machine.
-Source: the specification of local control, section 3.2; of rack power, sections 6.2 and 6.3.
+Usage is the greater of reserved and observed, so jobs never start on top of unmanaged processes. An
+unknown value rejects a job only if the job depends on it.
 """
 
 from collections.abc import Mapping, Sequence
@@ -16,46 +13,44 @@ from esnode.workloads.scheduler.packing import Packing, packings
 from esnode.workloads.scheduler.request import Need
 
 MARGIN_CELSIUS_MIN = 8.0
-"""Nearer to its slowdown a GPU gets no new work. Source: rack power, section 6.3."""
+"""A GPU closer than this to thermal slowdown gets no new jobs."""
 BASELINE_BYTES = 1024**3
-"""What counts as the driver's own where no baseline is known: the drivers of the models that we
-simulate reserve 479 to 717 MiB, and a context of CUDA alone takes some 300 MiB more."""
+"""Default idle memory: drivers reserve 479 to 717 MiB, and a CUDA context about 300 MiB more."""
 BASELINE_SLACK_BYTES = 64 * 1024**2
-"""Above a known baseline: it moves with the driver's own bookkeeping (an estimate of ours)."""
+"""Estimated variation of a known baseline."""
 BUSY_RATIO = 0.1
-"""From here on a GPU is at work for somebody; below it, it may be a monitor's questions."""
+"""Utilization at which a GPU counts as in use; less may be monitoring overhead."""
 GIB = 1024**3
 PLURALS = {"is": "are", "has": "have", "does": "do", "takes": "take"}
-"""How reasons begin."""
+"""Plural forms of the verbs that begin GPU rejection reasons."""
 LINES_MAX = 5
-"""So many different reasons of GPUs are told in one line."""
+"""Limit on distinct GPU reasons in one message."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Refusal:
-    """One rule that forbids it."""
+    """A failed placement constraint."""
 
     what: str
     """Which: ``node``, ``rack``, ``gate``, ``cpu``, ``memory``, ``gpu`` or ``watts``."""
     line: str
-    """One line for people."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fit:
-    """What a machine says to a job: how it would go there, or why not."""
+    """The result of filtering: a GPU allocation or the failed constraints."""
 
     packing: Packing | None = None
-    """Where it would go; None where it may not."""
+    """None if the job does not fit."""
     refusals: tuple[Refusal, ...] = ()
     minimum_watts: Mapping[str, float] = field(default_factory=dict)
-    """What each of those GPUs would be promised, by UUID; at the board."""
+    """Guaranteed board power, by GPU UUID."""
     added_watts: float = 0.0
-    """What the machine's commitments grow by, at the inlet."""
+    """The increase in the node's committed inlet power."""
 
 
 def fit(need: Need, machine: MachinePlace) -> Fit:
-    """All rules for one job and one machine."""
+    """Apply all filters to one job and one node."""
     refused = _machine_refusals(need, machine)
     reasons = [(gpu, gpu_refusal(need, gpu)) for gpu in machine.gpus] if need.gpu_count else []
     free = [gpu for gpu, reason in reasons if not reason]
@@ -74,23 +69,23 @@ def fit(need: Need, machine: MachinePlace) -> Fit:
 
 
 def free_gpus(need: Need, machine: MachinePlace) -> tuple[GpuPlace, ...]:
-    """The GPUs of a machine that this job could be given now."""
+    """Return the GPUs available to this job now."""
     return tuple(gpu for gpu in machine.gpus if not gpu_refusal(need, gpu))
 
 
 def usable_gpus(need: Need, machine: MachinePlace) -> tuple[GpuPlace, ...]:
-    """Those that it could be given if nobody had them."""
+    """Return the GPUs suitable for this job, ignoring current use."""
     return tuple(gpu for gpu in machine.gpus if not _unsuitable(need, gpu))
 
 
 def settle(need: Need, machine: MachinePlace, fitted: Fit, now: float) -> MachinePlace:
-    """The machine with the job on it, as `fit` found it a place."""
+    """Return the node with the job's allocation applied."""
     assert fitted.packing is not None
     return occupy(machine, _started(need, fitted.packing.gpus, now), fitted.minimum_watts)
 
 
 def set_aside(need: Need, machine: MachinePlace, now: float) -> MachinePlace:
-    """The machine with all that is free on it kept for a job that does not fit there yet."""
+    """Return the node with its free resources reserved for a job that does not fit yet."""
     gpus = free_gpus(need, machine)[: need.gpu_count]
     minimum = {gpu.uuid: _minimum_watts(need, gpu) or 0.0 for gpu in gpus}
     after = occupy(machine, _started(need, gpus, now), minimum)
@@ -100,7 +95,7 @@ def set_aside(need: Need, machine: MachinePlace, now: float) -> MachinePlace:
 
 
 def gpu_refusal(need: Need, gpu: GpuPlace) -> str:
-    """Why this job cannot have this GPU now; empty when it can."""
+    """Return why the GPU is unavailable to this job; empty if it is available."""
     return _unsuitable(need, gpu) or _taken(gpu)
 
 
@@ -120,15 +115,15 @@ def _started(need: Need, gpus: Sequence[GpuPlace], now: float) -> Running:
 def _machine_refusals(need: Need, machine: MachinePlace) -> list[Refusal]:
     refused = []
     if need.nodes and machine.node not in need.nodes and machine.name not in need.nodes:
-        line = f"{machine.shown} is not one of the nodes wanted: {', '.join(need.nodes)}"
+        line = f"{machine.shown} is not in placement.nodes: {', '.join(need.nodes)}"
         refused.append(Refusal(what="node", line=line))
     if need.racks and machine.rack not in need.racks:
-        line = f"{machine.shown} is not in one of the racks wanted: {', '.join(need.racks)}"
+        line = f"{machine.shown} is not in placement.racks: {', '.join(need.racks)}"
         refused.append(Refusal(what="rack", line=line))
     if machine.is_draining:
         refused.append(Refusal(what="gate", line=f"{machine.shown} is draining"))
     if machine.gate_reason:
-        line = f"{machine.shown} starts nothing: {machine.gate_reason}"
+        line = f"{machine.shown} cannot start the job: {machine.gate_reason}"
         refused.append(Refusal(what="gate", line=line))
     if machine.is_paused:
         refused.append(Refusal(what="gate", line=f"{machine.shown} is paused by its operator"))
@@ -141,11 +136,11 @@ def _machine_refusals(need: Need, machine: MachinePlace) -> list[Refusal]:
 def _short(
     what: str, noun: str, wanted: int, free: float | None, name: str, unit: int
 ) -> list[Refusal]:
-    """A refusal where more is wanted than is free; nothing wanted is always there."""
+    """Reject a non-zero request that exceeds the free amount."""
     if not wanted:
         return []
     if free is None:
-        line = f"needs {wanted / unit:g} {noun}; what {name} has is not known"
+        line = f"needs {wanted / unit:g} {noun}; the capacity of {name} is not known"
     elif wanted > free:
         line = f"needs {wanted / unit:.4g} {noun}; {name} has {free / unit:.4g} free"
     else:
@@ -154,21 +149,21 @@ def _short(
 
 
 def _unsuitable(need: Need, gpu: GpuPlace) -> str:
-    """What would forbid it even if nobody had it."""
+    """Return why the GPU would be rejected even if idle."""
     if not gpu.is_up:
         return "does not answer"
     if need.gpu_models and not any(one.lower() in gpu.model.lower() for one in need.gpu_models):
         return f"is a {gpu.model}"
     if need.gpu_memory_bytes:
         if gpu.memory_total_bytes is None:
-            return "does not tell how much memory it has"
+            return "does not report memory size"
         if gpu.memory_total_bytes < need.gpu_memory_bytes:
             return f"has {gpu.memory_total_bytes / GIB:.3g} GiB"
     least, most = need.minimum_watts, gpu.highest_watts
     if least is not None and most is not None and least > most:
-        return f"takes {most:.0f} W at most, less than the job's minimum"
+        return f"is limited to {most:.0f} W, less than the job's minimum"
     if not gpu.is_taking_work:
-        return f"takes no work: {gpu.away_reason or 'its care says so'}"
+        return f"is unschedulable: {gpu.away_reason or 'excluded by thermal management'}"
     if gpu.margin_celsius is not None and gpu.margin_celsius < MARGIN_CELSIUS_MIN:
         side = "below" if gpu.margin_celsius >= 0 else "above"
         return f"is {abs(gpu.margin_celsius):.0f} C {side} its limit"
@@ -176,19 +171,19 @@ def _unsuitable(need: Need, gpu: GpuPlace) -> str:
 
 
 def _taken(gpu: GpuPlace) -> str:
-    """By what it shows to have been reserved, or to be in use."""
+    """Return why the GPU counts as reserved or in use."""
     if gpu.holders:
-        word = "kept for" if gpu.is_set_aside else "held by"
+        word = "reserved for" if gpu.is_set_aside else "held by"
         return f"is {word} {gpu.holder_name or ', '.join(gpu.holders)}"
     if gpu.foreign:
         return f"is used by {gpu.foreign}"
     used, busy = gpu.memory_used_bytes, gpu.utilization_ratio
     if used is None and busy is None:
-        return "does not tell whether it is free"
+        return "does not report usage"
     if used is not None and used > _empty_bytes_max(gpu):
-        return f"has {used / GIB:.3g} GiB in use by nobody that is known"
+        return f"has {used / GIB:.3g} GiB in use by an unknown process"
     if busy is not None and busy >= BUSY_RATIO:
-        return f"is {busy:.0%} busy for nobody that is known"
+        return f"is {busy:.0%} busy with an unknown process"
     return ""
 
 
@@ -207,7 +202,7 @@ def _too_few(need: Need, free_count: int, reasons: Sequence[str]) -> Refusal:
         told[LINES_MAX:] = [f"{sum(list(counts.values())[LINES_MAX:])} more for other reasons"]
     wanted = "1 GPU" if need.gpu_count == 1 else f"{need.gpu_count} GPUs"
     if need.gpu_count > len(reasons) + free_count:
-        line = f"needs {wanted} of one machine, which has {len(reasons) + free_count}"
+        line = f"needs {wanted} on one node, but the node has {len(reasons) + free_count}"
         return Refusal(what="gpu", line=line)
     are_free = (
         f"{free_count} of {len(reasons) + free_count} {'is' if free_count == 1 else 'are'} free"
@@ -217,20 +212,20 @@ def _too_few(need: Need, free_count: int, reasons: Sequence[str]) -> Refusal:
 
 
 def _plural(reason: str, count: int) -> str:
-    """A reason of one GPU, as that of several."""
+    """Pluralize the leading verb of a reason."""
     verb, space, rest = reason.partition(" ")
     return reason if count == 1 else f"{PLURALS.get(verb, verb)}{space}{rest}"
 
 
 def _minimum_watts(need: Need, gpu: GpuPlace) -> float | None:
-    """What it must be able to draw: never below the lowest limit, which nobody can take from it."""
+    """Return the power to guarantee, at least the GPU's minimum limit."""
     if need.minimum_watts is None:
         return gpu.lowest_watts
     return max(need.minimum_watts, gpu.lowest_watts or 0.0)
 
 
 def _admit(need: Need, machine: MachinePlace, packing: Packing) -> Fit:
-    """Whether the least that these GPUs must draw can be had beside what runs."""
+    """Check that the GPUs' guaranteed power fits under the node's power bound."""
     bound = machine.power.bound_watts
     minimum: dict[str, float] = {}
     added = 0.0
@@ -238,8 +233,8 @@ def _admit(need: Need, machine: MachinePlace, packing: Packing) -> Fit:
         watts = _minimum_watts(need, gpu)
         if watts is None and bound is not None:
             line = (
-                f"the lowest limit of GPU {gpu.index} of {machine.shown} is not known, and the job"
-                " states no minimum power: give it one"
+                f"the lowest limit of GPU {gpu.index} of {machine.shown} is not known; set "
+                "power.minimum in the job spec"
             )
             return Fit(refusals=(Refusal(what="watts", line=line),))
         minimum[gpu.uuid] = watts or 0.0
@@ -248,12 +243,14 @@ def _admit(need: Need, machine: MachinePlace, packing: Packing) -> Fit:
     if bound is not None and packing.gpus:
         committed = machine.committed_watts
         if committed is None:
-            line = f"the draw of {machine.shown} is not known, so its cap cannot be kept"
+            line = (
+                f"the draw of {machine.shown} is not known, so its power headroom cannot be checked"
+            )
             return Fit(refusals=(Refusal(what="watts", line=line),))
         if committed + added > bound:
             line = (
-                f"needs {added:.0f} W more; {machine.shown} holds {committed:.0f} W and can have"
-                f" {bound:.0f} W"
+                f"needs {added:.0f} W more; {machine.shown} has committed {committed:.0f} W of "
+                f"{bound:.0f} W"
             )
             return Fit(refusals=(Refusal(what="watts", line=line),))
     return Fit(packing=packing, minimum_watts=minimum, added_watts=added)

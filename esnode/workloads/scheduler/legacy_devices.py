@@ -1,15 +1,11 @@
-"""The predecessor's way of choosing a device for a task, for those who still ask in its shapes.
+"""Device scoring for the legacy `/orchestrator/submit` API.
 
-Its own file because it is kept for compatibility alone (`/orchestrator/submit`): its score adds
-seconds, joules and gigabytes as they are, which `scoring` does not. Two of its faults are not kept:
-equal scores go to the lowest id instead of to chance, and a value that is not known is none instead
-of 0. It must not know HTTP.
+Terms are summed without normalization, as in the original. Unlike the original, ties go to the
+lowest id and unknown values are None instead of 0.
 
     score = 1.0 perf - 0.7 energy - 0.5 load^2 - 0.3 GB
     perf = -seconds * (1.0, 0.7 or 0.4 for a latency class of high, medium, low)
     energy = watts * seconds
-
-Source: the predecessor's behaviour, as the parity list records it (section 5.3).
 """
 
 from collections.abc import Iterable, Sequence
@@ -23,20 +19,20 @@ ENERGY_WEIGHT = 0.7
 LOAD_WEIGHT = 0.5
 BYTES_WEIGHT = 0.3
 LOAD_RATIO_MAX = 0.95
-"""From here on a device takes nothing."""
+"""A device at or above this load accepts no tasks."""
 TEMPERATURE_CELSIUS_MAX = 85.0
-"""Above it a device takes nothing while thermal management is on."""
+"""A hotter device accepts no tasks while thermal management is on."""
 SPEED_RATIO_MIN = 0.1
 """A busy device is never counted as slower than this share of its peak."""
 LOAD_STEP_RATIO = 0.2
-"""What a task is assumed to add to the load, for the watts of it."""
+"""Assumed load added by a task when estimating power."""
 LOAD_ADDED_RATIO_MAX = 0.5
 """The most that one task adds to the load of the device it is assigned to."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Device:
-    """What a task may run on."""
+    """A device that tasks can be assigned to."""
 
     id: str
     kind: str
@@ -54,7 +50,7 @@ class Device:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Task:
-    """What is to be run."""
+    """A legacy task with estimated compute and data size."""
 
     id: str
     est_flops: float
@@ -66,17 +62,17 @@ class Task:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Submission:
-    """What becomes of a task."""
+    """The result of submitting a task."""
 
     status: str
     """``Assigned`` or ``Queued``."""
     assigned_device: str | None
     devices: tuple[Device, ...]
-    """All of them, as they are with the task assigned."""
+    """All devices, after the assignment."""
 
 
 def score(task: Task, device: Device) -> float:
-    """The predecessor's sum."""
+    """Return the legacy score of a device for a task."""
     speed = device.peak_flops_tflops * 1e12 * max(SPEED_RATIO_MIN, 1.0 - device.current_load)
     seconds = task.est_flops / max(speed, 1e-6)
     performance = -seconds * LATENCY_WEIGHTS.get(task.latency_class, LATENCY_WEIGHTS["medium"])
@@ -89,7 +85,7 @@ def score(task: Task, device: Device) -> float:
 
 
 def choose(task: Task, devices: Iterable[Device], *, is_thermal_on: bool = False) -> Device | None:
-    """The device of the highest score that takes tasks; of equal ones the lowest id."""
+    """Return the eligible device with the highest score; ties go to the lowest id."""
     open_ones = [one for one in devices if _takes(task, one, is_thermal_on=is_thermal_on)]
     return min(open_ones, key=lambda one: (-score(task, one), one.id), default=None)
 

@@ -1,9 +1,4 @@
-"""One machine as a place for work: its GPUs, what is reserved on them, and its watts.
-
-Its own file because these are the nouns of the whole package. They are made anew from facts at
-every pass: nothing is remembered here. None is unknown, and a rule that needs the value says so.
-It must not know what any job wants.
-"""
+"""The scheduler's model of a node: GPUs, allocations and power. None means unknown."""
 
 from collections.abc import Collection, Mapping
 
@@ -20,9 +15,9 @@ class GpuPlace:
     """As the driver names it: ``NVIDIA H100 80GB HBM3``."""
     is_up: bool = True
     is_taking_work: bool = True
-    """False while thermal care, or whoever looks after it, keeps work away from it."""
+    """False while thermal management or another controller excludes the GPU."""
     away_reason: str = ""
-    """Why, for people: ``cools down for 90 s more``."""
+    """Why the GPU is excluded."""
     numa_node: int | None = None
     island: int | None = None
     """Which NVLink clique; None for a GPU without NVLink, or where it is not known."""
@@ -31,56 +26,54 @@ class GpuPlace:
     memory_total_bytes: int | None = None
     memory_used_bytes: int | None = None
     memory_baseline_bytes: int | None = None
-    """What is in use while nobody has it: the driver's own."""
+    """Memory used by the driver on an idle GPU."""
     utilization_ratio: float | None = None
     holders: tuple[str, ...] = ()
     """Ids of the jobs that it is reserved for."""
     holder_name: str = ""
-    """What people call the job that has it; empty where only its id is known."""
+    """The name of the job that holds the GPU, if known."""
     is_set_aside: bool = False
-    """It is free, and kept for a job that waits for more."""
+    """The GPU is idle but reserved for a queued job."""
     yields_above: int | None = None
-    """A job of higher priority than this could have it: whoever is on it would make room. None
-    where nobody would, or it is not told."""
+    """Jobs above this priority can preempt the holder; None if not preemptible or unknown."""
     foreign: str = ""
-    """Who else has it, as text: ``python3 (pid 812, alice)``."""
+    """External users of the GPU, such as ``python3 (pid 812, alice)``."""
     margin_celsius: float | None = None
-    """Up to where it would slow down."""
+    """Headroom to the thermal slowdown threshold."""
     draw_watts: float | None = None
     idle_watts: float | None = None
     promised_watts: float = 0.0
-    """The least that its holder was promised; counted while it draws less."""
+    """Power guaranteed to the holder; counted even while the draw is lower."""
     lowest_watts: float | None = None
-    """The lowest limit that it takes."""
+    """The minimum power limit."""
     highest_watts: float | None = None
     expected_watts: float | None = None
-    """What work like the job in question drew on it, unhindered."""
+    """Uncapped draw of similar workloads on this GPU."""
 
     @property
     def committed_watts(self) -> float:
-        """What it holds of the machine's watts beyond what it draws now."""
+        """Guaranteed power in excess of the current draw."""
         return max(0.0, self.promised_watts - (self.draw_watts or 0.0))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PowerPlace:
-    """The watts of a machine, at its inlet."""
+    """A node's power, in watts at the inlet."""
 
     cap_watts: float | None = None
     draw_watts: float | None = None
     obtainable_watts: float | None = None
-    """The most that it can have soon: its own share, and what its rack could give it."""
+    """The node's share plus what the rack could transfer soon."""
     transferable_watts: float = 0.0
-    """What of that its rack has yet to give: shared with the other machines of the rack."""
+    """The obtainable power not yet transferred; shared with the other nodes of the rack."""
     spare_watts: float | None = None
-    """What of it nobody uses now, where others would have to be pressed for the rest; None: all."""
+    """Power obtainable without throttling other nodes; None means all of it."""
     supply_efficiency_ratio: float = 0.9
-    """Watts at the boards per watt at the inlet. The default is a cautious one: a watt promised
-    to a GPU is then counted at the inlet as 1.11."""
+    """Board watts per inlet watt; the default is conservative."""
 
     @property
     def bound_watts(self) -> float | None:
-        """What it has to stay within; None where nothing is kept to."""
+        """The power limit for admission; None if unlimited."""
         return self.cap_watts if self.obtainable_watts is None else self.obtainable_watts
 
 
@@ -96,30 +89,30 @@ class Running:
     memory_bytes: int = 0
     priority: int = 0
     started_priority: int = 0
-    """Its effective one when it was started: by age it may have been higher."""
+    """The effective priority at start, including ageing."""
     is_preemptible: bool = False
     is_stopping: bool = False
-    """It has been told to make room."""
+    """A stop has been requested."""
     is_pressed: bool = False
-    """It has been told to make do with its least power, whatever it still draws."""
+    """The job is being throttled to its minimum power."""
     has_checkpoint: bool = False
-    """It saves its state when asked, and goes on from there."""
+    """The job can checkpoint on request and resume."""
     is_idempotent: bool = False
-    """It may be run again from its beginning."""
+    """The job may be rerun from the start."""
     gang: str = ""
-    """Which it is a rank of; a gang stops whole or not at all."""
+    """The job's gang, which is preempted entirely or not at all."""
     gang_count: int = 1
-    """How many jobs that gang has, on all machines."""
+    """The number of jobs in the gang, across all nodes."""
     started_at_seconds: float = 0.0
     saved_at_seconds: float | None = None
-    """Of its last checkpoint; None where there is none, or it is not known."""
+    """Time of the job's last checkpoint; None if unknown."""
     ends_at_seconds: float | None = None
-    """When it is expected to end by itself."""
+    """The expected completion time."""
     grace_seconds: float = 30.0
-    """How long it may take to stop."""
+    """The grace period for stopping."""
 
     def lost_gpu_seconds(self, now: float) -> float:
-        """What stopping it throws away; a job without a GPU counts as one with one."""
+        """Return the work lost by stopping now; a CPU-only job counts as one GPU."""
         saved = self.saved_at_seconds
         since = self.started_at_seconds if saved is None or saved > now else saved
         return max(0.0, now - since) * max(1, len(self.gpus))
@@ -127,7 +120,7 @@ class Running:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MachinePlace:
-    """One machine."""
+    """A node's capacity and allocations."""
 
     node: str
     """The node's id as text."""
@@ -140,33 +133,33 @@ class MachinePlace:
     memory_total_bytes: int | None = None
     memory_reserved_bytes: int = 0
     memory_available_bytes: int | None = None
-    """What the kernel says could be had now."""
+    """Available memory as reported by the kernel."""
     power: PowerPlace = PowerPlace()
     running: tuple[Running, ...] = ()
     is_draining: bool = False
     gate_reason: str = ""
-    """Why nothing may be started on it; empty when it may."""
+    """Why job starts are blocked; empty if they are not."""
     is_paused: bool = False
     flap_score: float = 0.0
     labels: tuple[tuple[str, str], ...] = ()
     resident: Mapping[str, int] | None = None
-    """Bytes that it has of each path; None where it is not known."""
+    """Locally stored bytes per data path; None if unknown."""
 
     @property
     def shown(self) -> str:
-        """What people call it."""
+        """The display name."""
         return self.name or self.node
 
     @property
     def cpu_free_count(self) -> float | None:
-        """What neither a reservation nor a running process takes."""
+        """CPUs that are neither reserved nor busy."""
         if self.cpu_count is None:
             return None
         return max(0.0, self.cpu_count - max(self.cpu_reserved_count, self.cpu_busy_count or 0.0))
 
     @property
     def memory_free_bytes(self) -> int | None:
-        """The same of its memory."""
+        """Memory that is neither reserved nor in use."""
         if self.memory_total_bytes is None:
             return self.memory_available_bytes
         unreserved = max(0, self.memory_total_bytes - self.memory_reserved_bytes)
@@ -175,7 +168,7 @@ class MachinePlace:
 
     @property
     def committed_watts(self) -> float | None:
-        """What it draws at the inlet once every holder has what it was promised."""
+        """Inlet draw once every job uses its guaranteed power."""
         if self.power.draw_watts is None:
             return None
         gpus = sum(gpu.committed_watts for gpu in self.gpus)
@@ -187,9 +180,9 @@ def occupy(
     job: Running,
     minimum_watts: Mapping[str, float],
 ) -> MachinePlace:
-    """The machine with one more job on it; `minimum_watts` by UUID is what each GPU is promised.
+    """Return the node with a job added; `minimum_watts` is the guarantee per GPU UUID.
 
-    What the kernel says to be available is lowered with it: the job has not allocated it yet.
+    Available memory is reduced too, because the job has not allocated it yet.
     """
     gpus = tuple(
         replace(
@@ -216,10 +209,7 @@ def occupy(
 
 
 def release(machine: MachinePlace, jobs: Collection[str]) -> MachinePlace:
-    """The machine as it is once these jobs have stopped and nothing of theirs is left.
-
-    Watts that a GPU draws are given back only where its idle draw is known.
-    """
+    """Return the node with these jobs removed. Power is freed only where idle draw is known."""
     gone = [one for one in machine.running if one.job in jobs]
     freed_watts = 0.0
     gpus = []

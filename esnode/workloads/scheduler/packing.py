@@ -1,12 +1,8 @@
-"""Which GPUs of one machine a job gets.
+"""Topology-aware GPU selection within a node.
 
-Its own file because it is a rule about topology alone. It gets the GPUs that are free for the job
-(`fitting` says which) and all those of the machine, and must not know watts or priorities.
-
-GPUs that are near each other go together: one NVLink island first, then one PCIe switch, then one
-NUMA node, then any of one model, then any. Among places that are equally near, the one that leaves
-the largest whole islands, then the coolest GPUs, then those of lowest index.
-Source: the specification of local control, section 3.2, bin packing.
+Prefers one NVLink island, then one PCIe switch, one NUMA node, one model, and finally any GPUs.
+Ties go to the choice that leaves the largest whole islands, then the coolest GPUs, then the lowest
+indexes.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
@@ -22,11 +18,11 @@ class Packing:
     """A choice of GPUs."""
 
     gpus: Group
-    """By index."""
+    """Sorted by index."""
     level: str
-    """What they share, one of `LEVELS`; empty where no GPU is asked for."""
+    """The shared topology level from `LEVELS`; empty if no GPU is requested."""
     stranded_change_count: int
-    """By how many GPUs `stranded_count` grows; below 0 where a part-used island is filled."""
+    """Change in `stranded_count`; negative if a partly used island is filled."""
 
 
 def _island(gpu: GpuPlace) -> Hashable | None:
@@ -54,7 +50,7 @@ LEVELS: dict[str, Callable[[GpuPlace], Hashable | None]] = {
     "model": lambda gpu: gpu.model,
     "mixed": lambda _: "all",
 }
-"""From the nearest on. A GPU of which a level is not known belongs to no group of that level."""
+"""Topology levels, closest first. A GPU with an unknown value joins no group at that level."""
 
 _FINER = {
     "nvlink": (_switch, _numa),
@@ -63,11 +59,11 @@ _FINER = {
     "model": (_numa, _unit, _switch),
     "mixed": (lambda gpu: gpu.model, _numa, _unit, _switch),
 }
-"""What is kept together as far as possible within a group of each level."""
+"""Subgroups to keep together within each level."""
 
 
 def level_of(gpus: Sequence[GpuPlace]) -> str:
-    """The nearest level that all of these share; empty for less than two."""
+    """Return the closest topology level that the GPUs share; empty for fewer than two."""
     if len(gpus) < 2:
         return ""
     for level, key in LEVELS.items():
@@ -78,7 +74,7 @@ def level_of(gpus: Sequence[GpuPlace]) -> str:
 
 
 def packings(count: int, free: Sequence[GpuPlace], every: Sequence[GpuPlace]) -> Iterator[Packing]:
-    """The choices worth considering, best first; none where too few are free."""
+    """Yield candidate GPU sets, best first; none if too few GPUs are free."""
     if count == 0:
         yield Packing(gpus=(), level="", stranded_change_count=0)
         return
@@ -105,10 +101,9 @@ def packings(count: int, free: Sequence[GpuPlace], every: Sequence[GpuPlace]) ->
 
 
 def stranded_count(free: Sequence[GpuPlace], every: Sequence[GpuPlace]) -> int:
-    """How many free GPUs lie on islands that are not wholly free: they serve small jobs only.
+    """Count free GPUs on partly used islands, which only small jobs can use.
 
-    Where there is no NVLink, a NUMA node's GPUs of one model count as an island, or else those of
-    the machine.
+    Without NVLink, an island is the GPUs of one model on a NUMA node, or on the whole node.
     """
     sizes = _sizes(every, _unit)
     return sum(count for key, count in _sizes(free, _unit).items() if count < sizes[key])
@@ -141,7 +136,7 @@ def _pick(
     count: int,
     finer: Sequence[Callable[[GpuPlace], Hashable | None]],
 ) -> list[GpuPlace]:
-    """So many of a group: whole smaller groups first, the last one from where it fits best."""
+    """Pick `count` GPUs: whole subgroups first, the remainder by best fit."""
     if not finer or count == len(group):
         return sorted(group, key=_warmth)[:count]
     parts = _groups(group, finer[0])
@@ -150,7 +145,7 @@ def _pick(
     while parts and len(chosen) < count:
         needed = count - len(chosen)
         enough = [part for part in parts if len(part) >= needed]
-        # The smallest that is enough, else the largest: the fewest parts are broken into.
+        # Take the smallest sufficient subgroup, else the largest, to limit fragmentation.
         part = (
             min(enough, key=lambda one: (len(one), _warmest(one), _place(one[0])))
             if enough
@@ -164,7 +159,7 @@ def _pick(
 def _worse(
     chosen: Sequence[GpuPlace], free: Sequence[GpuPlace], every: Sequence[GpuPlace]
 ) -> tuple[object, ...]:
-    """The order among choices of one level; the least is the best."""
+    """Sort key for choices at one level; lowest is best."""
     names = [gpu.uuid for gpu in chosen]
     left = [gpu for gpu in free if gpu.uuid not in names]
     return (
@@ -178,12 +173,12 @@ def _worse(
 def _largest_first(
     left: Sequence[GpuPlace], key: Callable[[GpuPlace], Hashable | None]
 ) -> list[int]:
-    """Sizes of what is left, so that the least of two lists is the one with larger groups."""
+    """Sort key that prefers leaving larger groups free."""
     return [*sorted(-size for size in _sizes(left, key).values()), 0]
 
 
 def _warmest(gpus: Sequence[GpuPlace]) -> float:
-    """Minus the smallest margin; one that is not known counts as none."""
+    """Return the negated smallest thermal margin; unknown counts as zero."""
     return max((-(gpu.margin_celsius or 0.0) for gpu in gpus), default=0.0)
 
 

@@ -1,9 +1,7 @@
-"""Whether a job waits for much faster GPUs than those that are free.
+"""Implements `placement.patience`: waiting for much faster GPUs instead of using free ones.
 
-Its own file because it is the only rule by which a job that has a place does not take it. A long
-job on GPUs that are several times slower than the others holds up everything that waits for it, and
-nothing moves it away from there. How long a job runs nobody knows, so its submitter says for how
-long it would rather wait, and nobody waits by default. It must not know who asks.
+Run time is unknown and jobs do not migrate for GPU speed, so the submitter chooses how long to
+wait. The default is not to wait.
 """
 
 from collections.abc import Sequence
@@ -18,34 +16,33 @@ from esnode.workloads.scheduler.reservations import Rooms
 from esnode.workloads.scheduler.scoring import Candidate
 
 FASTER_RATIO = 3.0
-"""So many times as fast they have to be. Between the kinds that are in the data sheets today, that
-is two generations (a choice of ours: within one, the score decides)."""
+"""The speedup worth waiting for: about two GPU generations."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pace:
-    """How fast a job could go on a machine if that were empty."""
+    """A job's estimated speed on an idle node."""
 
     work: float = 0.0
-    """Of the slowest of its GPUs, as `peak_work` counts it; 0 where it could not go there."""
+    """`peak_work` of the slowest GPU; 0 if the job cannot run there."""
     node: str = ""
     name: str = ""
 
 
 def patient_until(need: Need) -> float:
-    """When it takes what there is."""
+    """Return when the job stops waiting for faster GPUs."""
     return need.waiting_since_seconds + need.patience_seconds
 
 
 def is_patient(need: Need, now: float) -> bool:
-    """Whether it still waits for faster GPUs; not longer where the clock was set back."""
+    """Return whether the job still waits for faster GPUs; a clock step never extends the wait."""
     return need.gpu_count > 0 and need.waiting_since_seconds <= now < patient_until(need)
 
 
 def worth_taking(
     need: Need, rooms: Rooms, candidates: Sequence[Candidate], now: float
 ) -> tuple[Sequence[Candidate], str]:
-    """Those places that it takes now, and where there are others alone, why it waits."""
+    """Return the candidates that are fast enough, or the pending reason if none is."""
     if not candidates or not is_patient(need, now):
         return candidates, ""
     there = best_pace(need, rooms)
@@ -63,18 +60,18 @@ def worth_taking(
     best = max(pace for pace in paces if pace is not None)
     left = patient_until(need) - now
     return (), (
-        f"would go {fastest / best:.1f} times as fast on {name} as on the GPUs that are free, and "
-        f"waits up to {max(1.0, left / 60):.0f} min more for such (placement.patience)"
+        f"would run {fastest / best:.1f} times as fast on {name} as on the free GPUs; waiting up "
+        f"to {max(1.0, left / 60):.0f} min more for faster GPUs (placement.patience)"
     )
 
 
 def best_pace(need: Need, rooms: Rooms) -> Pace:
-    """The best that any of these machines could offer if it were empty."""
+    """Return the job's best speed on any of these nodes if idle."""
     found = Pace()
     for room, fitted in zip(rooms.rooms, rooms.fits(need), strict=True):
         models = {gpu.model for gpu in room.plain.gpus}
         if max((peak_work(one, need.load) or 0.0 for one in models), default=0.0) <= found.work:
-            continue  # that is looked up at once; which GPUs it could use is not
+            continue  # cheap check before the costly GPU filter
         if not any(one.what in HOPELESS for one in fitted.refusals):
             work = _pace_of(need, room.plain)
             if work > found.work:
@@ -89,7 +86,7 @@ def _pace_of(need: Need, machine: MachinePlace) -> float:
 
 
 def _pace(need: Need, gpus: Sequence[GpuPlace]) -> float | None:
-    """Of the slowest of them; None where a model is not known."""
+    """Return the speed of the slowest GPU; None if a model is unknown."""
     paces = [peak_work(gpu.model, need.load) for gpu in gpus]
     known = [pace for pace in paces if pace is not None]
     return min(known) if len(known) == len(paces) else None

@@ -1,19 +1,13 @@
-"""Who makes room on one machine for a job that finds no place, and how.
+"""Plans preemption on one node. The caller must persist a plan before executing it.
 
-Its own file because nothing else here takes anything from anybody. A plan is a proposal: whoever
-carries it out writes it down first. It must not know other machines, nor how a job is stopped.
+The mildest sufficient level is used: L1 if only power is short, otherwise L4 or L6 per victim. L2
+is never used, because it frees no host or GPU memory.
 
-The mildest step that is enough is taken: L1 where only watts are short; then a stop, of each victim
-by the milder of L4 and L6 that it allows. Nobody is halted (L2): that frees processors, which L1
-gives to whoever comes first anyway, and neither memory nor a GPU's.
+Victims must be preemptible and lower in both base priority and effective priority at start, so
+ageing alone never preempts. Gangs are preempted as a whole. Victims are chosen by lowest priority,
+least lost work, then fewest GPUs; unnecessary ones are dropped.
 
-Victims are preemptible, of lower priority than the newcomer both by their own and as they were
-started (age alone never takes a running job's place), and a gang goes whole or not at all. Lowest
-priority first, then least lost work, then fewest GPUs; who turns out not to be needed stays.
-
-Nobody is driven out again and again: a job that has made room before is immune for a time after its
-next start, twice as long each time, and a node makes room a bounded number of times in an hour.
-Source: the specification of local control, sections 3.1 (GL-5) to 3.3.
+A preempted job is immune for a period that doubles each time, and each node has an hourly limit.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -27,27 +21,27 @@ from esnode.workloads.scheduler.request import Need
 
 HOUR_SECONDS = 3600.0
 HOPELESS = ("node", "rack", "gate")
-"""Refusals that no victim changes."""
+"""Filters that preemption cannot satisfy."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Policy:
-    """What an operator allows."""
+    """Preemption limits."""
 
     preemptions_per_hour: int = 6
-    """On one node. Source: ours, one in ten minutes as section 3.1 has it for owners of GPUs."""
+    """Per node."""
     immunity_seconds: float = 3600.0
-    """After the start that follows a job's first preemption."""
+    """Immunity after the restart that follows a job's first preemption."""
     immunity_doublings_max: int = 3
     promise_seconds: float = 7200.0
-    """By then a victim is to be on again: from then on it counts as aged to the full."""
+    """A victim still queued after this long gets the maximum aged priority."""
     is_stopping_allowed: bool = False
-    """Whether preemptible jobs that may not run again may be stopped nevertheless."""
+    """Whether jobs that cannot be rerun may still be preempted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Preemption:
-    """That a job once made room."""
+    """A past preemption."""
 
     job: str
     node: str
@@ -56,12 +50,12 @@ class Preemption:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class History:
-    """What was done before, as its keeper hands it in: of the last day at least."""
+    """Past preemptions, covering at least the last day."""
 
     preemptions: tuple[Preemption, ...] = ()
 
     def remaining_count(self, node: str, policy: Policy, now: float) -> int:
-        """How many more jobs of a node may make room now."""
+        """Return how many preemptions remain in the node's hourly limit."""
         recent = sum(
             1
             for one in self.preemptions
@@ -70,8 +64,8 @@ class History:
         return max(0, policy.preemptions_per_hour - recent)
 
     def is_immune(self, job: Running, policy: Policy, now: float) -> bool:
-        """Whether it made room lately and has not had its time since."""
-        # What is still to come is of before the clock was set back: it says nothing.
+        """Return whether the job is still immune after an earlier preemption."""
+        # Ignore future timestamps, which predate a backward clock step.
         times = [
             one.at_seconds
             for one in self.preemptions
@@ -87,57 +81,57 @@ class History:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Victim:
-    """One job that makes room."""
+    """A job selected for preemption."""
 
     job: str
     level: str
-    """Of `ladder.STEPS`."""
+    """A level from `preemption_levels.STEPS`."""
     gpus: tuple[str, ...]
     lost_gpu_seconds: float
     grace_seconds: float
-    """How long it has to end by itself."""
+    """The grace period for stopping."""
     promised_at_seconds: float | None
-    """When it is to be on again; None where it stays on."""
+    """Target restart time; None if the job is only throttled."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """How room is made on one machine."""
+    """A preemption plan for one node."""
 
     job: str
-    """For whom."""
+    """The queued job that benefits."""
     node: str
     victims: tuple[Victim, ...]
     level: str
-    """The harshest of its steps."""
+    """The most disruptive preemption level used."""
     priority_max: int
-    """Of the victims."""
+    """The highest victim priority."""
     after: MachinePlace
-    """The machine as it then is."""
+    """The node after the preemption."""
 
     @property
     def lost_gpu_seconds(self) -> float:
-        """What all of it throws away."""
+        """The total work lost by the victims."""
         return sum(one.lost_gpu_seconds for one in self.victims)
 
     @property
     def cost(self) -> tuple[object, ...]:
-        """The order among machines; the least is the best."""
+        """Sort key across nodes; lowest is best."""
         gpus = sum(len(one.gpus) for one in self.victims)
         return (self.level, self.priority_max, self.lost_gpu_seconds, gpus, self.node)
 
     def lines(self) -> tuple[str, ...]:
-        """For the audit: what is done to whom, for whom, and what it frees."""
+        """Return one audit line per victim."""
         return tuple(
-            f"{one.job} makes room for {self.job} on {self.node}: {STEP_OF[one.level].line}"
-            f" ({one.lost_gpu_seconds:.0f} GPU seconds), grace {one.grace_seconds:g} s"
+            f"{one.job} is preempted for {self.job} on {self.node}: {STEP_OF[one.level].line} "
+            f"({one.lost_gpu_seconds:.0f} GPU seconds), grace {one.grace_seconds:g} s"
             for one in self.victims
         )
 
 
 @dataclass(frozen=True, slots=True)
 class _Unit:
-    """What goes together: one job, or a whole gang."""
+    """A job or a whole gang, preempted together."""
 
     jobs: tuple[Running, ...]
 
@@ -156,7 +150,7 @@ Change = Callable[[MachinePlace, Collection[str]], MachinePlace]
 def plan(
     need: Need, machine: MachinePlace, history: History, policy: Policy, now: float
 ) -> Plan | None:
-    """The mildest way to give this job a place here; None where there is none, or it has one."""
+    """Return the mildest plan that fits the job; None if impossible or unnecessary."""
     refusals = fit(need, machine).refusals
     if not refusals or any(refusal.what in HOPELESS for refusal in refusals):
         return None
@@ -178,7 +172,7 @@ def plan(
 
 
 def may_make_room(job: Running, history: History, policy: Policy, now: float) -> bool:
-    """Whether it could be asked to, by anybody who comes before it."""
+    """Return whether a higher-priority job could preempt this job now."""
     return (
         job.is_preemptible
         and not job.is_stopping
@@ -190,7 +184,7 @@ def may_make_room(job: Running, history: History, policy: Policy, now: float) ->
 def _units(
     need: Need, machine: MachinePlace, history: History, policy: Policy, now: float
 ) -> list[_Unit]:
-    """Who may be asked, in the order in which they are."""
+    """Return the eligible victims in preemption order."""
     counted = effective_priority(need, now)
     groups: dict[tuple[str, str], list[Running]] = {}
     for job in machine.running:
@@ -228,7 +222,7 @@ def _may_stop(unit: _Unit, policy: Policy) -> bool:
 def _fewest(
     need: Need, machine: MachinePlace, units: Sequence[_Unit], change: Change
 ) -> list[_Unit] | None:
-    """Units in their order until the job fits, less those that turn out not to be needed."""
+    """Add victims in order until the job fits, then drop the unnecessary ones."""
     chosen: list[_Unit] = []
     for unit in units:
         chosen.append(unit)

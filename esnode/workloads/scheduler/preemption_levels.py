@@ -1,10 +1,7 @@
-"""The ways of making room, what each of them frees, and what it costs.
+"""Preemption levels, with the resources each frees and the work it loses.
 
-Its own file because it is a table that people look up, and that keeps a step from being sold as
-more than it is: a stopped process (SIGSTOP) gives back no memory, so it is no preemption of a GPU
-job. It must not know who makes room for whom.
-Source: the specification of local control, section 3.3. That RAM stays was measured: resident
-memory of 320 812 kB before and after.
+SIGSTOP frees no memory (measured: 320,812 kB resident before and after), so it cannot preempt a GPU
+job.
 """
 
 from cluster.base.structs import dataclass
@@ -12,7 +9,7 @@ from cluster.base.structs import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Step:
-    """One rung."""
+    """One preemption level."""
 
     level: str
     name: str
@@ -23,11 +20,11 @@ class Step:
     lost_work: str
     needs: str
     is_taken_here: bool
-    """Whether `preempting` chooses it; the others are for those who can."""
+    """Whether the preemption planner uses this level."""
 
     @property
     def line(self) -> str:
-        """What it does and does not free, for the audit."""
+        """The level's effects, for the audit log."""
         return (
             f"{self.level} ({self.name}) frees CPU: {self.frees_cpu}, GPU: "
             f"{self.frees_gpu_compute}, GPU memory: {self.frees_gpu_memory}, memory: "
@@ -38,7 +35,7 @@ class Step:
 STEPS: tuple[Step, ...] = (
     Step(
         level="L1",
-        name="lower its weights and its share of power",
+        name="lower CPU weight and power share",
         frees_cpu="part",
         frees_gpu_compute="part",
         frees_gpu_memory="no",
@@ -71,29 +68,29 @@ STEPS: tuple[Step, ...] = (
     ),
     Step(
         level="L4",
-        name="let it save, stop it, and put it back into the queue",
+        name="checkpoint, stop and requeue",
         frees_cpu="yes",
         frees_gpu_compute="yes",
         frees_gpu_memory="yes",
         frees_memory="yes",
-        lost_work="since the save",
-        needs="a job that saves when asked",
+        lost_work="since the checkpoint",
+        needs="a job that checkpoints on request",
         is_taken_here=True,
     ),
     Step(
         level="L5",
-        name="move it to another machine",
+        name="migrate to another node",
         frees_cpu="yes",
         frees_gpu_compute="yes",
         frees_gpu_memory="yes",
         frees_memory="yes",
-        lost_work="since the save",
-        needs="a machine that takes it",
+        lost_work="since the checkpoint",
+        needs="a node that accepts the job",
         is_taken_here=False,
     ),
     Step(
         level="L6",
-        name="stop it without a save, and put it back into the queue",
+        name="stop and requeue without a checkpoint",
         frees_cpu="yes",
         frees_gpu_compute="yes",
         frees_gpu_memory="yes",
@@ -103,6 +100,6 @@ STEPS: tuple[Step, ...] = (
         is_taken_here=True,
     ),
 )
-"""From the mildest on."""
+"""Mildest first."""
 
 STEP_OF = {step.level: step for step in STEPS}

@@ -1,8 +1,4 @@
-"""What a waiting job asks of a machine, and of the queue.
-
-Its own file because every rule reads it and none of them owns it. It must not know how a job's
-specification is written, nor what became of the job.
-"""
+"""The scheduler's representation of a queued job."""
 
 from cluster.base.structs import dataclass, replace
 
@@ -11,62 +7,60 @@ PRIORITY_MAX = 9
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Need:
-    """One waiting job."""
+    """A queued job's resource request and queue attributes."""
 
     job: str
     name: str = ""
     gpu_count: int = 0
     """Whole GPUs of one machine."""
     gpu_memory_bytes: int = 0
-    """What each of them must have; 0: whatever it has."""
+    """Minimum memory per GPU; 0 for any."""
     gpu_models: tuple[str, ...] = ()
-    """Parts of names, any of which will do; none: any GPU."""
+    """Accepted substrings of the model name; empty for any."""
     cpu_count: int = 0
     memory_bytes: int = 0
     minimum_watts: float | None = None
-    """Of each GPU; None: the lowest limit of the GPU."""
+    """Per GPU; None for the GPU's minimum limit."""
     expected_watts: float | None = None
-    """Of each GPU, unhindered; None: as others have drawn."""
+    """Uncapped draw per GPU; None to estimate it."""
     load: str = "mixed"
-    """``compute``, ``mixed`` or ``decode``: what more watts bring it."""
+    """``compute``, ``mixed`` or ``decode``; sets sensitivity to power capping."""
     latency: str = "medium"
-    """``low``, ``medium`` or ``high``: how much it matters that it ends soon; high is most."""
+    """``low``, ``medium`` or ``high``; high weights speed the most."""
     nodes: tuple[str, ...] = ()
-    """Names or ids; none: any."""
+    """Allowed node names or ids; empty for any."""
     racks: tuple[str, ...] = ()
     patience_seconds: float = 0.0
-    """For how long it rather waits than go on much slower GPUs than there are."""
+    """How long to wait for much faster GPUs."""
     pace_elsewhere: float = 0.0
-    """Of a job with patience: the best that other machines could offer, see `patience.Pace`."""
+    """The best known speed on another node, for a job with patience."""
     fastest_elsewhere: str = ""
-    """What people call the machine that could."""
+    """The name of the node with `pace_elsewhere`."""
     data: tuple[str, ...] = ()
-    """Paths that it will read."""
+    """Input data paths."""
     state_bytes: int = 0
-    """What has to be brought to a machine other than `state_node` before it can go on."""
+    """State to transfer if the job runs on a node other than `state_node`."""
     state_node: str = ""
     priority: int = 4
     """0 to 9; 9 goes first."""
     is_preemptible: bool = False
     waiting_since_seconds: float = 0.0
-    """On the same clock as `now`, without a break: of a victim, since it was put back. Were it the
-    time at which it first came, it would take its place back from the job that it made room for."""
+    """On the clock of `now`. Reset on requeue, so a victim cannot overtake its preemptor."""
     room_node: str = ""
-    """Where room has been made for it, by id, until it is started: it goes before all others, who
-    would otherwise take what was freed for it, so that others are driven out in vain."""
+    """Id of the node where capacity was freed for this job, which then goes first in the queue."""
     promised_at_seconds: float | None = None
-    """Of a job that has made room for another: when it was promised to be on again."""
+    """Target restart time of a preempted job."""
     runs_for_seconds: float | None = None
-    """How long it is expected to run; None where nobody knows."""
+    """Expected run time; None if unknown."""
 
     @property
     def shown(self) -> str:
-        """What people call it."""
+        """The display name."""
         return self.name or self.job
 
     @property
     def shape(self) -> "Need":
-        """All that a machine cares about: two jobs of one shape fit the same places."""
+        """The request without queue attributes; equal shapes fit the same nodes."""
         return replace(
             self,
             job="",

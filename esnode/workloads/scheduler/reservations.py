@@ -1,12 +1,7 @@
-"""The machines during one pass: as they are, as they are kept, and as they will be.
+"""Tracks capacity during a scheduling pass, so that no GPU, CPU or watt is allocated twice.
 
-Its own file because a pass must not give one GPU, one core or one watt twice, and that is all that
-this one sees to. It must not know who is next, nor which machine is the better one.
-
-Each machine is held three times: `plain` with the jobs that this pass has placed; `kept`, which is
-also without what is set aside or claimed for those that wait; and `future`, which is `kept` once
-the jobs that are making room have done so. Watts that a rack has yet to give are shared by its
-machines: what one takes, the others have no more.
+Each node has three views: `plain` includes this pass's placements, `kept` adds reservations, and
+`future` is `kept` after pending preemptions finish. Transferable power is shared across a rack.
 """
 
 from collections.abc import Sequence
@@ -22,26 +17,26 @@ from esnode.workloads.scheduler.scoring import Candidate, candidate
 
 @dataclass(slots=True)
 class Room:
-    """One machine in its three states."""
+    """The three views of one node."""
 
     plain: MachinePlace
     kept: MachinePlace
     future: MachinePlace
     asides: list[Need] = field(default_factory=list)
-    """Whose places are kept on it, in their order."""
+    """Jobs with a reservation on the node, in queue order."""
     is_claimed: bool = False
-    """Whether room is being made on it for somebody."""
+    """Whether a job has claimed capacity that preemption is freeing."""
     known: dict[int, Candidate | Fit] = field(default_factory=dict)
-    """What `kept` says to a shape, by the shape's number; emptied whenever it changes."""
+    """Filter results for `kept`, by shape number; cleared on every change."""
 
     @property
     def yielding(self) -> tuple[str, ...]:
-        """Who is making room already."""
+        """Jobs that are already being stopped or throttled."""
         return tuple(job.job for job in self.plain.running if job.is_stopping or job.is_pressed)
 
 
 class Rooms:
-    """All machines of a pass."""
+    """The capacity of all nodes during one pass."""
 
     def __init__(self, machines: Sequence[MachinePlace], now: float) -> None:
         self._now = now
@@ -57,7 +52,7 @@ class Rooms:
         self._refused: dict[int, None] = {}
 
     def candidates(self, need: Need) -> list[Candidate]:
-        """Every machine that has a place for it; a shape that was refused stays refused."""
+        """Return the feasible nodes; a rejected shape stays rejected for the pass."""
         shape = need.shape
         number = self.number_of(shape)
         if number in self._refused:
@@ -69,22 +64,22 @@ class Rooms:
         return found
 
     def fits(self, need: Need) -> list[Fit]:
-        """What each machine says to it, in the order of `rooms`."""
+        """Return each node's filter result, in the order of `rooms`."""
         shape = need.shape
         number = self.number_of(shape)
         said = [_asked(room, shape, number) for room in self.rooms]
         return [one.fitted if isinstance(one, Candidate) else one for one in said]
 
     def number_of(self, shape: Need) -> int:
-        """Counted as they come: a number is looked up faster than a shape."""
+        """Intern a shape as an integer, for faster lookups."""
         return self._shapes.setdefault(shape, len(self._shapes))
 
     def room_of(self, node: str) -> Room:
-        """The one of a node."""
+        """Return a node's views."""
         return self._by_node[node]
 
     def place(self, need: Need, room: Room, fitted: Fit) -> None:
-        """The job is on it, in all three states."""
+        """Allocate the job in all three views."""
         self._take(room, fitted.added_watts)
         room.plain = settle(need, room.plain, fitted, self._now)
         room.kept = settle(need, room.kept, fitted, self._now)
@@ -92,7 +87,7 @@ class Rooms:
         room.known.clear()
 
     def passing(self, need: Need, room: Room) -> tuple[Fit, float] | None:
-        """A place within what is set aside, and when it will be needed by whom it is kept for."""
+        """Return a backfill allocation and the time at which the reservation needs it."""
         if not room.asides or room.is_claimed:
             return None
         fitted = fit(need, room.plain)
@@ -101,7 +96,7 @@ class Rooms:
         return fitted, min(self._ready_at(one, room.plain) for one in room.asides)
 
     def place_within(self, need: Need, room: Room, fitted: Fit) -> None:
-        """The job is on what was set aside, and what is left is set aside anew."""
+        """Backfill the job and rebuild the node's reservations."""
         self._take(room, fitted.added_watts)
         room.plain = settle(need, room.plain, fitted, self._now)
         room.kept = room.plain
@@ -111,7 +106,7 @@ class Rooms:
         room.known.clear()
 
     def keep_one(self, need: Need) -> str:
-        """Set aside what is free where the fewest GPUs are missing; the node's name, or none."""
+        """Reserve on the node missing the fewest GPUs; return its name, or an empty string."""
         missing: list[tuple[int, int]] = []
         for number, room in enumerate(self.rooms):
             if len(usable_gpus(need, room.plain)) >= need.gpu_count and not room.is_claimed:
@@ -126,7 +121,7 @@ class Rooms:
         return ""
 
     def claim(self, need: Need, room: Room, future: MachinePlace) -> bool:
-        """Keep what it will have once others are gone; whether it then has a place."""
+        """Claim capacity that preemption will free; return whether the job will fit."""
         fitted = fit(need, future)
         if fitted.packing is None:
             return False
@@ -156,10 +151,7 @@ class Rooms:
         return ready_at_seconds(machine, usable, missing)
 
     def _take(self, room: Room, watts: float) -> None:
-        """The rack's watts that a machine takes are no longer there for the others.
-
-        To be called before the machine is changed.
-        """
+        """Deduct transferred power from the rack's pool. Call before updating the node."""
         power, committed = room.kept.power, room.kept.committed_watts
         if power.obtainable_watts is None or committed is None or power.transferable_watts <= 0:
             return

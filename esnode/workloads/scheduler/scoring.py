@@ -1,10 +1,7 @@
-"""Which of the machines that may take a job should.
+"""Scores the feasible nodes for a job.
 
-Its own file because a score is advice, and one wants to see how it came about. Each term is brought
-to 0..1 over the candidates, so that no unit outweighs another by accident; a term that is not known
-for a candidate is the worst there is for it, and printed as ``-``. Ties go to the lowest node id.
-It must not know why a machine is no candidate (`fitting`).
-Source: the specification of rack power, section 6.2; of local control, section 3.2, scoring.
+Each term is normalized to 0..1 across candidates, and an unknown value scores worst. Ties go to the
+lowest node id.
 """
 
 from collections.abc import Sequence
@@ -18,14 +15,14 @@ from esnode.workloads.scheduler.request import Need
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Term:
-    """One thing that speaks for a machine."""
+    """One scoring criterion."""
 
     unit: str
     weight: float
     least_span: float
-    """Differences below this are worth less than a whole point: noise is not blown up."""
+    """Minimum normalization range, so that noise is not amplified."""
     is_relative: bool = False
-    """Whether that span is a ratio of the best value instead."""
+    """Whether `least_span` is a fraction of the best value."""
     is_less_better: bool = False
 
 
@@ -39,13 +36,10 @@ TERMS: dict[str, Term] = {
     "to be moved": Term(unit="GiB", weight=0.5, least_span=1.0, is_less_better=True),
     "flaps": Term(unit="", weight=0.5, least_span=1.0, is_less_better=True),
 }
-"""The weights and spans. Source: the order of the terms is the specification's; the figures are
-ours, tried out with the benchmark of placement (`tests/benchmarks/placement`) so that work per watt
-decides among machines that are alike in the rest."""
+"""Tuned with the placement benchmark so that work per watt decides between similar nodes."""
 
 SPEED_WEIGHTS = {"low": 0.1, "medium": 0.3, "high": 1.0}
-"""Of ``speed``, by how much it matters to the job that it ends soon. Source: the ratio of highest
-to lowest is ours; the predecessor weighs time by 1.0, 0.7 and 0.4."""
+"""Weight of the ``speed`` term, by the job's latency class."""
 
 GIB = 1024**3
 Raw = tuple[float | None, ...]
@@ -54,7 +48,7 @@ Raw = tuple[float | None, ...]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Candidate:
-    """A machine that may take the job, and what speaks for it."""
+    """A feasible node with its raw scoring values."""
 
     machine: MachinePlace
     fitted: Fit
@@ -74,18 +68,18 @@ class TermRow:
 
     @property
     def contribution(self) -> float:
-        """What it adds to the score."""
+        """The term's contribution to the score."""
         return self.weight * self.normalised_ratio
 
     def cells(self) -> tuple[str, ...]:
-        """As texts; an unknown value is a dash."""
+        """Format the row for a table; unknown values are dashes."""
         raw = "-" if self.raw is None else f"{self.raw:.3g} {self.unit}".rstrip()
         figures = (self.normalised_ratio, self.weight, self.contribution)
         return (self.node, self.term, raw, *(f"{one:.2f}" for one in figures))
 
 
 def candidate(need: Need, machine: MachinePlace, fitted: Fit) -> Candidate:
-    """What speaks for a machine on which the job has a place."""
+    """Compute the raw scoring values of a feasible node."""
     assert fitted.packing is not None
     gpus = fitted.packing.gpus
     free = _free_watts(machine, fitted)
@@ -108,7 +102,7 @@ def candidate(need: Need, machine: MachinePlace, fitted: Fit) -> Candidate:
 
 
 def scores(need: Need, candidates: Sequence[Candidate]) -> list[float]:
-    """The score of each, in their order."""
+    """Return the candidates' scores, in input order."""
     totals = [0.0] * len(candidates)
     for number, (name, term) in enumerate(TERMS.items()):
         weight = _weight(need, name, term)
@@ -118,7 +112,7 @@ def scores(need: Need, candidates: Sequence[Candidate]) -> list[float]:
 
 
 def best(need: Need, candidates: Sequence[Candidate]) -> int:
-    """Which of them: the highest score, and of equal ones the lowest node id."""
+    """Return the index of the best candidate; ties go to the lowest node id."""
     totals = scores(need, candidates)
     places = range(len(candidates))
     return min(places, key=lambda place: (-totals[place], candidates[place].machine.node))
@@ -153,10 +147,7 @@ def _weight(need: Need, name: str, term: Term) -> float:
 
 
 def _normalised(values: Sequence[float | None], term: Term) -> list[float]:
-    """1 for the best, 0 for the worst and for the unknown; nearer together if they hardly differ.
-
-    Where none is known, nothing speaks for any of them.
-    """
+    """Scale values so the best is 1, over a range of at least `least_span`; unknown is 0."""
     sign = -1.0 if term.is_less_better else 1.0
     known = [sign * value for value in values if value is not None]
     if not known:
@@ -175,10 +166,7 @@ def _normalised(values: Sequence[float | None], term: Term) -> list[float]:
 def _work_and_watts(
     need: Need, machine: MachinePlace, fitted: Fit, free_watts: float | None
 ) -> tuple[float | None, float | None]:
-    """What the job would get done a second with the watts on offer, and what it adds to the draw.
-
-    A job on several GPUs goes at the pace of the slowest.
-    """
+    """Estimate throughput, bounded by the slowest GPU, and added draw at the available power."""
     assert fitted.packing is not None
     gpus = fitted.packing.gpus
     extra = _extra_watts(machine, len(gpus), free_watts)
@@ -200,7 +188,7 @@ def _work_and_watts(
 
 
 def _free_watts(machine: MachinePlace, fitted: Fit) -> float | None:
-    """What nobody would use, at the inlet, once the job has its least; below 0 others give way."""
+    """Return spare inlet power after the job's guarantee; negative if others are throttled."""
     bound, committed, spare = (
         machine.power.bound_watts,
         machine.committed_watts,
@@ -212,7 +200,7 @@ def _free_watts(machine: MachinePlace, fitted: Fit) -> float | None:
 
 
 def _extra_watts(machine: MachinePlace, gpu_count: int, free_watts: float | None) -> float:
-    """What each of the job's GPUs could have beyond the promise; without a bound, anything."""
+    """Return the power available per GPU above the guarantee; infinite if uncapped."""
     if free_watts is None:
         return float("inf")
     each = max(0.0, free_watts) / max(1, gpu_count)
@@ -220,7 +208,7 @@ def _extra_watts(machine: MachinePlace, gpu_count: int, free_watts: float | None
 
 
 def _wanted_watts(need: Need, gpu: GpuPlace) -> float | None:
-    """What the job would draw on it, unhindered."""
+    """Estimate the job's uncapped draw on a GPU."""
     highest = gpu.highest_watts
     knee = None if highest is None else CURVES[need.load].knee_ratio * highest
     told = need.expected_watts if need.expected_watts is not None else gpu.expected_watts

@@ -1,1 +1,1 @@
-"""The program that stays with one job: started by path, without the rest of this package."""
+"""The per-job supervisor, a standalone program that is run by path."""

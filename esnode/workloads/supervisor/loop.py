@@ -1,8 +1,6 @@
-"""One job from its start to its kept end: the loop of a supervisor.
+"""The supervisor's event loop: start, restart, stop and record one job.
 
-Its own file because it is the supervisor's whole behaviour: what ends a run, what is asked before
-it is killed, when it is run once more, and that its end is on disk before the supervisor ends. The
-run is over when no child is left, however its processes forked away.
+An attempt ends only when no process remains. The exit is persisted before the supervisor exits.
 """
 
 import errno
@@ -32,24 +30,24 @@ FENCE_SECONDS = 2.0
 RETRY_SECONDS = 1.0
 KILL_AGAIN_SECONDS = 0.5
 KEEP_OUTPUT_SECONDS = 10.0
-"""How old the kept count of output may be."""
+"""Maximum age of the persisted output byte count."""
 READ_BYTES = 65536
 LAST_READS_MAX = 64
-"""More than a pipe holds: somebody outside of the job goes on writing."""
+"""Exceeds pipe capacity; bounds the final read if an outside process keeps writing."""
 _STATE_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC
 
 
 def read_fence() -> int:
-    """The highest epoch that is known of the job; 0 where the file says nothing."""
+    """Return the job's highest known epoch; 0 if the fence file is unreadable."""
     try:
         with open("fence", encoding="ascii") as file:
             return int(file.read().strip() or 0)
     except (OSError, ValueError):
-        return 0  # a folder that is away for a while takes no right
+        return 0  # a temporarily missing directory must not fence the job
 
 
 class Keeper:
-    """One job."""
+    """Supervises one job."""
 
     def __init__(self, launch: dict[str, Any]) -> None:
         self.launch = launch
@@ -60,9 +58,9 @@ class Keeper:
         self.main_pid = 0
         self.status: int | None = None
         self.pipe = -1
-        """What the job writes."""
+        """The job's stdout and stderr."""
         self.told = -1
-        """Closed by the kernel once the job's program runs; before that, why it does not."""
+        """Pipe that closes on a successful exec, or carries the start error."""
         self.stop_signal = signal.Signals["SIG" + launch["stop"]["signal"]]
         self.grace_seconds = float(launch["stop"]["grace_seconds"])
         self.restart = dict(launch["restart"])
@@ -74,7 +72,7 @@ class Keeper:
         self.failures = 0
         self.fence_at = 0.0
         self.keep_at: float | None = None
-        """When a disk that refused is tried again."""
+        """When to retry a failed state write."""
         self.kept_at = 0.0
         self.state: dict[str, Any] = {
             "schema": STATE_SCHEMA,
@@ -94,10 +92,8 @@ class Keeper:
             "trouble": "",
         }
 
-    # -- life -------------------------------------------------------------------------------------
-
     def run(self) -> None:
-        """From the start to the kept end."""
+        """Start the job and supervise it until its exit is persisted."""
         own = os.getpid()
         self.state["supervisor"] = {
             "pid": own,
@@ -126,12 +122,12 @@ class Keeper:
             self.keep_time()
 
     def wait_seconds(self) -> float:
-        """Until something is due."""
+        """Return the time until the next timer."""
         due = [self.fence_at, self.kill_at, self.restart_at, self.keep_at]
         return max(0.0, min(one for one in due if one is not None) - monotonic_seconds())
 
     def hear(self, number: int) -> None:
-        """A signal to the supervisor."""
+        """Handle a signal sent to the supervisor."""
         if number == signal.SIGTERM:
             self.end("stopped")
         elif number == signal.SIGQUIT:
@@ -140,7 +136,7 @@ class Keeper:
             self.fence_at = 0.0
 
     def keep_time(self) -> None:
-        """Whatever is due."""
+        """Run the timers that are due."""
         now = monotonic_seconds()
         if now >= self.fence_at:
             self.fence_at = now + FENCE_SECONDS
@@ -162,10 +158,8 @@ class Keeper:
         if self.keep_at is not None and now >= self.keep_at:
             self.keep()
 
-    # -- starting ---------------------------------------------------------------------------------
-
     def begin(self) -> None:
-        """Fork what becomes the job's main process."""
+        """Start the job's main process."""
         self.status, self.asked, self.kill_at = None, "", None
         try:
             pid = self.fork()
@@ -187,7 +181,7 @@ class Keeper:
         self.told, told = os.pipe2(os.O_CLOEXEC)
         self.pipe, written = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         os.set_blocking(written, True)
-        # What is sent to the child while it still has our handlers would be heard by us.
+        # Block signals until the child resets its handlers, or they would reach our wakeup pipe.
         signal.pthread_sigmask(signal.SIG_BLOCK, signal.valid_signals())
         try:
             pid = os.fork()
@@ -200,7 +194,7 @@ class Keeper:
         return pid
 
     def begun(self) -> None:
-        """The main process has become the job's program, or says why it has not."""
+        """Handle the result of the child's exec."""
         trouble = os.read(self.told, 4096).decode(errors="replace")
         os.close(self.told)
         self.told = -1
@@ -210,10 +204,8 @@ class Keeper:
             self.state["phase"] = "running"
             self.keep()
 
-    # -- ending -----------------------------------------------------------------------------------
-
     def end(self, how: str) -> None:
-        """Have the job end: asked first, or killed at once."""
+        """Stop the job gracefully if `how` is "stopped"; otherwise kill it."""
         if self.state["phase"] == "ended" or self.asked in ("killed", "fenced"):
             return
         if self.state["phase"] == "waiting":
@@ -231,46 +223,43 @@ class Keeper:
             self.ask_all()
 
     def near(self) -> Found:
-        """Those processes of the job that are found without asking anybody."""
+        """Find the job's processes by cgroup and ancestry, which cannot hang."""
         return {**self.cgroup.find(), **descendants()}
 
     def everyone(self) -> Found:
-        """All processes of the job, however they are known."""
+        """Find all of the job's processes."""
         near = self.near()
         return {**self.strangers(near), **near}
 
     def strangers(self, near: Found) -> Found:
-        """Those that only their name tells; whoever hangs keeps this waiting for a while."""
+        """Find further processes by environment; a hung process delays this briefly."""
         launch = self.launch
         job, uid = str(launch["job"]), int(launch["uid"])
         return named(job, self.epoch, uid, self.environments, near)
 
     def ask_all(self) -> None:
-        """Have all of the job end by themselves; what is stopped must go on for that.
-
-        Their grace begins with the last signal.
-        """
+        """Send the stop signal to all processes, then start the grace period."""
         near = self.near()
         self.ask(near)
         self.ask(self.strangers(near))
         self.kill_at = monotonic_seconds() + self.grace_seconds
 
     def ask(self, found: Found) -> None:
-        """Have these end by themselves."""
+        """Send the stop signal, and SIGCONT so that stopped processes can handle it."""
         # In `train | tee log`, stopping tee would kill the trainer with SIGPIPE while it saves.
         workers = {pid: ticks for pid, ticks in found.items() if not is_log_filter(pid)}
         signal_each(workers, self.stop_signal)
         signal_each(found, signal.SIGCONT)
 
     def kill(self) -> None:
-        """End all of it, again and again until nobody is left."""
+        """Kill all processes and schedule a repeat."""
         if self.asked == "stopped":
             self.asked = "killed"
         kill_everyone(self.cgroup, self.everyone)
         self.kill_at = monotonic_seconds() + KILL_AGAIN_SECONDS
 
     def reap(self) -> None:
-        """Take in whoever has ended; the run is over once nobody is left."""
+        """Reap exited children."""
         while True:
             try:
                 pid, status = os.waitpid(-1, os.WNOHANG)
@@ -283,7 +272,7 @@ class Keeper:
                 self.main_ended(status)
 
     def main_ended(self, status: int) -> None:
-        """The main process is over; what it left behind is asked to end as well."""
+        """Record the main process's exit and stop the remaining processes."""
         self.status = status
         if not self.asked:
             self.asked = "exited"
@@ -291,9 +280,9 @@ class Keeper:
             self.ask_all()
 
     def nobody_left(self) -> None:
-        """Without any child the run is over, unless somebody else's child belongs to it."""
+        """Finish or restart once no children and no other job processes remain."""
         if self.status is None or self.everyone():
-            return  # who is left is killed when the grace is over
+            return  # remaining processes are killed after the grace period
         if self.told >= 0:
             self.begun()
         self.read_output(is_last=True)
@@ -306,7 +295,7 @@ class Keeper:
             self.over(code)
 
     def wants_restart(self, code: int) -> bool:
-        """Whether the job is to be run once more."""
+        """Return whether the restart policy calls for a restart."""
         policy = self.restart["policy"]
         if monotonic_seconds() - self.began >= float(self.restart["reset_after_seconds"]):
             self.failures = 0
@@ -314,7 +303,7 @@ class Keeper:
         return is_wanted and self.failures < int(self.restart["maximum"])
 
     def wait_for_restart(self, code: int) -> None:
-        """Longer each time."""
+        """Schedule a restart with exponential backoff."""
         longest = float(self.restart["backoff_seconds_max"])
         pause = float(self.restart["backoff_seconds"]) * 2.0 ** min(self.failures, 30)
         self.failures += 1
@@ -324,7 +313,7 @@ class Keeper:
         self.keep()
 
     def over(self, code: int | None) -> None:
-        """The end, proved."""
+        """Record that the job has ended and no process remains."""
         self.state.update(
             phase="ended",
             main=None,
@@ -335,7 +324,7 @@ class Keeper:
         self.keep()
 
     def exit_of(self, code: int | None) -> dict[str, Any]:
-        """How the run ended, for the state."""
+        """Return the exit status for the state file."""
         if self.asked.startswith("cannot start"):
             code = None
         return {
@@ -344,10 +333,8 @@ class Keeper:
             "reason": self.asked or "exited",
         }
 
-    # -- keeping ----------------------------------------------------------------------------------
-
     def read_output(self, *, is_last: bool = False) -> None:
-        """Take in what the job has written: one piece, or all that is left."""
+        """Copy one block of job output to the log, or all remaining output if `is_last`."""
         for _ in range(LAST_READS_MAX if is_last else 1):
             if self.pipe < 0:
                 return
@@ -364,7 +351,7 @@ class Keeper:
             self.pipe = -1
 
     def keep(self) -> None:
-        """Put the state on disk; a disk that refuses is tried again each second."""
+        """Persist the state, retrying every second on failure."""
         self.state["output_bytes_total"] = self.output.written_total
         self.state["output_lost_bytes_total"] = self.output.lost_total
         self.state["trouble"] = self.output.trouble
@@ -382,7 +369,7 @@ class Keeper:
             if self.state["phase"] == "ended":
                 _sync_folder()
         except OSError:
-            if os.stat(".").st_nlink:  # else the job's folder is gone: nobody asks any more
+            if os.stat(".").st_nlink:  # no retry if the job directory was deleted
                 self.keep_at = self.kept_at + RETRY_SECONDS
 
 

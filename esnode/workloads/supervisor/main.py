@@ -1,13 +1,12 @@
-"""The supervisor of one job: `python -I -S main.py LAUNCH_FILE`. Starts it, keeps its end, ends.
+"""Supervisor entry point: `python -I -S main.py LAUNCH_FILE`.
 
-Its own program because a job outlives the agent. It imports little: one of these stays in memory
-for every job. It is nobody's child and the parent of everything that the job leaves behind (a
-subreaper), so it knows when nothing of the job is left: when it has no child any more.
+A separate daemon, so that jobs outlive the agent. One runs per job, so keep imports minimal. As a
+subreaper it adopts the job's orphans and knows when all have exited.
 
-Signals: TERM ends the job with its own grace, QUIT at once, USR1 reads the fence again.
-Exit codes: 0 the end is kept in state.json, or another process goes on; 65 the launch file is none;
-71 the machine refuses (no process, no file); 75 another supervisor has this job; 76 a later right
-to it is known. It must not know why a job is started or ended.
+Signals: TERM stops the job gracefully, QUIT kills it, USR1 rereads the fence.
+
+Exit codes: 0 daemonized, or exit persisted in state.json; 65 invalid launch file; 71 OS error; 75
+the job has another supervisor; 76 a later epoch exists.
 """
 
 import ctypes
@@ -20,7 +19,7 @@ import time
 ROOT = os.path.dirname(os.path.abspath(__file__))
 for _ in "supervisor", "workloads", "esnode":
     ROOT = os.path.dirname(ROOT)
-sys.path.append(ROOT)  # isolated, Python knows no other place of this package
+sys.path.append(ROOT)  # isolated mode does not find the package otherwise
 
 from esnode.workloads.supervisor.loop import Keeper, read_fence  # noqa: E402  # needs the path
 
@@ -36,11 +35,11 @@ PARENT_SECONDS = 0.001
 PR_SET_CHILD_SUBREAPER = 36
 """Source: linux/prctl.h."""
 OOM_SCORE = "-500"
-"""The kernel ends the job before its supervisor."""
+"""Makes the OOM killer prefer the job over its supervisor."""
 
 
 def main(arguments: list[str]) -> int:
-    """Keep one job until its end; the exit code."""
+    """Daemonize and supervise one job; return the exit code."""
     try:
         path = arguments[1]
         with open(path, encoding="utf-8") as file:
@@ -51,7 +50,7 @@ def main(arguments: list[str]) -> int:
         keeper = Keeper(launch)
         os.chdir(launch["folder"])
     except (OSError, ValueError, KeyError, IndexError, TypeError) as error:
-        _say(f"no launch file: {error!r}")
+        _say(f"cannot read the launch file: {error!r}")
         return EXIT_BAD_LAUNCH
     try:
         if not take_lock():
@@ -62,9 +61,9 @@ def main(arguments: list[str]) -> int:
             return EXIT_FENCED
         first = os.getpid()
         if os.fork():
-            return 0  # whoever started us waits for this; the other is nobody's child
+            return 0  # the agent waits for this parent; the child is the daemon
     except OSError as error:
-        _say(f"cannot begin: {error.strerror}")
+        _say(f"startup failed: {error.strerror}")
         return EXIT_NOT_NOW
     os.setsid()
     wait_for_end_of(first)
@@ -74,10 +73,7 @@ def main(arguments: list[str]) -> int:
 
 
 def take_lock() -> bool:
-    """Have the job to ourselves, for as long as this process lives.
-
-    Tried a few times: whoever looks whether there is a supervisor has it for a moment.
-    """
+    """Lock the job for this process's lifetime; retry, as liveness checks lock it briefly."""
     lock = os.open("lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     for attempt in range(LOCK_ATTEMPTS):
         try:
@@ -91,7 +87,7 @@ def take_lock() -> bool:
 
 
 def wait_for_end_of(parent: int) -> None:
-    """It carries the job's name as well: what ends the job must not find it."""
+    """Wait for the parent to exit, since its environment makes it look like a job process."""
     for _ in range(PARENT_ATTEMPTS):
         if os.getppid() != parent:
             return
@@ -99,7 +95,7 @@ def wait_for_end_of(parent: int) -> None:
 
 
 def detach() -> None:
-    """Be the parent of orphans, hold no stream of the agent's, be ended last."""
+    """Become a subreaper, close the agent's streams and lower the OOM score."""
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
     null = os.open(os.devnull, os.O_RDWR)
     for stream in (0, 1, 2):
@@ -109,7 +105,7 @@ def detach() -> None:
         with open("/proc/self/oom_score_adj", "w", encoding="ascii") as file:
             file.write(OOM_SCORE)
     except OSError:
-        return  # not permitted: it is as likely to be ended as any other
+        return  # not permitted; keep the default score
 
 
 def _say(line: str) -> None:

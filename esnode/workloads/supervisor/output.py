@@ -1,11 +1,11 @@
-"""What a job writes, on disk. Its own file because a full disk must not end or block the job."""
+"""Writes job logs. A full disk never blocks or kills the job."""
 
 import os
 from typing import Any
 
 
 class Output:
-    """What the job writes, in files of limited size. A disk that refuses loses it, counted."""
+    """A size-rotated log. Output that cannot be written is dropped and counted."""
 
     def __init__(self, launch: dict[str, Any]) -> None:
         self.size_max = int(launch["logs"]["bytes_max"])
@@ -14,12 +14,12 @@ class Output:
         self.written_total = 0
         self.lost_total = 0
         self.trouble = ""
-        """Why output was lost the last time, in one line."""
+        """The last write error."""
         self.file = -1
         self.size = 0
 
     def write(self, data: bytes) -> None:
-        """Add what was written."""
+        """Append output, rotating as needed."""
         view = memoryview(data)
         while view:
             try:

@@ -1,7 +1,6 @@
-"""The processes of a job, seen from its supervisor: finding all of them, signalling, ending.
+"""Finds, signals and kills a job's processes from its supervisor.
 
-Its own file because a job is found in three ways, and none alone finds everybody: by its groups, by
-descent, and by the name that it carries in its environment. It must not know when this is done.
+Processes are found by cgroup, ancestry and environment; no single method finds all.
 """
 
 import _thread
@@ -15,19 +14,18 @@ from typing import Any
 from esnode.runtime.clock import monotonic_seconds
 
 HOLD_ROUNDS = 10
-"""Who forks is found again; more than so many times is a matter for the next call."""
+"""Rescans for newly forked processes per kill attempt."""
 FREEZE_SECONDS = 0.2
 BECOMING_ATTEMPTS = 1500
-"""Together longer than `SILENT_SECONDS`: on a crowded machine it may take that long, and then it is
-in doubt, and not nobody's."""
+"""Totals more than `SILENT_SECONDS`, so a slow exec counts as hung rather than unrelated."""
 BECOMING_SECONDS = 0.001
 ENVIRONMENT_BYTES = 1 << 16
-"""What is longer is read once more, with more room."""
+"""Initial read size; larger environments are reread."""
 EPOCH_DIGITS_MAX = 18
 SILENT_SECONDS = 1.0
-"""So long processes may take to tell their environments: one takes microseconds."""
+"""Timeout for reading environments, which normally takes microseconds."""
 STUCK_SECONDS = 0.05
-"""After so long without an answer the others are asked beside whoever was."""
+"""Time without progress after which more reader threads start."""
 _LOG_FILTERS = (b"tee", b"cat", b"ts", b"grep", b"sed", b"awk", b"logger", b"gzip")
 _KERNEL_THREAD = 0x00200000
 """Source: PF_KTHREAD in linux/sched.h."""
@@ -36,7 +34,7 @@ Found = dict[int, int]
 
 
 def _stat(pid: int | str, proc: str = "/proc") -> list[bytes]:
-    """The fields after the name: state, parent, ...; empty for one that is gone."""
+    """Return the /proc/PID/stat fields after the name; empty if the process has exited."""
     try:
         with open(f"{proc}/{pid}/stat", "rb") as file:
             return file.read().rpartition(b")")[2].split()
@@ -45,30 +43,28 @@ def _stat(pid: int | str, proc: str = "/proc") -> list[bytes]:
 
 
 def _is_over(fields: list[bytes]) -> bool:
-    """Whether it is a zombie; one whose other threads still run is none. Source: proc_pid_stat."""
+    """Return whether the process is gone or a zombie without threads; see proc_pid_stat(5)."""
     return len(fields) < 20 or (fields[0] in b"ZX" and int(fields[17]) <= 1)
 
 
 def start_ticks(pid: int) -> int:
-    """When a process started; 0 for one that is gone or a zombie."""
+    """Return a process's start time; 0 if it has exited or is a zombie."""
     return _ticks_of(pid, "/proc")
 
 
 def epoch_of(written: bytes) -> int:
-    """An epoch in an environment, which anybody may write: 0 for what is none, or has no end."""
+    """Parse an epoch from an untrusted environment; 0 if invalid or too long."""
     return int(written) if written.isdigit() and len(written) <= EPOCH_DIGITS_MAX else 0
 
 
 def environment_of(pid: int | str, proc: str = "/proc") -> bytes:
-    """What a process was given as its environment; empty for one that has none.
+    """Read a process's environment, retrying while an exec leaves it briefly empty.
 
-    Whoever becomes another program has none for a moment, and would be taken for nobody's: it is
-    asked again, also where an empty one is told, which is so while the kernel lays it out. Source:
-    Linux, environ_read in fs/proc/base.c, create_elf_tables in fs/binfmt_elf.c; proc_pid_stat(5),
-    fields 50 and 51.
+    Source: Linux, environ_read in fs/proc/base.c, create_elf_tables in fs/binfmt_elf.c;
+    proc_pid_stat(5), fields 50 and 51.
 
     Raises:
-        OSError: it is gone, or another user's.
+        OSError: the process has exited or belongs to another user.
     """
     empty_at = b""
     for _ in range(BECOMING_ATTEMPTS):
@@ -86,9 +82,7 @@ def environment_of(pid: int | str, proc: str = "/proc") -> bytes:
 
 
 def _read_at_once(path: str) -> bytes:
-    """A whole file by a single call: between two, its process may have become another program, and
-    the second would find an end where there was none.
-    """
+    """Read a file in one call, because an exec between two reads looks like EOF."""
     size = ENVIRONMENT_BYTES
     while True:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
@@ -102,24 +96,23 @@ def _read_at_once(path: str) -> bytes:
 
 
 class Environments:
-    """What processes were given as their environment, whichever of them hang.
+    """Reads process environments without blocking on hung processes.
 
-    Linux reads it under the lock of the process's memory. One that is stuck in a page fault (a dead
-    file server, a GPU that has gone) may hold that for ever, and whoever reads it is stuck as well.
-    So a thread reads, others go on with the rest while it is stuck, and it is given up after a
-    while; that process is asked by nobody else. Source: Linux, `access_remote_vm` in mm/memory.c;
-    `stat` is read without that lock.
+    The read takes the target's memory lock, which a process stuck in a page fault (dead file
+    server, lost GPU) may hold forever. Reads therefore run in threads that are abandoned on
+    timeout, and that process is skipped afterwards. Source: Linux, `access_remote_vm` in
+    mm/memory.c; `stat` does not take the lock.
     """
 
     def __init__(self) -> None:
         self._silent: Found = {}
-        """Those that have not answered yet. A late answer takes its process out at any time."""
+        """Processes with a read outstanding; a late reader may remove its entry at any time."""
         self._turn = _thread.allocate_lock()
 
     def read(
         self, pids: Iterable[int], proc: str = "/proc"
     ) -> tuple[dict[int, bytes | OSError], Found]:
-        """By pid, or why not; and whoever was left out of this very pass, because it hangs."""
+        """Return each pid's environment or error, and the hung processes skipped in this call."""
         with self._turn:
             silent = self._silent.copy()
             for pid, ticks in silent.copy().items():
@@ -134,7 +127,7 @@ class Environments:
             return answers, {pid: ticks for pid, ticks in left_out.items() if ticks}
 
     def _answers(self, pids: list[int], proc: str) -> dict[int, bytes | OSError]:
-        """Of all that answer before nobody has for `SILENT_SECONDS`."""
+        """Read environments until done, or until no progress is made for `SILENT_SECONDS`."""
         answers: dict[int, bytes | OSError] = {}
         left, asked = iter(pids), set[int]()
         is_over, reader_count = False, 1
@@ -165,13 +158,13 @@ class Environments:
 
         if not pids:
             return answers
-        if not _begin(read):  # no thread can be had: better to wait than not to know
+        if not _begin(read):  # cannot start a thread; read inline
             read()
         before, ends = (0, 0), 0.0
         while not is_done.acquire(timeout=STUCK_SECONDS):
             with turn:
                 now, at = monotonic_seconds(), (len(answers), len(asked))
-                # A thread that has not begun yet may still bring something.
+                # A thread that has not started yet is not stuck.
                 is_stuck = at[0] == before[0] and len(asked) == reader_count > 0
                 if at != before:
                     before, ends = at, now + SILENT_SECONDS
@@ -179,7 +172,7 @@ class Environments:
                     is_over = True
                     self._silent.update((pid, _ticks_of(pid, proc)) for pid in asked)
                     break
-                # As many again as are stuck, so that all who hang are soon found.
+                # Double the readers, to get past many hung processes quickly.
                 more = at[1] if is_stuck else 0
                 reader_count += more
             for _ in range(more):
@@ -203,20 +196,20 @@ def _ticks_of(pid: int, proc: str) -> int:
 
 
 class Cgroup:
-    """The job's groups, where there are any."""
+    """The job's cgroups, if any."""
 
     def __init__(self, launch: dict[str, Any]) -> None:
         self.kind = launch["cgroup"]["kind"]
         self.paths = [str(path) for path in launch["cgroup"]["paths"]]
 
     def join(self) -> None:
-        """Called in the child."""
+        """Move the calling (child) process into the cgroups."""
         for path in self.paths:
             with open(os.path.join(path, "cgroup.procs"), "w", encoding="ascii") as file:
                 file.write("0")
 
     def find(self) -> Found:
-        """Everyone in them."""
+        """Return all processes in the cgroups."""
         found: Found = {}
         for path in self.paths:
             for folder, _, _ in os.walk(path):
@@ -229,11 +222,11 @@ class Cgroup:
         return {pid: ticks for pid, ticks in found.items() if pid and ticks}
 
     def kill(self) -> None:
-        """End all of it at once, where the kernel can (version 2 since 5.14)."""
+        """Kill all processes atomically (cgroup v2, Linux 5.14 or later)."""
         self._write("cgroup.kill", "1")
 
     def freeze(self) -> None:
-        """Let nobody fork any more, on version 1."""
+        """Freeze the processes so they cannot fork (cgroup v1)."""
         if not self._write("freezer.state", "FROZEN"):
             return
         for _ in range(int(FREEZE_SECONDS / 0.01)):
@@ -242,7 +235,7 @@ class Cgroup:
             time.sleep(0.01)
 
     def thaw(self) -> None:
-        """Let them go on, if only to their end."""
+        """Thaw the processes so that pending signals take effect."""
         self._write("freezer.state", "THAWED")
 
     def _write(self, name: str, text: str) -> bool:
@@ -251,7 +244,7 @@ class Cgroup:
             try:
                 file = os.open(os.path.join(path, name), os.O_WRONLY | os.O_CLOEXEC)
             except OSError:
-                continue  # another version, another controller
+                continue  # not available in this hierarchy
             try:
                 os.write(file, text.encode())
                 is_written = True
@@ -295,10 +288,9 @@ def descendants() -> Found:
 def named(
     job: str, epoch: int, uid: int, environments: Environments, known: Container[int] = ()
 ) -> Found:
-    """All processes of this user that carry the job's name, of this epoch or an earlier one.
+    """Find this user's processes tagged with the job id, up to this epoch.
 
-    Those that are `known` already are not asked. Whoever hangs is found by descent and by the job's
-    groups alone.
+    Skips `known` pids. Hung processes can be found only by ancestry or cgroup.
     """
     found: Found = {}
     agent = os.environ.get("ESNODE_JOB_AGENT", "")
@@ -310,7 +302,7 @@ def named(
             continue
         agents = [one for one in values if one.startswith(b"ESNODE_JOB_AGENT=")]
         if agents and own_agent and agents[0] != own_agent:
-            continue  # the same job, which another agent of this machine had or has
+            continue  # same job, but under another agent on this host
         of = [one[17:] for one in values if one.startswith(b"ESNODE_JOB_EPOCH=")]
         ticks = start_ticks(pid)
         if ticks and not (of and epoch_of(of[0]) > epoch):
@@ -319,7 +311,7 @@ def named(
 
 
 def _pids_of(uid: int) -> list[int]:
-    """All processes of a user but this one."""
+    """Return a user's pids, excluding this process."""
     found = []
     for name in os.listdir("/proc"):
         if name.isdecimal() and int(name) != os.getpid():
@@ -343,7 +335,7 @@ def is_log_filter(pid: int) -> bool:
 
 
 def signal_each(found: Found, number: int) -> None:
-    """Signal exactly these, not whoever has one of their pids by now. Source: pidfd_open(2)."""
+    """Signal these processes, guarding against pid reuse with pidfd_open(2)."""
     for pid, ticks in found.items():
         try:
             descriptor = os.pidfd_open(pid)
@@ -361,7 +353,7 @@ def signal_each(found: Found, number: int) -> None:
 
 
 def _signal_bare(pid: int, number: int) -> None:
-    """Before Linux 5.3 there are no descriptors; a descendant's pid is rarely free so soon."""
+    """Signal by pid, for kernels before 5.3; pid reuse this soon is unlikely."""
     try:
         os.kill(pid, number)
     except OSError:
@@ -369,7 +361,7 @@ def _signal_bare(pid: int, number: int) -> None:
 
 
 def kill_everyone(cgroup: Cgroup, find: Callable[[], Found]) -> None:
-    """End all; first nobody may go on, so that nobody forks away in between."""
+    """Stop all processes so that none can fork, then kill them."""
     cgroup.kill()
     cgroup.freeze()
     held: Found = {}

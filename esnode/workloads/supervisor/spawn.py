@@ -1,8 +1,6 @@
-"""From a fork of the supervisor to the job's program.
+"""Sets up the child between fork and exec.
 
-Its own file because what a child does in between is delicate: whatever fails there is told in a
-line, and the child ends. Nothing of the agent's is left to the job: its own session, groups, user,
-priority, signals and environment. It must not know what is done about a failure.
+The job gets its own session, cgroups, user, priority, signal handling and environment.
 """
 
 import ctypes
@@ -17,19 +15,19 @@ PR_SET_NO_NEW_PRIVS = 38
 """Source: linux/prctl.h."""
 EXIT_NOT_STARTED = 127
 OOM_SCORE = "0"
-"""As any program; the supervisor's own is lower."""
+"""Resets the supervisor's lowered score to the default."""
 TOLD_BYTES_MAX = 4000
-"""Less than a pipe takes at once."""
+"""Below PIPE_BUF, so the write is atomic."""
 
 
 def become_job(launch: dict[str, Any], cgroup: Cgroup, output: int, told: int) -> NoReturn:
-    """In the child, with all signals blocked: become the job, or say why not and end."""
+    """Exec the job, or write the error to `told` and exit. Call with all signals blocked."""
     step = ""
     try:
         _reset_signals()
         os.setsid()
         cgroup.join()
-        step = "its place (CPUs, streams)"
+        step = "setting CPU affinity and standard streams"
         _take_place(launch, output)
         step = f"user {launch['uid']}"
         _take_user(launch)
@@ -41,21 +39,21 @@ def become_job(launch: dict[str, Any], cgroup: Cgroup, output: int, told: int) -
         where = step or str(error.filename or "")
         line = f"{where}: {error.strerror}" if where else str(error.strerror)
         os.write(told, line.encode(errors="replace")[:TOLD_BYTES_MAX])
-    except BaseException as error:  # whatever it is, the child must not go on as a supervisor
+    except BaseException as error:  # the child must never return to the supervisor's loop
         os.write(told, f"{step}: {error}".encode(errors="replace")[:TOLD_BYTES_MAX])
     finally:
         os._exit(EXIT_NOT_STARTED)
 
 
 def _reset_signals() -> None:
-    """As any program finds them; the wake-up pipe is the supervisor's alone."""
+    """Restore default signal handling and detach from the supervisor's wakeup pipe."""
     signal.set_wakeup_fd(-1)
     for number in range(1, signal.NSIG):
         if number not in (signal.SIGKILL, signal.SIGSTOP):
             try:
                 signal.signal(number, signal.SIG_DFL)
             except (OSError, ValueError):
-                continue  # one that libc keeps for itself
+                continue  # reserved by libc
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
@@ -71,7 +69,7 @@ def _take_place(launch: dict[str, Any], output: int) -> None:
 
 
 def _take_priority(nice: int) -> None:
-    """As far as it is permitted: an agent that is nicer itself may not be able to go back."""
+    """Set OOM score and niceness if permitted; a niced agent may be unable to."""
     try:
         with open("/proc/self/oom_score_adj", "w", encoding="ascii") as file:
             file.write(OOM_SCORE)
