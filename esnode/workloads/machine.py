@@ -19,7 +19,7 @@ CPU_OWN_RATIO = 0.1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeName:
-    """This node's id, name and rack."""
+    """The local node's id, name and rack."""
 
     id: str = ""
     name: str = ""

@@ -53,7 +53,7 @@ class Record:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Submitted(Record):
-    """This node took ownership of the job, by submission or migration."""
+    """The local node took ownership of the job, by submission or migration."""
 
     kind: ClassVar[str] = "submitted"
     spec: str
@@ -189,7 +189,7 @@ class Overtaken(Record):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Declined(Record):
-    """This node will never start the job at `epoch`."""
+    """The local node will never start the job at `epoch`."""
 
     kind: ClassVar[str] = "declined"
     reason: str = ""

@@ -81,5 +81,6 @@ def why_not_runnable(spec: JobSpec, paths: tuple[str, ...]) -> str:
     program = spec.command[0]
     where = dict(spec.environment).get("PATH", PATH)
     if "/" not in program and shutil.which(program, path=where) is None:
-        return "the job's program is not on its PATH on the destination"  # public: must not quote the command
+        # Public message: must not quote the command.
+        return "the job's program is not on its PATH on the destination"
     return ""

@@ -52,8 +52,8 @@ def test_a_taker_that_is_killed_again_and_again_ends_with_the_same_tree(tmp_path
 @pytest.mark.parametrize(
     ("free", "line"),
     [
-        pytest.param(0, "free; free some of the disk", id="told-before"),
-        pytest.param(2**40, "big: No space left on device; free some of the disk", id="met"),
+        pytest.param(0, "free; free some disk space", id="told-before"),
+        pytest.param(2**40, "big: No space left on device; free some disk space", id="met"),
     ],
 )
 def test_a_full_disk_is_one_line(free: int, line: str, tmp_path: Path) -> None:

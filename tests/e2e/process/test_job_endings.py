@@ -151,7 +151,7 @@ def test_a_job_that_may_run_again_makes_room_for_a_more_important_one_and_comes_
         high = submit(agent, "sleep 4", "devices: {gpu: 1}\npriority: 8\n")
         wait_for(agent, high, "running", seconds=25)
         assert state(agent, victim) == "queued"
-        assert "makes room for work" in str(jobs(agent)[victim]["reason"])
+        assert "preempted for work" in str(jobs(agent)[victim]["reason"])
 
         wait_for(agent, high, "succeeded")
         wait_for(agent, victim, "running")
@@ -178,7 +178,9 @@ def test_nobody_makes_room_while_that_is_only_observed(place):
 
         high = submit(agent, "sleep 4", "devices: {gpu: 1}\npriority: 8\n")
         wait_until(
-            lambda: "would have work" in order(agent, "explain", high), seconds=10, why="its reason"
+            lambda: "would preempt work" in order(agent, "explain", high),
+            seconds=10,
+            why="its reason",
         )
 
         assert state(agent, victim) == "running"

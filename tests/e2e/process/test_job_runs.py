@@ -188,5 +188,5 @@ def test_a_full_disk_keeps_the_supervisor_until_the_end_is_kept(tmp_path):
 
     assert done.returncode == 0, done.stdout + done.stderr
     told, *others = done.stdout.splitlines()
-    assert told == f"it is over, and that cannot be kept: the disk of {folder}/jobs/{{}} is full"
+    assert told == f"cannot record the job's exit: the disk of {folder}/jobs/{{}} is full"
     assert others == ["alive", "7 exited"]

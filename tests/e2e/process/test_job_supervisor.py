@@ -171,8 +171,8 @@ def test_a_supervisor_of_an_earlier_epoch_refuses(place):
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        pytest.param("", "no launch file", id="empty"),
-        pytest.param("{}", "no launch file", id="without anything"),
+        pytest.param("", "cannot read the launch file", id="empty"),
+        pytest.param("{}", "cannot read the launch file", id="without anything"),
         pytest.param('{"schema": "esnode.job_launch/2"}', "another version", id="later"),
     ],
 )
@@ -301,7 +301,7 @@ def test_what_has_no_right_is_swept_and_what_has_stays(place):
     lines = place.adapter.sweep({kept.id: 1, later.id: 1})
 
     assert len(lines) == 3
-    assert all(line.endswith("not ours to run") for line in lines)
+    assert all(line.endswith("not owned by this node") for line in lines)
     assert place.look(kept).is_running
     assert [is_alive(pids[job.id]) for job in (kept, later, orphan)] == [True, False, False]
     assert [place.adapter.why_not_dead(job) for job in (later, waiting, orphan)] == [""] * 3

@@ -97,7 +97,7 @@ def test_a_job_whose_state_has_no_room_there_is_not_stopped_for_nothing(rack: Mo
     def is_refused() -> bool:
         words = ("--state-dir", str(rack.state_dir(ONE)), "migrate", "counter", "--to", TWO)
         done = run_esnode(rack.folder, *words)
-        return "what it has saved needs" in done.stdout + done.stderr
+        return "the checkpoint needs" in done.stdout + done.stderr
 
     wait_until(is_refused, seconds=30, why="the refusal")
     lines = rack.output.read_text().splitlines()
@@ -123,7 +123,7 @@ def test_a_job_is_not_sent_where_its_files_are_not(rack: MovingRack, tmp_path: P
 
     told = rack.run("migrate", "counter", "--to", TWO, code=1, is_told=True)
 
-    assert f"there is no {here} there" in told
+    assert f"{here} does not exist on the destination" in told
     assert rack.running_at(job) == [ONE]
 
 
@@ -231,4 +231,4 @@ def test_a_job_that_comes_first_goes_where_others_make_room_for_it(tmp_path: Pat
         rows = rack.agents[THREE].get("/v1/jobs").json()["jobs"]
         waiting = [one for one in rows if one["state"] == "queued"]
         assert [one["priority"] for one in waiting] == [2]
-        assert "makes room for counter" in waiting[0]["reason"]
+        assert "preempted for counter" in waiting[0]["reason"]

@@ -44,7 +44,8 @@ def test_a_server_that_may_serve_twice_goes_on_until_its_second_copy_answers(
     )
     (old,) = [one for one in pair.jobs("n1") if one["id"] == first]
     assert old["state"] == "stopped"
-    assert "serves at n2 in its place" in old["reason"]
+    assert old["reason"].startswith("replaced by job ")
+    assert " on n2" in old["reason"]
     assert any(len(who) == 2 for who in pair.rounds())
     pair.judge()
 

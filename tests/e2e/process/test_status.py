@@ -153,9 +153,9 @@ def test_heat_overrides_the_cooldown_and_the_evacuated_gpu_gets_no_jobs(tmp_path
 
     pinned = "placement: {pinned: true}\n"
     assert wait_running(rack.submit(TWO, pinned), TWO) != hot
-    assert "takes no work" in rack.run("migrate", job, "--to", TWO, code=1, is_told=True)
+    assert "is unschedulable" in rack.run("migrate", job, "--to", TWO, code=1, is_told=True)
     queued = rack.submit(TWO, pinned)
     wait_until(
-        lambda: "takes no work" in str(rack.job(TWO, queued)["waits"]), seconds=30, why="no GPU"
+        lambda: "is unschedulable" in str(rack.job(TWO, queued)["waits"]), seconds=30, why="no GPU"
     )
     assert "gets no new jobs" in rack.run("control", "status", on=TWO)

@@ -182,7 +182,7 @@ async def test_a_job_that_holds_a_process_which_the_machine_needs_is_left_alone(
 
         assert "stop" not in hall.rules_done()
 
-    assert any("pid 1 is the first process" in line for line in hall.told)
+    assert any("pid 1 is the init process" in line for line in hall.told)
 
 
 async def test_where_no_limit_may_be_written_the_job_goes_all_the_same_and_why_is_told(

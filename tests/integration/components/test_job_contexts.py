@@ -51,7 +51,7 @@ async def test_a_driver_that_hangs_is_no_proof_and_holds_one_thread(mock_clock: 
     finally:
         hangs.set()
 
-    assert lines == ["the driver of its GPUs has not answered for 5 s"] * 3
+    assert lines == ["the GPU driver has not answered for 5 s"] * 3
     assert len(began) == 1
 
 
@@ -73,7 +73,10 @@ async def test_a_job_stays_until_its_gpus_have_let_go(tmp_path: Path, mock_clock
         await hall.run(10)
 
         assert life.work.find(job).phase is Phase.STOPPING
-        assert life.work.view(job).trouble == "it is not off its GPUs: GPU 0 still lists pid 4242"
+        assert (
+            life.work.view(job).trouble
+            == "the job has not released its GPUs: GPU 0 still lists pid 4242"
+        )
         assert set(asked) == {(gpus, (PID,))}
 
         listed.clear()

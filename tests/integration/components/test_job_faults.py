@@ -69,7 +69,7 @@ async def test_a_fault_in_placement_is_told_and_tried_again(
         return Decided(waits={JOB: ("there is no room",)})
 
     async with working(tmp_path, SimpleNamespace(decide=decide)) as work:
-        await until(lambda: work.waits == {JOB: ("a fault of this agent: ZeroDivisionError",)})
+        await until(lambda: work.waits == {JOB: ("internal scheduler error: ZeroDivisionError",)})
         await until(lambda: work.waits == {JOB: ("there is no room",)})
 
 

@@ -68,7 +68,7 @@ async def test_a_silent_node_costs_seconds_and_is_named(autojump_clock: MockCloc
         ("n000", ""),
         ("n001", ""),
         ("n002", "no answer within 2 s"),
-        ("n003", "it takes no part in the cluster now"),
+        ("n003", "the node is down or has left"),
     ]
 
 

@@ -75,5 +75,5 @@ async def test_a_start_of_a_job_that_was_cancelled_meanwhile_is_refused(
 
     with pytest.raises(Contradicted):
         await journal.add(STARTING)
-    with pytest.raises(JobRefused, match="there is nothing to stop here"):
+    with pytest.raises(JobRefused, match="there is nothing to stop"):
         stop_record(journal.book.get(JOB) or job, ORDER, 4.0)

@@ -14,7 +14,7 @@ from esnode.workloads.state import Book
 from tests.support.builders.job_records import JOB, submitted
 
 OWN, OTHER = NodeId(b"o" * 16), NodeId(b"x" * 16)
-STAY = Stay(job=JOB, name="ticker", reason="it is pinned to this node (placement.pinned)")
+STAY = Stay(job=JOB, name="ticker", reason="the job is pinned to its node (placement.pinned)")
 
 
 def staying(node: NodeId, answer: Any = None) -> Staying:
@@ -40,7 +40,7 @@ async def test_a_node_tells_of_its_own_jobs_and_asks_others_for_theirs() -> None
 async def test_an_answer_that_is_none_is_no_answer() -> None:
     here = staying(OWN, lambda body: b"\x93\x01\x02\x03")
 
-    with pytest.raises(AskFailed, match="cannot be read"):
+    with pytest.raises(AskFailed, match="invalid response"):
         await here.at(OTHER)
     with pytest.raises(Malformed):
         here.answer(b"\x91\x02")

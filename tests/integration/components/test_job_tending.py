@@ -147,13 +147,13 @@ async def test_a_job_that_is_cancelled_on_a_full_disk_ends_and_the_order_is_kept
             await until(lambda: bool(jobs.running()))
             is_done = run.end_unkept(stop_asked(), "No space left on device")
             told = run.trouble
-            await until(lambda: not jobs.running() and "end is not kept yet" in run.trouble)
+            await until(lambda: not jobs.running() and "exit is not persisted yet" in run.trouble)
             is_full = False
 
     job = journal.book.get(JOB)
     assert job is not None
     assert is_done
-    assert told == "that it was asked to end is not kept yet: No space left on device"
+    assert told == "the stop request is not persisted yet: No space left on device"
     assert (job.result, job.reason) == (Result.STOPPED, "enough (alice)")
 
 
@@ -190,7 +190,7 @@ async def test_a_start_that_the_agents_end_prevented_costs_the_job_nothing(
 
     job = journal.book.get(JOB)
     assert job is not None
-    assert (job.phase, job.reason) == (Phase.QUEUED, "nothing of it had been started yet")
+    assert (job.phase, job.reason) == (Phase.QUEUED, "the job had not started yet")
 
 
 async def test_a_run_whose_supervisor_was_told_of_it_may_have_begun(
@@ -223,7 +223,7 @@ async def test_a_supervisor_that_could_not_begin_in_time_costs_the_job_nothing(
     job = journal.book.get(JOB)
     assert job is not None
     assert job.phase is Phase.QUEUED
-    assert "did not begin within 0.2 s" in job.reason
+    assert "did not start within 0.2 s" in job.reason
 
 
 async def test_when_a_job_has_saved_by_itself_is_followed(journal: JobJournal) -> None:

@@ -75,5 +75,8 @@ def test_who_hands_in_a_job_that_cannot_start_is_told_as_by_lint(tmp_path: Path)
     with pretended_agent(tmp_path, answers={"/v1/jobs": (200, taken)}):
         result = submit(tmp_path, workdir="runs/a")
 
-    assert result.stderr == "note: workdir: 'runs/a' does not begin at /, so it cannot be started\n"
+    assert (
+        result.stderr
+        == "note: workdir: 'runs/a' is not an absolute path, so the job cannot start\n"
+    )
     assert result.stdout == "job 01jd (j) is waiting\n"

@@ -151,10 +151,10 @@ def test_a_plain_job_of_a_user_may_be_touched() -> None:
 @pytest.mark.parametrize(
     ("change", "line"),
     [
-        pytest.param({"pid": 1}, "first process", id="init"),
+        pytest.param({"pid": 1}, "init process", id="init"),
         pytest.param({"pid": 2}, "kernel", id="kthreadd"),
         pytest.param({"parent_pid": 2}, "kernel", id="kernel-thread"),
-        pytest.param({"is_ours": True}, "own", id="agent"),
+        pytest.param({"is_ours": True}, "part of the agent", id="agent"),
         pytest.param({"name": "esnode"}, "esnode", id="agent-by-name"),
         pytest.param({"name": "sshd"}, "sshd", id="sshd"),
         pytest.param({"name": "systemd-logind"}, "systemd", id="systemd"),
@@ -171,7 +171,7 @@ def test_a_plain_job_of_a_user_may_be_touched() -> None:
         ),
         pytest.param({"uid": None}, "owner is unknown", id="unknown-owner"),
         pytest.param({"name": None}, "name is unknown", id="unknown-name"),
-        pytest.param({"is_ours": None}, "kinship", id="unknown-kinship"),
+        pytest.param({"is_ours": None}, "relationship", id="unknown-kinship"),
         pytest.param({"has_terminal": None}, "terminal", id="unknown-terminal"),
     ],
 )

@@ -177,9 +177,7 @@ def test_a_minute_without_a_verified_byte_is_the_end_however_much_comes() -> Non
         store(one, question, now)
         now += 3.0
 
-    assert one.next(160.0) == GivenUp(
-        line="no byte was verified for 60 s; the other node is too slow"
-    )
+    assert one.next(160.0) == GivenUp(line="no byte was verified for 60 s; the source is too slow")
     assert isinstance(one.next(161.0), GivenUp)
 
 
@@ -215,7 +213,7 @@ def test_a_wrong_chunk_begins_anew_and_three_times_is_the_end() -> None:
 
     step = one.next(100.0)
     assert isinstance(step, GivenUp)
-    assert step.line.startswith("f0: chunk 0 came 3 times with other content")
+    assert step.line.startswith("f0: chunk 0 failed its checksum 3 times")
     assert one.progress(100.0).verified_bytes == 0
 
 

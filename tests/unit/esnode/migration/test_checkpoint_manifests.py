@@ -36,31 +36,39 @@ def folder(path: str) -> FolderEntry:
         pytest.param([file("a/./b")], "its path is not relative", id="a-dot"),
         pytest.param([file("a//b")], "its path is not relative", id="an-empty-name"),
         pytest.param([file("")], "its name is empty", id="no-name"),
-        pytest.param([file("a\nb")], "line end", id="a-line-end"),
+        pytest.param([file("a\nb")], "newline", id="a-line-end"),
         pytest.param([file("a\0b")], "control character", id="a-zero"),
         pytest.param([file("a" * 256)], "longer than 255 bytes", id="a-long-name"),
         pytest.param([file("/".join("a" * 65))], "folders deep", id="too-deep"),
-        pytest.param([file("a/b")], "lies in no folder", id="no-folder-above"),
-        pytest.param([file("a"), file("a/b")], "lies in no folder", id="below-a-file"),
         pytest.param(
-            [LinkEntry(path="a", target="b"), file("a/b")], "lies in no folder", id="below-a-link"
+            [file("a/b")], "parent directory is not in the manifest", id="no-folder-above"
         ),
-        pytest.param([file("a"), file("a")], "stands twice", id="twice"),
-        pytest.param([file("a"), folder("a")], "stands twice", id="twice-of-two-kinds"),
+        pytest.param(
+            [file("a"), file("a/b")], "parent directory is not in the manifest", id="below-a-file"
+        ),
+        pytest.param(
+            [LinkEntry(path="a", target="b"), file("a/b")],
+            "parent directory is not in the manifest",
+            id="below-a-link",
+        ),
+        pytest.param([file("a"), file("a")], "duplicate", id="twice"),
+        pytest.param([file("a"), folder("a")], "duplicate", id="twice-of-two-kinds"),
         pytest.param([file("b"), file("a")], "out of order", id="out-of-order"),
         pytest.param([LinkEntry(path="a", target="/b")], "an absolute path", id="link-absolute"),
         pytest.param([LinkEntry(path="a", target="../b")], "out of the folder", id="link-up"),
-        pytest.param([LinkEntry(path="a", target="")], "which is no path", id="link-nowhere"),
+        pytest.param(
+            [LinkEntry(path="a", target="")], "which is not a valid path", id="link-nowhere"
+        ),
         pytest.param(
             [folder("d"), LinkEntry(path="d/a", target="../b/../../c")],
             "cannot be followed safely",
             id="link-up-later",
         ),
-        pytest.param([file("a", mode=0o4755)], "its mode", id="setuid"),
-        pytest.param([file("a", -1)], "its size", id="a-negative-size"),
-        pytest.param([file("a", CONTENT_BYTES_MAX + 1)], "its size", id="a-size-beyond-all"),
-        pytest.param([file("a", 5)], "its hashes", id="too-few-hashes"),
-        pytest.param([file("a", 5, bytes(64))], "its hashes", id="too-many-hashes"),
+        pytest.param([file("a", mode=0o4755)], "file mode", id="setuid"),
+        pytest.param([file("a", -1)], "file size", id="a-negative-size"),
+        pytest.param([file("a", CONTENT_BYTES_MAX + 1)], "file size", id="a-size-beyond-all"),
+        pytest.param([file("a", 5)], "hash count", id="too-few-hashes"),
+        pytest.param([file("a", 5, bytes(64))], "hash count", id="too-many-hashes"),
     ],
 )
 def test_what_breaks_a_rule_is_refused_with_its_path(entries: list[Entry], line: str) -> None:
@@ -75,7 +83,7 @@ def test_files_that_together_are_too_much_are_refused() -> None:
     half_bytes = CONTENT_BYTES_MAX // 2 + 1
     hashes = bytes(32 * -(-half_bytes // CHUNK_BYTES))
 
-    with pytest.raises(Malformed, match="bytes of content; at most"):
+    with pytest.raises(Malformed, match="bytes of content; the limit is"):
         check_entries([file("a", half_bytes, hashes), file("b", half_bytes, hashes)])
 
 

@@ -138,8 +138,7 @@ async def test_a_giver_whose_bytes_are_always_wrong_is_given_up(tmp_path: Path) 
         await bench.pull(ShortCut(bench.serving, change=flip)).run()
 
     assert str(caught.value) == (
-        "one: chunk 0 came 3 times with other content than described; the file has changed, or"
-        " the disk it lies on is broken"
+        "one: chunk 0 failed its checksum 3 times; the file has changed, or its disk is faulty"
     )
 
 
@@ -154,7 +153,7 @@ async def test_an_answer_of_another_length_is_none(length: int, tmp_path: Path) 
     with pytest.raises(PullFailed) as caught:
         await bench.pull(ShortCut(bench.serving, change=cut), settings).run()
 
-    assert f"an answer of {length} bytes, not of 5000" in str(caught.value)
+    assert f"received {length} bytes, expected 5000" in str(caught.value)
 
 
 async def test_nobody_but_the_taker_gets_a_byte(tmp_path: Path) -> None:
@@ -164,7 +163,7 @@ async def test_nobody_but_the_taker_gets_a_byte(tmp_path: Path) -> None:
     with pytest.raises(PullFailed) as caught:
         await bench.pull(way).run()
 
-    assert str(caught.value) == f"no manifest came: there: {NO_SUCH_OFFER}"
+    assert str(caught.value) == f"cannot fetch the manifest: there: {NO_SUCH_OFFER}"
     assert bench.serving.sent_bytes_total == 0
 
 
@@ -205,7 +204,7 @@ async def test_a_file_that_changes_unseen_is_found_by_its_hash(tmp_path: Path) -
         file.write(b"x")
     os.utime(source / "one", ns=(before.st_atime_ns, before.st_mtime_ns))
 
-    with pytest.raises(PullFailed, match="other content than described"):
+    with pytest.raises(PullFailed, match="failed its checksum"):
         await bench.pull().run()
 
 
@@ -228,7 +227,7 @@ async def test_without_room_no_question_is_asked(tmp_path: Path) -> None:
     bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state", limits=limits)
     way = ShortCut(bench.serving)
 
-    with pytest.raises(CheckpointRefused, match="checkpoints may take 1048576 more of 1048576"):
+    with pytest.raises(CheckpointRefused, match="quota has 1048576 of 1048576 left"):
         await bench.pull(way).run()
 
     assert way.count == 0
@@ -254,9 +253,9 @@ async def test_of_a_description_larger_than_any_not_a_byte_is_asked_for(
     bench.ticket = replace(bench.ticket, claim=replace(bench.ticket.claim, **change))
     way = ShortCut(bench.serving)
 
-    with pytest.raises(CheckpointRefused, match="at most"):
+    with pytest.raises(CheckpointRefused, match="the limit is"):
         await bench.pull(way).manifest()
-    with pytest.raises(CheckpointRefused, match="at most"):
+    with pytest.raises(CheckpointRefused, match="the limit is"):
         await bench.pull(way).run()
 
     assert way.count == 0

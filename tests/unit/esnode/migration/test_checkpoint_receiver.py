@@ -74,7 +74,7 @@ async def test_nothing_is_laid_out_into_a_folder_that_a_peer_names(tmp_path: Pat
     taker, job = await moved(tmp_path, {}, {"passwd": "intruder"})
     spec = read({"workdir": str(machine), "checkpoint": {"class": "app", "path": "etc"}})
 
-    with pytest.raises(AdapterFailed, match="leave workdir out"):
+    with pytest.raises(AdapterFailed, match="remove workdir"):
         await taker.luggage.lay_out(replace(job, spec=spec))
 
     assert content_of(machine) == {"etc": None, "etc/passwd": b"root"}
@@ -83,7 +83,10 @@ async def test_nothing_is_laid_out_into_a_folder_that_a_peer_names(tmp_path: Pat
 async def test_a_checkpoint_in_a_workdir_of_its_own_node_is_neither_given_nor_taken(
     tmp_path: Path,
 ) -> None:
-    line = "what it saves lies in a folder of its node: say checkpoint.shared, or leave workdir out"
+    line = (
+        "the checkpoint is in a node-local workdir: set checkpoint.shared if the workdir "
+        "is on shared storage, or remove workdir"
+    )
     apart = {"workdir": str(tmp_path)}
     giver = Node(tmp_path / "giver")
     job = giver.start(giver.take_in({}))
@@ -259,8 +262,8 @@ async def test_a_job_takes_nothing_along_that_is_somebody_elses(tmp_path: Path) 
         await giver.offer(job)
 
     assert str(caught.value) == (
-        f"what it has saved cannot be taken along: {secrets}: belongs to user 0, and the job is"
-        " user 65534's; give it to him, or save to a folder of his own"
+        f"cannot transfer the checkpoint: {secrets}: belongs to user 0, but the job runs as user "
+        "65534; change its owner, or save to a directory that the job's user owns"
     )
 
 

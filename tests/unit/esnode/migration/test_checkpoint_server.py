@@ -77,7 +77,7 @@ async def test_of_shared_files_the_description_alone_is_given(bench: Bench) -> N
     )
     bench.serving.offer(offer)
 
-    with pytest.raises(PeerFault, match="the files are shared"):
+    with pytest.raises(PeerFault, match="is on shared storage"):
         await ask(bench, piece())
 
     part = ManifestRange(offset_bytes=3, size_bytes=20)
@@ -94,7 +94,7 @@ async def test_of_shared_files_the_description_alone_is_given(bench: Bench) -> N
     ],
 )
 async def test_what_there_is_not_is_refused(other: dict[str, int], bench: Bench) -> None:
-    with pytest.raises(PeerFault, match="a question for a"):
+    with pytest.raises(PeerFault, match=r"requested (file or chunk|piece)"):
         await ask(bench, piece(**other))
 
 
@@ -129,7 +129,7 @@ async def test_answers_that_nobody_takes_are_counted_until_they_are_dropped(benc
     question = encode_question(Question(passage=ticket.passage, token=ticket.token, wanted=piece()))
     held = [await bench.serving.answer(Asker(TAKER), question) for _ in range(4)]
 
-    with pytest.raises(PeerFault, match="too many answers are not taken yet"):
+    with pytest.raises(PeerFault, match="too many pending responses"):
         await bench.serving.answer(Asker(TAKER), question)
     held.pop()
 

@@ -112,7 +112,7 @@ async def test_a_laying_out_that_was_killed_begins_anew(tmp_path: Path) -> None:
     await lay_out(staged, tmp_path / "work", None, bench.threads)
 
     assert content_of(tmp_path / "work") == content_of(tmp_path / "source")
-    with pytest.raises(CheckpointRefused, match="work: is there already; move it away first"):
+    with pytest.raises(CheckpointRefused, match="work: already exists; move it away first"):
         await lay_out(staged, tmp_path / "work", None, bench.threads)
 
 

@@ -51,8 +51,8 @@ def test_claims_share_one_budget(tmp_path: Path) -> None:
         place.claim(claim(2, 4 * GIB))
 
     assert str(caught.value) == (
-        "checkpoint 020202020202 needs 4294971492 bytes and checkpoints may take 4294963100 more"
-        " of 10737418240; wait until one is released, or allow more"
+        "checkpoint 020202020202 needs 4294971492 bytes but the checkpoint quota has 4294963100 "
+        "of 10737418240 left; wait until a checkpoint is released, or raise the quota"
     )
     assert [one.claim for one in place.held()] == [claim(1, 6 * GIB)]
 
@@ -64,12 +64,12 @@ def test_some_of_the_disk_stays_free_also_of_what_is_only_promised(tmp_path: Pat
     with pytest.raises(NoRoom) as caught:
         place.claim(claim(2, GIB))
 
-    assert "of which 5368709120 stay free; free some of the disk" in str(caught.value)
+    assert "of which 5368709120 must stay free; free some disk space" in str(caught.value)
 
 
 @pytest.mark.parametrize("size_bytes", [-1, 2**60])
 def test_a_claim_of_no_size_is_refused(size_bytes: int, tmp_path: Path) -> None:
-    with pytest.raises(CheckpointRefused, match="a checkpoint of"):
+    with pytest.raises(CheckpointRefused, match="; the limit is"):
         staging(tmp_path).claim(claim(1, size_bytes))
 
 
@@ -145,7 +145,7 @@ def test_a_manifest_that_is_not_what_was_claimed_is_refused(field: str, tmp_path
 def test_the_manifest_of_another_checkpoint_is_refused(tmp_path: Path) -> None:
     staged = staging(tmp_path).claim(claim(1))
 
-    with pytest.raises(CheckpointRefused, match="the manifest is that of another"):
+    with pytest.raises(CheckpointRefused, match="manifest digest mismatch"):
         Filling(staged, MANIFEST).prepare()
 
 

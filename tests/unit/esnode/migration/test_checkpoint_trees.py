@@ -96,8 +96,8 @@ def outside(at: Path) -> None:
         pytest.param(
             lambda at: (at / "x").symlink_to("a/../b"), "cannot be followed safely", id="up-later"
         ),
-        pytest.param(outside, "has a second name outside the folder", id="a-hard-link-out"),
-        pytest.param(lambda at: (at / "x\ny").touch(), "line end", id="a-line-end"),
+        pytest.param(outside, "has a hard link outside the folder", id="a-hard-link-out"),
+        pytest.param(lambda at: (at / "x\ny").touch(), "newline", id="a-line-end"),
         pytest.param(
             lambda at: os.close(os.open(os.fsencode(at) + b"/x\xff", os.O_CREAT | os.O_WRONLY)),
             "is not UTF-8",
@@ -173,4 +173,4 @@ async def test_a_disk_that_does_not_answer_is_not_waited_for() -> None:
         os.write(write, b"x")
     os.close(write)
 
-    assert str(caught.value) == "/data: the disk has not answered for 0.1 s; see the kernel's log"
+    assert str(caught.value) == "/data: disk I/O timed out after 0.1 s; see the kernel's log"

@@ -58,7 +58,7 @@ async def test_what_a_machine_lacked_once_is_looked_for_again(tmp_path: Path) ->
     )
 
     await judge.look_for_files(work)
-    assert "there is no" in judge.why_never(GIVER, work)
+    assert "does not exist" in judge.why_never(GIVER, work)
     data.mkdir()
     await judge.look_for_files(work)
 

@@ -136,7 +136,7 @@ async def test_it_is_known_how_much_faster_a_patient_job_could_go_elsewhere(
 ) -> None:
     bench = Bench(spec=PATIENT, there=there, here=SLOW)
     seeker = bench.seeker()
-    assert "are asked" in seeker.why_held_back()[JOB]  # before anything is known
+    assert "checking other nodes" in seeker.why_held_back()[JOB]  # before anything is known
     async with trio.open_nursery() as nursery:
         nursery.start_soon(seeker.run)
         await until(lambda: not seeker.why_held_back())

@@ -186,7 +186,7 @@ async def test_a_second_that_has_ended_is_given_up_and_the_next_waits_a_while(
 ) -> None:
     pair, cleared = Pair(tmp_path), trio.Event()
     first, copy = await pair.begin()
-    assert f"job {copy.id}, is at n2 already" in pair.copies.why_not(first)
+    assert f"job {copy.id} is already on n2" in pair.copies.why_not(first)
     pair.says = ("ended", "ended with code 1")
     cleared.set()
     async with trio.open_nursery() as nursery:
@@ -240,7 +240,7 @@ async def test_another_second_may_be_made_once_the_node_of_the_last_is_silent_fo
         await trio.sleep(20)
         nursery.cancel_scope.cancel()
 
-    assert "is at n2 already" in early
+    assert "is already on n2" in early
     assert pair.copies.why_not(first) == ""
     assert (pair.stage(), pair.phase(first)) == (Stage.GIVEN_UP, Phase.RUNNING)
 

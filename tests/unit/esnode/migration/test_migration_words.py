@@ -51,15 +51,15 @@ def test_a_job_that_never_ran_was_not_moved_by_going_elsewhere() -> None:
     ("change", "words"),
     [
         ({"format": 2}, "a later version"),
-        ({"uid": -1}, "not the id of a user"),
-        ({"uid": True}, "not the id of a user"),
-        ({"user": "a\nb"}, "not the name of a user"),
-        ({"spec": {"command": ["x"]}}, "its spec is refused here"),
-        ({"waits_since": float("inf")}, "a time that cannot be"),
-        ({"groups": None}, "not a job"),
-        ({"saved_bytes": -1}, "not a size"),
-        ({"uid": 10**400}, "not the id of a user"),
-        ({"spec": HUGE}, "its spec is refused here"),
+        ({"uid": -1}, "invalid user or group id"),
+        ({"uid": True}, "invalid user or group id"),
+        ({"user": "a\nb"}, "invalid user name"),
+        ({"spec": {"command": ["x"]}}, "rejects the job spec"),
+        ({"waits_since": float("inf")}, "invalid job timestamp"),
+        ({"groups": None}, "malformed job"),
+        ({"saved_bytes": -1}, "invalid checkpoint size"),
+        ({"uid": 10**400}, "invalid user or group id"),
+        ({"spec": HUGE}, "rejects the job spec"),
     ],
     ids=lambda one: str(one)[:40],
 )
@@ -72,7 +72,7 @@ def test_a_job_that_cannot_be_is_refused_in_one_line(change: dict[str, object], 
 
 def test_whose_work_is_asked_about_is_read_back() -> None:
     assert decode_owner(encode_owner(OWNER)) == Owner(uid=1000, gid=0, user="alice")
-    with pytest.raises(Malformed, match="not a user"):
+    with pytest.raises(Malformed, match="malformed job owner"):
         decode_owner(b"")
 
 

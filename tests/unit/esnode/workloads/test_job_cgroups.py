@@ -92,9 +92,7 @@ def test_version_1_without_a_freezer_is_of_no_use(tmp_path):
 
     found = cgroups.probe(tmp_path, NO_UNIT)
 
-    assert found == cgroups.Cgroups(
-        kind="none", reason=f"no control group can be made below {tmp_path}"
-    )
+    assert found == cgroups.Cgroups(kind="none", reason=f"cannot create a cgroup under {tmp_path}")
 
 
 def test_groups_that_cannot_be_made_are_none(tmp_path):

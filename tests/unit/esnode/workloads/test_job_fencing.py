@@ -18,7 +18,7 @@ def test_an_old_copy_is_refused_once_a_later_one_has_written(tmp_path: Path) -> 
     append(path, FIRST, io.BytesIO(b"one\n"))
     append(path, SECOND, io.BytesIO(b"two\n"))
 
-    with pytest.raises(Fenced, match="epoch 2 has written: the job goes on elsewhere"):
+    with pytest.raises(Fenced, match="epoch 2 has written; a newer run of the job has taken over"):
         append(path, FIRST, io.BytesIO(b"stale\n"))
     with pytest.raises(Fenced):
         replace(path, FIRST, io.BytesIO(b"stale\n"))
@@ -46,7 +46,7 @@ def test_a_disk_that_refuses_a_new_fence_leaves_the_old_one(tmp_path: Path) -> N
 def test_a_fence_that_cannot_be_read_lets_nobody_through(tmp_path: Path, text: str) -> None:
     (tmp_path / "results.fence").write_text(text, encoding="latin-1")
 
-    with pytest.raises(Fenced, match="is no fence; remove it"):
+    with pytest.raises(Fenced, match="is not a valid fence file; remove it"):
         append(tmp_path / "results", SECOND, io.BytesIO(b"two\n"))
 
 

@@ -40,7 +40,7 @@ async def test_a_torn_end_is_cut_and_told(tmp_path):
     again = journal_at(tmp_path)
     line = again.load()
 
-    assert "cut a damaged end" in line
+    assert "truncated a damaged tail" in line
     assert again.book.get(JOB).phase is Phase.QUEUED
 
 
@@ -77,7 +77,7 @@ async def test_a_journal_that_contradicts_itself_is_left_alone(tmp_path):
     with pytest.raises(JournalUnusable) as unusable:
         journal_at(tmp_path).load()
 
-    assert "no job is started" in str(unusable.value)
+    assert "no job can start" in str(unusable.value)
     assert journal.path.read_bytes() == content + content[header:]
 
 
@@ -94,8 +94,8 @@ async def test_whoever_is_told_to_move_a_journal_away_knows_that_it_ends_jobs(tm
     with pytest.raises(JournalUnusable) as unusable:
         journal_at(tmp_path).load()
 
-    assert "no job is started; put back the file as it was" in str(unusable.value)
-    assert "which forgets its jobs and ends those that run" in str(unusable.value)
+    assert "no job can start; restore the file" in str(unusable.value)
+    assert "which discards its jobs and kills the running ones" in str(unusable.value)
     assert journal.path.read_bytes() == content
 
 

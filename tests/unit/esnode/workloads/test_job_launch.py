@@ -96,7 +96,7 @@ def test_each_vendor_is_told_its_own_gpus(gpus, shown):
 
 
 def test_a_workdir_that_is_not_absolute_is_refused(tmp_path):
-    with pytest.raises(StartRefused, match="workdir: 'here' does not begin at /"):
+    with pytest.raises(StartRefused, match="workdir: 'here' is not an absolute path"):
         told(tmp_path, workdir="here")
 
 
@@ -129,16 +129,18 @@ def test_where_nothing_is_kept_there_is_no_state(tmp_path):
 @pytest.mark.parametrize(
     ("content", "words"),
     [
-        pytest.param(b"", "is torn", id="empty"),
-        pytest.param(json.dumps(STATE).encode()[:80], "is torn", id="torn"),
-        pytest.param(b"\xff\xfe", "is torn", id="no text"),
-        pytest.param(b"[]", "is torn", id="a list"),
-        pytest.param(json.dumps(STATE | {"main": 7}).encode(), "is torn", id="a wrong field"),
-        pytest.param(json.dumps(STATE | {"exit": [1]}).encode(), "is torn", id="an end as a list"),
-        pytest.param(json.dumps(STATE | {"epoch": inf}).encode(), "is torn", id="infinite"),
-        pytest.param(b"[" * 100_000, "is torn", id="nested"),
+        pytest.param(b"", "is corrupt", id="empty"),
+        pytest.param(json.dumps(STATE).encode()[:80], "is corrupt", id="torn"),
+        pytest.param(b"\xff\xfe", "is corrupt", id="no text"),
+        pytest.param(b"[]", "is corrupt", id="a list"),
+        pytest.param(json.dumps(STATE | {"main": 7}).encode(), "is corrupt", id="a wrong field"),
+        pytest.param(
+            json.dumps(STATE | {"exit": [1]}).encode(), "is corrupt", id="an end as a list"
+        ),
+        pytest.param(json.dumps(STATE | {"epoch": inf}).encode(), "is corrupt", id="infinite"),
+        pytest.param(b"[" * 100_000, "is corrupt", id="nested"),
         pytest.param(b'{"schema": "esnode.job_state/2"}', "later version", id="later"),
-        pytest.param(b'{"schema": "esnode.job_launch/1"}', "no state of a job", id="alien"),
+        pytest.param(b'{"schema": "esnode.job_launch/1"}', "not a job state file", id="alien"),
     ],
 )
 def test_a_state_that_cannot_be_believed_is_told_in_one_line(tmp_path, content, words):

@@ -46,7 +46,7 @@ def test_a_group_that_cannot_be_read_is_no_proof(tmp_path):
 
     line = remains.why_not_dead(RUNS)
 
-    assert line == f"it cannot be looked at: {path}/cgroup.procs: Is a directory"
+    assert line == f"cannot inspect processes: {path}/cgroup.procs: Is a directory"
 
 
 def test_groups_that_cannot_be_listed_now_are_left_for_later(tmp_path):

@@ -183,7 +183,7 @@ def test_a_job_that_may_run_again_makes_room_and_is_promised_to_be_on_again():
 def test_what_would_be_done_is_worked_out_where_it_is_only_observed_and_the_rules_are_asked():
     (room,) = preempting("control_preemption is observe").rooms
 
-    assert room.told(Leave(why_not="it is observed")).startswith("would have victim")
+    assert room.told(Leave(why_not="it is observed")).startswith("would preempt victim")
 
 
 def test_where_nobody_may_be_asked_at_all_nothing_is_worked_out():
@@ -338,7 +338,7 @@ def test_the_same_room_is_promised_to_one_job_of_other_nodes_alone():
     refused = made.promise_room(second, running, machine(gpu(0)), NOW)
     made.drop_place(first.id)
 
-    assert refused == ("nobody there would make room for it now",)
+    assert refused == ("no job on the destination can be preempted now",)
     assert made.promise_room(second, running, machine(gpu(0)), NOW) == ()
     paused = placer(why_no_preemption=lambda: "it is paused")
     assert paused.promise_room(first, running, machine(gpu(0)), NOW) == ("it is paused",)
@@ -363,7 +363,7 @@ def test_a_job_that_was_queued_again_a_moment_ago_is_not_tried_at_once():
     decided = placer().decide(book(*records), machine(gpu(0)), NOW)
 
     assert decided.starts == ()
-    assert "tried again in 10 s" in waits_of(decided)
+    assert "retrying in 10 s" in waits_of(decided)
 
 
 def test_the_rack_is_asked_for_what_jobs_need_beyond_the_lowest_limits_also_for_those_that_wait():
@@ -390,7 +390,7 @@ def test_a_job_behind_one_for_whom_a_place_is_kept_is_explained_by_that():
         return [one["refusal"] for one in here.explain(known.get(job), known, seen, NOW)["gpus"]]
 
     assert refusals(OTHER) == ["is held by ticker", ""]
-    assert refusals(third) == ["is held by ticker", "is kept for wide"]
+    assert refusals(third) == ["is held by ticker", "is reserved for wide"]
     assert here.explain(known.get(third), known, seen, NOW)["terms"] == []
 
 
@@ -402,4 +402,4 @@ def test_a_job_too_large_for_a_machine_waits_for_nobody_there():
 
     decided = placer().decide(known, machine(gpu(0), gpu(1)), NOW)
 
-    assert decided.waits[third] == ("needs 3 GPUs of one machine, which has 2",)
+    assert decided.waits[third] == ("needs 3 GPUs on one node, but the node has 2",)

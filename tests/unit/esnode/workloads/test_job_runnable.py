@@ -27,8 +27,11 @@ def test_a_machine_without_the_program_or_a_file_says_what_is_missing(tmp_path: 
     missing = str(tmp_path / "train.py")
 
     assert why_not_runnable(spec("sh", missing), ()) == ""
-    assert why_not_runnable(spec("sh", missing), (missing,)) == f"there is no {missing} there"
+    assert (
+        why_not_runnable(spec("sh", missing), (missing,))
+        == f"{missing} does not exist on the destination"
+    )
     assert why_not_runnable(spec("no-such-program"), ()) == (
-        "the job's program is not on its PATH there"
+        "the job's program is not on its PATH on the destination"
     )
     assert why_not_runnable(spec("mine", environment={"PATH": str(tmp_path)}), ()) != ""

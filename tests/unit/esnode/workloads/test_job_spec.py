@@ -85,18 +85,20 @@ def test_a_number_that_nobody_can_show_is_a_mistake_like_any_other(more):
         pytest.param("name: a\x00", "is not YAML", id="nul"),
         pytest.param(
             'name: a\ncommand: ["\\ud800"]',
-            "which is no text",
+            "which is not valid Unicode",
             id="bytes",
         ),
-        pytest.param('name: a\ncommand: [x]\nworkdir: "/\\e[2J"', "cannot be shown", id="escape"),
+        pytest.param(
+            'name: a\ncommand: [x]\nworkdir: "/\\e[2J"', "non-printable characters", id="escape"
+        ),
         pytest.param(
             'name: a\ncommand: [x]\nplacement: {nodes: "\\e[2J"}',
-            "cannot be shown",
+            "non-printable characters",
             id="escape in a node",
         ),
         pytest.param(
             'name: a\ncommand: [x]\nmetrics_url: "http://a b/"',
-            "characters that no URL has",
+            "characters not allowed in a URL",
             id="blank in a URL",
         ),
         pytest.param(
@@ -105,7 +107,9 @@ def test_a_number_that_nobody_can_show_is_a_mistake_like_any_other(more):
             id="ours",
         ),
         pytest.param(
-            "name: a\ncommand: [x]\nenvironment: {'A=B': 1}", "no variable", id="odd variable"
+            "name: a\ncommand: [x]\nenvironment: {'A=B': 1}",
+            "invalid variable name",
+            id="odd variable",
         ),
         pytest.param("name: a\ncommand: [x]\nstop: {signal: STOP}", "is not one of", id="signal"),
         pytest.param(
@@ -113,13 +117,13 @@ def test_a_number_that_nobody_can_show_is_a_mistake_like_any_other(more):
         ),
         pytest.param(
             "name: a\ncommand: [x]\nidempotent: true\nengine: {replicated: true}",
-            "any other job runs once at a time",
+            "other jobs never run two copies at once",
             id="two copies of no server",
         ),
         pytest.param(
             "name: a\ncommand: [x]\nadapter: engine\ncheckpoint: {class: app}\n"
             "engine: {kind: vllm, url: 'http://127.0.0.1:8000', replicated: true}",
-            "two copies would save two states",
+            "two copies would write conflicting checkpoints",
             id="two copies with a state",
         ),
         pytest.param(
@@ -176,7 +180,7 @@ def test_all_mistakes_are_told_at_once():
         pytest.param("preemptible: true", "never preempted", id="preemptible"),
         pytest.param("restart: {policy: always}", "from its beginning", id="restart"),
         pytest.param("command: [bash, python train.py]", "-c", id="shell"),
-        pytest.param("workdir: runs/a", "does not begin at /", id="relative workdir"),
+        pytest.param("workdir: runs/a", "is not an absolute path", id="relative workdir"),
     ],
 )
 def test_what_may_not_be_meant_is_noted(more, note):

@@ -110,7 +110,7 @@ def test_a_smaller_job_does_not_pass_a_blocked_one_where_its_place_is_kept() -> 
     assert made["large"].kept_on == "n1"
     small = made["small"]
     assert isinstance(small, Waiting)
-    assert small.lines[-1] == "a place is kept for large, which came before"
+    assert small.lines[-1] == "capacity is reserved for large, ahead in the queue"
 
 
 def test_a_smaller_job_passes_on_another_machine() -> None:
@@ -188,7 +188,7 @@ def test_a_more_important_job_has_room_made_for_it_once() -> None:
     preempts = [one for one in made.values() if isinstance(one, Preempt)]
     assert [(one.job, one.victims[0].job) for one in preempts] == [("first", "a"), ("second", "b")]
     assert isinstance(made["third"], Waiting)
-    assert preempts[0].lines[0].startswith("a makes room for first on n1: L4")
+    assert preempts[0].lines[0].startswith("a is preempted for first on n1: L4")
 
 
 def test_what_is_freed_for_one_is_not_given_to_a_later_one() -> None:
@@ -209,7 +209,7 @@ def test_while_room_is_being_made_nobody_else_is_driven_out() -> None:
     assert made["first"] == Waiting(
         job="first",
         priority=8,
-        lines=("room is being made on n1: a must go first",),
+        lines=("preemption in progress on n1: waiting for a to yield",),
         kept_on="n1",
     )
 
@@ -226,7 +226,7 @@ def test_while_a_share_of_power_is_being_lowered_nobody_else_is_asked() -> None:
     assert isinstance(first, Preempt)
     assert [(one.job, one.level) for one in first.victims] == [("a", "L1")]
     assert isinstance(second, Waiting)
-    assert second.lines == ("room is being made on n1: a must go first",)
+    assert second.lines == ("preemption in progress on n1: waiting for a to yield",)
 
 
 def test_the_budget_of_a_node_holds_within_a_pass() -> None:

@@ -22,18 +22,14 @@ def test_a_job_that_fits_is_told_its_gpus_and_what_they_are_promised() -> None:
 @pytest.mark.parametrize(
     ("wanted", "place", "what", "line"),
     [
-        pytest.param(
-            {"nodes": ("n2",)}, {}, "node", "n1 is not one of the nodes wanted: n2", id="node"
-        ),
-        pytest.param(
-            {"racks": ("r2",)}, {}, "rack", "n1 is not in one of the racks wanted: r2", id="rack"
-        ),
+        pytest.param({"nodes": ("n2",)}, {}, "node", "n1 is not in placement.nodes: n2", id="node"),
+        pytest.param({"racks": ("r2",)}, {}, "rack", "n1 is not in placement.racks: r2", id="rack"),
         pytest.param({}, {"is_draining": True}, "gate", "n1 is draining", id="draining"),
         pytest.param(
             {},
             {"gate_reason": "clock stepped"},
             "gate",
-            "n1 starts nothing: clock stepped",
+            "n1 cannot start the job: clock stepped",
             id="gate",
         ),
         pytest.param({}, {"is_paused": True}, "gate", "n1 is paused by its operator", id="paused"),
@@ -51,7 +47,7 @@ def test_a_job_that_fits_is_told_its_gpus_and_what_they_are_promised() -> None:
             {"cpu_count": 1},
             {"cpu_count": None},
             "cpu",
-            "needs 1 CPUs; what n1 has is not known",
+            "needs 1 CPUs; the capacity of n1 is not known",
             id="unknown cpus",
         ),
         pytest.param(
@@ -85,20 +81,25 @@ def test_a_machine_that_may_not_take_it_says_why(
         pytest.param({}, {"holders": ("job1",)}, "is held by job1", id="reserved"),
         pytest.param({}, {"foreign": "pid 7 (alice)"}, "is used by pid 7 (alice)", id="foreign"),
         pytest.param(
-            {}, {"memory_used_bytes": 5 * GIB}, "has 5 GiB in use by nobody", id="memory in use"
+            {},
+            {"memory_used_bytes": 5 * GIB},
+            "has 5 GiB in use by an unknown process",
+            id="memory in use",
         ),
-        pytest.param({}, {"utilization_ratio": 0.5}, "is 50% busy for nobody", id="ghost"),
+        pytest.param(
+            {}, {"utilization_ratio": 0.5}, "is 50% busy with an unknown process", id="ghost"
+        ),
         pytest.param(
             {},
             {"memory_used_bytes": None, "utilization_ratio": None},
-            "does not tell whether it is free",
+            "does not report usage",
             id="nothing is known",
         ),
         pytest.param({}, {"is_up": False}, "does not answer", id="down"),
         pytest.param(
             {},
             {"is_taking_work": False, "away_reason": "cools down"},
-            "takes no work: cools down",
+            "is unschedulable: cools down",
             id="thermal care",
         ),
         pytest.param({}, {"margin_celsius": 7.0}, "is 7 C below its limit", id="hot"),
@@ -110,10 +111,10 @@ def test_a_machine_that_may_not_take_it_says_why(
         pytest.param(
             {"gpu_memory_bytes": 1},
             {"memory_total_bytes": None},
-            "does not tell how much memory it has",
+            "does not report memory size",
             id="memory unknown",
         ),
-        pytest.param({"minimum_watts": 701.0}, {}, "takes 700 W at most", id="too weak"),
+        pytest.param({"minimum_watts": 701.0}, {}, "is limited to 700 W", id="too weak"),
     ],
 )
 def test_a_gpu_that_it_cannot_have_says_why(
@@ -168,7 +169,7 @@ def test_a_job_starts_only_if_its_least_power_can_be_had(
 
     assert (fitted.packing is not None) is is_admitted
     if not is_admitted:
-        line = "needs 130 W more; n1 holds 2000 W and can have 2129 W"
+        line = "needs 130 W more; n1 has committed 2000 W of 2129 W"
         assert [one.line for one in fitted.refusals] == [line]
 
 

@@ -29,8 +29,8 @@ def test_it_waits_for_them_and_says_so():
     assert isinstance(made, Waiting)
     (line,) = made.lines
     assert line == (
-        "would go 6.2 times as fast on fast as on the GPUs that are free, and waits up to 9 min "
-        "more for such (placement.patience)"
+        "would run 6.2 times as fast on fast as on the free GPUs; waiting up to 9 min more for "
+        "faster GPUs (placement.patience)"
     )
 
 

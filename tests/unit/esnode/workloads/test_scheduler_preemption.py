@@ -146,9 +146,9 @@ def test_a_plan_tells_what_is_lost_the_grace_and_the_promise() -> None:
     assert victim.grace_seconds == 45.0
     assert victim.promised_at_seconds == NOW + POLICY.promise_seconds
     assert made.lines() == (
-        "a makes room for new on n1: L4 (let it save, stop it, and put it back into the queue)"
-        " frees CPU: yes, GPU: yes, GPU memory: yes, memory: yes; lost work: since the save"
-        " (120 GPU seconds), grace 45 s",
+        "a is preempted for new on n1: L4 (checkpoint, stop and requeue) frees CPU: yes, GPU: "
+        "yes, GPU memory: yes, memory: yes; lost work: since the checkpoint (120 GPU seconds), "
+        "grace 45 s",
     )
 
 

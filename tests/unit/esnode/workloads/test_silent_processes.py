@@ -149,7 +149,7 @@ def test_a_job_is_not_held_up_by_strangers_that_hang(
 
     line = Remains(tmp_path / "jobs", Cgroups(kind=kind, parents=parents)).why_not_dead(RUNS)
 
-    wanted = "process 8 may be of it, and hangs so that it cannot be looked at"
+    wanted = "process 8 may belong to the job, but hangs and cannot be inspected"
     assert line == (wanted if is_in_doubt else "")
 
 
@@ -170,7 +170,7 @@ def test_who_answers_right_after_the_look_is_in_doubt_all_the_same(proc, tmp_pat
 
     line = Remains(tmp_path / "jobs", Cgroups(kind="none")).why_not_dead(RUNS)
 
-    assert line == "process 8 may be of it, and hangs so that it cannot be looked at"
+    assert line == "process 8 may belong to the job, but hangs and cannot be inspected"
 
 
 def test_who_forks_and_ends_before_it_is_asked_is_found_by_its_child(proc, monkeypatch):
