@@ -1,7 +1,4 @@
-"""What peers say to each other and decide together: pure state machines and two drivers.
-
-Knows no HTTP, no NVML and no configuration file. Nothing here may import `esnode`.
-"""
+"""Peer-to-peer protocols: I/O-free state machines and their transports. Never imports `esnode`."""
 
 from cluster import _aliases, _compat
 

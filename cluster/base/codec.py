@@ -1,10 +1,7 @@
-"""Documents to bytes and back. The only importer of msgpack.
+"""Canonical msgpack encoding, so that a signed document has exactly one representation.
 
-Its own file so that the wire has one door. What is signed must have one encoding only: a document
-is an array of whole numbers, byte strings, texts, truths, `None` and further arrays, in a fixed
-order, its format version first. No maps (their order is free), no floats (their text differs), no
-extension types. Bytes that are not the one encoding of what they decode to are refused. It must
-not know what any document means.
+A document is an array of integers, bytes, strings, booleans, None and nested arrays, with its
+format version first. Maps, floats, extension types and non-canonical encodings are rejected.
 """
 
 from collections.abc import Sequence
@@ -18,37 +15,37 @@ Value: TypeAlias = "int | bytes | str | bool | tuple[Value, ...] | None"
 Document: TypeAlias = tuple[Value, ...]
 
 DOCUMENT_BYTES_MAX = 64 * 1024
-"""More than any document that is signed; a bound on what a stranger can make us decode."""
+"""Bounds the cost of decoding untrusted input; larger than any signed document."""
 _DEPTH_MAX = 4
 _ITEMS_MAX = 1024
 _PLAIN = frozenset((int, bytes, str, bool, type(None)))
-"""Most of what documents hold; asked first, since every message passes here twice."""
+"""Common scalar types, checked first for speed."""
 _LENGTHS = {b"\xc4": (1, 0), b"\xc5": (2, 2**8), b"\xc6": (4, 2**16)}
-"""How msgpack begins byte strings: bytes of the length, and the least that needs so many."""
+"""msgpack `bin` markers: (width of the length field, smallest length that needs that width)."""
 
 
 def encode_document(document: Sequence[Value]) -> bytes:
-    """The one encoding of this document.
+    """Encode a document canonically.
 
     Raises:
-        Misuse: it holds something that has no single encoding.
+        Misuse: a value has no canonical encoding.
     """
     _check(tuple(document), depth=0)
     try:
         encoded: bytes = msgpack.packb(document, use_bin_type=True)
     except (ValueError, OverflowError) as error:
-        raise Misuse(f"this document has no encoding: {error}") from None
+        raise Misuse(f"cannot encode document: {error}") from None
     return encoded
 
 
 def decode_document(data: bytes) -> Document:
-    """The document that these bytes are the encoding of.
+    """Decode a document.
 
     Raises:
-        Malformed: they are not, or not its only one.
+        Malformed: the encoding is invalid or not canonical.
     """
     if len(data) > DOCUMENT_BYTES_MAX:
-        raise Malformed(f"a document of {len(data)} bytes; at most {DOCUMENT_BYTES_MAX} are read")
+        raise Malformed(f"document has {len(data)} bytes; at most {DOCUMENT_BYTES_MAX} are allowed")
     try:
         decoded: object = msgpack.unpackb(
             data,
@@ -62,21 +59,21 @@ def decode_document(data: bytes) -> Document:
         )
     except (ValueError, RecursionError):
         # Every error of msgpack's decoder is a ValueError.
-        raise Malformed("a document that is not msgpack") from None
+        raise Malformed("document is not msgpack") from None
     if not isinstance(decoded, tuple):
-        raise Malformed("a document that is not an array")
+        raise Malformed("document is not an array")
     try:
         again = encode_document(decoded)
     except Misuse as error:
         raise Malformed(str(error)) from None
     if again != data:
-        raise Malformed("a document that is not in its one encoding")
+        raise Malformed("document encoding is not canonical")
     return decoded
 
 
 def _check(document: tuple[object, ...], *, depth: int) -> None:
     if depth >= _DEPTH_MAX and document:
-        raise Misuse("this document has no encoding: arrays lie too deep")
+        raise Misuse("cannot encode document: arrays are nested too deeply")
     for item in document:
         kind = type(item)
         if kind in _PLAIN:
@@ -84,21 +81,20 @@ def _check(document: tuple[object, ...], *, depth: int) -> None:
         if isinstance(item, tuple):
             _check(item, depth=depth + 1)
         elif not isinstance(item, int | bytes | str):
-            raise Misuse(f"this document has no encoding: it holds a {kind.__name__}")
+            raise Misuse(f"cannot encode document: unsupported type {kind.__name__}")
 
 
 def put_behind(head: bytes, content: bytes) -> bytes:
-    """The document that begins with `head` and ends with this byte string: see `bytes_behind`."""
+    """Append a byte string to the encoded prefix `head`; the inverse of `bytes_behind`."""
     length = len(content)
     kind = next(kind for kind, (_, least) in reversed(_LENGTHS.items()) if length >= least)
     return b"".join((head, kind, length.to_bytes(_LENGTHS[kind][0]), content))
 
 
 def bytes_behind(head: bytes, data: bytes) -> bytes | None:
-    """Of a document that begins with `head` and ends with one byte string: that string.
+    """Extract the byte string after `head`, avoiding the four copies of `decode_document`.
 
-    None where the rest is anything else, or written otherwise than in its one encoding; then
-    `decode_document` tells. For large contents, which it would copy four times.
+    Returns None unless the remainder is exactly one canonically encoded byte string.
     """
     at = len(head)
     kind = data[at : at + 1]

@@ -1,11 +1,8 @@
-"""What must outlive the process: an append-only log of records, and a number that only grows.
+"""Crash-safe storage: an append-only record log and the incarnation counter.
 
-Its own file because each promise is about a crash. A record is on disk when `append` returns; a
-torn or damaged tail is cut at the next start, kept aside, and reported. Damage elsewhere costs what
-it hit, where each record stands by itself; else the log is refused. The epoch is written in place,
-in two slots of which at least one is whole at any time, in blocks that exist from the first start
-on, so that a full disk does not keep a node from restarting. A file of a later format is refused in
-one line and left alone. It must not know what a record says.
+A torn log tail is truncated, saved and reported on load. Files in a newer format are rejected and
+left unchanged. The counter alternates between two preallocated slots, so one is always intact and a
+full disk does not prevent a restart.
 """
 
 import contextlib
@@ -25,7 +22,7 @@ FILE_MODE = 0o600
 _FORMAT = 1
 _FIRST_LINE = re.compile(rb"esnode [a-z-]+ \d+\n")
 _CHANGED_BYTES_MAX = 2
-"""A first line that differs by more from ours, and is one, is that of another kind."""
+"""A well-formed header that differs by more bytes belongs to another log type."""
 _SLOT_BYTES = 64
 _SLOTS = 2
 _EPOCH_MAGIC = b"esnode epoch 1\n"
@@ -33,47 +30,41 @@ _EPOCH = struct.Struct(">15sQI")
 
 
 class DurableFailed(Exception):
-    """The disk or the file refuses; one line: what, where, what to do."""
+    """A state file cannot be read or written."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Kept:
-    """What a log held at its start."""
+    """The result of loading a log."""
 
     records: tuple[bytes, ...]
     cut_bytes: int
-    """How much of a damaged tail was cut off; 0 for a whole log."""
+    """Size of the truncated tail; 0 if the tail was intact."""
     damaged_bytes: int = 0
-    """Lost before that, with whole records behind them; still in the file, until `mend`."""
+    """Corrupt bytes before the tail. They stay in the file until `mend`."""
 
 
 class RecordLog:
-    """One append-only file."""
+    """An append-only file of checksummed records."""
 
     def __init__(self, path: Path, kind: str, advice: str) -> None:
-        """Open or make the log of a kind; read it with `load` before the first `append`.
-
-        `advice` ends each line about a file that is not to be believed: what to do, and what it
-        costs to move a file of this kind away.
-        """
+        """Call `load` before the first `append`. `advice` is the remedy shown for a corrupt log."""
         self.path = path
         self._header = f"esnode {kind} {_FORMAT}\n".encode()
         self._advice = advice
         self._end_bytes = 0
         self._is_named = True
-        """Whether the name of the file is known to be on disk."""
+        """Whether the directory entry has been synced."""
 
     def load(self, *, may_lose_records: bool) -> Kept:
-        """All whole records; a damaged tail is cut, and kept beside the log.
+        """Read all intact records, moving a torn tail to a `.cut` file.
 
-        A write that was torn leaves nothing whole behind it. Where whole records follow the damage
-        they had been on disk. A log begins with its first records: one without any has lost them.
-        `may_lose_records` says that each record stands by itself, whatever its place: then those
-        around the damage are had.
+        Damage before intact records, or a log without records, means that committed data was lost.
+        Set `may_lose_records` if records are independent, to salvage the rest.
 
         Raises:
-            DurableFailed: the file cannot be read, is not ours, is of a later version, or has lost
-                what it may not lose. It is left as it is.
+            DurableFailed: the file is unreadable, has another type or a newer format, or lost
+                required records. It is left unchanged.
         """
         with _lines_for(self.path):
             if not self.path.exists():
@@ -84,11 +75,10 @@ class RecordLog:
             end = found.end
             if not may_lose_records and holds_record(content, end + 1):
                 raise DurableFailed(
-                    f"{self.path}: is damaged at byte {end}, and whole records follow: "
-                    f"{self._advice}"
+                    f"{self.path}: is damaged at byte {end}, before intact records: {self._advice}"
                 )
             if not may_lose_records and not found.records:
-                raise DurableFailed(f"{self.path}: has lost all that was in it: {self._advice}")
+                raise DurableFailed(f"{self.path}: has lost all its records: {self._advice}")
             self._end_bytes = end
             if end < len(content):
                 self._cut(content[end:])
@@ -99,22 +89,22 @@ class RecordLog:
             )
 
     def mend(self, kept: Kept) -> None:
-        """Write a log anew without what was damaged; the file as it was is kept as `.damaged`.
+        """Rewrite the log without corrupt records, saving the original as `.damaged`.
 
         Raises:
-            DurableFailed: the disk refuses; the log can be used as it is.
+            DurableFailed: the write failed; the log remains usable.
         """
         aside = self.path.with_name(f"{self.path.name}.damaged")
-        with contextlib.suppress(OSError):  # what is in it cannot be read anyway
+        with contextlib.suppress(OSError):  # the backup is best effort
             aside.unlink(missing_ok=True)
             aside.hardlink_to(self.path)
         self.replace(one for one in kept.records if one)
 
     def append(self, records: Iterable[bytes]) -> None:
-        """Add records; they are on disk when this returns, or none of them is.
+        """Append and sync all the records, or none.
 
         Raises:
-            DurableFailed: the disk refuses.
+            DurableFailed: the write failed.
         """
         data = frame(records)
         if not data:
@@ -123,7 +113,7 @@ class RecordLog:
             try:
                 self._begin(data)
             except DurableFailed:
-                with contextlib.suppress(OSError):  # none of them is to be found later
+                with contextlib.suppress(OSError):  # a failed append must leave no records
                     self.path.unlink(missing_ok=True)
                 self._end_bytes = 0
                 raise
@@ -140,43 +130,44 @@ class RecordLog:
             self._end_bytes += len(data)
 
     def replace(self, records: Iterable[bytes]) -> None:
-        """Put these in the place of all records; after a crash it is one or the other.
+        """Atomically replace all records.
 
         Raises:
-            DurableFailed: the disk refuses.
+            DurableFailed: the write failed.
         """
         self._begin(frame([*records, b""]))
 
     def _begin(self, data: bytes) -> None:
-        """Write a whole file aside, and give it the log's name."""
+        """Atomically create the log with a header and `data`."""
         whole = self._header + data
         with _lines_for(self.path):
             atomic_write(self.path, whole)
-            # The new file is the log from here on; appended records count once its name is on disk.
+            # Later appends are durable only once the directory entry is synced.
             self._end_bytes, self._is_named = len(whole), False
             sync_folder(self.path.parent)
             self._is_named = True
 
     def _find_begin(self, content: bytes, *, may_lose_records: bool) -> int:
-        """Where the records begin: at 0 where the first line itself is damaged."""
+        """Return the offset of the first record, or 0 if the header is corrupt."""
         size = len(self._header)
         if self._header.startswith(content[:size]):
-            return size  # also one that is torn in its first line: nothing was kept yet
+            return size  # includes a torn header, after which nothing was committed
         first_line = _FIRST_LINE.match(content)
         stem = self._header[: self._header.rindex(b" ") + 1]
         if first_line is not None and content.startswith(stem):
             raise DurableFailed(
-                f"{self.path}: was written by a later version (run that one): {self._advice}"
+                f"{self.path}: was written by a later version of esnode (upgrade to read it): "
+                f"{self._advice}"
             )
         changed_count = sum(one != other for one, other in zip(content, self._header, strict=False))
         is_foreign = first_line is not None and changed_count > _CHANGED_BYTES_MAX
         if may_lose_records and not is_foreign and holds_record(content, 1):
             return 0
-        raise DurableFailed(f"{self.path}: is not a log of this kind: {self._advice}")
+        raise DurableFailed(f"{self.path}: has an unrecognized log header: {self._advice}")
 
     def _cut(self, tail: bytes) -> None:
         aside = self.path.with_name(f"{self.path.name}.cut")
-        with contextlib.suppress(OSError):  # a full disk: the tail was no whole record anyway
+        with contextlib.suppress(OSError):  # best effort: the tail has no intact record
             aside.write_bytes(tail)
             aside.chmod(FILE_MODE)
         descriptor = os.open(self.path, os.O_WRONLY | os.O_CLOEXEC)
@@ -188,30 +179,30 @@ class RecordLog:
 
 
 class EpochFile:
-    """How often this node has started: raised and on disk before anything is sent."""
+    """The node's incarnation number, incremented and synced at startup before any send."""
 
     def __init__(self, path: Path) -> None:
         self.path = path
 
     def read(self) -> int:
-        """The highest number that was written whole; 0 where none was.
+        """Return the highest intact value, or 0.
 
         Raises:
-            DurableFailed: the file cannot be read.
+            DurableFailed: the read failed.
         """
         with _lines_for(self.path):
             content = self.path.read_bytes() if self.path.exists() else b""
         return max((_read_slot(content, slot) for slot in range(_SLOTS)), default=0)
 
     def is_damaged(self) -> bool:
-        """Whether there is a file, and no whole number in it."""
+        """Whether the file exists but has no intact slot."""
         return self.path.exists() and self.read() == 0
 
     def write(self, epoch: int) -> None:
-        """Put this number on disk.
+        """Persist the incarnation number.
 
         Raises:
-            DurableFailed: the disk refuses; the number before still stands.
+            DurableFailed: the write failed; the previous value is intact.
         """
         with _lines_for(self.path):
             is_new = not self.path.exists()
@@ -245,10 +236,10 @@ def _read_slot(content: bytes, slot: int) -> int:
 
 
 def _write_at(descriptor: int, data: bytes, offset: int) -> None:
-    """Write and sync; whatever fails, the file ends where it ended before."""
+    """Write and sync, restoring the file's length on failure."""
     size = os.fstat(descriptor).st_size
     if size < offset:
-        raise OSError(errno.EIO, "is shorter than what was written; start the agent again")
+        raise OSError(errno.EIO, "was truncated while in use; restart the agent")
     try:
         view = memoryview(data)
         at = offset
@@ -264,7 +255,7 @@ def _write_at(descriptor: int, data: bytes, offset: int) -> None:
 
 @contextlib.contextmanager
 def _lines_for(path: Path) -> Iterator[None]:
-    """Whatever the system says about this path, in one line."""
+    """Convert OSError to `DurableFailed`."""
     try:
         yield
     except OSError as error:

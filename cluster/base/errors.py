@@ -1,19 +1,17 @@
-"""The two kinds of error of the peers' world: somebody else's, and our own.
+"""Base exceptions.
 
-Their own file because every other one needs them. A fault of a peer is counted and what it sent is
-dropped; misuse is a bug of ours and ends the process, so that it is restarted in its safe state.
-What is expected (a certificate that does not hold, an invite that is used up) is neither: it is a
-value, see `cluster.identity.refusals`.
+Peer faults are counted and the input is dropped. Programming errors end the process, which restarts
+in a safe state. Expected rejections are values: see `cluster.identity.refusals`.
 """
 
 
 class PeerFault(Exception):
-    """What came from outside cannot be right. The text is one line and holds no secret."""
+    """External input is invalid. The message is a single line without secrets."""
 
 
 class Malformed(PeerFault):
-    """Bytes or a text that do not have the form they claim."""
+    """Input cannot be parsed."""
 
 
 class Misuse(Exception):
-    """Our own code asked for something that makes no sense."""
+    """A programming error: the caller violated a precondition."""

@@ -1,10 +1,7 @@
-"""The folders that hold keys and certificates: the one file of this room that touches a disk.
+"""Atomic writes and permission checks for key and certificate files.
 
-Its own file because each function is a promise about who may read a key and what a crash leaves. A
-folder appears whole or not at all: it is filled under another name and renamed. A file is replaced
-the same way. Folders are 0700, files 0600, owned by whoever reads them or by root; anything else is
-refused in one line rather than mended, since the key may be known to others already. It must not
-know what the files mean: it moves bytes.
+Directories are 0700 and files 0600, owned by the reader or root. Looser permissions are rejected
+rather than repaired, because the key may already have leaked.
 """
 
 import contextlib
@@ -22,12 +19,12 @@ OPERATOR_KEY = "operator.key"
 OPERATOR_CERTIFICATE = "operator.crt"
 NODE_KEY = "node.key"
 NODE_CHAIN = "node.crt"
-"""The node's certificate, then the invite's that signed it: what TLS sends."""
+"""The TLS chain: the node certificate, then its issuer's."""
 ISSUER_KEY = "issuer.key"
 ISSUER_CERTIFICATE = "issuer.crt"
-"""Of a node that renews others: what an operator gave it for that."""
+"""Present on nodes that act as delegated issuers."""
 SEEDS = "seeds"
-"""One HOST:PORT a line; of a node, or of a cluster's folder for the next invite."""
+"""One HOST:PORT per line. In an operator's directory, the default seeds for invites."""
 
 FOLDER_MODE = 0o700
 FILE_MODE = 0o600
@@ -35,24 +32,24 @@ FILE_BYTES_MAX = 64 * 1024
 
 
 class IdentityUnusable(Exception):
-    """A folder or file cannot be used. The text is one line: what, where, and what to do."""
+    """A credential file or directory cannot be used."""
 
 
 def authority_folder(config_home: Path, name: ClusterName) -> Path:
-    """Where an operator keeps a cluster's keys; `config_home` is mostly ``~/.config``."""
+    """Return the operator's key directory; `config_home` is usually ``~/.config``."""
     return config_home / "esnode" / name
 
 
 def node_folder(state_directory: Path) -> Path:
-    """Where a node keeps its key and certificates."""
+    """Return the directory of the node's key and certificates."""
     return state_directory / "identity"
 
 
 def create_folder(folder: Path, files: Mapping[str, bytes]) -> None:
-    """Make a folder with these files; on disk when it returns.
+    """Atomically and durably create a directory containing `files`.
 
     Raises:
-        IdentityUnusable: it is there already, or cannot be written. Nothing has changed.
+        IdentityUnusable: the directory exists or the write failed. Nothing has changed.
     """
     with _lines_for(folder):
         folder.parent.mkdir(mode=FOLDER_MODE, parents=True, exist_ok=True)
@@ -69,10 +66,10 @@ def create_folder(folder: Path, files: Mapping[str, bytes]) -> None:
 
 
 def replace_file(path: Path, content: bytes) -> None:
-    """Put this content in the place of the file's; after a crash it is one or the other.
+    """Atomically and durably replace a file.
 
     Raises:
-        IdentityUnusable: it cannot be written. Nothing has changed.
+        IdentityUnusable: the write failed.
     """
     with _lines_for(path):
         atomic_write(path, content)
@@ -99,60 +96,50 @@ def atomic_write(path: Path, content: bytes, *, mode: int = FILE_MODE, fsync: bo
 
 
 def write_whole(descriptor: int, data: bytes) -> None:
-    """Write all of it, however many calls that takes.
-
-    Raises:
-        OSError: a part of it may have been written.
-    """
+    """Write all of `data`, retrying short writes. An OSError may leave a partial write."""
     view = memoryview(data)
     while view:
         view = view[os.write(descriptor, view) :]
 
 
 def read_file(path: Path, *, owner: Callable[[], int] = os.geteuid) -> bytes:
-    """The content of a file that nobody else can read.
+    """Read a private file.
 
     Raises:
-        IdentityUnusable: it is missing, not a plain file, too large, or open to others.
+        IdentityUnusable: the file is missing, not regular, too large or accessible to others.
     """
     with _lines_for(path):
-        # Without waiting: a pipe in the place of a file must not stop the agent.
+        # O_NONBLOCK keeps a FIFO at this path from hanging the agent.
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
         try:
             status = os.fstat(descriptor)
             if not stat.S_ISREG(status.st_mode):
-                raise IdentityUnusable(f"{path}: is not a plain file")
+                raise IdentityUnusable(f"{path}: is not a regular file")
             _check_private(path, status, FILE_MODE, owner())
             with os.fdopen(os.dup(descriptor), "rb") as file:
                 content = file.read(FILE_BYTES_MAX + 1)
         finally:
             os.close(descriptor)
     if len(content) > FILE_BYTES_MAX:
-        raise IdentityUnusable(f"{path}: is larger than {FILE_BYTES_MAX} bytes; not a file of ours")
+        raise IdentityUnusable(
+            f"{path}: is larger than {FILE_BYTES_MAX} bytes, the limit for credential files"
+        )
     if not content:
-        raise IdentityUnusable(f"{path}: is empty; restore it from a copy")
+        raise IdentityUnusable(f"{path}: is empty; restore it from a backup")
     return content
 
 
 def read_optional_file(path: Path, *, owner: Callable[[], int] = os.geteuid) -> bytes | None:
-    """The same, or None where there is no such file (a key that was taken offline).
-
-    Raises:
-        IdentityUnusable: it is there and cannot be used.
-    """
+    """Like `read_file`, but return None for a missing file, such as an offline key."""
     return read_file(path, owner=owner) if os.path.lexists(path) else None
 
 
 def check_folder(folder: Path, *, owner: Callable[[], int] = os.geteuid) -> None:
-    """Whether a folder is there and nobody else can enter it.
-
-    Raises:
-        IdentityUnusable: not so.
-    """
+    """Raise `IdentityUnusable` unless the directory exists and is private."""
     with _lines_for(folder):
         status = os.stat(folder)
         if not stat.S_ISDIR(status.st_mode):
-            raise IdentityUnusable(f"{folder}: is not a folder")
+            raise IdentityUnusable(f"{folder}: is not a directory")
         _check_private(folder, status, FOLDER_MODE, owner())
 
 
@@ -182,14 +169,14 @@ def _rename_new(filling: Path, folder: Path) -> None:
     except (FileExistsError, NotADirectoryError):
         raise _taken(folder) from None
     except OSError:
-        # A folder that is not empty is reported in different ways by different file systems.
+        # File systems report a non-empty target with different errno values.
         if folder.exists():
             raise _taken(folder) from None
         raise
 
 
 def _taken(folder: Path) -> IdentityUnusable:
-    return IdentityUnusable(f"{folder}: is there already; move it away first")
+    return IdentityUnusable(f"{folder}: already exists; move it away first")
 
 
 def _discard(folder: Path, names: Iterable[str]) -> None:
@@ -200,7 +187,7 @@ def _discard(folder: Path, names: Iterable[str]) -> None:
 
 
 def sync_folder(folder: Path) -> None:
-    """Put on disk which files a folder has."""
+    """Flush a directory's entries to disk."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     try:
         os.fsync(descriptor)
@@ -210,7 +197,7 @@ def sync_folder(folder: Path) -> None:
 
 @contextlib.contextmanager
 def _lines_for(path: Path) -> Iterator[None]:
-    """Whatever the system says about this path, in one line."""
+    """Convert OSError to `IdentityUnusable`."""
     try:
         yield
     except FileNotFoundError:

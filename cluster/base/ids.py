@@ -1,9 +1,7 @@
-"""What clusters, nodes, operators, racks and roles are called, and how those names are written.
+"""Identifiers and name validation.
 
-Its own file because every other one speaks of them. Node, cluster and operator are known by a hash
-of a public key, so nobody can choose to be somebody else; racks, names and roles are chosen by
-people. They are parts of DNS names in certificates, therefore lower case. It must not know where
-a name came from: every rule is a function of the text alone.
+Node, cluster and operator IDs are public key hashes. Names are lower case because they appear in
+the DNS names of certificates.
 """
 
 import hashlib
@@ -16,12 +14,11 @@ from cluster.base.errors import Malformed, Misuse
 KEY_BYTES = 32
 """An Ed25519 public key, and the seed of a private one. Source: RFC 8032, section 5.1.5."""
 KEY_ID_BYTES = 16
-"""Half of a SHA-256. To make a second key with a given id takes 2**128 tries; that is what counts,
-since an id speaks only for whoever holds the key."""
+"""Truncated SHA-256. Impersonation needs a second preimage, which takes 2**128 attempts."""
 SHORT_CHARACTERS = 8
 
 NODE_NAME_CHARACTERS_MAX = 63
-"""A common name in X.509 ends at 64. Source: RFC 5280, appendix A, ub-common-name."""
+"""X.509 limits a common name to 64 characters (RFC 5280, appendix A, ub-common-name)."""
 CLUSTER_NAME_CHARACTERS_MAX = 32
 RACK_CHARACTERS_MAX = 32
 ROLE_CHARACTERS_MAX = 24
@@ -39,7 +36,7 @@ ANY_NAME = NamePrefix("")
 POWER = Role("power")
 """May hold shares of the rack's power and raise its cap within them."""
 WORK = Role("work")
-"""May be given jobs of others."""
+"""May run jobs from other nodes."""
 
 _LABEL = re.compile(r"[a-z0-9]([a-z0-9-]*[a-z0-9])?")
 _ROLE = re.compile(r"[a-z][a-z0-9-]*")
@@ -52,36 +49,28 @@ class KeyId(bytes):
     __slots__ = ()
 
     def __new__(cls, value: bytes) -> Self:
-        """An id of exactly these bytes; another length is a bug of ours."""
+        """Raise `Misuse` if the length is wrong."""
         if len(value) != KEY_ID_BYTES:
-            raise Misuse(f"an id of a key has {KEY_ID_BYTES} bytes, not {len(value)}")
+            raise Misuse(f"a key id has {KEY_ID_BYTES} bytes, not {len(value)}")
         return super().__new__(cls, value)
 
     @classmethod
     def of_public_key(cls, public_key: bytes) -> Self:
-        """The id of whoever holds the private half of this key."""
+        """Derive the ID from a public key."""
         if len(public_key) != KEY_BYTES:
             raise Misuse(f"an Ed25519 public key has {KEY_BYTES} bytes, not {len(public_key)}")
         return cls(hashlib.sha256(public_key).digest()[:KEY_ID_BYTES])
 
     @classmethod
     def from_wire(cls, value: object) -> Self:
-        """An id that a peer sent.
-
-        Raises:
-            Malformed: it is none.
-        """
+        """Validate an ID received from a peer, or raise `Malformed`."""
         if not isinstance(value, bytes) or len(value) != KEY_ID_BYTES:
-            raise Malformed(f"{_noun(cls)} is {KEY_ID_BYTES} bytes")
+            raise Malformed(f"{_noun(cls)} must be {KEY_ID_BYTES} bytes")
         return cls(value)
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """An id as people write it: 32 hexadecimal digits.
-
-        Raises:
-            Malformed: it is none.
-        """
+        """Parse 32 hexadecimal digits, or raise `Malformed`."""
         written = text.strip().lower()
         if not re.fullmatch(rf"[0-9a-f]{{{2 * KEY_ID_BYTES}}}", written):
             digits = 2 * KEY_ID_BYTES
@@ -90,7 +79,7 @@ class KeyId(bytes):
 
     @property
     def short(self) -> str:
-        """The first eight digits, for tables that people read; never to tell two apart."""
+        """The first eight digits, for display only."""
         return self.hex()[:SHORT_CHARACTERS]
 
     def __str__(self) -> str:
@@ -101,29 +90,25 @@ class KeyId(bytes):
 
 
 class NodeId(KeyId):
-    """A node: whoever holds its private key, at whatever address and under whatever name."""
+    """A node's key hash, independent of its name and address."""
 
     __slots__ = ()
 
 
 class ClusterId(KeyId):
-    """A cluster: the hash of its authority's public key."""
+    """The key hash of the cluster's certificate authority (CA)."""
 
     __slots__ = ()
 
 
 class OperatorId(KeyId):
-    """Who signs operator records: an operator's key, or the authority's own."""
+    """The key hash of an operator record's signer: an operator or the CA."""
 
     __slots__ = ()
 
 
 def parse_node_name(text: str) -> NodeName:
-    """The name of a node: labels as in DNS, lower case, joined by dots.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Parse dot-separated lower-case DNS labels, or raise `Malformed`."""
     _check_length(text, "node name", NODE_NAME_CHARACTERS_MAX)
     if not all(_LABEL.fullmatch(label) for label in text.split(".")):
         raise Malformed(f"node name {_shown(text)} {_label_rule(text, dots=True)}")
@@ -131,11 +116,7 @@ def parse_node_name(text: str) -> NodeName:
 
 
 def parse_name_prefix(text: str) -> NamePrefix:
-    """What the names of an invite's nodes begin with; the empty prefix allows every name.
-
-    Raises:
-        Malformed: no name can begin like this.
-    """
+    """Parse an invite's node name prefix, or raise `Malformed`. Empty allows any name."""
     if text:
         _check_length(text, "name prefix", NODE_NAME_CHARACTERS_MAX - 1)
         if not _PREFIX.fullmatch(text) or ".." in text or "-." in text or ".-" in text:
@@ -144,31 +125,21 @@ def parse_name_prefix(text: str) -> NamePrefix:
 
 
 def parse_rack(text: str) -> RackId:
-    """The id of a rack: one label.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Parse a rack ID (one DNS label), or raise `Malformed`."""
     return RackId(_label(text, "rack", RACK_CHARACTERS_MAX))
 
 
 def parse_cluster_name(text: str) -> ClusterName:
-    """What operators call the cluster: one label, since it is also the name of a folder.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Parse a cluster name (one DNS label, also a directory name), or raise `Malformed`."""
     return ClusterName(_label(text, "cluster name", CLUSTER_NAME_CHARACTERS_MAX))
 
 
-@lru_cache(maxsize=256)  # most nodes have the same ones
+@lru_cache(maxsize=256)  # most nodes have the same roles
 def parse_roles(text: str) -> tuple[Role, ...]:
-    """Roles joined by commas, in any order; sorted and without repeats in the answer.
-
-    Roles that this version does not know are kept: a later one may.
+    """Parse, sort and deduplicate comma-separated roles, keeping those unknown to this version.
 
     Raises:
-        Malformed: one of them is no role, or there are too many.
+        Malformed: a role is invalid or there are too many.
     """
     written = sorted({part.strip() for part in text.split(",")}) if text.strip() else []
     for role in written:
@@ -176,7 +147,7 @@ def parse_roles(text: str) -> tuple[Role, ...]:
         if not _ROLE.fullmatch(role):
             raise Malformed(f"role {_shown(role)} is not lower-case letters, digits and hyphens")
     if len(written) > ROLES_MAX:
-        raise Malformed(f"{len(written)} roles; at most {ROLES_MAX} are kept")
+        raise Malformed(f"{len(written)} roles; at most {ROLES_MAX} are allowed")
     return tuple(Role(role) for role in written)
 
 
@@ -206,10 +177,10 @@ def _label_rule(text: str, *, dots: bool = False) -> str:
 
 def _noun(kind: type[KeyId]) -> str:
     return {NodeId: "a node id", ClusterId: "a cluster id", OperatorId: "an operator id"}.get(
-        kind, "an id of a key"
+        kind, "a key id"
     )
 
 
 def _shown(text: str) -> str:
-    """A text from outside on one line, shortened, without control characters."""
+    """Truncate and escape untrusted text for an error message."""
     return repr(text if len(text) <= 40 else text[:37] + "...")

@@ -1,10 +1,7 @@
-"""How records lie in a log, and what can still be read of a damaged one. Pure.
+"""Log record framing (length, CRC-32, data) and recovery from corruption.
 
-Its own file because what is behind damage is found without trusting what is damaged: not even the
-length that says where the next record begins. Each record has its length and a checksum before it.
-Where that does not hold, the next place is looked for where a whole record begins. What lies within
-a damaged record may look like a whole one: what is read behind damage must prove itself, as signed
-papers do, or do no harm. It must not know files.
+Recovery scans for the next valid frame without trusting corrupt lengths. Bytes inside a corrupt
+record can resemble a frame, so salvaged records must be signed or harmless.
 """
 
 import re
@@ -17,37 +14,35 @@ from cluster.base.structs import dataclass
 
 RECORD_BYTES_MAX = 1 << 20
 _HEAD = struct.Struct(">II")
-"""Length of the record, CRC-32 of it."""
+"""Record length and CRC-32."""
 _MAY_BEGIN = re.compile(rb"(?=\0[\0-\x10])(?!\0{4})")
-"""Where a length may stand that is neither 0 nor above the most."""
+"""Matches a plausible non-zero length field."""
 _SEARCH_BYTES_MAX = 1 << 30
-"""Of which checksums are made in the search of one log: below a second of work, and enough for
-8 MB of anything in a row."""
+"""Checksum limit per recovery scan: under a second, enough for 8 MB of contiguous garbage."""
 _UNWRITTEN = bytes(8)
-"""What a crash leaves at the end of a file that had grown already."""
+"""Zeros left by a crash after the file was extended."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Found:
-    """What a log holds."""
+    """The records parsed from a log."""
 
     records: tuple[bytes, ...] = field(repr=False)
     end: int
-    """Behind the last record, whole or damaged; from there on a write was torn."""
+    """Offset after the last complete record, intact or corrupt. The rest is a torn write."""
     damaged_bytes: int = 0
-    """Before that end."""
+    """Corrupt bytes before `end`."""
 
 
 def frame(records: Iterable[bytes]) -> bytes:
-    """Records as they lie in a log."""
+    """Prefix each record with its length and checksum."""
     return b"".join(_HEAD.pack(len(one), zlib.crc32(one)) + one for one in records)
 
 
 def split(content: bytes, begin: int) -> Found:
-    """Whole records from here on, up to the first damage.
+    """Parse records from `begin` to the first corruption.
 
-    Zeros read as records of no length: one may stand (a replaced log ends with one), and two in a
-    row are a hole that no write has filled.
+    Zeros parse as empty records. One is valid (it ends a replaced log); two in a row are a hole.
     """
     records: list[bytes] = []
     if len(content) < begin:
@@ -68,7 +63,7 @@ def split(content: bytes, begin: int) -> Found:
 
 
 def salvage(content: bytes, begin: int) -> Found:
-    """All whole records from here on, also those behind damage."""
+    """Parse all intact records from `begin`, skipping corrupt regions."""
     search = _Search(content)
     found = split(content, begin)
     records, damaged_bytes = list(found.records), 0
@@ -85,22 +80,19 @@ def salvage(content: bytes, begin: int) -> Found:
 
 
 def holds_record(content: bytes, begin: int) -> bool:
-    """Whether a whole record begins somewhere from here on, or that is too much work to tell."""
+    """Whether an intact record follows `begin`; also True if the scan limit is reached."""
     return _Search(content).find(begin) is not None
 
 
 class _Search:
-    """For whole records behind damage, within a bound of work."""
+    """A bounded scan for intact records."""
 
     def __init__(self, content: bytes) -> None:
         self._content = content
         self._left_bytes = _SEARCH_BYTES_MAX
 
     def find(self, begin: int) -> int | None:
-        """Where the next one begins; None if none does.
-
-        The end of the content where the work is used up: all before it counts as damaged then.
-        """
+        """Return the next record's offset, None if there is none, or the end at the scan limit."""
         content = self._content
         for place in _MAY_BEGIN.finditer(content, begin):
             body = place.start() + _HEAD.size
@@ -118,7 +110,7 @@ class _Search:
 
 
 def _is_rotten(content: bytes, begin: int) -> bool:
-    """Whether the last record is all there and has changed since: a torn write leaves less."""
+    """Whether the last record has its full length, so it was corrupted rather than torn."""
     if begin + _HEAD.size > len(content):
         return False
     length, _ = _HEAD.unpack_from(content, begin)

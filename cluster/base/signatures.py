@@ -1,12 +1,6 @@
-"""What it means to sign and to verify, and a keyed-hash stand-in for large simulations.
+"""Signing interfaces with domain separation, and an HMAC substitute for simulations.
 
-Its own file so that everything that signs or verifies can be handed either kind of key, and so
-that simulations need no cryptography library. What is signed always begins with what it is for, so
-that a signature made for one purpose is worth nothing for another. It must not know X.509.
-
-The keyed hash is a simulation's: all verifiers share one table of secrets, which no real cluster
-could. Within a simulation it holds what signatures hold: without a node's signer nobody can speak
-for it.
+The substitute shares one table of secrets among all verifiers, so real clusters cannot use it.
 """
 
 import hashlib
@@ -20,17 +14,17 @@ from cluster.base.errors import Misuse
 from cluster.base.ids import KEY_BYTES
 
 SIGNATURE_BYTES = 64
-"""Source: RFC 8032, section 5.1.6; the stand-in keeps the size."""
+"""RFC 8032, section 5.1.6. The HMAC substitute has the same size."""
 
 RandomBytes = Callable[[int], bytes]
-"""So many bytes from the system's source of randomness, or from a seeded one in a simulation."""
+"""Returns n random bytes; seeded in simulations."""
 
 
 _REMEMBERED_MAX = 4096
 
 
 class Purpose(Enum):
-    """What a signature is for. The first byte differs from those of a certificate and of TLS."""
+    """Domain separation prefixes. The first byte differs from signed X.509 and TLS data."""
 
     OPERATOR_RECORD = b"esnode operator-record 1\x00"
     ADMISSION = b"esnode admission 1\x00"
@@ -42,41 +36,41 @@ class Purpose(Enum):
     JOB_REQUEST = b"esnode job-request 1\x00"
 
     def wrap(self, payload: bytes) -> bytes:
-        """What is really signed."""
+        """Return the bytes to sign: this prefix, then the payload."""
         return self.value + payload
 
 
 class Signer(Protocol):
-    """Holds a private key and shows it to nobody."""
+    """Signs messages without exposing the private key."""
 
     @property
     def public_key(self) -> bytes:
-        """The 32 bytes that others verify with."""
+        """The 32-byte public key."""
         ...
 
     def sign(self, message: bytes) -> bytes:
-        """The 64 bytes of signature over this message."""
+        """Return the 64-byte signature."""
         ...
 
 
 class Verifier(Protocol):
-    """Tells whether a message was signed by the holder of a key."""
+    """Verifies signatures."""
 
     def verify(self, *, public_key: bytes, signature: bytes, message: bytes) -> bool:
-        """Whether it was; never raises, whatever the bytes."""
+        """Whether the signature is valid. Never raises."""
         ...
 
 
 class RememberingVerifier:
-    """A verifier that checks each signature once: logs and admissions are read again and again."""
+    """Caches verification results, because logs and admissions are evaluated repeatedly."""
 
     def __init__(self, verifier: Verifier) -> None:
         self._verifier = verifier
         self._known: dict[bytes, bool] = {}
-        """By a hash of the question: strangers choose what is asked, and records are large."""
+        """Keyed by hash, because inputs are untrusted and can be large."""
 
     def verify(self, *, public_key: bytes, signature: bytes, message: bytes) -> bool:
-        """Whether it was; the same question is answered from memory."""
+        """Whether the signature is valid, using the cache."""
         lengths = struct.pack(">II", len(public_key), len(signature))
         key = hashlib.sha256(lengths + public_key + signature + message).digest()
         held = self._known.get(key)
@@ -91,22 +85,22 @@ class RememberingVerifier:
 
 
 class KeyedHashKeyring:
-    """A simulation's keys: one secret a node, HMAC-SHA512 in the place of Ed25519."""
+    """Simulation keys: one secret per node, with HMAC-SHA512 instead of Ed25519."""
 
     def __init__(self) -> None:
         self._secrets: dict[bytes, bytes] = {}
 
     def new_signer(self, random_bytes: RandomBytes) -> "KeyedHashSigner":
-        """A new secret, known from now on to this keyring."""
+        """Generate and register a secret."""
         secret = random_bytes(KEY_BYTES)
         public_key = hashlib.sha256(b"public half of " + secret).digest()
         if public_key in self._secrets:
-            raise Misuse("the same secret twice: two nodes were given one stream of randomness")
+            raise Misuse("duplicate secret: two nodes use the same random seed")
         self._secrets[public_key] = secret
         return KeyedHashSigner(secret=secret, public_key=public_key)
 
     def verify(self, *, public_key: bytes, signature: bytes, message: bytes) -> bool:
-        """Whether the holder of this key's secret signed the message."""
+        """Whether the HMAC matches the secret registered for this key."""
         secret = self._secrets.get(public_key)
         if secret is None:
             return False
@@ -114,7 +108,7 @@ class KeyedHashKeyring:
 
 
 class KeyedHashSigner:
-    """One simulated node's secret."""
+    """The HMAC signer of a simulated node."""
 
     __slots__ = ("_public_key", "_secret")
 
@@ -124,11 +118,11 @@ class KeyedHashSigner:
 
     @property
     def public_key(self) -> bytes:
-        """What the node is known by; the secret cannot be found from it."""
+        """A one-way hash of the secret."""
         return self._public_key
 
     def sign(self, message: bytes) -> bytes:
-        """The keyed hash of the message."""
+        """Return the HMAC of the message."""
         return hmac.digest(self._secret, message, "sha512")
 
     def __repr__(self) -> str:

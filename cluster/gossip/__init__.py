@@ -1,4 +1,1 @@
-"""Who is here, and what each last said: SWIM with signed statements.
-
-Pure: no clock, no socket, no file, no log. Knows no watt.
-"""
+"""SWIM membership and state dissemination with signed statements. Performs no I/O."""

@@ -1,10 +1,7 @@
-"""What to repeat, how often, within how many bytes.
+"""Retransmit-limited broadcast queue.
 
-Its own file because here bytes are shared out: serf lets membership crowd everything else out of
-its packets, and then the other way round. Each class of news has a share of what is free in a
-datagram; what one leaves over the others take, the most urgent first. Within a class everything
-has its turn. A newer item under the same key replaces the older. It must not know what the items
-say.
+Each priority class gets a share of a datagram's free space, so none starves. Unused space goes to
+the other classes in priority order. Items within a class are sent round-robin.
 """
 
 import math
@@ -14,14 +11,14 @@ from enum import IntEnum
 from cluster.base.structs import dataclass
 
 _SLACK_BYTES = 2
-"""The length in front of each message."""
+"""Size of each message's length prefix."""
 
 
 class Urgency(IntEnum):
-    """Classes of news, the most urgent first."""
+    """Broadcast priority classes, highest first."""
 
     CLAIM = 0
-    """Operators' records, claims, refutations, leaves."""
+    """Operator records, failure claims, refutations and leaves."""
     MEMBER = 1
     SUMMARY = 2
 
@@ -36,12 +33,12 @@ class _Item:
 
 
 def copies(members_count: int, multiplier: int) -> int:
-    """How often each member repeats a piece of news. Source: memberlist, `retransmitLimit`."""
+    """Return the transmissions per broadcast, as in memberlist's `retransmitLimit`."""
     return multiplier * math.ceil(math.log10(members_count + 1))
 
 
 class News:
-    """What this node is still repeating."""
+    """Broadcasts awaiting retransmission."""
 
     def __init__(self) -> None:
         self._classes: dict[Urgency, dict[tuple[object, ...], _Item]] = {u: {} for u in Urgency}
@@ -51,23 +48,23 @@ class News:
 
     @property
     def urgent_count(self) -> int:
-        """How many pieces of the most urgent class are waiting."""
+        """The number of queued broadcasts of the highest priority."""
         return len(self._classes[Urgency.CLAIM])
 
     def add(
         self, key: tuple[object, ...], encoded: bytes, urgency: Urgency, copies_count: int
     ) -> None:
-        """Repeat this so many times, in the place of whatever had the key."""
+        """Queue a broadcast, replacing any with the same key."""
         self.drop(key)
         self._classes[urgency][key] = _Item(encoded, copies_count)
 
     def drop(self, key: tuple[object, ...]) -> None:
-        """Repeat it no more."""
+        """Cancel a broadcast."""
         for items in self._classes.values():
             items.pop(key, None)
 
     def fill(self, free_bytes: int) -> list[bytes]:
-        """What to put into one datagram with so much room; counts as one copy of each."""
+        """Select broadcasts that fit in `free_bytes`, counting one transmission of each."""
         chosen: list[bytes] = []
         if not self:
             return chosen
@@ -81,7 +78,7 @@ class News:
         return chosen
 
     def _first_bytes(self, urgency: Urgency) -> int:
-        """Of the item whose turn it is: a large one must not wait for ever."""
+        """Return the next item's size, which is reserved so that large items do not starve."""
         first = next(iter(self._classes[urgency].values()), None)
         return 0 if first is None else len(first.encoded) + _SLACK_BYTES
 
@@ -103,6 +100,6 @@ class News:
             if item.left_count > 0:
                 items[key] = item
             else:
-                # It is gone from the end as well, where the turns already taken are counted.
+                # `taken` counts items requeued at the end, and this item was not.
                 taken[urgency] -= 1
         return used

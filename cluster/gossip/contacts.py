@@ -1,8 +1,6 @@
-"""Knocking where nobody answers yet: at seeds, at members that were given up, at strangers.
+"""Rate-limited contact attempts to seeds, failed members and unknown senders.
 
-Its own file because cuts heal at any time, so this never ends, and because each of its ways out is
-bounded: whoever can make us open streams could make us do it without end. It must not know what
-comes of a contact.
+Attempts continue indefinitely, because a partition can heal at any time.
 """
 
 import math
@@ -22,11 +20,11 @@ _STRANGERS_PER_SECOND = 20.0
 _STRANGERS_MAX = 100.0
 _TRIES_MAX = 16
 _HURRY_SECONDS = 0.1
-"""So that many accusers make one attempt."""
+"""Coalesces several accusations into one attempt."""
 
 
 class Contacts:
-    """Whom one node tries to reach beside its members."""
+    """Schedules join and reconnect attempts."""
 
     def __init__(
         self,
@@ -46,7 +44,7 @@ class Contacts:
         self._detector = detector
         self._seeds = seeds
         self._answering: dict[Address, NodeId] = {}
-        """Who has answered at a seed: it may be a second address of a member, or one they share."""
+        """The node that answered at each seed, which may be a secondary or shared address."""
         self._rng = rng
         self._strangers_count = _STRANGERS_MAX
         self._strangers_seconds = 0.0
@@ -55,42 +53,41 @@ class Contacts:
         self.due_seconds = math.inf
 
     def seek(self, seeds: Iterable[Address]) -> None:
-        """Knock at these from now on."""
+        """Replace the seed addresses."""
         self._seeds = tuple(seeds)
         self._answering.clear()
 
     def meet_at(self, seed: Address, node_id: NodeId) -> None:
-        """Somebody has answered there, perhaps this node itself."""
+        """Record which node answered at a seed; it may be the local node."""
         member = self._members.get(node_id)
         if seed in self._seeds and (member is None or member.address != seed):
             self._answering[seed] = node_id
 
     def is_here_at(self, address: Address) -> bool:
-        """Whether one that takes part says that it is there, or has answered there as a seed."""
+        """Whether a live member advertises this address or answered there as a seed."""
         met = self._answering.get(address)
-        # An address that many share may lead to somebody else next time: who is alone goes on.
+        # A shared address may reach another node next time, so a lone node keeps trying.
         is_own = met == self._own.node_id and self._members.here_count > 0
         is_met = is_own or (met is not None and met in self._members.roll)
         return is_met or self._members.is_here_at(address)
 
     def places(self) -> dict[NodeId, Address]:
-        """Where each member says that it is, whatever has become of it."""
+        """Return the advertised address of each member, in any status."""
         return {one.node_id: one.address for one in self._members if one.address is not None}
 
     def hurry(self, now: float) -> None:
-        """Others could not reach us: so what we hold against others may be our own fault."""
+        """Reconnect early after being suspected: the local node may have been partitioned."""
         if now - self._hurried_seconds >= self._settings.join_interval_seconds:
             self._hurried_seconds = now
             self._is_hurried = True
             self.due_seconds = min(self.due_seconds, now + _HURRY_SECONDS)
 
     def advance(self, now: float) -> None:
-        """Try one that was given up, more where most were; a seed that is no member, or all."""
+        """Contact a failed member (several if most failed) and a missing seed (all if alone)."""
         is_alone = not self._members.here_count
         settings = self._settings
         failed = self._members.failed
-        # Where most are gone it is rather this node that was: the others may have it back already,
-        # and it must find each of them again.
+        # If most members failed, the local node was probably cut off and must rediscover each.
         is_lost = len(failed) > self._members.here_count or self._is_hurried
         is_urgent = is_alone or is_lost
         self._is_hurried = False
@@ -108,7 +105,7 @@ class Contacts:
             self._outbox.emit(ChainsWanted(ask=seed))
 
     def ask_stranger(self, claimed: NodeId, source: Address, now: float) -> None:
-        """Somebody unknown speaks of our cluster: ask who it is, so many times a second."""
+        """Request an unknown sender's certificates, subject to a rate limit."""
         elapsed = now - self._strangers_seconds
         self._strangers_seconds = now
         left = self._strangers_count + elapsed * _STRANGERS_PER_SECOND

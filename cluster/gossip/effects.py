@@ -1,8 +1,4 @@
-"""What gossip asks of whoever drives it, and what it tells: values, in the order to be done.
-
-Its own file because drivers, simulations and the layer above match on these and on nothing else. It
-must not know how any of it is done.
-"""
+"""Outputs of the gossip state machine, which the driver must execute in order."""
 
 from dataclasses import field
 from enum import StrEnum
@@ -15,11 +11,11 @@ from cluster.gossip.messages import NEVER, Address, Application, Statement, Vers
 
 
 class Status(StrEnum):
-    """What a member is to this node."""
+    """A member's status as seen by the local node."""
 
     ALIVE = "alive"
     DEGRADED = "degraded"
-    """Alive by its last word, but hard to reach, flapping, or in contradiction with itself."""
+    """Alive, but missing probes, flapping or equivocating."""
     SUSPECT = "suspect"
     FAILED = "failed"
     LEFT = "left"
@@ -28,18 +24,18 @@ class Status(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Head:
-    """The newest that is known of one origin: kept on disk, so that nothing older is believed."""
+    """The highest versions seen from a node, persisted to reject replays after a restart."""
 
     node_id: NodeId
     member: Version = NEVER
     state: Version = NEVER
     has_left: bool = False
-    """Whether that was its good-bye: then nobody waits for it."""
+    """Whether the node left gracefully, so it is not reported as failed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Send:
-    """Put these bytes on the wire."""
+    """Send a datagram."""
 
     to: Address
     datagram: bytes = field(repr=False)
@@ -47,7 +43,7 @@ class Send:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberChanged:
-    """A member is now something else to this node, and why."""
+    """A member's status changed."""
 
     node_id: NodeId
     before: Status | None
@@ -57,24 +53,21 @@ class MemberChanged:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PersistHeads:
-    """Keep these; the next life of this node is handed them."""
+    """Persist the high-water marks for the next incarnation."""
 
     heads: tuple[Head, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PersistEpoch:
-    """Keep this as our epoch *before* the sends that follow."""
+    """Persist the incarnation number *before* any later send."""
 
     epoch: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ChainsWanted:
-    """Fetch certificates over the stream and hand in who they speak for.
-
-    Without ids: exchange all introductions with whoever is there.
-    """
+    """Fetch and validate certificates over a stream. Empty `node_ids` requests a full sync."""
 
     ask: Address
     node_ids: tuple[NodeId, ...] = ()
@@ -82,7 +75,7 @@ class ChainsWanted:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Deliver:
-    """A message for the layer above; its sender signed it, and it was not heard before."""
+    """Deliver an authenticated, deduplicated application message."""
 
     sender: NodeId
     message: Application
@@ -90,7 +83,7 @@ class Deliver:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperatorRecordHeard:
-    """A record that claims to be an operator's. Judge it; relay and obey it if it stands."""
+    """An unverified operator record arrived. Apply and relay it if it is valid."""
 
     record: bytes = field(repr=False)
     source: Address
@@ -98,7 +91,7 @@ class OperatorRecordHeard:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Equivocated:
-    """A node said two things under one number. The statements prove it to anybody."""
+    """A node signed conflicting statements with the same version."""
 
     node_id: NodeId
     proof: tuple[Statement, ...]
@@ -106,14 +99,14 @@ class Equivocated:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Paused:
-    """We were not running for so long; this node accuses nobody until it is up to date."""
+    """The local process was paused; it suspects no member until it has caught up."""
 
     pause_seconds: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rejected:
-    """Something that came in was dropped."""
+    """An incoming datagram or message was dropped."""
 
     reason: Reason
     source: Address
@@ -121,7 +114,7 @@ class Rejected:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaveEnded:
-    """As many peers as asked for know that this node has left, or the time for it is over."""
+    """A graceful leave was acknowledged by enough peers, or timed out."""
 
     informed_count: int
 

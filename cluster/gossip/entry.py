@@ -1,10 +1,7 @@
-"""An entry: one version of what one node said, or the proof that it said two things under it.
+"""Versioned gossip entries with a commutative, associative and idempotent merge.
 
-Its own file because here it is decided which statement wins, and all members must decide alike
-whatever came first. Merging takes the higher version; at equal versions it keeps both contents, the
-two of lowest hash if there are more. So merging is commutative, associative and idempotent, and an
-entry with two contents is a proof that anybody can check: the origin, or a clone of it, signed
-twice under one number. It must not know who holds it.
+The higher version wins. At equal versions the two contents with the lowest hashes are kept, as
+proof that the origin or a clone of it equivocated.
 """
 
 import hashlib
@@ -21,7 +18,7 @@ _CONTENTS_MAX = 2
 
 
 class Slot(Enum):
-    """What of a node a statement replaces."""
+    """The per-node record that a statement replaces."""
 
     MEMBER = "member"
     STATE = "state"
@@ -38,24 +35,24 @@ _SLOTS = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Held:
-    """One version of one slot, with what was said under it: one content, or a proof of two."""
+    """One version of a record: a single statement, or two that prove equivocation."""
 
     version: Version
     statements: tuple[Statement, ...]
 
     @property
     def is_equivocal(self) -> bool:
-        """Whether the origin contradicted itself."""
+        """Whether the origin signed conflicting statements with this version."""
         return len(self.statements) > 1
 
     @property
     def content_hash(self) -> int:
-        """Of all that was said under this version; 64 bits."""
+        """A 64-bit hash of the statements, excluding signatures."""
         return hash_of(*(content_of(one) for one in self.statements))
 
 
 def slot_of(kind: Kind) -> Slot:
-    """Which slot statements of a kind go to; claims have none."""
+    """Return the slot of a statement kind. Claims have no slot."""
     slot = _SLOTS.get(kind)
     if slot is None:
         raise Misuse(f"{kind.name} is a claim, not a record")
@@ -63,20 +60,20 @@ def slot_of(kind: Kind) -> Slot:
 
 
 def content_of(statement: Statement) -> bytes:
-    """What was said, without the signature: to sign the same twice is no contradiction."""
+    """Strip the signature, since signing the same content twice is not equivocation."""
     return statement.encoded[:-SIGNATURE_BYTES]
 
 
 def hold(statement: Statement) -> Held:
-    """One statement as an entry."""
+    """Wrap a statement in an entry."""
     return Held(version=statement.version, statements=(statement,))
 
 
 def merge(left: Held, right: Held) -> Held:
-    """Both as one entry, whichever came first."""
+    """Merge two entries; argument order does not matter."""
     if left.version != right.version:
         return left if left.version > right.version else right
-    # Of two signatures under one content the lower is kept, so that the order does not matter.
+    # For equal contents keep the lower signature, so the merge is commutative.
     contents: dict[bytes, Statement] = {}
     for one in sorted((*left.statements, *right.statements), key=lambda one: one.encoded):
         contents.setdefault(content_of(one), one)
@@ -85,17 +82,17 @@ def merge(left: Held, right: Held) -> Held:
 
 
 def bucket_of(node_id: NodeId) -> int:
-    """Which of the 64 buckets an id is in; ids are hashes, so all fill alike."""
+    """Return the node's digest bucket. IDs are hashes, so buckets fill evenly."""
     return node_id[0] % BUCKETS
 
 
 def entry_hash(origin: NodeId, held: Held) -> int:
-    """What an entry adds to the digest of a view."""
+    """Return an entry's contribution to the membership digest."""
     return hash_of(bytes(origin), held.content_hash.to_bytes(8, "big"))
 
 
 def hash_of(*parts: bytes) -> int:
-    """Of some bytes, each with its length; 64 bits."""
+    """Return a 64-bit hash of the length-prefixed parts."""
     digest = hashlib.blake2b(digest_size=8)
     for part in parts:
         digest.update(len(part).to_bytes(4, "big"))

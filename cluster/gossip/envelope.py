@@ -1,17 +1,12 @@
-"""What is around every datagram, and the door at which it is judged, cheapest question first.
+"""Datagram framing, authentication and replay protection. Layout: `docs/protocol.md`.
 
-Its own file because it decides what junk may cost. The order: length, format, cluster, known
-sender, freshness, signature; only then does anybody decode the rest. Freshness is a window over the
-sender's own numbers, as in IPsec, so reordered datagrams pass and repeated ones do not. Each
-source may fail so many signatures a second, and all together; then what comes is dropped without a
-look. Where a member's own datagrams come from is familiar: each such source keeps a share that no
-other can use up, also while all of them are forged.
+Checks run cheapest first, before any decoding: length, format, cluster, sender, replay window (RFC
+4303, section 3.4.3), signature. Signature failures are rate-limited per source and overall. Each
+*familiar* source (one that has sent valid datagrams) has a reserved quota, which holds even if all
+member addresses are spoofed.
 
-A datagram that only carries statements needs no second signature: it proves nothing about its
-sender, moves no window, and its statements are verified one by one.
-
-It must not know messages. Layout: `docs/protocol.md`. Source of the window: RFC 4303, section
-3.4.3.
+A datagram of statements only may be unsigned. It does not authenticate its sender or advance the
+replay window; each statement is verified separately.
 """
 
 import math
@@ -28,19 +23,18 @@ from cluster.gossip.settings import DATAGRAM_BYTES_MAX, GossipSettings
 
 _SIGNED = 0xE1
 _BARE = 0xE2
-"""The format; another one would have other first bytes."""
+"""Format markers; a new format needs new values."""
 _HEAD = struct.Struct(">B16s16sQQ")
 HEAD_BYTES = _HEAD.size
 PAYLOAD_BYTES_MAX = DATAGRAM_BYTES_MAX - HEAD_BYTES - SIGNATURE_BYTES
 _WINDOW = 64
 _SOURCES_MAX = 1024
 _FAMILIAR_PER_SENDER_MAX = 4
-"""Sources of one member that are familiar: it has one, and others after a move. So nobody crowds
-out the sources of others, and there are few for each member known."""
+"""Allows address changes without letting one member crowd out the sources of others."""
 
 
 class Reason(StrEnum):
-    """Why something that came in was dropped; each is a counter."""
+    """Why input was dropped; used as a counter label."""
 
     LENGTH = "length"
     FORMAT = "format"
@@ -54,13 +48,13 @@ class Reason(StrEnum):
     MALFORMED = "malformed"
     CONTRADICTS_CERTIFICATE = "contradicts-certificate"
     UNANCHORED = "unanchored"
-    """An application's message before the sender has answered a question of this life of ours."""
+    """An application message arrived before its sender acked a nonce of this incarnation."""
     NOT_ALLOWED = "not-allowed"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Envelope:
-    """A datagram that came through the door."""
+    """A datagram with its header parsed."""
 
     sender: NodeId
     version: Version
@@ -77,14 +71,14 @@ def seal(
     version: Version,
     signer: Signer | None,
 ) -> bytes:
-    """A datagram; without a signer one that may only carry statements."""
+    """Build a datagram. Without a signer, it may only carry statements."""
     form = _BARE if signer is None else _SIGNED
     data = _HEAD.pack(form, cluster_id, sender, version.epoch, version.sequence) + payload
     return data if signer is None else data + signer.sign(Purpose.DATAGRAM.wrap(data))
 
 
 def look(datagram: bytes, cluster_id: ClusterId) -> Envelope | Reason:
-    """A datagram as far as its head tells. Nothing is proved by it."""
+    """Parse a datagram's header without authenticating it."""
     if not HEAD_BYTES < len(datagram) <= DATAGRAM_BYTES_MAX:
         return Reason.LENGTH
     form, cluster, sender, epoch, sequence = _HEAD.unpack_from(datagram)
@@ -105,7 +99,7 @@ def look(datagram: bytes, cluster_id: ClusterId) -> Envelope | Reason:
 
 
 def claimed_sender(datagram: bytes) -> NodeId:
-    """Who a datagram of the right length and cluster says that it is from. Anybody can say so."""
+    """Return the unauthenticated sender ID of a datagram with a valid header."""
     return NodeId(_HEAD.unpack_from(datagram)[2])
 
 
@@ -116,7 +110,7 @@ class _Window:
     seen_bits: int = 0
     is_anchored: bool = False
     sources: dict[Address, None] = field(default_factory=dict)
-    """Where good datagrams of this sender came from: the first, and then the latest, that last."""
+    """Sources of valid datagrams: the first seen, then the others from oldest to newest."""
 
     def admits(self, version: Version) -> bool:
         if version.epoch != self.epoch:
@@ -142,13 +136,13 @@ class _Allowance:
     left_count: float
     at_seconds: float
     share_seconds: float = -math.inf
-    """When it last used what is kept for it alone."""
+    """When the source last used its reserved quota."""
     senders_count: int = 0
-    """Whose good datagrams came from this source lately; a thief can forge where his come from."""
+    """Members recently seen at this source; a compromised member can spoof its address."""
 
 
 class Door:
-    """Judges what comes in, for one node of one cluster."""
+    """Authenticates incoming datagrams and rejects replays."""
 
     def __init__(
         self,
@@ -171,10 +165,10 @@ class Door:
         self._all_strangers = _Allowance(left_count=every, at_seconds=0.0)
         self._all_familiar = _Allowance(left_count=every, at_seconds=0.0)
         self.checks_total = 0
-        """Signatures that were checked."""
+        """Signature verifications performed."""
 
     def open(self, datagram: bytes, source: Address, now: float) -> Envelope | Reason:
-        """Let a datagram in, or say why not."""
+        """Return the accepted datagram, or the reason for dropping it."""
         seen = look(datagram, self._cluster_id)
         if isinstance(seen, Reason):
             return seen
@@ -198,7 +192,7 @@ class Door:
     def open_relayed(
         self, datagram: bytes, sender: NodeId, source: Address, now: float
     ) -> Envelope | Reason:
-        """Let in what a helper passes on from whom it asked. Its nonce shows that it is fresh."""
+        """Authenticate a relayed ack. Its nonce, not the replay window, proves freshness."""
         seen = look(datagram, self._cluster_id)
         if isinstance(seen, Reason):
             return seen
@@ -210,7 +204,7 @@ class Door:
         return self._check(seen, public_key, source, now) or seen
 
     def verify(self, check: Callable[[], bool], source: Address, now: float) -> Reason | None:
-        """Ask a question that costs a signature, on the account of a source."""
+        """Run a signature check, charging a failure to the source's quota."""
         if not self._may_check(source, now):
             return Reason.BUDGET
         self.checks_total += 1
@@ -220,20 +214,20 @@ class Door:
         return Reason.SIGNATURE
 
     def anchor(self, sender: NodeId) -> None:
-        """A sender has answered a nonce of ours: what is in its window was said in our time."""
+        """Mark a sender's replay window as fresh after it acked a local nonce."""
         window = self._windows.setdefault(sender, _Window())
         if not window.is_anchored:
             window.is_anchored = True
-            # What it sent before this answer may be somebody's recording.
+            # Anything sent before this ack could be a replay.
             window.seen_bits = 2**_WINDOW - 1
 
     def is_anchored(self, sender: NodeId) -> bool:
-        """Whether a sender has done so since we started."""
+        """Whether the sender has acked a local nonce since startup."""
         window = self._windows.get(sender)
         return window is not None and window.is_anchored
 
     def floor(self, sender: NodeId, epoch: int) -> None:
-        """Refuse lives of a sender before this one."""
+        """Reject the sender's incarnations below `epoch`."""
         window = self._windows.setdefault(sender, _Window())
         if epoch > window.epoch:
             window.epoch, window.highest, window.seen_bits = epoch, 0, 0
@@ -254,9 +248,9 @@ class Door:
         )
 
     def _remember(self, window: _Window, source: Address, now: float) -> None:
-        """Make a source familiar.
+        """Mark a source as familiar.
 
-        The first of a sender stays: others may pass on what it signed for them, from many ports.
+        A sender's first source is never evicted: others can replay its datagrams from many ports.
         """
         sources = window.sources
         if source not in sources:

@@ -1,12 +1,8 @@
-"""Finds out who does not answer: SWIM's probing with Lifeguard's care.
+"""SWIM probing with Lifeguard's local health awareness.
 
-Its own file because it holds the timers of failure detection and nothing of what is believed. Every
-`probe_interval_seconds` one member is asked, which `targets` chooses. It gets a ping; after a
-time-out that suits it a second one, while helpers ask for us; when the interval is over without a
-sign of life it is accused. The answer of a target comes back under its own signature even through a
-helper: a helper can be silent, but it cannot lie.
-
-It must not know bytes, or how claims are weighed.
+Each probe interval, one member is pinged. After an adaptive timeout it is pinged again, directly
+and through helpers; if still silent when the interval ends, it is suspected. Relayed acks carry the
+target's signature, so a helper can drop them but not forge them.
 """
 
 import math
@@ -25,22 +21,22 @@ from cluster.gossip.settings import GossipSettings
 from cluster.gossip.suspicions import Doubts
 
 _AGAIN_RATIO_MAX = 0.6
-"""Of the interval: helpers need the rest."""
+"""Maximum fraction of the interval for the direct probe; indirect probes need the rest."""
 _REMIND_SECONDS = 1.0
-"""Between two attempts to reach one of those that this node accuses."""
+"""Interval between extra pings to members that the local node suspects."""
 _CLAIMS_SHOWN = 2
 _SLOWER_RATIO = 5.0
-"""Of the last of fifty on a busy machine beside the first, until each knew who was there."""
+"""Ratio of slowest to fastest join time among 50 agents on a busy machine."""
 _SILENT_RATIO = 3
-"""Of newcomers, silent ones for each that has answered: more than that are not gone but busy."""
+"""Above this ratio of silent to responsive new members, assume overload rather than failure."""
 _READING_SECONDS = 0.04
-"""Of one machine, until two cores have read who one more newcomer is, for each of them."""
+"""Time for all agents on a two-core machine to validate one more joining member."""
 _FAVOURS_MAX = 64
 _ERRANDS_MAX = 64
 
 
 class Detector:
-    """Asks members whether they are there."""
+    """Probes members and suspects those that do not respond."""
 
     def __init__(
         self,
@@ -63,7 +59,7 @@ class Detector:
         self.hush_until_seconds = 0.0
         self._began_seconds = self._arrival_seconds = 0.0
         self.answered_seconds: float | None = None
-        """When anybody last answered us, or when we began."""
+        """Time of the last response from any peer, or of startup."""
         self._round: Round | None = None
         self._favours: dict[int, Favour] = {}
         self._errands: dict[int, Errand] = {}
@@ -73,13 +69,13 @@ class Detector:
         self._remind_seconds = math.inf
 
     def start(self, now: float) -> None:
-        """Begin to probe, not all members at the same moment."""
+        """Start probing at a random offset."""
         if self.answered_seconds is None:
             self.answered_seconds = self._began_seconds = now
         self._next_seconds = now + self._rng.random() * self._settings.probe_interval_seconds
 
     def begin_anew(self, now: float) -> None:
-        """We have slept: what was asked before that proves nothing."""
+        """Discard outstanding probes after a local pause."""
         self._round = None
         self._favours.clear()
         self._errands.clear()
@@ -87,20 +83,20 @@ class Detector:
         self.start(now)
 
     def hush(self, until_seconds: float) -> None:
-        """Accuse nobody until then: silence may be our own fault."""
+        """Suppress suspicion until the given time, because the local node may be at fault."""
         self.hush_until_seconds = max(self.hush_until_seconds, until_seconds)
 
     def arrive(self, now: float) -> None:
-        """We have met the first others; what took us long may take others several times as long."""
+        """Start a grace period after joining, scaled by how long the local join took."""
         self.hush(now + self._settings.arrival_seconds)
         slowest_seconds = _SLOWER_RATIO * (now - self._began_seconds)
         self._arrival_seconds = min(slowest_seconds, self._settings.newcomer_seconds)
-        # Those who came with us are reading who is here: to ask them now would only hold them up.
+        # Probes would slow down other joining nodes, which are still validating the member list.
         reading_seconds = _READING_SECONDS * self._members.here_count
         self._next_seconds = now + min(reading_seconds, self._settings.arrival_seconds)
 
     def deadline(self) -> float:
-        """When to be called next."""
+        """Return when `advance` is next due."""
         due = min(self._next_seconds, self._remind_seconds)
         if self._round is not None:
             due = min(due, self._round.due_seconds)
@@ -109,14 +105,13 @@ class Detector:
         return due
 
     def advance(self, now: float) -> None:
-        """Do what is due."""
+        """Run due timers."""
         self._end_favours(now)
         current = self._round
         if current is not None and now >= current.due_seconds:
             if not current.is_again:
                 current.is_again = True
-                # While nobody is accused all may be busy, and to ask again and through others is
-                # what would keep them so.
+                # While suspicion is suppressed, peers may be overloaded; retries would add load.
                 if now >= self.hush_until_seconds:
                     self._ask_again(current, now)
             if now >= current.ends_seconds:
@@ -127,7 +122,7 @@ class Detector:
             self._remind(now)
 
     def run_errand(self, member: Member, extra: list[Message], now: float) -> int | None:
-        """Ping without judging; the nonce, or None where the member has no address."""
+        """Send a ping that cannot cause suspicion. Return its nonce, or None without an address."""
         if member.address is None:
             return None
         if len(self._errands) >= _ERRANDS_MAX:
@@ -138,7 +133,7 @@ class Detector:
         return nonce
 
     def hear_ack(self, nonce: int, sender: NodeId, datagram: bytes, now: float) -> bool:
-        """An answer; whether it is to a question of ours."""
+        """Handle an ack; return whether it matches a locally initiated ping."""
         favour = self._favours.get(nonce)
         if favour is not None and favour.target == sender:
             del self._favours[nonce]
@@ -155,11 +150,11 @@ class Detector:
         return True
 
     def awaited_through_helpers(self) -> NodeId | None:
-        """Whose answer a helper may bring."""
+        """Return the current probe's target, whose ack a helper may relay."""
         return None if self._round is None else self._round.target
 
     def hear_relayed_ack(self, nonce: int, now: float) -> bool:
-        """The answer that a helper brought, whose signature was checked."""
+        """Handle a verified relayed ack; return whether it matches the current probe."""
         current = self._round
         if current is None or current.nonce != nonce:
             return False
@@ -169,18 +164,18 @@ class Detector:
         return True
 
     def hear_nack(self, nonce: int, helper: NodeId) -> None:
-        """A helper could not reach it either."""
+        """Record that a helper's indirect probe failed."""
         if self._round is not None and self._round.nonce == nonce and helper in self._round.helpers:
             self._round.nacks[helper] = None
 
     def hear_request(
         self, request: PingRequest, asker: Member, reply_to: Address, now: float
     ) -> None:
-        """Ask somebody for somebody else."""
+        """Perform an indirect probe for another member."""
         target = self._members.get(request.target)
         if target is None or target.address is None or len(self._favours) >= _FAVOURS_MAX:
             return
-        # The address that we know, not the one in the request: we ask no strangers for anybody.
+        # Ignore the request's address, so peers cannot direct pings at arbitrary hosts.
         self._favours[request.nonce] = Favour(
             asker=asker.node_id,
             reply_to=reply_to,
@@ -192,8 +187,8 @@ class Detector:
         self._outbox.send(target.address, [ping, *claims(target)])
 
     def hear_refused(self, address: Address, now: float) -> None:
-        """Nobody listens there, says the machine itself. Believed only if we have just asked."""
-        self.answered_seconds = now  # the way to that machine is open: we are not cut off
+        """Handle ICMP port unreachable. It is evidence only for an outstanding probe."""
+        self.answered_seconds = now  # the host is reachable, so this node is not isolated
         current = self._round
         if current is not None and current.address == address and not current.is_refused:
             current.is_refused = True
@@ -240,7 +235,7 @@ class Detector:
             self._outbox.send(current.address, [self._ping(current.nonce, target), *claims(target)])
 
     def _helpers(self, target: Member) -> list[Member]:
-        """Some who take part, rather not those in doubt: half may have gone at once."""
+        """Pick helpers for indirect probes, avoiding suspects in case of a mass failure."""
         count = self._settings.helpers_count
         drawn = self._members.draw(self._rng, 3 * count, target.node_id)
         return sorted(drawn, key=_is_doubtful)[:count]
@@ -249,15 +244,15 @@ class Detector:
         self._round = None
         target = self._members.get(current.target)
         if target is None or current.again_seconds < self.hush_until_seconds:
-            return  # nobody has asked it again: one lost answer accuses nobody
+            return  # the probe was not retried, and one lost ack is not evidence
         heard = target.heard_seconds
         if heard is not None and heard > current.began_seconds:
             return
         if target.version != current.version:
-            return  # it has spoken since
+            return  # refuted or restarted during the probe
         if heard is None and self._may_be_arriving(target, now):
             return
-        # A helper that has come into doubt meanwhile says nothing about us by its silence.
+        # A missing nack from a suspect helper does not count against local health.
         asked = [one for one in current.helpers if self._is_sound(one)]
         missing = [one for one in asked if one not in current.nacks]
         self.health.probe_failed(
@@ -268,9 +263,9 @@ class Detector:
             self._accuse(current.target, Evidence.SILENCE, current.began_seconds, now)
 
     def _may_be_arriving(self, target: Member, now: float) -> bool:
-        """Whether one that never answered may still be reading who is here.
+        """Whether a member that never responded may still be joining.
 
-        So it is where it has come lately and we took as long, or where hardly any newcomer answers.
+        True within the join grace period, or if most new members are silent.
         """
         if now - target.changed_seconds < self._arrival_seconds:
             return True
@@ -306,7 +301,7 @@ class Detector:
             self._remind_seconds = min(self._remind_seconds, now + _REMIND_SECONDS)
 
     def _remind(self, now: float) -> None:
-        """Tell one that this node accuses so itself: the news of it may never have come there."""
+        """Notify a suspect directly, in case the broadcast did not reach it."""
         accused = [
             one
             for one in self._members.suspects
@@ -335,7 +330,7 @@ class Detector:
 
 
 def claims(member: Member) -> list[Message]:
-    """What is held against a member, to be shown to it so that it can refute."""
+    """Return the latest claims against a member, to send to it for refutation."""
     return [*list(member.claims.values())[-_CLAIMS_SHOWN:]]
 
 

@@ -1,8 +1,4 @@
-"""The fields of an array from the wire, each read as what it must be.
-
-Its own file because messages and statements are both such arrays. Whatever the value, out comes one
-of the right kind or `DecodeError`. It must not know any message.
-"""
+"""Field readers for gossip messages and statements. Invalid values raise `DecodeError`."""
 
 from collections.abc import Sequence
 
@@ -23,7 +19,7 @@ Fields = Sequence[Value]
 
 
 def read_body(body: bytes, count: int) -> Fields:
-    """The first fields of a body."""
+    """Decode the first `count` fields of a statement body."""
     try:
         return take(decode_document(body), count)
     except DecodeError:
@@ -33,15 +29,15 @@ def read_body(body: bytes, count: int) -> Fields:
 
 
 def take(fields: Fields, count: int, *defaults: Value) -> Fields:
-    """So many fields; what follows is of a later version, what is missing has its default."""
+    """Return `count` fields, ignoring extra ones and filling missing ones from `defaults`."""
     missing = max(0, count - len(fields))
     if missing > len(defaults):
-        raise DecodeError(f"{len(fields)} fields where {count} are needed")
+        raise DecodeError(f"expected {count} fields, got {len(fields)}")
     return (*fields[:count], *defaults[len(defaults) - missing :])
 
 
 def read_address(value: Value) -> Address:
-    """HOST:PORT; whether it leads anywhere shows when it is used."""
+    """Read a HOST:PORT string, checking only its length."""
     text = read_text(value)
     if not text or len(text) > ADDRESS_CHARACTERS_MAX:
         raise DecodeError("not an address")
@@ -49,12 +45,12 @@ def read_address(value: Value) -> Address:
 
 
 def read_node_id(value: Value) -> NodeId:
-    """A node id."""
+    """Read a node ID."""
     if not isinstance(value, bytes) or len(value) != KEY_ID_BYTES:
         raise DecodeError("not a node id")
     return NodeId(value)
 
 
 def read_version(epoch: Value, sequence: Value) -> Version:
-    """A version, of its two numbers."""
+    """Read a version from its epoch and sequence number."""
     return Version(epoch=read_number(epoch), sequence=read_number(sequence))

@@ -1,8 +1,4 @@
-"""How a node leaves: it says so, signed, and waits until some peers have answered that they know.
-
-Its own file because a good-bye that is only gossiped is lost with the node that gossips it. It must
-not know what others make of it.
-"""
+"""Graceful leave with acknowledgements, since a broadcast alone can be lost on exit."""
 
 import math
 import random
@@ -22,7 +18,7 @@ _AGAIN_SECONDS = 0.3
 
 
 class Farewell:
-    """The end of one node's part."""
+    """Resends the leave statement until selected peers acknowledge it."""
 
     def __init__(
         self,
@@ -47,7 +43,7 @@ class Farewell:
         self.is_over = False
 
     def begin(self, rng: random.Random, now: float) -> None:
-        """Choose the peers that shall know, and tell them."""
+        """Select peers and send them the leave statement."""
         peers = self._members.draw(rng, self._settings.leave_peers_count)
         self._peers = {one.node_id: None for one in peers}
         self._asked_count = len(peers)
@@ -56,7 +52,7 @@ class Farewell:
         self.advance(now)
 
     def advance(self, now: float) -> None:
-        """Tell those again who have not answered, until it has taken too long."""
+        """Resend to peers that have not acknowledged, until the timeout."""
         if now >= self._ends_seconds or not self._peers:
             self._end()
             return
@@ -69,7 +65,7 @@ class Farewell:
                     self._nonces[nonce] = node_id
 
     def hear_ack(self, nonce: int) -> None:
-        """A peer has answered a ping that carried our good-bye."""
+        """Record a peer's acknowledgement of the leave."""
         peer = self._nonces.get(nonce)
         if peer is None or self.is_over:
             return

@@ -1,9 +1,7 @@
-"""What a node replies to each message of a peer.
+"""Handlers for incoming gossip messages.
 
-Its own file because it is the protocol's conversation, apart from timers and from belief. Whoever
-asks is answered at the address that the question came from. A member that we take for failed or
-suspect is shown the claims, so that it can refute; one whose view differs is sent a summary. It
-must not know time-outs.
+Replies go to the source address. Suspect and failed senders receive the claims against them so that
+they can refute; senders with a different digest receive a summary.
 """
 
 import hashlib
@@ -39,19 +37,18 @@ from cluster.gossip.wire import decode_payload
 
 _WARN_SECONDS = 0.5
 _SUMMARY_SECONDS = 0.2
-"""At least this long between two summaries of one peer that are answered."""
+"""Minimum interval between answering summaries from one peer."""
 _SEEN_MAX = 4096
 _STATES_MAX = 8
 _STANDING_MAX = 256
 _OFFERED_MAX = 4
 _RECORDS_PER_SECOND = 20.0
 _RECORDS_MAX = 64.0
-"""Operators' records that the layer above is asked to judge: anybody can send one that is false,
-and each costs a signature. Those that stand cost nothing."""
+"""Burst limit for verifying untrusted operator records. Valid records are refunded."""
 
 
 class Answers:
-    """Replies for one node."""
+    """Dispatches incoming messages and sends replies."""
 
     def __init__(
         self,
@@ -65,7 +62,7 @@ class Answers:
     ) -> None:
         self.views_equal_total = 0
         self.views_different_total = 0
-        """Of pings and acks: whether the peer's view was ours."""
+        """Pings and acks whose digest differed from the local digest."""
         self._farewell = farewell
         self._settings = settings
         self._outbox = outbox
@@ -79,7 +76,7 @@ class Answers:
         self._records_seconds = 0.0
 
     def answer(self, message: Message, envelope: Envelope, source: Address, now: float) -> None:
-        """Reply to one message of a datagram that came through the door."""
+        """Handle one message of an accepted datagram."""
         match message:
             case Ping():
                 self._answer_ping(message, envelope.sender, source, now)
@@ -115,9 +112,9 @@ class Answers:
                 self._beliefs.hear(message, source, now)
 
     def answer_earlier_life(self, datagram: bytes, source: Address, now: float) -> None:
-        """Show a node that counts from too low what it once signed, so that it can go on above.
+        """Send a node with a stale incarnation its latest record, so it can advance past it.
 
-        Or show it to whoever replays its datagrams, a few times a second, which tells them nothing.
+        A replay also triggers this reply, which is rate-limited and reveals no secret.
         """
         seen = look(datagram, self._beliefs.cluster_id)
         if isinstance(seen, Reason):
@@ -131,7 +128,7 @@ class Answers:
             self._outbox.send_all(source, held.statements, 1)
 
     def keep_record(self, record: bytes) -> None:
-        """An operator's record that stands: offered to whoever sees the cluster otherwise."""
+        """Cache a valid operator record to offer to peers whose digest differs."""
         self._mark_record(record)
         self._records_left_count += 1
         if len(self._records_standing) >= _STANDING_MAX:
@@ -139,7 +136,7 @@ class Answers:
         self._records_standing[record] = None
 
     def _offer_records(self, to: Address) -> None:
-        # Who lacks a removal differs from us in its digest until it has it, so this ends.
+        # A peer that missed a removal has a different digest only until it receives the record.
         offered = list(self._records_standing)[:_OFFERED_MAX]
         for record in offered:
             self._records_standing[record] = self._records_standing.pop(record)
@@ -147,7 +144,7 @@ class Answers:
             self._outbox.send(to, [OperatorNews(record=one) for one in offered], has_news=False)
 
     def _mark_record(self, record: bytes) -> None:
-        """The layer above need not judge it again."""
+        """Mark a record as seen, so it is not verified again."""
         if len(self._records_seen) >= _SEEN_MAX:
             self._records_seen.pop(next(iter(self._records_seen)))
         self._records_seen[hashlib.sha256(record).digest()] = None
@@ -217,7 +214,7 @@ class Answers:
         left = self._records_left_count + max(0.0, elapsed) * _RECORDS_PER_SECOND
         self._records_left_count = min(_RECORDS_MAX, left)
         if self._records_left_count < 1:
-            self._outbox.reject(Reason.BUDGET, source)  # it comes again, or over a stream
+            self._outbox.reject(Reason.BUDGET, source)  # gossip or a stream sync retries
             return
         self._records_left_count -= 1
         self._mark_record(record)
@@ -227,7 +224,7 @@ class Answers:
         if self._beliefs.door.is_anchored(sender):
             self._outbox.emit(Deliver(sender=sender, message=message))
             return
-        # It may be a recording from before our start. An answer to a nonce shows what is not.
+        # Possibly a replay from before startup: challenge the sender with a nonce.
         self._outbox.reject(Reason.UNANCHORED, source)
         member = self._beliefs.members.get(sender)
         if member is not None and now - member.warned_seconds >= _WARN_SECONDS:

@@ -1,8 +1,4 @@
-"""Which versions to keep on disk, said now and then.
-
-Its own file because what is kept protects the next life from the past, not this one from anything.
-It must not know how or where it is kept.
-"""
+"""Periodic persistence of peer versions, for replay protection across restarts."""
 
 import math
 
@@ -13,11 +9,11 @@ from cluster.gossip.outbox import Outbox
 from cluster.gossip.settings import GossipSettings
 
 _SOON_SECONDS = 3.0
-"""Long enough that a mass join is written once or twice."""
+"""Batches a mass join into one or two writes."""
 
 
 class HeadsKept:
-    """The newest versions of every origin, as they were last handed over."""
+    """Schedules writes of each member's highest known versions."""
 
     def __init__(
         self,
@@ -37,13 +33,11 @@ class HeadsKept:
         self.due_seconds = math.inf
 
     def start(self, now: float) -> None:
-        """Nothing is new yet."""
+        """Schedule the first write."""
         self.due_seconds = now + self._interval_seconds
 
     def notice(self, now: float) -> None:
-        """Somebody has come or left: a crash soon after must not lose the way to the others, nor
-        make one that has left look as if it were missing.
-        """
+        """Write early after a join or leave, so that a crash does not lose the change."""
         if self._members.partings_total > self._partings_total:
             self._partings_total = self._members.partings_total
             self.due_seconds = now
@@ -52,7 +46,7 @@ class HeadsKept:
             self.due_seconds = min(self.due_seconds, now + _SOON_SECONDS)
 
     def advance(self, now: float) -> None:
-        """Hand them over, if there is anything new."""
+        """Request a write if any version changed."""
         self.due_seconds = now + self._interval_seconds
         heads = self._members.heads(self._floors)
         if heads != self._heads:

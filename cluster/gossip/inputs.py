@@ -1,7 +1,4 @@
-"""What comes in from the network.
-
-Its own file because drivers and simulations make these. It must not know what becomes of them.
-"""
+"""Network inputs to the gossip state machine."""
 
 from dataclasses import field
 from typing import TypeAlias
@@ -12,7 +9,7 @@ from cluster.gossip.messages import Address
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Datagram:
-    """Bytes that came from an address."""
+    """A received datagram."""
 
     source: Address
     data: bytes = field(repr=False)
@@ -20,14 +17,14 @@ class Datagram:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Refused:
-    """The machine at an address says that nobody listens there (ICMP port unreachable)."""
+    """An ICMP port unreachable error for an address."""
 
     address: Address
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Backlog:
-    """What comes next has lain here for so long: this node is behind with its work."""
+    """The queueing delay of the next input, which indicates local overload."""
 
     waited_seconds: float
 

@@ -1,15 +1,11 @@
-"""How much a node trusts its own view: Lifeguard's local health.
-
-Its own file because it is one number with its rules. A node that misses what others get through is
-probably itself the slow one, so it probes more slowly and waits longer before it accuses. It must
-not know members.
+"""Lifeguard's local health multiplier: a node that appears slow probes less aggressively.
 
 Source: Dadgar, Phillips, Currey, "Lifeguard: Local Health Awareness", section IV-A.
 """
 
 
 class LocalHealth:
-    """0 is well; at the highest score this node waits that many times longer."""
+    """A score that scales probe intervals and timeouts."""
 
     __slots__ = ("_score", "_score_max")
 
@@ -19,23 +15,23 @@ class LocalHealth:
 
     @property
     def score(self) -> int:
-        """0 to the maximum."""
+        """The current score; 0 is healthy."""
         return self._score
 
     @property
     def factor(self) -> float:
-        """What intervals and time-outs of probes are multiplied by."""
+        """The multiplier for probe intervals and timeouts."""
         return 1.0 + self._score
 
     def probe_succeeded(self) -> None:
-        """Somebody answered."""
+        """Lower the score after an ack."""
         self._score = max(0, self._score - 1)
 
     def probe_failed(self, *, helpers_asked_count: int, nacks_count: int) -> None:
-        """Nobody answered. Helpers that sent not even a nack speak against us, not the target."""
+        """Raise the score by the number of missing nacks, or by one if no helper was asked."""
         missing = helpers_asked_count - nacks_count if helpers_asked_count else 1
         self._score = min(self._score_max, self._score + max(0, missing))
 
     def was_accused(self) -> None:
-        """We had to refute: others could not reach us."""
+        """Raise the score after refuting a suspicion."""
         self._score = min(self._score_max, self._score + 1)

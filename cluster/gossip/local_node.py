@@ -1,8 +1,4 @@
-"""What this node says of itself: its key, its life's number, its versions.
-
-Its own file because nobody else may raise a version of ours. It must not know whom anything is sent
-to.
-"""
+"""The local node's identity, incarnation and sequence numbers."""
 
 from dataclasses import field
 
@@ -18,18 +14,18 @@ from cluster.gossip.statements import claim_body, member_body, sign_statement
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Identity:
-    """Who this node is, as handed in at its start."""
+    """The local node's identity at startup."""
 
     cluster_id: ClusterId
     introduction: Introduction
     addresses: tuple[Address, ...]
     chain_hash: bytes = field(repr=False, default=b"")
     epoch: int
-    """Raised and on disk before anything is sent."""
+    """The incarnation number; must be incremented and persisted before any send."""
 
 
 class Own:
-    """Signs for this node and counts."""
+    """Versions and signs the local node's statements and datagrams."""
 
     def __init__(self, identity: Identity, signer: Signer) -> None:
         self._identity = identity
@@ -42,46 +38,46 @@ class Own:
 
     @property
     def node_id(self) -> NodeId:
-        """Whose key it is."""
+        """The local node ID."""
         return self._identity.introduction.node_id
 
     @property
     def introduction(self) -> Introduction:
-        """What its certificate says."""
+        """The identity in the local certificate."""
         return self._identity.introduction
 
     @property
     def cluster_id(self) -> ClusterId:
-        """Which cluster it is in."""
+        """The local cluster ID."""
         return self._identity.cluster_id
 
     @property
     def address(self) -> Address | None:
-        """Where others find it."""
+        """The primary advertised address."""
         return self._addresses[0] if self._addresses else None
 
     @property
     def epoch(self) -> int:
-        """The number of this life."""
+        """The current incarnation number."""
         return self._epoch
 
     @property
     def member(self) -> Statement:
-        """The member record in force."""
+        """The current signed member record."""
         return self._member
 
     def refute(self) -> Statement:
-        """Say again that we are here, in a version that voids every claim about the one before."""
+        """Sign a newer member record, which voids all claims against earlier versions."""
         self._member = self._sign_member(self._member.version.next())
         return self._member
 
     def move(self, addresses: tuple[Address, ...]) -> Statement:
-        """Say that we are somewhere else now."""
+        """Sign a member record with new addresses."""
         self._addresses = addresses
         return self.refute()
 
     def outlive(self, seen: Version) -> Statement:
-        """Begin a life after one that others know of and we do not: our disk is an older one."""
+        """Start an incarnation above `seen`, for example after a restore from an old backup."""
         self._epoch = max(self._epoch, seen.epoch) + 1
         self._counts = dict.fromkeys(self._counts, 0)
         self._datagrams_total = 0
@@ -89,23 +85,23 @@ class Own:
         return self._member
 
     def leave(self) -> Statement:
-        """Say that we have gone."""
+        """Sign a leave statement."""
         self._member = self._sign(Kind.LEFT, self._member.version.next(), ())
         return self._member
 
     def say(self, kind: Kind, body: Fields) -> Statement:
-        """A statement of a kind that only counts up: a state, a summary."""
+        """Sign a state or summary with the next sequence number."""
         self._counts[kind] += 1
         return self._sign(kind, Version(epoch=self._epoch, sequence=self._counts[kind]), body)
 
     def accuse(self, kind: Kind, claim: Claim) -> Statement:
-        """A claim about somebody else."""
+        """Sign a claim that another member is suspect or failed."""
         self._counts[Kind.SUSPECT] += 1
         version = Version(epoch=self._epoch, sequence=self._counts[Kind.SUSPECT])
         return self._sign(kind, version, claim_body(claim))
 
     def seal(self, payload: bytes, *, is_signed: bool) -> bytes:
-        """A datagram of ours."""
+        """Build an outgoing datagram."""
         sequence = 0
         if is_signed:
             self._datagrams_total += 1

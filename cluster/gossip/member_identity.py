@@ -1,8 +1,4 @@
-"""Who a node is, as far as a certificate says so.
-
-Its own file because everything in gossip asks for it and nothing in gossip judges it. It must not
-know certificates.
-"""
+"""Member identity as gossip sees it; the caller validates certificates."""
 
 from dataclasses import field
 
@@ -12,7 +8,7 @@ from cluster.base.structs import dataclass
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Introduction:
-    """Who a certificate, judged by somebody else, speaks for."""
+    """A node's identity, taken from a validated certificate."""
 
     node_id: NodeId
     public_key: bytes = field(repr=False)

@@ -1,18 +1,13 @@
-"""Who is here: the members as this node sees them, and what each is to it.
+"""The member list and its status transitions.
 
-Its own file because everything asks it and only `beliefs` changes it. A member is known by its key;
-its address, name and rack are what it last signed. The states:
+- alive -> suspect: a probe failed
+- suspect -> failed: see `suspicion_timer`
+- suspect or failed -> alive: the member refuted with a higher version
+- any -> left: the member left gracefully
+- left -> alive: the member restarted
+- any -> removed: an operator removed the member; its statements are ignored
 
-    alive -> suspect            somebody could not reach it
-    suspect -> alive            it raised its version
-    suspect -> failed           see `suspicion`
-    failed -> alive             it raised its version
-    any -> left                 it said so itself
-    left -> alive               a later life of it
-    any -> removed              an operator said so; nothing it says counts any more
-
-*degraded* is not a state of its own but what an alive one looks like while it is hard to reach.
-It must not know messages or time-outs.
+*Degraded* is derived for alive members and is not stored.
 """
 
 import math
@@ -37,7 +32,7 @@ _SPREAD_WEIGHT = 0.25
 
 
 class RoundTrips:
-    """How long one peer takes to answer. Source: RFC 6298, section 2."""
+    """A peer's round-trip time estimator (RFC 6298, section 2)."""
 
     __slots__ = ("_mean_seconds", "_spread_seconds")
 
@@ -47,11 +42,11 @@ class RoundTrips:
 
     @property
     def mean_seconds(self) -> float | None:
-        """Smoothed; None before the first answer."""
+        """The smoothed round-trip time; None before the first sample."""
         return self._mean_seconds
 
     def add(self, seconds: float) -> None:
-        """One more answer."""
+        """Add a sample."""
         if self._mean_seconds is None:
             self._mean_seconds, self._spread_seconds = seconds, seconds / 2
             return
@@ -60,7 +55,7 @@ class RoundTrips:
         self._mean_seconds += _WEIGHT * (seconds - self._mean_seconds)
 
     def timeout_seconds(self, settings: GossipSettings) -> float:
-        """How long to wait for this peer before help is asked for."""
+        """Return the direct probe timeout for this peer."""
         if self._mean_seconds is None:
             return settings.probe_timeout_max_seconds
         wanted = self._mean_seconds + 4 * self._spread_seconds
@@ -70,7 +65,7 @@ class RoundTrips:
 
 
 class Flaps:
-    """How often a member was suspected lately; old times count half every half-life."""
+    """An exponentially decaying count of a member's suspicions and restarts."""
 
     __slots__ = ("_at_seconds", "_score")
 
@@ -79,11 +74,11 @@ class Flaps:
         self._at_seconds = 0.0
 
     def score(self, now: float, half_life_seconds: float) -> float:
-        """The sum, as it has faded until now."""
+        """Return the decayed count."""
         return self._score * math.exp2(-max(0.0, now - self._at_seconds) / half_life_seconds)
 
     def add(self, now: float, half_life_seconds: float) -> None:
-        """Once more."""
+        """Record a flap."""
         self._score = self.score(now, half_life_seconds) + 1.0
         self._at_seconds = now
 
@@ -98,16 +93,16 @@ class Member:
     status: Status
     changed_seconds: float
     heard_seconds: float | None = None
-    """When it last answered this node itself, or a new state of it came."""
+    """Time of the last ack or new state from the member."""
     suspicion: Suspicion | None = None
     claims: dict[NodeId, Statement] = field(default_factory=dict, repr=False)
-    """What its accusers signed, to be shown to it."""
+    """Signed claims against the member, by accuser."""
     state_body: bytes | None = field(default=None, repr=False)
     state_seconds: float | None = None
     state_version: Version = NEVER
     is_quarantined: bool = False
     misses_count: int = 0
-    """Pings in a row that it did not answer directly."""
+    """Consecutive direct probes without an ack."""
     round_trips: RoundTrips = field(default_factory=RoundTrips)
     flaps: Flaps = field(default_factory=Flaps)
     synced_seconds: float = -math.inf
@@ -115,21 +110,21 @@ class Member:
 
     @property
     def node_id(self) -> NodeId:
-        """Whose key it is."""
+        """The member's node ID."""
         return self.introduction.node_id
 
     @property
     def address(self) -> Address | None:
-        """Where it says that it is."""
+        """The primary advertised address."""
         return self.record.addresses[0] if self.record.addresses else None
 
     @property
     def is_here(self) -> bool:
-        """Whether it takes part: alive, or only suspected."""
+        """Whether the member is live: alive or suspect."""
         return self.status in (Status.ALIVE, Status.SUSPECT)
 
     def shown(self, now: float, settings: GossipSettings) -> Status:
-        """Its state for people and for the layer above."""
+        """Return the reported status, which may be degraded."""
         if self.status is not Status.ALIVE:
             return self.status
         flaps = self.flaps.score(now, settings.flap_half_life_seconds)
@@ -140,7 +135,7 @@ class Member:
 
 
 def missing_member(introduction: Introduction, since_seconds: float) -> Member:
-    """One that is known by its certificate alone, and should have spoken by now."""
+    """Build a failed member for a node that has a certificate but has sent no record."""
     return Member(
         introduction=introduction,
         record=MemberRecord(name=introduction.name, rack=introduction.rack, addresses=()),
@@ -151,27 +146,23 @@ def missing_member(introduction: Introduction, since_seconds: float) -> Member:
 
 
 class Members:
-    """Everybody but this node itself.
-
-    What is asked for in every round is kept up to date change by change, so that nothing but a view
-    costs a walk through all members.
-    """
+    """All members except the local node, indexed so that protocol rounds need no full scan."""
 
     def __init__(self, own_id: NodeId, own_rack: RackId, ground: Ground = BARE) -> None:
         self._own_id = own_id
         self._own_rack = own_rack
         self._ground = ground
         self._members: dict[NodeId, Member] = {}
-        """Of those on the ground, the ones that were ever asked for."""
+        """Baseline members are added on first access."""
         self._new_count = 0
-        """Of those that are not on the ground."""
+        """Members outside the shared baseline."""
         self._forgotten: dict[NodeId, None] = {}
-        """Of those that are on the ground."""
+        """Baseline members that were reaped."""
         self._began_seconds = 0.0
         self.partings_total = 0
-        """How often one has left in good order."""
+        """Graceful leaves observed."""
         self.roll = Roll(ground.order, ground.places)
-        """Those who take part."""
+        """IDs of live members."""
         self.roll.strike(own_id)
         self._mates: dict[NodeId, Member] = {}
         self._suspects: dict[NodeId, Member] = {}
@@ -182,7 +173,7 @@ class Members:
             self.get(node_id)
 
     def start(self, now: float) -> None:
-        """Time begins."""
+        """Set the start time from which status ages are measured."""
         self._began_seconds = now
         for member in self._members.values():
             member.changed_seconds = max(member.changed_seconds, now)
@@ -198,7 +189,7 @@ class Members:
                 yield self._from_ground(node_id)
 
     def forget(self, member: Member) -> None:
-        """One that was removed is not even shown any more."""
+        """Reap a removed member."""
         node_id = member.node_id
         self._members.pop(node_id, None)
         self._racks.get(member.introduction.rack, {}).pop(node_id, None)
@@ -208,7 +199,7 @@ class Members:
             self._new_count -= 1
 
     def get(self, node_id: NodeId) -> Member | None:
-        """One of them."""
+        """Look up a member by ID."""
         member = self._members.get(node_id)
         if member is None and node_id in self._ground.places and self._is_shown(node_id):
             member = self._members[node_id] = self._from_ground(node_id)
@@ -216,7 +207,7 @@ class Members:
         return member
 
     def add(self, member: Member) -> None:
-        """Somebody new, or back after having been forgotten."""
+        """Add a new or previously reaped member."""
         self._members[member.node_id] = member
         if member.node_id in self._forgotten:
             del self._forgotten[member.node_id]
@@ -229,12 +220,12 @@ class Members:
     def renew(
         self, member: Member, introduction: Introduction, record: MemberRecord, version: Version
     ) -> None:
-        """It has said something newer of itself."""
+        """Apply a newer member record."""
         member.introduction, member.record, member.version = introduction, record, version
         self._locate(member)
 
     def change(self, member: Member, after: Status, reason: str, now: float) -> MemberChanged:
-        """A member is something else from now on; the effect that says so."""
+        """Set a member's status and return the change event."""
         before = member.status
         member.status = after
         member.changed_seconds = now
@@ -244,39 +235,39 @@ class Members:
 
     @property
     def here_count(self) -> int:
-        """How many take part."""
+        """The number of live members."""
         return len(self.roll)
 
     @property
     def here(self) -> list[Member]:
-        """Those who take part; a walk through all of them."""
+        """All live members; takes linear time."""
         return self._known(self.roll)
 
     @property
     def mates(self) -> list[Member]:
-        """Those of them in this node's own rack."""
+        """Live members of the local rack."""
         return list(self._mates.values())
 
     @property
     def suspects(self) -> list[Member]:
-        """Those in doubt."""
+        """Members under suspicion."""
         return list(self._suspects.values())
 
     @property
     def failed(self) -> list[Member]:
-        """Those given up, who are tried for ever all the same."""
+        """Failed members, which are retried indefinitely."""
         return list(self._failed.values())
 
     def draw(self, rng: random.Random, count: int, without: NodeId | None = None) -> list[Member]:
-        """So many of those who take part, by chance."""
+        """Sample up to `count` live members."""
         return self._known(self.roll.draw(rng, count, without))
 
     def is_mate(self, member: Member) -> bool:
-        """Whether it takes part, in this node's own rack."""
+        """Whether the member is live and in the local rack."""
         return member.node_id in self._mates
 
     def is_here_at(self, address: Address) -> bool:
-        """Whether one that takes part says that it is there."""
+        """Whether a live member advertises this address."""
         node_id = self._addresses.get(address) or self._ground.addresses.get(address)
         if node_id is None or node_id not in self.roll:
             return False
@@ -284,18 +275,18 @@ class Members:
         return member is None or member.address == address
 
     def rack_mates(self) -> list[Member]:
-        """All in this node's own rack, whatever has become of them."""
+        """Return the members of the local rack, in any status."""
         rack = self._own_rack
         ids = dict.fromkeys((*self._ground.racks.get(rack, ()), *self._racks.get(rack, ())))
         return self._known(ids)
 
     def rack_of(self, member: Member) -> list[NodeId]:
-        """All ids in a member's rack, whatever has become of them."""
+        """Return the node IDs in a member's rack, in any status."""
         rack = member.introduction.rack
         return [*self._ground.racks.get(rack, ()), *self._racks.get(rack, ())]
 
     def heads(self, floors: dict[NodeId, Head]) -> tuple[Head, ...]:
-        """The newest versions, with those from before this life of whoever was not heard since."""
+        """Merge current member versions with the persisted high-water marks."""
         newest = dict(self._ground.heads)
         newest.pop(self._own_id, None)
         newest.update(floors)
@@ -331,7 +322,7 @@ class Members:
             self._addresses[member.address] = member.node_id
 
     def _place(self, member: Member) -> None:
-        """Into the lists that it belongs to now."""
+        """Update the status indexes for a member."""
         node_id, status = member.node_id, member.status
         if member.is_here:
             self.roll.add(node_id)

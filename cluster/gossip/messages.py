@@ -1,9 +1,7 @@
-"""What peers say to each other: the wire contract on one screen.
+"""Gossip message types; see `docs/protocol.md`.
 
-Its own file so that it can be read at once, beside `docs/protocol.md`. Two kinds of things travel.
-A *statement* is signed by whoever makes it and relayed byte for byte: a relay can forge nothing. A
-*message* is between two peers, and is worth as much as the envelope around it. It must not know how
-either is written as bytes (`wire`), nor what follows from it (`swim`).
+A *statement* is signed by its origin and relayed unchanged. Other messages pass between two peers
+and are authenticated by their envelope.
 """
 
 from dataclasses import field
@@ -14,49 +12,48 @@ from cluster.base.ids import NodeId, NodeName, RackId
 from cluster.base.structs import dataclass
 
 Address = NewType("Address", str)
-"""HOST:PORT. Where a node is to be found; never who it is."""
+"""HOST:PORT. Never used as an identity."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, order=True)
 class Version:
-    """Of what one node says. Only that node's signature can raise it.
+    """Orders a node's statements without a clock. Only that node can sign a higher version.
 
-    The epoch is a counter that the node keeps on disk and raises at each start, so no clock is
-    needed to order two lives of one node; the sequence counts within a life.
+    `epoch` is the persisted incarnation number; `sequence` counts within an incarnation.
     """
 
     epoch: int
     sequence: int
 
     def next(self) -> "Version":
-        """The one after it in the same life."""
+        """Return the next version in the same incarnation."""
         return Version(epoch=self.epoch, sequence=self.sequence + 1)
 
 
 NEVER = Version(epoch=0, sequence=0)
-"""Older than anything that was ever said."""
+"""Lower than every real version."""
 
 
 class Kind(IntEnum):
-    """What a statement is. Numbers are never used again for something else."""
+    """Statement types. Values must never be reused."""
 
     MEMBER = 1
-    """I am here: name, rack, addresses, hash of my certificates. Raising its version refutes."""
+    """SWIM's alive message. A higher version refutes suspicion."""
     STATE = 2
-    """How I am; opaque, once a second, inside the rack."""
+    """Opaque node state, sent to rack peers every second."""
     SUMMARY = 3
-    """How my rack is; opaque, across racks, by the rack's live node of lowest id."""
+    """Opaque rack summary, broadcast by the rack's live node with the lowest ID."""
     SUSPECT = 4
-    """I could not reach that one."""
+    """The signer's probe of the subject failed."""
     FAILED = 5
-    """I have given that one up."""
+    """The signer declared the subject failed."""
     LEFT = 6
-    """I have gone, of my own will. Takes the place of my member record."""
+    """The signer left gracefully. Replaces its member record."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Statement:
-    """Something one node signed. Its bytes are kept, since they are what is passed on."""
+    """A signed statement, with its original encoding for relaying."""
 
     kind: Kind
     signer: NodeId
@@ -67,7 +64,7 @@ class Statement:
 
     @property
     def is_claim(self) -> bool:
-        """Whether it is about somebody else."""
+        """Whether the statement reports another member as suspect or failed."""
         return self.kind is Kind.SUSPECT or self.kind is Kind.FAILED
 
 
@@ -79,7 +76,7 @@ class MemberRecord:
     rack: RackId
     addresses: tuple[Address, ...]
     chain_hash: bytes = field(repr=False, default=b"")
-    """Of the certificates that travel over the stream."""
+    """Hash of the certificate chain, which is fetched over a stream."""
 
 
 class Evidence(IntEnum):
@@ -87,7 +84,7 @@ class Evidence(IntEnum):
 
     SILENCE = 0
     REFUSED = 1
-    """Its machine answered that nobody listens on the port."""
+    """The host returned ICMP port unreachable."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -109,18 +106,18 @@ class RackSummary:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ping:
-    """Are you there? Answered at once, and only by the one who is asked."""
+    """A probe, acknowledged immediately and only by its target."""
 
     nonce: int
     target: NodeId
     view_digest: int
     is_bare: bool = False
-    """The answer shall carry nothing else, so that it can be relayed whole."""
+    """Requests an ack without piggybacked messages, so that it can be relayed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ack:
-    """I am. The nonce was chosen by whoever asked, so an old answer answers nothing."""
+    """A probe response. Echoing the nonce prevents replay."""
 
     nonce: int
     view_digest: int
@@ -128,7 +125,7 @@ class Ack:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PingRequest:
-    """Ask that one for me; with my nonce, so that its answer is to me."""
+    """A request for an indirect probe with the requester's nonce (SWIM's ping-req)."""
 
     nonce: int
     target: NodeId
@@ -137,28 +134,28 @@ class PingRequest:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Nack:
-    """I asked as you wished, and heard nothing either. Says that *I* can be reached."""
+    """Reports a failed indirect probe, proving that the helper is reachable."""
 
     nonce: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Relayed:
-    """The answer that came for you: the other's whole datagram, under its own signature."""
+    """The target's signed ack datagram, forwarded by a helper."""
 
     datagram: bytes = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Summary:
-    """My view in 64 hashes, one a bucket of ids: where do we differ?"""
+    """The sender's membership digest, split into 64 buckets for anti-entropy."""
 
     buckets: tuple[int, ...] = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Entry:
-    """What I hold of one member."""
+    """The version and hash of the sender's record for one member."""
 
     node_id: NodeId
     version: Version
@@ -167,32 +164,32 @@ class Entry:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Page:
-    """All that I hold of one bucket, from one id to another, both included."""
+    """The sender's entries in an inclusive ID range of one bucket."""
 
     begin: bytes
     end: bytes
     entries: tuple[Entry, ...]
     is_reply: bool = False
-    """Ends the exchange: what is newer here is sent, no further page."""
+    """If set, the receiver sends its newer records but no further page."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StateDigest:
-    """States of my rack that are overdue here, with what I have of each: who has a newer one?"""
+    """A request for rack peer states newer than the listed versions."""
 
     entries: tuple[Entry, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperatorNews:
-    """A record signed by an operator; gossip carries it first and does not judge it."""
+    """An operator record, which gossip carries at top priority without verifying it."""
 
     record: bytes = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Application:
-    """A message of a layer above, from one node to another."""
+    """A unicast message from a higher layer."""
 
     channel: int
     priority: int

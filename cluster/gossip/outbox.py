@@ -1,9 +1,4 @@
-"""Effects on their way out, and datagrams filled to the brim.
-
-Its own file because every part of gossip sends, and each datagram should also carry news. What a
-part must say comes first; what is free afterwards is shared out by `rumors`. It must not know why
-anything is sent.
-"""
+"""Outgoing effects and datagram assembly. Broadcasts are piggybacked in unused space."""
 
 from collections.abc import Iterable, Sequence
 
@@ -19,13 +14,13 @@ from cluster.gossip.settings import GossipSettings
 from cluster.gossip.wire import encode_message, join_messages
 
 OPAQUE_BYTES_MAX = 1200
-"""Of a message or record that gossip does not look into; with its frame it fits a datagram."""
+"""Largest application message or operator record that fits a datagram with its framing."""
 _FRAME_BYTES = 2
 _MESSAGES_MAX = 255
 
 
 class Outbox:
-    """Collects effects until a public verb hands them over."""
+    """Buffers effects until the state machine returns them."""
 
     def __init__(self, own: Own, settings: GossipSettings, members: Members) -> None:
         self._own = own
@@ -34,23 +29,23 @@ class Outbox:
         self._effects: list[Effect] = []
         self.news = News()
         self.is_urgent = False
-        """News that should not wait for the next round."""
+        """Whether a broadcast should be sent before the next gossip interval."""
 
     def emit(self, effect: Effect) -> None:
-        """One more thing to do."""
+        """Queue an effect."""
         self._effects.append(effect)
 
     def reject(self, reason: Reason, source: Address) -> None:
-        """Count something that was dropped."""
+        """Report dropped input."""
         self._effects.append(Rejected(reason=reason, source=source))
 
     def drain(self) -> list[Effect]:
-        """What is to be done, in order."""
+        """Remove and return the queued effects, in order."""
         effects, self._effects = self._effects, []
         return effects
 
     def send(self, to: Address, messages: Sequence[Message], *, has_news: bool = True) -> None:
-        """One datagram. What does not fit is left out from the end; a lost one would be too."""
+        """Send one datagram. Messages that do not fit are dropped, like packet loss."""
         parts: list[bytes] = []
         free = PAYLOAD_BYTES_MAX - _FRAME_BYTES
         for message in messages:
@@ -66,7 +61,7 @@ class Outbox:
             self.emit(Send(to=to, datagram=self._own.seal(payload, is_signed=is_signed)))
 
     def send_all(self, to: Address, statements: Iterable[Statement], datagrams_max: int) -> None:
-        """Statements in as few datagrams as hold them, up to a bound; reconciliation goes on."""
+        """Pack statements into at most `datagrams_max` datagrams; anti-entropy sends the rest."""
         batch: list[Statement] = []
         used = 0
         for statement in statements:
@@ -83,16 +78,16 @@ class Outbox:
             self.send(to, batch, has_news=False)
 
     def spread(self, statement: Statement, urgency: Urgency, subject: NodeId | None = None) -> None:
-        """Repeat a statement to the cluster."""
+        """Broadcast a statement."""
         self.spread_as(news_key(statement.kind, statement.signer, subject), statement, urgency)
 
     def spread_as(self, key: tuple[object, ...], statement: Statement, urgency: Urgency) -> None:
-        """The same, in the place of whatever has this key."""
+        """Broadcast a statement, replacing any queued under `key`."""
         self.news.add(key, encode_message(statement), urgency, self._copies_count)
         self.is_urgent = self.is_urgent or urgency is Urgency.CLAIM
 
     def spread_record(self, record: bytes) -> None:
-        """Repeat an operator's record to the cluster."""
+        """Broadcast an operator record."""
         encoded = encode_message(OperatorNews(record=record))
         self.news.add((record,), encoded, Urgency.CLAIM, self._copies_count)
         self.is_urgent = True
@@ -104,17 +99,13 @@ class Outbox:
 
 
 def news_key(kind: Kind, signer: NodeId, subject: NodeId | None) -> tuple[object, ...]:
-    """What a newer statement replaces in the queue."""
+    """Return the queue key under which a newer statement replaces an older one."""
     if subject is not None:
         return ("claim", signer, subject)
     return ("summary" if kind is Kind.SUMMARY else "member", signer)
 
 
 def check_opaque(opaque: bytes) -> None:
-    """Whether something that gossip does not look into fits a datagram.
-
-    Raises:
-        Misuse: it does not.
-    """
+    """Raise `Misuse` if an opaque payload does not fit in a datagram."""
     if len(opaque) > OPAQUE_BYTES_MAX:
         raise Misuse(f"{len(opaque)} bytes do not fit into a datagram; send them by stream")

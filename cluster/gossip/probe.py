@@ -1,8 +1,4 @@
-"""One question to one member, and one that is asked for somebody else.
-
-Its own file because a round is where evidence comes from: whom it asked, since when, who helped,
-what came back. It decides nothing. It must not know members or messages.
-"""
+"""State of outstanding probes."""
 
 from dataclasses import field
 
@@ -13,31 +9,31 @@ from cluster.gossip.messages import Address, Version
 
 @dataclass(slots=True, kw_only=True)
 class Round:
-    """A probe of ours. Asked directly, then again and through helpers, then judged."""
+    """A locally initiated probe: direct first, then retried directly and indirectly."""
 
     target: NodeId
     version: Version
-    """Of the target when it was asked: silence says nothing about a later one."""
+    """The target's version when probed; a timeout is no evidence against a later version."""
     address: Address
     nonce: int
     began_seconds: float
     again_seconds: float
     ends_seconds: float
     is_again: bool = False
-    """Helpers have been asked."""
+    """Whether the indirect phase has started."""
     is_refused: bool = False
     helpers: dict[NodeId, None] = field(default_factory=dict)
     nacks: dict[NodeId, None] = field(default_factory=dict)
 
     @property
     def due_seconds(self) -> float:
-        """When something has to be done about it."""
+        """The deadline of the current phase."""
         return self.ends_seconds if self.is_again else self.again_seconds
 
 
 @dataclass(slots=True, kw_only=True)
 class Favour:
-    """A probe for somebody else, with that one's nonce."""
+    """An indirect probe performed for another member."""
 
     asker: NodeId
     reply_to: Address
@@ -48,7 +44,7 @@ class Favour:
 
 @dataclass(slots=True, kw_only=True)
 class Errand:
-    """A ping whose silence proves nothing: to one who is given up, or when we leave."""
+    """A ping whose timeout is ignored, as used for reconnecting and leaving."""
 
     target: NodeId
     sent_seconds: float

@@ -1,8 +1,4 @@
-"""Whom to ask next: those who are missed, those in doubt, those near them, and everybody in turn.
-
-Its own file because how soon a death is noticed depends on whom one asks, and nothing else does. It
-must not know how anybody is asked.
-"""
+"""Probe target selection: overdue rack peers, suspects, their rack peers, then round-robin."""
 
 import random
 
@@ -13,17 +9,16 @@ from cluster.gossip.sampling import Turns
 from cluster.gossip.settings import GossipSettings
 
 _PROBERS = 4
-"""So many members, on average, leave their round each interval to ask one suspect, or one that
-shares a rack with suspects."""
+"""Expected extra probes per interval, cluster-wide, for a suspect or one of its rack peers."""
 _WITNESSED_COUNT = 4
-"""A suspect with so many accusers needs no more of them."""
+"""Accusers after which a suspect gets no extra probes."""
 _SUSPECTS_RATIO_MAX = 0.34
 _NEIGHBOURS_RATIO_MAX = 0.25
-"""The round must go on: there may be others."""
+"""These ratios leave room for round-robin probes to detect other failures."""
 
 
 class Targets:
-    """Chooses for one node."""
+    """Selects probe targets."""
 
     def __init__(
         self, *, settings: GossipSettings, members: Members, own_id: NodeId, rng: random.Random
@@ -35,7 +30,7 @@ class Targets:
         self._turns = Turns(members.roll, rng)
 
     def next(self, now: float) -> Member | None:
-        """Whom to ask now; None where nobody is left."""
+        """Return the next target, or None if there is no live member."""
         overdue = self._overdue(now)
         if overdue:
             return self._rng.choice(overdue)
@@ -48,7 +43,7 @@ class Targets:
         return None if node_id is None else self._members.get(node_id)
 
     def _overdue(self, now: float) -> list[Member]:
-        """Rack mates whose state, which comes every second, has not come."""
+        """Return rack peers whose periodic state is overdue."""
         limit = now - self._settings.state_overdue_seconds
         return [
             one
@@ -59,7 +54,7 @@ class Targets:
         ]
 
     def _witnessless(self, suspects: list[Member]) -> Member | None:
-        """A suspect of others that this node has not tried to reach itself."""
+        """Possibly pick a suspect that needs the local node's confirmation."""
         doubtful = [
             one
             for one in suspects
@@ -70,7 +65,7 @@ class Targets:
         return self._perhaps(doubtful, _SUSPECTS_RATIO_MAX)
 
     def _near(self, suspects: list[Member]) -> Member | None:
-        """Somebody in the rack of a suspect: power fails by the rack."""
+        """Possibly pick a suspect's rack peer, since power failures affect whole racks."""
         rack = self._members.rack_of(self._rng.choice(suspects))
         near = [one for one in map(self._members.get, rack) if one is not None]
         return self._perhaps(
@@ -78,7 +73,7 @@ class Targets:
         )
 
     def _perhaps(self, offered: list[Member], ratio_max: float) -> Member | None:
-        """One of these, so often that together all members ask each of them as often as is good."""
+        """Pick a candidate with a probability that yields `_PROBERS` probes cluster-wide."""
         wanted = _PROBERS * len(offered) / max(1, self._members.here_count)
         if offered and self._rng.random() < min(ratio_max, wanted):
             return self._rng.choice(offered)

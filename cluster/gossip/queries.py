@@ -1,9 +1,4 @@
-"""Looking at what one node knows, for as little as the question costs.
-
-Its own file because a view of everybody takes milliseconds in a large cluster, and most of those
-who ask each second want to know about their rack, or whether this node is cut off. It changes
-nothing.
-"""
+"""Read-only gossip queries. Prefer partial views: a full view can take milliseconds."""
 
 from dataclasses import fields
 
@@ -29,7 +24,7 @@ from cluster.gossip.view import (
 
 
 class Outlook:
-    """What one node can tell."""
+    """Builds snapshots of gossip state."""
 
     def __init__(
         self,
@@ -52,7 +47,7 @@ class Outlook:
         self._answers = answers
 
     def view(self, now: float) -> GossipView:
-        """All of it: a walk through all members."""
+        """Return a full snapshot; scans all members."""
         standing = self.standing(now)
         return GossipView(
             members=view_members((*self._members, *self._beliefs.absent(now)), self._settings, now),
@@ -61,7 +56,7 @@ class Outlook:
         )
 
     def standing(self, now: float) -> Standing:
-        """How this node stands to the others."""
+        """Return the local node's status."""
         answered = self._detector.answered_seconds
         return Standing(
             node_id=self._own.node_id,
@@ -78,17 +73,17 @@ class Outlook:
         )
 
     def mates(self, now: float) -> tuple[MemberView, ...]:
-        """The members of this node's own rack, whatever has become of them, by id."""
+        """Return the local rack's members in any status, sorted by ID."""
         in_order = sorted(self._members.rack_mates(), key=lambda one: one.node_id)
         return tuple(view_member(one, self._settings, now) for one in in_order)
 
     def chain_named_by(self, node_id: NodeId) -> bytes:
-        """The hash of the certificates that a member itself calls its own; empty if unheard."""
+        """Return the certificate chain hash that a member advertises; empty if unknown."""
         member = self._members.get(node_id)
         return b"" if member is None else member.record.chain_hash
 
     def racks(self, now: float) -> dict[RackId, RackView]:
-        """What the speakers of the other racks said last."""
+        """Return the latest summary of each other rack."""
         return view_racks(
             self._own,
             self._members,
@@ -98,5 +93,5 @@ class Outlook:
         )
 
     def steady_seconds(self, now: float) -> float | None:
-        """For how long nobody has come, gone or been suspected; None where nobody else is known."""
+        """Return the time since the last status change, or None without other members."""
         return min((now - one.changed_seconds for one in self._members), default=None)

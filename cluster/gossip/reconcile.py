@@ -1,19 +1,13 @@
-"""Two members whose views differ find out where, and send each other what is missing.
+"""Push/pull anti-entropy, which repairs lost broadcasts.
 
-Its own file because it is what makes gossip certain: news is repeated a few times and may be lost;
-a difference of digests is noticed with the next ping. The conversation:
+1. A pings B, and their digests differ.
+2. B sends a summary of 64 bucket hashes.
+3. A sends records for B's empty buckets, and pages of versions for other differing buckets.
+4. B sends its newer records, and a reply page if A is ahead.
+5. A sends its newer records.
 
-    A pings B, digests differ
-    B -> A   summary: 64 hashes, one a bucket of ids
-    A -> B   the records of buckets that B has nothing in; a page of what A has of each other bucket
-             that differs
-    B -> A   what A lacks or has an older version of; a page (reply) where A is ahead
-    A -> B   what B lacks
-
-With the record of one that has failed goes what its accusers signed, so that whoever comes later
-need not find it out alone. What a member does not know that it lacks it finds in the other's page,
-so one summary serves both sides. Each step is bounded; what is left over is found again at the next
-ping. It must not know probing.
+A failed member's record is sent with the claims against it. Each step is bounded; the next ping
+detects any remaining difference.
 """
 
 import random
@@ -29,14 +23,14 @@ from cluster.gossip.wire import BUCKETS
 
 _DATAGRAMS_MAX = 16
 _ENTRIES_MAX = 25
-"""Of at most 46 bytes each, in one datagram."""
+"""Entries per datagram, at up to 46 bytes each."""
 _PAGES_MAX = 16
 _FIRST = bytes(KEY_ID_BYTES)
 _LAST = b"\xff" * KEY_ID_BYTES
 
 
 class Reconciler:
-    """Compares this node's member records with those of others."""
+    """Synchronizes member records with peers."""
 
     def __init__(
         self, records: Records, outbox: Outbox, doubts: Doubts, rng: random.Random
@@ -47,11 +41,11 @@ class Reconciler:
         self._rng = rng
 
     def summary(self) -> Summary:
-        """Our side of the first step."""
+        """Return the local bucket hashes."""
         return Summary(buckets=self._records.buckets)
 
     def words_about(self, node_ids: Iterable[NodeId]) -> tuple[Statement, ...]:
-        """What these nodes last said of themselves; then what convinces that one has failed."""
+        """Return the nodes' member records, followed by any failure claims against them."""
         given: list[Statement] = []
         verdicts: list[Statement] = []
         for node_id in node_ids:
@@ -62,12 +56,12 @@ class Reconciler:
         return (*given, *verdicts)
 
     def answer_summary(self, summary: Summary, to: Address) -> None:
-        """The second step."""
+        """Send records or pages for the buckets that differ."""
         given: list[Statement] = []
         verdicts: list[Statement] = []
         pages: list[Page] = []
         buckets = list(range(BUCKETS))
-        # With too much for one exchange, another part comes first each time.
+        # Shuffle so that truncated exchanges eventually cover every bucket.
         self._rng.shuffle(buckets)
         ours = self._records.buckets
         for bucket in buckets:
@@ -81,12 +75,12 @@ class Reconciler:
                     verdicts.extend(self._doubts.verdicts(node_id))
             else:
                 pages.extend(_pages(bucket, held))
-        # A verdict counts only where its signer is a member already.
+        # Records go first, because a claim counts only if its signer is a known member.
         self._outbox.send_all(to, [*given, *verdicts], _DATAGRAMS_MAX)
         self._send_pages(to, pages[:_PAGES_MAX])
 
     def answer_page(self, page: Page, to: Address) -> None:
-        """The third step, and the fourth."""
+        """Send records that the peer lacks, and a reply page if the peer has newer ones."""
         bucket = bucket_of(NodeId(page.begin))
         theirs = {entry.node_id: entry for entry in page.entries}
         held = [
@@ -130,7 +124,7 @@ class Reconciler:
 
 
 def _pages(bucket: int, held: list[tuple[NodeId, Held]]) -> list[Page]:
-    """All of a bucket; together the pages leave no gap between ids."""
+    """Split a bucket into pages with contiguous ID ranges."""
     chunks = [held[i : i + _ENTRIES_MAX - 1] for i in range(0, len(held), _ENTRIES_MAX - 1)] or [[]]
     pages = []
     begin = bytes([bucket]) + _FIRST[1:]

@@ -1,9 +1,7 @@
-"""The newest that each node said, and the digest of it all.
+"""The latest statements of each node, and the membership digest.
 
-Its own file because the digest must follow every change. It is the exclusive or of one hash per
-member entry: the same for the same entries in any order, and kept up to date entry by entry. Where
-this node stands on a ground, only what differs from it is kept here. It must not know keys: what
-comes in was verified.
+The digest is the XOR of the member entry hashes, so it is incremental and order-independent. Only
+differences from the shared baseline are stored. Callers verify signatures.
 """
 
 from collections.abc import Iterator
@@ -17,7 +15,7 @@ from cluster.gossip.wire import BUCKETS
 
 
 class Outcome(Enum):
-    """What a statement was to the table."""
+    """How a statement compares with the stored entry."""
 
     NEWER = "newer"
     KNOWN = "known"
@@ -31,37 +29,37 @@ class Records:
     def __init__(self, ground: Ground = BARE) -> None:
         self._ground = ground
         self._held: dict[Slot, dict[NodeId, Held | None]] = {slot: {} for slot in Slot}
-        """None for what is on the ground and was dropped here."""
+        """None marks a deleted baseline entry."""
         self._digest = ground.digest
         self._buckets = list(ground.bucket_hashes) or [0] * BUCKETS
         self._ids: dict[int, dict[NodeId, None]] = {}
-        """Of each bucket, those that are not on the ground."""
+        """IDs outside the baseline, by bucket."""
 
     @property
     def digest(self) -> int:
-        """Of all member entries."""
+        """The digest of all member entries."""
         return self._digest
 
     @property
     def buckets(self) -> tuple[int, ...]:
-        """The digest, apart for each bucket of ids."""
+        """The digest of each bucket."""
         return tuple(self._buckets)
 
     def get(self, slot: Slot, origin: NodeId) -> Held | None:
-        """What is held of one slot."""
+        """Return a node's entry in a slot, if any."""
         own = self._held[slot]
         if origin in own or slot is not Slot.MEMBER:
             return own.get(origin)
         return self._ground.held.get(origin)
 
     def summaries(self) -> Iterator[tuple[NodeId, Held]]:
-        """What speakers said of their racks."""
+        """Yield rack summaries with their origins."""
         for origin, held in self._held[Slot.SUMMARY].items():
             if held is not None:
                 yield origin, held
 
     def judge(self, statement: Statement) -> Outcome:
-        """What this statement would be; costs no signature."""
+        """Compare a statement with the stored entry, without verifying its signature."""
         held = self.get(slot_of(statement.kind), statement.signer)
         version = NEVER if held is None else held.version
         if held is None or statement.version > version:
@@ -82,7 +80,7 @@ class Records:
         return outcome
 
     def drop(self, origin: NodeId) -> None:
-        """Forget a node altogether."""
+        """Delete all entries of a node."""
         for slot in Slot:
             held = self.get(slot, origin)
             if held is not None:

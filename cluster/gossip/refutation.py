@@ -1,8 +1,4 @@
-"""A node speaks up for itself: it refutes, outlives what it forgot, and says so to all at once.
-
-Its own file because nobody else may raise its version, and because here is where it notices that
-somebody else goes on with its key. It must not know who accused it, or why.
-"""
+"""Refutation of suspicions, recovery from a stale incarnation and duplicate key detection."""
 
 import math
 import random
@@ -22,12 +18,12 @@ from cluster.gossip.suspicions import Doubts
 _WAIT_MIN_SECONDS = 1.0
 _WAIT_MAX_SECONDS = 60.0
 _CALM_SECONDS = 300.0
-"""After so long it counts as the first time again."""
+"""The backoff resets after this long without a conflict."""
 _CONTESTED_COUNT = 3
 
 
 class Rebirth:
-    """Holds what was heard of other lives of this node until it may be outlived."""
+    """Applies backoff to incarnation increases caused by conflicting records of the local node."""
 
     def __init__(self) -> None:
         self._seen: Version | None = None
@@ -37,19 +33,19 @@ class Rebirth:
 
     @property
     def due_seconds(self) -> float:
-        """When there is something to be outlived."""
+        """When the pending incarnation increase is allowed."""
         return math.inf if self._seen is None else self._earliest_seconds
 
     def is_contested(self, now: float) -> bool:
-        """Whether somebody else goes on with this node's key, or did a few minutes ago."""
+        """Whether repeated recent conflicts show that another process uses this node's key."""
         return self._count >= _CONTESTED_COUNT and now - self._last_seconds <= _CALM_SECONDS
 
     def hear(self, seen: Version) -> None:
-        """A life that this node does not know of has said something."""
+        """Record a version signed with the local key by an unknown incarnation."""
         self._seen = seen if self._seen is None else max(seen, self._seen)
 
     def take(self, now: float) -> Version | None:
-        """What is to be outlived now."""
+        """Pop the version to supersede, if the backoff has elapsed."""
         seen = self._seen
         if seen is None or now < self._earliest_seconds:
             return None
@@ -58,14 +54,14 @@ class Rebirth:
             self._count = 0
         self._count += 1
         self._last_seconds = now
-        # The second is quick too: what is heard first need not be the newest.
+        # No delay before the second increase: the first version seen may not be the newest.
         wait = 0.0 if self._count < 2 else _WAIT_MIN_SECONDS * 2.0 ** min(self._count - 2, 10)
         self._earliest_seconds = now + min(wait, _WAIT_MAX_SECONDS)
         return seen
 
 
 class Defence:
-    """Of one node."""
+    """Refutes claims against the local node."""
 
     def __init__(
         self,
@@ -90,16 +86,16 @@ class Defence:
         self._rebirth = Rebirth()
 
     def is_contested(self, now: float) -> bool:
-        """Whether somebody else goes on with this node's key."""
+        """Whether another process appears to use this node's key."""
         return self._rebirth.is_contested(now)
 
     @property
     def due_seconds(self) -> float:
-        """When another life is to be outlived."""
+        """When the next incarnation increase is due."""
         return self._rebirth.due_seconds
 
     def advance(self, now: float) -> None:
-        """Refute whoever says that we are not here; outlive a life of ours that we forgot."""
+        """Supersede a conflicting incarnation, or refute a pending suspicion."""
         heard, self._beliefs.outlived = self._beliefs.outlived, None
         if heard is not None:
             self._rebirth.hear(heard)
@@ -118,7 +114,7 @@ class Defence:
             self.announce(self._own.refute())
 
     def announce(self, statement: Statement) -> None:
-        """Say it to everybody at once, as far as that is possible, and let it be repeated."""
+        """Broadcast a statement and send it directly to up to `direct_members_max` members."""
         self._beliefs.records.put(statement)
         self._outbox.spread(statement, Urgency.CLAIM)
         members = self._beliefs.members

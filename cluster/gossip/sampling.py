@@ -1,10 +1,7 @@
-"""A roll of nodes from which some can be drawn by chance, and a round in which each has its turn.
+"""Random sampling and shuffled round-robin over node IDs, in amortized constant time.
 
-Its own file because with thousands of members nothing may cost a walk through all of them: to draw
-three, to begin a round and to strike one off take the same few steps for ten members as for ten
-thousand. Places on the roll do not move while a round goes on, so a round that has begun stays
-one: whoever comes during it still has a turn in it, and nobody has two. Part of a roll may be
-shared with others and frozen (`ground`). It must not know what a node is.
+Indexes are stable between compactions, so a round visits each node once, including nodes added
+during the round. A prefix of the set may be shared and immutable (`shared_baseline`).
 """
 
 import random
@@ -13,11 +10,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from cluster.base.ids import NodeId
 
 _STRUCK_MIN = 32
-"""Fewer empty places are not worth a new roll."""
+"""Minimum number of vacant indexes before compaction."""
 
 
 class Roll:
-    """Ids in places. A place of one that was struck off stays empty until there are too many."""
+    """An indexable set of node IDs. Removal leaves a vacancy until compaction."""
 
     def __init__(
         self, shared: Sequence[NodeId] = (), places: Mapping[NodeId, int] | None = None
@@ -25,11 +22,11 @@ class Roll:
         self._shared = shared
         self._shared_places: Mapping[NodeId, int] = places or {}
         self._struck: dict[int, None] = {}
-        """Of the shared places."""
+        """Vacant indexes in the shared prefix."""
         self._added: list[NodeId | None] = []
         self._added_places: dict[NodeId, int] = {}
         self.generation = 0
-        """Raised when places have moved."""
+        """Incremented by each compaction."""
 
     def __len__(self) -> int:
         return len(self._shared) - len(self._struck) + len(self._added_places)
@@ -48,18 +45,18 @@ class Roll:
 
     @property
     def places_count(self) -> int:
-        """With the empty ones."""
+        """The number of indexes, including vacancies."""
         return len(self._shared) + len(self._added)
 
     def at(self, place: int) -> NodeId | None:
-        """Who has this place."""
+        """Return the ID at an index, or None if vacant."""
         shared = len(self._shared)
         if place >= shared:
             return self._added[place - shared]
         return None if place in self._struck else self._shared[place]
 
     def add(self, node_id: NodeId) -> None:
-        """Put one on the roll."""
+        """Add an ID if absent."""
         if node_id in self:
             return
         place = self._shared_places.get(node_id)
@@ -70,7 +67,7 @@ class Roll:
         self._added.append(node_id)
 
     def strike(self, node_id: NodeId) -> None:
-        """Take one off."""
+        """Remove an ID if present."""
         place = self._added_places.pop(node_id, None)
         if place is not None:
             self._added[place] = None
@@ -81,7 +78,7 @@ class Roll:
             self._struck[place] = None
 
     def draw(self, rng: random.Random, count: int, without: NodeId | None = None) -> list[NodeId]:
-        """So many different ones by chance, or as many as there are."""
+        """Sample up to `count` distinct IDs."""
         there = len(self) - (without is not None and without in self)
         if there <= 3 * count or self.places_count > 8 * len(self):
             everybody = [one for one in self if one != without]
@@ -104,11 +101,7 @@ class Roll:
 
 
 class Turns:
-    """Everybody on a roll, one after the other, in an order by chance; then again in another.
-
-    The order is drawn as it is used. Source: Fisher and Yates's shuffle, with the places that have
-    not been touched left out of the table.
-    """
+    """Round-robin over a `Roll`, reordered each round by a lazy Fisher-Yates shuffle."""
 
     def __init__(self, roll: Roll, rng: random.Random) -> None:
         self._roll = roll
@@ -119,7 +112,7 @@ class Turns:
         self._moved: dict[int, int] = {}
 
     def next(self) -> NodeId | None:
-        """Whose turn it is; None where nobody is on the roll."""
+        """Return the next ID, or None if the set is empty."""
         if not len(self._roll):
             return None
         while True:

@@ -1,10 +1,4 @@
-"""What all members of an old cluster know alike, held once for the many nodes of one simulation.
-
-Its own file because ten thousand nodes that each keep an object for each other are a hundred
-million objects. A node that stands on a ground begins as if it had long heard all of it, and keeps
-to itself only what it has learnt since. Agents begin on none. It must not be changed: nobody owns
-it.
-"""
+"""Immutable initial membership shared by simulated nodes, to avoid quadratic memory use."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field
@@ -21,12 +15,12 @@ from cluster.gossip.wire import BUCKETS
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ground:
-    """Introductions, and the member records of those that are alive."""
+    """The identities and records of an already converged cluster."""
 
     introductions: Mapping[NodeId, Introduction] = field(default_factory=dict)
     held: Mapping[NodeId, Held] = field(default_factory=dict)
     bodies: Mapping[NodeId, MemberRecord] = field(default_factory=dict)
-    """The same, read."""
+    """The decoded bodies of `held`."""
     heads: Mapping[NodeId, Head] = field(default_factory=dict)
     order: Sequence[NodeId] = ()
     places: Mapping[NodeId, int] = field(default_factory=dict)
@@ -38,13 +32,13 @@ class Ground:
 
 
 BARE = Ground()
-"""Nothing at all: where agents begin."""
+"""The empty baseline, used by real agents."""
 
 
 def lay_ground(
     introductions: Mapping[NodeId, Introduction], members: Iterable[Statement]
 ) -> Ground:
-    """The ground of these introductions and member records."""
+    """Build a baseline from identities and member records."""
     held = {one.signer: hold(one) for one in members}
     bodies = {node_id: read_member(one.statements[0].body) for node_id, one in held.items()}
     order = tuple(held)

@@ -1,14 +1,11 @@
-"""What follows from a statement: who is believed, and what becomes of the one it is about.
+"""Validates gossip statements and merges them into local state.
 
-Its own file because every rule about whom to believe is here. The rules:
+1. The signer must have a known certificate and not be excluded. Stale and duplicate statements are
+  dropped before signature verification.
+2. Only a node's own signature raises its version.
+3. A node that equivocates is quarantined and reported, never expelled: it may be a cloned disk.
 
-1. A statement counts when its signer is known by a certificate, is not excluded, and signed it. It
-   is verified once: what is old or known is dropped before that.
-2. Only its own signature raises a node's version.
-3. Whoever contradicts itself under one version is quarantined, shown and reported, never expelled:
-   it may be a cloned disk.
-
-Claims are weighed by `doubts`. It must not know probes or timers.
+Claims about other members are handled in `suspicions`.
 """
 
 from collections.abc import Iterable, Iterator, Mapping
@@ -40,7 +37,7 @@ from cluster.gossip.suspicions import Doubts
 
 _PENDING_MAX = 4096
 _REMOVED_SECONDS = 600.0
-"""So long people can see that somebody was removed, and by whom; then its place is free."""
+"""How long a removed member stays listed before it is reaped."""
 
 
 class Beliefs:
@@ -68,16 +65,16 @@ class Beliefs:
         self._ground = ground
         self._introductions = {own.node_id: own.introduction}
         self._unmet: dict[NodeId, float] = {}
-        """Since when there is a certificate of whoever has said nothing yet."""
+        """When each node without a member record was first trusted."""
         self._excluded: dict[NodeId, str] = {}
         self._pending: dict[NodeId, Statement] = {}
         self._wanted: dict[Address, dict[NodeId, None]] = {}
         self._are_news = True
-        """Whether others may not know yet who is here, by what is being heard."""
+        """Whether joins being merged should be rebroadcast."""
         self.summary_seconds: dict[NodeId, float] = {}
-        """When the latest summary of a rack came, by who speaks for it."""
+        """Arrival time of the latest rack summary, by origin."""
         self.outlived: Version | None = None
-        """Our own key has said something in a life that we do not know of."""
+        """A version signed with the local key by an unknown incarnation."""
         self.door = Door(
             cluster_id=own.cluster_id,
             own_id=own.node_id,
@@ -91,16 +88,16 @@ class Beliefs:
 
     @property
     def own_id(self) -> NodeId:
-        """Whose beliefs these are."""
+        """The local node ID."""
         return self._own.node_id
 
     @property
     def cluster_id(self) -> ClusterId:
-        """Which cluster they are about."""
+        """The local cluster ID."""
         return self._own.cluster_id
 
     def trust(self, introduction: Introduction, now: float, *, are_news: bool = True) -> None:
-        """A certificate speaks for this node from now on; so does what it said before."""
+        """Trust a validated identity and apply any statement buffered for it."""
         node_id = introduction.node_id
         if node_id == self._own.node_id:
             return
@@ -112,18 +109,18 @@ class Beliefs:
             self.hear_words([waiting], Address(""), now, are_news=are_news)
 
     def is_known(self, node_id: NodeId) -> bool:
-        """Whether a certificate of it is known here."""
+        """Whether the node's certificate is known."""
         return self._introduction(node_id) is not None
 
     def has_others(self) -> bool:
-        """Whether anybody else should answer: met in this life or not, and not gone in order."""
+        """Whether any other known node has neither left nor been removed."""
         gone = (Status.LEFT, Status.REMOVED)
         return any(member.status not in gone for member in self.members) or not all(
             map(self._is_gone, self._unmet)
         )
 
     def absent(self, now: float) -> Iterator[Member]:
-        """Whoever was here in an earlier life of ours, and is silent in this one: given up."""
+        """Yield, as failed, members known before the restart that have been silent since."""
         latest = now - self._settings.newcomer_seconds
         for node_id, since in self._unmet.items():
             if since <= latest and node_id in self.floors and not self._is_gone(node_id):
@@ -135,11 +132,11 @@ class Beliefs:
         return node_id in self._excluded or is_known_to_have_left
 
     def is_excluded(self, node_id: NodeId) -> bool:
-        """Whether an operator has withdrawn it."""
+        """Whether an operator removed or revoked the node."""
         return node_id in self._excluded
 
     def exclude(self, node_id: NodeId, reason: str, now: float) -> None:
-        """An operator removed or revoked this node: nothing that it says counts any more."""
+        """Discard a removed or revoked node's statements and ignore future ones."""
         self._excluded[node_id] = reason
         self._pending.pop(node_id, None)
         self.records.drop(node_id)
@@ -152,7 +149,7 @@ class Beliefs:
             self._outbox.emit(self.members.change(subject, Status.REMOVED, reason, now))
 
     def forget(self, now: float) -> None:
-        """Those removed a while ago; what they said last stays a floor, should they come back."""
+        """Reap removed members, keeping their high-water marks in case they rejoin."""
         for node_id in self._excluded:
             member = self.members.get(node_id)
             if member is None or now - member.changed_seconds < _REMOVED_SECONDS:
@@ -164,12 +161,12 @@ class Beliefs:
             self._introductions.pop(node_id, None)
 
     def readmit(self, introduction: Introduction, now: float) -> None:
-        """An excluded node has a new certificate that stands."""
+        """Readmit an excluded node that has a new valid certificate."""
         self._excluded.pop(introduction.node_id, None)
         self.trust(introduction, now)
 
     def hear(self, statement: Statement, source: Address, now: float) -> None:
-        """Somebody passed this on."""
+        """Validate and merge a received statement."""
         signer = statement.signer
         if signer in self._excluded:
             self._outbox.reject(Reason.EXCLUDED, source)
@@ -184,21 +181,21 @@ class Beliefs:
     def hear_words(
         self, words: Iterable[Statement], source: Address, now: float, *, are_news: bool
     ) -> None:
-        """What came with certificates over a stream.
+        """Merge statements received in a stream sync.
 
-        Whoever has just come in is told what all others know: to repeat it would be most of what a
-        mass join says. What is lost by that, digests find.
+        Clear `are_news` for an initial sync: rebroadcasting it would dominate the traffic of a mass
+        join, and anti-entropy repairs any gap.
         """
         for word in words:
             if not self.is_known(word.signer):
-                self._keep_waiting(word)  # its certificate comes behind it
+                self._keep_waiting(word)  # the certificate follows
                 continue
             self._are_news = are_news
             self.hear(word, source, now)
             self._are_news = True
 
     def flush_wanted(self) -> None:
-        """Ask for the certificates that were missing; at most once a call of a public verb."""
+        """Request missing certificates, batched by source."""
         for address, node_ids in self._wanted.items():
             missing = tuple(one for one in node_ids if not self.is_known(one))
             if missing:
@@ -212,7 +209,7 @@ class Beliefs:
     def _introduced(self, node_id: NodeId) -> Introduction:
         known = self._introduction(node_id)
         if known is None:
-            raise Misuse(f"{node_id} was not introduced")
+            raise Misuse(f"no identity is known for node {node_id}")
         return known
 
     def _public_key_of(self, node_id: NodeId) -> bytes | Reason:
@@ -230,7 +227,7 @@ class Beliefs:
             self._wanted.setdefault(source, {})[statement.signer] = None
 
     def _keep_waiting(self, statement: Statement) -> bool:
-        """Until its signer is known; whether there is room. Of two the newer one is kept."""
+        """Buffer an unknown signer's newest member record; return False if that is not possible."""
         if statement.kind not in (Kind.MEMBER, Kind.LEFT):
             return False
         held = self._pending.get(statement.signer)
@@ -301,7 +298,7 @@ class Beliefs:
         elif self._verify(statement, source, now):
             outcome = self.records.put(statement)
             if outcome is Outcome.EQUIVOCATION:
-                # It raises no version, so it voids no claim and moves nobody.
+                # The version is unchanged, so claims and addresses stay as they are.
                 self._quarantine(statement)
             else:
                 self._apply(statement, record, now)
@@ -352,7 +349,7 @@ class Beliefs:
         is_move = member.record.addresses != record.addresses
         self.members.renew(member, introduction, record, statement.version)
         if is_restart:
-            # Once a minute is an upgrade; more is a crash loop, or a clone that outdoes it.
+            # Frequent restarts indicate a crash loop or a competing clone.
             member.flaps.add(now, self._settings.flap_half_life_seconds)
             member.state_body, member.state_seconds, member.misses_count = None, None, 0
         reason = "restarted" if is_restart else "moved" if is_move else "refuted"
@@ -363,14 +360,14 @@ class Beliefs:
     def _apply_left(self, statement: Statement, now: float) -> None:
         member = self.members.get(statement.signer)
         if member is None:
-            # It left before we heard of it: nothing to show, but to be passed on all the same.
+            # The node was never listed here, but other members need its leave.
             self._unmet.pop(statement.signer, None)
             self._outbox.spread(statement, Urgency.CLAIM)
             return
         self._doubts.void(member)
         member.version = statement.version
         if member.status is not Status.LEFT:
-            self._outbox.emit(self.members.change(member, Status.LEFT, "it said so", now))
+            self._outbox.emit(self.members.change(member, Status.LEFT, "graceful leave", now))
         self._outbox.spread(statement, Urgency.CLAIM)
 
     def _quarantine(self, statement: Statement) -> None:
@@ -380,7 +377,7 @@ class Beliefs:
             return
         member.is_quarantined = True
         for place, one in enumerate(held.statements):
-            # One pair at a time: who goes on contradicting itself shall not fill our datagrams.
+            # Queue one proof per node, so repeated equivocation cannot flood the queue.
             key = ("proof", one.signer, place)
             self._outbox.spread_as(key, one, Urgency.CLAIM)
         self._outbox.emit(Equivocated(node_id=statement.signer, proof=held.statements))

@@ -1,8 +1,6 @@
-"""What one node signs and others pass on byte for byte: made, looked at, verified, read.
+"""Encoding, signing and verification of gossip statements.
 
-Its own file because these bytes outlive the datagram that they came in. The head is of fixed size,
-so that an old statement is known for one before anything is verified or decoded. It must not know
-what a statement leads to.
+The fixed-size header lets stale statements be dropped before verification or decoding.
 """
 
 import struct
@@ -25,21 +23,17 @@ from cluster.gossip.messages import (
 
 ADDRESSES_MAX = 8
 _HEAD = struct.Struct(">B16sQQ")
-"""Kind, signer, epoch, sequence: what is looked at before the signature."""
+"""Kind, signer, epoch, sequence."""
 STATEMENT_OVERHEAD_BYTES = _HEAD.size + SIGNATURE_BYTES
 STATEMENT_BYTES_MAX = 1100
-"""So that one always fits into a datagram beside a ping."""
+"""Leaves room for a ping in the same datagram."""
 _KINDS = {int(kind): kind for kind in Kind}
 
 
 def sign_statement(
     kind: Kind, version: Version, body: Fields, *, cluster_id: ClusterId, signer: Signer
 ) -> Statement:
-    """A statement of our own.
-
-    Raises:
-        Misuse: it would not fit into a datagram.
-    """
+    """Sign a statement. Raises `Misuse` if it exceeds `STATEMENT_BYTES_MAX`."""
     node_id = NodeId.of_public_key(signer.public_key)
     encoded_body = encode_document(body)
     head = _HEAD.pack(kind, node_id, version.epoch, version.sequence)
@@ -57,15 +51,13 @@ def sign_statement(
 
 
 def read_statement(encoded: bytes) -> Statement | None:
-    """A statement, as far as its head tells; neither its body nor its signature was looked at.
-
-    None for one of a kind that only a later version knows.
+    """Parse a statement's header without checking body or signature; None for an unknown kind.
 
     Raises:
-        DecodeError: it is none.
+        DecodeError: the length is invalid.
     """
     if not STATEMENT_OVERHEAD_BYTES < len(encoded) <= STATEMENT_BYTES_MAX:
-        raise DecodeError(f"a statement of {len(encoded)} bytes")
+        raise DecodeError(f"invalid statement length: {len(encoded)} bytes")
     kind, signer, epoch, sequence = _HEAD.unpack_from(encoded)
     known = _KINDS.get(kind)
     if known is None:
@@ -82,7 +74,7 @@ def read_statement(encoded: bytes) -> Statement | None:
 def verify_statement(
     statement: Statement, *, cluster_id: ClusterId, public_key: bytes, verifier: Verifier
 ) -> bool:
-    """Whether its signer signed it, for this cluster."""
+    """Whether the statement's signature is valid for this cluster."""
     signed = statement.encoded[:-SIGNATURE_BYTES]
     return verifier.verify(
         public_key=public_key,
@@ -92,16 +84,12 @@ def verify_statement(
 
 
 def member_body(record: MemberRecord) -> Fields:
-    """The body of MEMBER."""
+    """Return the fields of a MEMBER body."""
     return (record.name, record.rack, record.addresses, record.chain_hash)
 
 
 def read_member(body: bytes) -> MemberRecord:
-    """The body of MEMBER, read.
-
-    Raises:
-        DecodeError: it is none.
-    """
+    """Decode a MEMBER body, or raise `DecodeError`."""
     name, rack, addresses, chain_hash = read_body(body, 4)
     try:
         return MemberRecord(
@@ -115,37 +103,29 @@ def read_member(body: bytes) -> MemberRecord:
 
 
 def claim_body(claim: Claim) -> Fields:
-    """The body of SUSPECT and FAILED."""
+    """Return the fields of a SUSPECT or FAILED body."""
     version = claim.subject_version
     return (claim.subject, version.epoch, version.sequence, int(claim.evidence))
 
 
 def read_claim(body: bytes) -> Claim:
-    """The body of SUSPECT and FAILED, read.
-
-    Raises:
-        DecodeError: it is none.
-    """
+    """Decode a SUSPECT or FAILED body, or raise `DecodeError`."""
     subject, epoch, sequence, evidence = read_body(body, 4)
     return Claim(
         subject=read_node_id(subject),
         subject_version=read_version(epoch, sequence),
-        # Evidence that a later version knows counts for no more than silence.
+        # Treat evidence types from newer versions as a timeout.
         evidence=Evidence.REFUSED if evidence == Evidence.REFUSED else Evidence.SILENCE,
     )
 
 
 def summary_body(summary: RackSummary) -> Fields:
-    """The body of SUMMARY."""
+    """Return the fields of a SUMMARY body."""
     return (summary.rack, summary.payload)
 
 
 def read_summary(body: bytes) -> RackSummary:
-    """The body of SUMMARY, read.
-
-    Raises:
-        DecodeError: it is none.
-    """
+    """Decode a SUMMARY body, or raise `DecodeError`."""
     rack, payload = read_body(body, 2)
     try:
         return RackSummary(rack=parse_rack(read_text(rack)), payload=read_bytes(payload))
@@ -154,9 +134,5 @@ def read_summary(body: bytes) -> RackSummary:
 
 
 def read_state(body: bytes) -> bytes:
-    """The body of STATE, read.
-
-    Raises:
-        DecodeError: it is none.
-    """
+    """Decode a STATE body, or raise `DecodeError`."""
     return read_bytes(read_body(body, 1)[0])

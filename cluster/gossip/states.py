@@ -1,9 +1,4 @@
-"""States inside the rack: sent by their origin to every mate, asked for where one did not come.
-
-Its own file because states are the many: one a second from every node. They need no repetition, a
-newer one is never far; a mate that missed one asks another for it. It must not know what a state
-says.
-"""
+"""Node state exchange within a rack. States are sent every second and never retransmitted."""
 
 import math
 import random
@@ -19,7 +14,7 @@ _ENTRIES_MAX = 16
 
 
 class States:
-    """Sends this node's states and fetches those of its mates."""
+    """Pushes local state to rack peers and pulls overdue states."""
 
     def __init__(
         self,
@@ -40,11 +35,11 @@ class States:
         self.due_seconds = math.inf
 
     def start(self, now: float) -> None:
-        """Begin to miss states."""
+        """Schedule the first check for overdue states."""
         self.due_seconds = now + self._settings.state_pull_seconds
 
     def publish(self, state: bytes) -> None:
-        """Send our state to every mate."""
+        """Send the local state to every live rack peer."""
         statement = self._own.say(Kind.STATE, (state,))
         self._records.put(statement)
         for mate in self._members.mates:
@@ -52,7 +47,7 @@ class States:
                 self._outbox.send(mate.address, [statement])
 
     def advance(self, now: float) -> None:
-        """Ask a mate whose own state is fresh for the states of others that have not come."""
+        """Request overdue states from a rack peer whose own state is fresh."""
         self.due_seconds = now + self._settings.probe_interval_seconds
         limit = now - self._settings.state_pull_seconds
         overdue = [one for one in self._members.mates if _is_overdue(one, limit)]

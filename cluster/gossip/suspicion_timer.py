@@ -1,16 +1,10 @@
-"""How long to doubt before believing: arithmetic on accusers and `now`.
+"""Suspicion timeouts (Lifeguard, section IV-B).
 
-Its own file because it decides when a node is given up, and everything else only brings evidence.
-The rules:
-
-1. Suspicion lasts from `suspicion_max_seconds` down to `suspicion_min_seconds`; each further
-   distinct accuser shortens it.
-2. At its end a node has failed for us if we have failed to reach it ourselves, or if
-   `quorum_count` distinct members say so; else we go on doubting.
-3. Two observers of a refused port make it short: there is nobody there, which silence never shows.
-4. Whoever was heard after all is not given up before the shortest time from then.
-
-It must not know messages or members. Source of the curve: Lifeguard, section IV-B.
+1. Each distinct accuser shortens the timeout, from `suspicion_max_seconds` down to
+  `suspicion_min_seconds`.
+2. Declaring a failure also requires a failed local probe or `quorum_count` accusers.
+3. Port unreachable errors seen by two members cut the timeout to `refused_seconds`.
+4. Otherwise a member never fails within the minimum timeout of its last response.
 """
 
 import math
@@ -26,18 +20,18 @@ _REFUSALS = 2
 
 @dataclass(slots=True, kw_only=True)
 class Suspicion:
-    """What speaks against one version of one node."""
+    """The evidence against one version of a member."""
 
     version: Version
     began_seconds: float
     accusers: dict[NodeId, Evidence] = field(default_factory=dict)
     gave_up: dict[NodeId, None] = field(default_factory=dict)
-    """Those of them who say that it has failed."""
+    """Accusers that have declared the member failed."""
     refused_seconds: float | None = None
-    """When the first refusal was heard of."""
+    """Time of the first port unreachable report."""
 
     def accuse(self, accuser: NodeId, evidence: Evidence, now: float) -> bool:
-        """Count an accuser; whether that is anything new."""
+        """Record an accusation; return whether it adds evidence."""
         before = self.accusers.get(accuser)
         if before is not None and before >= evidence:
             return False
@@ -52,12 +46,12 @@ class Suspicion:
         return sum(evidence is Evidence.REFUSED for evidence in self.accusers.values())
 
     def is_refused(self, *, others_count: int) -> bool:
-        """Whether enough observers saw it, of those that there are beside the subject."""
+        """Whether enough of the other members saw a port unreachable error."""
         return self.refusals_count >= min(_REFUSALS, others_count)
 
 
 def suspicion_seconds(confirmations: int, settings: GossipSettings, *, possible: int) -> float:
-    """How long suspicion lasts with so many confirmations, of those that are possible at all."""
+    """Return the suspicion timeout, given the actual and possible confirmations."""
     needed = min(settings.confirmations_count, possible)
     if confirmations >= needed:
         return settings.suspicion_min_seconds
@@ -75,9 +69,9 @@ def ends_seconds(
     others_count: int,
     heard_seconds: float | None,
 ) -> float | None:
-    """When the node has failed for us, or None while the evidence is too thin for that.
+    """Return when to declare the member failed, or None while evidence is insufficient.
 
-    `others_count` is how many members there are beside the subject, us included.
+    `others_count` excludes the suspect and includes the local node.
     """
     if suspicion.is_refused(others_count=others_count):
         began = suspicion.refused_seconds

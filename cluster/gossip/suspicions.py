@@ -1,13 +1,8 @@
-"""Who is in doubt: claims about members, our own and those of others, and what they lead to.
+"""The suspect and failed transitions, driven by local probes and peers' claims.
 
-Its own file because accusing is the one thing that can hurt a healthy node. The rules:
-
-1. A claim names the version of its subject that it is about, and is void once that is higher.
-2. It counts only from a member that takes part, and from one that accuses more than half of the
-   others it counts for nothing: that one has lost the network.
-3. When doubt ends is arithmetic, see `suspicion`.
-
-It must not know how a claim came, or how it was verified.
+A claim is void once its subject's version increases. Only claims from live members count. A member
+that accuses more than half of the cluster is ignored as probably partitioned. Timeouts are in
+`suspicion_timer`.
 """
 
 from collections.abc import Callable
@@ -23,13 +18,13 @@ from cluster.gossip.settings import GossipSettings
 from cluster.gossip.suspicion_timer import Suspicion, ends_seconds
 
 _ACCUSERS_ENOUGH = 5
-"""Further accusers keep their evidence to themselves: it would change nothing."""
+"""Further accusations would change nothing and are not broadcast."""
 _ACCUSED_FEW = 3
 _EARLY_MAX = 256
 
 
 class Doubts:
-    """Keeps the suspicions of one node."""
+    """Tracks suspicions and declares members failed."""
 
     def __init__(
         self, *, own: Own, settings: GossipSettings, outbox: Outbox, members: Members
@@ -39,18 +34,18 @@ class Doubts:
         self._outbox = outbox
         self.members = members
         self.accused_by: NodeId | None = None
-        """Somebody claims that this node, in its present version, is not here."""
+        """The accuser of the local node's current version, if a refutation is pending."""
         self._end_seconds: float | None = None
-        """No suspicion ends before; one may end later than it says."""
+        """Lower bound on the next suspicion timeout."""
         self._counted_count = 0
-        """How many took part when it was reckoned."""
+        """The live member count when that bound was computed."""
         self._early: dict[tuple[NodeId, NodeId], Statement] = {}
 
     def accuse(self, member: Member, evidence: Evidence, began: float, now: float) -> None:
-        """A member did not answer this node itself."""
+        """Suspect a member after a failed local probe."""
         if not member.is_here or not member.address:
             return
-        suspicion = self._doubt(member, began, "this node could not reach it", now)
+        suspicion = self._doubt(member, began, "probe from this node failed", now)
         is_enough = len(suspicion.accusers) >= _ACCUSERS_ENOUGH
         if suspicion.accuse(self._own.node_id, evidence, now) and not is_enough:
             self._claim(Kind.SUSPECT, member, evidence)
@@ -59,7 +54,7 @@ class Doubts:
     def hear(
         self, statement: Statement, claim: Claim, is_genuine: Callable[[], bool], now: float
     ) -> None:
-        """Somebody accuses somebody. The signature is looked at only if it would matter."""
+        """Handle a peer's claim, verifying its signature only if it would change state."""
         if claim.subject == self._own.node_id:
             is_current = claim.subject_version == self._own.member.version
             if is_current and self.accused_by is None and is_genuine():
@@ -80,10 +75,10 @@ class Doubts:
             return
         if self._accuses_most(by) or not is_genuine():
             return
-        # Whoever claims silence has waited for an answer during one interval at least.
+        # A probe timeout means that the accuser already waited one interval.
         is_silence = claim.evidence is Evidence.SILENCE
         began = now - self._settings.probe_interval_seconds if is_silence else now
-        suspicion = self._doubt(member, began, f"accused by {by.introduction.name}", now)
+        suspicion = self._doubt(member, began, f"suspected by {by.introduction.name}", now)
         suspicion.accuse(statement.signer, claim.evidence, now)
         self._hasten(member)
         member.claims[statement.signer] = statement
@@ -95,7 +90,7 @@ class Doubts:
             self._give_up(member, now)
 
     def withdraw(self, accuser: NodeId) -> None:
-        """What this one claimed of others does not count any more."""
+        """Discard all claims made by `accuser`."""
         for member in (*self.members.suspects, *self.members.failed):
             if member.suspicion is not None:
                 member.suspicion.accusers.pop(accuser, None)
@@ -104,7 +99,7 @@ class Doubts:
                 self._outbox.news.drop(news_key(Kind.SUSPECT, accuser, member.node_id))
 
     def verdicts(self, node_id: NodeId) -> list[Statement]:
-        """What convinces others that a member has failed, if it has."""
+        """Return up to a quorum of FAILED claims against a failed member."""
         member = self.members.get(node_id)
         if member is None or member.status is not Status.FAILED:
             return []
@@ -112,7 +107,7 @@ class Doubts:
         return given[: self._settings.quorum_count]
 
     def expire(self, now: float) -> None:
-        """Give up those whose suspicion has ended."""
+        """Mark members failed whose suspicion has timed out."""
         end = self.next_end()
         if end is None or now < end:
             return
@@ -123,13 +118,13 @@ class Doubts:
         self._reckon()
 
     def next_end(self) -> float | None:
-        """When to look for suspicions that have ended."""
+        """Return when `expire` is next due."""
         if self._counted_count != self.members.here_count:
             self._reckon()
         return self._end_seconds
 
     def begin_anew(self, now: float) -> None:
-        """We have slept: every suspicion begins anew, without our own evidence."""
+        """Restart suspicion timers and discard local evidence after a local pause."""
         for member in self.members.suspects:
             if member.suspicion is not None:
                 member.suspicion.began_seconds = now
@@ -139,26 +134,26 @@ class Doubts:
         self._reckon()
 
     def void(self, member: Member) -> None:
-        """A higher version of it has come."""
+        """Clear the suspicion and claims against a member."""
         for accuser in member.claims:
             self._outbox.news.drop(news_key(Kind.SUSPECT, accuser, member.node_id))
         member.claims.clear()
         member.suspicion = None
 
     def ripe(self, node_id: NodeId) -> list[Statement]:
-        """Verdicts that came before this member did, which may count now."""
+        """Pop buffered FAILED claims by or about a newly known member."""
         ripe = [key for key in self._early if node_id in key]
         return [self._early.pop(key) for key in ripe]
 
     def _keep_early(self, statement: Statement, claim: Claim) -> None:
-        # Datagrams overtake each other: to one that joins, a verdict may come before its subject.
+        # With reordering, a joining node can receive a claim before its subject's record.
         if statement.kind is Kind.FAILED and len(self._early) < _EARLY_MAX:
             self._early[statement.signer, claim.subject] = statement
 
     def _hear_verdict(
         self, statement: Statement, claim: Claim, member: Member, is_genuine: Callable[[], bool]
     ) -> None:
-        """Keep it, until there are enough to convince whoever joins later."""
+        """Collect up to a quorum of FAILED claims for nodes that join later."""
         suspicion = member.suspicion
         if suspicion is None or statement.kind is not Kind.FAILED:
             return
@@ -226,7 +221,7 @@ class Doubts:
         is_refused = suspicion.is_refused(others_count=self.members.here_count)
         evidence = Evidence.REFUSED if is_refused else Evidence.SILENCE
         words = "refused" if evidence is Evidence.REFUSED else "silent"
-        reason = f"{words}; accused by {len(suspicion.accusers)}"
+        reason = f"{words}; suspected by {len(suspicion.accusers)}"
         if len(suspicion.gave_up) < self._settings.quorum_count:
             suspicion.gave_up[self._own.node_id] = None
             self._claim(Kind.FAILED, member, evidence)

@@ -1,21 +1,12 @@
-"""Swim: who is here, as one state machine without a clock, a socket or a set.
+"""The deterministic, I/O-free SWIM state machine. Callers execute its effects in order.
 
-The page to read first. Like every state machine of the project it has five verbs: `receive`,
-`advance`, `deadline`, `view`, and requests; all but the questions return effects, to be carried out
-in order. The theory of operation:
-
-1. Each node keeps the newest signed member record of every other (`records`). Records, claims and
-   summaries are news: repeated to a few random members every `gossip_interval_seconds` (`rumors`),
-   and put into whatever room other datagrams leave.
-2. A digest of all member records rides in every ping and ack. Where two differ, they find out what
-   is missing and send it (`reconcile`). So news may be lost, and still everybody agrees soon.
-3. One member an interval is asked whether it is there (`detector`). Silence makes an accusation,
-   accusations make doubt, doubt ends in *failed* (`doubts`, `suspicion`), unless the accused raises
-   its version, which only its own signature can.
-4. States go from their origin straight to each rack mate; whoever misses one asks another mate.
-5. A node that was not running for a while knows it, and gets up to date before it accuses anybody.
-
-It must not know watts, certificates, or how bytes travel.
+1. Each node stores every member's latest signed record (`records`). Updates are gossiped to random
+  members and piggybacked on other datagrams (`broadcast_queue`).
+2. Pings and acks carry a membership digest. A mismatch starts anti-entropy (`reconcile`).
+3. One member is probed per interval (`failure_detector`). An unresponsive member becomes suspect,
+  then failed (`suspicions`), unless it signs a higher version (`refutation`).
+4. Node states go directly to rack peers (`states`).
+5. After a local pause, a node catches up before suspecting any member.
 """
 
 import math
@@ -52,12 +43,12 @@ from cluster.gossip.view import GossipView
 from cluster.gossip.wire import decode_payload
 
 _URGENT_FEW = 16
-"""Claims; about two datagrams of them."""
+"""About two datagrams of claims."""
 _HURRY_MAX = 5
 
 
 class Swim:
-    """One node of the gossip."""
+    """The gossip state machine of one node."""
 
     def __init__(
         self,
@@ -104,7 +95,7 @@ class Swim:
         self._arriving_until_seconds = -math.inf
 
     def start(self, now: float) -> list[Effect]:
-        """Begin: knock at the seeds."""
+        """Start the timers and contact the seeds."""
         self._members.start(now)
         self._detector.start(now)
         self.contacts.due_seconds = now
@@ -115,7 +106,7 @@ class Swim:
         return self._finish(now)
 
     def receive(self, came: Input, now: float) -> list[Effect]:
-        """Something came from the network."""
+        """Handle a network input."""
         if self._farewell.is_over:
             return []
         self._notice_pause(now)
@@ -125,13 +116,13 @@ class Swim:
             case Refused(address=address):
                 self._detector.hear_refused(address, now)
             case Backlog(waited_seconds=waited_seconds):
-                # Called in time all the while, a node can still read what was said seconds ago.
+                # Input can be seconds old even when timers fire on time.
                 if waited_seconds > self._settings.busy_seconds:
                     self._detector.hush(now + self._settings.hush_seconds)
         return self._finish(now)
 
     def advance(self, now: float) -> list[Effect]:
-        """Time has passed."""
+        """Run due timers."""
         if self._farewell.is_over:
             return []
         self._notice_pause(now)
@@ -139,7 +130,7 @@ class Swim:
         return self._finish(now)
 
     def deadline(self) -> float | None:
-        """When `advance` is wanted; None before the start, and once this node has left."""
+        """Return when `advance` is next due; None before starting and after leaving."""
         return None if self._due_seconds == math.inf else self._due_seconds
 
     def _next_due(self) -> float:
@@ -156,15 +147,15 @@ class Swim:
 
     @property
     def digest(self) -> int:
-        """Of all member records: equal on two nodes that hold the same."""
+        """The membership digest, equal on nodes with the same member records."""
         return self._beliefs.records.digest
 
     def view(self, now: float) -> GossipView:
-        """What this node knows of the others; `outlook` tells parts of it for less."""
+        """Return a full snapshot. `outlook` offers cheaper partial views."""
         return self.outlook.view(now)
 
     def words_about(self, node_ids: Iterable[NodeId]) -> tuple[Statement, ...]:
-        """What goes with the certificates of these nodes over a stream."""
+        """Return the statements to send with these nodes' certificates in a stream sync."""
         return self._reconciler.words_about(node_ids)
 
     def trust(
@@ -176,9 +167,10 @@ class Swim:
         words: Iterable[Statement] = (),
         are_news: bool = True,
     ) -> list[Effect]:
-        """Certificates, judged: over the stream from whoever is at the source, or from disk.
+        """Trust validated identities from a peer, or from disk if `source` is None.
 
-        `words` came with them. They are no news where this node asked for all that others know.
+        `words` are the accompanying statements. Clear `are_news` for a full sync, so that they are
+        not rebroadcast.
         """
         was_alone = not self._members.here_count
         for introduction in introductions:
@@ -193,25 +185,25 @@ class Swim:
         return self._finish(now)
 
     def seek(self, seeds: Sequence[Address], now: float) -> list[Effect]:
-        """Knock at these from now on: names were looked up again."""
+        """Replace the seed addresses after name resolution."""
         self.contacts.seek(seeds)
         return self._finish(now)
 
     def exclude(self, node_id: NodeId, reason: str, now: float) -> list[Effect]:
-        """An operator removed or revoked this node."""
+        """Exclude a node that an operator removed or revoked."""
         self._beliefs.exclude(node_id, reason, now)
         return self._finish(now)
 
     def readmit(self, introduction: Introduction, now: float) -> list[Effect]:
-        """A removed node has come back with a new certificate that stands."""
+        """Readmit a removed node that has a new valid certificate."""
         self._beliefs.readmit(introduction, now)
         return self._finish(now)
 
     def relay_operator_record(self, record: bytes, now: float) -> list[Effect]:
-        """Pass on a record that stands, before everything else.
+        """Broadcast a verified operator record at top priority.
 
         Raises:
-            Misuse: it is larger than `OPAQUE_BYTES_MAX`; such a record goes over the stream.
+            Misuse: the record exceeds `OPAQUE_BYTES_MAX` and must go over a stream.
         """
         check_opaque(record)
         self._answers.keep_record(record)
@@ -219,12 +211,12 @@ class Swim:
         return self._finish(now)
 
     def publish_state(self, state: bytes, now: float) -> list[Effect]:
-        """Tell the rack how we are; once a second."""
+        """Send the local state to rack peers. Call once per second."""
         self._states.publish(state)
         return self._finish(now)
 
     def publish_summary(self, payload: bytes, now: float) -> list[Effect]:
-        """Tell the other racks how ours is; for the one that speaks for it."""
+        """Broadcast the rack summary. Only the rack's speaker calls this."""
         summary = RackSummary(rack=self._own.introduction.rack, payload=payload)
         statement = self._own.say(Kind.SUMMARY, summary_body(summary))
         self._beliefs.records.put(statement)
@@ -232,11 +224,7 @@ class Swim:
         return self._finish(now)
 
     def send_application(self, to: NodeId, message: Application, now: float) -> list[Effect]:
-        """Send a message of the layer above; it may be lost.
-
-        Raises:
-            Misuse: it is larger than `OPAQUE_BYTES_MAX`.
-        """
+        """Send a best-effort application message. Raises `Misuse` above `OPAQUE_BYTES_MAX`."""
         check_opaque(message.payload)
         member = self._members.get(to)
         if member is not None and member.address is not None:
@@ -244,18 +232,18 @@ class Swim:
         return self._finish(now)
 
     def move(self, addresses: tuple[Address, ...], now: float) -> list[Effect]:
-        """We are to be found somewhere else now."""
+        """Advertise new addresses."""
         self._defence.announce(self._own.move(addresses))
         return self._finish(now)
 
     def leave(self, now: float) -> list[Effect]:
-        """Say good-bye, and stay until some have heard it."""
+        """Start a graceful leave; `LeaveEnded` signals completion."""
         self._defence.announce(self._own.leave())
         self._farewell.begin(self._rng, now)
         return self._finish(now)
 
     def _build_talk(self, seeds: tuple[Address, ...]) -> None:
-        """The parts that only talk: what they need has been made before."""
+        """Build the components that depend on the member list and failure detector."""
         self._states = States(
             own=self._own,
             settings=self._settings,
@@ -351,7 +339,7 @@ class Swim:
             self._farewell.advance(now)
 
     def _finish(self, now: float) -> list[Effect]:
-        """What every public verb ends with: after a sleep our own side may be the first to call."""
+        """Finish a call and return its effects. Any call may be the first after a pause."""
         self._notice_pause(now)
         if not self._farewell.is_begun:
             self._defence.advance(now)
@@ -361,12 +349,12 @@ class Swim:
             self._outbox.is_urgent = False
             self._gossip_seconds = min(self._gossip_seconds, now + self._settings.eager_seconds)
         effects = self._outbox.drain()
-        # What has just become due was not asked for before: to be late for it is no pause.
+        # Clamp to now, so that newly due work is not mistaken for a pause.
         self._due_seconds = max(self._next_due(), now)
         return effects
 
     def _gossip(self, now: float) -> None:
-        # A whole rack that fails is more news than fits: then it is sent more often.
+        # Gossip faster when claims pile up, as after a rack failure.
         hurry = min(_HURRY_MAX, 1 + self._outbox.news.urgent_count // _URGENT_FEW)
         self._gossip_seconds = now + self._settings.gossip_interval_seconds / hurry
         for member in self._members.draw(self._rng, self._settings.fanout_count):
@@ -384,7 +372,7 @@ class Swim:
         self._detector.begin_anew(now)
         self._doubts.begin_anew(now)
         if not self._farewell.is_begun and not is_arriving:
-            # Others have missed us: we say that we are back before we are told that we are gone.
+            # Refute preemptively: peers probably suspected this node during the pause.
             self._defence.announce(self._own.refute())
         for member in self._members.draw(self._rng, self._settings.fanout_count):
             if member.address is not None:

@@ -1,8 +1,4 @@
-"""What this node knows of the others, as frozen values.
-
-Its own file because it is all that the layers above read. It must not know how any of it came to be
-known.
-"""
+"""Immutable snapshots of gossip state."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import field
@@ -19,12 +15,12 @@ from cluster.gossip.settings import GossipSettings
 from cluster.gossip.statements import read_summary
 
 _ISOLATED_SECONDS = 6.5
-"""More than lies between two looks at a member that is given up, whose machine may refuse us."""
+"""Longer than the reconnect interval, since a port unreachable reply also proves connectivity."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberView:
-    """One member."""
+    """A snapshot of one member."""
 
     node_id: NodeId
     name: NodeName
@@ -34,10 +30,10 @@ class MemberView:
     status: Status
     status_age_seconds: float
     heard_age_seconds: float | None
-    """Since it last answered this node or a new state of it came; None if never."""
+    """Time since the last ack or new state; None if there was none."""
     accusers: tuple[NodeId, ...]
     flaps_ratio: float
-    """How often it was suspected lately, old times counting half each half-life."""
+    """Exponentially decaying count of suspicions and restarts."""
     is_quarantined: bool
     round_trip_seconds: float | None
     state: bytes | None = field(repr=False)
@@ -46,13 +42,13 @@ class MemberView:
 
     @property
     def is_here(self) -> bool:
-        """Whether it takes part: alive, hard to reach, or only suspected."""
+        """Whether the member is live: alive, degraded or suspect."""
         return self.status in (Status.ALIVE, Status.DEGRADED, Status.SUSPECT)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RackView:
-    """What a rack's speaker last said of it."""
+    """The latest summary of a rack."""
 
     speaker: NodeId
     version: Version
@@ -62,7 +58,7 @@ class RackView:
 
 @base_dataclass(frozen=True, slots=True, kw_only=True)
 class Standing:
-    """How this node stands to the others."""
+    """The local node's gossip status and counters."""
 
     node_id: NodeId
     version: Version
@@ -72,47 +68,47 @@ class Standing:
     is_speaker: bool
     """Whether this node is to summarise its rack: it has the lowest live id there."""
     is_isolated: bool
-    """There are others, and none of them has answered for a while."""
+    """Other members exist, but none has responded recently."""
     is_leaving: bool
     is_contested: bool
-    """Somebody else goes on with this node's key: a cloned disk, or a stolen one."""
+    """Another process uses this node's key, for example from a cloned or stolen disk."""
     checks_total: int
-    """Signatures that were checked."""
+    """Signature verifications performed."""
     views_equal_total: int
     views_different_total: int
-    """Pings and acks whose sender's view was ours, or another."""
+    """Pings and acks whose digest differed from the local digest."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GossipView(Standing):
-    """All that this node knows at one instant."""
+    """A full snapshot of gossip state."""
 
     members: tuple[MemberView, ...]
-    """By id; without this node itself."""
+    """Sorted by ID; excludes the local node."""
     racks: dict[RackId, RackView]
-    """Of other racks."""
+    """Excludes the local rack."""
 
     def get(self, node_id: NodeId) -> MemberView | None:
-        """One member."""
+        """Look up a member by ID."""
         return next((one for one in self.members if one.node_id == node_id), None)
 
 
 def view_members(
     members: Iterable[Member], settings: GossipSettings, now: float
 ) -> tuple[MemberView, ...]:
-    """All members as they are now, by id."""
+    """Return member snapshots, sorted by ID."""
     in_order = sorted(members, key=lambda one: one.node_id)
     return tuple(view_member(one, settings, now) for one in in_order)
 
 
 def is_isolated(answered_seconds: float | None, now: float, *, has_others: bool) -> bool:
-    """There are others, and none of them has answered for a while."""
+    """Whether other members exist but none has responded recently."""
     is_unanswered = answered_seconds is None or now - answered_seconds > _ISOLATED_SECONDS
     return has_others and is_unanswered
 
 
 def view_member(member: Member, settings: GossipSettings, now: float) -> MemberView:
-    """One member as it is now."""
+    """Return a snapshot of a member."""
     suspicion = member.suspicion
     return MemberView(
         node_id=member.node_id,
@@ -134,7 +130,7 @@ def view_member(member: Member, settings: GossipSettings, now: float) -> MemberV
 
 
 def is_speaker(own: Own, members: Members) -> bool:
-    """Whether no live rack mate has a lower id than this node."""
+    """Whether the local node has the lowest live ID in its rack, and so publishes the summary."""
     return all(own.node_id < mate.node_id for mate in members.mates)
 
 
@@ -146,7 +142,7 @@ def view_racks(
     heard_seconds: Mapping[NodeId, float],
     now: float,
 ) -> dict[RackId, RackView]:
-    """The summary of each other rack, from its live node of lowest id among those that sent one."""
+    """Return each other rack's summary, preferring the live origin with the lowest ID."""
     speakers: dict[RackId, RackView] = {}
     for node_id, held in records.summaries():
         member = members.get(node_id)

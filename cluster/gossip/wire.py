@@ -1,8 +1,7 @@
-"""Messages to bytes and back.
+"""Gossip message encoding; see `docs/protocol.md`.
 
-Its own file so that the rules of the wire have one door: positional arrays, a tag in front, fields
-only ever appended and with a default, what is unknown passed over, and whatever the bytes, a value
-or `DecodeError`. It must not know keys, nor what a message leads to. Layout: `docs/protocol.md`.
+Messages are tagged positional arrays. New fields are appended and have defaults; unknown tags and
+extra fields are ignored. Invalid input raises only `DecodeError`.
 """
 
 import struct
@@ -35,15 +34,12 @@ _PAGE_ENTRIES_MAX = 64
 
 
 def encode_message(message: Message) -> bytes:
-    """One message, as it stands in a payload."""
+    """Encode one message."""
     return encode_document(_fields(message))
 
 
 def join_messages(encoded: Iterable[bytes]) -> bytes:
-    """The payload of a datagram: a count in front, then the messages.
-
-    Written by hand, because each message has been encoded already, to be measured.
-    """
+    """Build a datagram payload from messages that were already encoded to measure them."""
     parts = list(encoded)
     return bytes((PAYLOAD_FORMAT, len(parts))) + b"".join(
         len(part).to_bytes(2, "big") + part for part in parts
@@ -51,34 +47,26 @@ def join_messages(encoded: Iterable[bytes]) -> bytes:
 
 
 def decode_payload(payload: bytes) -> tuple[Message, ...]:
-    """The messages of a datagram, without those whose tag is unknown here.
-
-    Raises:
-        DecodeError: whatever else the bytes are.
-    """
+    """Decode a payload, skipping unknown messages, or raise `DecodeError`."""
     if len(payload) < 2 or payload[0] != PAYLOAD_FORMAT:
-        raise DecodeError("a payload of an unknown format")
+        raise DecodeError("unknown payload format")
     messages: list[Message] = []
     offset = 2
     for _ in range(payload[1]):
         begin = offset + 2
         offset = begin + int.from_bytes(payload[offset:begin], "big")
         if offset > len(payload):
-            raise DecodeError("a payload that is cut short")
+            raise DecodeError("payload is truncated")
         message = decode_message(payload[begin:offset])
         if message is not None:
             messages.append(message)
     if offset != len(payload):
-        raise DecodeError("a payload with something behind its end")
+        raise DecodeError("payload has trailing bytes")
     return tuple(messages)
 
 
 def decode_message(data: bytes) -> Message | None:
-    """One message; None for one that only a later version knows.
-
-    Raises:
-        DecodeError: it is neither.
-    """
+    """Decode a message, or raise `DecodeError`. Returns None for an unknown type."""
     try:
         document = decode_document(data)
     except DecodeError:
@@ -86,7 +74,7 @@ def decode_message(data: bytes) -> Message | None:
     except Malformed as error:
         raise DecodeError(str(error)) from None
     if not document:
-        raise DecodeError("a message without a tag")
+        raise DecodeError("message has no tag")
     tag = read_number(document[0])
     reader = _READERS.get(tag)
     return None if reader is None else reader(document[1:])
@@ -165,7 +153,7 @@ def _read_relayed(fields: Fields) -> Relayed:
 def _read_summary(fields: Fields) -> Summary:
     packed = read_bytes(take(fields, 1)[0])
     if len(packed) != 8 * BUCKETS:
-        raise DecodeError("a summary of another size")
+        raise DecodeError("summary has the wrong size")
     return Summary(buckets=struct.unpack(f">{BUCKETS}Q", packed))
 
 

@@ -1,5 +1,4 @@
-"""Who belongs to a cluster, and what each may do: rules over certificates and signed records.
+"""Cluster PKI: certificates, invites, admission and operator records.
 
-Pure but for `files`: no cryptography, no clock, no network. Certificates arrive as facts, whole
-seconds of wall time are handed in, and signatures are judged by a verifier that is handed in.
+Validation rules are pure; callers supply parsed certificates, Unix time and a verifier.
 """

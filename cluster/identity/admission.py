@@ -1,10 +1,8 @@
-"""Admission: a member countersigns that a node came by an invite, and how often that was used.
+"""Signed records of node admissions.
 
-Its own file because an invite's `--ttl` and `--uses` cannot be judged from certificates: somebody
-has to have been there. The member that first admits a node checks them, signs a record, and gossips
-it. Records of several members are merged by `Admissions`, which only ever gathers, and weighed by
-`settle`, which is a function of the set alone, so every member comes to the same verdict in
-whatever order the records arrive. It must not know how records travel.
+Certificates alone cannot enforce an invite's `--ttl` and `--uses`, so the admitting member checks
+them and signs a record. `Admissions` merges records and `settle` evaluates them, independently of
+arrival order.
 """
 
 from collections.abc import Iterable, Sequence
@@ -32,14 +30,14 @@ from cluster.identity.refusals import Refused, Rule
 _FORMAT = 1
 _KIND = "admission"
 _RECENT = 4096
-"""Checking and merging ask for the same records again, and encoding one takes 30 microseconds."""
+"""Cache size. Records are encoded repeatedly, at 30 microseconds each."""
 SERIAL_BYTES_MAX = 20
 """Source: RFC 5280, section 4.1.2.2."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AdmissionRecord:
-    """That a node was let in, by whom, when, and as the how-manieth of its invite."""
+    """Records which member admitted a node, when, and with which invite."""
 
     cluster_id: ClusterId
     invite_serial: int
@@ -47,9 +45,9 @@ class AdmissionRecord:
     name: NodeName
     rack: RackId
     roles: tuple[Role, ...]
-    """The most that a renewal may give it."""
+    """Upper bound on the roles that a renewal may grant."""
     uses: int
-    """How many nodes the invite has brought with this one, as far as the admitting member knew."""
+    """The invite's use count including this node, as known to the admitting member."""
     admitted_by: NodeId
     admitted_unix_seconds: int
 
@@ -61,16 +59,16 @@ class SignedAdmission:
     record: AdmissionRecord
     signature: bytes = field(repr=False)
     beside: tuple[bytes, ...] = field(repr=False, default=())
-    """Where several were signed together: the branches that lead from this one to their root."""
+    """Merkle inclusion proof, if the record was signed in a batch."""
 
     @property
     def payload(self) -> bytes:
-        """The record as it is signed."""
+        """The canonical encoding of the record."""
         return encode_admission(self.record)
 
     @property
     def message(self) -> bytes:
-        """What the signature is over."""
+        """The bytes covered by the signature."""
         if self.beside:
             return Purpose.ADMISSIONS.wrap(merkle.climb(self.payload, self.beside))
         return Purpose.ADMISSION.wrap(self.payload)
@@ -78,7 +76,7 @@ class SignedAdmission:
 
 @lru_cache(maxsize=_RECENT)
 def encode_admission(record: AdmissionRecord) -> bytes:
-    """The one encoding of a record."""
+    """Encode an admission record canonically."""
     return encode_document(
         (
             _FORMAT,
@@ -97,11 +95,7 @@ def encode_admission(record: AdmissionRecord) -> bytes:
 
 
 def decode_admission(payload: bytes) -> AdmissionRecord:
-    """The record that was signed.
-
-    Raises:
-        Malformed: this is none.
-    """
+    """Decode an admission record, or raise `Malformed`."""
     match decode_document(payload):
         case (
             1,
@@ -130,14 +124,14 @@ def decode_admission(payload: bytes) -> AdmissionRecord:
         case _:
             raise Malformed("not an admission")
     if encode_admission(record) != payload:
-        raise Malformed("an admission that is not in its one encoding")
+        raise Malformed("admission encoding is not canonical")
     return record
 
 
 def sign_admissions(
     records: Sequence[AdmissionRecord], signer: Signer
 ) -> tuple[SignedAdmission, ...]:
-    """Countersign, all with one signature; the signer is the admitting member's."""
+    """Sign a batch of admissions with one signature over their Merkle root."""
     if len(records) < 2:
         return tuple(sign_admission(one, signer) for one in records)
     root, branches = merkle.plant([encode_admission(one) for one in records])
@@ -149,7 +143,7 @@ def sign_admissions(
 
 
 def sign_admission(record: AdmissionRecord, signer: Signer) -> SignedAdmission:
-    """Countersign one alone."""
+    """Sign a single admission."""
     message = Purpose.ADMISSION.wrap(encode_admission(record))
     return SignedAdmission(record=record, signature=signer.sign(message))
 
@@ -157,13 +151,15 @@ def sign_admission(record: AdmissionRecord, signer: Signer) -> SignedAdmission:
 def check_admission(
     admission: SignedAdmission, *, cluster_id: ClusterId, public_key: bytes, verifier: Verifier
 ) -> Refused | None:
-    """Whether the member with this key signed the record, for this cluster."""
+    """Verify an admission's cluster and signature; return None if valid."""
     record = admission.record
     if record.cluster_id != cluster_id:
-        line = f"an admission of {record.name} to cluster {record.cluster_id.short}, not this one"
+        line = (
+            f"the admission of {record.name} is for a different cluster ({record.cluster_id.short})"
+        )
         return Refused(rule=Rule.FOREIGN_CLUSTER, line=line)
     if NodeId.of_public_key(public_key) != record.admitted_by:
-        line = f"the admission of {record.name} names another member than the one that signed"
+        line = f"the admission of {record.name} names an admitting member other than its signer"
         return Refused(rule=Rule.OTHER_SUBJECT, line=line)
     if len(admission.signature) == SIGNATURE_BYTES and verifier.verify(
         public_key=public_key, signature=admission.signature, message=admission.message
@@ -178,7 +174,7 @@ Rank: TypeAlias = tuple[int, NodeId, NodeId, bytes, bytes, tuple[bytes, ...]]
 
 @lru_cache(maxsize=_RECENT)
 def rank(admission: SignedAdmission) -> Rank:
-    """Earlier first; by ids where two times are the same, so that all members agree."""
+    """Return a deterministic sort key: admission time, then IDs."""
     record = admission.record
     return (
         record.admitted_unix_seconds,
@@ -192,17 +188,17 @@ def rank(admission: SignedAdmission) -> Rank:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Admissions:
-    """The admissions that one member knows, the earliest of each admitter, node and invite.
+    """The earliest known admission per admitting member, node and invite.
 
-    Merging is commutative, associative and idempotent. Records of every admitter are kept apart, so
-    that nobody can push another's record out with one that claims an earlier time.
+    Merging is commutative, associative and idempotent. A member cannot displace another member's
+    record by backdating its own.
     """
 
     records: tuple[SignedAdmission, ...] = ()
     """In the order of `rank`."""
 
     def merge(self, others: Iterable[SignedAdmission]) -> "Admissions":
-        """With what another member knows; signatures have been checked before."""
+        """Merge admissions whose signatures have been verified."""
         earliest: dict[tuple[int, NodeId, NodeId], SignedAdmission] = {}
         for admission in sorted((*self.records, *others), key=rank):
             record = admission.record
@@ -212,16 +208,12 @@ class Admissions:
 
 
 def encode_serial(serial: int) -> bytes:
-    """A certificate's serial number, which no whole number of msgpack can hold."""
+    """Encode a certificate serial number, which is too large for a msgpack integer."""
     return serial.to_bytes((serial.bit_length() + 7) // 8 or 1, "big")
 
 
 def decode_serial(data: bytes) -> int:
-    """A certificate's serial number.
-
-    Raises:
-        Malformed: it is none, or not in its shortest form.
-    """
+    """Decode a minimally encoded serial number, or raise `Malformed`."""
     if not 1 <= len(data) <= SERIAL_BYTES_MAX or data[0] == 0:
         raise Malformed("not a serial number")
     return int.from_bytes(data, "big")

@@ -1,11 +1,8 @@
-"""Who is in: what the admissions that are known amount to, and whether one more may come.
+"""Admission rules. The result depends only on the set of records, not on arrival order.
 
-Its own file because gathering records (`admission`) and weighing them are two rules. Weighing
-begins with those that may admit themselves (founders) and those for whom an operator spoke, and
-goes on to whomever they admitted: whoever was never let in can let nobody in. An invite's uses go
-to its earliest admissions, by (time, id). Where two members admitted at once and together exceeded
-them, the rest are flagged, for an operator to approve or remove. Which admissions stand depends on
-the set of records alone, never on the order in which they came.
+Trust starts at founders and operator-approved nodes and extends to the nodes they admitted. An
+invite's uses go to its earliest admissions by (time, ID). Concurrent admissions beyond the limit
+are flagged for an operator to approve or remove.
 """
 
 import heapq
@@ -23,7 +20,7 @@ from cluster.identity.validity import Revocations, check_revocation
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Flagged:
-    """An admission that does not stand, and why."""
+    """A rejected admission and the reason."""
 
     admission: SignedAdmission
     refused: Refused
@@ -31,36 +28,36 @@ class Flagged:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MayAdmit:
-    """The node may be let in; a member signs an `AdmissionRecord` for it."""
+    """Permission to sign an `AdmissionRecord` for a node."""
 
     uses: int
-    """What the record shall say: the invite's uses with this one."""
+    """The invite's use count including this node."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settlement:
-    """Which admissions stand."""
+    """The valid and rejected admissions."""
 
     standing: tuple[SignedAdmission, ...] = ()
-    """One for each node and invite, in the order in which they were accepted."""
+    """Valid admissions, one per node and invite, in order of acceptance."""
     flagged: tuple[Flagged, ...] = ()
     by_node: Mapping[NodeId, AdmissionRecord] = field(default_factory=dict)
-    """The latest standing record of each node."""
+    """The latest valid record of each node."""
     uses: Mapping[int, int] = field(default_factory=dict)
-    """How many nodes each invite, by serial, has brought without an operator's word."""
+    """Use counts by invite serial, excluding operator-approved nodes."""
     pairs: frozenset[tuple[NodeId, int]] = frozenset()
-    """Which node has come by which invite."""
+    """(node, invite serial) of each valid admission."""
 
     def holds(self, node_id: NodeId, invite_serial: int) -> bool:
-        """Whether the node's admission by this invite stands."""
+        """Whether the node has a valid admission with this invite."""
         return (node_id, invite_serial) in self.pairs
 
     def shared_names(
         self, forgotten: frozenset[tuple[NodeName, NodeId]] = frozenset()
     ) -> Mapping[NodeName, tuple[NodeId, ...]]:
-        """Names that several keys go by: reimaged machines, or a conflict; oldest first.
+        """Return names used by several keys (reimaged or conflicting nodes), oldest key first.
 
-        `forgotten` are the names that operators have taken from a key.
+        `forgotten` lists name bindings that an operator has released.
         """
         keys: dict[NodeName, list[NodeId]] = {}
         for admission in sorted(self.standing, key=rank):
@@ -77,7 +74,7 @@ def settle(
     invites: Mapping[int, IssuingRights],
     approved: frozenset[tuple[NodeId, int]] = frozenset(),
 ) -> Settlement:
-    """Weigh the admissions. `invites` by serial; `approved` are (node, invite serial) pairs."""
+    """Evaluate admissions. `invites` is keyed by serial; `approved` has (node, serial) pairs."""
     weighing = _Weighing(invites, approved)
     waiting: dict[NodeId, list[SignedAdmission]] = {}
     ready: list[tuple[Rank, SignedAdmission]] = []
@@ -98,7 +95,7 @@ def settle(
 
 
 class _Weighing:
-    """The state of one `settle`."""
+    """Working state of `settle`."""
 
     def __init__(
         self,
@@ -112,14 +109,14 @@ class _Weighing:
         self._uses: dict[int, int] = {}
 
     def needs_no_admitter(self, record: AdmissionRecord) -> bool:
-        """A founder's own word, or one that an operator has confirmed."""
+        """Whether the record is a founder's self-admission or is operator-approved."""
         invite = self._invites.get(record.invite_serial)
         is_founder = invite is not None and invite.terms.may_found
         is_own_word = record.admitted_by == record.node_id
         return (is_founder and is_own_word) or self._is_approved(record)
 
     def accept(self, admission: SignedAdmission) -> bool:
-        """Let it stand, or flag it. True where the node stands now."""
+        """Accept or flag an admission; return whether the node is admitted."""
         record = admission.record
         key = (record.node_id, record.invite_serial)
         if key in self._standing:
@@ -129,26 +126,27 @@ class _Weighing:
             return False
         self._standing[key] = admission
         if not self._is_approved(record):
-            # An approval is on top of the invite's uses: it must not push out who is in already.
+            # Approvals consume no uses, so they cannot displace existing members.
             self._uses[record.invite_serial] = self._uses.get(record.invite_serial, 0) + 1
         return True
 
     def flag_stranded(self, admission: SignedAdmission) -> None:
-        """An admission by somebody who was never let in."""
+        """Flag an admission whose signer was never admitted."""
         record = admission.record
         if record.admitted_by == record.node_id:
             line = f"{record.name} admitted itself, which its invite does not allow"
             refused = Refused(rule=Rule.SELF_ADMISSION, line=line)
         else:
-            line = f"{record.name} was admitted by {record.admitted_by.short}, who is not a member"
+            line = (
+                f"{record.name} was admitted by {record.admitted_by.short}, which is not a member"
+            )
             refused = Refused(rule=Rule.UNKNOWN_ADMITTER, line=line)
         self._flagged.append(Flagged(admission=admission, refused=refused))
 
     def result(self) -> Settlement:
-        """What it came to."""
         standing = tuple(self._standing.values())
         by_node = {one.record.node_id: one.record for one in sorted(standing, key=rank)}
-        # A record that was flagged for its admitter may stand by another one's word.
+        # Omit flagged nodes that another member admitted validly.
         flagged = [
             one
             for one in self._flagged
@@ -166,12 +164,14 @@ class _Weighing:
     def _judge(self, record: AdmissionRecord) -> Refused | None:
         invite = self._invites.get(record.invite_serial)
         if invite is None:
-            line = f"{record.name} came by an invite that is not known here"
+            line = f"{record.name} joined with an unknown invite"
             return Refused(rule=Rule.NOT_ADMITTED, line=line)
         if self._is_approved(record):
             return None
         if record.rack not in invite.racks:
-            line = f"{record.name} was admitted to rack {record.rack}, which its invite is not for"
+            line = (
+                f"{record.name} was admitted to rack {record.rack}, which its invite does not allow"
+            )
             return Refused(rule=Rule.RACK, line=line)
         if refused := check_time(invite, record.name, record.admitted_unix_seconds):
             return refused
@@ -191,7 +191,7 @@ def decide_admission(
     approved: frozenset[tuple[NodeId, int]] = frozenset(),
     now_unix_seconds: int,
 ) -> AdmissionRecord | MayAdmit | Refused:
-    """Whether a member may let this node in now; the record where it is in already."""
+    """Decide whether a node may join now. Returns the existing record if already admitted."""
     rights = identity.rights
     if refused := check_revocation(identity, revocations):
         return refused
@@ -213,13 +213,13 @@ def decide_admission(
 
 
 def check_time(rights: IssuingRights, name: NodeName, unix_seconds: int) -> Refused | None:
-    """Whether an invite lets nodes in at this time."""
+    """Return a rejection if the invite is not valid at this time."""
     until = rights.terms.admit_until_unix_seconds
     if unix_seconds < rights.window.begin_unix_seconds:
-        line = f"{name}: its invite has not begun; compare the clocks"
+        line = f"{name}: its invite is not valid yet; check clock synchronization"
         return Refused(rule=Rule.LIFETIME, line=line)
     if until is None or unix_seconds > until:
-        line = f"{name}: its invite has ended; `esnode cluster invite` prints a new one"
+        line = f"{name}: its invite has expired; `esnode cluster invite` prints a new one"
         return Refused(rule=Rule.ADMISSION_ENDED, line=line)
     return None
 
@@ -228,14 +228,14 @@ def _check_uses(rights: IssuingRights, name: NodeName, uses: int) -> Refused | N
     if rights.terms.uses is None or uses < rights.terms.uses:
         return None
     line = (
-        f"{name}: its invite was for {rights.terms.uses} and has brought as many; with a new one "
-        "`esnode cluster renew --token-file FILE` lets it in"
+        f"{name}: its invite has reached its use limit ({rights.terms.uses}); run `esnode cluster "
+        "renew --token-file FILE` with a new invite"
     )
     return Refused(rule=Rule.USES_SPENT, line=line)
 
 
 def _awaits_approval(name: NodeName) -> Refused:
-    line = f"{name}: waits for an operator's approval"
+    line = f"{name}: is waiting for an operator's approval"
     return Refused(rule=Rule.AWAITS_APPROVAL, line=line)
 
 
@@ -243,12 +243,12 @@ def _decide_renewal(identity: NodeIdentity, settlement: Settlement) -> Admission
     """A delegated issuer only renews: same key, same name, same rack, no further role."""
     record = settlement.by_node.get(identity.node_id)
     if record is None:
-        line = f"{identity.name}: a delegated issuer renews members, it does not admit new ones"
+        line = f"{identity.name}: a delegated issuer can renew members but cannot admit new nodes"
         return Refused(rule=Rule.NOT_ADMITTED, line=line)
     if (record.name, record.rack) != (identity.name, identity.rack):
         line = f"{identity.name}: was admitted as {record.name} in rack {record.rack}"
         return Refused(rule=Rule.OTHER_SUBJECT, line=line)
     if any(role not in record.roles for role in identity.roles):
-        line = f"{identity.name}: a renewal gives no role that its admission did not"
+        line = f"{identity.name}: a renewal cannot add roles"
         return Refused(rule=Rule.ROLES, line=line)
     return record

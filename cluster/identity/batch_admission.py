@@ -1,8 +1,4 @@
-"""Newcomers who come together: each is judged as if they had come one after another.
-
-Its own file because an invite's uses have to be counted while nobody has signed yet: whoever lets a
-crowd in signs once, for all of them. It must not know where they come from.
-"""
+"""Batch admission, counting invite uses as if the nodes had joined sequentially."""
 
 from collections import Counter
 from collections.abc import Iterable, Mapping
@@ -27,9 +23,9 @@ def decide_admissions(
     admitted_by: NodeId,
     now_unix_seconds: int,
 ) -> tuple[list[AdmissionRecord], dict[NodeIdentity, Refused]]:
-    """The records to be signed, and who may not come; whoever is in already is in neither.
+    """Return the records to sign and the rejections, omitting nodes already admitted.
 
-    Each of the newcomers has another key: see `take_turns`.
+    Nodes must have distinct keys; see `take_turns`.
     """
     uses = dict(settlement.uses)
     counted = replace(settlement, uses=uses)
@@ -50,14 +46,14 @@ def decide_admissions(
                 identity, decided.uses, admitted_by=admitted_by, now_unix_seconds=now_unix_seconds
             )
             records.append(record)
-            # An operator's word is on top of the invite's uses.
+            # Operator approvals consume no uses.
             if (identity.node_id, identity.rights.serial) not in log.approved:
                 uses[identity.rights.serial] = decided.uses
     return records, refused
 
 
 def take_turns(newcomers: Mapping[_T, NodeIdentity]) -> list[dict[_T, NodeIdentity]]:
-    """Who may be judged together: of a key that shows several certificates one at a time."""
+    """Split joining nodes into batches with at most one certificate per key."""
     turns: list[dict[_T, NodeIdentity]] = []
     shown: Counter[NodeId] = Counter()
     for one, identity in newcomers.items():
@@ -72,7 +68,7 @@ def take_turns(newcomers: Mapping[_T, NodeIdentity]) -> list[dict[_T, NodeIdenti
 def record_admission(
     identity: NodeIdentity, uses: int, *, admitted_by: NodeId, now_unix_seconds: int
 ) -> AdmissionRecord:
-    """What a member signs of a node that it lets in."""
+    """Build the unsigned admission record for a node."""
     return AdmissionRecord(
         cluster_id=identity.cluster_id,
         invite_serial=identity.rights.serial,

@@ -1,8 +1,6 @@
-"""By which of its certificates a node is in, and why it is out.
+"""Selects a node's valid certificates.
 
-Its own file because a node gathers certificates over the years, and an operator names one of them
-when it withdraws the node: what is older goes with it, or the node would go on by the one before.
-It must not know papers, nor how they came.
+Revoking a certificate also invalidates older ones, so a node cannot fall back to them.
 """
 
 from collections.abc import Iterable
@@ -16,10 +14,9 @@ from cluster.identity.validity import Revocations, check_revocation
 def standing_identities(
     held: Iterable[NodeIdentity], revocations: Revocations, settlement: Settlement
 ) -> tuple[tuple[NodeIdentity, ...], str | None]:
-    """The certificates of one key that stand, the newest first; else why an operator withdrew it.
+    """Return a key's valid certificates, newest first, and any revocation reason if none remain.
 
-    A renewal by a member rests on an admission before it: it stands only above a certificate by an
-    invite that stands, and only while that member's own right does.
+    A delegated renewal needs an older, valid invite-issued certificate and an unrevoked issuer.
     """
     newest_first = sorted(
         held, key=lambda one: (one.window.begin_unix_seconds, one.serial), reverse=True

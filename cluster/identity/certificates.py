@@ -1,8 +1,4 @@
-"""What a certificate says, and what one shall say: the nouns between the rules and the keyring.
-
-Its own file because both sides need the words: `cluster.identity.keyring` makes facts out of DER and
-certificates out of plans, the rules judge facts and make plans. It must not know cryptography.
-"""
+"""Parsed certificates and certificate templates, independent of the cryptography library."""
 
 from collections.abc import Mapping
 from dataclasses import field
@@ -25,13 +21,13 @@ DNS = "dns"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Window:
-    """From when to when, both included, in whole seconds of wall time since 1970."""
+    """An inclusive validity period in Unix seconds."""
 
     begin_unix_seconds: int
     end_unix_seconds: int
 
     def holds(self, inner: "Window") -> bool:
-        """Whether the other one lies within this one."""
+        """Whether this period contains `inner`."""
         return (
             self.begin_unix_seconds <= inner.begin_unix_seconds
             and inner.end_unix_seconds <= self.end_unix_seconds
@@ -40,7 +36,7 @@ class Window:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GeneralName:
-    """A name of any form; `value` is empty where we do not read the form."""
+    """An X.509 general name; `value` is empty for unsupported forms."""
 
     form: str
     value: str
@@ -48,7 +44,7 @@ class GeneralName:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PrivateExtension:
-    """An extension that X.509 does not define: ours, or a stranger's."""
+    """A non-standard X.509 extension."""
 
     oid: str
     value: bytes
@@ -57,13 +53,13 @@ class PrivateExtension:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CertificateFacts:
-    """What one certificate says. Nothing of it is believed before the rules have judged it."""
+    """A parsed certificate that has not been validated."""
 
     der: bytes = field(repr=False)
     signed_part: bytes = field(repr=False)
     signature: bytes = field(repr=False)
     version: int
-    """As people count: 3 for X.509v3."""
+    """3 for X.509v3."""
     serial: int
     subject: bytes = field(repr=False)
     """The whole name in DER, compared byte by byte."""
@@ -75,7 +71,7 @@ class CertificateFacts:
     signature_algorithm: str
     """An OID in dotted form."""
     has_matching_algorithms: bool
-    """The algorithm inside the signed part is the one outside of it."""
+    """Whether the inner and outer signature algorithms match."""
     is_ca: bool | None
     """None without basic constraints."""
     path_length: int | None
@@ -94,13 +90,13 @@ class CertificateFacts:
 
     @property
     def is_self_issued(self) -> bool:
-        """Whether it names itself as its issuer."""
+        """Whether subject and issuer are equal."""
         return self.subject == self.issuer
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CertificatePlan:
-    """What a certificate shall say; the issuer's name and key id come from the issuer's own."""
+    """A certificate template. Issuer name and key ID are filled in when signing."""
 
     common_name: str
     public_key: bytes = field(repr=False)
@@ -116,5 +112,5 @@ class CertificatePlan:
 
     @property
     def key_id(self) -> KeyId:
-        """Written as subject key id and as serial number of the subject's name."""
+        """The subject key ID, also used as the subject name's serialNumber."""
         return KeyId.of_public_key(self.public_key)

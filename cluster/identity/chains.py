@@ -1,8 +1,7 @@
-"""Our own rules of a chain, on top of those of X.509: what each kind of certificate may be and say.
+"""Certificate profile checks, applied after X.509 path validation.
 
-Its own file so that the stricter half can be read alone: it is asked only where `path` is content,
-and only ever refuses more. Every certificate must look exactly as `plans` makes its kind, so that
-there is nothing to interpret. It must not know time (see `standing`) or who was admitted.
+Each certificate must match its kind in `templates` exactly. Expiry is checked in `validity` and
+admission in `admission_rules`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -44,7 +43,7 @@ _SERIAL_BITS_MAX = 159
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TrustedAuthority:
-    """An authority whose certificate has been judged; `judge_authority` alone makes one."""
+    """A validated cluster CA. Create only with `judge_authority`."""
 
     cluster_id: ClusterId
     name: ClusterName
@@ -53,7 +52,7 @@ class TrustedAuthority:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperatorIdentity:
-    """Who may sign operator records."""
+    """The identity in a validated operator certificate."""
 
     operator_id: OperatorId
     name: NodeName
@@ -64,7 +63,7 @@ class OperatorIdentity:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IssuingRights:
-    """What an invite or a delegated issuer allows."""
+    """The permissions of an invite or delegated issuer."""
 
     kind: Kind
     key_id: KeyId
@@ -76,41 +75,37 @@ class IssuingRights:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeIdentity:
-    """What the chain of a node's certificate proves; not whether the node was admitted."""
+    """The identity in a validated node certificate chain. Does not imply admission."""
 
     node_id: NodeId
     cluster_id: ClusterId
     name: NodeName
     rack: RackId
     roles: tuple[Role, ...]
-    """Those that the certificate names; `standing` tells which are in force."""
+    """Roles in the certificate; `validity` determines which are in effect."""
     public_key: bytes = field(repr=False)
     serial: int
     window: Window
     rights: IssuingRights
-    """Of the invite or the issuer that signed it."""
+    """Permissions of the signing invite or issuer."""
 
 
 class KnownIssuers:
-    """Invites and issuers of one authority whose chains were found good: each is judged once.
-
-    What is remembered follows from two certificates alone. Whether an invite has ended, was revoked
-    or is used up is asked elsewhere, each time (`settlement`).
-    """
+    """Caches one CA's validated invites and issuers, but not expiry, revocation or use counts."""
 
     def __init__(self, authority: TrustedAuthority) -> None:
         self.authority = authority
         self._held: dict[bytes, tuple[CertificateFacts, IssuingRights]] = {}
 
     def get(self, certificate: CertificateFacts) -> IssuingRights | None:
-        """What this very certificate allows, if it is known."""
+        """Return the cached permissions of exactly this certificate, if any."""
         held = self._held.get(certificate.der)
         if held is None or (held[0] is not certificate and held[0] != certificate):
             return None
         return held[1]
 
     def keep(self, certificate: CertificateFacts, rights: IssuingRights) -> None:
-        """One that was judged above a node's certificate."""
+        """Cache a validated issuer certificate."""
         if len(self._held) >= _KNOWN_MAX:
             self._held.clear()
         self._held[certificate.der] = (certificate, rights)
@@ -153,8 +148,8 @@ _PROFILES: Mapping[Kind, _Profile] = {
 def judge_authority(
     certificate: CertificateFacts, verifier: Verifier
 ) -> TrustedAuthority | Refused:
-    """Whether this can be a cluster's root; trust in it comes from where it was found."""
-    # A path of one certificate below itself: the form of both, and the signature by its own key.
+    """Validate a cluster CA certificate. The caller must obtain it from a trusted source."""
+    # Validating the certificate against itself checks its form and self-signature.
     refused = check_path((certificate,), certificate, verifier)
     terms = refused or _terms(certificate, (Kind.AUTHORITY,))
     if isinstance(terms, Refused):
@@ -162,7 +157,7 @@ def judge_authority(
     if refused := _check_profile(certificate, terms.kind):
         return refused
     if certificate.authority_key_id != certificate.subject_key_id:
-        return _refused(Rule.PROFILE, "does not name its own key as its issuer's", certificate)
+        return _refused(Rule.PROFILE, "authority key id differs from subject key id", certificate)
     try:
         name = parse_cluster_name(certificate.common_name or "")
     except Malformed as error:
@@ -177,7 +172,7 @@ def judge_authority(
 def judge_operator(
     certificate: CertificateFacts, authority: TrustedAuthority, verifier: Verifier
 ) -> OperatorIdentity | Refused:
-    """Whether the authority made this an operator of its cluster."""
+    """Validate an operator certificate against the CA."""
     if refused := check_path((certificate,), authority.certificate, verifier):
         return refused
     terms = _judge_below(certificate, authority.certificate, (Kind.OPERATOR,))
@@ -200,7 +195,7 @@ def judge_operator(
 def judge_issuer(
     certificate: CertificateFacts, authority: TrustedAuthority, verifier: Verifier
 ) -> IssuingRights | Refused:
-    """What an invite or a delegated issuer of this cluster allows."""
+    """Validate an invite or delegated issuer certificate and return its permissions."""
     if refused := check_path((certificate,), authority.certificate, verifier):
         return refused
     return _issuing_rights(certificate, authority)
@@ -213,10 +208,7 @@ def judge_node(
     *,
     known: KnownIssuers | None = None,
 ) -> NodeIdentity | Refused:
-    """Who a node is, from its certificate and the invite's or issuer's that signed it.
-
-    `known` remembers what was found of the second one; it must be of the same authority.
-    """
+    """Validate a (node, issuer) chain. The `known` cache must belong to the same CA."""
     rights = None
     if known is not None and len(chain) == 2 and known.authority is authority:
         rights = known.get(chain[1])
@@ -224,7 +216,7 @@ def judge_node(
     if refused := check_path(chain, authority.certificate, verifier, is_rest_known=is_known):
         return refused
     if len(chain) != 2:
-        line = f"a chain of {len(chain)} certificates, not of node and invite"
+        line = f"expected a node and an invite certificate, got a chain of {len(chain)}"
         return Refused(rule=Rule.CHAIN_LENGTH, line=line)
     certificate, issuer = chain
     judged = rights or _issuing_rights(issuer, authority)
@@ -241,7 +233,7 @@ def _judge_node(
     rights: IssuingRights,
     authority: TrustedAuthority,
 ) -> NodeIdentity | Refused:
-    """What is left to ask of a node's certificate, once its chain and its issuer are good."""
+    """Validate the node certificate after its path and issuer have passed."""
     terms = _judge_below(certificate, issuer, (Kind.NODE,))
     if isinstance(terms, Refused):
         return terms
@@ -249,7 +241,7 @@ def _judge_node(
         name, rack = parse_node_domain(certificate.alternative_names[0].value)
     except Malformed as error:
         return _refused(Rule.NAME, str(error), certificate)
-    # That the rack is one of the issuer's is the name constraint, which `path` has judged.
+    # Path validation already checked the rack through name constraints.
     if refused := _check_node(certificate, terms, rights, name):
         return refused
     public_key = certificate.public_key or b""
@@ -270,13 +262,15 @@ def _check_node(
     certificate: CertificateFacts, terms: Terms, rights: IssuingRights, name: NodeName
 ) -> Refused | None:
     if certificate.common_name != name:
-        return _refused(Rule.NAME, f"its names differ: {name!r} is the other", certificate)
+        return _refused(
+            Rule.NAME, f"common name differs from the alternative name {name!r}", certificate
+        )
     if not name.startswith(rights.terms.name_prefix):
         line = f"its name does not begin with {rights.terms.name_prefix!r}"
         return _refused(Rule.NAME_PREFIX, line, certificate)
     extra = [role for role in terms.roles if role not in rights.terms.roles]
     if extra:
-        line = f"claims roles that its issuer may not give: {', '.join(extra)}"
+        line = f"has roles that its issuer cannot grant: {', '.join(extra)}"
         return _refused(Rule.ROLES, line, certificate)
     return None
 
@@ -292,7 +286,9 @@ def _issuing_rights(
     except Malformed as error:
         return _refused(Rule.RACK, str(error), certificate)
     if terms.kind is Kind.INVITE and len(racks) != 1:
-        return _refused(Rule.RACK, f"invites to {len(racks)} racks, not to one", certificate)
+        return _refused(
+            Rule.RACK, f"an invite must name exactly one rack, not {len(racks)}", certificate
+        )
     return IssuingRights(
         kind=terms.kind,
         key_id=KeyId.of_public_key(certificate.public_key or b""),
@@ -306,16 +302,16 @@ def _issuing_rights(
 def _judge_below(
     certificate: CertificateFacts, issuer: CertificateFacts, kinds: tuple[Kind, ...]
 ) -> Terms | Refused:
-    """What every certificate below an authority must keep, whatever its kind."""
+    """Apply the checks common to all non-root certificates."""
     terms = _terms(certificate, kinds)
     if isinstance(terms, Refused):
         return terms
     if refused := _check_profile(certificate, terms.kind):
         return refused
     if certificate.authority_key_id is None:
-        return _refused(Rule.PROFILE, "does not name its issuer's key", certificate)
+        return _refused(Rule.PROFILE, "has no authority key id", certificate)
     if not issuer.window.holds(certificate.window):
-        return _refused(Rule.LIFETIME, "lives longer than its issuer", certificate)
+        return _refused(Rule.LIFETIME, "validity period exceeds that of its issuer", certificate)
     return terms
 
 
@@ -325,17 +321,17 @@ def _terms(certificate: CertificateFacts, kinds: tuple[Kind, ...]) -> Terms | Re
     except Malformed as error:
         return _refused(Rule.TERMS, str(error), certificate)
     if terms.kind not in kinds:
-        line = f"is one of {terms.kind}, not of {' or '.join(kinds)}"
+        line = f"has kind {terms.kind}, expected {' or '.join(kinds)}"
         return _refused(Rule.KIND, line, certificate)
     return terms
 
 
 def _check_profile(certificate: CertificateFacts, kind: Kind) -> Refused | None:
-    """Whether a certificate looks exactly as one of its kind is made."""
+    """Return a rejection unless the certificate matches its kind's profile exactly."""
     profile = _PROFILES[kind]
     window = certificate.window
     if window.begin_unix_seconds > window.end_unix_seconds:
-        return _refused(Rule.LIFETIME, "ends before it begins", certificate)
+        return _refused(Rule.LIFETIME, "validity period ends before it begins", certificate)
     names = certificate.alternative_names
     key_id = KeyId.of_public_key(certificate.public_key or b"")
     for is_kept, what in (
@@ -351,7 +347,7 @@ def _check_profile(certificate: CertificateFacts, kind: Kind) -> Refused | None:
         (certificate.subject_key_id == key_id, "subject key id"),
     ):
         if not is_kept:
-            line = f"its {what} is not that of a certificate of {kind}"
+            line = f"invalid {what} for a certificate of kind {kind}"
             return _refused(Rule.PROFILE, line, certificate)
     return None
 

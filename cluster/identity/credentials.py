@@ -1,8 +1,6 @@
-"""From folders to keys and back: what an operator and a node keep, judged when it is read.
+"""Saves, loads and validates operator and node credentials.
 
-Its own file because it joins two doors that must not know each other: `identity.files` moves bytes
-and knows no certificate, `keyring` reads certificates and knows no file. Here a torn or foreign
-file becomes one line that names it.
+A failed write, or a missing, corrupt, mismatched or non-private file, raises `IdentityUnusable`.
 """
 
 from collections.abc import Callable, Iterable
@@ -49,13 +47,13 @@ from cluster.identity.tokens import parse_seed
 
 _VERIFIER = Ed25519Verifier()
 _PRIVATE_KEY = b"-----BEGIN PRIVATE KEY-----"
-_NO_ISSUER = "this is not the text that `esnode cluster issuer make` prints"
+_NO_ISSUER = "invalid issuer credentials; expected the output of `esnode cluster issuer make`"
 _Parsed = TypeVar("_Parsed")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperatorFolder:
-    """What an operator keeps of one cluster. Either key may have been taken offline."""
+    """An operator's credentials for one cluster. A key stored offline is None."""
 
     authority: TrustedAuthority
     authority_keys: AuthorityKeys | None
@@ -63,11 +61,7 @@ class OperatorFolder:
 
 
 def save_operator(folder: Path, authority: AuthorityKeys, operator: OperatorKeys) -> None:
-    """Keep the keys of a new cluster.
-
-    Raises:
-        IdentityUnusable: there is one already, or the disk refuses.
-    """
+    """Save a new cluster's CA and operator credentials. Fails if they already exist."""
     create_folder(
         folder,
         {
@@ -80,11 +74,7 @@ def save_operator(folder: Path, authority: AuthorityKeys, operator: OperatorKeys
 
 
 def load_operator(folder: Path) -> OperatorFolder:
-    """The keys of a cluster, as far as they lie here.
-
-    Raises:
-        IdentityUnusable: a file is missing, torn, foreign or open to others.
-    """
+    """Load the CA certificate and whichever private keys are present."""
     check_folder(folder)
     authority = _load_authority(folder)
     authority_signer = _load_optional_key(folder / AUTHORITY_KEY)
@@ -104,11 +94,7 @@ def load_operator(folder: Path) -> OperatorFolder:
 
 
 def save_node(folder: Path, node: NodeKeys) -> None:
-    """Keep what a new node needs to be itself after a restart.
-
-    Raises:
-        IdentityUnusable: this machine is a node already, or the disk refuses.
-    """
+    """Save a new node's credentials. Fails if they already exist."""
     create_folder(
         folder,
         {
@@ -121,11 +107,7 @@ def save_node(folder: Path, node: NodeKeys) -> None:
 
 
 def save_renewal(folder: Path, node: NodeKeys) -> None:
-    """Put a renewed certificate in the place of the old one, and new seeds; the key stays.
-
-    Raises:
-        IdentityUnusable: the key here is another one, or the disk refuses.
-    """
+    """Replace the node's certificate chain and seeds. Fails if the stored key differs."""
     check_folder(folder)
     kept = _load_key(folder / NODE_KEY)
     if kept.public_key != node.signer.public_key:
@@ -136,11 +118,7 @@ def save_renewal(folder: Path, node: NodeKeys) -> None:
 
 
 def load_node(folder: Path) -> NodeKeys:
-    """Who this node is.
-
-    Raises:
-        IdentityUnusable: a file is missing, torn, foreign or open to others.
-    """
+    """Load and validate the node's credentials."""
     check_folder(folder)
     authority = _load_authority(folder)
     path = folder / NODE_CHAIN
@@ -158,16 +136,15 @@ def load_node(folder: Path) -> NodeKeys:
 
 
 def print_issuer(issuer: IssuerKeys) -> bytes:
-    """A delegated issuer as one text: its certificate, then its key. It is a secret."""
+    """Serialize a delegated issuer's certificate and private key as PEM. The result is secret."""
     return write_certificates_pem(issuer.certificate) + issuer.signer.to_pem()
 
 
 def save_issuer(folder: Path, text: bytes) -> IssuerKeys:
-    """Make the node of this folder one that renews others.
+    """Install delegated issuer credentials on a node.
 
     Raises:
-        Malformed: the text is no issuer's, or not of this node's cluster.
-        IdentityUnusable: the disk refuses.
+        Malformed: the credentials are invalid or belong to another cluster.
     """
     issuer = _read_issuer(text, _load_authority(folder))
     replace_file(folder / ISSUER_KEY, issuer.signer.to_pem())
@@ -176,11 +153,7 @@ def save_issuer(folder: Path, text: bytes) -> IssuerKeys:
 
 
 def load_issuer(folder: Path) -> IssuerKeys | None:
-    """With what this node renews others; None if it does not.
-
-    Raises:
-        IdentityUnusable: a file is torn, foreign or open to others.
-    """
+    """Load the node's delegated issuer credentials, if any."""
     parts = [read_optional_file(folder / name) for name in (ISSUER_CERTIFICATE, ISSUER_KEY)]
     certificate, key = parts
     if certificate is None or key is None:
@@ -223,7 +196,7 @@ def _load_operator_keys(
 def _load_one(path: Path) -> CertificateFacts:
     certificates = _parse(path, read_certificates_pem)
     if len(certificates) != 1:
-        raise IdentityUnusable(f"{path}: holds {len(certificates)} certificates, not one")
+        raise IdentityUnusable(f"{path}: contains {len(certificates)} certificates, expected one")
     return certificates[0]
 
 
@@ -237,11 +210,11 @@ def _load_optional_key(path: Path) -> Ed25519Signer | None:
 
 def _check_pair(path: Path, signer: Ed25519Signer, certificate: CertificateFacts) -> None:
     if signer.public_key != certificate.public_key:
-        raise IdentityUnusable(f"{path}: is not the key of the certificate beside it")
+        raise IdentityUnusable(f"{path}: does not match its certificate")
 
 
 def _load_seeds(folder: Path) -> tuple[str, ...]:
-    """Without them a node still finds whom it remembers, and is found."""
+    """Load the optional seeds; without them a node still contacts previously known peers."""
     if read_optional_file(folder / SEEDS) is None:
         return ()
     return _parse(folder / SEEDS, _parse_seeds)
@@ -265,7 +238,7 @@ def _parse(path: Path, parse: Callable[[bytes], _Parsed]) -> _Parsed:
     try:
         return parse(content)
     except Malformed as error:
-        raise IdentityUnusable(f"{path}: {error}; restore it from a copy") from None
+        raise IdentityUnusable(f"{path}: {error}; restore it from a backup") from None
 
 
 def _accept(path: Path, judged: _Parsed | Refused) -> _Parsed:

@@ -1,8 +1,4 @@
-"""The few lines of ASN.1 that the private extensions of our certificates need.
-
-Its own file so that `extensions` speaks of meanings only. One value, definite lengths, the shortest
-form: the rules of DER. It must not know certificates. Source: ITU-T X.690, sections 8 and 10.
-"""
+"""Minimal DER codec for private certificate extensions (ITU-T X.690, sections 8 and 10)."""
 
 from cluster.base.errors import Malformed, Misuse
 
@@ -16,12 +12,12 @@ _NUMBER_BYTES_MAX = 8
 
 
 def encode_text(text: str) -> bytes:
-    """A UTF8String."""
+    """Encode a UTF8String."""
     return _element(UTF8_TEXT, text.encode())
 
 
 def encode_number(number: int) -> bytes:
-    """An INTEGER that is not negative."""
+    """Encode a non-negative INTEGER."""
     if number < 0:
         raise Misuse(f"{number} is negative")
     # One bit more than the number needs, since the highest bit is the sign.
@@ -29,72 +25,56 @@ def encode_number(number: int) -> bytes:
 
 
 def encode_true() -> bytes:
-    """The BOOLEAN that is true. What is false is left out, as DER leaves out a default."""
+    """Encode BOOLEAN TRUE. False is the default, which DER omits."""
     return _element(BOOLEAN, b"\xff")
 
 
 def decode_text(data: bytes) -> str:
-    """The text of a UTF8String.
-
-    Raises:
-        Malformed: these bytes are none.
-    """
-    content = _only(data, UTF8_TEXT, "a text")
+    """Decode a UTF8String, or raise `Malformed`."""
+    content = _only(data, UTF8_TEXT, "a string")
     try:
         return content.decode()
     except UnicodeDecodeError:
-        raise Malformed("a text that is not UTF-8") from None
+        raise Malformed("string is not UTF-8") from None
 
 
 def decode_number(data: bytes) -> int:
-    """The number of an INTEGER.
-
-    Raises:
-        Malformed: these bytes are none, or it is negative, too large or not in its shortest form.
-    """
+    """Decode a minimal non-negative INTEGER of up to 8 bytes, or raise `Malformed`."""
     content = _only(data, INTEGER, "a number")
     is_padded = len(content) > 1 and content[0] == 0 and content[1] < 0x80
     if not content or content[0] >= 0x80 or is_padded or len(content) > _NUMBER_BYTES_MAX:
-        raise Malformed("a number that is negative, too large or not in its shortest form")
+        raise Malformed("number is negative, too large or not in its shortest form")
     return int.from_bytes(content, "big")
 
 
 def decode_true(data: bytes) -> bool:
-    """Always true.
-
-    Raises:
-        Malformed: these bytes are not the BOOLEAN that is true.
-    """
-    if _only(data, BOOLEAN, "a truth") != b"\xff":
-        raise Malformed("a truth that is not true")
+    """Decode BOOLEAN TRUE, or raise `Malformed`."""
+    if _only(data, BOOLEAN, "a boolean") != b"\xff":
+        raise Malformed("boolean must be true")
     return True
 
 
 def read_element(data: bytes, offset: int) -> tuple[int, int, int]:
-    """The tag of the element that begins here, where its content begins, and where it ends.
-
-    Raises:
-        Malformed: no element begins here, or it runs past the end.
-    """
+    """Return an element's tag and its content's start and end offsets, or raise `Malformed`."""
     if offset + 2 > len(data):
-        raise Malformed("an element that is cut short")
+        raise Malformed("DER element is truncated")
     tag, length, start = data[offset], data[offset + 1], offset + 2
     if length >= 0x80:
         count = length - 0x80
         length_bytes = data[start : start + count]
         start += count
         if not 1 <= count <= 3 or len(length_bytes) != count:
-            raise Malformed("an element whose length cannot be read")
+            raise Malformed("DER element has an invalid length")
         length = int.from_bytes(length_bytes, "big")
         if length < 0x80 or length_bytes[0] == 0:
-            raise Malformed("an element whose length is not in its shortest form")
+            raise Malformed("DER length is not in its shortest form")
     if start + length > len(data):
-        raise Malformed("an element that is cut short")
+        raise Malformed("DER element is truncated")
     return tag, start, start + length
 
 
 def write_element(tag: int, content: bytes) -> bytes:
-    """An element of up to 64 kB."""
+    """Encode an element of up to 64 kB."""
     length = len(content)
     if length < 0x80:
         return bytes((tag, length)) + content
@@ -112,5 +92,5 @@ def _only(data: bytes, expected: int, what: str) -> bytes:
 
 def _element(tag: int, content: bytes) -> bytes:
     if len(content) > _TEXT_BYTES_MAX:
-        raise Misuse(f"{len(content)} bytes; at most {_TEXT_BYTES_MAX} are written")
+        raise Misuse(f"DER value has {len(content)} bytes; at most {_TEXT_BYTES_MAX} are allowed")
     return write_element(tag, content)

@@ -1,9 +1,4 @@
-"""How a cluster begins and nodes come to it: keys are made, plans are signed, invites are used.
-
-Its own file because it is where the rules (`cluster.identity`) and the keys (`cluster.identity.keyring`)
-meet. Whatever it makes it also judges, so that nobody carries home a certificate that the others
-would refuse. Time and randomness are handed in. It must not know files or sockets.
-"""
+"""Cluster creation, invites, node enrolment and renewal. Every issued certificate is validated."""
 
 from collections.abc import Sequence
 from dataclasses import field
@@ -49,7 +44,7 @@ _Judged = TypeVar("_Judged")
 
 
 class NotAccepted(PeerFault):
-    """A token or certificate from outside does not hold; `refused` says by which rule."""
+    """A token or certificate failed validation; `refused` names the rule."""
 
     def __init__(self, refused: Refused) -> None:
         super().__init__(refused.line)
@@ -58,7 +53,7 @@ class NotAccepted(PeerFault):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AuthorityKeys:
-    """A cluster's root, and the key that signs for it."""
+    """The cluster CA's certificate and private key."""
 
     authority: TrustedAuthority
     signer: Ed25519Signer
@@ -66,7 +61,7 @@ class AuthorityKeys:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperatorKeys:
-    """An operator, the certificate that says so, and the operator's key."""
+    """An operator's identity, certificate and private key."""
 
     operator: OperatorIdentity
     certificate: CertificateFacts
@@ -75,7 +70,7 @@ class OperatorKeys:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IssuerKeys:
-    """A delegated issuer: what it may renew, its certificate and its key."""
+    """A delegated issuer's permissions, certificate and private key."""
 
     rights: IssuingRights
     certificate: CertificateFacts
@@ -84,7 +79,7 @@ class IssuerKeys:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OpenedInvite:
-    """A token whose certificates have been judged, with the key inside it."""
+    """A validated invite token, including its private key."""
 
     authority: TrustedAuthority
     rights: IssuingRights
@@ -95,7 +90,7 @@ class OpenedInvite:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeKeys:
-    """A node's key, and all that proves to others whose it is."""
+    """A node's private key and certificate chain."""
 
     authority: TrustedAuthority
     identity: NodeIdentity
@@ -107,7 +102,7 @@ class NodeKeys:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InviteWish:
-    """What an operator asks of an invite."""
+    """Options for a new invite."""
 
     rack: RackId
     ttl_seconds: int
@@ -116,14 +111,14 @@ class InviteWish:
     uses: int | None = None
     needs_approval: bool = False
     may_found: bool = False
-    """For a cluster's first node, which nobody can admit but itself; such an invite has one use."""
+    """Lets the cluster's first node admit itself. Requires `uses=1`."""
     lifetime_days: int = INVITE_LIFETIME_DAYS
 
 
 def found_cluster(
     name: ClusterName, *, now_unix_seconds: int, random_bytes: RandomBytes
 ) -> AuthorityKeys:
-    """A new authority."""
+    """Create a cluster CA."""
     signer = Ed25519Signer.generate(random_bytes)
     plan = plan_authority(
         name,
@@ -138,7 +133,7 @@ def found_cluster(
 def add_operator(
     keys: AuthorityKeys, name: NodeName, *, now_unix_seconds: int, random_bytes: RandomBytes
 ) -> OperatorKeys:
-    """A new operator's key, certified by the authority."""
+    """Generate an operator key and a CA-signed certificate."""
     signer = Ed25519Signer.generate(random_bytes)
     root = keys.authority.certificate
     plan = plan_operator(
@@ -160,11 +155,11 @@ def issue_invite(
     now_unix_seconds: int,
     random_bytes: RandomBytes,
 ) -> InviteToken:
-    """A token by which nodes can come; its private key is in the token and nowhere else."""
+    """Issue an invite token, which holds the only copy of the invite's private key."""
     if wish.may_found and wish.uses != 1:
-        raise Misuse("an invite whose node admits itself has exactly one use")
+        raise Misuse("a founding invite must have exactly one use")
     if wish.ttl_seconds <= 0:
-        raise Misuse("an invite that ends before it begins")
+        raise Misuse("invite TTL must be positive")
     signer = Ed25519Signer.generate(random_bytes)
     root = keys.authority.certificate
     plan = plan_invite(
@@ -200,7 +195,7 @@ def delegate_issuer(
     now_unix_seconds: int,
     random_bytes: RandomBytes,
 ) -> IssuerKeys:
-    """The key and certificate with which a chosen member renews others online."""
+    """Issue credentials that let a member renew other members' certificates."""
     signer = Ed25519Signer.generate(random_bytes)
     root = keys.authority.certificate
     plan = plan_issuer(
@@ -216,17 +211,15 @@ def delegate_issuer(
 
 
 def open_invite(token: InviteToken) -> OpenedInvite:
-    """Judge what a token holds. Trust in the authority comes from the token itself.
-
-    Raises:
-        PeerFault: it does not hold, in one line.
-    """
+    """Validate a token against the CA that it contains, or raise `PeerFault`."""
     authority = _accepted(judge_authority(read_certificate(token.authority_der), _VERIFIER))
     certificate = read_certificate(token.invite_der)
     rights = _accepted(judge_issuer(certificate, authority, _VERIFIER))
     signer = Ed25519Signer.from_seed(token.invite_seed)
     if rights.kind is not Kind.INVITE or signer.public_key != certificate.public_key:
-        raise PeerFault("the invite token's key is not that of its invite; print a new one")
+        raise PeerFault(
+            "the invite token's key does not match its certificate; create a new invite"
+        )
     return OpenedInvite(
         authority=authority,
         rights=rights,
@@ -239,10 +232,10 @@ def open_invite(token: InviteToken) -> OpenedInvite:
 def join(
     invite: OpenedInvite, name: NodeName, *, now_unix_seconds: int, random_bytes: RandomBytes
 ) -> NodeKeys:
-    """Make a node's key and sign its certificate. The caller forgets the invite then.
+    """Generate a node key and certificate. The caller must then discard the invite.
 
     Raises:
-        NotAccepted: the invite does not allow it, or has ended.
+        NotAccepted: the invite has expired or does not allow this node.
     """
     signer = Ed25519Signer.generate(random_bytes)
     return _enrol(invite, name, signer, now_unix_seconds, random_bytes)
@@ -251,16 +244,16 @@ def join(
 def renew(
     node: NodeKeys, invite: OpenedInvite, *, now_unix_seconds: int, random_bytes: RandomBytes
 ) -> NodeKeys:
-    """A new certificate for the same key and name, by a fresh invite, and the seeds that it names.
+    """Renew a node's certificate and seeds with a new invite, keeping its key and name.
 
     Raises:
-        NotAccepted: the invite does not allow it, or has ended.
-        PeerFault: it is of another cluster.
+        NotAccepted: the invite has expired or does not allow this node.
+        PeerFault: the invite is for another cluster.
     """
     if invite.authority.cluster_id != node.authority.cluster_id:
         raise PeerFault(
-            f"the invite is to cluster {invite.authority.name} "
-            f"({invite.authority.cluster_id.short}); this node is of {node.authority.name} "
+            f"the invite is for cluster {invite.authority.name} "
+            f"({invite.authority.cluster_id.short}); this node belongs to {node.authority.name} "
             f"({node.authority.cluster_id.short})"
         )
     renewed = _enrol(invite, node.identity.name, node.signer, now_unix_seconds, random_bytes)
@@ -275,10 +268,10 @@ def renew_by_issuer(
     now_unix_seconds: int,
     random_bytes: RandomBytes,
 ) -> CertificateFacts:
-    """What a member with a delegated issuer does for another: a new certificate, nothing else new.
+    """Renew a member's certificate with a delegated issuer, keeping its identity.
 
     Raises:
-        NotAccepted: the issuer is not for this node's rack or roles.
+        NotAccepted: the issuer does not cover the node's rack or roles.
     """
     plan = plan_node(
         node.name,
@@ -296,21 +289,21 @@ def renew_by_issuer(
 
 
 def adopt(node: NodeKeys, chain: tuple[CertificateFacts, ...]) -> NodeKeys:
-    """Give this node the certificate that a member with a delegated issuer has made for it.
+    """Return the node's credentials with a chain renewed by a delegated issuer.
 
     Raises:
-        NotAccepted: the chain does not hold.
-        PeerFault: it is not the same node's, or ends no later than the one at hand.
+        NotAccepted: the chain is invalid.
+        PeerFault: the identity differs or the expiry is not extended.
     """
     identity = _accepted(judge_node(chain, node.authority, _VERIFIER))
     before = node.identity
     same = (before.node_id, before.name, before.rack, before.roles)
     if (identity.node_id, identity.name, identity.rack, identity.roles) != same:
-        raise PeerFault("the new certificate is not this node's under its name, rack and roles")
+        raise PeerFault("the new certificate does not match this node's key, name, rack and roles")
     if identity.window.end_unix_seconds <= before.window.end_unix_seconds:
         raise PeerFault(
-            "the new certificate would end no later than this one: whoever renews others ends "
-            "itself; `esnode cluster issuer make` makes a new one"
+            "renewal would not extend the certificate because the delegated issuer is expiring; "
+            "create a new issuer with `esnode cluster issuer make`"
         )
     return replace(node, identity=identity, chain=chain)
 
@@ -352,7 +345,7 @@ def _accepted(judged: _Judged | Refused) -> _Judged:
 
 
 def _own(judged: _Judged | Refused) -> _Judged:
-    """What we made ourselves must hold."""
+    """Raise `Misuse` if a locally issued certificate failed validation."""
     if isinstance(judged, Refused):
-        raise Misuse(f"made a certificate that does not hold: {judged.line}")
+        raise Misuse(f"issued an invalid certificate: {judged.line}")
     return judged

@@ -1,8 +1,6 @@
-"""The private extensions of our certificates: what they mean, and their bytes.
+"""Private X.509 extensions: a stable format, described in `docs/identity.md`.
 
-Its own file because these bytes outlive every version of the program (`docs/identity.md` shows
-them). All are non-critical: TLS and openssl pass over them, and only our own chain rules, which
-refuse more, read them. It must not know how a certificate is built, or what follows from a term.
+All are non-critical, so TLS libraries ignore them and only `chains` enforces them.
 """
 
 from collections.abc import Callable, Mapping
@@ -17,9 +15,10 @@ from cluster.identity import der
 from cluster.identity.certificates import PrivateExtension
 
 ARC = "1.2.840.113556.1.8000.2554.58382.35840.33803.18861.44226.6735114.1664308"
-"""Ours alone: the GUID e40e8c00-840b-49ad-acc2-66c50a196534 under the arc that Microsoft keeps for
-such identifiers. Unlike 2.25, every number in it fits 32 bits, which readers of X.509 in Go need.
-Source: Microsoft, "Obtaining an Object Identifier from Microsoft" (the script there)."""
+"""GUID e40e8c00-840b-49ad-acc2-66c50a196534 under Microsoft's arc for self-assigned OIDs (see
+"Obtaining an Object Identifier from Microsoft"). Unlike 2.25, each component fits the 32 bits that
+Go's X.509 parser allows.
+"""
 
 KIND_OID = f"{ARC}.1"
 ROLES_OID = f"{ARC}.2"
@@ -29,14 +28,14 @@ USES_OID = f"{ARC}.5"
 APPROVAL_OID = f"{ARC}.6"
 FOUNDING_OID = f"{ARC}.7"
 OPERATOR_USAGE_OID = f"{ARC}.100"
-"""The extended key usage of operator certificates, so that TLS refuses them as a node's."""
+"""Extended key usage that prevents operator certificates from being used for node TLS."""
 
 
 _Read = TypeVar("_Read")
 
 
 class Kind(StrEnum):
-    """What a certificate is for."""
+    """The purpose of a certificate."""
 
     AUTHORITY = "authority"
     OPERATOR = "operator"
@@ -47,20 +46,20 @@ class Kind(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Terms:
-    """What the private extensions of one certificate say."""
+    """The decoded private extensions of a certificate."""
 
     kind: Kind
     roles: tuple[Role, ...] = ()
-    """Of a node: what it may do. Of an invite or an issuer: what its nodes may at most do."""
+    """A node's roles, or the roles that an invite or issuer may grant."""
     name_prefix: NamePrefix = ANY_NAME
     admit_until_unix_seconds: int | None = None
-    """When an invite ends (`--ttl`). Its certificate lives on, as long as those it has signed."""
+    """Invite expiry (`--ttl`). Its certificate stays valid as long as those it signed."""
     uses: int | None = None
-    """How many nodes may come by an invite; None for any number."""
+    """Maximum number of nodes admitted with the invite; None is unlimited."""
     needs_approval: bool = False
-    """Each node waits for an operator's word."""
+    """Whether each join requires operator approval."""
     may_found: bool = False
-    """A node may admit itself: somebody has to be the first."""
+    """Whether the node may admit itself, to bootstrap a cluster."""
 
 
 _ALLOWED: Mapping[Kind, frozenset[str]] = {
@@ -86,7 +85,7 @@ _MISPLACED: Mapping[Kind, tuple[str, ...]] = {
 
 
 def write_terms(terms: Terms) -> tuple[PrivateExtension, ...]:
-    """The extensions that say these terms; what is at its default is left out."""
+    """Encode terms as extensions, omitting defaults."""
     written: list[tuple[str, bytes]] = [(KIND_OID, der.encode_text(terms.kind.value))]
     if terms.roles:
         written.append((ROLES_OID, der.encode_text(",".join(terms.roles))))
@@ -104,34 +103,34 @@ def write_terms(terms: Terms) -> tuple[PrivateExtension, ...]:
 
 
 def read_terms(private: Mapping[str, PrivateExtension]) -> Terms:
-    """The terms that these extensions say. Others', and later ones of ours, are passed over.
+    """Decode terms, ignoring unknown extensions.
 
     Raises:
-        Malformed: one cannot be read, is missing, or has no place in a certificate of its kind.
+        Malformed: an extension is invalid, missing or not allowed for the certificate's kind.
     """
     return _read_terms(tuple(private.items()))
 
 
-@lru_cache(maxsize=256)  # a rack of nodes has the same ones
+@lru_cache(maxsize=256)  # nodes of a rack share their terms
 def _read_terms(extensions: tuple[tuple[str, PrivateExtension], ...]) -> Terms:
     private = dict(extensions)
     kind = _kind(private)
     for oid in _MISPLACED[kind]:
         if oid in private:
-            raise Malformed(f"extension {_short(oid)} has no place in a certificate of {kind}")
+            raise Malformed(f"extension {_short(oid)} is not allowed for certificate kind {kind}")
     roles_text = _read(private, ROLES_OID, der.decode_text)
     roles = parse_roles(roles_text) if roles_text is not None else ()
     if roles_text is not None and (not roles or ",".join(roles) != roles_text):
-        raise Malformed("roles that are not sorted, or empty")
+        raise Malformed("roles are empty or not sorted")
     prefix = _read(private, NAME_PREFIX_OID, der.decode_text)
     if prefix == "":
-        raise Malformed("a name prefix that is empty")
+        raise Malformed("name prefix is empty")
     uses = _read(private, USES_OID, der.decode_number)
     if uses == 0:
-        raise Malformed("an invite for no node at all")
+        raise Malformed("invite allows zero uses")
     until = _read(private, ADMIT_UNTIL_OID, der.decode_number)
     if kind is Kind.INVITE and until is None:
-        raise Malformed("an invite without an end")
+        raise Malformed("invite has no expiry")
     return Terms(
         kind=kind,
         roles=roles,
@@ -146,11 +145,11 @@ def _read_terms(extensions: tuple[tuple[str, PrivateExtension], ...]) -> Terms:
 def _kind(private: Mapping[str, PrivateExtension]) -> Kind:
     text = _read(private, KIND_OID, der.decode_text)
     if text is None:
-        raise Malformed("a certificate that does not say what it is for")
+        raise Malformed("certificate kind is missing")
     try:
         return Kind(text)
     except ValueError:
-        raise Malformed("a certificate for something that this version does not know") from None
+        raise Malformed("certificate kind is unknown to this version") from None
 
 
 def _read(
@@ -162,7 +161,7 @@ def _read(
     try:
         return decode(extension.value)
     except Malformed as error:
-        raise Malformed(f"extension {_short(oid)} is {error}") from None
+        raise Malformed(f"extension {_short(oid)}: {error}") from None
 
 
 def _short(oid: str) -> str:

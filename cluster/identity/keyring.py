@@ -1,9 +1,6 @@
-"""Ed25519 keys, signatures and X.509: the only importer of `cryptography`.
+"""Ed25519 and X.509 primitives; the only importer of `cryptography`.
 
-Its own file so that the library has one door, and its errors end here: whatever bytes come in, out
-comes a value or `Malformed`. It turns certificates into facts and plans into certificates, and
-judges neither; the rules are in `cluster.identity`. Private keys leave it only as the PEM or the
-seed that a caller asks for, never in a `repr` or an error.
+Unparsable input raises `Malformed`. Private keys never appear in a `repr` or an error.
 """
 
 import datetime
@@ -33,7 +30,7 @@ from cluster.identity.certificates import (
 )
 
 CERTIFICATE_BYTES_MAX = 8192
-"""Ours have 400 to 700; a bound on what a stranger can make us parse."""
+"""Bounds parsing of untrusted input. Cluster certificates have 400 to 700 bytes."""
 
 _USAGES = (
     DIGITAL_SIGNATURE,
@@ -60,14 +57,14 @@ _LIBRARY_ERRORS = (
     x509.DuplicateExtension,
     x509.InvalidVersion,
     x509.UnsupportedGeneralNameType,
-    # The library warns about oddities such as a serial of zero. Where warnings are errors they
-    # arrive here; elsewhere the rules refuse the same certificates.
+    # Oddities such as a zero serial cause warnings, which may be configured to raise. Validation
+    # rejects the same certificates otherwise.
     Warning,
 )
 
 
 class Ed25519Signer:
-    """A private key. It signs, and shows only its public half."""
+    """An Ed25519 private key."""
 
     __slots__ = ("_private", "_public_key")
 
@@ -77,46 +74,38 @@ class Ed25519Signer:
 
     @classmethod
     def generate(cls, random_bytes: RandomBytes) -> "Ed25519Signer":
-        """A new key from 32 random bytes, which are the whole of its secret."""
+        """Generate a key from 32 random bytes."""
         return cls.from_seed(random_bytes(KEY_BYTES))
 
     @classmethod
     def from_seed(cls, seed: bytes) -> "Ed25519Signer":
-        """The key that grows from these bytes.
-
-        Raises:
-            Malformed: there are not 32 of them.
-        """
+        """Derive a key from a 32-byte seed, or raise `Malformed`."""
         if len(seed) != KEY_BYTES:
-            raise Malformed(f"a private key of {len(seed)} bytes, not of {KEY_BYTES}")
+            raise Malformed(f"private key has {len(seed)} bytes, expected {KEY_BYTES}")
         return cls(Ed25519PrivateKey.from_private_bytes(seed))
 
     @classmethod
     def from_pem(cls, pem: bytes) -> "Ed25519Signer":
-        """The key in a file.
-
-        Raises:
-            Malformed: the file holds none, or another kind of key, or one with a password.
-        """
+        """Load an unencrypted PEM Ed25519 key, or raise `Malformed`."""
         try:
             private = serialization.load_pem_private_key(pem, password=None)
         except _LIBRARY_ERRORS:
             raise Malformed("not a private key in PEM without a password") from None
         if not isinstance(private, Ed25519PrivateKey):
-            raise Malformed("a private key, but not an Ed25519 one")
+            raise Malformed("private key is not an Ed25519 key")
         return cls(private)
 
     @property
     def public_key(self) -> bytes:
-        """The 32 bytes that others verify with."""
+        """The 32-byte public key."""
         return self._public_key
 
     def sign(self, message: bytes) -> bytes:
-        """The 64 bytes of signature; the same each time."""
+        """Return the deterministic 64-byte signature."""
         return self._private.sign(message)
 
     def to_pem(self) -> bytes:
-        """The secret as a file holds it (PKCS #8, no password)."""
+        """Export the private key as unencrypted PKCS #8 PEM."""
         return self._private.private_bytes(
             serialization.Encoding.PEM,
             serialization.PrivateFormat.PKCS8,
@@ -124,21 +113,17 @@ class Ed25519Signer:
         )
 
     def to_seed(self) -> bytes:
-        """The secret as an invite's token holds it."""
+        """Export the private seed, as stored in invite tokens."""
         return self._private.private_bytes_raw()
 
     def issue(
         self, plan: CertificatePlan, issuer: CertificateFacts | None = None
     ) -> CertificateFacts:
-        """Make the planned certificate and sign it; without an issuer it signs itself.
-
-        Raises:
-            Misuse: the plan cannot be written as a certificate.
-        """
+        """Sign a certificate, self-signed without `issuer`. A bad template raises `Misuse`."""
         try:
             certificate = _builder(plan, issuer).sign(self._private, algorithm=None)
         except _LIBRARY_ERRORS as error:
-            raise Misuse(f"this plan is no certificate: {error}") from None
+            raise Misuse(f"invalid certificate template: {error}") from None
         return read_certificate(certificate.public_bytes(serialization.Encoding.DER))
 
     def __repr__(self) -> str:
@@ -146,14 +131,14 @@ class Ed25519Signer:
 
 
 _read_public_key = lru_cache(maxsize=4096)(Ed25519PublicKey.from_public_bytes)
-"""The same few peers are judged each second, and to read a key is a sixth of the work."""
+"""Cached because parsing a key is a sixth of the cost of verification."""
 
 
 class Ed25519Verifier:
-    """Judges Ed25519 signatures. The key comes with each question."""
+    """Verifies Ed25519 signatures."""
 
     def verify(self, *, public_key: bytes, signature: bytes, message: bytes) -> bool:
-        """Whether the holder of the key signed the message; never raises."""
+        """Whether the signature is valid. Never raises."""
         if sodium.is_good(public_key=public_key, signature=signature, message=message):
             return True
         try:
@@ -164,13 +149,11 @@ class Ed25519Verifier:
 
 
 def read_certificate(data: bytes) -> CertificateFacts:
-    """What a certificate in DER says.
-
-    Raises:
-        Malformed: it cannot be read. No rule has been applied to what can.
-    """
+    """Parse a DER certificate without validating it, or raise `Malformed`."""
     if len(data) > CERTIFICATE_BYTES_MAX:
-        raise Malformed(f"a certificate of {len(data)} bytes; at most {CERTIFICATE_BYTES_MAX}")
+        raise Malformed(
+            f"certificate has {len(data)} bytes; at most {CERTIFICATE_BYTES_MAX} allowed"
+        )
     try:
         return _facts(x509.load_der_x509_certificate(data), data)
     except _LIBRARY_ERRORS:
@@ -178,7 +161,7 @@ def read_certificate(data: bytes) -> CertificateFacts:
 
 
 def read_certified_key(data: bytes) -> bytes | None:
-    """The key that a certificate is about, in a twentieth of the time; raises the same."""
+    """Extract only the public key, 20 times faster than a full parse, or raise `Malformed`."""
     try:
         return _public_key(x509.load_der_x509_certificate(data))
     except _LIBRARY_ERRORS:
@@ -186,11 +169,7 @@ def read_certified_key(data: bytes) -> bytes | None:
 
 
 def read_certificates_pem(pem: bytes) -> tuple[CertificateFacts, ...]:
-    """What the certificates of a file say, in the order of the file.
-
-    Raises:
-        Malformed: one cannot be read, or there is none.
-    """
+    """Parse one or more PEM certificates in file order, or raise `Malformed`."""
     try:
         certificates = x509.load_pem_x509_certificates(pem)
         encoded = [one.public_bytes(serialization.Encoding.DER) for one in certificates]
@@ -200,7 +179,7 @@ def read_certificates_pem(pem: bytes) -> tuple[CertificateFacts, ...]:
 
 
 def write_certificates_pem(*certificates: CertificateFacts) -> bytes:
-    """These certificates as a file holds them."""
+    """Encode certificates as PEM."""
     return b"".join(
         x509.load_der_x509_certificate(one.der).public_bytes(serialization.Encoding.PEM)
         for one in certificates
@@ -211,7 +190,7 @@ def _builder(plan: CertificatePlan, issuer: CertificateFacts | None) -> x509.Cer
     subject = x509.Name(
         [
             x509.NameAttribute(NameOID.COMMON_NAME, plan.common_name),
-            # So that two invites to one rack, or two clusters of one name, have different names.
+            # Keeps subjects unique among invites for one rack and clusters with one name.
             x509.NameAttribute(NameOID.SERIAL_NUMBER, plan.key_id.hex()),
         ]
     )
@@ -262,7 +241,7 @@ def _extensions(
 
 
 class _Extensions:
-    """The extensions of a certificate while they are being read."""
+    """Collects a certificate's parsed extensions."""
 
     def __init__(self, extensions: x509.Extensions) -> None:
         self.constraints: x509.BasicConstraints | None = None
@@ -280,8 +259,7 @@ class _Extensions:
 
     def _read(self, extension: x509.Extension[x509.ExtensionType]) -> None:
         value = extension.value
-        # The library's classes are abstract ones' children, for which `isinstance` costs ten times
-        # as much; it makes none of their subclasses.
+        # `isinstance` is ten times slower on these ABC-derived classes, which have no subclasses.
         if type(value) is x509.BasicConstraints:
             self.constraints = value
         elif type(value) is x509.KeyUsage:
@@ -359,10 +337,9 @@ def _public_key(certificate: x509.Certificate) -> bytes | None:
 
 
 def _read_outline(data: bytes, signed_part: bytes) -> tuple[bool, bytes, bytes]:
-    """Whether both places name one algorithm; issuer and subject as they lie there.
+    """Return whether both signature algorithm fields match, and the raw issuer and subject.
 
-    Only one of the two places is signed. The library gives names only as it would write them.
-    Source: RFC 5280, sections 4.1 and 4.1.1.2.
+    Only the inner field is signed, and the library re-encodes names (RFC 5280, 4.1 and 4.1.1.2).
     """
     _, offset, _ = der.read_element(signed_part, 0)
     tag, _, end = der.read_element(signed_part, offset)
@@ -381,7 +358,7 @@ def _read_outline(data: bytes, signed_part: bytes) -> tuple[bool, bytes, bytes]:
 
 
 def _authority_key_id(extension: x509.AuthorityKeyIdentifier) -> bytes | None:
-    # One that names its issuer by name and serial is not of ours: no key id is like this one.
+    # An issuer named by name and serial is unsupported; an empty ID matches no key.
     return b"" if extension.authority_cert_issuer is not None else extension.key_identifier
 
 

@@ -1,20 +1,12 @@
-"""The operators' log: which records stand, in which order, where they fork, and what follows.
+"""Evaluates the hash-chained operator log, independently of the order in which records arrive.
 
-Its own file because gathering is trivial (records are a set, keyed by their hash) and reading is
-not. What the log says is a function of the set of records alone, so members that have the same
-records agree, in whatever order they came. The rules:
-
-1. A record stands when the authority, or an operator that the authority certified, signed it.
-2. The authority alone can revoke an operator: else a stolen operator key could revoke the others.
-   Of a revoked operator, what came before the revocation in the log stands; the rest does not.
-3. Two records after the same one are a fork: both are kept, and the fork is reported.
-4. A record whose predecessor is missing waits. Only what withdraws trust (revoked, removed) counts
-   at once, since to wait with it is the more dangerous mistake.
-5. A record that rule 2 makes void has no effect, but keeps its place: whoever wrote the next one
-   may not have known, and without it everything behind it would wait for ever.
-
-It must not know files or peers. Signatures are judged by a verifier that is handed in, certificates
-by a reader that is handed in.
+1. A record is valid if signed by the CA or by an operator that the CA certified.
+2. Only the CA can revoke an operator, so a stolen operator key cannot revoke others. A revoked
+  operator's records are valid only if they precede the revocation.
+3. Records with the same predecessor form a fork. All are kept and the fork is reported.
+4. A record with a missing predecessor is pending. Revocations and removals apply immediately,
+  because delaying them is the greater risk.
+5. A record voided by rule 2 still links the chain; otherwise its successors would stay pending.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -41,19 +33,19 @@ from cluster.identity.refusals import Refused, Rule
 from cluster.identity.validity import IN_FORCE, Revocations, judge_validity
 
 CertificateReader = Callable[[bytes], CertificateFacts]
-"""Facts out of DER; raises `Malformed`. The keyring's `read_certificate`."""
+"""Parses a DER certificate, or raises `Malformed`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fork:
-    """Several records that name the same one before them."""
+    """Records that share a predecessor."""
 
     previous: bytes = field(repr=False)
     branches: tuple[SignedRecord, ...]
 
     @property
     def line(self) -> str:
-        """What to tell the operators."""
+        """The alert message for this fork."""
         sequence = self.branches[0].record.sequence
         signers = ", ".join(branch.record.signed_by.short for branch in self.branches)
         return (
@@ -64,20 +56,20 @@ class Fork:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperatorLog:
-    """What a set of operator records says."""
+    """The evaluated operator log."""
 
     records: tuple[SignedRecord, ...] = ()
-    """Those that stand, each after the one it names; at a fork by hash."""
+    """Valid records, ordered by sequence and then hash."""
     waiting: tuple[SignedRecord, ...] = ()
-    """Signed, but a record before them has not arrived."""
+    """Validly signed records with a missing predecessor."""
     refused: tuple[tuple[SignedRecord, Refused], ...] = ()
     links: tuple[SignedRecord, ...] = ()
-    """Those refused ones that others follow: to be kept and passed on, or those would wait."""
+    """Rejected records that must be stored and relayed because valid records follow them."""
     forks: tuple[Fork, ...] = ()
     heads: tuple[SignedRecord, ...] = ()
-    """Those that no other one follows: the next record names the first of them."""
+    """Records without successors. A new record extends the first."""
     operators: Mapping[OperatorId, OperatorIdentity] = field(default_factory=dict)
-    """Those whose new records count."""
+    """Operators that have not been revoked."""
     revocations: Revocations = field(default_factory=Revocations)
     approved: frozenset[tuple[NodeId, int]] = frozenset()
     """Node and invite serial, for `settle`."""
@@ -85,15 +77,15 @@ class OperatorLog:
 
     @property
     def dropped(self) -> frozenset[bytes]:
-        """Hashes of what need not be kept."""
+        """Hashes of records that can be discarded."""
         links = {one.hash for one in self.links}
         return frozenset(one.hash for one, _ in self.refused if one.hash not in links)
 
 
 def gather(*known: Iterable[SignedRecord]) -> tuple[SignedRecord, ...]:
-    """All records of several members, each once; commutative, associative, idempotent.
+    """Merge record sets; commutative, associative and idempotent.
 
-    Two signatures over one content are one record; the smaller is kept so that all keep the same.
+    Of two signatures over the same content, the smaller is kept.
     """
     by_hash: dict[bytes, SignedRecord] = {}
     for records in known:
@@ -111,7 +103,7 @@ def read_log(
     verifier: Verifier,
     read_certificate: CertificateReader,
 ) -> OperatorLog:
-    """What these records say, in whatever order they are handed in."""
+    """Evaluate operator records given in any order."""
     reading = _Reading(gather(records), authority, verifier)
     reading.find_operators(read_certificate)
     reading.check_signatures()
@@ -122,7 +114,7 @@ def read_log(
 
 
 class _Reading:
-    """The state of one `read_log`."""
+    """Working state of `read_log`."""
 
     def __init__(
         self, records: tuple[SignedRecord, ...], authority: TrustedAuthority, verifier: Verifier
@@ -138,7 +130,7 @@ class _Reading:
         self._revoked_operators: dict[OperatorId, list[SignedRecord]] = {}
 
     def find_operators(self, read_certificate: CertificateReader) -> None:
-        """An operator's certificate is its own proof: it counts wherever in the log it stands."""
+        """Collect operator certificates, which are valid regardless of their log position."""
         for signed in self._records:
             if not isinstance(signed.record.statement, OperatorAdded):
                 continue
@@ -149,7 +141,7 @@ class _Reading:
                 self._operators[judged.operator_id] = judged
 
     def check_signatures(self) -> None:
-        """Keep what an operator of this cluster, or its authority, has signed."""
+        """Keep records signed by the CA or a certified operator."""
         for signed in self._records:
             if signed.hash in self._refused:
                 continue
@@ -159,7 +151,7 @@ class _Reading:
                 self._signed[signed.hash] = signed
 
     def link(self) -> None:
-        """Keep apart what can be reached from the root of the log."""
+        """Find the records reachable from the log root."""
         root = log_root(self._authority.cluster_id)
         for signed in self._signed.values():  # by sequence, so predecessors come first
             record = signed.record
@@ -173,11 +165,11 @@ class _Reading:
             if record.sequence == expected:
                 self._linked[signed.hash] = signed
             else:
-                line = f"operator record {record.sequence} stands where {expected} should"
+                line = f"operator record {record.sequence} should have sequence number {expected}"
                 self._refuse(signed, Refused(rule=Rule.CHAIN_ORDER, line=line))
 
     def judge_powers(self) -> None:
-        """Rule 2: nobody but the authority revokes an operator, known by then or only later."""
+        """Reject operator revocations not signed by the CA (rule 2)."""
         serials = {operator.serial for operator in self._operators.values()}
         for signed in self._signed.values():
             record, statement = signed.record, signed.record.statement
@@ -189,7 +181,7 @@ class _Reading:
                 self._refuse(signed, Refused(rule=Rule.AUTHORITY_ONLY, line=line))
 
     def drop_revoked_operators(self) -> None:
-        """Rule 2: what a revoked operator signed stands only before the revocation."""
+        """Reject a revoked operator's records unless they precede the revocation (rule 2)."""
         for signed in self._signed.values():
             statement = signed.record.statement
             if not isinstance(statement, CertificateRevoked) or signed.hash in self._refused:
@@ -247,7 +239,7 @@ class _Reading:
             certificate = read_certificate(statement.certificate_der)
         except Malformed as error:
             return Refused(
-                rule=Rule.UNKNOWN_OPERATOR, line=f"the operator's certificate is {error}"
+                rule=Rule.UNKNOWN_OPERATOR, line=f"invalid operator certificate: {error}"
             )
         return judge_operator(certificate, self._authority, self._verifier)
 
@@ -259,7 +251,7 @@ class _Reading:
         elif operator := self._operators.get(record.signed_by):
             public_key, window = operator.public_key, operator.window
         else:
-            line = f"operator record {record.sequence} is by nobody that the authority certified"
+            line = f"operator record {record.sequence} is signed by an unknown operator"
             return Refused(rule=Rule.UNKNOWN_OPERATOR, line=line)
         refused = check_record(
             signed,
@@ -270,7 +262,7 @@ class _Reading:
         return refused or _check_time(signed, window)
 
     def _links(self, counted: Iterable[SignedRecord]) -> tuple[SignedRecord, ...]:
-        """Void records that stand before one that counts."""
+        """Return the void records that valid records chain through."""
         found: dict[bytes, SignedRecord] = {}
         for signed in counted:
             at = self._signed.get(signed.record.previous)
@@ -280,7 +272,7 @@ class _Reading:
         return tuple(found.values())
 
     def _before(self, signed: SignedRecord) -> list[bytes]:
-        """The hashes of the records before this one, as far as they have arrived."""
+        """Return the hashes of a record's known ancestors."""
         hashes: list[bytes] = []
         at = self._signed.get(signed.record.previous)
         while at is not None:
@@ -293,12 +285,12 @@ class _Reading:
 
 
 def _check_time(signed: SignedRecord, window: Window) -> Refused | None:
-    """By the record's own time: the log says the same to whoever reads it, and whenever."""
+    """Check validity at the record's own timestamp, so the result never depends on the reader."""
     if judge_validity(window, signed.record.written_unix_seconds) in IN_FORCE:
         return None
     line = (
-        f"operator record {signed.record.sequence} was written outside of the lifetime of its "
-        "operator's certificate; compare the clocks"
+        f"operator record {signed.record.sequence} is dated outside the validity period of the "
+        "operator's certificate; check clock synchronization"
     )
     return Refused(rule=Rule.LIFETIME, line=line)
 

@@ -1,11 +1,7 @@
-"""What operators say to the whole cluster: one signed record, its kinds, its bytes.
+"""Operator record types and their permanent encoding.
 
-Its own file because these bytes are kept for ever and read by every later version: a kind that this
-one does not know is kept and passed on unread. The command line signs, agents only relay. It must
-not know in which order records arrive, nor what follows from them (see `operator_log`).
-
-A record names the hash of the one before it. The first names `log_root`, which only this cluster
-has.
+The CLI signs records; agents store and relay them, including unknown kinds. Each record contains
+its predecessor's hash, starting from the cluster-specific `log_root`.
 """
 
 import hashlib
@@ -30,14 +26,14 @@ NOTE_CHARACTERS_MAX = 200
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperatorAdded:
-    """From now on this operator's records count. The certificate is the authority's word for it."""
+    """Registers a CA-signed operator certificate."""
 
     certificate_der: bytes = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeApproved:
-    """A node may come by an invite that waits for approval, or whose uses were exceeded."""
+    """Approves a join that requires approval or exceeds its invite's use limit."""
 
     node_id: NodeId
     invite_serial: int
@@ -45,7 +41,7 @@ class NodeApproved:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeRemoved:
-    """A node is retired. With a new certificate it may return."""
+    """Removes a node, which may rejoin with a new certificate."""
 
     node_id: NodeId
     serial: int
@@ -53,7 +49,7 @@ class NodeRemoved:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeRevoked:
-    """A node's key is not to be believed again."""
+    """Permanently revokes a node's key."""
 
     node_id: NodeId
     note: str = ""
@@ -61,7 +57,7 @@ class NodeRevoked:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CertificateRevoked:
-    """One certificate is void: a node's, an invite's, an issuer's or an operator's."""
+    """Revokes a node, invite, issuer or operator certificate."""
 
     serial: int
     note: str = ""
@@ -69,7 +65,7 @@ class CertificateRevoked:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NameForgotten:
-    """A name no longer means the key that had it: the machine was reimaged."""
+    """Releases a name from its old key, for example after reimaging."""
 
     name: NodeName
     node_id: NodeId
@@ -77,7 +73,7 @@ class NameForgotten:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Other:
-    """A kind that other rooms read (budgets, drains), or only a later version."""
+    """An opaque record for another subsystem (budgets, drains) or a newer version."""
 
     kind: str
     body: bytes = field(repr=False)
@@ -96,13 +92,13 @@ Statement: TypeAlias = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperatorRecord:
-    """One statement in its place in the log."""
+    """An operator command and its position in the log."""
 
     cluster_id: ClusterId
     sequence: int
-    """One more than that of the record before; the first has 1."""
+    """The predecessor's sequence plus one, starting at 1."""
     previous: bytes = field(repr=False)
-    """The hash of the record before."""
+    """The predecessor's hash."""
     statement: Statement
     signed_by: OperatorId
     written_unix_seconds: int
@@ -110,7 +106,7 @@ class OperatorRecord:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SignedRecord:
-    """A record, the very bytes that were signed, and the signature."""
+    """An operator record with its signed bytes and signature."""
 
     record: OperatorRecord
     payload: bytes = field(repr=False)
@@ -118,43 +114,39 @@ class SignedRecord:
 
     @property
     def hash(self) -> bytes:
-        """What the next record names; of the content alone, since that is what is said."""
+        """The SHA-256 of the payload, excluding the signature."""
         return hashlib.sha256(self.payload).digest()
 
 
 def log_root(cluster_id: ClusterId) -> bytes:
-    """What the first record of a cluster names as the one before it."""
+    """Return the predecessor hash of a cluster's first record."""
     return hashlib.sha256(b"esnode operator-log 1\x00" + cluster_id).digest()
 
 
 def sign_record(record: OperatorRecord, signer: Signer) -> SignedRecord:
-    """Sign a record; the signer is the operator's, or the authority's."""
+    """Sign a record with an operator or CA key."""
     payload = encode_record(record)
     signature = signer.sign(Purpose.OPERATOR_RECORD.wrap(payload))
     return SignedRecord(record=record, payload=payload, signature=signature)
 
 
 def read_signed_record(payload: bytes, signature: bytes) -> SignedRecord:
-    """A record as it came from a peer or from disk; its signature is not judged yet.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Parse a record without verifying its signature, or raise `Malformed`."""
     if len(signature) != SIGNATURE_BYTES:
-        raise Malformed(f"a signature of {len(signature)} bytes, not of {SIGNATURE_BYTES}")
+        raise Malformed(f"signature has {len(signature)} bytes, expected {SIGNATURE_BYTES}")
     return SignedRecord(record=decode_record(payload), payload=payload, signature=signature)
 
 
 def check_record(
     signed: SignedRecord, *, cluster_id: ClusterId, public_key: bytes, verifier: Verifier
 ) -> Refused | None:
-    """Whether the holder of this key said this, to this cluster."""
+    """Verify a record's cluster and signature; return None if valid."""
     record = signed.record
     if record.cluster_id != cluster_id:
-        line = f"an operator record of cluster {record.cluster_id.short}, not of this one"
+        line = f"the operator record is for a different cluster ({record.cluster_id.short})"
         return Refused(rule=Rule.FOREIGN_CLUSTER, line=line)
     if OperatorId.of_public_key(public_key) != record.signed_by:
-        line = f"operator record {record.sequence} names another operator than the one that signed"
+        line = f"operator record {record.sequence} names an operator other than its signer"
         return Refused(rule=Rule.UNKNOWN_OPERATOR, line=line)
     message = Purpose.OPERATOR_RECORD.wrap(signed.payload)
     if verifier.verify(public_key=public_key, signature=signed.signature, message=message):
@@ -164,7 +156,7 @@ def check_record(
 
 
 def encode_record(record: OperatorRecord) -> bytes:
-    """The one encoding of a record."""
+    """Encode an operator record canonically."""
     kind, body = _encode_statement(record.statement)
     return encode_document(
         (
@@ -182,11 +174,7 @@ def encode_record(record: OperatorRecord) -> bytes:
 
 
 def decode_record(payload: bytes) -> OperatorRecord:
-    """The record that was signed.
-
-    Raises:
-        Malformed: this is none.
-    """
+    """Decode an operator record, or raise `Malformed`."""
     match decode_document(payload):
         case (
             1,
@@ -231,7 +219,7 @@ def _encode_statement(statement: Statement) -> tuple[str, bytes]:
 
 def _decode_statement(kind: str, body: bytes) -> Statement:
     if not 1 <= len(kind) <= KIND_CHARACTERS_MAX or len(body) > BODY_BYTES_MAX:
-        raise Malformed("an operator record of a kind or size that cannot be")
+        raise Malformed("operator record has an invalid kind or size")
     if kind not in _KINDS:
         return Other(kind=kind, body=body)
     match kind, decode_document(body):
@@ -250,7 +238,7 @@ def _decode_statement(kind: str, body: bytes) -> Statement:
         case "name-forgotten", (str() as name, bytes() as node_id):
             return NameForgotten(name=parse_node_name(name), node_id=NodeId.from_wire(node_id))
         case _:
-            raise Malformed(f"an operator record of kind {kind} that does not say what it should")
+            raise Malformed(f"operator record of kind {kind} has an invalid body")
 
 
 _KINDS = frozenset(
@@ -267,5 +255,5 @@ _KINDS = frozenset(
 
 def _note(note: Value) -> str:
     if not isinstance(note, str) or len(note) > NOTE_CHARACTERS_MAX or not note.isprintable():
-        raise Malformed(f"a note that is not one line of at most {NOTE_CHARACTERS_MAX} characters")
+        raise Malformed(f"a note must be one line of at most {NOTE_CHARACTERS_MAX} characters")
     return note

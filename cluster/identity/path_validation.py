@@ -1,11 +1,8 @@
-"""The rules that any reader of X.509 applies to a chain, as far as our certificates use them.
+"""X.509 path validation (RFC 5280, section 6.1), at least as strict as OpenSSL's.
 
-Its own file so that it can be held against `openssl verify -no_check_time`: what openssl refuses is
-refused here. Where RFC 5280 leaves room we are the stricter: names are compared byte by byte,
-every constraint must be of a form that we read, and no certificate is let off for naming itself.
-Time is not judged here (see `standing`), nor what only our own extensions say (see `chains`).
-The costly check, the signatures, comes last.
-Source: RFC 5280, section 6.1.
+Names are compared bytewise, unsupported constraints are rejected, and self-issued certificates get
+no exemptions. Signatures are checked last. As with `openssl verify -no_check_time`, time is ignored
+(see `validity`), as are private extensions (see `chains`).
 """
 
 from collections.abc import Sequence
@@ -22,7 +19,7 @@ from cluster.identity.names import lies_below
 from cluster.identity.refusals import Refused, Rule
 
 CHAIN_CERTIFICATES_MAX = 4
-"""Ours have two; a few more so that an over-long chain is refused for what is wrong with it."""
+"""Valid chains have two; the slack lets longer ones fail with a specific reason."""
 
 
 def check_path(
@@ -32,14 +29,13 @@ def check_path(
     *,
     is_rest_known: bool = False,
 ) -> Refused | None:
-    """Why this chain does not lead to the authority; None when it does.
+    """Validate a leaf-first chain that excludes the CA; return None if valid.
 
-    `chain` begins with the certificate in question and ends below the authority. `is_rest_known`
-    where a chain of the same length, with the same certificates but for the first, was found to
-    lead to the same authority: what is not about the first one then has the same outcome again.
+    Set `is_rest_known` if a chain differing only in its leaf was validated against the same CA.
+    Only checks involving the leaf are then run.
     """
     if not 1 <= len(chain) <= CHAIN_CERTIFICATES_MAX:
-        return _refused(Rule.CHAIN_LENGTH, f"a chain of {len(chain)} certificates")
+        return _refused(Rule.CHAIN_LENGTH, f"invalid chain length: {len(chain)} certificates")
     path = (*chain, authority)
     judged = path[:1] if is_rest_known else path
     links = list(zip(judged, path[1:], strict=False))
@@ -62,7 +58,7 @@ def check_path(
 def check_signature(
     certificate: CertificateFacts, issuer: CertificateFacts, verifier: Verifier
 ) -> Refused | None:
-    """Whether the holder of the issuer's key signed this certificate."""
+    """Return a rejection unless the issuer signed the certificate."""
     is_signed = issuer.public_key is not None and verifier.verify(
         public_key=issuer.public_key,
         signature=certificate.signature,
@@ -70,7 +66,7 @@ def check_signature(
     )
     if is_signed:
         return None
-    return _refused(Rule.SIGNATURE, "its signature is not its issuer's", certificate)
+    return _refused(Rule.SIGNATURE, "signature does not match the issuer's key", certificate)
 
 
 def _check_form(certificate: CertificateFacts) -> Refused | None:
@@ -83,13 +79,13 @@ def _check_form(certificate: CertificateFacts) -> Refused | None:
         return _refused(Rule.SIGNATURE_ALGORITHM, "is not signed with Ed25519", certificate)
     if certificate.unknown_critical:
         unknown = ", ".join(certificate.unknown_critical)
-        line = f"has a critical extension that we do not know: {unknown}"
+        line = f"has an unknown critical extension: {unknown}"
         return _refused(Rule.UNKNOWN_CRITICAL_EXTENSION, line, certificate)
     return None
 
 
 def _check_issuer(certificate: CertificateFacts, depth: int) -> Refused | None:
-    """What a certificate must be to stand above `depth` others."""
+    """Check that a certificate may act as issuer at this depth."""
     if depth == 0:
         return None
     if not certificate.is_ca:
@@ -97,7 +93,7 @@ def _check_issuer(certificate: CertificateFacts, depth: int) -> Refused | None:
     usages = certificate.key_usages
     if usages is not None and KEY_CERT_SIGN not in usages:
         return _refused(Rule.KEY_USAGE, "its key may not sign certificates", certificate)
-    # Between it and the certificate in question stand depth - 1 others.
+    # There are depth - 1 intermediates below this certificate.
     if certificate.path_length is not None and depth - 1 > certificate.path_length:
         line = f"allows {certificate.path_length} issuers below it, not {depth - 1}"
         return _refused(Rule.PATH_LENGTH, line, certificate)
@@ -110,36 +106,33 @@ def _check_link(
     if child.issuer != issuer.subject:
         if is_top:
             return _refused(Rule.FOREIGN_AUTHORITY, "comes from another cluster", child)
-        return _refused(Rule.ISSUER_NAME, "names another issuer than the next one", child)
+        return _refused(Rule.ISSUER_NAME, "issuer name does not match the next certificate", child)
     if child.authority_key_id is not None and child.authority_key_id != issuer.subject_key_id:
-        return _refused(Rule.KEY_IDENTIFIER, "was signed with another key of its issuer", child)
+        return _refused(Rule.KEY_IDENTIFIER, "authority key id does not match the issuer", child)
     return None
 
 
 def _check_names(
     certificate: CertificateFacts, issuer: CertificateFacts, *, is_leaf: bool
 ) -> Refused | None:
-    """Whether the names of a certificate are among those that this issuer may give."""
+    """Check a certificate against an issuer's name constraints."""
     permitted, excluded = issuer.permitted_names, issuer.excluded_names
     for constraint in (*(permitted or ()), *(excluded or ())):
         if constraint.form != DNS:
-            line = f"constrains names of the form {constraint.form}, which we do not read"
+            line = f"has an unsupported name constraint of type {constraint.form}"
             return _refused(Rule.UNSUPPORTED_CONSTRAINT, line, issuer)
     for name in _dns_names(certificate, is_leaf=is_leaf):
         if permitted is not None and not _is_among(name, permitted):
-            line = f"its name {name!r} is not below what its issuer may name"
+            line = f"name {name!r} is not permitted by the issuer's name constraints"
             return _refused(Rule.NAME_CONSTRAINT, line, certificate)
         if excluded is not None and _is_among(name, excluded):
-            line = f"its name {name!r} is one that its issuer must not give"
+            line = f"name {name!r} is excluded by the issuer's name constraints"
             return _refused(Rule.NAME_CONSTRAINT, line, certificate)
     return None
 
 
 def _dns_names(certificate: CertificateFacts, *, is_leaf: bool) -> list[str]:
-    """The names that a constraint is about.
-
-    Without an alternative name, a leaf's common name with a dot counts as one, as openssl has it.
-    """
+    """Return the DNS alternative names or, like OpenSSL, a leaf's dotted common name."""
     names = [name.value for name in certificate.alternative_names if name.form == DNS]
     common_name = certificate.common_name
     if names or not is_leaf or common_name is None or "." not in common_name:
@@ -158,5 +151,5 @@ def _refused(rule: Rule, line: str, certificate: CertificateFacts | None = None)
 
 
 def shown_subject(certificate: CertificateFacts) -> str:
-    """What a certificate calls itself, for a line; never longer than a line bears."""
+    """Return the truncated, quoted common name for error messages."""
     return repr(certificate.common_name[:64]) if certificate.common_name else "nobody"

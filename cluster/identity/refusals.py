@@ -1,8 +1,4 @@
-"""Every reason for which a certificate, an invite, an admission or a record is not accepted.
-
-Its own file so that the reasons are one list, each tested by name. A refusal is an expected outcome
-and therefore a value; the caller counts it under `rule` and shows `line`.
-"""
+"""Reasons for rejecting a certificate, invite, admission or operator record."""
 
 from enum import StrEnum
 
@@ -10,9 +6,9 @@ from cluster.base.structs import dataclass
 
 
 class Rule(StrEnum):
-    """The rule that was not kept. The values are written in metrics and logs: never reuse one."""
+    """The violated rule. Values appear in metrics and logs and must never be reused."""
 
-    # Of the path, as any reader of X.509 judges it (RFC 5280, section 6).
+    # X.509 path validation (RFC 5280, section 6).
     VERSION = "version"
     KEY_ALGORITHM = "key-algorithm"
     SIGNATURE_ALGORITHM = "signature-algorithm"
@@ -27,7 +23,7 @@ class Rule(StrEnum):
     UNKNOWN_CRITICAL_EXTENSION = "unknown-critical-extension"
     CHAIN_LENGTH = "chain-length"
 
-    # Of the chain, as only we judge it.
+    # Cluster certificate profile.
     FOREIGN_AUTHORITY = "foreign-authority"
     PROFILE = "profile"
     KIND = "kind"
@@ -38,7 +34,7 @@ class Rule(StrEnum):
     ROLES = "roles"
     LIFETIME = "lifetime"
 
-    # Of membership.
+    # Membership.
     REVOKED = "revoked"
     REMOVED = "removed"
     FOREIGN_CLUSTER = "foreign-cluster"
@@ -50,7 +46,7 @@ class Rule(StrEnum):
     UNKNOWN_ADMITTER = "unknown-admitter"
     SELF_ADMISSION = "self-admission"
 
-    # Of operator records.
+    # Operator records.
     UNKNOWN_OPERATOR = "unknown-operator"
     REVOKED_OPERATOR = "revoked-operator"
     AUTHORITY_ONLY = "authority-only"
@@ -59,7 +55,7 @@ class Rule(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Refused:
-    """What was not accepted, by which rule, in one line for people."""
+    """A validation failure: the violated rule and a one-line message."""
 
     rule: Rule
     line: str

@@ -1,9 +1,7 @@
-"""The short way to a good signature: libsodium takes half the time that OpenSSL does.
+"""Fast path for signature verification: libsodium is twice as fast as OpenSSL.
 
-Its own file so that `nacl` has one door. It only ever says yes: both libraries compute the same
-equation, and libsodium refuses a few odd keys more, so what it accepts OpenSSL accepts as well.
-Whatever it does not accept, `keyring` asks OpenSSL, and that verdict counts: so members with
-different libraries agree. It must not know what a key is for.
+libsodium accepts a subset of what OpenSSL accepts. `keyring` rechecks each rejection with OpenSSL,
+so nodes with different library versions agree.
 """
 
 from nacl.bindings import crypto_sign_open
@@ -18,13 +16,13 @@ _ODD_SIGNATURE = bytes.fromhex(
     "acbdff6350917d54302dc835cf256eeb0cbe3024f58a0fb2eb2737089834c50e"
 )
 _ODD_MESSAGE = b"what was said"
-"""Off by a point of small order: OpenSSL refuses it, and a libsodium that does not is not asked."""
+"""Off by a small-order point. OpenSSL rejects it; a libsodium that accepts it is not used."""
 
 
 def is_good(*, public_key: bytes, signature: bytes, message: bytes) -> bool:
-    """Whether this is a good signature for certain; False says nothing."""
+    """Return True for a certainly valid signature. False is inconclusive."""
     if len(public_key) != KEY_BYTES or len(signature) != SIGNATURE_BYTES:
-        return False  # the library reads as far as it expects
+        return False  # libsodium does not check lengths
     return _IS_STRICT and _opens(public_key, signature, message)
 
 

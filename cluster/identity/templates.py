@@ -1,9 +1,4 @@
-"""What each kind of certificate shall say: authority, operator, invite, delegated issuer, node.
-
-Its own file because the plans and the rules of `chains` are the two halves of one contract: what is
-planned here is accepted there. It must not know how a plan is signed. Serials and windows are
-handed in.
-"""
+"""Certificate templates, which must match the profiles in `chains`."""
 
 from collections.abc import Sequence
 
@@ -23,20 +18,19 @@ from cluster.identity.names import node_domain, rack_domain
 
 DAY_SECONDS = 86_400
 AUTHORITY_LIFETIME_DAYS = 7305
-"""Twenty years: the racks are gone before their cluster's name is."""
+"""Twenty years, longer than the hardware's service life."""
 OPERATOR_LIFETIME_DAYS = 1826
 INVITE_LIFETIME_DAYS = 730
-"""An invite's certificate, hence those of the nodes that come by it. Two years: renewing is a
-planned visit, not a monthly one."""
+"""Also bounds node certificates. Two years keeps renewal infrequent."""
 BACKDATING_SECONDS = 3600
-"""A clock that is an hour late still sees a new certificate as begun."""
+"""Tolerates clocks that are up to an hour behind."""
 _SERIAL_BITS = 127
 """The highest bit is always set, so all serial numbers have the same length."""
 RACKS_PER_ISSUER_MAX = 64
 
 
 def window_from(now_unix_seconds: int, lifetime_days: int) -> Window:
-    """A lifetime that begins now, or rather an hour ago."""
+    """Return a validity period from now, backdated by `BACKDATING_SECONDS`."""
     return Window(
         begin_unix_seconds=now_unix_seconds - BACKDATING_SECONDS,
         end_unix_seconds=now_unix_seconds + lifetime_days * DAY_SECONDS,
@@ -44,27 +38,23 @@ def window_from(now_unix_seconds: int, lifetime_days: int) -> Window:
 
 
 def window_within(wanted: Window, issuer: Window) -> Window:
-    """As much of a lifetime as the issuer's allows.
-
-    Raises:
-        Misuse: nothing of it.
-    """
+    """Clamp a validity period to the issuer's. Raises `Misuse` if they do not overlap."""
     begin = max(wanted.begin_unix_seconds, issuer.begin_unix_seconds)
     end = min(wanted.end_unix_seconds, issuer.end_unix_seconds)
     if begin > end:
-        raise Misuse("a lifetime outside of the issuer's own")
+        raise Misuse("validity period is outside of the issuer's")
     return Window(begin_unix_seconds=begin, end_unix_seconds=end)
 
 
 def new_serial(random_bytes: RandomBytes) -> int:
-    """A serial that nobody else has: 126 random bits."""
+    """Generate a serial number with 126 random bits."""
     return int.from_bytes(random_bytes(16), "big") >> 2 | 1 << _SERIAL_BITS - 1
 
 
 def plan_authority(
     name: ClusterName, *, public_key: bytes, serial: int, window: Window
 ) -> CertificatePlan:
-    """The root of a cluster: signs operators, invites and delegated issuers, nothing else."""
+    """Return the template of a cluster CA, which signs operators, invites and issuers."""
     return CertificatePlan(
         common_name=name,
         public_key=_checked(public_key),
@@ -80,7 +70,7 @@ def plan_authority(
 def plan_operator(
     name: NodeName, *, public_key: bytes, serial: int, window: Window
 ) -> CertificatePlan:
-    """A person's or a team's key that signs operator records."""
+    """Return the template of an operator certificate."""
     return CertificatePlan(
         common_name=name,
         public_key=_checked(public_key),
@@ -96,9 +86,9 @@ def plan_operator(
 def plan_invite(
     rack: RackId, *, terms: Terms, public_key: bytes, serial: int, window: Window
 ) -> CertificatePlan:
-    """The right to make nodes of one rack, within the terms."""
+    """Return the template of an invite: an intermediate CA limited to one rack."""
     if terms.kind is not Kind.INVITE:
-        raise Misuse(f"the terms of an invite, not of {terms.kind}")
+        raise Misuse(f"expected the terms of an invite, got {terms.kind}")
     return CertificatePlan(
         common_name=f"invite to rack {rack}",
         public_key=_checked(public_key),
@@ -120,9 +110,9 @@ def plan_issuer(
     serial: int,
     window: Window,
 ) -> CertificatePlan:
-    """The right to renew the certificates of nodes that the racks already have."""
+    """Return the template of a delegated issuer, which renews existing members of `racks`."""
     if not 1 <= len(racks) <= RACKS_PER_ISSUER_MAX:
-        raise Misuse(f"an issuer for {len(racks)} racks, not for 1 to {RACKS_PER_ISSUER_MAX}")
+        raise Misuse(f"an issuer must cover 1 to {RACKS_PER_ISSUER_MAX} racks, not {len(racks)}")
     return CertificatePlan(
         common_name="renewals",
         public_key=_checked(public_key),
@@ -145,7 +135,7 @@ def plan_node(
     serial: int,
     window: Window,
 ) -> CertificatePlan:
-    """One node: its key, name, rack and roles. It serves and calls its peers over TLS."""
+    """Return the template of a node's TLS client and server certificate."""
     return CertificatePlan(
         common_name=name,
         public_key=_checked(public_key),

@@ -1,12 +1,7 @@
-"""Invite tokens: one line of text that lets a machine into a cluster.
+"""Invite token encoding. A token contains a private key and never appears in a `repr` or error.
 
-Its own file because the text is a promise to operators: it survives mail, chat and a terminal, and
-a token that did not is recognised before anything in it is read. It must not know what the
-certificates in it mean; those who open it judge them. The token holds a private key: it is printed
-only by `print_token`, never by `repr`, and no error quotes it.
-
-The text: ``esnode-invite-1.`` and, in base64url without padding: the length of the document (two
-bytes), the first eight bytes of its SHA-256, the document.
+Format: ``esnode-invite-1.``, then unpadded base64url of the document's length (two bytes), the
+first eight bytes of its SHA-256, and the document.
 """
 
 import base64
@@ -25,7 +20,7 @@ PREFIX = "esnode-invite-1."
 _FAMILY = "esnode-invite-"
 _LENGTH_BYTES = 2
 _DIGEST_BYTES = 8
-"""Against slips, not against forgers: those cannot sign the certificate inside."""
+"""Detects copying errors; the certificate's signature prevents forgery."""
 _HEAD_BYTES = _LENGTH_BYTES + _DIGEST_BYTES
 _FORMAT = 1
 _KIND = "invite"
@@ -38,18 +33,18 @@ _SEED = re.compile(r"(\[[0-9a-f:.]+\]|[a-z0-9._-]+):([0-9]{1,5})")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InviteToken:
-    """What one token holds."""
+    """The contents of an invite token."""
 
     authority_der: bytes = field(repr=False)
     invite_der: bytes = field(repr=False)
     invite_seed: bytes = field(repr=False)
-    """The invite's private key. Whoever holds it can make nodes until the invite is used up."""
+    """The invite's private key, which allows enrolling nodes."""
     seeds: tuple[str, ...]
-    """Addresses of members to knock at, as HOST:PORT."""
+    """HOST:PORT addresses of members to contact."""
 
 
 def print_token(token: InviteToken) -> str:
-    """The one line to hand to whoever shall join."""
+    """Encode a token as one line of text."""
     document = encode_document(
         (
             _FORMAT,
@@ -68,7 +63,7 @@ def parse_token(text: str) -> InviteToken:
     """Decode a token, ignoring what copying adds: whitespace, a byte order mark, quotes.
 
     Raises:
-        Malformed: it is no token, or not all of one, or not as it was printed.
+        Malformed: the token is invalid, truncated or altered.
     """
     if len(text) > TOKEN_CHARACTERS_MAX:
         raise Malformed(f"this is longer than any invite token ({len(text)} characters)")
@@ -82,8 +77,8 @@ def parse_token(text: str) -> InviteToken:
     if len(data) < _HEAD_BYTES or len(document) < length:
         raise Malformed("the invite token is cut short; copy the whole line")
     if len(document) > length:
-        raise Malformed("the invite token has something behind its end; copy only its line")
-    # Bits of the last character that no byte uses.
+        raise Malformed("the invite token has trailing characters; copy only its line")
+    # Also detect changes to the unused bits of the last character.
     is_whole = base64.urlsafe_b64encode(data).decode().rstrip("=") == encoded.rstrip("=")
     if not is_whole or not hmac.compare_digest(data[_LENGTH_BYTES:_HEAD_BYTES], _digest(document)):
         raise Malformed("the invite token has a mistyped character; copy the whole line")
@@ -91,11 +86,7 @@ def parse_token(text: str) -> InviteToken:
 
 
 def parse_seed(text: str) -> str:
-    """An address as HOST:PORT, with an IPv6 address in brackets; lower case.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Normalize a HOST:PORT address (IPv6 in brackets), or raise `Malformed`."""
     written = text.strip().lower()
     match = _SEED.fullmatch(written)
     is_port = match is not None and 0 < int(match.group(2)) < 65_536
@@ -108,14 +99,14 @@ def parse_seed(text: str) -> str:
 def _not_ours(written: str) -> str:
     if written.startswith(_FAMILY):
         return "the invite token is of a format that this version does not read; update esnode"
-    return f"this is no invite token; one begins with {PREFIX}"
+    return f"not an invite token; tokens begin with {PREFIX}"
 
 
 def _decode(text: str) -> bytes:
     try:
         return base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
     except (binascii.Error, ValueError):
-        # One character too many or too few also ends here: no 4n + 1 characters are base64.
+        # A length of 4n + 1 is never valid base64.
         if len(text) % 4 == 1:
             raise Malformed("the invite token is cut short; copy the whole line") from None
         raise Malformed("the invite token has a mistyped character; copy the whole line") from None
@@ -142,10 +133,10 @@ def _open(document: tuple[Value, ...]) -> InviteToken:
                 seeds=tuple(_seed(seed) for seed in seeds),
             )
         case _:
-            raise Malformed("the invite token holds something else than an invite")
+            raise Malformed("the invite token has invalid contents")
 
 
 def _seed(value: Value) -> str:
     if not isinstance(value, str):
-        raise Malformed("the invite token holds a seed that is no address")
+        raise Malformed("the invite token has an invalid seed address")
     return parse_seed(value)

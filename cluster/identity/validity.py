@@ -1,9 +1,7 @@
-"""What a certificate is worth at a given time, and after what operators have said.
+"""Certificate expiry and revocation.
 
-Its own file because the rule is unusual: TLS runs without its time check, and a certificate that
-has ended takes the node's roles away and raises an alarm, but the node is still a member and its
-power is still counted. Only a revocation or a removal makes it a stranger. It must not know
-certificates beyond the identity that `chains` made of them.
+Expiry removes a node's roles and raises an alert, but the node stays a member and its power is
+still counted. Only revocation or removal ends membership.
 """
 
 from enum import StrEnum
@@ -15,12 +13,12 @@ from cluster.identity.chains import NodeIdentity
 from cluster.identity.refusals import Refused, Rule
 
 WARNING_SECONDS = 30 * 86_400
-"""How long before its end a certificate begins to warn."""
+"""How long before expiry to start warning."""
 _DAY_SECONDS = 86_400
 
 
 class Validity(StrEnum):
-    """Where a time lies relative to a certificate's own."""
+    """A certificate's expiry status."""
 
     NOT_YET = "not-yet"
     CURRENT = "current"
@@ -33,28 +31,28 @@ IN_FORCE = (Validity.CURRENT, Validity.ENDING)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Standing:
-    """What a node may do now. It is counted for power whatever this says."""
+    """A node's expiry status and effective roles."""
 
     validity: Validity
     roles: tuple[Role, ...]
     alarm: str | None
-    """One line for operators, or None while there is nothing to do."""
+    """An alert message, or None if no action is needed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Revocations:
-    """What operators have withdrawn."""
+    """Revocations and removals from the operator log."""
 
     node_ids: frozenset[NodeId] = frozenset()
-    """Keys that are not to be believed again, under any certificate."""
+    """Keys revoked under any certificate."""
     serials: frozenset[int] = frozenset()
-    """Certificates that are void: of a node, of an invite, of an issuer."""
+    """Revoked node, invite and issuer certificates."""
     removals: frozenset[tuple[NodeId, int]] = frozenset()
-    """Nodes that were retired, with the certificate they had: with a new one they may return."""
+    """(node, certificate serial) of removed nodes, which may rejoin with a new certificate."""
 
 
 def judge_validity(window: Window, now_unix_seconds: int) -> Validity:
-    """Where this time lies; both ends are inside."""
+    """Classify a time against an inclusive validity period."""
     if now_unix_seconds < window.begin_unix_seconds:
         return Validity.NOT_YET
     if now_unix_seconds > window.end_unix_seconds:
@@ -65,7 +63,7 @@ def judge_validity(window: Window, now_unix_seconds: int) -> Validity:
 
 
 def judge_standing(identity: NodeIdentity, now_unix_seconds: int) -> Standing:
-    """Which of its roles a node has at this time, and what operators should know."""
+    """Return a node's effective roles and any expiry alert."""
     validity = judge_validity(identity.window, now_unix_seconds)
     who = f"certificate of {identity.name} in rack {identity.rack}"
     match validity:
@@ -73,20 +71,22 @@ def judge_standing(identity: NodeIdentity, now_unix_seconds: int) -> Standing:
             return Standing(validity=validity, roles=identity.roles, alarm=None)
         case Validity.ENDING:
             days = (identity.window.end_unix_seconds - now_unix_seconds) // _DAY_SECONDS
-            alarm = f"{who} ends in {days} days; `esnode cluster renew` on it"
+            alarm = f"{who} expires in {days} days; run `esnode cluster renew` on that node"
             return Standing(validity=validity, roles=identity.roles, alarm=alarm)
         case Validity.ENDED:
-            alarm = f"{who} has ended, it has no roles left; `esnode cluster renew` on it"
+            alarm = (
+                f"{who} has expired and grants no roles; run `esnode cluster renew` on that node"
+            )
             return Standing(validity=validity, roles=(), alarm=alarm)
         case Validity.NOT_YET:
-            alarm = f"{who} has not begun, it has no roles yet; compare the clocks"
+            alarm = f"{who} is not valid yet and grants no roles; check clock synchronization"
             return Standing(validity=validity, roles=(), alarm=alarm)
 
 
 def check_revocation(identity: NodeIdentity, revocations: Revocations) -> Refused | None:
-    """Whether an operator has withdrawn this node.
+    """Return a rejection if an operator revoked or removed the node.
 
-    A revoked invite does not withdraw the nodes that have come by it: it only lets no more in.
+    Revoking an invite only blocks new admissions.
     """
     if identity.node_id in revocations.node_ids:
         return Refused(rule=Rule.REVOKED, line=f"{identity.name}: an operator revoked its key")

@@ -1,11 +1,7 @@
-"""Admissions as they come, before anybody weighs them: which of them are kept.
+"""Bounded storage for admission records.
 
-Its own file because every member can sign as many as it likes, about anybody: here stands what that
-may cost the others. An admission is kept once two chains are known: that of whoever signed it, and
-the one that it is about. So nobody can spend the uses of an invite on nodes that never were. One
-that comes before the chains waits, and only so many wait. Of one admitter about one node and invite
-a few are kept: an honest member signs one, and another after it has lost its disk. It must not know
-what admissions amount to: see `identity.settlement`.
+An admission is stored only once the chains of both signer and subject are known, so invite uses
+cannot be spent on nonexistent nodes. Until then it waits in a bounded buffer.
 """
 
 from collections import Counter
@@ -20,14 +16,14 @@ from cluster.membership.records import Chain
 
 WAITING_MAX = 1024
 SAME_MAX = 4
-"""Admissions by one member of one node by one invite."""
+"""Limit per signer, node and invite. A correct member signs again only after losing its disk."""
 
 Chains = Mapping[NodeId, Mapping[bytes, tuple[Chain, NodeIdentity]]]
-"""Of each node those that hold, by hash."""
+"""Validated chains by node and chain hash."""
 
 
 class Countersigned:
-    """The admissions that one node has seen."""
+    """Verifies and stores admission records."""
 
     def __init__(
         self, *, cluster_id: ClusterId, chains: Chains, dossiers: Dossiers, verifier: Verifier
@@ -42,7 +38,7 @@ class Countersigned:
         self._same: Counter[tuple[int, NodeId, NodeId]] = Counter()
 
     def take(self, admission: SignedAdmission, encoded: bytes) -> bool:
-        """Keep one, if it is what it claims to be and about somebody who is known."""
+        """Store a valid admission, or buffer it if a chain is missing; return whether stored."""
         record = admission.record
         admitter = self._chains.get(record.admitted_by)
         if not admitter or not self._is_about_somebody(record):
@@ -61,7 +57,7 @@ class Countersigned:
         return True
 
     def vouches(self, admission: SignedAdmission, who: NodeIdentity) -> bool:
-        """Whether by this paper somebody who is known has let this one in."""
+        """Whether this admission is for `who` and is signed by a known node."""
         record = admission.record
         if (record.node_id, record.invite_serial) != (who.node_id, who.rights.serial):
             return False
@@ -69,7 +65,7 @@ class Countersigned:
         return admitter is not None and self._is_signed(admission, admitter)
 
     def take_waiting(self) -> list[SignedAdmission]:
-        """Those that waited and can be kept now."""
+        """Retry buffered admissions and return those now stored."""
         waiting, self._waiting = self._waiting, {}
         return [
             admission
@@ -78,7 +74,7 @@ class Countersigned:
         ]
 
     def all(self) -> Admissions:
-        """Those that are kept."""
+        """Return all stored admissions."""
         if self._new:
             self._kept = self._kept.merge(self._new)
             self._new.clear()

@@ -1,9 +1,7 @@
-"""The certificates that one node was shown: about whom they are, and which of them are kept.
+"""Bounded storage for node certificate chains.
 
-Its own file because whoever holds an invite, even one that has ended, can sign as many as it likes
-and for anybody's key: here stands what that may cost. Of each invite's strangers, whom nobody has
-let in, so many are kept, and an invite that is misused keeps nobody out who comes by another. It
-must not know who is in: see `roster`.
+Even an expired invite can sign unlimited certificates for any key. Unadmitted nodes are therefore
+limited per invite, so that a misused invite cannot block others.
 """
 
 from collections import Counter
@@ -17,31 +15,31 @@ from cluster.identity.refusals import Refused
 from cluster.membership.records import Chain
 
 STRANGERS_MAX = 256
-"""Of one invite, while they wait for an operator's word or for a paper; a rack holds fewer."""
+"""Unadmitted nodes stored per invite; more than a rack holds."""
 _SAME_MAX = 16
-"""Certificates of one node by one invite: each return by the same token makes one."""
+"""Certificates per node and invite. Each rejoin with the same token adds one."""
 
 Shown: TypeAlias = tuple[Chain, NodeIdentity]
-"""Certificates, and whom they prove."""
+"""A validated chain and its identity."""
 JudgeChain = Callable[[Chain], NodeIdentity | Refused]
-"""What a chain proves; raises `Malformed` for bytes that are no certificates."""
+"""Validates a chain; raises `Malformed` if it cannot be parsed."""
 
 
 class ShownChains:
-    """Chains that hold, by node."""
+    """Validated certificate chains by node."""
 
     def __init__(self, judge: JudgeChain) -> None:
         self._judge = judge
         self.by_node: dict[NodeId, dict[bytes, Shown]] = {}
-        """By hash: a stranger can give its certificates any serial number."""
+        """Keyed by chain hash, because an invite holder can choose any serial number."""
         self.invites: dict[int, IssuingRights] = {}
-        """By serial number, those by which somebody came."""
+        """Issuers of the stored chains, by serial number."""
         self._identities: dict[bytes, NodeIdentity] = {}
         self._strangers: Counter[int] = Counter()
-        """By invite."""
+        """Unadmitted nodes by invite serial."""
 
     def identity_by(self, chain: Chain) -> NodeIdentity | None:
-        """Whom a chain proves that is kept."""
+        """Return the identity of a stored chain."""
         return self._identities.get(chain.hash)
 
     def take(
@@ -51,9 +49,9 @@ class ShownChains:
         known_as: Callable[[NodeId], NodeIdentity | None],
         is_vouched: Callable[[NodeIdentity], bool],
     ) -> NodeIdentity | None:
-        """Keep a chain that holds, if there is room for it; whom it proves.
+        """Store a valid chain within the limits and return its identity, otherwise None.
 
-        `known_as` tells who a member is by now, `is_vouched` whether a member has let somebody in.
+        `known_as` looks up a member's identity; `is_vouched` reports whether a node was admitted.
         """
         try:
             identity = self._judge(chain)
@@ -68,7 +66,7 @@ class ShownChains:
             return None
         known = known_as(identity.node_id)
         if known is not None and (known.name, known.rack) != (identity.name, identity.rack):
-            return None  # made for somebody else's key: a node moves under a new one
+            return None  # changing name or rack requires a new key
         named = chain.hash
         self.by_node.setdefault(identity.node_id, {})[named] = chain, identity
         self._identities[named] = identity
@@ -76,7 +74,7 @@ class ShownChains:
         return identity
 
     def count_strangers(self, members: Collection[NodeId]) -> None:
-        """Note who is none of the members; those who come together are counted afterwards."""
+        """Recount unadmitted nodes. Called after each batch."""
         self._strangers = Counter(
             serial
             for node_id, chains in self.by_node.items()

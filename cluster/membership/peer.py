@@ -1,11 +1,7 @@
-"""Peer: all that an agent sees of its cluster, as one state machine without a clock or a socket.
+"""The I/O-free membership state machine, combining gossip (liveness) and the roster (trust).
 
-Gossip (`swim`) knows who is here and whose signature it is; the roster knows whose signatures
-count. This is where the two meet: certificates that gossip misses are asked for over the stream,
-what operators say is judged and then obeyed, and whoever calls is let in or sent away. The same
-verbs as `Swim`; whatever gossip asks that can be answered here does not reach the driver.
-
-It must not know datagrams, files or sockets: simulations drive it as the agent does.
+It fetches missing certificates, applies operator records and admits callers. Agents and simulations
+drive the same code.
 """
 
 import math
@@ -44,15 +40,12 @@ from cluster.membership.roster_delta import NOTHING, Learned
 from cluster.membership.sync_request import ask_for, read_said, send_on
 
 _OFFERS = 8
-"""Members that a paper too large for a datagram is shown to; each does the same once."""
+"""Stream fanout for records too large for a datagram. Each recipient forwards once."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Exchange:
-    """Open a stream there, show who we are, and hand in the papers that come back.
-
-    Without ids: all that we lack.
-    """
+    """Sync membership records with a peer over a stream. Empty `node_ids` requests all."""
 
     ask: Address
     node_ids: tuple[NodeId, ...] = ()
@@ -61,28 +54,28 @@ class Exchange:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PersistPapers:
-    """Keep these; the next life of this node is handed them."""
+    """Persist new membership records."""
 
     papers: tuple[Paper, ...] = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OperatorSpoke:
-    """An operator's record stands here from now on."""
+    """A new operator record was accepted."""
 
     record: SignedRecord
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Withdrawn:
-    """An operator withdrew this node itself: nobody listens to it any more."""
+    """An operator removed or revoked the local node."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Alarm:
-    """Something that operators should look at; said once."""
+    """A one-time alert for operators."""
 
     line: str
 
@@ -94,39 +87,39 @@ Effect: TypeAlias = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerView:
-    """What this node knows of its cluster at one instant."""
+    """A snapshot of cluster membership."""
 
     gossip: GossipView
     identities: Mapping[NodeId, NodeIdentity]
-    """Everybody who is in, by certificate; also those that gossip has not met."""
+    """All admitted nodes, including those not yet seen in gossip."""
     withdrawn: Mapping[NodeId, str]
     shared_names: Mapping[NodeName, tuple[NodeId, ...]]
     waiting: tuple[NodeIdentity, ...]
-    """Who has shown a certificate, and waits for an operator's word."""
+    """Nodes awaiting operator approval."""
     forgotten: frozenset[tuple[NodeName, NodeId]]
-    """Names that operators have taken from a key."""
+    """Name bindings that an operator has released."""
     alarms: tuple[str, ...]
-    """Forks of the operators' log, admissions that do not stand: what holds until mended."""
+    """Unresolved operator log forks and rejected admissions."""
     operator_records_count: int
     operator_records_waiting_count: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Caller:
-    """Somebody who calls over the stream, and holds the key of the chain that it shows."""
+    """A stream client that has proved possession of its certificate's key."""
 
     chain: Chain
     address: Address | None
-    """Where it says that it is to be found."""
+    """The advertised address."""
     offered: tuple[bytes, ...] = field(repr=False, default=())
 
 
 class Peer:
-    """One node of a cluster."""
+    """The membership state machine of one node."""
 
     def __init__(self, *, swim: Swim, roster: Roster, own: NodeIdentity, rng: random.Random):
         self.gossip = swim
-        """To be asked; whatever changes it goes through this object."""
+        """For queries only; make changes through this object."""
         self._roster = roster
         roster.chain_named_by = swim.outlook.chain_named_by
         self._own = own
@@ -136,11 +129,11 @@ class Peer:
 
     @property
     def roster(self) -> Roster:
-        """Whose signatures count."""
+        """The roster of admitted nodes."""
         return self._roster
 
     def start(self, now: float, *, now_unix_seconds: int) -> list[Effect]:
-        """Begin: believe what was on disk, admit ourselves if we are the first, knock at seeds."""
+        """Apply persisted records, self-admit if founding the cluster, and contact the seeds."""
         effects: list[Effect] = list(self.gossip.trust(self._roster.introductions(), None, now))
         for node_id, reason in self._roster.withdrawals().items():
             effects += self._exclude(node_id, reason, now)
@@ -152,23 +145,23 @@ class Peer:
         return effects
 
     def receive(self, came: Input, now: float) -> list[Effect]:
-        """Something came from the network."""
+        """Handle a network input."""
         return self._translate(self.gossip.receive(came, now), now)
 
     def advance(self, now: float) -> list[Effect]:
-        """Time has passed."""
+        """Run due timers."""
         effects = self._translate(self.gossip.advance(now), now)
         if self.gossip.deadline() is not None and self.comparing.take_turn(now):
             effects += self._offer((), 1, now)
         return effects
 
     def deadline(self) -> float | None:
-        """When `advance` is wanted; None once this node has left."""
+        """Return when `advance` is next due; None after leaving."""
         due = self.gossip.deadline()
         return None if due is None else min(due, self.comparing.due_seconds)
 
     def view(self, now: float) -> PeerView:
-        """What this node knows of the others."""
+        """Return a snapshot of cluster membership."""
         roster = self._roster
         return PeerView(
             gossip=self.gossip.view(now),
@@ -182,15 +175,13 @@ class Peer:
             operator_records_waiting_count=len(roster.log.waiting),
         )
 
-    # -- the stream -------------------------------------------------------------------------------
-
     def meet(
         self, callers: Sequence[Caller], now: float, *, now_unix_seconds: int
     ) -> tuple[list[Effect], Mapping[Chain, Refused]]:
-        """Judge who calls, and let in together who may come; who is not in, and why.
+        """Admit eligible callers as a batch; return effects and rejections.
 
         Raises:
-            Malformed: a chain is none.
+            Malformed: a chain cannot be parsed.
         """
         learned = self._roster.learn(decode_papers(part for one in callers for part in one.offered))
         welcomed, refused = self._roster.welcome(
@@ -206,22 +197,19 @@ class Peer:
         return effects, refused
 
     def identity_of(self, chain: Chain) -> NodeIdentity:
-        """Who has shown a chain that was welcome.
-
-        Raises:
-            PeerFault: nobody who is in.
-        """
+        """Return an admitted chain's identity, or raise `PeerFault`."""
         identity = self._roster.identity_by(chain)
         if identity is None:
-            raise PeerFault("this certificate is not that of a member; `esnode cluster join`")
+            raise PeerFault(
+                "the certificate does not belong to a member; run `esnode cluster join`"
+            )
         return identity
 
     def give(self, request: PapersRequest) -> tuple[bytes, ...]:
-        """The answer to somebody who is in; what proves this node is always part of it.
+        """Build the response to a member's sync request.
 
-        With papers about a node goes what it said last, so that gossip need not tell it apart.
-
-        What the asker has and this node lacks is asked back for.
+        It has the missing records of the requested nodes and of this node, their latest gossip
+        statements, and a request for records that only the caller has.
         """
         asked = (*request.node_ids, self._own.node_id) if request.node_ids else ()
         strangers = self._roster.dossiers.strangers(asked, request.marks)
@@ -235,16 +223,16 @@ class Peer:
         return (*given, encode_wanted(lacking)) if lacking else given
 
     def offers_for(self, parts: Sequence[bytes]) -> list[PapersRequest]:
-        """What to send on after an answer, for what it asked back."""
+        """Build follow-up requests carrying the records that a response asked for."""
         papers = self._roster.dossiers.by_marks(read_wanted(parts))
         return send_on(papers, self._own.node_id)
 
     def give_records(self, request: PapersRequest) -> tuple[bytes, ...]:
-        """The answer to somebody whom an operator has withdrawn: why."""
+        """Return only operator records, so that an excluded caller learns of its exclusion."""
         return self._roster.give_records(request.marks)
 
     def request_for(self, exchange: Exchange) -> PapersRequest:
-        """What to ask in an exchange."""
+        """Build the request for a sync."""
         words = (encode_word(one.encoded) for one in self.gossip.words_about((self._own.node_id,)))
         return ask_for(
             exchange.node_ids,
@@ -255,21 +243,19 @@ class Peer:
     def hear_papers(
         self, parts: Sequence[bytes], source: Address | None, now: float, *, are_news: bool = True
     ) -> list[Effect]:
-        """Papers that came back from an exchange, or from this machine's operator.
+        """Merge records from a sync or the local operator.
 
-        They are no news where everything was asked for that we lack: others have it.
+        Clear `are_news` for a full sync, so that its statements are not rebroadcast.
         """
         if source is not None:
             self.comparing.hear_answer(now)
         learned = self._roster.learn(decode_papers(parts))
         return self._obey(learned, source, now, words=read_said(parts), are_news=are_news)
 
-    # -- requests ---------------------------------------------------------------------------------
-
     def hear_operator(
         self, record: SignedRecord, now: float
     ) -> tuple[list[Effect], Refused | None]:
-        """A record from this machine's operator: kept and spread, or why it does not stand."""
+        """Apply and broadcast a locally submitted operator record, or return its rejection."""
         refused = self._roster.judge_record(record)
         if refused is not None:
             return [], refused
@@ -278,50 +264,44 @@ class Peer:
         effects = self._obey(learned, None, now)
         records = tuple(reversed(self._roster.give_records()))
         for node_id, _ in learned.excluded:
-            # The others ignore it from now on, so nobody else will tell it.
+            # Notify the excluded node directly, since members now ignore it.
             if (address := addresses.get(node_id)) is not None:
                 own = (self._own.node_id,)
                 effects.append(Exchange(ask=address, node_ids=own, offered=records))
         return effects, None
 
     def show(self, papers: Iterable[Paper], now: float) -> list[Effect]:
-        """Show papers of our own to some members, who pass them on: a renewed certificate."""
+        """Push local records, such as a renewed certificate, to several members."""
         kept = self._roster.learn(papers)
         effects = self._obey(kept, None, now)
         return effects + self._offer(self._roster.own_papers(), _OFFERS, now)
 
     def seek(self, seeds: Sequence[Address], now: float) -> list[Effect]:
-        """Knock at these from now on."""
+        """Replace the seed addresses."""
         return self._translate(self.gossip.seek(seeds, now), now)
 
     def publish_state(self, state: bytes, now: float) -> list[Effect]:
-        """Tell the rack how we are; once a second."""
+        """Send the local state to rack peers. Call once per second."""
         return self._translate(self.gossip.publish_state(state, now), now)
 
     def publish_summary(self, payload: bytes, now: float) -> list[Effect]:
-        """Tell the other racks how ours is."""
+        """Broadcast the rack summary."""
         return self._translate(self.gossip.publish_summary(payload, now), now)
 
     def send_application(self, to: NodeId, message: Application, now: float) -> list[Effect]:
-        """Send a message of the layer above; it may be lost.
-
-        Raises:
-            Misuse: it is too large for a datagram.
-        """
+        """Send a best-effort application message. Raises `Misuse` if it exceeds a datagram."""
         return self._translate(self.gossip.send_application(to, message, now), now)
 
     def move(self, addresses: tuple[Address, ...], now: float) -> list[Effect]:
-        """We are to be found somewhere else now."""
+        """Advertise new addresses."""
         return self._translate(self.gossip.move(addresses, now), now)
 
     def leave(self, now: float) -> list[Effect]:
-        """Say good-bye, and stay until some have heard it."""
+        """Start a graceful leave."""
         return self._translate(self.gossip.leave(now), now)
 
-    # -- machinery --------------------------------------------------------------------------------
-
     def _translate(self, effects: Iterable[gossip_effects.Effect], now: float) -> list[Effect]:
-        """Answer what gossip asks and can be answered here."""
+        """Handle gossip effects that need the roster, and pass the rest through."""
         translated: list[Effect] = []
         for effect in effects:
             match effect:
@@ -344,7 +324,7 @@ class Peer:
         effects = self._obey(learned, None, now)
         is_waiting = any(one.hash == paper.hash for one in self._roster.log.waiting)
         if (learned is NOTHING or is_waiting) and now - self._asked.get(source, -math.inf) > 1.0:
-            # Its signer or its predecessor is not known here: whoever sent it may know.
+            # The signer or predecessor is unknown; sync with the sender.
             if len(self._asked) > 1000:
                 self._asked.clear()
             self._asked[source] = now
@@ -360,7 +340,7 @@ class Peer:
         words: Sequence[Statement] = (),
         are_news: bool = True,
     ) -> list[Effect]:
-        """Do what follows from new papers: withdrawals first, then introductions."""
+        """Apply a roster change, exclusions before additions."""
         effects: list[Effect] = []
         if learned.papers:
             effects.append(PersistPapers(papers=learned.papers))
@@ -372,7 +352,7 @@ class Peer:
         for introduction in learned.readmitted:
             effects += self._translate(self.gossip.readmit(introduction, now), now)
         if learned.introduced or words or source is not None:
-            # Also for an old acquaintance, who may have lost sight of us.
+            # Also for a known peer, which may have lost track of this node.
             introduced = (*learned.introduced, *learned.readmitted)
             told = self.gossip.trust(introduced, source, now, words=words, are_news=are_news)
             effects += self._translate(told, now)

@@ -1,8 +1,4 @@
-"""The papers that are kept, as they came: about whom each is, and who vouches for whom.
-
-Its own file because finding what to give somebody is another matter than judging who is in
-(`roster`). Whatever is kept here has been judged before. It must not know what a paper says.
-"""
+"""Index of validated membership records, used to answer sync requests."""
 
 from collections.abc import Iterable
 
@@ -11,62 +7,62 @@ from cluster.membership.records import mark_of
 
 
 class Dossiers:
-    """Encoded papers by node."""
+    """Encoded membership records, indexed by node and fingerprint."""
 
     def __init__(self) -> None:
         self._papers: dict[bytes, bytes] = {}
-        """By mark."""
+        """Keyed by fingerprint."""
         self._of_node: dict[NodeId, list[bytes]] = {}
         self._admitters: dict[NodeId, list[NodeId]] = {}
         self._records: list[bytes] = []
-        """Marks, as those of each node are."""
+        """Fingerprints of operator records."""
 
     def has(self, encoded: bytes) -> bool:
-        """Whether this very paper is kept."""
+        """Whether this record is stored."""
         return mark_of(encoded) in self._papers
 
     def lacking(self, marks: Iterable[bytes]) -> tuple[bytes, ...]:
-        """Those of somebody else's marks that stand for nothing here."""
+        """Return the fingerprints that match no stored record."""
         return tuple(mark for mark in marks if mark not in self._papers)
 
     def by_marks(self, marks: Iterable[bytes]) -> tuple[bytes, ...]:
-        """The papers that these marks stand for, as far as they are kept."""
+        """Return the stored records with these fingerprints."""
         wanted = frozenset(marks)
         kept = (*self._records, *(mark for marks in self._of_node.values() for mark in marks))
         return tuple(self._papers[mark] for mark in kept if mark in wanted)
 
     def marks(self) -> tuple[bytes, ...]:
-        """What stands for each of them."""
+        """Return the fingerprints of all stored records."""
         return tuple(self._papers)
 
     def keep_chain(self, node_id: NodeId, encoded: bytes) -> None:
-        """Certificates of a node."""
+        """Store a node's certificate chain."""
         self._keep(self._of_node.setdefault(node_id, []), encoded)
 
     def keep_admission(self, node_id: NodeId, admitted_by: NodeId, encoded: bytes) -> None:
-        """Somebody's word that a node may come."""
+        """Store a node's admission."""
         self._keep(self._of_node.setdefault(node_id, []), encoded)
         self._admitters.setdefault(node_id, []).append(admitted_by)
 
     def keep_record(self, encoded: bytes) -> None:
-        """What an operator said."""
+        """Store an operator record."""
         self._keep(self._records, encoded)
 
     def records(self, marks: Iterable[bytes] = ()) -> tuple[bytes, ...]:
-        """Operators' records, for somebody who has those of `marks`."""
+        """Return operator records whose fingerprints are not in `marks`."""
         return self._lacking(self._records, marks)
 
     def about(self, node_ids: Iterable[NodeId], marks: Iterable[bytes] = ()) -> tuple[bytes, ...]:
-        """Papers of these nodes and of whoever admitted them, up to a founder; theirs come first.
+        """Return the records of these nodes, then of their admitters up to a founder.
 
-        Of everybody, if nobody is named.
+        Empty `node_ids` selects all nodes. Fingerprints in `marks` are omitted.
         """
         wanted = self._with_admitters(node_ids) or dict.fromkeys(self._of_node)
         kept = [mark for node_id in wanted for mark in self._of_node.get(node_id, ())]
         return self._lacking(kept, marks)
 
     def strangers(self, node_ids: Iterable[NodeId], marks: Iterable[bytes]) -> tuple[NodeId, ...]:
-        """Whom `about` tells something of that somebody with these marks lacks."""
+        """Return the nodes for which `about` would return a record."""
         has = frozenset(marks)
         wanted = self._with_admitters(node_ids) or dict.fromkeys(self._of_node)
         return tuple(one for one in wanted if not has.issuperset(self._of_node.get(one, ())))

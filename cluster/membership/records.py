@@ -1,9 +1,6 @@
-"""What proves who is in: certificates, admissions and operators' records, as they travel and lie on
-disk.
+"""Encoding of membership records: certificate chains, admissions and operator records.
 
-Its own file because the stream, the disk and the gossip carry the same bytes, so that what was
-learned from a peer is kept as it came. A paper is one document; a kind that only a later version
-knows is passed over. It judges nothing: see `roster`. Layout: `docs/protocol.md`, Streams.
+Streams, gossip and disk use the same bytes. Unknown kinds are skipped. See `docs/protocol.md`.
 """
 
 import hashlib
@@ -21,18 +18,18 @@ from cluster.identity.operator_records import SignedRecord, read_signed_record
 
 _FORMAT = 1
 MARK_BYTES = 8
-"""Of a paper, for "I have this": a collision costs one paper that comes by another way."""
+"""Fingerprint size. A collision only omits one record from a sync."""
 CERTIFICATE_BYTES_MAX = 4096
-"""Six times what ours take; a bound on what a stranger can make us parse."""
+"""Bounds parsing of untrusted input; six times the usual size."""
 OFFER_MAX = 64
-"""Papers that may come with a request."""
+"""Records attached to one request."""
 WANTED_MAX = 512
-"""Papers that are asked back for at once."""
+"""Records that one response may ask the caller for."""
 _WANTED = "wanted"
 _WORD = "statement"
 _HEADS = {kind: encode_document((_FORMAT, kind))[1:] for kind in (_WANTED, _WORD)}
 MARKS_MAX = 6000
-"""Of papers named in a request: 48 kB. Beyond that some come again, and are passed over."""
+"""Fingerprints per request (48 kB). Records beyond this are resent and ignored."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -44,7 +41,7 @@ class Chain:
 
     @property
     def hash(self) -> bytes:
-        """What the node's member record names."""
+        """The hash advertised in the node's member record."""
         return hashlib.sha256(self.node_der + self.issuer_der).digest()[:KEY_ID_BYTES]
 
 
@@ -52,7 +49,7 @@ Paper: TypeAlias = Chain | SignedAdmission | SignedRecord
 
 
 def encode_paper(paper: Paper) -> bytes:
-    """The one encoding of a paper."""
+    """Encode a membership record canonically."""
     match paper:
         case Chain(node_der=node_der, issuer_der=issuer_der):
             return encode_document((_FORMAT, "chain", node_der, issuer_der))
@@ -64,15 +61,11 @@ def encode_paper(paper: Paper) -> bytes:
 
 
 def decode_paper(data: bytes) -> Paper | None:
-    """A paper; None for one of a kind that only a later version knows.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Decode a membership record, or raise `Malformed`. Returns None for an unknown kind."""
     match decode_document(data):
         case (1, "chain", bytes() as node_der, bytes() as issuer_der, *_):
             if max(len(node_der), len(issuer_der)) > CERTIFICATE_BYTES_MAX:
-                raise Malformed("a certificate that is too large to be ours")
+                raise Malformed("certificate is too large")
             return Chain(node_der=node_der, issuer_der=issuer_der)
         case (1, "admission", bytes() as payload, bytes() as signature, *rest):
             return SignedAdmission(
@@ -83,11 +76,11 @@ def decode_paper(data: bytes) -> Paper | None:
         case (int() as form, str(), *_) if form >= _FORMAT:
             return None
         case _:
-            raise Malformed("not a paper of a cluster")
+            raise Malformed("not a membership record")
 
 
 def decode_papers(parts: Iterable[bytes]) -> tuple[Paper, ...]:
-    """Those that this version can read. One that is damaged drops only itself."""
+    """Decode records, skipping unknown and malformed ones."""
     papers: list[Paper] = []
     for part in parts:
         if _is_of_kind(part, _WORD):
@@ -102,12 +95,12 @@ def decode_papers(parts: Iterable[bytes]) -> tuple[Paper, ...]:
 
 
 def encode_word(statement: bytes) -> bytes:
-    """What a node said of itself, as it travels beside the papers that prove who it is."""
+    """Wrap a gossip statement for a stream sync."""
     return encode_document((_FORMAT, _WORD, statement))
 
 
 def read_words(parts: Iterable[bytes]) -> tuple[bytes, ...]:
-    """The statements among these parts; whose they are, and whether they hold, gossip judges."""
+    """Extract the unverified gossip statements from a sync message."""
     words: list[bytes] = []
     for part in parts:
         match _decode_of_kind(part, _WORD):
@@ -119,24 +112,24 @@ def read_words(parts: Iterable[bytes]) -> tuple[bytes, ...]:
 
 
 def mark_of(encoded: bytes) -> bytes:
-    """What stands for a paper where somebody says that they have it."""
+    """Return a record's fingerprint."""
     return hashlib.blake2b(encoded, digest_size=MARK_BYTES).digest()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PapersRequest:
-    """What one node asks of another's papers, and shows of its own."""
+    """A membership sync request."""
 
     node_ids: tuple[NodeId, ...] = ()
-    """Of whom; nobody named asks for all that is not marked."""
+    """Nodes whose records are requested; empty for all."""
     marks: tuple[bytes, ...] = field(repr=False, default=())
-    """What the asker has."""
+    """Fingerprints of the caller's records."""
     offered: tuple[bytes, ...] = field(repr=False, default=())
-    """Papers for the other, encoded: those that prove the asker, and what shall be spread."""
+    """Encoded records pushed to the peer, including the caller's proof of membership."""
 
 
 def encode_request(request: PapersRequest) -> bytes:
-    """The body of a request."""
+    """Encode a sync request."""
     return encode_document(
         (
             _FORMAT,
@@ -148,11 +141,7 @@ def encode_request(request: PapersRequest) -> bytes:
 
 
 def decode_request(body: bytes) -> PapersRequest:
-    """What was asked.
-
-    Raises:
-        Malformed: nothing that this version understands.
-    """
+    """Decode a sync request, or raise `Malformed`."""
     match decode_document(body):
         case (1, bytes() as ids, bytes() as marks, tuple() as offered, *_):
             papers = tuple(one for one in offered if isinstance(one, bytes))
@@ -162,16 +151,16 @@ def decode_request(body: bytes) -> PapersRequest:
                 offered=papers[:OFFER_MAX],
             )
         case _:
-            raise Malformed("not a request for papers")
+            raise Malformed("not a membership sync request")
 
 
 def encode_wanted(marks: Iterable[bytes]) -> bytes:
-    """A part of an answer that asks back: these of the asker's papers are lacking here."""
+    """Encode a response part that asks the caller for records by fingerprint."""
     return encode_document((_FORMAT, _WANTED, b"".join(tuple(marks)[:WANTED_MAX])))
 
 
 def read_wanted(parts: Iterable[bytes]) -> tuple[bytes, ...]:
-    """The marks that an answer asks for."""
+    """Return the fingerprints that a response asks for."""
     marks: list[bytes] = []
     for part in parts:
         match _decode_of_kind(part, _WANTED):
@@ -183,15 +172,12 @@ def read_wanted(parts: Iterable[bytes]) -> tuple[bytes, ...]:
 
 
 def _is_of_kind(part: bytes, kind: str) -> bool:
-    """By its first bytes: most parts are of another kind, and decoding costs.
-
-    The array's own head is passed over: a later version may append fields.
-    """
+    """Check a part's kind without decoding. Skips the array length, as fields may be appended."""
     return part.startswith(_HEADS[kind], 1)
 
 
 def _decode_of_kind(part: bytes, kind: str) -> Document:
-    """A part of this kind; empty for any other, and for one that is damaged."""
+    """Decode a part of this kind; empty if it is malformed or of another kind."""
     if not _is_of_kind(part, kind):
         return ()
     try:
@@ -207,10 +193,10 @@ def _read_beside(fields: Sequence[Value]) -> tuple[bytes, ...]:
         case ():
             return ()
         case _:
-            raise Malformed("an admission whose branches cannot be read")
+            raise Malformed("admission has an invalid Merkle proof")
 
 
 def _split(data: bytes, size: int) -> tuple[bytes, ...]:
     if len(data) % size:
-        raise Malformed(f"a list of {len(data)} bytes is not one of parts of {size}")
+        raise Malformed(f"list length {len(data)} is not a multiple of {size} bytes")
     return tuple(data[begin : begin + size] for begin in range(0, len(data), size))

@@ -1,18 +1,11 @@
-"""Roster: who is in, by the papers that one node has seen. Pure; the page to read after `swim`.
+"""Derives cluster membership from the known records, independently of arrival order.
 
-Gossip asks it whose signatures count and knows no certificate; it knows no datagram. It gathers
-papers (chains, admissions, operators' records) in whatever order they come, and what it concludes
-is a function of the set alone (`settlement`, `operator_log`), so members that have the same papers
-agree. The rules:
-
-1. A node is in while one of its chains holds, an admission by that chain's invite stands, and no
-   operator has withdrawn it. Of several such chains that one counts which the node itself names in
-   gossip: whoever has its invite can sign others for its key. Of a silent one the newest counts.
-2. An admission counts once the chain that it is about and the admitting member's own are known: so
-   papers about a node always travel with those of whoever admitted it, up to a founder (`give`).
-3. Nothing is forgotten: a chain that is out keeps its node from being admitted as a stranger.
-
-Whatever changes is told as `Learned`. Invites are judged by wall time, which is handed in.
+1. A node is a member if it has a valid chain, a valid admission with that chain's invite, and no
+  revocation or removal. An invite holder can sign further chains for its key, so the chain that the
+  node advertises in gossip takes precedence, then the newest.
+2. An admission needs the chains of its subject and signer, so a node's records always travel with
+  those of its admitters, up to a founder.
+3. Records are never discarded, so an excluded node cannot be admitted as new.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
@@ -36,8 +29,8 @@ from cluster.membership.record_store import Dossiers
 from cluster.membership.records import Chain, Paper, encode_paper
 from cluster.membership.roster_delta import NOTHING, Learned, introduce
 
-_LOST = "its admission does not stand any more; an operator can approve it"
-"""Two sides of a cut let in more than an invite was for: the later ones are out on both."""
+_LOST = "its admission is no longer valid; an operator can approve it"
+"""Applies to the later nodes when both sides of a partition together exceed an invite's uses."""
 
 
 @dataclass(slots=True)
@@ -47,7 +40,7 @@ class _Change:
 
 
 class Roster:
-    """The papers of one node of one cluster."""
+    """Stores membership records and tracks which nodes are admitted."""
 
     def __init__(
         self,
@@ -76,25 +69,23 @@ class Roster:
         )
         self._records: tuple[SignedRecord, ...] = ()
         self._standing: dict[NodeId, tuple[Shown, ...]] = {}
-        """Those by which each is in, the newest first."""
+        """Each member's valid chains, newest first."""
         self._out: dict[NodeId, str] = {}
         self._alarmed: dict[str, None] = {}
         self._weighed: tuple[object, ...] = ()
-        """What the settlement was made of."""
+        """Inputs of the last admission evaluation."""
         self.log = OperatorLog()
         self.settlement = Settlement()
         self.chain_named_by: Callable[[NodeId], bytes] = lambda _node_id: b""
-        """By the hash, as gossip has heard it from the node itself."""
-
-    # -- questions --------------------------------------------------------------------------------
+        """Returns the chain hash that a node advertises in gossip."""
 
     def identity_of(self, node_id: NodeId) -> NodeIdentity | None:
-        """Who a node that is in is, by its certificate."""
+        """Return a member's identity, or None for a non-member."""
         standing = self._standing.get(node_id)
         return None if standing is None else self._choose(node_id, standing)
 
     def identity_by(self, chain: Chain) -> NodeIdentity | None:
-        """Whose chain this is, if that node is in and this chain holds, the newest or not."""
+        """Return the identity if this is any valid chain of a member."""
         identity = self._shown.identity_by(chain)
         if identity is None or identity.node_id not in self._standing:
             return None
@@ -102,11 +93,11 @@ class Roster:
         return identity if any(one == identity for _, one in standing) else None
 
     def identities(self) -> Mapping[NodeId, NodeIdentity]:
-        """Everybody who is in, by id."""
+        """Return the identities of all members."""
         return {node_id: self._choose(node_id, held) for node_id, held in self._standing.items()}
 
     def waiting(self) -> tuple[NodeIdentity, ...]:
-        """Who has shown a chain whose invite needs an operator's word, and has not had it."""
+        """Return nodes awaiting operator approval."""
         return tuple(
             identity
             for node_id, chains in self._chains.items()
@@ -116,83 +107,77 @@ class Roster:
         )
 
     def withdrawals(self) -> Mapping[NodeId, str]:
-        """Who is out because an operator said so, and why."""
+        """Return excluded nodes and the reasons."""
         return dict(self._out)
 
     def standing_alarms(self) -> tuple[str, ...]:
-        """What operators should look at, until it is mended."""
+        """Return alerts for unresolved log forks and rejected admissions."""
         forks = (fork.line for fork in self.log.forks)
         flagged = (one.refused.line for one in self.settlement.flagged)
         return tuple(dict.fromkeys((*forks, *flagged)))
 
     @property
     def is_own_in(self) -> bool:
-        """Whether this node itself has been let in, as far as it knows."""
+        """Whether the local node is known to be admitted."""
         return self._own.node_id in self._standing
 
     @property
     def is_own_accepted(self) -> bool:
-        """The same by the certificate that it has now: nobody knows a renewed one yet."""
+        """Whether the current local certificate is admitted; False just after a renewal."""
         node_id = self._own.node_id
         standing = self._standing_of(node_id)[0] if node_id in self._chains else ()
         return any(identity == self._own for _, identity in standing)
 
     def may_come(self, chain: Chain, *, now_unix_seconds: int) -> bool:
-        """Whether somebody who is not in would be let in by this chain.
-
-        Raises:
-            Malformed: it is none.
-        """
+        """Whether this chain qualifies for a new admission. Raises `Malformed` if unparsable."""
         judged = self._judge_chain(chain)
         if isinstance(judged, Refused) or self.identity_by(chain) is not None:
             return False
         return bool(self._decide([judged], now_unix_seconds)[0])
 
     def judge_record(self, record: SignedRecord) -> Refused | None:
-        """Why an operator's record does not stand beside those that are known."""
+        """Validate an operator record against the log; return None if valid."""
         log = self._read_with(record)
         return next((why for one, why in log.refused if one.hash == record.hash), None)
 
     def introductions(self) -> tuple[Introduction, ...]:
-        """Everybody who is in, for gossip."""
+        """Return the gossip identities of all members."""
         return tuple(introduce(standing[0][1]) for standing in self._standing.values())
 
     def marks(self) -> tuple[bytes, ...]:
-        """What this node has."""
+        """Return the fingerprints of all stored records."""
         return self._dossiers.marks()
 
     @property
     def dossiers(self) -> Dossiers:
-        """The papers as they came."""
+        """The store of encoded records."""
         return self._dossiers
 
     def give(self, node_ids: Iterable[NodeId], marks: Iterable[bytes] = ()) -> tuple[bytes, ...]:
-        """Papers for somebody who has those of `marks`: of these nodes, or all if none is named.
+        """Return records not in `marks` for these nodes, or for all nodes if none is given.
 
-        Operators' records are always among them, first, since they may say whom not to believe.
+        Operator records always come first, because they may contain revocations.
         """
         has = tuple(marks)
         return (*self.give_records(has), *self._dossiers.about(node_ids, has))
 
     def give_records(self, marks: Iterable[bytes] = ()) -> tuple[bytes, ...]:
-        """Operators' records alone: also for a node that they have withdrawn, so that it knows."""
+        """Return operator records not in `marks`. Excluded nodes may receive these too."""
         return self._dossiers.records(marks)
 
     def own_papers(self) -> tuple[bytes, ...]:
-        """What proves this node to somebody who has never heard of it; its own come first."""
+        """Return the local node's records, followed by those of its admitters."""
         return self._dossiers.about((self._own.node_id,))
 
-    # -- requests ---------------------------------------------------------------------------------
-
     def learn(self, papers: Iterable[Paper], *, are_welcome: bool = False) -> Learned:
-        """Papers from a peer, from disk, or from this machine's operator.
+        """Merge membership records and return the changes.
 
-        `are_welcome` for chains of nodes that stand at the door, and will be let in.
+        `are_welcome` exempts nodes about to be admitted from the limit on unadmitted nodes.
         """
         change = _Change()
         encoded = {encode_paper(one): one for one in papers}
         new = {key: one for key, one in encoded.items() if not self._dossiers.has(key)}
-        # Admissions count once the chains are known that they are about.
+        # Store chains first, because admissions depend on them.
         admissions = {k: one for k, one in new.items() if isinstance(one, SignedAdmission)}
         for key, paper in new.items():
             if isinstance(paper, Chain) and self._take_chain(
@@ -211,10 +196,10 @@ class Roster:
     def welcome(
         self, chains: Iterable[Chain], *, now_unix_seconds: int
     ) -> tuple[Learned, dict[Chain, Refused]]:
-        """Some show these chains: let in who may come, all countersigned at once; who may not.
+        """Admit eligible nodes with a batch signature; return the changes and rejections.
 
         Raises:
-            Malformed: one of them is no chain.
+            Malformed: a chain cannot be parsed.
         """
         judged = {one: self._judge_chain(one) for one in chains if self.identity_by(one) is None}
         refused = {one: who for one, who in judged.items() if isinstance(who, Refused)}
@@ -231,15 +216,13 @@ class Roster:
         return learned, refused
 
     def found(self, *, now_unix_seconds: int) -> Learned:
-        """Admit this node itself, where its invite allows that: a cluster's first one."""
+        """Self-admit if the local node holds a founding invite."""
         if self.is_own_in or not self._own.rights.terms.may_found:
             return NOTHING
         record = record_admission(
             self._own, 1, admitted_by=self._own.node_id, now_unix_seconds=now_unix_seconds
         )
         return self.learn(sign_admissions([record], self._signer))
-
-    # -- machinery --------------------------------------------------------------------------------
 
     def _decide(
         self, newcomers: Iterable[NodeIdentity], now_unix_seconds: int
@@ -260,7 +243,7 @@ class Roster:
         *,
         is_welcome: bool,
     ) -> bool:
-        """Keep one, if it holds and there is room; `beside` came with it."""
+        """Store a valid chain within the limits; `beside` has the accompanying admissions."""
         identity = self._shown.take(
             chain,
             known_as=self.identity_of,
@@ -277,7 +260,7 @@ class Roster:
         return identity is not None
 
     def _take_records(self, records: Sequence[SignedRecord]) -> list[SignedRecord]:
-        """Keep those that stand. The log is read once for all whose content is new."""
+        """Store valid operator records, evaluating the log once for all new ones."""
         fresh: dict[bytes, SignedRecord] = {}
         known = {one.hash for one in self._records}
         for one in records:
@@ -294,7 +277,7 @@ class Roster:
         return [*taken, *(one for one in rest if self._take_record(one))]
 
     def _take_record(self, record: SignedRecord) -> bool:
-        """A record is kept if it stands, waits or links; another one may be offered again."""
+        """Store a valid, pending or linking record. Rejected records may be retried."""
         held = next((one for one in self._records if one.hash == record.hash), None)
         if held is not None and held.signature <= record.signature:
             return False  # `gather` would not keep it either
@@ -305,7 +288,7 @@ class Roster:
         return True
 
     def _read_with(self, record: SignedRecord) -> OperatorLog:
-        # It is this signature that is judged, not that of the same record as it is held.
+        # Replace any stored copy, so that this signature is the one verified.
         return self._read((*(one for one in self._records if one.hash != record.hash), record))
 
     def _read(self, records: Iterable[SignedRecord]) -> OperatorLog:
@@ -375,7 +358,7 @@ class Roster:
         return tuple(introduced), tuple(readmitted), tuple(excluded)
 
     def _standing_of(self, node_id: NodeId) -> tuple[tuple[Shown, ...], str | None]:
-        """The chains by which a node is in; else why it is out, if an operator said so."""
+        """Return a node's valid chains, and any revocation reason if there are none."""
         held = [one for _, one in sorted(self._chains[node_id].items())]
         standing, reason = standing_identities(
             (identity for _, identity in held), self.log.revocations, self.settlement
@@ -383,7 +366,7 @@ class Roster:
         return tuple(one for who in standing for one in held if one[1] is who), reason
 
     def _choose(self, node_id: NodeId, standing: Sequence[Shown]) -> NodeIdentity:
-        """Of several the one that the node itself names: see rule 1."""
+        """Prefer the chain that the node advertises (rule 1)."""
         if len(standing) > 1:
             named = self.chain_named_by(node_id)
             for chain, identity in standing:

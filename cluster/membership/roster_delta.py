@@ -1,7 +1,4 @@
-"""What became different when a roster saw new papers: values for gossip, for the disk, for people.
-
-Its own file because `roster` makes it and `peer` obeys it. It must not know how either is done.
-"""
+"""Changes to the roster."""
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
@@ -13,19 +10,19 @@ from cluster.membership.records import Paper
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Learned:
-    """What is different now."""
+    """The result of merging membership records."""
 
     introduced: tuple[Introduction, ...] = ()
     excluded: tuple[tuple[NodeId, str], ...] = ()
     readmitted: tuple[Introduction, ...] = ()
     papers: tuple[Paper, ...] = ()
-    """New ones, to be kept on disk."""
+    """New records to persist."""
     records: tuple[SignedRecord, ...] = ()
-    """Operators' records that stand and are new: to be passed on and obeyed."""
+    """New valid operator records to relay and apply."""
     alarms: tuple[str, ...] = ()
 
     def joined(self, other: "Learned") -> "Learned":
-        """Both, this one first."""
+        """Return these changes followed by `other`."""
         return Learned(
             introduced=(*self.introduced, *other.introduced),
             excluded=(*self.excluded, *other.excluded),
@@ -40,7 +37,7 @@ NOTHING = Learned()
 
 
 def introduce(identity: NodeIdentity) -> Introduction:
-    """Who somebody is, for gossip."""
+    """Convert a certificate identity to a gossip identity."""
     return Introduction(
         node_id=identity.node_id,
         public_key=identity.public_key,

@@ -1,8 +1,4 @@
-"""What one node shows another beside its question, cut to what a frame holds.
-
-Its own file because sizes are one matter and whom to ask is another (`peer`). It must not know who
-is in.
-"""
+"""Builds membership sync requests within the stream's frame size limit."""
 
 from collections.abc import Iterable
 
@@ -13,27 +9,27 @@ from cluster.gossip.statements import read_statement
 from cluster.membership.records import OFFER_MAX, PapersRequest, read_words
 
 OFFERED_BYTES_MAX = 14 * 1024
-"""With the marks it fits into one frame of the stream."""
+"""Leaves room in one frame for the fingerprints."""
 OFFERS_BYTES_MAX = 48 * 1024
-"""The same for an offer that names no marks."""
+"""The limit for requests without fingerprints."""
 
 
 def ask_for(
     node_ids: tuple[NodeId, ...], *, marks: tuple[bytes, ...], papers: Iterable[bytes]
 ) -> PapersRequest:
-    """A question, with as many of these papers as fit; the first are the most important."""
+    """Build a request with as many of the leading records as fit."""
     offered: list[bytes] = []
     left_bytes = OFFERED_BYTES_MAX
     for paper in dict.fromkeys(papers):
         left_bytes -= len(paper)
         if left_bytes < 0:
-            break  # whoever lacks the admitter of our admitter asks for it
+            break  # the peer can request the rest
         offered.append(paper)
     return PapersRequest(node_ids=node_ids, marks=marks, offered=tuple(offered))
 
 
 def send_on(papers: Iterable[bytes], own_id: NodeId) -> list[PapersRequest]:
-    """All these papers, in as many requests as they take."""
+    """Split records across as many requests as needed."""
     batches: list[list[bytes]] = []
     left_bytes = 0
     for paper in papers:
@@ -46,7 +42,7 @@ def send_on(papers: Iterable[bytes], own_id: NodeId) -> list[PapersRequest]:
 
 
 def read_said(parts: Iterable[bytes]) -> tuple[Statement, ...]:
-    """What nodes said, as it came beside papers. One that is damaged drops only itself."""
+    """Parse the gossip statements in a sync message, skipping malformed ones."""
     said: list[Statement] = []
     for encoded in read_words(parts):
         try:

@@ -1,8 +1,6 @@
-"""Between the peer and the socket: nothing is sent under an epoch that is not on disk.
+"""Blocks sends until a new incarnation number is persisted.
 
-Its own file because it is a promise, and small. A node that is mute for a moment loses datagrams,
-which gossip repairs; one that sent under a number that it forgets in a crash could contradict
-itself.
+Gossip repairs dropped datagrams, whereas reusing a number after a crash would be equivocation.
 """
 
 from collections.abc import Iterable
@@ -14,27 +12,27 @@ from cluster.node.state_writer import Writing
 
 
 class Gate:
-    """The peer as the datagram driver sees it: nothing is sent while a new epoch is not on disk."""
+    """Wraps a `Peer`, dropping its sends while an incarnation write is pending."""
 
     def __init__(self, peer: Peer, writing: Writing) -> None:
         self._peer = peer
         self._writing = writing
 
     def receive(self, came: Input, now: float) -> list[Effect]:
-        """Something came from the network."""
+        """Handle a network input."""
         return unless_mute(self._peer.receive(came, now), self._writing)
 
     def advance(self, now: float) -> list[Effect]:
-        """Time has passed."""
+        """Run due timers."""
         return unless_mute(self._peer.advance(now), self._writing)
 
     def deadline(self) -> float | None:
-        """When `advance` is wanted."""
+        """Return when `advance` is next due."""
         return self._peer.deadline()
 
 
 def unless_mute(effects: Iterable[Effect], writing: Writing) -> list[Effect]:
-    """What may be done of these: nothing is sent while, or after, an epoch waits for the disk."""
+    """Filter out sends that would use an unpersisted incarnation number."""
     kept: list[Effect] = []
     is_mute = writing.is_mute
     for effect in effects:

@@ -1,8 +1,4 @@
-"""A Peer made of real keys and of what the last life of the node left.
-
-Its own file because it is where gossip, roster and keyring are put together; simulations put the
-same parts together with a keyed hash instead. It must not know files or sockets.
-"""
+"""Builds a `Peer` from credentials and persisted state."""
 
 import random
 from collections.abc import Iterable, Sequence
@@ -25,11 +21,11 @@ from cluster.membership.roster_delta import introduce
 from cluster.node.state_store import Remembered
 
 _NEWCOMERS_MAX = 512
-"""A caller's chain is judged when it is shown and again when it is let in, perhaps with a crowd."""
+"""Cache size. A joining node's chain is validated on arrival and again on admission."""
 
 
 def chain_of(keys: NodeKeys) -> Chain:
-    """The certificates that a node shows."""
+    """Return the node's certificate chain."""
     return Chain(node_der=keys.chain[0].der, issuer_der=keys.chain[1].der)
 
 
@@ -42,7 +38,7 @@ def make_peer(
     settings: GossipSettings,
     rng: random.Random,
 ) -> Peer:
-    """One node of a cluster, ready to start."""
+    """Build a peer that is ready to start."""
     identity, verifier = keys.identity, Ed25519Verifier()
     roster = make_roster(keys, remembered.papers)
     swim = Swim(
@@ -66,7 +62,7 @@ def make_peer(
 
 
 def make_roster(keys: NodeKeys, papers: Iterable[Paper]) -> Roster:
-    """Who is in, and what operators have said, by these papers and this node's own."""
+    """Build a roster from the local chain and the given records."""
     roster = Roster(
         authority=keys.authority,
         own=keys.identity,
@@ -80,9 +76,9 @@ def make_roster(keys: NodeKeys, papers: Iterable[Paper]) -> Roster:
 
 
 def judge_with(keys: NodeKeys) -> JudgeChain:
-    """What a chain proves to this node."""
+    """Return a caching chain validator for the node's cluster."""
     authority, verifier = keys.authority, Ed25519Verifier()
-    # One invite brings many nodes: its own certificate is read and judged once.
+    # Many nodes share an invite, so parse and validate it once.
     read_issuer = lru_cache(maxsize=64)(keyring.read_certificate)
     known = KnownIssuers(authority)
     known.keep(keys.chain[1], keys.identity.rights)  # validated when it was loaded

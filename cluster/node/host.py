@@ -1,16 +1,7 @@
-"""Host: runs one Peer, with its datagrams, its streams, its disk and its names.
+"""Runs a `Peer` over real sockets and disk.
 
-Its own file because it is the only one that knows all of a peer's edges; an agent, a benchmark and
-a test all run a node of the cluster through it. The theory of operation:
-
-1. Before anything is sent, what the last life left is read and the epoch is raised on disk
-   (`keeping`). If that fails there is no gossip, and the caller is told why.
-2. Effects of the peer come to `_carry_out` in order. Sending is the datagram driver's; exchanges,
-   papers and heads are queued for tasks of their own, so that neither a slow peer nor a slow disk
-   holds up a ping. While a new epoch is not on disk, nothing is sent: gossip repairs what is lost.
-3. Names are looked up again every `LOOK_SECONDS`, and our own address with them.
-
-It must not know what a state says, nor who looks at the view.
+The incarnation number is persisted before any send. Syncs and disk writes run in separate tasks, so
+they cannot delay probes. Seed and advertised names are re-resolved every `LOOK_SECONDS`.
 """
 
 import random
@@ -63,35 +54,35 @@ from cluster.transport.stream_frames import Hello
 from cluster.transport.udp import Datagrams
 
 PAPERS = "papers"
-"""The kind of question that exchanges certificates, admissions and operators' records."""
+"""The RPC kind of a membership sync."""
 LOOK_SECONDS = 30.0
 LOOK_ALONE_SECONDS = 3.0
-"""While nobody is known."""
+"""Resolution interval while no member is known."""
 PAPERS_AT_ONCE = 256
-"""Judged before anybody else has a turn: 50 ms, where all of a large cluster's take seconds."""
+"""Records validated before yielding to other tasks (about 50 ms)."""
 PAPERS_AT_FIRST = 96
-"""The same for whoever knows few: each time costs as much as there are nodes known."""
+"""Minimum batch size. Batches grow with the roster, since each one scans it."""
 WITHDRAWN = (Rule.REVOKED, Rule.REMOVED)
-"""Whoever is refused by these is told what operators have said, and nothing else."""
+"""Callers rejected for these reasons receive operator records only."""
 
 Answer = Callable[[NodeIdentity, bytes], Awaitable[Iterable[bytes]]]
-"""What a member who asks is answered; raises `PeerFault` to refuse."""
+"""An RPC handler for members; raises `PeerFault` to reject a request."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostSettings:
-    """What the operator chose."""
+    """Configuration of a cluster node."""
 
     advertise: str | None = None
-    """HOST or HOST:PORT where others find this node; None to find out."""
+    """Advertised HOST or HOST:PORT; None to detect it."""
     seeds: tuple[str, ...] = ()
-    """HOST:PORT, beside those that the invite named."""
+    """HOST:PORT seeds in addition to the invite's."""
     gossip: GossipSettings = field(default_factory=GossipSettings)
     agent_version: str = ""
 
 
 class Host:
-    """One node of a cluster, running."""
+    """A running cluster node."""
 
     def __init__(
         self,
@@ -106,7 +97,7 @@ class Host:
         hear: Callable[[Effect], None],
         answers: Mapping[str, Answer] | None = None,
     ) -> None:
-        """Prepare; `sockets` are those of datagrams and of streams, `hear` is told every effect."""
+        """`sockets` is the (UDP, TCP) pair; `hear` observes effects."""
         self.keys = keys
         self._settings = settings
         self._clock = clock
@@ -121,9 +112,9 @@ class Host:
         self._left = trio.Event()
         self.informed_count = 0
         self.withdrawn: str | None = None
-        """Why an operator withdrew this node."""
+        """The reason, if an operator removed or revoked this node."""
         self.losses: tuple[str, ...] = ()
-        """What this node's disk had lost when it began, and what to do about it."""
+        """Messages about data loss detected at startup."""
         self._observed = Observed()
         folder = node_folder(state_folder)
         self._chain = chain_of(keys)
@@ -145,13 +136,11 @@ class Host:
         self._announced = Announced(_bound(self._udp_socket), settings.advertise)
         self._address = own_address(_bound(self._udp_socket), None, ())
 
-    # -- life -------------------------------------------------------------------------------------
-
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Take part until cancelled, or until this node has left.
+        """Run until cancelled or the node leaves.
 
         Raises:
-            DurableFailed: the disk refuses before anything was sent.
+            DurableFailed: startup state could not be read or written; nothing was sent.
         """
         remembered = await trio.to_thread.run_sync(
             self._keeping.begin, self.keys.identity.node_id, abandon_on_cancel=True
@@ -162,7 +151,7 @@ class Host:
         await self._seeds.look()
         self._address = await self._find_address()
         self._seeds.remember(remembered.addresses, self._rng)
-        # In a thread: all papers on disk are judged again, 0.3 ms each.
+        # Use a thread: revalidating stored records takes 0.3 ms each.
         make = partial(make_peer, self.keys, remembered, address=self._address)
         make = partial(make, settings=self._settings.gossip, rng=self._rng)
         self.peer = await trio.to_thread.run_sync(partial(make, seeds=self._seeds.all))
@@ -188,89 +177,81 @@ class Host:
             nursery.cancel_scope.cancel()
 
     async def leave(self) -> int:
-        """Say good-bye; how many peers confirmed that they know."""
+        """Leave gracefully and return the number of peers that acknowledged."""
         self.submit(self.peer.leave(self._clock()))
         await self._left.wait()
         return self.informed_count
 
     @property
     def address(self) -> Address:
-        """Where others are told to find us."""
+        """The advertised address."""
         return self._address
 
     @property
     def is_accepted(self) -> bool:
-        """Whether the certificate of this life has been accepted by a member."""
+        """Whether a member has admitted the current certificate."""
         return self.peer.roster.is_own_accepted
 
     @property
     def last_failure(self) -> str | None:
-        """Why the latest exchange over a stream failed; None after one that went well."""
+        """The latest sync's error, or None if it succeeded."""
         return self._exchanges.last_failure
 
     @property
     def disk_trouble(self) -> str | None:
-        """Why something could not be kept, in one line, while that is so."""
+        """The current persistence error, if any."""
         return self._writing.trouble
 
     async def kept(self) -> str | None:
-        """Wait for the disk (`Writing.kept`)."""
+        """Wait until queued records are persisted; return the error if that fails."""
         return await self._writing.kept()
 
     def view(self) -> PeerView:
-        """What this node knows of its cluster now."""
+        """Return a snapshot of cluster membership."""
         return self.peer.view(self._clock())
 
     def mates(self) -> tuple[MemberView, ...]:
-        """The members of this node's rack: a small part of a view, and of what it costs."""
+        """Return the local rack's members, more cheaply than `view`."""
         return self.peer.gossip.outlook.mates(self._clock())
 
     def standing(self) -> Standing:
-        """How this node stands to the others."""
+        """Return the local node's gossip status."""
         return self.peer.gossip.outlook.standing(self._clock())
 
     def observed_elsewhere(self) -> str | None:
-        """Where most peers see our calls come from, if that is not where we say that we are."""
+        """Return the source host that most peers see, if it differs from the advertised host."""
         return self._observed.elsewhere(self._address)
 
     @property
     def now(self) -> float:
-        """By the clock that the peer is driven by."""
+        """The current time on the peer's clock."""
         return self._clock()
 
-    # -- requests ---------------------------------------------------------------------------------
-
     def publish(self, state: bytes, summary: bytes | None) -> None:
-        """Tell the rack how this node is, and the other racks how the rack is."""
+        """Publish the node state and, if given, the rack summary."""
         now = self._clock()
         self.submit(self.peer.publish_state(state, now))
         if summary is not None:
             self.submit(self.peer.publish_summary(summary, now))
 
     def show(self, papers: Iterable[Paper]) -> None:
-        """Spread papers of this node: a renewed certificate."""
+        """Push local records, such as a renewed certificate, to peers."""
         self.submit(self.peer.show(papers, self._clock()))
 
     def hear_operator(self, record: SignedRecord) -> str | None:
-        """A record that this machine's operator handed in; why it does not stand, or None."""
+        """Submit an operator record; return the rejection message, or None."""
         effects, refused = self.peer.hear_operator(record, self._clock())
         self.submit(effects)
         return None if refused is None else refused.line
 
     async def ask(self, address: Address, kind: str, body: bytes = b"") -> tuple[bytes, ...]:
-        """Ask another member something over the stream.
-
-        Raises:
-            StreamFailed: there is no answer; one line.
-        """
+        """Send an RPC to a member. Raises `StreamFailed` on failure."""
         answer = await self.stream_client.ask(address, kind, body)
         return answer.parts
 
     def submit(self, effects: Iterable[Effect]) -> None:
-        """Carry out what the peer returned."""
+        """Execute the peer's effects."""
         self.datagrams.submit(unless_mute(effects, self._writing))
-
-    # -- effects ----------------------------------------------------------------------------------
 
     def _carry_out(self, effect: Effect) -> None:
         match effect:
@@ -292,8 +273,6 @@ class Host:
                 pass
         self._hear(effect)
 
-    # -- streams ----------------------------------------------------------------------------------
-
     def _introduce(self, seen: Address) -> Hello:
         return Hello(
             certificate=self._chain.node_der,
@@ -304,13 +283,13 @@ class Host:
         )
 
     async def _answer(self, caller: PeerHello, kind: str, body: bytes) -> Iterable[bytes]:
-        """Judge who asks, and answer."""
+        """Authorize the caller and dispatch its request."""
         hello = caller.hello
         chain = Chain(node_der=hello.certificate, issuer_der=hello.issuer_certificate)
         request = decode_request(body) if kind == PAPERS else None
         offered = () if request is None else request.offered
         one = Caller(chain=chain, address=hello.advertised or None, offered=offered)
-        # Who asks for everybody learns of all who come now: nobody else asks as much of others.
+        # Batch joining nodes' full syncs, so that each response lists the whole batch.
         is_new = request is not None and not request.node_ids and self._may_come(chain)
         refused = await self._reception.receive(one) if is_new else self._meet([one]).get(chain)
         if refused is not None:
@@ -318,12 +297,12 @@ class Host:
                 return self.peer.give_records(request)
             raise PeerFault(refused.line)
         if request is not None:
-            if is_new and self.peer.roster.identity_by(chain) is None:  # withdrawn meanwhile
+            if is_new and self.peer.roster.identity_by(chain) is None:  # excluded meanwhile
                 return self.peer.give_records(request)
             return self.peer.give(request)
         answer = self._answers.get(kind)
         if answer is None:
-            raise PeerFault(f"this agent does not answer {kind!r}; update it")
+            raise PeerFault(f"this agent does not support {kind!r} requests; update it")
         return await answer(self.peer.identity_of(chain), body)
 
     def _meet(self, callers: Sequence[Caller]) -> Mapping[Chain, Refused]:
@@ -339,7 +318,7 @@ class Host:
         return narrow_wish(wish, self.peer, self.keys.identity.node_id)
 
     async def _exchange(self, exchange: Exchange) -> None:
-        """One exchange of papers, as the caller."""
+        """Run one membership sync as the client."""
         if exchange.ask == self._address:
             return
         request = encode_request(self.peer.request_for(exchange))
@@ -363,8 +342,6 @@ class Host:
             self.peer.gossip.contacts.meet_at(exchange.ask, node_id)
         for offer in self.peer.offers_for(answer.parts):
             await self.stream_client.ask(exchange.ask, PAPERS, encode_request(offer))
-
-    # -- names ------------------------------------------------------------------------------------
 
     def _places(self) -> Mapping[NodeId, Address]:
         return self.peer.gossip.contacts.places()

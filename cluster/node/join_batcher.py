@@ -1,9 +1,4 @@
-"""Newcomers at one member's door: they wait for each other, and are let in together.
-
-Its own file because a crowd that joins through one member costs that member, and everybody who
-learns of the crowd, one signature instead of one each. When a crowd is complete: see `wishes`. It
-must not know who may come.
-"""
+"""Batches concurrent joins, so that one signature admits them all. Timing: `sync_scheduler`."""
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
@@ -17,9 +12,9 @@ from cluster.membership.records import Chain
 from cluster.membership.sync_scheduler import Crowd
 
 _TOGETHER_MAX = 64
-"""Let in before anybody else has a turn: 40 ms."""
+"""Nodes admitted before yielding to other tasks (about 40 ms)."""
 _OFFERED_MAX = 256
-"""Papers that they bring, together: each has a signature to be checked."""
+"""Attached records per batch; each needs a signature check."""
 
 
 @dataclass(slots=True, eq=False)
@@ -30,7 +25,7 @@ class _Guest:
 
 
 class Reception:
-    """Whoever wants to come in and may."""
+    """Holds eligible joining nodes until their batch is complete."""
 
     def __init__(
         self,
@@ -38,7 +33,7 @@ class Reception:
         clock: Callable[[], float],
         has_room: Callable[[], bool],
     ) -> None:
-        """`meet` judges callers, and tells who is refused; nobody waits where room runs short."""
+        """`meet` admits a batch and returns rejections. Nodes wait only while `has_room`."""
         self._meet = meet
         self._clock = clock
         self._has_room = has_room
@@ -46,7 +41,7 @@ class Reception:
         self._guests: list[_Guest] = []
 
     async def receive(self, caller: Caller) -> Refused | None:
-        """Wait until no more come, and be let in with the others; why not, if so."""
+        """Wait for the batch to be admitted; return the caller's rejection, if any."""
         guest = _Guest(caller)
         self._guests.append(guest)
         try:
@@ -60,12 +55,12 @@ class Reception:
                     self._let_in()
                     await trio.lowlevel.checkpoint()
         finally:
-            if guest in self._guests:  # it has hung up
+            if guest in self._guests:  # the request was cancelled
                 self._guests.remove(guest)
         return guest.refused
 
     def _let_in(self) -> None:
-        """The first of them, whose turn has come with ours."""
+        """Admit the oldest waiting nodes, up to the batch limits."""
         guests = [self._guests.pop(0)]
         left_count = _OFFERED_MAX - len(guests[0].caller.offered)
         while self._guests and len(guests) < _TOGETHER_MAX:

@@ -1,8 +1,6 @@
-"""How a machine becomes a node, is renewed, goes and comes back, as far as its disk is concerned.
+"""On-disk steps of joining, renewing and leaving, shared by the agent and the CLI.
 
-Its own file because the agent does it while it runs and the command line while it does not, and
-both must leave the same files. A node that has left keeps its key and a mark; with it the agent
-starts without the cluster. It must not know gossip: nothing is sent here.
+A node that leaves keeps its key. File errors raise `IdentityUnusable`.
 """
 
 import os
@@ -18,38 +16,30 @@ from cluster.identity.enrolment import NodeKeys, OpenedInvite, join, renew
 from cluster.node.state_store import forget
 
 LEFT = "left"
-"""In the identity folder of a node that has left."""
+"""Marker file in the identity directory of a node that has left."""
 
 
 class EntryRefused(PeerFault):
-    """A machine cannot become that node; one line that says why and what to do."""
+    """A join or renewal conflicts with this machine's current identity."""
 
 
 def is_node(folder: Path) -> bool:
-    """Whether there is an identity folder, of whatever content."""
+    """Whether an identity directory exists, valid or not."""
     return os.path.lexists(folder)
 
 
 def has_left(folder: Path) -> bool:
-    """Whether the node of this identity folder has left its cluster."""
+    """Whether the node has left its cluster."""
     return os.path.lexists(folder / LEFT)
 
 
 def mark_left(folder: Path) -> None:
-    """From now on the agent starts without the cluster.
-
-    Raises:
-        IdentityUnusable: the disk refuses.
-    """
+    """Create the marker that makes the agent start standalone."""
     replace_file(folder / LEFT, b"left; `esnode cluster join` comes back\n")
 
 
 def unmark_left(folder: Path) -> None:
-    """From now on the agent starts with the cluster again.
-
-    Raises:
-        IdentityUnusable: the disk refuses.
-    """
+    """Remove the marker, so that the agent starts as a cluster member."""
     try:
         (folder / LEFT).unlink(missing_ok=True)
     except OSError as error:
@@ -57,11 +47,7 @@ def unmark_left(folder: Path) -> None:
 
 
 def set_aside(state_folder: Path, *, now_unix_seconds: int) -> None:
-    """Make room for another key on a machine whose own was withdrawn.
-
-    Raises:
-        IdentityUnusable: the disk refuses.
-    """
+    """Archive a revoked identity and delete its cluster state, to allow a new key."""
     folder = node_folder(state_folder)
     try:
         folder.rename(folder.with_name(f"{folder.name}.withdrawn-{now_unix_seconds}"))
@@ -80,12 +66,11 @@ def enter(
     now_unix_seconds: int,
     random_bytes: RandomBytes,
 ) -> NodeKeys:
-    """Make this machine a node; one that has left comes back with its key, as one that renews.
+    """Enrol this machine. A node that left rejoins with its existing key.
 
     Raises:
-        EntryRefused: it is a node already, or was another one.
-        PeerFault: the invite does not hold.
-        IdentityUnusable: the disk refuses, or what is there cannot be used.
+        EntryRefused: the machine is already a member, or had another name or cluster.
+        PeerFault: the invite is invalid.
     """
     if not is_node(folder):
         node = join(invite, name, now_unix_seconds=now_unix_seconds, random_bytes=random_bytes)
@@ -97,7 +82,7 @@ def enter(
     is_other = invite.authority.cluster_id != kept.authority.cluster_id
     if is_other or name != kept.identity.name:
         raise EntryRefused(
-            f"{_who(kept)}, which it has left; to come as {name} of {invite.authority.name}, move "
+            f"{_who(kept)}, which it has left; to join {invite.authority.name} as {name}, move "
             f"{folder} away first"
         )
     node = renew_here(folder, invite, now_unix_seconds=now_unix_seconds, random_bytes=random_bytes)
@@ -106,31 +91,27 @@ def enter(
 
 
 def load_own(folder: Path) -> NodeKeys:
-    """Who this machine is in its cluster.
-
-    Raises:
-        EntryRefused: it is in none.
-        IdentityUnusable: what is there cannot be used.
-    """
+    """Load this machine's credentials. Raises `EntryRefused` if it never joined a cluster."""
     if not is_node(folder):
-        raise EntryRefused("this machine is in no cluster yet; `esnode cluster join` takes a TOKEN")
+        raise EntryRefused(
+            "this machine is not in a cluster; run `esnode cluster join` with a TOKEN"
+        )
     return load_node(folder)
 
 
 def renew_here(
     folder: Path, invite: OpenedInvite, *, now_unix_seconds: int, random_bytes: RandomBytes
 ) -> NodeKeys:
-    """Give this machine's key a new certificate.
+    """Renew and save this machine's certificate.
 
     Raises:
-        PeerFault: the invite does not hold, or is of another cluster, rack or name.
-        IdentityUnusable: this machine is no node, or the disk refuses.
+        PeerFault: the machine never joined, or the invite is invalid for its cluster, rack or name.
     """
     kept = load_own(folder)
     if invite.rights.racks and kept.identity.rack not in invite.rights.racks:
         raise EntryRefused(
-            f"{_who(kept)} in rack {kept.identity.rack}, and the invite is to rack "
-            f"{invite.rights.racks[0]}; a node moves by leaving and joining under a new key"
+            f"{_who(kept)} in rack {kept.identity.rack}, but the invite is for rack "
+            f"{invite.rights.racks[0]}; to change racks, leave and join with a new key"
         )
     node = renew(kept, invite, now_unix_seconds=now_unix_seconds, random_bytes=random_bytes)
     save_renewal(folder, node)

@@ -7,7 +7,7 @@ from cluster.rack.wire import decode_node_state
 
 
 def state_of(member: MemberView) -> NodeState | None:
-    """What a member told last, if it can be read; one that contradicts itself told nothing."""
+    """Return a member's latest state; None if missing, malformed or the member is quarantined."""
     if member.state is None or member.is_quarantined:
         return None
     try:

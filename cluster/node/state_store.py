@@ -1,11 +1,8 @@
-"""What a node keeps of its cluster on disk, and what it begins with after a restart.
+"""Persistent cluster state: `epoch`, `operator.log`, `roster.log` and `heads`.
 
-Its own file because the order is a promise: the epoch of a new life is on disk before anything is
-sent, and what is believed after a restart is never older than what was believed before it. Three
-files in the state folder beside `identity/`: `epoch`, `operator.log`, `roster.log`, and `heads`,
-which is rewritten now and then. Each record in these logs stands by itself, whatever its place, so
-damage costs no more than it hit; what it cost is told, since it may be a revocation. It must not
-know gossip's rules, nor run beside a second of itself.
+The incarnation number is persisted before any send, and high-water marks reject stale statements
+after a restart. Records are independent, so corruption loses only the affected ones. Losses are
+reported because they may include revocations. Allows one writer; I/O errors raise `DurableFailed`.
 """
 
 import contextlib
@@ -29,42 +26,41 @@ ROSTER_LOG = "roster.log"
 HEADS = "heads"
 _FORMAT = 1
 
-_PUT_BACK = "put back the file as it was, or move it away, after which"
+_PUT_BACK = "restore the file from a backup, or move it away, after which"
 _ADVICE = {
-    OPERATOR_LOG: f"{_PUT_BACK} whoever operators have revoked is a member again here until "
-    "another member answers",
-    ROSTER_LOG: f"{_PUT_BACK} this node knows nobody until a seed answers",
-    HEADS: f"{_PUT_BACK} members tell again how far they are",
+    OPERATOR_LOG: f"{_PUT_BACK} this node trusts revoked nodes until it syncs with another member",
+    ROSTER_LOG: f"{_PUT_BACK} this node knows no members until a seed responds",
+    HEADS: f"{_PUT_BACK} member versions are recovered from peers",
 }
-"""For a file that is not to be believed at all."""
+"""Remedies for an unusable file."""
 _TO_CHECK = {
-    OPERATOR_LOG: "while none answers, look in `esnode cluster log` for orders that are missing, "
-    "above all a `revoke`, and repeat them",
-    ROSTER_LOG: "while none answers, look in `esnode cluster members` for who is missing",
+    OPERATOR_LOG: "if no member is reachable, check `esnode cluster log` for missing commands, "
+    "especially `revoke`, and repeat them",
+    ROSTER_LOG: "if no member is reachable, check `esnode cluster members` for missing nodes",
 }
-"""For one of which a part is lost."""
+"""Remedies for a partly corrupt file."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Remembered:
-    """What the life before this one left."""
+    """Cluster state loaded at startup."""
 
     epoch: int
-    """Of this life: raised, and on disk."""
+    """The new incarnation number, already persisted."""
     heads: Mapping[NodeId, Head] = field(repr=False)
     addresses: Mapping[NodeId, Address] = field(repr=False)
-    """Where members were; worth a try when no seed answers."""
+    """Last known member addresses, used as fallback seeds."""
     papers: tuple[Paper, ...] = field(repr=False)
     notes: tuple[str, ...] = ()
-    """What was found damaged, for people."""
+    """Messages about recoverable damage."""
     losses: tuple[str, ...] = ()
-    """What had been on disk and is gone, and what to do about it; a torn write is no loss."""
+    """Messages about lost committed records; excludes torn writes."""
     is_cut: bool = False
-    """Whether any papers were lost, also if only by a torn write: others may have them."""
+    """Whether any record was lost, including by a torn write, so a sync is needed."""
 
 
 class Keeping:
-    """The files of one node."""
+    """Reads and writes a node's cluster state files."""
 
     def __init__(self, folder: Path) -> None:
         self._epoch = EpochFile(folder / EPOCH)
@@ -73,26 +69,21 @@ class Keeping:
         self._heads = _log(folder, HEADS, "heads")
 
     def begin(self, own: NodeId) -> Remembered:
-        """Read everything, and begin a new life.
-
-        Raises:
-            DurableFailed: something cannot be read, or the epoch cannot be written. Nothing may be
-                sent then.
-        """
+        """Load state and persist a new incarnation number. Nothing may be sent if this fails."""
         operators, roster, heads_kept = (
             log.load(may_lose_records=True) for log in (self._operators, self._roster, self._heads)
         )
         loaded = ((self._operators, operators), (self._roster, roster), (self._heads, heads_kept))
         notes = [
-            f"{log.path}: cut a damaged end of {kept.cut_bytes} bytes, kept as .cut"
+            f"{log.path}: truncated a damaged tail of {kept.cut_bytes} bytes, saved as .cut"
             for log, kept in loaded
             if kept.cut_bytes
         ]
         heads, addresses = _read_heads(heads_kept.records)
         if heads_kept.damaged_bytes:
-            notes.append(f"{self._heads.path}: is damaged; members tell again how far they are")
+            notes.append(f"{self._heads.path}: is damaged; recovering member versions from peers")
         if self._epoch.is_damaged():
-            notes.append(f"{self._epoch.path}: is damaged; peers will say how far this node was")
+            notes.append(f"{self._epoch.path}: is damaged; recovering the incarnation from peers")
         last = heads.get(own)
         epoch = max(self._epoch.read(), 0 if last is None else last.member.epoch) + 1
         self._epoch.write(epoch)
@@ -107,42 +98,24 @@ class Keeping:
         )
 
     def read_papers(self) -> tuple[Paper, ...]:
-        """What is known of the cluster, for a node that says nothing: no new life begins.
-
-        What is damaged stays so, for the next life to tell.
-
-        Raises:
-            DurableFailed: something cannot be read.
-        """
+        """Read records without starting an incarnation; corruption is left for `begin`."""
         logs = (self._operators, self._roster)
         return decode_papers(
             record for log in logs for record in log.load(may_lose_records=True).records
         )
 
     def keep_epoch(self, epoch: int) -> None:
-        """Write down the number of our life.
-
-        Raises:
-            DurableFailed: the disk refuses; nothing may be sent under it.
-        """
+        """Persist an incarnation number, which must not be used unless this succeeds."""
         self._epoch.write(epoch)
 
     def keep_papers(self, papers: Iterable[Paper]) -> None:
-        """Add papers.
-
-        Raises:
-            DurableFailed: the disk refuses; hand them in again.
-        """
+        """Append membership records. The caller retries on failure."""
         known = list(papers)
         self._operators.append(encode_paper(one) for one in known if isinstance(one, SignedRecord))
         self._roster.append(encode_paper(one) for one in known if not isinstance(one, SignedRecord))
 
     def keep_heads(self, heads: Iterable[Head], addresses: Mapping[NodeId, Address]) -> None:
-        """How far everybody is, and where.
-
-        Raises:
-            DurableFailed: the disk refuses; what was kept before still stands.
-        """
+        """Atomically replace the stored high-water marks and addresses."""
         self._heads.replace(_encode_head(head, addresses.get(head.node_id)) for head in heads)
 
 
@@ -151,21 +124,17 @@ def _log(folder: Path, name: str, kind: str) -> RecordLog:
 
 
 def _mend(log: RecordLog, kept: Kept) -> str:
-    """Write a log anew without what was damaged; what that was, for people."""
-    with contextlib.suppress(DurableFailed):  # a full disk: it is read around the damage again
+    """Repair a log and return a message describing the loss."""
+    with contextlib.suppress(DurableFailed):  # on a full disk, salvage again at the next start
         log.mend(kept)
     return (
-        f"{log.path}: {kept.damaged_bytes} bytes were damaged, and what they said is lost here. "
-        f"What other members still know comes back by itself; {_TO_CHECK[log.path.name]}"
+        f"{log.path}: {kept.damaged_bytes} bytes were damaged and their records are lost. They "
+        f"are recovered automatically from members that have them; {_TO_CHECK[log.path.name]}"
     )
 
 
 def forget(folder: Path) -> None:
-    """Remove what was kept of a cluster that this machine is no longer in.
-
-    Raises:
-        DurableFailed: a file cannot be removed.
-    """
+    """Delete the cluster state files."""
     for name in (EPOCH, OPERATOR_LOG, ROSTER_LOG, HEADS):
         path = folder / name
         try:

@@ -1,8 +1,6 @@
-"""The task that writes what a peer wants kept, beside everything else that the node does.
+"""Background persistence of cluster state, so that a slow or full disk does not block gossip.
 
-Its own file because a disk may be slow, full or stuck, and gossip must go on. Papers and heads wait
-for the disk; what it refuses is tried again. A new epoch is different: nothing may be sent before
-it is on disk, so until then the node is mute, and gossip repairs later what was lost.
+Failed writes are retried. Only a pending incarnation write blocks sends.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -19,24 +17,24 @@ from cluster.node.state_store import Keeping
 
 RETRY_SECONDS = 5.0
 CROWD_COUNT = 32
-"""So many papers at once are those of a crowd that joins, and so does this node with it."""
+"""This many records at once indicates a mass join."""
 GATHER_SECONDS = 2.0
-"""They wait so long for company. All are busy until they know each other, and whoever is killed
-before asks a seed again."""
+"""Write delay during a mass join. After a crash, the records are fetched from a seed again."""
 PAPERS_MAX = 100_000
-"""That wait for the disk; further ones are fetched from peers again after a restart."""
+"""Queue limit. Excess records are fetched from peers after a restart."""
 
 
 class Writing:
-    """What is to be kept of one node."""
+    """Queues and retries cluster state writes."""
 
     def __init__(self, keeping: Keeping, complain: Callable[[str], None]) -> None:
-        """`complain` is told once, in a line, when the disk begins to refuse."""
+        """`complain` is called once when writes start failing."""
         self._keeping = keeping
         self._complain = complain
         self._records: list[Paper] = []
-        """Of operators. Apart from other papers, as they lie in a file of their own: what one file
-        has taken is not written again because the other refused."""
+        """Operator records, queued separately so a failure of one log cannot duplicate the
+        other.
+        """
         self._papers: list[Paper] = []
         self._heads: tuple[tuple[Head, ...], Mapping[NodeId, Address]] | None = None
         self._epoch: int | None = None
@@ -44,15 +42,15 @@ class Writing:
         self._is_urgent = trio.Event()
         self._has_tried = trio.Event()
         self.trouble: str | None = None
-        """Why something could not be kept, in one line, while that is so."""
+        """The current write error, if any."""
 
     @property
     def is_mute(self) -> bool:
-        """Whether nothing may be sent, since a new epoch is not on disk yet."""
+        """Whether sends are blocked by a pending incarnation write."""
         return self._epoch is not None
 
     def keep_papers(self, papers: Iterable[Paper]) -> None:
-        """Add these."""
+        """Queue membership records."""
         count = len(self._papers)
         for paper in papers:
             waiting = self._records if isinstance(paper, SignedRecord) else self._papers
@@ -63,7 +61,7 @@ class Writing:
             self._is_urgent.set()
 
     async def kept(self) -> str | None:
-        """Wait until the papers that were handed in are on disk; why not, if the disk refuses."""
+        """Wait until queued records are persisted; return the error if that fails."""
         while self._records or self._papers:
             if self.trouble is not None:
                 return self.trouble
@@ -72,17 +70,17 @@ class Writing:
         return None
 
     def keep_heads(self, heads: tuple[Head, ...], addresses: Mapping[NodeId, Address]) -> None:
-        """Put these in the place of those before."""
+        """Queue new high-water marks, replacing any pending ones."""
         self._heads = heads, addresses
         self._write_now()
 
     def keep_epoch(self, epoch: int) -> None:
-        """Raise the number of this life; the node is mute until that is done."""
+        """Queue a new incarnation number and block sends until it is persisted."""
         self._epoch = epoch
         self._write_now()
 
     async def run(self) -> None:
-        """Write as it comes, until cancelled."""
+        """Process the queue until cancelled."""
         # Power changes wait for the operator log, so it must not depend on the default pool.
         limiter = trio.CapacityLimiter(1)
         while True:
@@ -111,7 +109,7 @@ class Writing:
         tried.set()
 
     def _write(self) -> None:
-        """In a thread; each of the three is taken back only once it is on disk."""
+        """Run in a worker thread. Items are dequeued only after they are persisted."""
         epoch = self._epoch
         if epoch is not None:
             self._keeping.keep_epoch(epoch)

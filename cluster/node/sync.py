@@ -1,9 +1,4 @@
-"""Which exchanges of papers are wanted, and how many run at once.
-
-Its own file because gossip asks for them as it meets strangers, many times for one address, and a
-stream costs a hundred datagrams: wishes for one address are joined, those that run are bounded, and
-one that fails is dropped, since gossip asks again. It must not know what is exchanged.
-"""
+"""Coalesces and rate-limits membership syncs. Failed syncs are dropped, since gossip retries."""
 
 import math
 from collections.abc import Awaitable, Callable
@@ -28,19 +23,17 @@ if TYPE_CHECKING:
     from cluster.gossip.messages import Address
 
 RUNNING_MAX = 4
-"""Some may knock where nobody answers for seconds."""
+"""Allows progress while some syncs wait on unresponsive peers."""
 BURST_COUNT = 3
 PACE_SECONDS = 0.4
-"""Beyond the burst one exchange begins in so long. In a mass join everybody meets many strangers
-within a second, and whoever waits a little gets most of their papers from one member. A node that
-has just started has one exchange and no burst, for the same reason."""
+"""Interval between syncs after the burst, so mass joins coalesce. There is no burst at startup."""
 WANTED_MAX = 1024
 GATHER_SECONDS = 0.01
-"""Wishes that come together are answered together."""
+"""Delay for coalescing requests."""
 
 
 class Exchanges:
-    """Runs exchanges, one an address at a time."""
+    """Runs membership syncs, at most one per address."""
 
     def __init__(
         self,
@@ -48,14 +41,13 @@ class Exchanges:
         narrow: Narrow,
         near: Callable[[], "Address | None"] = lambda: None,
     ) -> None:
-        """`narrow` tells what of a wish has not been granted meanwhile by others.
+        """`narrow` reduces a sync to what is still missing.
 
-        `near` names a member with whom a connection is open: it is asked first, since a handshake
-        costs more than all the rest, and whoever let us in knows most.
+        `near` returns an already connected peer, which is tried first to save a TLS handshake.
         """
         self._near = near
         self._avoided: Address | None = None
-        """Who was near and could not grant all of a wish."""
+        """A connected peer that could not satisfy a redirected sync."""
         self._run_one = run_one
         self._narrow = narrow
         self._wanted: dict[Address, Exchange] = {}
@@ -68,10 +60,10 @@ class Exchanges:
         self.failures_total = 0
         self.dropped_total = 0
         self.last_failure: str | None = None
-        """What the latest one failed with, in one line; None after one that went well."""
+        """The latest sync's error, or None if it succeeded."""
 
     def want(self, exchange: Exchange) -> None:
-        """One more wish."""
+        """Queue a sync."""
         running = self._running.get(exchange.ask)
         if running is not None and is_granted_by(running, exchange):
             return
@@ -83,7 +75,7 @@ class Exchanges:
         self._has_more.set()
 
     async def run(self) -> None:
-        """Run what is wanted, until cancelled."""
+        """Run queued syncs until cancelled."""
         self._allowance_seconds = trio.current_time()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._be_patient)
@@ -117,7 +109,7 @@ class Exchanges:
             self._allowance_count, self._allowance_seconds = 1.0, trio.current_time()
 
     async def _be_patient(self) -> None:
-        """Let strangers wait for the answer that may bring them, but not for ever."""
+        """Temporarily defer partial syncs in favour of the initial full sync."""
         self._is_patient = True
         await trio.sleep(PATIENCE_SECONDS)
         self._is_patient = False
@@ -144,12 +136,12 @@ class Exchanges:
                 self._has_more.set()
 
     def _settle(self, wish: Exchange, meant: Exchange) -> None:
-        """Ask whoever was meant for what somebody nearer did not know."""
+        """Requeue what a redirected sync did not fetch, for its original target."""
         if wish.ask == meant.ask:
             self._avoided = None
             return
         left = self._narrow(meant)
         if left is not None:
             self._avoided = wish.ask
-            self._allowance_count += 1.0  # a detour; it does not count
+            self._allowance_count += 1.0  # refund the redirected attempt
             self.want(left)

@@ -1,1 +1,1 @@
-"""What a rack is made of: how each node is, and what that comes to. Knows no datagram."""
+"""Rack-level logic without I/O: node state, power budgets and job migration."""

@@ -1,12 +1,9 @@
-"""The cap of one node on its way into hardware: what is wanted, what is in force, what may show.
+"""Tracks a node's power cap from request to enforcement. Watts are above the slot's floor.
 
-Its own file because "the cap was lowered" is true only after four things: the write was accepted,
-the read-back says so, the hardware had time to settle, and a look that began after that still says
-so. Until then the older, higher cap bounds the draw. What was seen holds for a second: a process
-that was halted, or whose look hangs, knows nothing. A draw that was read above the cap after all
-that bounds like a cap of so much. The ledger asks `bound_watts`; nothing else decides whether watts
-may be given away. It must not know devices: a cap is one number for the node, above the floor of
-its slot.
+A lower cap counts only after the write succeeded, the read-back confirmed it, the settle time
+passed, and a poll started after that confirmed it again. Until then the higher cap bounds the draw.
+Polls expire, so a paused process or hung poll makes the bound unknown. A measured draw above the
+cap raises the bound. Only `bound_watts` decides whether the ledger may transfer power.
 """
 
 from typing import TypeAlias
@@ -14,41 +11,41 @@ from typing import TypeAlias
 from cluster.base.structs import dataclass
 
 SETTLE_SECONDS = 2.0
-"""From a successful write to the moment when the hardware keeps it, until it was measured here."""
+"""Default time from a successful write until the hardware enforces the cap."""
 TRIES_MAX = 4
-"""Writes that do not lower, one after another, before the hardware counts as refusing."""
+"""Consecutive failures to lower the cap before the hardware counts as non-compliant."""
 RETRY_SECONDS = 0.3
 RETRY_SECONDS_MAX = 5.0
 LOOK_SECONDS_MAX = 1.5
-"""For so long after it began a look says what is in force; looks come several times a second."""
+"""How long a poll is valid, from its start. Polls run several times per second."""
 DISOBEY_SECONDS = 5.0
-"""A draw that stays above the cap for longer is no late reading: the hardware refuses."""
+"""A draw above the cap for longer than this is non-compliance, not meter lag."""
 RAISE_WATTS_MIN = 5
-"""A raise of less is not worth a write; a lowering always is."""
+"""Smaller increases are skipped; decreases never are."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WriteCap:
-    """Set the node's cap, this much above its floor; then say `written`."""
+    """Set the cap in watts above the floor, then call `written`."""
 
     watts: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GateOpened:
-    """Work may be started: the cap is set and has settled."""
+    """Jobs may start: the cap is set and has settled."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GateClosed:
-    """No work may be started: it is not known that the draw is bounded as it has to be."""
+    """Jobs must not start: the draw is not known to be within the cap."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HardwareRefused:
-    """The hardware does not take a lower cap."""
+    """The hardware rejects or ignores a lower cap."""
 
     wanted_watts: int
     in_force_watts: int | None
@@ -59,7 +56,7 @@ Effect: TypeAlias = WriteCap | GateOpened | GateClosed | HardwareRefused
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ActuatorView:
-    """The cap at one instant."""
+    """A snapshot of the actuator."""
 
     wanted_watts: int | None
     in_force_watts: int | None
@@ -70,7 +67,7 @@ class ActuatorView:
 
 
 class Actuator:
-    """Brings one node's cap to where it is wanted, and knows what bounds the draw meanwhile."""
+    """Drives the cap to its target and tracks an upper bound on the draw."""
 
     def __init__(
         self,
@@ -80,7 +77,7 @@ class Actuator:
         now: float,
         settle_seconds: float = SETTLE_SECONDS,
     ) -> None:
-        """Begin a life: until a settle time has passed, any cap may have been in force."""
+        """Assume that any cap may be in effect until one settle time has passed."""
         self.settle_seconds = settle_seconds
         self._maximum_watts = maximum_watts
         self._is_gate_open = is_gate_open
@@ -88,46 +85,41 @@ class Actuator:
         self._in_force_watts: int | None = None
         self._writing_watts: int | None = None
         self._past: list[tuple[float, int]] = [(now + settle_seconds, maximum_watts)]
-        """Caps that may still show in the draw, and until when: a look after that ends it."""
+        """(settle deadline, watts) of earlier caps. Only a poll after the deadline clears one."""
         self._looked_seconds = now - LOOK_SECONDS_MAX
-        """When the last look that said something began."""
+        """Start time of the last successful poll."""
         self._confirmed_watts: int | None = None
-        """The last cap that was asked for and read back as no more than that."""
+        """The last requested cap whose read-back did not exceed it."""
         self._advanced_seconds = now
         self._failures_count = 0
         self._retry_seconds = RETRY_SECONDS
         self._due_seconds: float | None = None
         self._takes_no_cap = False
         self._drawn_watts: int | None = None
-        """What is drawn in spite of the cap, by readings that are newer than it."""
+        """A draw above the cap, measured after the cap was set."""
         self._drawn_since_seconds: float | None = None
         self._is_disobeyed = False
 
     @property
     def is_refusing(self) -> bool:
-        """Whether the hardware does not take a lower cap, or takes it and draws more."""
+        """Whether the hardware rejects a lower cap or keeps drawing more."""
         return self._takes_no_cap or self._is_disobeyed
 
-    # -- verbs ------------------------------------------------------------------------------------
-
     def want(self, watts: int, now: float) -> list[Effect]:
-        """The cap that should be in force: the lowest that anybody asks for.
-
-        Never more than the hardware can draw.
-        """
+        """Set the target cap, clamped to the hardware maximum."""
         watts = min(watts, self._maximum_watts)
         if self._wanted_watts is not None and watts < self._wanted_watts:
-            self._due_seconds = None  # a lowering waits for no retry
+            self._due_seconds = None  # a decrease bypasses the backoff
         self._wanted_watts = watts
         return self.advance(now)
 
     def written(
         self, in_force_watts: int | None, now: float, *, taken_seconds: float | None = None
     ) -> list[Effect]:
-        """The write has ended; what the read-back says, None where it says nothing.
+        """Handle a finished write and its read-back (None if unreadable).
 
-        `taken_seconds` is when the hardware took it, where it was obeyed only later: it settles
-        since then. Who obeys later than a settle time is not believed to have settled.
+        Settling counts from `taken_seconds`, when the hardware accepted the cap, unless compliance
+        took longer than one settle time; then it counts from now.
         """
         asked = self._writing_watts
         self._writing_watts = None
@@ -143,7 +135,7 @@ class Actuator:
             is_short_of_asked = asked is not None and asked - in_force_watts >= RAISE_WATTS_MIN
             self._wait(now, is_failed=is_short_of_asked)
         elif asked is not None and self.is_lower_wanted(asked):
-            self._wait(now, is_failed=False)  # it was overtaken, and had no time to be obeyed
+            self._wait(now, is_failed=False)  # superseded before it could take effect
         elif wanted is not None:
             self._failures_count += 1
             self._wait(now, is_failed=self._failures_count >= TRIES_MAX)
@@ -161,11 +153,10 @@ class Actuator:
         begun: float | None = None,
         drawn_watts: int | None = None,
     ) -> list[Effect]:
-        """What is in force by a look at the hardware; somebody else may have changed it.
+        """Handle a poll of the enforced cap, which another program may have changed.
 
-        `begun` is when the look began, where that is not just now. A look that says nothing (None)
-        is none. `drawn_watts` is what the hardware was seen to draw in spite of what is in force;
-        None where nothing says that it does.
+        None is a failed poll. `begun` is its start time (default: now). `drawn_watts` is the
+        measured draw if that exceeds the cap.
         """
         self._drawn_watts = drawn_watts
         if self._writing_watts is not None:
@@ -175,7 +166,7 @@ class Actuator:
         return self.advance(now)
 
     def advance(self, now: float) -> list[Effect]:
-        """Time has passed: write what is wanted, open or close the gate."""
+        """Issue any due write and update the job start gate."""
         self._advanced_seconds = now
         self._past = [one for one in self._past if one[0] > self._looked_seconds]
         effects: list[Effect] = []
@@ -187,7 +178,7 @@ class Actuator:
         return effects + self._watch_draw(now) + self._move_gate(now)
 
     def deadline(self) -> float | None:
-        """When `advance` is wanted, or a look."""
+        """Return when `advance` or a poll is next due."""
         times = [until for until, _ in self._past]
         if self._in_force_watts is not None:
             times.append(self._looked_seconds + LOOK_SECONDS_MAX)
@@ -197,7 +188,7 @@ class Actuator:
         return min(times, default=None)
 
     def view(self, now: float) -> ActuatorView:
-        """The cap now."""
+        """Return a snapshot of the actuator."""
         return ActuatorView(
             wanted_watts=self._wanted_watts,
             in_force_watts=self._in_force_watts if self._is_seen(now) else None,
@@ -208,7 +199,7 @@ class Actuator:
         )
 
     def bound_watts(self, now: float) -> int | None:
-        """The highest cap that may still show in the draw; None while the hardware is unknown."""
+        """Return the highest cap that may still affect the draw, or None if unknown."""
         if self._in_force_watts is None or not self._is_seen(now):
             return None
         showing = [watts for until, watts in self._past if until > self._looked_seconds]
@@ -216,13 +207,11 @@ class Actuator:
         return max([self._in_force_watts, *showing, *(one for one in besides if one is not None)])
 
     def is_lower_wanted(self, watts: int) -> bool:
-        """Whether a write of so much is overtaken: a lower cap is wanted by now."""
+        """Whether the target has dropped below `watts`."""
         return self._wanted_watts is not None and self._wanted_watts < watts
 
-    # -- machinery --------------------------------------------------------------------------------
-
     def _wait(self, now: float, *, is_failed: bool) -> None:
-        """When the next write may come: at once, or later and later while nothing comes of it."""
+        """Schedule the next write, with exponential backoff after failures."""
         if not is_failed:
             self._due_seconds, self._retry_seconds = now, RETRY_SECONDS
             return
@@ -230,14 +219,13 @@ class Actuator:
         self._retry_seconds = min(RETRY_SECONDS_MAX, 2 * self._retry_seconds)
 
     def _is_seen(self, now: float) -> bool:
-        """Whether what was seen last still says something."""
+        """Whether the last poll is still valid."""
         return now - self._looked_seconds <= LOOK_SECONDS_MAX
 
     def _vouch(self, seen_watts: int | None, writing_watts: int, begun: float) -> None:
-        """A look while a write goes on: its own read-back comes later, and says what is in force.
+        """Keep the bound valid during a write, which can outlast a poll's validity.
 
-        Waiting until a lower cap is obeyed takes longer than a look is good for. A look that finds
-        nothing above what bounds the draw anyway keeps that known; any other says nothing.
+        Only polls within the existing bound count. The write's read-back sets the enforced cap.
         """
         known = self._in_force_watts
         if seen_watts is None or known is None or not self._is_seen(begun):
@@ -254,11 +242,10 @@ class Actuator:
         now: float,
         since: float | None = None,
     ) -> None:
-        """Remember what is in force, and for how long the one before may show.
+        """Record the enforced cap, and the higher caps that have yet to settle.
 
-        That one has been on its way out `since` then, or since now. So may the one that was asked
-        for: a read-back may come before a late raise does. After a time in which nothing was seen
-        anything may have been in force until just now.
+        These are the previous cap and the requested one, since an increase can apply after its
+        read-back. After a gap in polling, assume that the maximum applied until now.
         """
         until = now + self.settle_seconds
         before = self._in_force_watts
@@ -293,7 +280,7 @@ class Actuator:
         return False
 
     def _watch_draw(self, now: float) -> list[Effect]:
-        """Whether the hardware goes on drawing more than the cap allows."""
+        """Detect a draw that stays above the cap."""
         drawn, wanted = self._drawn_watts, self._wanted_watts
         if drawn is None or wanted is None or drawn <= wanted:
             self._drawn_since_seconds, self._is_disobeyed = None, False
@@ -320,16 +307,16 @@ class Actuator:
         return [GateClosed(reason=reason)]
 
     def _why_shut(self, bound: int | None) -> str:
-        """Why no more work may be started while the bound is above what is wanted."""
+        """Return the reason to block job starts while the bound exceeds the target, if any."""
         if bound is None:
-            return "what cap is in force cannot be read"
+            return "the enforced power cap cannot be read"
         if self._takes_no_cap:
-            return "the hardware does not take a lower cap"
+            return "the hardware rejects a lower power cap"
         if self._is_disobeyed:
-            return "the hardware says that it keeps its cap, and draws more"
+            return "the hardware draws more than the power cap it reports"
         in_force, confirmed = self._in_force_watts, self._confirmed_watts
         late = [watts for until, watts in self._past if until > self._looked_seconds]
-        known = None if confirmed is None else max([confirmed, *late])  # a raise of ours comes late
+        known = None if confirmed is None else max([confirmed, *late])  # own increases may lag
         if in_force is not None and known is not None and in_force > known:
-            return "the cap that was set is not in force any more"
+            return "the power cap that was set is no longer in effect"
         return ""

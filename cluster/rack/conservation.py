@@ -1,11 +1,8 @@
-"""Whether the accounts of a rack, added up, come to more shares than there are: told, not obeyed.
+"""Detects when reported balances exceed the total shares. Used only for alerts.
 
-Its own file because it is the one look at all accounts at once. The ledger needs none; but a member
-that makes shares up, or one that goes on with an old copy of its book, shows here. Accounts are
-heard at different times, and between two of them shares move: so of each member counts the least
-that it said in the last seconds, in which all said something. What a member promises to another
-that is heard counts there, once it is credited. So the sum is never too high by what is on its way.
-It must not know what anybody should have.
+An excess indicates forged shares or a rolled-back ledger. Reports arrive at different times, so
+each member counts with its minimum over a window, and transfers to live members count only once
+credited. Transfers in flight therefore never inflate the sum.
 """
 
 from collections.abc import Sequence
@@ -17,28 +14,28 @@ from cluster.rack.rows import Row
 from cluster.rack.units import SHARES_TOTAL, Epoch
 
 WINDOW_SECONDS = ROW_ALIVE_SECONDS + 4.0
-"""Longer than a row is on its way to a member that counts as alive."""
+"""Longer than the maximum age of a live member's report."""
 SURE_SECONDS = 10.0
-"""An excess that is gone sooner was rows that were lost."""
+"""A shorter excess is attributed to lost reports."""
 
 
 @dataclass(slots=True, kw_only=True)
 class _Said:
-    """One account, for as long as it was told unchanged."""
+    """A balance and when it was last reported unchanged."""
 
     row: Row
     last_seconds: float
 
 
 class Sum:
-    """The accounts of one currency over the last seconds."""
+    """Recent balances of one power domain."""
 
     def __init__(self) -> None:
         self._said: dict[NodeId, list[_Said]] = {}
         self._over_since_seconds: float | None = None
 
     def hear(self, row: Row, now: float) -> None:
-        """An account, newer than those before; this node's own, too."""
+        """Record a member's newest report, including the local node's."""
         said = self._said.setdefault(row.node_id, [])
         if said and _is_alike(said[-1].row, row):
             said[-1].last_seconds = now
@@ -48,10 +45,10 @@ class Sum:
             (place for place, one in enumerate(said) if one.last_seconds >= now - WINDOW_SECONDS),
             len(said) - 1,
         )
-        del said[: max(0, first - 1)]  # the one before was true when the window began
+        del said[: max(0, first - 1)]  # keep the balance at the window's start
 
     def excess_shares(self, members: Sequence[NodeId], epoch: Epoch, now: float) -> int:
-        """How much more than the whole has been told for some time; 0 while nothing is wrong."""
+        """Return the sustained excess over `SHARES_TOTAL`, or 0."""
         fresh = {
             member: said
             for member in members
@@ -62,7 +59,7 @@ class Sum:
             SHARES_TOTAL
         ):
             self._over_since_seconds = None
-            return 0  # the least of each is not more
+            return 0  # the minima cannot sum to more
         total = sum(
             min(_held(one.row, fresh) for one in said)
             for said in fresh.values()
@@ -78,7 +75,7 @@ class Sum:
 
 
 def _held(row: Row, fresh: dict[NodeId, list[_Said]]) -> int:
-    """What an account holds, and what it has sent to those who cannot say whether they have it."""
+    """Return a balance plus its pending transfers to unreachable members."""
     return row.shares + sum(one.shares for one in row.promises if one.to not in fresh)
 
 

@@ -1,13 +1,9 @@
-"""What a node could use, from what it draws and what holds it.
+"""Estimates a node's power demand, which cannot be measured while the node is capped.
 
-Its own file because nobody measures demand: a node below its cap shows it, a node at its cap shows
-only that it wants more. It must not know what anybody owns or what becomes of the answer.
-
-Demand rises with the draw at once. What devices could draw that say that their limits hold them
-back is asked for at once, too: each gift takes a settle time, and a small one is in the way of the
-next. Where only the draw is near the cap it is asked for by steps. It falls only after some
-seconds, so that a pause of a job does not send its watts round the rack; unless somebody lacks
-them, and the cap was not raised just now: a draw follows a cap, and is read later still.
+Demand follows a rising draw immediately. Throttled devices request their full headroom at once,
+because each transfer costs a settle time; a draw merely near the cap raises demand in steps. Demand
+decays after a hold time, so short job pauses cause no transfers. The hold is skipped if another
+node is short of power, unless the draw still lags a recent cap increase.
 """
 
 from math import ceil, exp
@@ -18,48 +14,47 @@ HEAD_ROOM_RATIO = 0.05
 AT_CAP_RATIO = 0.95
 STEP_FACTOR = 1.25
 STEP_WATTS_MIN = 40
-"""A node that owns next to nothing would else rise by next to nothing."""
+"""Minimum step, so that a small allocation can grow."""
 RISE_RATIO_PER_SECOND = 0.2
-"""Of the range: how fast a node may ask for what it has not drawn yet."""
+"""Maximum growth of stepped demand, as a fraction of the node's range."""
 HOLD_SECONDS = 10.0
 FALL_SECONDS = 3.0
-"""In which the distance to the measured demand shrinks by a factor of e, after the hold."""
+"""Time constant of the decay after the hold."""
 FOLLOW_SECONDS = 3.0
-"""For a draw to follow a cap that was raised, and to be read."""
+"""Time for a cap increase to show in the measured draw."""
 FALLEN_WATTS = 1.0
-"""So near, it is there."""
+"""The decay ends within this distance of its target."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Load:
-    """What is known of a node at one instant."""
+    """A sample of a node's power state."""
 
     draw_watts: float | None
-    """Of the whole machine; None where nobody could say."""
+    """Whole-node draw; None if unknown."""
     cap_watts: float | None
-    """On the whole machine; None where nothing holds it."""
+    """Whole-node cap; None if uncapped."""
     is_capped: bool | None
-    """Whether the hardware says that power holds back its clocks; None where it says nothing."""
+    """Whether the hardware reports power throttling; None if unknown."""
     floor_watts: int
-    """Of its slot: what is below is nobody's to trade."""
+    """The slot's fixed allocation, which is never transferred."""
     maximum_watts: int
-    """What it can draw at most, above the floor."""
+    """Maximum draw above the floor."""
     room_watts: float = 0.0
-    """How much more its devices could draw that say that their limits hold them back; 0 where that
-    is not known."""
+    """Additional power that throttled devices could draw; 0 if unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Estimate:
-    """What the node could use, above the floor of its slot."""
+    """A node's demand above its slot's floor."""
 
     demand_watts: int
     is_estimated: bool
-    """Not measured: the draw is not known, so this is all that the hardware could draw."""
+    """True if the draw is unknown and the hardware maximum is assumed."""
 
 
 class Demand:
-    """One node's demand over time."""
+    """Tracks one node's power demand."""
 
     def __init__(self) -> None:
         self._demand_watts = 0.0
@@ -69,7 +64,7 @@ class Demand:
         self._raised_at: float | None = None
 
     def read(self, load: Load, now: float, *, is_any_short: bool) -> Estimate:
-        """The demand by what is known now; `is_any_short` while another live node lacks watts."""
+        """Update the estimate. `is_any_short` means that another live node lacks power."""
         maximum = float(max(0, load.maximum_watts))
         if load.draw_watts is None:
             return Estimate(demand_watts=ceil(maximum), is_estimated=True)
@@ -89,7 +84,7 @@ class Demand:
             self._demand_watts = wished
         elif now - self._reached_at > HOLD_SECONDS:
             self._fall_towards(wished, now)
-        # The hardware may have become smaller.
+        # The hardware maximum may have dropped.
         self._demand_watts = min(self._demand_watts, maximum)
         self._read_at = now
         return Estimate(demand_watts=ceil(self._demand_watts), is_estimated=False)
@@ -100,7 +95,7 @@ class Demand:
             self._raised_at = now
 
     def _next_step(self, measured: float, maximum: float, now: float) -> float:
-        """What a node at its cap asks for: more than it is known to use, at a limited rate."""
+        """Return the next rate-limited demand step of a node at its cap."""
         known = max(self._demand_watts, measured)
         asked = max(known * STEP_FACTOR, known + STEP_WATTS_MIN)
         if self._read_at is None:
@@ -117,11 +112,10 @@ class Demand:
 
 
 def is_at_cap(load: Load) -> bool:
-    """Whether the cap, and not the work, decides what the node draws.
+    """Whether the node's draw is limited by its cap.
 
-    Compared above the floor, where the draw is above it: a node that idles near a large floor is
-    not at its cap. Where the hardware says nothing, a draw near the whole cap is enough: a node
-    whose cap is the floor draws no more than that.
+    Compares watts above the floor, so idling near a large floor does not count. Without a throttle
+    flag, a draw near the total cap also counts, which covers a cap equal to the floor.
     """
     if load.is_capped:
         return True

@@ -1,17 +1,14 @@
-"""What is done when the meter says that the rack draws too much, whatever the ledger says.
+"""Emergency throttling when measured rack power exceeds the budget.
 
-Its own file because it is the second line: it holds when a node lies, a cap does not bind or a load
-was counted too low. It only ever lowers, so a false alarm costs work and never safety. It must not
-know meters, shares, or how a message travels.
+This backs up the ledger against faulty nodes, ineffective caps and underestimated loads. It only
+lowers caps, so a false alarm costs throughput but never safety.
 
-A *cut* is a part of all the dynamic watts of the rack. Whoever reads too much says how large the
-cut should be from now on, in total: what it sees in force, and the excess with something on top. So
-a message may be lost, doubled or late, and two witnesses of one excess do not cut twice. From the
-cut each node takes its own part, the lowest classes more than the others. The cut is held for a
-minute or more and then let go by degrees, at times that every node draws for itself, so that the
-rack does not rise at once. One witness alone gets at most half of the watts off, and for a few
-minutes: another measures as well and does not agree, and operators are told. Where nobody else is
-alive to read the meter nobody could agree, and half is held for as long as too much is measured.
+A *witness* (a node that reads the meter) broadcasts a total *cut*, as a fraction of the rack's
+dynamic watts. Totals tolerate lost, duplicate and late messages, and two witnesses never cut twice.
+Lower priorities are cut more. A cut is held for at least a minute, then released in randomly timed
+steps. One witness can cut at most half, and only for a few minutes unless it is the only live
+reader.
+
 Source: S. Li et al., Thunderbolt, OSDI 2020 (multiplicative decrease, random release).
 """
 
@@ -25,50 +22,50 @@ from cluster.rack.units import EMERGENCY_RATIO
 
 MILLION = 1_000_000
 MEASURED_RATIO_MAX = EMERGENCY_RATIO
-"""Of the budget: above it is too much."""
+"""Fraction of the budget that triggers throttling."""
 EXCESS_FACTOR = 1.15
 MEASUREMENT_AGE_SECONDS_MAX = 5.0
-"""An older one says nothing of now."""
+"""Older readings are ignored."""
 REPEAT_SECONDS = 0.5
-"""A measurement so soon after a raise may not show it yet."""
+"""Readings this soon after a deeper cut may not reflect it yet."""
 CUT_ALONE_PARTS_MAX = 500_000
-"""No single witness gets more than half of the watts off."""
+"""Maximum cut by a single witness."""
 WITNESS_SECONDS = 5.0
-"""Two witnesses agree if both spoke within this."""
+"""Reports within this window corroborate each other."""
 HOLD_SECONDS_MIN, HOLD_SECONDS_MAX = 60.0, 80.0
 RELEASE_SECONDS_MIN, RELEASE_SECONDS_MAX = 5.0, 10.0
 RELEASE_FACTOR = 0.7
 CUT_PARTS_MIN = 10_000
-"""A smaller cut is let go as a whole."""
+"""A smaller cut is released in one step."""
 ALONE_SECONDS_MAX = 240.0
-"""For so long one witness is believed while no other agrees."""
+"""How long an uncorroborated witness can sustain a cut."""
 ALONE_REST_RATIO = 0.25
-"""Of the time in which no word of it held anything: by so much it is believed for longer again."""
+"""Rate at which that allowance recovers while the witness sustains no cut."""
 CLASS_FACTORS = (1, 2, 4, 8)
-"""By priority class: how much harder a class is cut than the first."""
+"""Relative depth of the cut, by priority class."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EmergencyMessage:
-    """What one witness wants to be cut from now on."""
+    """A witness's request to throttle the rack."""
 
     witness: NodeId
     stamp: int
-    """The witness's incarnation in the upper bits, then a count: the higher is the newer."""
+    """Orders messages: the incarnation in the upper bits, then a counter."""
     cut_parts_per_million: int
-    """In total, of the rack's dynamic watts."""
+    """The total cut, relative to the rack's dynamic watts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Proclaim:
-    """To be sent to every node of the rack, in several copies."""
+    """Send several copies of a throttle request to every rack member."""
 
     message: EmergencyMessage
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CutChanged:
-    """The node's cap has to follow: down at once, up when it may."""
+    """The emergency cut changed; the cap must be recomputed."""
 
     cut_parts_per_million: int
     reason: str
@@ -76,7 +73,7 @@ class CutChanged:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Disputed:
-    """One witness went on alone: operators should look, one line."""
+    """An alert that a witness went uncorroborated for too long."""
 
     line: str
 
@@ -86,16 +83,16 @@ Effect = Proclaim | CutChanged | Disputed
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EmergencyView:
-    """What holds now."""
+    """A snapshot of emergency throttling."""
 
     cut_parts_per_million: int
     witnesses: tuple[NodeId, ...]
-    """Who said lately that too much is drawn."""
+    """Nodes that recently reported an overload."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Word:
-    """The last that was heard of one witness."""
+    """A witness's latest report."""
 
     stamp: int
     cut_parts: int
@@ -103,7 +100,7 @@ class _Word:
 
 
 class Emergency:
-    """One node's part in it; it may be a witness itself."""
+    """The emergency throttle state of one node."""
 
     def __init__(self, own_id: NodeId, *, first_stamp: int, rng: Random) -> None:
         self._own_id = own_id
@@ -114,9 +111,9 @@ class Emergency:
         self._raised_at: float | None = None
         self._release_at: float | None = None
         self._alone_at: float | None = None
-        """When a witness spoke last."""
+        """Time of the latest report from any witness."""
         self._alone_seconds = 0.0
-        """For how long the cut was held by one witness with whom no other agreed."""
+        """How long the cut has relied on an uncorroborated witness."""
         self._is_alone_over = False
 
     def measured(
@@ -129,10 +126,10 @@ class Emergency:
         budget_watts: int,
         is_only_reader: bool = False,
     ) -> list[Effect]:
-        """Take note of the rack's meter; `budget_watts` is the dynamic part of the whole budget.
+        """Handle a rack meter reading, ignoring missing or stale values.
 
-        What cannot be read is not too much: another witness may see it, unless nobody else is alive
-        to read the meter (`is_only_reader`).
+        `budget_watts` is the dynamic part of the budget. `is_only_reader` means that no other live
+        node could corroborate the reading.
         """
         if watts is None or age_seconds > MEASUREMENT_AGE_SECONDS_MAX:
             return []
@@ -155,13 +152,13 @@ class Emergency:
         return [Proclaim(message=message), *followed]
 
     def receive(self, message: EmergencyMessage, now: float) -> list[Effect]:
-        """Take note of what another witness says; an old or a repeated message changes nothing."""
+        """Handle another witness's report, ignoring stale and duplicate messages."""
         if message.witness == self._own_id:
             return []
-        return self._follow(message, f"{message.witness.short} measured too much power", now)
+        return self._follow(message, f"{message.witness.short} measured the rack over budget", now)
 
     def advance(self, now: float) -> list[Effect]:
-        """Let go of a part of the cut when its time has come."""
+        """Release one step of the cut if due."""
         if self._release_at is None or now < self._release_at:
             return []
         if self._cut_parts < CUT_PARTS_MIN:
@@ -170,19 +167,18 @@ class Emergency:
         else:
             self._cut_parts = int(self._cut_parts * RELEASE_FACTOR)
             self._release_at = now + self._between(RELEASE_SECONDS_MIN, RELEASE_SECONDS_MAX)
-        return [self._changed("too much power was not measured again")]
+        return [self._changed("no further overload was measured")]
 
     def deadline(self) -> float | None:
-        """When `advance` is wanted next."""
+        """Return when `advance` is next due."""
         return self._release_at
 
     def throttle_watts(
         self, cap_watts: int, priority: int, watts_by_class: Sequence[int] = ()
     ) -> int:
-        """What is to be taken off a cap that this node would have without an emergency.
+        """Return the watts to subtract from the node's normal cap.
 
-        `watts_by_class` are the dynamic watts that the nodes of each class hold in this rack; where
-        nothing is known of them, every class is cut alike.
+        `watts_by_class` is the rack's dynamic allocation by priority; if empty, cuts are uniform.
         """
         if self._cut_parts <= 0 or cap_watts <= 0:
             return 0
@@ -190,7 +186,7 @@ class Emergency:
         return min(cap_watts, ceil(cap_watts * ratio))
 
     def view(self, now: float) -> EmergencyView:
-        """What holds now, and by whose word."""
+        """Return the current cut and its witnesses."""
         return EmergencyView(
             cut_parts_per_million=self._cut_parts,
             witnesses=tuple(sorted(self._recent(now))),
@@ -219,9 +215,9 @@ class Emergency:
     def _judge_alone(
         self, witness: NodeId, now: float, *, is_only_reader: bool
     ) -> tuple[bool, list[Effect]]:
-        """Whether a word counts: with another's always, alone for some minutes at a time.
+        """Decide whether to honour a report; an uncorroborated witness has a time limit.
 
-        Silence is no disagreement where nobody else is there to speak.
+        The limit does not apply to the only live reader.
         """
         before, self._alone_at = self._alone_at, now
         if is_only_reader or len(self._recent(now)) > 1:
@@ -239,13 +235,13 @@ class Emergency:
         self._is_alone_over = True
         who = "this node" if witness == self._own_id else witness.short
         line = (
-            f"{who} alone has said for {ALONE_SECONDS_MAX:.0f} s that the rack draws too much, and "
-            "nobody agrees: for some time it is not believed alone; look at the rack's real draw"
+            f"only {who} has reported the rack over budget for {ALONE_SECONDS_MAX:.0f} s; its "
+            "unconfirmed reports are temporarily ignored; check the rack's actual draw"
         )
         return False, [Disputed(line=line)]
 
     def _agreed(self, now: float) -> int:
-        """The largest cut that one witness may ask for alone, or two together."""
+        """Return the largest cut requested by two witnesses, or by one within its limit."""
         cuts = sorted((word.cut_parts for word in self._recent(now).values()), reverse=True)
         second = cuts[1] if len(cuts) > 1 else 0
         return max(min(cuts[0], CUT_ALONE_PARTS_MAX), second)
@@ -265,10 +261,9 @@ class Emergency:
 
 
 def class_cut_ratio(cut_ratio: float, priority: int, watts_by_class: Sequence[int] = ()) -> float:
-    """Which part of its watts a node of this class gives up, so that all together give the cut.
+    """Return the fraction to cut from a priority class so the rack total is `cut_ratio`.
 
-    Each class gives `CLASS_FACTORS` times one common ratio, and none more than all it has; what the
-    low classes cannot give then falls to the others.
+    Cuts are proportional to `CLASS_FACTORS`. When a class reaches 100%, others absorb the rest.
     """
     own = min(max(priority, 0), len(CLASS_FACTORS) - 1)
     if sum(watts_by_class) <= 0 or len(watts_by_class) > len(CLASS_FACTORS):

@@ -1,8 +1,6 @@
-"""How sure one may be that a rack stays below its budget.
+"""Grades how reliably a rack's budget is enforced.
 
-Its own file because a claim of safety must rest on one list of slots and nothing else. It must not
-know what a slot could be doing beyond what was said of it: what is not known is missing, and a rack
-with a missing slot is unprotected. So is one with a machine in no slot: nobody is charged for it.
+A slot of unknown state, or a machine without a slot, makes the rack unprotected.
 """
 
 from collections.abc import Sequence
@@ -13,7 +11,7 @@ from cluster.base.structs import dataclass
 from cluster.rack.units import BudgetVersion
 
 SILENT_SECONDS = 60.0
-"""A node that has not been heard for longer is named, whatever it last said."""
+"""A node whose last report is older than this is listed as silent."""
 
 SlotState = Literal["enforcing", "static", "proven_off", "missing"]
 Grade = Literal["A", "B", "C"]
@@ -21,56 +19,52 @@ Grade = Literal["A", "B", "C"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SlotFact:
-    """What is known of one position of the rack."""
+    """The observed state of one rack slot."""
 
     slot: str
     node_id: NodeId | None
-    """Who is in it by the operators' log; None for nobody, or for a load without an agent."""
+    """The assigned node; None for an empty slot or a load without an agent."""
     floor_watts: int | None
-    """What is charged for it, full or empty; None where nobody said."""
+    """Watts charged even if the slot is empty; None if unspecified."""
     is_static: bool = False
-    """Its floor is the most that it can draw: nothing enforces anything there."""
+    """Whether the floor is the load's maximum draw, so no cap is needed."""
     is_proven_off: bool = False
-    """Its outlet or its controller says so, or an operator has signed it; never its silence."""
+    """Confirmed by an outlet, a controller or an operator; never inferred from silence."""
     complied: BudgetVersion | None = None
-    """By its newest row of this epoch: the budget that its hardware was seen to keep.
-
-    None for a node that was never heard, or that has not lowered, read back and settled yet.
-    """
+    """The budget that the node last reported enforcing in this epoch; None before it settles."""
     row_age_seconds: float | None = None
     is_metered: bool = False
-    """Its draw is measured, and not a model's."""
+    """Whether the draw is measured rather than modelled."""
     is_unset: bool = False
-    """It says itself that nothing bounds its draw, whatever its row said before."""
+    """The node reports being uncapped, which overrides `complied`."""
     is_unread: bool = False
-    """It says itself that it cannot read what cap is in force: it is known by what it was."""
+    """The node reports that it cannot read its enforced cap."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Activation:
-    """What may be claimed of a rack."""
+    """A rack's enforcement grade and the evidence for it."""
 
     grade: Grade
     """A: enforced and metered. B: enforced, modelled. C: unprotected."""
     states: tuple[tuple[str, SlotState], ...]
-    """By slot, in the order of their names."""
+    """Sorted by slot name."""
     missing: tuple[str, ...]
-    """The slots for which the rack is unprotected."""
+    """Slots not known to be bounded, which make the rack unprotected."""
     outside: tuple[str, ...]
-    """Machines of the rack in none of its slots: for these, too, it is unprotected."""
+    """Machines without a slot, which also make the rack unprotected."""
     late: tuple[str, ...]
-    """Slots that enforce an older budget than the newest: until they follow, that one holds."""
+    """Slots still enforcing an older budget, which remains the effective bound."""
     silent: tuple[str, ...]
-    """Slots that enforce by what was heard long ago. Their hardware keeps what it was told, and
-    what they draw is not known: so they end the A, and not the B."""
+    """Slots with stale reports. Their caps persist, so they lower grade A only to B."""
     unread: tuple[str, ...]
-    """Slots that enforce by what was read of their hardware before it fell silent: as the above."""
+    """Slots whose cap is no longer readable; graded like `silent`."""
     is_below_floors: bool
-    """The budget does not pay for what is drawn without work."""
+    """Whether the budget is less than the sum of the floors."""
 
 
 def slot_state(fact: SlotFact) -> SlotState:
-    """What one slot contributes to the claim."""
+    """Classify a slot's enforcement state."""
     if fact.is_proven_off:
         return "proven_off"
     if fact.floor_watts is None:
@@ -95,13 +89,10 @@ def activation(
     is_rack_metered: bool = False,
     is_below_floors: bool = False,
 ) -> Activation:
-    """The grade of a rack, by its slots as the operators' first record lists them.
+    """Grade a rack. `outside` lists its live machines that have no slot.
 
-    `outside` names the live machines that draw from it and stand in no slot of it.
-
-    A rack without a list or without a budget is unprotected, and so is one whose budget does not
-    pay for its floors (`is_below_floors`). It is metered if one meter sees all of it, or if each
-    node that enforces has its own and was heard lately.
+    A rack without slots, without a budget or with a budget below its floors is unprotected. Grade A
+    needs a rack meter, or fresh measurements from every enforcing node.
     """
     ordered = sorted(slots, key=lambda fact: fact.slot)
     states = tuple((fact.slot, slot_state(fact)) for fact in ordered)

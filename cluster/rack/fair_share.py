@@ -1,8 +1,6 @@
-"""The target: what each node of one currency should own, were the rows that one sees all true.
+"""Weighted max-min fair allocation targets.
 
-Its own file because it is the one rule that every node computes for itself: equal rows give equal
-targets, whoever asks and in whatever order the rows came. It is advice; nothing here can break a
-bound. It must not know who trades, when, or how a row got here.
+Deterministic, so nodes with the same reports agree. Targets are advisory and cannot affect safety.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -15,13 +13,13 @@ from cluster.rack.rows import PRIORITY_WEIGHTS, Wants
 from cluster.rack.units import shares_of
 
 WEIGHT_SCALE = 1000
-"""Weights are counted in thousandths, so that every sum is one of integers."""
+"""Weights are in thousandths, to keep arithmetic exact."""
 LEVEL_SCALE = 1 << 64
-"""Tells two levels apart wherever they differ: weights of a rack are far below 2**32."""
+"""Distinguishes any two fill levels, since weights are far below 2**32."""
 
 
 class Claim(NamedTuple):
-    """What one claimant may get of something that is shared out."""
+    """A weight and bounds for water-filling."""
 
     weight: int
     """Above 0."""
@@ -31,7 +29,7 @@ class Claim(NamedTuple):
 
 
 class Room(NamedTuple):
-    """How far up the members of a claimant go, each by itself; all in shares."""
+    """A node's minimum, demand and maximum, in shares."""
 
     minimum: int
     demand: int
@@ -40,10 +38,10 @@ class Room(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Claimant:
-    """A node, or all the nodes of one gang: they get more or less together."""
+    """A node, or a gang of nodes allocated as a unit."""
 
     members: tuple[NodeId, ...]
-    """In the order of their ids."""
+    """Sorted by ID."""
     rooms: tuple[Room, ...]
     weight: int
     priority: int
@@ -53,15 +51,15 @@ class Claimant:
         return [room.minimum for room in self.rooms], [room.demand for room in self.rooms]
 
     def claim(self, low: Sequence[int], high: Sequence[int]) -> Claim:
-        """Its claim, given the bounds of its members."""
+        """Sum per-member bounds into one claim."""
         return Claim(self.weight, sum(low), sum(high))
 
 
 def water_fill(total: int, claims: Sequence[Claim]) -> tuple[int, ...]:
-    """Weighted max-min: everybody at one common level times the own weight, within the own bounds.
+    """Allocate `total` by weighted max-min fairness within each claim's bounds.
 
-    The parts come to exactly `total`, or to all of `high` where that is less. Nobody is below
-    `low` unless there is not enough for that: then `low` is what everybody reaches for.
+    The result sums to `total`, or to all upper bounds if less. If the lower bounds do not fit, they
+    are used as upper bounds.
     """
     lows = sum(claim.low for claim in claims)
     if lows > total:
@@ -90,7 +88,7 @@ def water_fill(total: int, claims: Sequence[Claim]) -> tuple[int, ...]:
 
 
 def _turning_points(claims: Sequence[Claim]) -> list[tuple[int, int, int, bool]]:
-    """Where a claimant begins or ends to rise with the level `amount / weight`, lowest first."""
+    """Return the levels (`amount / weight`) at which claims start or stop growing, ascending."""
     points = []
     for index, (weight, low, high) in enumerate(claims):
         if high > low:
@@ -101,10 +99,7 @@ def _turning_points(claims: Sequence[Claim]) -> list[tuple[int, int, int, bool]]
 
 
 def split(total: int, weights: Sequence[int]) -> tuple[int, ...]:
-    """`total` in proportion to weights, exactly.
-
-    What is lost by rounding goes to the largest fractions, the first of equal ones first.
-    """
+    """Split `total` by weight with the largest remainder method; ties go to the first."""
     whole = sum(weights)
     if whole <= 0:
         return tuple(0 for _ in weights)
@@ -120,15 +115,11 @@ def split(total: int, weights: Sequence[int]) -> tuple[int, ...]:
 def target(
     total_shares: int, wants: Mapping[NodeId, Wants], budget_watts: int
 ) -> dict[NodeId, int]:
-    """What each should own of so many shares; the parts come to exactly that many.
+    """Return each node's target, summing to exactly `total_shares`.
 
-    First the minima of those who run: whoever is `parked` is left out here and gets no more than a
-    part of what nobody else can use. Then weighted max-min up to demand, then up to what the
-    hardware can draw (burst room), and what is still left goes to all alike.
-
-    A gang (one text, several nodes) is one claimant with the weights of all its ranks. Its ranks
-    get equal satisfaction: each the same ratio of the way from its minimum to its demand, and then
-    the same ratio of its burst room. So none is faster than its slowest sibling can use.
+    Minima are filled first, then demand, then burst headroom; the rest is split equally. `parked`
+    nodes get only a part of that rest. A gang has the combined weight of its ranks, and each rank
+    gets the same fraction of its range, so that none outruns the slowest.
     """
     claimants = claimants_of(wants, budget_watts)
     stopped = parked_of(total_shares, claimants)
@@ -142,7 +133,7 @@ def target(
 
 
 def claimants_of(wants: Mapping[NodeId, Wants], budget_watts: int) -> tuple[Claimant, ...]:
-    """Who claims: nodes and gangs, by their lowest id."""
+    """Group nodes by gang, ordered by lowest node ID."""
     gangs: dict[tuple[str, bytes], list[NodeId]] = {}
     for node_id in sorted(wants):
         gang = wants[node_id].gang
@@ -164,18 +155,17 @@ def claimants_of(wants: Mapping[NodeId, Wants], budget_watts: int) -> tuple[Clai
 def parked(
     total_shares: int, wants: Mapping[NodeId, Wants], budget_watts: int
 ) -> tuple[NodeId, ...]:
-    """Who must not run work, since the minima of all who do are worth more than there is.
+    """Return the nodes that must stop their jobs so that the remaining minima fit.
 
-    The lowest class first, inside a class by node id (a gang by its most important rank and its
-    lowest id, and as a whole), until the minima of the rest fit. A parked node goes on telling what
-    it would need: were it to fall silent about it, it would be let in again at once.
+    Order: lowest priority, then node ID. A gang parks as a whole, by its highest priority and
+    lowest ID. A parked node must keep reporting its minimum, or it would be unparked at once.
     """
     stopped = parked_of(total_shares, claimants_of(wants, budget_watts))
     return tuple(sorted(stopped))
 
 
 def parked_of(total_shares: int, claimants: Iterable[Claimant]) -> dict[NodeId, None]:
-    """The same of claimants; all members of a gang, or none."""
+    """Like `parked`, for grouped claimants."""
     runs = [one for one in claimants if any(room.minimum for room in one.rooms)]
     needed = sum(room.minimum for one in runs for room in one.rooms)
     stopped: dict[NodeId, None] = {}
@@ -190,7 +180,7 @@ def parked_of(total_shares: int, claimants: Iterable[Claimant]) -> dict[NodeId, 
 def add_what_is_left(
     total_shares: int, running: Sequence[Claimant], owned: dict[NodeId, int]
 ) -> None:
-    """Give out what nobody needs: as burst room first, then to everybody alike."""
+    """Distribute surplus shares as burst headroom, then equally."""
     left = total_shares - sum(owned.values())
     if left <= 0:
         return
@@ -217,7 +207,7 @@ def hand_out(
     high: Sequence[int],
     owned: dict[NodeId, int],
 ) -> None:
-    """A claimant's part to its members: all the same ratio of the way from low to high."""
+    """Split `part` so that each member gets the same fraction of its range."""
     if len(one.members) == 1:
         owned[one.members[0]] += part
         return
@@ -227,14 +217,14 @@ def hand_out(
 
 
 class _Alone(NamedTuple):
-    """What one node claims by itself."""
+    """A single node's claim."""
 
     room: Room
     weight: int
     priority: int
 
 
-@lru_cache(maxsize=4096)  # most nodes want what they wanted a second ago
+@lru_cache(maxsize=4096)  # demand rarely changes between ticks
 def _alone(wants: Wants, budget_watts: int) -> _Alone:
     maximum = max(0, wants.maximum_watts)
     minimum = min(max(0, wants.minimum_watts), maximum)

@@ -1,11 +1,7 @@
-"""Who gives to whom, once it is known who has too much and who has too little.
+"""Deterministic pairing of donors and recipients, so that donors need no coordination.
 
-Its own file because every donor must come to the same pairing by itself, without a word. It must
-not know why somebody has too much.
-
-Both sides are laid end to end in one fixed order, as two rulers, and whoever lies beside each other
-trades (the north-west corner rule). So there are fewer transfers than traders.
-Source: G. B. Dantzig, Linear Programming and Extensions, chapter 14.
+The north-west corner rule yields fewer transfers than participants (G. B. Dantzig, Linear
+Programming and Extensions, chapter 14).
 """
 
 from collections.abc import Mapping
@@ -15,7 +11,7 @@ from cluster.base.ids import NodeId
 
 
 class Transfer(NamedTuple):
-    """One part that one donor should give to one taker."""
+    """A proposed transfer of shares."""
 
     giver: NodeId
     to: NodeId
@@ -23,10 +19,7 @@ class Transfer(NamedTuple):
 
 
 def pair(donors: Mapping[NodeId, int], takers: Mapping[NodeId, int]) -> tuple[Transfer, ...]:
-    """The transfers that fit both; what one side has more than the other stays where it is.
-
-    The order is that of the ids. An id is the hash of a key, so this is as mixed as any.
-    """
+    """Match surpluses to deficits in node ID order, leaving any remainder unmatched."""
     transfers: list[Transfer] = []
     waiting = iter(sorted(takers))
     to, missing = next(waiting, None), 0

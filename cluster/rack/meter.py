@@ -1,10 +1,4 @@
-"""What a whole rack draws, how sure that is, and who can tell.
-
-Its own file because the ledger never asks: it bounds what may be drawn, and a meter is the second
-line, for machines that lie and loads that were counted too low. The first meter is the sum of what
-nodes say; power strips and shelves answer to the same protocol. It must not know how any of them
-is asked.
-"""
+"""Rack power measurement, which backs up the ledger but is never an input to it."""
 
 from collections.abc import Iterable
 from typing import Protocol
@@ -12,18 +6,18 @@ from typing import Protocol
 from cluster.base.structs import dataclass
 
 METERED_ACCURACY_RATIO = 0.03
-"""Of rack power strips. Source: makers' sheets, +-3 % and one digit."""
+"""Typical of rack PDUs: vendor data sheets give +-3% plus one digit."""
 ESTIMATED_ACCURACY_RATIO = 0.15
-"""Of a node's own model of its power (`esnode.telemetry.derive.power`)."""
+"""Accuracy of the node power model (`esnode.telemetry.derive.power`)."""
 AGE_SECONDS_MAX = 5.0
-"""An older reading says nothing of now."""
+"""Older readings are ignored."""
 PLAUSIBLE_RATIO_MAX = 1.5
-"""Of what all slots together can draw: above it the meter is wrong, not the rack."""
+"""A reading above this multiple of the rack's maximum draw is a meter fault."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeDraw:
-    """What one slot draws, as far as anybody knows."""
+    """The last known draw of one slot."""
 
     watts: float | None
     age_seconds: float | None
@@ -32,45 +26,42 @@ class NodeDraw:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MeterReading:
-    """What a rack draws at one instant."""
+    """A measurement of a rack's total draw."""
 
     watts: float | None
-    """None where it is not known, and never 0 for that."""
+    """None if unknown."""
     age_seconds: float
-    """Of its oldest part."""
+    """Age of the oldest component."""
     accuracy_ratio: float
-    """How far it may be off, as a part of itself."""
+    """Relative error."""
     source: str
     """``sum of nodes``, or the meter's name."""
     missing_count: int = 0
-    """Slots that did not tell: what they draw is not in it."""
+    """Slots left out for lack of a fresh reading."""
     note: str = ""
-    """Why it should not be believed; empty where it may."""
+    """Why the reading is implausible; empty if it is plausible."""
 
     @property
     def is_usable(self) -> bool:
-        """Whether something may be decided by it; with slots missing it is a lower bound."""
+        """Whether the reading is fresh and plausible. With missing slots it is a lower bound."""
         return self.watts is not None and self.age_seconds <= AGE_SECONDS_MAX and not self.note
 
 
 class Meter(Protocol):
-    """Something that measures a whole rack."""
+    """A source of whole-rack power readings."""
 
     @property
     def name(self) -> str:
-        """What it is called in views."""
+        """The display name."""
         ...
 
     async def read(self) -> MeterReading:
-        """Ask it once; never raises, never takes longer than its own deadline."""
+        """Take one reading within the meter's timeout. Never raises."""
         ...
 
 
 def sum_of_nodes(draws: Iterable[NodeDraw], static_watts: int) -> MeterReading:
-    """The rack by the word of its nodes, and by what was decreed for loads without an agent.
-
-    A node that did not tell is missing from the sum: it is then a lower bound, and says so.
-    """
+    """Sum fresh node readings and static loads. With missing nodes, this is a lower bound."""
     known: list[NodeDraw] = []
     missing_count = 0
     for draw in draws:
@@ -95,18 +86,19 @@ def sum_of_nodes(draws: Iterable[NodeDraw], static_watts: int) -> MeterReading:
 
 
 def check_plausible(reading: MeterReading, *, most_watts: int) -> MeterReading:
-    """The same reading, with a note where no rack of these slots could draw that.
+    """Flag a reading that is negative or far above the rack's maximum draw, `most_watts`.
 
-    `most_watts` is what all slots together can draw. Below zero, and far above that, the meter is
-    wrong: nothing is lowered for it, and operators are told.
+    Flagged readings are reported but never cause throttling.
     """
     watts = reading.watts
     if watts is None:
         return reading
     if watts < 0:
-        note = f"{reading.source} says {watts:.0f} W"
+        note = f"{reading.source} reports {watts:.0f} W"
     elif most_watts > 0 and watts > PLAUSIBLE_RATIO_MAX * most_watts:
-        note = f"{reading.source} says {watts:.0f} W, and all slots can draw {most_watts} W"
+        note = (
+            f"{reading.source} reports {watts:.0f} W, but the rack can draw at most {most_watts} W"
+        )
     else:
         return reading
     return MeterReading(

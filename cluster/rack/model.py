@@ -1,8 +1,4 @@
-"""How a node is, as its rack mates hear it each second, and how a rack is, as the others do.
-
-Its own file because these are the nouns of everything that decides about watts and work. A value
-that is not known is None, never 0. It must not know how they travel (`wire`).
-"""
+"""Node state and rack summaries shared through gossip. Unknown values are None, never 0."""
 
 from dataclasses import field
 
@@ -18,7 +14,7 @@ TEXT_CHARACTERS_MAX = 40
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuDigest:
-    """One GPU in a few bytes."""
+    """A compact summary of one GPU."""
 
     index: int
     is_up: bool
@@ -29,23 +25,23 @@ class GpuDigest:
     memory_used_ratio: float | None = None
     temperature_celsius: float | None = None
     is_throttled: bool | None = None
-    """Whether it holds its clocks back for a reason that costs work."""
+    """Whether clocks are throttled in a way that reduces performance."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobCounts:
-    """Jobs by how they are; whoever has the run right of one counts it. None is not known."""
+    """Job counts by state, counted at each job's owner. None means unknown."""
 
     running: int | None = None
     migrating: int | None = None
-    """On their way to another node."""
+    """Jobs migrating to another node."""
     held: int | None = None
-    """With a node that does not answer: nobody else may run them."""
+    """Jobs owned by an unreachable node, which no other node may run."""
     queued: int | None = None
 
     @property
     def total(self) -> int | None:
-        """All of them; None where the node does not count jobs."""
+        """The sum of all states; None if the node does not report jobs."""
         if self.running is None:
             return None
         return self.running + (self.migrating or 0) + (self.held or 0) + (self.queued or 0)
@@ -53,7 +49,7 @@ class JobCounts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeState:
-    """How one node is."""
+    """The state that a node sends to its rack peers every second."""
 
     agent_version: str
     power_draw_watts: float | None = None
@@ -61,16 +57,16 @@ class NodeState:
     """Which meter: ``dcmi``, ``psu``, ``hwmon``, ``simulated`` or ``model``."""
     is_power_draw_estimated: bool = False
     power_draw_age_seconds: float | None = None
-    """At the moment of sending."""
+    """Age when sent."""
     power_cap_watts: float | None = None
-    """What holds for the whole node; None where nothing does."""
+    """The whole-node cap; None if uncapped."""
     gpu_draw_watts: float | None = None
     gpu_cap_watts: float | None = None
-    """What the GPUs' enforced limits come to; None where one is not known."""
+    """Sum of the GPUs' enforced limits; None if any is unknown."""
     gpu_limit_watts: float | None = None
-    """What their limits could be raised to by the hardware."""
+    """Sum of the GPUs' maximum settable limits."""
     gpu_count: int | None = None
-    """None where no driver answers; 0 where there are none."""
+    """None if the driver is unavailable."""
     gpu_healthy_count: int | None = None
     gpu_busy_count: int | None = None
     gpus: tuple[GpuDigest, ...] = ()
@@ -78,20 +74,20 @@ class NodeState:
     cpu_utilization_ratio: float | None = None
     memory_used_ratio: float | None = None
     temperature_max_celsius: float | None = None
-    """Of the GPUs."""
+    """The hottest GPU's temperature."""
     jobs: JobCounts = field(default_factory=JobCounts)
     degradation_score: int | None = None
     flags: tuple[str, ...] = ()
     loop_lag_seconds: float | None = None
-    """How late this node's own loop was at worst in the last second."""
+    """Maximum event loop lag in the last second."""
     power_rows: tuple[tuple[CurrencyId, Row], ...] = ()
-    """Its accounts of rack power, with as many of their promises and credits as fit."""
+    """Power account reports, with as many pending transfers and credits as fit."""
     power_lowest_watts: float | None = None
-    """What the whole machine can be held to; None where no device takes a limit."""
+    """The lowest enforceable node cap; None if no device can be capped."""
     power_highest_watts: float | None = None
-    """What it can draw at most."""
+    """The node's maximum draw."""
     is_power_unset: bool = False
-    """Nothing bounds its draw, by its own word: it takes no cap, whatever its account says."""
+    """Whether the node is uncapped, regardless of its account."""
     supports_layout_changes: bool = False
     """Whether the agent understands changes to a rack's slots and margin."""
     acknowledged_changes: tuple[str, ...] = ()
@@ -104,46 +100,46 @@ class NodeState:
 
     @property
     def gpu_utilization_ratio(self) -> float | None:
-        """Mean over the GPUs that tell."""
+        """Mean utilization of the GPUs that report it."""
         return self.gpu_mean(tuple(gpu.utilization_ratio for gpu in self.gpus))
 
     @property
     def gpu_memory_used_ratio(self) -> float | None:
-        """Mean over the GPUs that tell."""
+        """Mean memory usage of the GPUs that report it."""
         return self.gpu_mean(tuple(gpu.memory_used_ratio for gpu in self.gpus))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Total:
-    """A sum over nodes, and over how many of them it is."""
+    """A sum over nodes, with the number that contributed."""
 
     value: float | None = None
-    """None where no node told; of those that did, the sum."""
+    """None if no node reported."""
     known_count: int = 0
     is_estimated: bool = False
     age_seconds: float | None = None
-    """Of its oldest part."""
+    """Age of the oldest component."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RackPower:
-    """What operators decreed of a rack's power, and what has become of it."""
+    """A rack's power budget and enforcement status."""
 
     budget_watts: float | None = None
-    """None where nothing is decreed."""
+    """None if no budget is configured."""
     stranded_watts: float | None = None
-    """Held by nodes that do not answer: nobody else can use it."""
+    """Power allocated to unreachable nodes and unavailable to others."""
     grade: str = ""
-    """What may be claimed of it: ``A``, ``B`` or ``C`` (`activation`); empty where undecreed."""
+    """Enforcement grade ``A``, ``B`` or ``C``; empty without a budget."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RackState:
-    """How one rack is: a claim by its live node of lowest id, at the moment of sending."""
+    """A rack summary, published by the rack's live node with the lowest ID."""
 
     rack: RackId
     counts: tuple[tuple[str, int], ...] = field(default=())
-    """Nodes by state as the speaker sees them, by name of the state."""
+    """Node counts by membership status, sorted by status."""
     power_draw_watts: Total = field(default_factory=Total)
     power_cap_watts: Total = field(default_factory=Total)
     power: RackPower = field(default_factory=RackPower)
@@ -156,5 +152,5 @@ class RackState:
 
 
 def count_of(counts: tuple[tuple[str, int], ...], name: str) -> int:
-    """How many of a name; 0 for one that is not in it."""
+    """Return the count for `name`, or 0."""
     return dict(counts).get(name, 0)

@@ -1,9 +1,6 @@
-"""The power of one node in its rack: ledgers, market, actuator and emergency as one state machine.
+"""The I/O-free state machine that combines ledgers, rebalancing, throttling and the actuator.
 
-Its own file because this is where advice meets safety: the market says what to give, each ledger
-says what may be in force, the actuator says what is. A node is fed by several constraints (rack,
-feed, row); there is one ledger for each, and its cap is the least of what they allow. The five
-verbs, without a clock, a disk, a device or a socket: agents and simulations drive the same object.
+A node has one ledger per power domain (rack, feed, row); its cap is the lowest that they allow.
 """
 
 import random
@@ -26,13 +23,13 @@ from cluster.rack.units import CurrencyId
 
 TICK_SECONDS = 1.0
 DECIDE_SECONDS = 0.03
-"""After a change of demand: those of others come together with it."""
+"""Delay that batches demand changes before rebalancing."""
 ROUNDS_MAX = 4
-"""Of lowering, and telling the ledgers; two do, the others are for what crosses."""
+"""Iterations between actuator and ledgers. Two suffice unless changes overlap."""
 
 
 class RackPower:
-    """All that this node knows and does about its rack's power."""
+    """Controls one node's share of rack power."""
 
     def __init__(
         self,
@@ -48,11 +45,10 @@ class RackPower:
         rng: random.Random,
         decide_seconds: float = DECIDE_SECONDS,
     ) -> None:
-        """Begin with the books that are on disk.
+        """Start from the persisted ledgers.
 
-        `decide_seconds` after a change of demand somebody gives: those of others come by then.
-        `rack_currency` holds for every machine of the rack, member or not. `may_found` is False
-        where a book should be on disk, and is not.
+        `decide_seconds` batches demand changes. `rack_currency` applies to every machine in the
+        rack, member or not. `may_found` is False if an expected ledger is missing.
         """
         self._own = own
         self._rack_currency = rack_currency
@@ -71,16 +67,14 @@ class RackPower:
         self._tick_seconds: float | None = None
         self._decide_seconds: float | None = None
         self._is_refused = False
-        """The hardware has just given up to be lowered."""
+        """Whether the ledgers must be notified of a failure to lower the cap."""
         self._told_demand_watts = 0
-        """What all were told at once the last time."""
+        """The demand in the last urgent announcement."""
         self._effects: list[Effect] = []
         self._patience_seconds = decide_seconds
 
-    # -- the five verbs ---------------------------------------------------------------------------
-
     def start(self, now: float) -> list[Effect]:
-        """Begin a life with the books of the one before."""
+        """Start a new incarnation of each persisted ledger."""
         self._tick_seconds = now + TICK_SECONDS * self._rng.random()
         for currency in sorted(self._books):
             self._begin(currency, now)
@@ -89,7 +83,7 @@ class RackPower:
     def receive(
         self, sender: NodeId, currency: CurrencyId, message: Message, now: float
     ) -> list[Effect]:
-        """A message that this sender signed."""
+        """Handle a message from an authenticated sender."""
         part = self._parts.get(currency)
         if part is None:
             return []
@@ -97,7 +91,7 @@ class RackPower:
         if row is not None and row.node_id == sender and sender != self._own:
             part.hear_row(row, now)
         if isinstance(message, Told) and message.is_urgent:
-            part.find_short(now)  # so that whoever holds on to watts lets go before it is decided
+            part.find_short(now)  # lets idle nodes lower their demand before rebalancing
             self._decide_soon(now)
         if isinstance(message, Excess):
             part.hear_excess(sender, message, now)
@@ -106,7 +100,7 @@ class RackPower:
         return self._settle(now)
 
     def advance(self, now: float) -> list[Effect]:
-        """Time has passed."""
+        """Run due timers."""
         for part in self._parts.values():
             part.advance(now)
         if self._decide_seconds is not None and now >= self._decide_seconds:
@@ -114,7 +108,7 @@ class RackPower:
             self._trade(now)
         if self._tick_seconds is not None and now >= self._tick_seconds:
             self._tick_seconds = now + TICK_SECONDS
-            if self._decide_seconds is None:  # else it is decided in a moment, and better
+            if self._decide_seconds is None:  # otherwise rebalancing is already scheduled
                 self._trade(now)
             for part in self._parts.values():
                 part.cover(now)
@@ -122,14 +116,14 @@ class RackPower:
         return self._settle(now)
 
     def deadline(self) -> float | None:
-        """When `advance` is wanted."""
+        """Return when `advance` is next due."""
         wanted = [self._tick_seconds, self._decide_seconds, self._actuator.deadline()]
         for part in self._parts.values():
             wanted += part.deadlines()
         return min((one for one in wanted if one is not None), default=None)
 
     def view(self, now: float) -> PowerView:
-        """All that can be told of this node's power."""
+        """Return a snapshot of the node's power state."""
         return PowerView(
             ledgers=tuple(part.ledger.view() for part in self._parts.values()),
             actuator=self._actuator.view(now),
@@ -143,11 +137,9 @@ class RackPower:
             is_parked=self._is_outside,
         )
 
-    # -- requests ---------------------------------------------------------------------------------
-
     @property
     def is_short(self) -> bool:
-        """Whether somebody in the rack lacks watts that it would use."""
+        """Whether any node in the rack has unmet demand."""
         return any(part.is_short for part in self._parts.values())
 
     @property
@@ -156,22 +148,22 @@ class RackPower:
         return tuple(one for part in self._parts.values() for one in part.ledger.acknowledged)
 
     def row_of(self, currency: CurrencyId, node_id: NodeId) -> Row | None:
-        """The newest that is known of a member's account, however old."""
+        """Return a member's latest account report, regardless of age."""
         part = self._parts.get(currency)
         return None if part is None else part.market.row(node_id)
 
     def row_age_seconds(self, currency: CurrencyId, node_id: NodeId, now: float) -> float | None:
-        """Since that row came; None where none did."""
+        """Return the age of a member's latest report, or None without one."""
         part = self._parts.get(currency)
         return None if part is None else part.market.age_seconds(node_id, now)
 
     def rows(self, now: float) -> tuple[tuple[CurrencyId, Row], ...]:
-        """The accounts of this node, for the state that its rack hears each second."""
+        """Return the local account reports for gossip."""
         rows = ((currency, part.ledger.row(now)) for currency, part in self._parts.items())
         return tuple((currency, row) for currency, row in rows if row is not None)
 
     def hear_rows(self, rows: Iterable[tuple[CurrencyId, Row]], now: float) -> list[Effect]:
-        """Rows of peers, by gossip; whoever hands them in knows that their nodes signed them."""
+        """Handle gossiped account reports, which the caller must have authenticated."""
         told: dict[CurrencyId, Part] = {}
         for currency, row in rows:
             part = self._parts.get(currency)
@@ -185,10 +177,7 @@ class RackPower:
     def hear_charters(
         self, charters: Mapping[CurrencyId, Charter], now: float, *, are_kept: bool = True
     ) -> list[Effect]:
-        """What operators have decreed, by all records that are known now.
-
-        `are_kept` is whether these records are on disk here; no retirement is signed before.
-        """
+        """Apply domain configurations. No retirement is signed until `are_kept` (durable)."""
         was_outside = self._is_outside
         self._is_parked = self._rack_currency in charters
         for currency, charter in charters.items():
@@ -202,7 +191,7 @@ class RackPower:
         return self._settle(now)
 
     def kept(self, currency: CurrencyId, number: int, now: float) -> list[Effect]:
-        """An entry is on disk."""
+        """Confirm that a ledger entry is durable."""
         part = self._parts[currency]
         entry, effects = part.ledger.kept(number, now)
         self._effects.append(EntryKept(currency=currency, entry=entry))
@@ -212,13 +201,13 @@ class RackPower:
         return self._settle(now)
 
     def doubt(self, now: float) -> list[Effect]:
-        """Memory and disk of this machine may have been set back together: gossip has seen it."""
+        """Restart rollback checks after gossip detects a possible restore of memory and disk."""
         for part in self._parts.values():
             part.take(part.ledger.doubt(now))
         return self._settle(now)
 
     def want(self, wants: Wants, now: float) -> list[Effect]:
-        """What this node could do with watts; told to all at once where it matters."""
+        """Update local demand, announcing significant changes immediately."""
         step = abs(wants.demand_watts - self._told_demand_watts)
         is_urgent = step > deadband_watts(wants) or wants.priority != self._wants.priority
         self._wants = wants
@@ -232,31 +221,28 @@ class RackPower:
         return self._settle(now)
 
     def is_witness(self, currency: CurrencyId, now: float) -> bool:
-        """Whether this node is to read the meter of the whole rack."""
+        """Whether this node should read the rack meter."""
         part = self._parts.get(currency)
         return part is not None and part.is_witness(now)
 
     def measured(
         self, currency: CurrencyId, watts: float | None, age_seconds: float, now: float
     ) -> list[Effect]:
-        """A meter says what the whole rack draws, floors included; None for no answer."""
+        """Handle a reading of total rack draw, including floors; None if unavailable."""
         part = self._parts.get(currency)
         if part is not None:
             part.measured(watts, age_seconds, now)
         return self._settle(now)
 
     def constrain(self, constraint: Constraint | None, now: float) -> list[Effect]:
-        """Hold the cap down for another reason than shares; None when there is none any more."""
+        """Set an additional limit on the cap, or clear it with None."""
         self._constraint = constraint
         return self._settle(now)
 
     def written(
         self, in_force_watts: int | None, now: float, *, taken_seconds: float | None = None
     ) -> list[Effect]:
-        """A `SetCap` has ended; what the hardware says is in force above the floor.
-
-        `taken_seconds` is when it took the lower limit, where that was not just now.
-        """
+        """Handle a finished `SetCap` and its read-back; see `Actuator.written`."""
         effects = self._actuator.written(in_force_watts, now, taken_seconds=taken_seconds)
         self._take_hardware(effects)
         self._is_refused = self._is_refused or self._actuator.is_refusing
@@ -270,16 +256,14 @@ class RackPower:
         begun: float | None = None,
         drawn_watts: int | None = None,
     ) -> list[Effect]:
-        """A look at the hardware; `drawn_watts` is what it draws in spite of what is in force."""
+        """Handle a poll of the enforced cap; see `Actuator.observed`."""
         self._take_hardware(
             self._actuator.observed(in_force_watts, now, begun=begun, drawn_watts=drawn_watts)
         )
         return self._settle(now)
 
-    # -- one round --------------------------------------------------------------------------------
-
     def _settle(self, now: float) -> list[Effect]:
-        """Lower first, then tell each ledger what bounds the draw; until nothing moves any more."""
+        """Update the cap target, then pass the draw bound to each ledger, until stable."""
         for _ in range(ROUNDS_MAX):
             wanted = self._wanted(now)
             if wanted is not None:
@@ -298,10 +282,7 @@ class RackPower:
         return effects
 
     def _wanted(self, now: float) -> int | None:
-        """The cap that should be in force; None where nobody has decreed anything.
-
-        While a ledger asks whether its book is the newest, what is in force is not raised.
-        """
+        """Return the target cap, or None if there is none. It never rises in a rollback check."""
         claims = [
             (part.ceiling_watts(self._wants), f"shares of {currency}")
             for currency, part in self._parts.items()
@@ -314,7 +295,7 @@ class RackPower:
             in_force = self._actuator.view(now).in_force_watts
             if in_force is None:
                 return None
-            claims.append((in_force, "what others remember of this ledger is asked for"))
+            claims.append((in_force, "waiting for peers to verify the ledger"))
         if not claims:
             return None
         watts, self._reason = min(claims)
@@ -322,7 +303,7 @@ class RackPower:
 
     @property
     def _is_outside(self) -> bool:
-        """Whether the rack is governed, and this node was never let in."""
+        """Whether the rack has a budget that does not include this node."""
         return self._is_parked and self._rack_currency not in self._parts
 
     def _take_hardware(self, effects: Iterable[hardware.Effect]) -> None:
@@ -334,8 +315,8 @@ class RackPower:
                     self._effects.append(effect)
                     self._is_refused = True
                 case hardware.GateOpened() if self._is_outside:
-                    reason = f"stands in no slot of {self._rack_currency}: its draw is charged to "
-                    reason += "nobody; `esnode power join`"
+                    reason = f"has no slot in {self._rack_currency}: its draw is not covered by "
+                    reason += "the budget; run `esnode power join`"
                     self._effects.append(hardware.GateClosed(reason=reason))
                 case _:
                     self._effects.append(effect)
@@ -375,7 +356,7 @@ class RackPower:
 
 
 def _concerns(charter: Charter, own: NodeId) -> bool:
-    """Whether this node holds, or may come to hold, shares of it."""
+    """Whether the node holds or may receive shares in this domain."""
     named = [node_id for node_id, _ in charter.founded.shares]
     named += [one.node_id for one in charter.joined]
     named += [node_id for record in charter.retired for node_id, _ in record.added]

@@ -1,8 +1,4 @@
-"""One constraint as one node has it: the ledger, and the advice around it.
-
-Its own file because a node is fed by several constraints, each with its own ledger, market, cover
-and emergency. It must not know hardware, nor the other constraints.
-"""
+"""Ledger, rebalancing and emergency throttling for one power domain."""
 
 import math
 import random
@@ -31,26 +27,25 @@ from cluster.rack.rows import PRIORITY_WEIGHTS, Row, Wants
 from cluster.rack.units import CurrencyId, watts_of
 
 ANNOUNCE_SECONDS = 0.5
-"""At most so often a row is sent for less than a change of demand."""
+"""Minimum interval between non-urgent account reports."""
 URGENT_COPIES = 2
 EMERGENCY_COPIES = 3
 WITNESSES = 2
 PROBE_RATIO = 0.05
-"""How often a node whose hardware refuses tries all the same."""
+"""Probability of attempting a transfer although the hardware last refused a lower cap."""
 GROWING_RATIO = 0.2
-"""Of the settle time: for so long after a gift was begun more is added to it. Later that would
-keep the taker waiting for longer than a second gift does."""
+"""Fraction of the settle time during which a reservation may grow; later, a second is faster."""
 COVER_WATTS_MIN = 5
-"""Giving back less is not worth a write; whatever is lacking is lowered."""
+"""Minimum decrease in compensation worth a cap write. Increases always apply."""
 PLANNED_CUT_SECONDS = 15.0
 """Time, beyond the settle time, for a planned cut to reach every node and show in its meter.
 Node meters lag by up to 10 s."""
 COVER_SETTLE_SECONDS = 1.0
-"""The settle time that the market's grace period allows for; slower hardware gets the rest too."""
+"""Settle time included in `GRACE_SECONDS`; slower hardware extends the grace period."""
 
 
 class Part:
-    """One currency at one node."""
+    """One node's state in one power domain."""
 
     def __init__(
         self,
@@ -62,7 +57,7 @@ class Part:
         now: float,
         settle_seconds: float = 0.0,
     ) -> None:
-        """Begin; what is to be done is added to `effects`, in order."""
+        """Effects are appended to `effects` in order."""
         self.currency = currency
         self.ledger = ledger
         self.market = Market()
@@ -74,7 +69,7 @@ class Part:
         self._effects = effects
         self._rng = rng
         self._version_seconds = now
-        """When the newest budget was heard of."""
+        """When the newest budget arrived."""
         self._announced_seconds = now - ANNOUNCE_SECONDS
         self._announce_due_seconds: float | None = None
         self._alarmed: dict[str, None] = {}
@@ -83,12 +78,10 @@ class Part:
         self._superseded: list[tuple[float, float]] = []
         """For each recent planned cut: until when meters may lag, and the shared watts before."""
         self._begun_seconds: dict[NodeId, float] = {}
-        """When a gift was begun, by whom it is for."""
-
-    # -- effects ----------------------------------------------------------------------------------
+        """Start time of each transfer, by recipient."""
 
     def take(self, effects: Iterable[LedgerEffect]) -> bool:
-        """What the ledger wants done; whether it was anything."""
+        """Translate and queue ledger effects; return whether there were any."""
         is_any = False
         for effect in effects:
             is_any = True
@@ -125,10 +118,8 @@ class Part:
                 SendMessage(to=others, currency=self.currency, message=message, copies=copies)
             )
 
-    # -- time -------------------------------------------------------------------------------------
-
     def advance(self, now: float) -> None:
-        """Whatever is due by now."""
+        """Run due timers."""
         if self._announce_due_seconds is not None and now >= self._announce_due_seconds:
             self.announce(now)
         due = self.ledger.deadline()
@@ -137,13 +128,11 @@ class Part:
         self._take_emergency(self.emergency.advance(now))
 
     def deadlines(self) -> tuple[float | None, ...]:
-        """When something is due."""
+        """Return the deadlines of all timers."""
         return self._announce_due_seconds, self.ledger.deadline(), self.emergency.deadline()
 
-    # -- hearing ----------------------------------------------------------------------------------
-
     def hear_charter(self, charter: Charter, now: float, *, is_kept: bool = True) -> None:
-        """What operators have decreed."""
+        """Apply the domain configuration."""
         if self.charter is None or charter.version != self.charter.version:
             self._version_seconds = now
             self._note_planned_cut(charter, now)
@@ -174,14 +163,14 @@ class Part:
         )
 
     def hear_row(self, row: Row, now: float) -> bool:
-        """A member's account; whether it was newer than what is known of it."""
+        """Store a member's account report; return whether it is new."""
         is_new = self.market.hear(row, now)
         if is_new:
             self._sum.hear(row, now)
         return is_new
 
     def hear_excess(self, witness: NodeId, excess: Excess, now: float) -> None:
-        """A member has measured too much; only those whose turn it is to read are followed."""
+        """Handle an overload report, if it comes from a designated meter reader."""
         if witness in self._readers(now):
             message = EmergencyMessage(
                 witness=witness, stamp=excess.stamp, cut_parts_per_million=excess.cut_ppm
@@ -189,13 +178,13 @@ class Part:
             self._take_emergency(self.emergency.receive(message, now))
 
     def is_witness(self, now: float) -> bool:
-        """Whether this node is to read the rack's meter."""
+        """Whether this node should read the rack meter."""
         return self.ledger.book.node_id in self._readers(now)
 
     def _readers(self, now: float) -> list[NodeId]:
-        """The first members that are alive.
+        """Return the live members with the lowest IDs.
 
-        Two, so that one of them may die or lie; more would only ask a slow meter more often.
+        Two readers tolerate one faulty node without overloading a slow meter.
         """
         book = self.ledger.book
         live = [
@@ -206,7 +195,7 @@ class Part:
         return live[:WITNESSES]
 
     def measured(self, watts: float | None, age_seconds: float, now: float) -> None:
-        """The rack's own meter says so much."""
+        """Handle a rack meter reading."""
         if self.charter is not None and not self._is_planned_excess(self.charter, watts, now):
             self._take_emergency(
                 self.emergency.measured(
@@ -219,15 +208,13 @@ class Part:
                 )
             )
 
-    # -- deciding ---------------------------------------------------------------------------------
-
     def ceiling_watts(self, wants: Wants) -> int:
-        """What the cap may be at most by this constraint, above the floor."""
+        """Return the highest cap above the floor that this domain allows."""
         allowed = self.ledger.allowance_watts
         return max(0, allowed - self.cover_watts - self.throttle_watts(wants))
 
     def throttle_watts(self, wants: Wants) -> int:
-        """What an emergency takes off the cap."""
+        """Return the emergency reduction of the cap."""
         if self.emergency.deadline() is None:
             return 0
         return self.emergency.throttle_watts(
@@ -244,7 +231,7 @@ class Part:
         return tuple(held[priority] for priority in range(len(PRIORITY_WEIGHTS)))
 
     def trade(self, now: float, *, settle_seconds: float) -> None:
-        """Begin what the market advises; `settle_seconds` is what the hardware takes for it."""
+        """Start the transfers that rebalancing proposes, given the hardware's settle time."""
         ledger, book = self.ledger, self.ledger.book
         row = ledger.row(now)
         if row is not None:
@@ -271,7 +258,7 @@ class Part:
                 self.announce_soon(now)
 
     def find_short(self, now: float) -> None:
-        """Whether somebody lacks watts that it would use."""
+        """Update whether any member has unmet demand."""
         book, row = self.ledger.book, self.ledger.row(now)
         if row is not None:
             short = self.market.short_watts(
@@ -280,19 +267,19 @@ class Part:
             self.is_short = bool(short)
 
     def _add_up(self, row: Row, now: float) -> None:
-        """Tell operators while all accounts together hold more than there is."""
+        """Alert while reported balances exceed the total shares."""
         self._sum.hear(row, now)
         excess = self._sum.excess_shares(self.ledger.book.members, row.epoch, now)
         if excess:
             line = (
-                "the accounts that its nodes tell add up to more than the whole: one of them is "
-                "false, or an old copy, and the budget may be exceeded; compare `esnode power "
+                "reported power allocations add up to more than the total: a node's ledger is "
+                "faulty or an old copy, and the budget may be exceeded; compare `esnode power "
                 "status` with the rack's meter"
             )
             self._effects.append(PowerAlarm(line=f"{self.currency}: {line}"))
 
     def cover(self, now: float) -> None:
-        """Lower this node for those who have not confirmed a lower budget."""
+        """Lower the local cap to compensate for nodes that have not confirmed a budget cut."""
         row = self.ledger.row(now)
         if self.charter is None or row is None:
             return
@@ -308,15 +295,13 @@ class Part:
         if watts == 0 or watts > self.cover_watts or self.cover_watts - watts > COVER_WATTS_MIN:
             self.cover_watts = watts
 
-    # -- telling ----------------------------------------------------------------------------------
-
     def announce_soon(self, now: float) -> None:
-        """The account has changed: tell the members before long."""
+        """Schedule a rate-limited account report."""
         if self._announce_due_seconds is None:
             self._announce_due_seconds = max(now, self._announced_seconds + ANNOUNCE_SECONDS)
 
     def announce(self, now: float, *, is_urgent: bool = False) -> None:
-        """Tell the members how the account is."""
+        """Send the account report to all members."""
         self._announce_due_seconds = None
         self._announced_seconds = now
         row = self.ledger.row(now)
@@ -326,6 +311,6 @@ class Part:
 
 
 def row_of(message: object) -> Row | None:
-    """The row that a message carries, if it carries one."""
+    """Return a message's account report, if it has one."""
     row = getattr(message, "row", None)
     return row if isinstance(row, Row) else None

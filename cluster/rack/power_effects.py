@@ -1,8 +1,4 @@
-"""What the power of a node asks of whoever drives it, and what it tells: values, in order.
-
-Its own file because agents, simulations and tests match on these and on nothing else. It must not
-know how any of it is done.
-"""
+"""Outputs of the power state machine. The driver must execute effects in order."""
 
 from typing import TypeAlias
 
@@ -18,7 +14,7 @@ from cluster.rack.units import CurrencyId
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeepEntry:
-    """Append this entry to the log of this currency; then say `kept`."""
+    """Durably append an entry to the domain's ledger, then call `kept`."""
 
     currency: CurrencyId
     number: int
@@ -27,18 +23,18 @@ class KeepEntry:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SendMessage:
-    """Send a message about a currency to each of these; it may be lost."""
+    """Send a best-effort ledger message to each recipient."""
 
     to: tuple[NodeId, ...]
     currency: CurrencyId
     message: Message
     copies: int = 1
-    """How often, some milliseconds apart."""
+    """Transmissions, a few milliseconds apart."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetCap:
-    """Set the node's cap, this much above its floor; then say `written`."""
+    """Set the cap in watts above the floor, then call `written`."""
 
     watts: int
     reason: str
@@ -46,7 +42,7 @@ class SetCap:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EntryKept:
-    """Something is on disk: for the audit and for whoever counts."""
+    """A ledger entry became durable; used for auditing and metrics."""
 
     currency: CurrencyId
     entry: Entry
@@ -54,17 +50,17 @@ class EntryKept:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EmergencyChanged:
-    """The rack draws too much, or no longer."""
+    """The emergency throttle changed."""
 
     currency: CurrencyId
     cut_ppm: int
-    """Of the dynamic watts of the rack; 0 when all is let go."""
+    """Relative to the rack's dynamic watts; 0 when fully released."""
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PowerAlarm:
-    """Something that operators should look at; said once."""
+    """A one-time alert for operators."""
 
     line: str
 
@@ -84,7 +80,7 @@ Effect: TypeAlias = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Constraint:
-    """A reason other than shares to hold the cap down: heat, an operator, a profile."""
+    """An additional cap limit, from thermal management, an operator or a profile."""
 
     watts: int
     """Above the floor."""
@@ -93,18 +89,18 @@ class Constraint:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PowerView:
-    """The power of this node at one instant."""
+    """A snapshot of the node's power state."""
 
     ledgers: tuple[LedgerView, ...]
     actuator: ActuatorView
     wants: Wants
     reason: str
-    """What the wanted cap follows from."""
+    """The limit that determines the target cap."""
     cover_watts: int
-    """Given up for nodes that have not confirmed a lower budget."""
+    """Reduction that compensates for nodes that have not confirmed a budget cut."""
     throttle_watts: int
-    """Given up because the rack was measured to draw too much."""
+    """Reduction due to emergency throttling."""
     is_short: bool
-    """Whether somebody in the rack lacks watts that it would use."""
+    """Whether any node in the rack has unmet demand."""
     is_parked: bool
-    """Whether the rack is governed, and this node was never let in."""
+    """Whether the rack has a budget that does not include this node."""

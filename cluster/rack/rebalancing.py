@@ -1,12 +1,7 @@
-"""What a node should give now, by the rows that it has heard.
+"""Proposes share transfers from peers' account reports. Only the ledger enforces safety.
 
-Its own file because it is advice only: it may be forgotten at any time and be wrong without harm;
-the ledger decides what is safe. One `Market` for each currency. It must not know how a give is
-carried out, nor who is a member: the operators' log says that.
-
-A row counts while it goes on advancing. Shares on their way count for whom they are meant, once:
-a promise says its sequence, and whoever has credited that sequence has the shares in its own row.
-Counting them twice made the first version oscillate.
+Shares in flight count exactly once, for their recipient: as pending until it reports crediting that
+sequence, then in its balance. Counting them twice causes oscillation.
 """
 
 from collections.abc import Callable, Container, Mapping, Sequence
@@ -19,33 +14,32 @@ from cluster.rack.rows import Row, Wants
 from cluster.rack.units import SHARES_TOTAL, BudgetVersion, shares_of, watts_of
 
 ROW_ALIVE_SECONDS = 8.0
-"""Nobody trades with a node whose row did not advance for so long."""
+"""Nodes without a new report for this long are excluded from transfers."""
 DEADBAND_RATIO = 0.01
-"""Of a node's range: what is not worth a transfer although somebody could use it."""
+"""Imbalance tolerated despite unmet demand, as a fraction of a node's range."""
 DEADBAND_WATTS_MIN = 40
 BURST_DEADBAND_RATIO = 0.05
-"""The same where only burst room would move."""
+"""Imbalance tolerated when only burst headroom would move."""
 TRANSFER_WATTS_MIN = 15
 MINIMUM_PARTS_MAX = 4
-"""What one node is guaranteed before all others: at most so many equal parts of the budget. Else
-one row could ask for all of it in the first class, and every other node would be parked."""
+"""Limits a node's minimum to this many equal shares, so one report cannot park all other nodes."""
 GRACE_SECONDS = 3.0
-"""For a node that was alive a moment ago to confirm a new budget."""
+"""Time allowed for a live node to confirm a new budget."""
 
 Aim = Callable[[int, Mapping[NodeId, Wants], int], Mapping[NodeId, int]]
-"""Total shares, wants, watts of the budget: what each should own. The same rule on every node."""
+"""Maps (total shares, demands, budget watts) to targets. Must be the same on every node."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gift:
-    """Shares that this node should begin to give."""
+    """A transfer that the local node should start."""
 
     to: NodeId
     shares: int
 
 
 class Market:
-    """The newest row of every node of one currency, and what follows from them."""
+    """Tracks a power domain's account reports and proposes transfers."""
 
     def __init__(self, aim: Aim = target) -> None:
         self._aim = aim
@@ -53,10 +47,10 @@ class Market:
         self._heard_at: dict[NodeId, float] = {}
         self._aimed: tuple[tuple[int, Mapping[NodeId, Wants], int], Mapping[NodeId, int]] | None
         self._aimed = None
-        """What was aimed at last, and for what: in most seconds nobody wants anything new."""
+        """The last inputs and targets, cached because demand rarely changes."""
 
     def hear(self, row: Row, now: float) -> bool:
-        """Keep a row if it is newer than what is known of its node; whether it was."""
+        """Store a report if it is the node's newest; return whether it was."""
         known = self._rows.get(row.node_id)
         if known is not None and known.stamp >= row.stamp:
             return False
@@ -65,26 +59,26 @@ class Market:
         return True
 
     def forget(self, node_id: NodeId) -> None:
-        """Drop all that is known of a node, when it is retired."""
+        """Discard a retired node's report."""
         self._rows.pop(node_id, None)
         self._heard_at.pop(node_id, None)
 
     def row(self, node_id: NodeId) -> Row | None:
-        """The newest row of a node, however old it is."""
+        """Return a node's latest report, regardless of age."""
         return self._rows.get(node_id)
 
     def age_seconds(self, node_id: NodeId, now: float) -> float | None:
-        """Since its row advanced; None for a node that was never heard."""
+        """Return the age of a node's latest report, or None without one."""
         heard_at = self._heard_at.get(node_id)
         return None if heard_at is None else now - heard_at
 
     def is_alive(self, node_id: NodeId, now: float) -> bool:
-        """Whether its row advanced lately."""
+        """Whether the node reported recently."""
         heard_at = self._heard_at.get(node_id)
         return heard_at is not None and now - heard_at <= ROW_ALIVE_SECONDS
 
     def silent(self, members: Sequence[NodeId], now: float) -> tuple[NodeId, ...]:
-        """Of these, whose rows did not advance lately. The asking node hears no row of its own."""
+        """Return members without a recent report, which includes the local node if listed."""
         return tuple(node_id for node_id in members if not self.is_alive(node_id, now))
 
     def gives(
@@ -97,12 +91,10 @@ class Market:
         last_in: Mapping[NodeId, int],
         growing: Container[NodeId] = (),
     ) -> tuple[Gift, ...]:
-        """What this node should begin to give now; never more than its row says it has to spend.
+        """Return the transfers to start, within the local spendable balance.
 
-        `last_in` is the sequence of the last transfer that it credited from each giver. Whether a
-        node whose hardware refuses should ask at all is the caller's to decide: it probes now and
-        then. Whoever has a transfer of ours under way already gets no second one, but for those
-        whose transfer can still be `growing`.
+        `last_in` has the last credited sequence per sender. Recipients with an open transfer are
+        skipped unless in `growing`. The caller limits attempts while the hardware refuses caps.
         """
         me = own_row.node_id
         if own_row.is_frozen or budget_watts <= 0 or me not in members:
@@ -146,10 +138,7 @@ class Market:
         *,
         last_in: Mapping[NodeId, int],
     ) -> dict[NodeId, int]:
-        """How much each live node lacks of its demand, whether or not there is any to be had.
-
-        Nodes that lack less than half a deadband are left out.
-        """
+        """Return each live node's unmet demand, omitting shortfalls within half a deadband."""
         rows = self._partners(own_row, members, now)
         held = holdings(rows, own_row.node_id, last_in)
         short: dict[NodeId, int] = {}
@@ -172,12 +161,12 @@ class Market:
         *,
         last_in: Mapping[NodeId, int],
     ) -> int:
-        """Watts by which this node lowers itself, for those who may still run on a larger budget.
+        """Return the local cap reduction that compensates for nodes on an older, larger budget.
 
-        Until a node confirms the newest of `versions` (all that this node knows), it may draw what
-        its shares were worth under any version since the one it last confirmed. Those who have
-        confirmed make up for it by what they hold. A live node has some seconds of grace, counted
-        from when this node learnt of the newest version.
+        Until a node confirms the newest of `versions`, its shares may be valued at any version
+        since the last it confirmed. Confirmed nodes absorb the excess in proportion to their
+        shares. Live nodes get `GRACE_SECONDS` from when the local node learned of the newest
+        version.
         """
         newest = _newest(versions)
         if newest is None:
@@ -202,13 +191,13 @@ class Market:
         all_held = sum(held.values())
         if at_worst <= newest.watts or all_held <= 0:
             return 0
-        # Rounded up: the excess of the silent, by our part of what the confirmed hold.
+        # The unconfirmed nodes' excess times the local fraction of confirmed shares, rounded up.
         lacking = SHARES_TOTAL - all_held
         part = max(0, lacking) * (at_worst - newest.watts) * held[own_row.node_id]
         return -(-part // (SHARES_TOTAL * all_held))
 
     def _partners(self, own_row: Row, members: Sequence[NodeId], now: float) -> dict[NodeId, Row]:
-        """Whose shares can move: this node and the live ones of its epoch that can give."""
+        """Return the reports of this node and of live, same-epoch nodes able to transfer."""
         rows: dict[NodeId, Row] = {}
         for node_id in members:
             if node_id == own_row.node_id:
@@ -225,7 +214,7 @@ class Market:
 def holdings(
     rows: Mapping[NodeId, Row], me: NodeId, last_in: Mapping[NodeId, int]
 ) -> dict[NodeId, int]:
-    """What each of these has or is about to get from another of them."""
+    """Return each node's balance plus uncredited transfers from the other given nodes."""
     held = {node_id: row.shares for node_id, row in rows.items()}
     for giver, row in rows.items():
         for promise in row.promises:
@@ -244,7 +233,7 @@ def holdings(
 
 
 def bounded_wants(wants: Wants, budget_watts: int, members_count: int) -> Wants:
-    """Wants as they may count: nobody wants more than there is, or most of it before all others."""
+    """Clamp a node's demand to the budget, and its minimum by `MINIMUM_PARTS_MAX`."""
     maximum = min(wants.maximum_watts, budget_watts)
     guaranteed = MINIMUM_PARTS_MAX * budget_watts // max(1, members_count)
     bounded = (
@@ -259,12 +248,12 @@ def bounded_wants(wants: Wants, budget_watts: int, members_count: int) -> Wants:
 
 
 def deadband_watts(wants: Wants) -> int:
-    """How far a node may be from its target without anybody moving a watt."""
+    """Return the deviation from a node's target that causes no transfer."""
     return max(DEADBAND_WATTS_MIN, round(wants.maximum_watts * DEADBAND_RATIO))
 
 
 def burst_deadband_watts(wants: Wants) -> int:
-    """The same while nobody lacks anything; never so small that it is the narrower one."""
+    """Return the wider deadband that applies while all demand is met."""
     return max(2 * DEADBAND_WATTS_MIN, round(wants.maximum_watts * BURST_DEADBAND_RATIO))
 
 
@@ -274,10 +263,10 @@ def _sides(
     aims: Mapping[NodeId, int],
     budget_watts: int,
 ) -> tuple[dict[NodeId, int], dict[NodeId, int]]:
-    """Who has too much and who too little, and by how much.
+    """Return the donors' surpluses and the recipients' deficits.
 
-    While somebody is short of what it would use, that alone counts. Takers have half the deadband
-    of donors: else two nodes could both be just inside of it for ever.
+    Unmet demand takes precedence over burst headroom. Recipients use half the donors' deadband, so
+    that two nodes cannot stall just inside it.
     """
     takers: dict[NodeId, int] = {}
     for node_id, row in rows.items():
@@ -309,10 +298,9 @@ def _newest(versions: Sequence[BudgetVersion]) -> BudgetVersion | None:
 
 
 def _largest_since(row: Row | None, versions: Sequence[BudgetVersion]) -> int:
-    """The most that a node's budget may have been since its row was true.
+    """Return the largest budget that a node may have used since its report.
 
-    Of those that operators have decreed: what a row says besides is nobody's budget, and whoever
-    says it may be on any.
+    If the report is missing or names an unknown version, assume any configured budget.
     """
     if row is None or row.version not in versions:
         return max(version.watts for version in versions)

@@ -1,9 +1,4 @@
-"""What one member answers over the stream when another rack, or `cluster status`, asks for detail.
-
-Its own file because it is neither gossip nor a claim that others relay: it is one member's word
-about what it sees, asked for when somebody looks. A report is one part of an answer for each node.
-It must not know streams.
-"""
+"""On-demand status RPCs, answered with one report per node from the responder's view."""
 
 from dataclasses import field
 
@@ -13,9 +8,9 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 
 RACK = "rack"
-"""The kind of question that is answered with a report on each node of the answerer's rack."""
+"""The RPC kind for reports on the responder's rack."""
 VIEW = "view"
-"""The same for every member, without states: what the answerer takes each for."""
+"""The RPC kind for every member's status, without node states."""
 _FORMAT = 1
 _TENTHS = 10
 STATUS_CHARACTERS_MAX = 16
@@ -23,21 +18,21 @@ STATUS_CHARACTERS_MAX = 16
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeReport:
-    """One node as one member sees it. The answerer itself is the first, with nothing unheard."""
+    """One node as seen by the responder, which reports itself first."""
 
     node_id: NodeId
     status: str
     status_age_seconds: float | None = None
     heard_age_seconds: float | None = None
     state: bytes | None = field(repr=False, default=None)
-    """As it was gossiped (`wire.decode_node_state`)."""
+    """The encoded gossip state; see `wire.decode_node_state`."""
     state_age_seconds: float | None = None
     view_digest: int | None = None
-    """Of the answerer's view; with its report on itself."""
+    """The responder's membership digest; set in its own report."""
 
 
 def encode_report(report: NodeReport) -> bytes:
-    """One part of an answer."""
+    """Encode a node report."""
     return encode_document(
         (
             _FORMAT,
@@ -53,16 +48,12 @@ def encode_report(report: NodeReport) -> bytes:
 
 
 def decode_report(part: bytes) -> NodeReport:
-    """One part of an answer.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Decode a node report, or raise `Malformed`."""
     match decode_document(part):
         case (1, bytes() as node_id, str() as status, since, heard, state, state_age, digest, *_):
             is_text = len(status) <= STATUS_CHARACTERS_MAX and status.isprintable()
             if not is_text or not (state is None or isinstance(state, bytes)):
-                raise Malformed("a report that says what it cannot")
+                raise Malformed("node report has an invalid status or state")
             return NodeReport(
                 node_id=NodeId.from_wire(node_id),
                 status=status,
@@ -73,7 +64,7 @@ def decode_report(part: bytes) -> NodeReport:
                 view_digest=digest if isinstance(digest, int) else None,
             )
         case _:
-            raise Malformed("not a report on a node")
+            raise Malformed("not a node report")
 
 
 def _scale(seconds: float | None) -> int | None:
@@ -84,5 +75,5 @@ def _read(value: Value) -> float | None:
     if value is None:
         return None
     if isinstance(value, bool) or not isinstance(value, int) or value < 0:
-        raise Malformed("a report with an age that is none")
+        raise Malformed("node report has an invalid age")
     return value / _TENTHS

@@ -1,9 +1,4 @@
-"""What one node tells of its part in one currency: advice for all, proof of nothing.
-
-Its own file because the ledger makes rows, the target reads them, and both may be wrong about them
-without harm: a wrong view makes the split unfair for a second, never unsafe. It must not know how
-rows travel.
-"""
+"""Power account reports (rows). A stale report can make allocation unfair but never unsafe."""
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
@@ -14,12 +9,12 @@ PRIORITY_WEIGHTS = (8, 4, 2, 1)
 GAIN_RATIO_MIN = 0.5
 GAIN_RATIO_MAX = 2.0
 STAMP_BITS = 32
-"""Of a row's count, below the life of its node."""
+"""Width of the counter in a report's stamp, below the incarnation."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Promise:
-    """Shares on their way to somebody: being prepared, or debited and not acknowledged."""
+    """An outgoing transfer that is reserved, or debited but not acknowledged."""
 
     to: NodeId
     sequence: int
@@ -28,10 +23,7 @@ class Promise:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Credit:
-    """The last transfer that was credited from somebody, told for some seconds.
-
-    So a promise that has arrived is not counted twice.
-    """
+    """The last transfer credited from a sender, reported briefly to prevent double counting."""
 
     giver: NodeId
     sequence: int
@@ -39,24 +31,24 @@ class Credit:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wants:
-    """What a node could do with watts; all of them dynamic, above the floor of its slot."""
+    """A node's power demand, in watts above its slot's floor."""
 
     demand_watts: int
-    """What its work would draw now if nothing held it, with head room."""
+    """Estimated uncapped draw, plus headroom."""
     minimum_watts: int = 0
-    """What its running work cannot do without: the lowest settable caps, less the floor."""
+    """The minimum for running jobs: the lowest settable caps minus the floor."""
     maximum_watts: int = 0
-    """What its hardware can draw at most."""
+    """The hardware's maximum draw."""
     priority: int = 1
-    """Class of its most important work: 0 (first) to 3."""
+    """Priority class of the most important job: 0 (highest) to 3."""
     gain_ratio: float = 1.0
-    """Its performance per watt beside that of the others; `GAIN_RATIO_MIN` to `GAIN_RATIO_MAX`."""
+    """Relative performance per watt, from `GAIN_RATIO_MIN` to `GAIN_RATIO_MAX`."""
     gang: str = ""
-    """Nodes with the same text do one synchronous job; empty for none."""
+    """Shared by nodes that run one synchronous job; empty for none."""
 
     @property
     def weight(self) -> float:
-        """How much it counts where there is not enough for all."""
+        """The node's weight in fair sharing."""
         gain = min(GAIN_RATIO_MAX, max(GAIN_RATIO_MIN, self.gain_ratio))
         return PRIORITY_WEIGHTS[min(max(self.priority, 0), len(PRIORITY_WEIGHTS) - 1)] * gain
 
@@ -66,25 +58,25 @@ NOTHING_WANTED = Wants(demand_watts=0)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Row:
-    """One node's account, as it says itself."""
+    """A node's report of its own power account."""
 
     node_id: NodeId
     stamp: int
-    """Its incarnation in the upper bits, then a count: the higher is the newer."""
+    """Orders reports: the incarnation in the upper bits, then a counter."""
     epoch: Epoch
     shares: int
-    """What it owns, less what it prepares to give."""
+    """The balance minus reservations."""
     version: BudgetVersion
-    """The newest budget that its hardware has complied with."""
+    """The newest budget that the node's hardware enforces."""
     wants: Wants = NOTHING_WANTED
     is_refusing: bool = False
-    """Its hardware does not lower: plan around what it holds."""
+    """Whether the node cannot lower its cap, which excludes it from rebalancing."""
     is_frozen: bool = False
-    """It has said its last word in this epoch."""
+    """Whether the account is frozen for epoch closing or is untrusted."""
     promises: tuple[Promise, ...] = ()
     credits: tuple[Credit, ...] = ()
 
     @property
     def life(self) -> int:
-        """How often its node had started with its book when it said this."""
+        """The ledger incarnation that produced this report."""
         return self.stamp >> STAMP_BITS

@@ -1,9 +1,4 @@
-"""What the states of a rack's nodes come to.
-
-Its own file because the speaker of a rack, `cluster status` on any of its nodes and the simulations
-must add up alike. A node that did not tell is not counted as 0: each sum says over how many nodes
-it is. It must not know who asks.
-"""
+"""Aggregates node states into a rack summary. Missing values are never counted as 0."""
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
@@ -17,17 +12,17 @@ UNDECREED = RackPower()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Heard:
-    """One node of the rack as somebody sees it."""
+    """A node's membership status and last known state."""
 
     status: str
-    """By membership: ``alive``, ``suspect`` ..."""
+    """Membership status, such as ``alive`` or ``suspect``."""
     state: NodeState | None
     age_seconds: float | None
-    """Since the state came."""
+    """Time since the state arrived."""
 
 
 def summarise(rack: RackId, nodes: Sequence[Heard], *, power: RackPower = UNDECREED) -> RackState:
-    """The rack at one instant; nodes that are gone count by state, and with their jobs alone."""
+    """Summarize a rack. Nodes that are not live contribute only status and held job counts."""
     here = [one for one in nodes if one.status in ("alive", "degraded", "suspect")]
     states = [one.state for one in here if one.state is not None]
     temperatures = [
@@ -72,7 +67,7 @@ def summarise(rack: RackId, nodes: Sequence[Heard], *, power: RackPower = UNDECR
 
 
 def add_jobs(counts: Sequence[JobCounts]) -> JobCounts:
-    """All of them together; what nobody told stays unknown."""
+    """Sum job counts; a count that no node reports stays None."""
     return JobCounts(
         running=_sum(one.running for one in counts),
         migrating=_sum(one.migrating for one in counts),

@@ -1,13 +1,9 @@
-"""The other target: the split that gets the most work done, instead of the fairest one.
+"""Throughput-maximizing allocation, an alternative to `fair_share` that needs fitted curves.
 
-Its own file because it is an option that needs a fitted curve of every node; the target of `share`
-needs none. Minima, parking, gangs and what becomes of the rest are as there. It must not know who
-fitted the curves.
+Throughput is concave in power, so the optimum equalizes marginal gain; bisection finds that
+multiplier. Floating-point differences between nodes amount to a share or two, far below the
+deadband. Minima, parking, gangs and surplus follow `fair_share`.
 
-Each node's work is a concave function of its watts, so the sum is largest where one more watt is
-worth the same everywhere. That common worth (the multiplier) is found by bisection.
-Powers are not rounded alike by every library, so two nodes may differ by a share or two: far below
-what is worth a transfer.
 Source: S. Boyd and L. Vandenberghe, Convex Optimization, section 5.5.3 (the KKT conditions).
 """
 
@@ -27,29 +23,28 @@ from cluster.rack.fair_share import (
 from cluster.rack.rows import Wants
 
 BISECTIONS = 96
-"""Halvings of the multiplier's logarithm: enough to tell two shares of 10**9 apart."""
+"""Bisection steps on the multiplier's logarithm; resolves one share in 10**9."""
 WORTH_LOG_MAX = 64.0
-"""As a power of two: above the worth of any first share, below the worth of any last one."""
+"""Bounds the absolute base-2 logarithm of any share's marginal gain."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Curve:
-    """How much work a node does at so many watts, beside what it does at its maximum.
+    """Relative throughput as a function of p, the fraction of maximum power.
 
-    ``((p - start) / (1 - start)) ** exponent``, with p as a ratio of the maximum; nothing below
-    `start_ratio`, and no more above `knee_ratio` than at it.
+    ``((p - start) / (1 - start)) ** exponent``: zero below `start_ratio`, flat above `knee_ratio`.
     """
 
     start_ratio: float = 0.0
-    """Watts that are gone before any work is done; below 1."""
+    """Fixed power overhead; below 1."""
     exponent: float = 1.0
-    """Above 0, and at most 1: then it is concave."""
+    """In (0, 1], which keeps the curve concave."""
     knee_ratio: float = 1.0
-    """Where more watts begin to be of no use; above `start_ratio`."""
+    """The saturation point; above `start_ratio`."""
 
 
 STRAIGHT = Curve()
-"""Of a node without a fitted one: each watt is worth the same."""
+"""The linear default for nodes without a fitted curve."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,22 +52,22 @@ class _Slope:
     """One claimant's curve in shares."""
 
     claim: Claim
-    """From its minimum to where more is of no use to it."""
+    """Ranges from the minimum to the saturation point."""
     start: float
     span: float
     """From the start to the maximum."""
     exponent: float
 
     def part_at(self, worth: float) -> int:
-        """The most shares of which each is still worth so much."""
+        """Return the largest allocation whose marginal gain is at least `worth`."""
         weight, low, high = self.claim
         if self.span <= 0:
             return low
         first = weight * self.exponent / self.span
         if self.exponent >= 1.0:
             return high if first >= worth else low
-        # w a / span * ((x - start) / span) ** (a - 1) = worth, solved for x; the power is kept
-        # below 1, where it cannot overflow: beyond the maximum nothing is wanted.
+        # Solve w a / span * ((x - start) / span) ** (a - 1) = worth for x. Clamping the base to 1
+        # avoids overflow and stops at the maximum.
         ratio = min(1.0, first / worth) ** (1.0 / (1.0 - self.exponent))
         return min(high, max(low, int(self.start + self.span * ratio)))
 
@@ -83,9 +78,9 @@ def throughput_target(
     budget_watts: int,
     curves: Mapping[NodeId, Curve],
 ) -> dict[NodeId, int]:
-    """What each should own for the most work in sum, weighted; exactly `total_shares`.
+    """Return targets that maximize weighted throughput and sum to `total_shares`.
 
-    A gang is judged by the curve of its lowest id: its ranks do the same work.
+    A gang uses the curve of its lowest node ID, since its ranks do the same work.
     """
     claimants = claimants_of(wants, budget_watts)
     stopped = parked_of(total_shares, claimants)
@@ -113,7 +108,7 @@ def _slope(one: Claimant, curve: Curve) -> _Slope:
 
 
 def _parts(total: int, slopes: Sequence[_Slope]) -> tuple[int, ...]:
-    """What each gets where one more share is worth the same to all who are between their bounds."""
+    """Allocate so that all claimants strictly within their bounds have equal marginal gain."""
     fewest = [slope.claim.low for slope in slopes]
     most = [slope.claim.high for slope in slopes]
     if sum(fewest) <= total < sum(most):
@@ -125,7 +120,7 @@ def _parts(total: int, slopes: Sequence[_Slope]) -> tuple[int, ...]:
                 cheap, most = middle, parts
             else:
                 dear, fewest = middle, parts
-    # What is between the two is worth the same, as on straight curves: shared out by weight.
+    # The remainder has equal marginal gain, as on linear curves, so split it by weight.
     return water_fill(
         total,
         [

@@ -1,9 +1,7 @@
-"""Node and rack states to bytes and back.
+"""Encoding of node and rack states.
 
-Its own file because the bytes outlive a version: fields are only appended, what is missing has its
-default, what follows is passed over, so agents of two versions understand each other. Documents
-hold whole numbers only: measured values are sent in tenths, ratios in thousandths. It must not know
-who sends them.
+For mixed-version clusters, fields are only appended, missing fields have defaults and extra fields
+are ignored. Measurements are sent as integer tenths, ratios as thousandths.
 """
 
 import contextlib
@@ -43,12 +41,12 @@ _COUNTS_MAX = 16
 _ROWS_MAX = 8
 _CHANGES_MAX = 8
 _WAITING_AT = 25
-"""Where a node's state says how many jobs do not run: it came long after those that do."""
+"""Field index of the counts of non-running jobs."""
 _Value = TypeVar("_Value")
 
 
 def encode_node_state(state: NodeState) -> bytes:
-    """At most 1000 bytes for 16 GPUs, and what the rows of rack power take."""
+    """Encode a node state: at most 1000 bytes for 16 GPUs, plus power account reports."""
     fields: tuple[Value, ...] = (
         _FORMAT,
         _cut(state.agent_version),
@@ -89,11 +87,7 @@ def encode_node_state(state: NodeState) -> bytes:
 
 
 def decode_node_state(data: bytes) -> NodeState:
-    """How a node says that it is.
-
-    Raises:
-        Malformed: it is no state that this version reads.
-    """
+    """Decode a node state, or raise `Malformed`."""
     document = _document(data)
     fields, later = _Fields(document, start=1), _Fields(document, start=_WAITING_AT + 1)
     return NodeState(
@@ -127,7 +121,7 @@ def decode_node_state(data: bytes) -> NodeState:
 
 
 def encode_rack_state(state: RackState) -> bytes:
-    """About 150 bytes."""
+    """Encode a rack summary in about 150 bytes."""
     fields: tuple[Value, ...] = (
         _FORMAT,
         state.rack,
@@ -151,11 +145,7 @@ def encode_rack_state(state: RackState) -> bytes:
 
 
 def decode_rack_state(data: bytes) -> RackState:
-    """How a rack's speaker says that it is.
-
-    Raises:
-        Malformed: it is no state that this version reads.
-    """
+    """Decode a rack summary, or raise `Malformed`."""
     fields = _Fields(_document(data), start=1)
     state = RackState(
         rack=parse_rack(fields.text()),
@@ -169,7 +159,7 @@ def decode_rack_state(data: bytes) -> RackState:
         temperature_max_celsius=fields.scaled(_TENTHS),
         versions=fields.array(_read_count, _COUNTS_MAX),
     )
-    # What an earlier version does not send.
+    # Older versions omit these fields.
     stranded_watts, grade = fields.scaled(_TENTHS), fields.text()
     return replace(
         state,
@@ -179,7 +169,7 @@ def decode_rack_state(data: bytes) -> RackState:
 
 
 class _Fields:
-    """The fields of an array one after the other; None for what an earlier version did not send."""
+    """Reads array fields in sequence; missing fields are None."""
 
     def __init__(self, fields: Sequence[Value], start: int = 0) -> None:
         self._fields = fields
@@ -190,7 +180,7 @@ class _Fields:
         return self._fields[self._at - 1] if self._at <= len(self._fields) else None
 
     def at(self, place: int) -> Value:
-        """A field out of turn."""
+        """Read a field by index without advancing."""
         return self._fields[place] if place < len(self._fields) else None
 
     def scaled(self, scale: int) -> float | None:
@@ -198,7 +188,7 @@ class _Fields:
         return None if value is None else value / scale
 
     def scaled_or_none(self, scale: int) -> float | None:
-        """One that cannot be read is left out, since the rest of the state stands."""
+        """Like `scaled`, but return None for an invalid value."""
         try:
             return self.scaled(scale)
         except Malformed:
@@ -207,7 +197,7 @@ class _Fields:
     def count(self) -> int | None:
         value = _read_number(self.next())
         if value is not None and value < 0:
-            raise Malformed("a state that counts below nothing")
+            raise Malformed("state has a negative count")
         return value
 
     def text(self) -> str:
@@ -226,7 +216,7 @@ class _Fields:
         if value is None:
             return ()
         if not isinstance(value, tuple) or len(value) > count_max:
-            raise Malformed("a state with an array that is too long, or none")
+            raise Malformed("state has an invalid or oversized array")
         return tuple(read(one) for one in value)
 
 
@@ -245,7 +235,7 @@ def _encode_gpu(gpu: GpuDigest) -> Value:
 
 def _decode_gpu(value: Value) -> GpuDigest:
     if not isinstance(value, tuple):
-        raise Malformed("a state with a GPU that is none")
+        raise Malformed("state has an invalid GPU entry")
     fields = _Fields(value)
     return GpuDigest(
         index=fields.count() or 0,
@@ -260,7 +250,7 @@ def _decode_gpu(value: Value) -> GpuDigest:
 
 
 def _decode_rows(value: Value) -> tuple[tuple[CurrencyId, Row], ...]:
-    """Rows that can be read; one that cannot is left out, since the rest of the state stands."""
+    """Decode account reports, skipping invalid ones."""
     rows: list[tuple[CurrencyId, Row]] = []
     for one in value[:_ROWS_MAX] if isinstance(value, tuple) else ():
         match one:
@@ -273,9 +263,9 @@ def _decode_rows(value: Value) -> tuple[tuple[CurrencyId, Row], ...]:
 
 
 def _cut_silence(later: tuple[Value, ...]) -> tuple[Value, ...]:
-    """Without what says nothing at the end: it is sent each second, and read as it is missing."""
+    """Drop trailing default fields to save bandwidth."""
     end = len(later)
-    while end and (later[end - 1] in (None, (), "") or later[end - 1] is False):  # 0 is told
+    while end and (later[end - 1] in (None, (), "") or later[end - 1] is False):  # keep 0
         end -= 1
     return later[:end]
 
@@ -286,7 +276,7 @@ def _encode_waiting(jobs: JobCounts) -> Value:
 
 
 def _decode_jobs(running: int | None, waiting: Value) -> JobCounts:
-    """`waiting` are the counts of those that do not run: an earlier version tells none."""
+    """Build job counts. Older versions omit `waiting`, the counts of non-running jobs."""
     fields = _Fields(waiting if isinstance(waiting, tuple) else ())
     return JobCounts(
         running=running, migrating=fields.count(), held=fields.count(), queued=fields.count()
@@ -306,7 +296,7 @@ def _decode_total(value: Value) -> Total:
     if value is None:
         return Total()
     if not isinstance(value, tuple):
-        raise Malformed("a state with a sum that is none")
+        raise Malformed("state has an invalid total")
     fields = _Fields(value)
     return Total(
         value=fields.scaled(_TENTHS),
@@ -319,7 +309,7 @@ def _decode_total(value: Value) -> Total:
 def _document(data: bytes) -> Sequence[Value]:
     document = decode_document(data)
     if not document or document[0] != _FORMAT:
-        raise Malformed("a state of a format that this version does not read")
+        raise Malformed("unsupported state format")
     return document
 
 
@@ -346,4 +336,4 @@ def _read_count(value: Value) -> tuple[str, int]:
         case (str() as name, int() as count) if count >= 0 and not isinstance(count, bool):
             return _read_text(name), count
         case _:
-            raise Malformed("a state with a count that is none")
+            raise Malformed("state has an invalid count")

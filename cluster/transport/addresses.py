@@ -1,9 +1,7 @@
-"""HOST:PORT texts and what the kernel calls the same places.
+"""Conversion between HOST:PORT strings and socket addresses, without name resolution.
 
-Its own file because datagrams, streams and whoever binds sockets must write one place in one way:
-gossip compares addresses as texts. IPv4 over an IPv6 socket is written as IPv4, an IPv6 address in
-its shortest form and in brackets. It must not know sockets, names of hosts (they are resolved
-elsewhere), or who is at an address.
+Gossip compares addresses as strings, so they are canonical: IPv4-mapped addresses are written as
+IPv4, and IPv6 addresses are compressed and bracketed.
 """
 
 import ipaddress
@@ -15,18 +13,14 @@ from cluster.base.errors import Malformed
 from cluster.gossip.messages import Address
 
 SocketAddress: TypeAlias = tuple[str, int] | tuple[str, int, int, int]
-"""As `bind`, `sendto` and `recvfrom` of IPv4 and IPv6 sockets have it."""
+"""An IPv4 or IPv6 address tuple of the `socket` module."""
 
 _WRITTEN = re.compile(r"(?:\[([^\[\]]+)\]|([^\[\]:]+)):([0-9]{1,5})")
 _MAPPED = "::ffff:"
 
 
 def split_address(text: str) -> tuple[str, int]:
-    """The host, without brackets, and the port.
-
-    Raises:
-        Malformed: it is not HOST:PORT.
-    """
+    """Split HOST:PORT, removing IPv6 brackets, or raise `Malformed`."""
     match = _WRITTEN.fullmatch(text)
     port = int(match.group(3)) if match else 65_536
     if match is None or port > 65_535:
@@ -36,7 +30,7 @@ def split_address(text: str) -> tuple[str, int]:
 
 
 def join_address(host: str, port: int) -> Address:
-    """The one text for a place; a host that is a name stays as it is."""
+    """Format a canonical HOST:PORT. Host names are left unchanged."""
     if host.startswith(_MAPPED) and "." in host:
         host = host.removeprefix(_MAPPED)
     if ":" in host:
@@ -48,7 +42,7 @@ def join_address(host: str, port: int) -> Address:
 
 
 def is_ip(host: str) -> bool:
-    """Whether a host is an IP address, and no name."""
+    """Whether `host` is an IP address literal."""
     try:
         ipaddress.ip_address(host)
     except ValueError:
@@ -57,12 +51,12 @@ def is_ip(host: str) -> bool:
 
 
 def one_host(host: str) -> str | None:
-    """A host that is one IP address; None where it stands for all, or is a name."""
+    """Return `host` if it is a specific IP address; None for a wildcard or a name."""
     return host if is_ip(host) and not ipaddress.ip_address(host).is_unspecified else None
 
 
 def read_socket_address(where: SocketAddress) -> Address:
-    """The text for what a socket gave. A link-local address keeps the number of its link."""
+    """Format a socket address, keeping any IPv6 scope ID."""
     host, port = where[0], where[1]
     if len(where) == 4 and where[3] and "%" not in host:
         host = f"{host}%{where[3]}"
@@ -70,7 +64,7 @@ def read_socket_address(where: SocketAddress) -> Address:
 
 
 def to_socket_address(address: Address, family: int) -> SocketAddress | None:
-    """Where a socket of this family sends for an address; None if it cannot, or it is a name."""
+    """Convert an address for a socket family; None for a host name or an unusable address."""
     try:
         host, port = split_address(address)
         plain, _, link = host.partition("%")

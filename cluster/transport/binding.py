@@ -1,9 +1,4 @@
-"""The sockets of a node: one for datagrams and one for streams, on the same port number.
-
-Its own file because what a socket needs before its first use is the same knowledge for both: which
-family, who else may use the port, how much the kernel keeps, that refusals are to be told. It must
-not know what is sent, nor how the operator writes an address.
-"""
+"""Binds a node's UDP and TCP sockets to the same port."""
 
 import contextlib
 import errno
@@ -15,10 +10,10 @@ from cluster.base.files import IdentityUnusable, replace_file
 from cluster.transport.addresses import SocketAddress
 
 RECEIVE_BUFFER_BYTES = 1024 * 1024
-"""About 900 datagrams as the kernel counts: what 70 peers send in a pause of a second."""
+"""About 900 datagrams with kernel overhead: one second of traffic from 70 peers."""
 STREAM_BACKLOG = 128
 WRITE_STALL_MILLISECONDS = 30_000
-"""How long the kernel keeps what a peer does not acknowledge."""
+"""Timeout for unacknowledged TCP data."""
 
 IP_RECVERR = 11
 IPV6_RECVERR = 25
@@ -29,7 +24,7 @@ _PORT_TRIES = 32
 
 
 class BindError(Exception):
-    """A socket cannot be had; one line that says why and what to do."""
+    """A socket could not be bound."""
 
     def __init__(self, line: str, *, errno_number: int = 0) -> None:
         super().__init__(line)
@@ -37,20 +32,17 @@ class BindError(Exception):
 
 
 def open_udp_socket(host: str, port: int) -> socket.socket:
-    """A non-blocking socket for datagrams that is told of refused ports.
+    """Open a non-blocking UDP socket that reports ICMP errors, or raise `BindError`.
 
-    Port 0 is any free one. The host `::` stands for every address of both families.
-
-    Raises:
-        BindError: the port is taken, needs privilege, or the host is not ours.
+    Port 0 selects a free port; host `::` binds all IPv4 and IPv6 addresses.
     """
     opened = _open(host, port, socket.SOCK_DGRAM)
     try:
-        # Over an IPv6 socket, refusals of IPv4 destinations are asked for separately.
+        # Also needed on IPv6 sockets, for errors from IPv4 destinations.
         opened.setsockopt(socket.IPPROTO_IP, IP_RECVERR, 1)
         if opened.family == socket.AF_INET6:
             opened.setsockopt(socket.IPPROTO_IPV6, IPV6_RECVERR, 1)
-        # After a pause, what came during it can be told from what came since; only an aid.
+        # Optional timestamps identify datagrams that were queued during a pause.
         with contextlib.suppress(OSError):
             opened.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
         _raise_buffer(opened)
@@ -61,11 +53,7 @@ def open_udp_socket(host: str, port: int) -> socket.socket:
 
 
 def open_tcp_socket(host: str, port: int) -> socket.socket:
-    """A non-blocking listening socket for streams.
-
-    Raises:
-        BindError: as for datagrams.
-    """
+    """Open a non-blocking listening TCP socket, or raise `BindError`."""
     opened = _open(host, port, socket.SOCK_STREAM)
     try:
         opened.listen(STREAM_BACKLOG)
@@ -76,11 +64,7 @@ def open_tcp_socket(host: str, port: int) -> socket.socket:
 
 
 def open_both_sockets(host: str, port: int) -> tuple[socket.socket, socket.socket]:
-    """For datagrams and for streams, on one port number; with port 0 on one that is free for both.
-
-    Raises:
-        BindError: as for either.
-    """
+    """Open UDP and TCP sockets on one port (0 selects a free one), or raise `BindError`."""
     for attempt in range(_PORT_TRIES):
         datagrams = open_udp_socket(host, port)
         try:
@@ -112,7 +96,7 @@ def _bind(family: int, kind: socket.SocketKind, where: SocketAddress) -> socket.
     opened = socket.socket(family, kind)
     try:
         if kind == socket.SOCK_STREAM:
-            # For datagrams the same option would let a second process take the port as well.
+            # TCP only: on UDP this would let another process bind the same port.
             opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             # Accepted connections inherit it.
             opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, WRITE_STALL_MILLISECONDS)
@@ -127,7 +111,7 @@ def _bind(family: int, kind: socket.SocketKind, where: SocketAddress) -> socket.
 
 
 def _raise_buffer(opened: socket.socket) -> None:
-    """Past the machine's limit where that is allowed, else up to it."""
+    """Enlarge the receive buffer, beyond the system limit if privileged."""
     with contextlib.suppress(OSError):
         opened.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
     with contextlib.suppress(OSError):
@@ -148,16 +132,12 @@ def _explain(error: OSError, host: str, port: int, protocol: str) -> BindError:
 
 
 PORT = "port"
-"""In the state folder."""
+"""File in the state directory that stores an automatically selected port."""
 _DIGITS_MAX = 5
 
 
 def open_same_sockets(host: str, port: int, folder: Path) -> tuple[socket.socket, socket.socket]:
-    """As `open_both_sockets`; port 0 is that of the last life, if it is free, else any free one.
-
-    Raises:
-        BindError: as there.
-    """
+    """Like `open_both_sockets`, but port 0 reuses the previous run's port if it is free."""
     if port != 0:
         return open_both_sockets(host, port)
     kept = _read(folder / PORT)
@@ -165,7 +145,7 @@ def open_same_sockets(host: str, port: int, folder: Path) -> tuple[socket.socket
         with contextlib.suppress(BindError):
             return open_both_sockets(host, kept)
     sockets = open_both_sockets(host, 0)
-    with contextlib.suppress(IdentityUnusable):  # the next life looks for another one
+    with contextlib.suppress(IdentityUnusable):  # the next run then selects a new port
         replace_file(folder / PORT, b"%d\n" % sockets[0].getsockname()[1])
     return sockets
 

@@ -1,9 +1,6 @@
-"""One TLS connection between two nodes: frames both ways, after each has said who it is.
+"""A framed, mutually authenticated TLS connection with bounded buffers.
 
-Its own file because caller and called say and check the same. Whatever a peer or the network does
-wrong here ends in one exception with one line, `StreamFailed`; what a frame cannot be is
-`Malformed`. Of what comes in and of what goes out, a few frames are held.
-Deadlines are the caller's. It must not know what is asked, nor whether the peer is allowed to ask.
+Connection errors raise `StreamFailed` and invalid frames raise `Malformed`. Callers set timeouts.
 """
 
 import ssl
@@ -18,39 +15,39 @@ from cluster.gossip.messages import Address
 from cluster.transport.stream_frames import Frame, FrameReader, Hello, decode_frame, encode_frame
 
 Introduce = Callable[[Address], Hello]
-"""What this node says of itself to whom it sees at an address."""
+"""Builds the local hello frame for a peer at the given address."""
 
 _SENT_TOGETHER_BYTES = 128 * 1024
-"""Of frames that follow each other: each sending costs a turn of the scheduler."""
+"""Frames are batched up to this size, since each send costs a scheduler pass."""
 
 
 class StreamFailed(Exception):
-    """The other side could not be talked to; one line that says where and why."""
+    """Communication with a peer failed."""
 
 
 class StreamRefused(StreamFailed):
-    """The other side answered that it will not; the line ends with its own words."""
+    """The peer rejected a request; the message ends with its reason."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PeerHello:
-    """Who is at the other end. That it holds the key is proved, and nothing else."""
+    """A peer that has proved possession of its key, but not yet its membership."""
 
     hello: Hello
     source: Address
-    """Where its end of the connection is; the port of a caller is a passing one."""
+    """The remote socket address; a client's port is ephemeral."""
 
 
 @dataclass(slots=True)
 class StreamTraffic:
-    """Bytes of frames since the start, without those of TLS, TCP and IP."""
+    """Frame byte counters, excluding TLS, TCP and IP overhead."""
 
     received_bytes_total: int = 0
     sent_bytes_total: int = 0
 
 
 class Conversation:
-    """One connection, at either end."""
+    """The client or server end of a peer connection."""
 
     def __init__(
         self,
@@ -61,18 +58,18 @@ class Conversation:
         is_server: bool,
         traffic: StreamTraffic,
     ) -> None:
-        # Nobody waits for the other's good-bye: each answer ends with a frame that says so.
+        # close_notify is unnecessary, because every response has an end frame.
         self._stream = trio.SSLStream(stream, context, server_side=is_server, https_compatible=True)
         self._peer_address = peer_address
         self._traffic = traffic
         self._reader = FrameReader()
 
     async def begin(self, introduce: Introduce) -> PeerHello:
-        """Shake hands, and tell each other who one is.
+        """Perform the TLS handshake and exchange hello frames.
 
         Raises:
-            StreamFailed: the peer is a stranger, or the connection broke.
-            Malformed: it did not say hello, or not with the certificate that TLS has seen.
+            StreamFailed: the certificate is untrusted or the connection failed.
+            Malformed: the hello is missing or does not match the TLS certificate.
         """
         own = introduce(self._peer_address)
         with _one_line():
@@ -80,27 +77,19 @@ class Conversation:
         await self.send(own)
         hello = await self.receive()
         if hello is None:
-            raise StreamFailed("closed before it said who it is")
+            raise StreamFailed("connection closed during the handshake")
         if not isinstance(hello, Hello):
-            raise Malformed("a first frame that is no hello")
+            raise Malformed("first frame is not a hello")
         if self._stream.getpeercert(binary_form=True) != hello.certificate:
-            raise Malformed("a hello with another certificate than that of the connection")
+            raise Malformed("hello certificate differs from the TLS certificate")
         return PeerHello(hello=hello, source=self._peer_address)
 
     async def send(self, frame: Frame) -> None:
-        """Send one frame; waits for as long as the peer does not read.
-
-        Raises:
-            StreamFailed: the connection broke.
-        """
+        """Send a frame, blocking while the peer does not read."""
         await self._send(encode_frame(frame))
 
     async def send_many(self, frames: Iterable[Frame]) -> None:
-        """Send these one after another; small ones together, since each sending costs.
-
-        Raises:
-            StreamFailed: the connection broke.
-        """
+        """Send frames in order, batching small ones."""
         held = bytearray()
         for frame in frames:
             held += encode_frame(frame)
@@ -116,12 +105,7 @@ class Conversation:
         self._traffic.sent_bytes_total += len(data)
 
     async def receive(self) -> Frame | None:
-        """The next frame of a known kind; None if the peer has closed between two.
-
-        Raises:
-            StreamFailed: the connection broke, or closed within a frame.
-            Malformed: what came is no frame.
-        """
+        """Return the next frame of a known kind, or None if the peer closed between frames."""
         while True:
             document = self._reader.next_document()
             if document is not None:
@@ -133,13 +117,13 @@ class Conversation:
                 data = await self._stream.receive_some()
             if not data:
                 if self._reader.is_within_frame:
-                    raise StreamFailed("closed within a frame")
+                    raise StreamFailed("connection closed within a frame")
                 return None
             self._traffic.received_bytes_total += len(data)
             self._reader.feed(bytes(data))
 
     async def cut(self) -> None:
-        """Close at once; also when the caller is being cancelled."""
+        """Close immediately, even under cancellation."""
         with trio.CancelScope(shield=True):
             await trio.aclose_forcefully(self._stream)
 
@@ -162,17 +146,21 @@ def _one_line() -> Iterator[None]:
     except trio.BrokenResourceError as error:
         raise StreamFailed(_explain(error.__cause__)) from None
     except trio.ClosedResourceError:
-        raise StreamFailed("closed on this side") from None
+        raise StreamFailed("connection closed locally") from None
 
 
 def _explain(cause: BaseException | None) -> str:
     if isinstance(cause, ssl.SSLCertVerificationError):
-        return f"its certificate is not of this cluster ({cause.verify_message})"
+        return f"peer certificate is not from this cluster ({cause.verify_message})"
     if isinstance(cause, ssl.SSLEOFError):
-        return "closed before it said who it is; it may have too many connections"
+        return "connection closed during the handshake; the peer may have too many connections"
     if isinstance(cause, ssl.SSLError):
         reason = (cause.reason or "not TLS").lower().replace("_", " ")
-        return f"it refuses our certificate ({reason})" if "alert" in reason else f"TLS: {reason}"
+        return (
+            f"peer rejected this node's certificate ({reason})"
+            if "alert" in reason
+            else f"TLS: {reason}"
+        )
     if isinstance(cause, OSError) and cause.strerror:
         return cause.strerror.lower()
-    return "the connection broke"
+    return "connection lost"

@@ -1,19 +1,11 @@
-"""Callers: how long each may hold a place that others want, and how many may knock.
+"""Limits on inbound peer connections.
 
-Its own file because it is what others can cost a node's streams. The rules:
-
-1. Whoever has not said yet who it is waits in one of two rows: one for addresses where members are,
-   one for all others. So strangers take no place from a member.
-2. While there is room in a row, a caller has the whole time of a handshake. Once there is none, the
-   next takes the place of one that has been silent for a while, or of one from the network that
-   has most of them: a single network may fill a row, as a mass join behind one address does, but
-   keeps nobody else out.
-3. A handshake costs both ends. So many in a second are begun for one network, and for all that are
-   no member's together.
-4. Whoever has said who it is has a place of its own; each node a few, from however many addresses
-   it calls. One that is idle gives it to the next of them, never to a stranger.
-
-It must not know sockets, nor what is said.
+1. Handshakes from member addresses and from other addresses use separate pools.
+2. In a full pool, a new connection evicts a stalled one or one from the network with the most. One
+  network can fill a pool, as in a mass join behind NAT, but cannot lock others out.
+3. Handshakes are rate-limited per network and across all non-member addresses.
+4. Authenticated connections have their own pool and a per-node limit. Only another authenticated
+  connection can evict an idle one.
 """
 
 import ipaddress
@@ -29,14 +21,14 @@ from cluster.base.structs import dataclass
 from cluster.gossip.messages import Address
 
 _IPV6_NETWORK_BITS = 64
-"""What a single machine commonly has. Source: RFC 4291, section 2.5.4."""
+"""The prefix commonly assigned to one machine (RFC 4291, section 2.5.4)."""
 _NETWORKS_MAX = 4096
 _HOSTS_SECONDS = 1.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pace:
-    """So many in a moment, and so many a second in the long run."""
+    """A token bucket's burst size and refill rate."""
 
     burst_count: float
     per_second: float
@@ -44,20 +36,20 @@ class Pace:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DoorstepLimits:
-    """How many callers, and how often."""
+    """Connection count and handshake rate limits."""
 
     known_max: int = 256
-    """A crowd that joins through one member waits there together."""
+    """Authenticated connections; must accommodate a join batch."""
     known_per_node_max: int = 8
-    """From wherever it calls; a node needs one, and a few while the network cuts some."""
+    """Across all source addresses. A node needs one, plus spares for broken connections."""
     waiting_max: int = 256
-    """In each row."""
+    """Pending handshakes per pool."""
     patience_seconds: float = 1.0
-    """For a handshake where others want the place; a hundred times what an idle machine needs."""
+    """Age at which a handshake can be evicted; 100 times its duration on an idle machine."""
     per_network: Pace = Pace(burst_count=500.0, per_second=20.0)
-    """Some hundreds that join behind one address are let in at once."""
+    """Allows hundreds of simultaneous joins from behind one address."""
     all_strangers: Pace = Pace(burst_count=1000.0, per_second=50.0)
-    """A handshake takes 2 ms of a processor here: a tenth of one, in the long run."""
+    """At 2 ms of CPU per handshake, a sustained 10% of a core."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,7 +60,7 @@ class _Caller:
 
 
 class Doorstep:
-    """Who is waiting to be known, and who is known and asks nothing; the earliest first."""
+    """Tracks pending and idle connections, evicting the oldest first."""
 
     def __init__(
         self,
@@ -76,7 +68,7 @@ class Doorstep:
         *,
         is_at_member: Callable[[str], bool] = lambda _host: False,
     ) -> None:
-        """`is_at_member` tells whether a member says that it is at a host."""
+        """`is_at_member` reports whether a member advertises a host."""
         self._limits = limits or DoorstepLimits()
         self._is_at_member = is_at_member
         self._waiting: dict[trio.CancelScope, _Caller] = {}
@@ -87,16 +79,16 @@ class Doorstep:
 
     @property
     def count(self) -> int:
-        """How many have a place."""
+        """The number of pending and authenticated connections."""
         return len(self._waiting) + self._known.total()
 
     @property
     def has_room(self) -> bool:
-        """Whether many more may come without anybody being turned away."""
+        """Whether the authenticated pool is less than three quarters full."""
         return 4 * self._known.total() < 3 * self._limits.known_max
 
     def admits(self, host: str) -> bool:
-        """Whether a caller from this host may say who it is, perhaps in the place of another."""
+        """Decide whether a host may start a handshake, evicting another if necessary."""
         caller = self._caller(host)
         if not self._is_in_pace(caller):
             return False
@@ -109,7 +101,7 @@ class Doorstep:
             return True
         networks = Counter(one.network for one in row.values())
         crowded, count = networks.most_common(1)[0]
-        has_most = count > networks[caller.network] + 1  # else two would take turns
+        has_most = count > networks[caller.network] + 1  # + 1 prevents mutual eviction
         latest = caller.since_seconds - self._limits.patience_seconds
         for scope, one in row.items():
             if one.since_seconds <= latest or (has_most and one.network == crowded):
@@ -119,11 +111,7 @@ class Doorstep:
 
     @contextmanager
     def stand(self, host: str, seconds: float) -> Iterator[None]:
-        """Somebody from this host says who it is.
-
-        Raises:
-            TooSlowError: not within the time, or not soon enough for those who came later.
-        """
+        """Hold a handshake slot. Raises `trio.TooSlowError` on timeout or eviction."""
         with trio.fail_after(seconds) as scope:
             self._waiting[scope] = self._caller(host)
             try:
@@ -133,10 +121,10 @@ class Doorstep:
 
     @contextmanager
     def know(self, node_id: NodeId | None) -> Iterator[bool]:
-        """A caller has said who it is; whether it may stay.
+        """Hold an authenticated slot, yielding whether the connection may stay.
 
-        Beyond its places, a node loses the connection that it has left idle longest; if it uses
-        all of them, the new one may not stay. Beyond all places, who has been idle longest goes.
+        At the per-node or total limit, the longest-idle connection under that limit is evicted. If
+        there is none, the new connection is rejected.
         """
         if self._known[node_id] >= self._limits.known_per_node_max:
             may_stay = self._send_away(node_id)
@@ -152,7 +140,7 @@ class Doorstep:
 
     @contextmanager
     def idle(self, node_id: NodeId | None, seconds: float) -> Iterator[None]:
-        """A known caller has no question; left early once the time is over or others want in."""
+        """Mark a connection idle. The block exits early on timeout or eviction."""
         with trio.move_on_after(seconds) as scope:
             self._idle[scope] = trio.current_time(), node_id
             try:
@@ -168,10 +156,10 @@ class Doorstep:
         )
 
     def _is_in_pace(self, caller: _Caller) -> bool:
-        """Members are not held up by what strangers have used."""
+        """Apply handshake rate limits. Member addresses are exempt from the shared limit."""
         now = caller.since_seconds
         own = self._paces.pop(caller.network, None) or _Allowance(self._limits.per_network)
-        self._paces[caller.network] = own  # the latest last
+        self._paces[caller.network] = own  # LRU order
         if len(self._paces) > _NETWORKS_MAX:
             del self._paces[next(iter(self._paces))]
         return own.take(now) and (caller.is_at_member or self._all_strangers.take(now))
@@ -193,16 +181,16 @@ class Doorstep:
 
 
 class MemberHosts:
-    """Whether a member says that it is at a host; read anew only where somebody has called."""
+    """A lazily refreshed set of the hosts that members advertise."""
 
     def __init__(self, places: Callable[[], Iterable[Address]]) -> None:
-        """`places` tells where all members are."""
+        """`places` returns all member addresses."""
         self._places = places
         self._hosts: frozenset[str] = frozenset()
         self._until_seconds = -math.inf
 
     def __call__(self, host: str) -> bool:
-        """Whether one is there."""
+        """Whether a member advertises this host."""
         now = trio.current_time()
         if now >= self._until_seconds:
             self._until_seconds = now + _HOSTS_SECONDS
@@ -211,7 +199,7 @@ class MemberHosts:
 
 
 class _Allowance:
-    """What is left of a pace."""
+    """A token bucket."""
 
     __slots__ = ("_at_seconds", "_left_count", "_pace")
 
@@ -221,7 +209,7 @@ class _Allowance:
         self._at_seconds = 0.0
 
     def take(self, now: float) -> bool:
-        """One more, if there is one."""
+        """Consume a token if available."""
         earned = (now - self._at_seconds) * self._pace.per_second
         self._left_count = min(self._pace.burst_count, self._left_count + earned)
         self._at_seconds = now
@@ -232,7 +220,7 @@ class _Allowance:
 
 
 def network_of(host: str) -> str:
-    """What counts as one source: an IPv4 address, or the IPv6 network that one machine has."""
+    """Return the rate limiting key: the IPv4 address or the IPv6 /64."""
     address = ipaddress.ip_address(host.partition("%")[0])
     if address.version == 4:
         return host

@@ -1,9 +1,4 @@
-"""Where this node is to be found, and where its seeds are: names looked up, again and again.
-
-Its own file because names and routes change while an agent runs: a seed's DNS name may point to a
-new machine, an address may be given by DHCP after the start. Looking up waits, so it happens in a
-thread, and what it finds is handed in. It must not know who is at an address.
-"""
+"""Name resolution and detection of the advertised address, both of which can change at runtime."""
 
 import fcntl
 import ipaddress
@@ -19,7 +14,7 @@ from cluster.gossip.messages import Address
 from cluster.transport.addresses import join_address, split_address, to_socket_address
 
 LookUp: TypeAlias = Callable[[Sequence[str]], Awaitable[tuple[Address, ...]]]
-"""All addresses of HOST:PORT texts."""
+"""Resolves HOST:PORT strings to addresses."""
 
 LOOKUP_SECONDS = 5.0
 _OBSERVED_MAX = 16
@@ -28,11 +23,11 @@ _SIOCGIFADDR = 0x8915
 """Source: linux/sockios.h; the answer is a `struct ifreq` (linux/if.h), 40 bytes on 64-bit."""
 _IFREQ_BYTES = 40
 _PROBES = (Address("192.0.2.1:9"), Address("[2001:db8::1]:9"))
-"""Addresses of documentation (RFC 5737, RFC 3849): nothing is sent, only the route is asked for."""
+"""Documentation addresses (RFC 5737, RFC 3849), used only for route lookups."""
 
 
 async def look_up(names: Sequence[str]) -> tuple[Address, ...]:
-    """All addresses of HOST:PORT texts; a name that is not found is left out for now."""
+    """Resolve HOST:PORT strings, skipping names that fail."""
     found: dict[Address, None] = {}
     for name in names:
         try:
@@ -58,11 +53,10 @@ async def _addresses(host: str) -> tuple[str, ...]:
 
 
 def own_address(bound: Address, advertised: Address | None, seeds: Sequence[Address]) -> Address:
-    """Where others find us: as announced, as bound, or as the route to a seed says.
+    """Choose the address to advertise, among families that the socket supports.
 
-    A socket that is bound to every address says nothing; then the first address on the way to a
-    seed, else on the way out, else of any network interface (a rack's network may lead nowhere),
-    else of this machine alone. Ways that the socket does not serve lead nowhere.
+    In order: the configured address, a specific bind address, the source of the route to a seed,
+    the source of the default route, any interface address, loopback.
     """
     if advertised is not None:
         return advertised
@@ -80,31 +74,27 @@ def own_address(bound: Address, advertised: Address | None, seeds: Sequence[Addr
 
 
 def is_served(address: Address, bound: Address) -> bool:
-    """Whether a socket bound there can send to an address, and be sent to from it.
-
-    One of IPv6 serves both families (`binding`), one of IPv4 only its own.
-    """
+    """Whether a socket bound to `bound` supports an address. IPv6 sockets are dual-stack."""
     family = socket.AF_INET6 if ":" in split_address(bound)[0] else socket.AF_INET
     return to_socket_address(address, family) is not None
 
 
 class Announced:
-    """Where a node says that it is: where its operator says, else as `own_address` finds out."""
+    """Tracks the advertised address, configured or detected."""
 
     def __init__(self, bound: Address, wanted: str | None, *, find: LookUp = look_up) -> None:
-        """`wanted` is HOST or HOST:PORT; without a port it is that of the socket."""
+        """`wanted` is HOST or HOST:PORT; the port defaults to the bound port."""
         self._look_up = find
         self._bound = bound
         self._wanted = wanted if wanted is None or _has_port(wanted) else _with_port(wanted, bound)
         self._latest: Address | None = None
         self.trouble: str | None = None
-        """Why the operator's word cannot be followed now, in one line."""
+        """Why the configured address is currently unusable, if it is."""
 
     async def find(self, seeds: Sequence[Address]) -> Address:
-        """Where that is now.
+        """Resolve the advertised address.
 
-        A name that is not found for a while does not move the node; of the addresses of a name the
-        one before is kept while it is among them, since answers come in any order.
+        The previous address is kept if resolution fails or still includes it, in any order.
         """
         if self._wanted is None:
             return own_address(self._bound, None, seeds)
@@ -117,21 +107,21 @@ class Announced:
             self.trouble = f"cluster_advertise: {self._wanted} is not found; check the name"
         elif not found:
             self.trouble = (
-                f"cluster_advertise: {self._wanted} has no IPv4 address, and cluster_bind is one; "
-                "bind [::] for both families"
+                f"cluster_advertise: {self._wanted} has no IPv4 address, but cluster_bind is IPv4 "
+                "only; bind [::] for both families"
             )
         return own_address(self._bound, self._latest, seeds)
 
 
 class Observed:
-    """Where peers see this node's calls come from."""
+    """Tracks this node's source address as seen by peers."""
 
     def __init__(self) -> None:
         self._hosts: dict[Address, str] = {}
-        """By peer; the latest last."""
+        """By peer, oldest first."""
 
     def note(self, peer: Address, seen: Address) -> None:
-        """A peer says where a call came from."""
+        """Record the source address that a peer observed."""
         try:
             host, _ = split_address(seen)
         except Malformed:
@@ -142,25 +132,25 @@ class Observed:
             self._hosts.pop(next(iter(self._hosts)))
 
     def elsewhere(self, announced: Address) -> str | None:
-        """Where most see this node, if that is not where it says that it is."""
+        """Return the most commonly observed host, if it differs from the advertised one."""
         seen = Counter(self._hosts.values()).most_common(1)
         own, _ = split_address(announced)
         if not seen or seen[0][0] == own:
             return None
         if is_own_host(seen[0][0]) and is_own_host(own):
-            return None  # a machine of several addresses calls from whichever is nearest
+            return None  # a multihomed host's source address depends on the route
         return seen[0][0]
 
 
 def is_own_host(host: str) -> bool:
-    """Whether this is an address of this machine: then nobody translates it on the way."""
+    """Whether the address belongs to this machine, which rules out NAT."""
     if not _is_ip(host):
         return False
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     with socket.socket(family, socket.SOCK_DGRAM) as asking:
         try:
             asking.bind((host, 0))
-        except (OSError, UnicodeError):  # a peer has written what stands behind a `%`
+        except (OSError, UnicodeError):  # the scope ID after `%` is untrusted
             return False
     return True
 
@@ -178,7 +168,7 @@ def _with_port(host: str, bound: Address) -> str:
 
 
 def _source_towards(host: str) -> str | None:
-    """Which address of this machine is used on the way to another."""
+    """Return the local source address of the route to `host`."""
     plain = host.partition("%")[0]
     if not _is_ip(plain):
         return None
@@ -192,13 +182,13 @@ def _source_towards(host: str) -> str | None:
 
 
 def _interface_addresses() -> list[str]:
-    """The first IPv4 address of each network interface that has one, loopback aside."""
+    """Return the first IPv4 address of each non-loopback interface."""
     found: list[str] = []
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asking:
         for _, name in socket.if_nameindex():
             try:
                 answer = fcntl.ioctl(asking, _SIOCGIFADDR, name.encode().ljust(_IFREQ_BYTES, b"\0"))
-            except OSError:  # it has none
+            except OSError:  # no IPv4 address
                 continue
             address = ipaddress.IPv4Address(answer[20:24])
             if not address.is_loopback:

@@ -1,8 +1,4 @@
-"""Where a node knocks: at its seeds by name, and where members were in the life before this one.
-
-Its own file because names point elsewhere while an agent runs, and because what was known of places
-must outlive lives in which nobody answered. It must not know who answers there.
-"""
+"""Seed addresses, from configured names and from members known before a restart."""
 
 import random
 from collections.abc import Mapping, Sequence
@@ -24,16 +20,16 @@ class Seeds:
         self._places: Mapping[NodeId, Address] = {}
         self._remembered: tuple[Address, ...] = ()
         self.named: tuple[Address, ...] = ()
-        """Where the names point now; what was found last while they are not found."""
+        """The last successfully resolved addresses."""
 
     def remember(self, places: Mapping[NodeId, Address], rng: random.Random) -> None:
-        """Where members were; some of them are worth a try when no seed answers."""
+        """Load persisted member addresses and sample some as fallback seeds."""
         self._places = dict(places)
         known = sorted(places.values())
         self._remembered = tuple(rng.sample(known, min(REMEMBERED_SEEDS_MAX, len(known))))
 
     async def look(self) -> bool:
-        """Look the names up; whether they point elsewhere now."""
+        """Resolve the names; return whether their addresses changed."""
         found = await self._look_up(self._names)
         if not found or found == self.named:
             return False
@@ -42,9 +38,9 @@ class Seeds:
 
     @property
     def all(self) -> tuple[Address, ...]:
-        """Where to knock."""
+        """Resolved seeds followed by fallback seeds."""
         return tuple(dict.fromkeys((*self.named, *self._remembered)))
 
     def places(self, met: Mapping[NodeId, Address]) -> Mapping[NodeId, Address]:
-        """Where everybody is, or was before this life: to be kept for the next one."""
+        """Merge current and previously persisted member addresses, for persistence."""
         return {**self._places, **met}

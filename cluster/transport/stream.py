@@ -1,10 +1,8 @@
-"""Streams between nodes: who calls, who is called, and what either may cost the other.
+"""Peer RPC over TLS, for data too large for a datagram.
 
-Its own file because every limit on a stranger stands here. What does not fit a datagram goes this
-way: certificates, full lists, detail. A caller asks one question after another on a connection; an
-answer is any number of parts and an end. Everything has a deadline, every buffer a bound, and what
-goes wrong in a connection ends that one alone. An error in what answers (a bug of ours) does not:
-it ends the server. It must not know what is asked, nor who may ask: the answerer judges that.
+Requests on a connection are sequential; a response is any number of parts and an end frame. All
+operations have timeouts and bounded buffers. A connection error closes only that connection, but an
+unexpected handler exception stops the server. Handlers do their own authorization.
 """
 
 import itertools
@@ -37,47 +35,48 @@ from cluster.transport.stream_frames import End, Fault, Part, Request
 from cluster.transport.tls import node_id_of
 
 Answerer: TypeAlias = Callable[[PeerHello, str, bytes], Awaitable[Iterable[bytes]]]
-"""Given who asks, the kind of the question and its body: the parts of the answer, each at most
-`stream_frames.BODY_BYTES_MAX`. Raises `PeerFault` to refuse; the peer is sent its line."""
+"""Maps (peer, request kind, body) to response parts of at most `stream_frames.BODY_BYTES_MAX`.
+Raising `PeerFault` sends its message to the peer.
+"""
 Note: TypeAlias = Callable[[Address, str], None]
-"""Told where something went wrong and what, in one line; for a log that limits its own rate."""
+"""Receives a peer address and an error message; must rate-limit its own logging."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StreamLimits:
-    """What a peer may cost, and how long anything may take."""
+    """RPC resource limits and timeouts."""
 
     callers: DoorstepLimits = field(default_factory=DoorstepLimits)
     handshake_seconds: float = 5.0
-    """Until both have said hello."""
+    """Covers the TLS handshake and both hello frames."""
     idle_seconds: float = 30.0
-    """For the next question to come whole."""
+    """Timeout for receiving the next complete request."""
     answer_seconds: float = 10.0
-    """For an answer to be made and taken."""
+    """Timeout for producing and sending a response."""
     ask_seconds: float = 10.0
-    """For all that a caller does: wait for its turn, connect, ask, be answered."""
+    """Total client timeout, including queueing and connecting."""
     answer_bytes_max: int = 16 * 1024 * 1024
     exchanges_max: int = 16
-    """At once, as a caller; each with another address."""
+    """Concurrent client requests, each to a different address."""
     kept_max: int = 8
-    """Connections without an exchange that are kept for the next."""
+    """Idle connections kept for reuse."""
     kept_seconds: float = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Answer:
-    """What came back."""
+    """An RPC response."""
 
     peer: PeerHello
     parts: tuple[bytes, ...] = field(repr=False)
 
 
 def _ignore(_address: Address, _line: str) -> None:
-    """Where nobody wants to know."""
+    """Discard an error report."""
 
 
 class StreamServer:
-    """Answers other nodes."""
+    """Serves peer RPCs."""
 
     def __init__(
         self,
@@ -89,7 +88,7 @@ class StreamServer:
         note: Note = _ignore,
         is_at_member: Callable[[str], bool] = lambda _host: False,
     ) -> None:
-        """`is_at_member` tells whether a member says that it is at a host: strangers go behind."""
+        """`is_at_member` identifies member hosts, which get a separate handshake pool."""
         self._context = context
         self._introduce = introduce
         self._answer = answer
@@ -98,18 +97,18 @@ class StreamServer:
         self._doorstep = Doorstep(self._limits.callers, is_at_member=is_at_member)
         self.traffic = StreamTraffic()
         self.connections_total: Counter[str] = Counter()
-        """By what became of them: `met`, `full`, `too-slow`, `malformed`, `failed`."""
+        """By result: `met`, `full`, `too-slow`, `malformed`, `failed`."""
         self.requests_total: Counter[str] = Counter()
-        """By how they ended: `answered`, `refused`, `too-slow`."""
+        """By result: `answered`, `refused`, `too-slow`."""
 
     @property
     def connections_count(self) -> int:
-        """Those that are open."""
+        """The number of open connections."""
         return self._doorstep.count
 
     @property
     def has_room(self) -> bool:
-        """Whether many more may come without anybody being turned away."""
+        """Whether the server is well below its connection limit."""
         return self._doorstep.has_room
 
     async def run(
@@ -118,7 +117,7 @@ class StreamServer:
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
-        """Serve on listening sockets until cancelled; then every connection is cut."""
+        """Serve until cancelled, then close all connections."""
         listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(one)) for one in sockets]
         task_status.started()
         await trio.serve_listeners(self._serve, listeners)
@@ -126,7 +125,7 @@ class StreamServer:
     async def _serve(self, stream: trio.SocketStream) -> None:
         try:
             source = read_socket_address(stream.socket.getpeername())
-        except OSError:  # it has left already
+        except OSError:  # already disconnected
             await trio.aclose_forcefully(stream)
             return
         host, _ = split_address(source)
@@ -170,7 +169,7 @@ class StreamServer:
         with self._doorstep.idle(node_id, self._limits.idle_seconds):
             frame = await conversation.receive()
             if frame is not None and not isinstance(frame, Request):
-                raise Malformed("a frame that is no request where one belongs")
+                raise Malformed("expected a request frame")
             return frame
         return None
 
@@ -199,11 +198,11 @@ class _Kept:
 
 
 class _ClosedMeanwhile(Exception):
-    """A kept connection was closed by the other side before it answered anything."""
+    """The peer closed the connection before sending any response."""
 
 
 class StreamClient:
-    """Asks other nodes."""
+    """Sends peer RPCs over pooled connections."""
 
     def __init__(
         self,
@@ -213,7 +212,7 @@ class StreamClient:
         bind_host: str = "",
         limits: StreamLimits | None = None,
     ) -> None:
-        """Prepare to ask; from `bind_host` if that is one address and not all of them."""
+        """`bind_host` is used as the source address unless it is a wildcard."""
         self._context = context
         self._introduce = introduce
         self._local_address = one_host(bind_host)
@@ -225,10 +224,10 @@ class StreamClient:
         self._may_keep = False
         self.traffic = StreamTraffic()
         self.exchanges_total: Counter[str] = Counter()
-        """By how they ended: `answered`, `refused`, `failed`."""
+        """By result: `answered`, `refused`, `failed`."""
 
     async def run(self) -> None:
-        """Keep connections for a while after their use, until cancelled; else none is kept."""
+        """Maintain the connection pool until cancelled. Connections are reused only meanwhile."""
         self._may_keep = True
         try:
             while True:
@@ -242,18 +241,15 @@ class StreamClient:
 
     @property
     def kept_address(self) -> Address | None:
-        """With whom a connection is open and idle; the latest of several."""
+        """The address of the most recently used idle connection."""
         return next(reversed(self._kept), None)
 
     async def ask(self, address: Address, kind: str, body: bytes = b"") -> Answer:
-        """Ask whoever is at an address.
-
-        A question is asked again, once, if a kept connection turns out to be closed; so what a
-        question leads to must not depend on how often it was asked.
+        """Send a request, which must be idempotent: it is retried once on a stale connection.
 
         Raises:
-            StreamRefused: the other side says no.
-            StreamFailed: there is no answer, for whatever reason.
+            StreamRefused: the peer rejected the request.
+            StreamFailed: no complete response arrived.
         """
         seconds = self._limits.ask_seconds
         try:
@@ -274,7 +270,7 @@ class StreamClient:
 
     @asynccontextmanager
     async def _turn(self, address: Address) -> AsyncIterator[None]:
-        """One exchange an address at a time."""
+        """Serialize requests to one address."""
         lock = self._turns.setdefault(address, trio.Lock())
         try:
             async with lock:
@@ -294,13 +290,15 @@ class StreamClient:
         try:
             return await self._exchange(address, conversation, peer, request)
         except _ClosedMeanwhile as error:
-            raise StreamFailed(str(error.__cause__ or "closed without an answer")) from None
+            raise StreamFailed(
+                str(error.__cause__ or "connection closed without a response")
+            ) from None
 
     async def _connect(self, address: Address) -> tuple[Conversation, PeerHello]:
         host, port = split_address(address)
         if not is_ip(host):
-            # Peers choose what stands there: a name would be looked up, and may be none at all.
-            raise StreamFailed("a name where an address belongs")
+            # Addresses come from peers, so never pass them to the resolver.
+            raise StreamFailed("expected an IP address, not a host name")
         seconds = self._limits.handshake_seconds
         try:
             with trio.fail_after(seconds):
@@ -325,7 +323,7 @@ class StreamClient:
     async def _exchange(
         self, address: Address, conversation: Conversation, peer: PeerHello, request: Request
     ) -> Answer:
-        """Ask on this connection; afterwards it is kept, or cut if anything went wrong."""
+        """Run one request, then pool the connection or close it on error."""
         parts: list[bytes] = []
         is_whole = False
         try:
@@ -339,7 +337,7 @@ class StreamClient:
                 parts.append(frame.body)
                 left_bytes -= len(frame.body)
                 if left_bytes < 0:
-                    raise StreamFailed("an answer that is too long")
+                    raise StreamFailed("response is too long")
                 frame = await conversation.receive()
             is_whole = isinstance(frame, End | Fault)
         finally:
@@ -351,7 +349,11 @@ class StreamClient:
         if frame is None and not parts:
             raise _ClosedMeanwhile
         if not isinstance(frame, End):
-            raise StreamFailed("closed within an answer" if frame is None else "no answer came")
+            raise StreamFailed(
+                "connection closed during the response"
+                if frame is None
+                else "unexpected response frame"
+            )
         await self._keep(address, conversation, peer)
         return Answer(peer=peer, parts=tuple(parts))
 
@@ -374,7 +376,7 @@ class StreamClient:
 
 
 def _explain(error: OSError) -> str:
-    """Of several attempts the first tells most."""
+    """Describe the first failed connection attempt."""
     cause = error.__cause__
     while isinstance(cause, BaseExceptionGroup):
         cause = cause.exceptions[0]

@@ -1,9 +1,6 @@
-"""What two nodes say over a stream, as bytes.
+"""Stream framing: a big-endian u32 length, then a document `[1, kind, ...]`.
 
-Its own file so that the form is checked without a socket. A frame is its length (u32, big-endian)
-and so many bytes of one document, `[1, kind, ...]`. Fields are only appended: a reader ignores what
-it does not know at the end, and passes over a frame of an unknown kind. Whatever the bytes, out
-comes a frame, `None` or `Malformed`. It must not know who may ask for what.
+Fields are only appended. Readers ignore extra fields and unknown kinds.
 """
 
 import struct
@@ -28,33 +25,33 @@ from cluster.identity.keyring import CERTIFICATE_BYTES_MAX
 
 FRAME_FORMAT = 1
 BODY_BYTES_MAX = DOCUMENT_BYTES_MAX - 512
-"""What one request or one part of an answer holds; the rest is for the frame around it."""
+"""Largest request or response part, leaving room for framing."""
 KIND_CHARACTERS_MAX = 64
 VERSION_CHARACTERS_MAX = 64
 LINE_CHARACTERS_MAX = 300
 
 _LENGTH = struct.Struct(">I")
 _PART_HEAD = encode_document((FRAME_FORMAT, "part", b""))[:-2]
-"""How a part begins, before its body."""
+"""The encoded prefix of a response part."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hello:
-    """The first frame of each side: who speaks, by certificates, and where each is seen."""
+    """The first frame from each side, with its certificates and addresses."""
 
     certificate: bytes = field(repr=False)
-    """The node's own, in DER; TLS has shown that it holds the key."""
+    """The sender's DER certificate, as used for TLS."""
     issuer_certificate: bytes = field(repr=False)
     advertised: Address
-    """Where it wants to be found; empty if it does not know."""
+    """The sender's advertised address; empty if unknown."""
     seen: Address
-    """Where it sees whom it speaks to; the port of a caller is a passing one."""
+    """The receiver's address as seen by the sender; a client's port is ephemeral."""
     agent_version: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Request:
-    """A question. The next comes after the end of the answer."""
+    """An RPC request. Requests are not pipelined."""
 
     kind: str
     body: bytes = field(repr=False, default=b"")
@@ -62,19 +59,19 @@ class Request:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Part:
-    """A piece of the answer."""
+    """One part of a response."""
 
     body: bytes = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class End:
-    """The answer is complete."""
+    """Ends a successful response."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fault:
-    """There is no answer, or no more of it; one line says why."""
+    """Ends a response with an error message."""
 
     line: str
 
@@ -83,32 +80,24 @@ Frame: TypeAlias = Hello | Request | Part | End | Fault
 
 
 def encode_frame(frame: Frame) -> bytes:
-    """A frame with its length.
-
-    Raises:
-        Misuse: it is larger than a frame may be.
-    """
-    if isinstance(frame, Part):  # most are, and large
+    """Encode a length-prefixed frame. Raises `Misuse` if it is too large."""
+    if isinstance(frame, Part):  # fast path for the most common and largest frames
         document = put_behind(_PART_HEAD, frame.body)
     else:
         document = encode_document((FRAME_FORMAT, *_fields(frame)))
     if len(document) > DOCUMENT_BYTES_MAX:
-        raise Misuse(f"a frame of {len(document)} bytes; at most {DOCUMENT_BYTES_MAX} are sent")
+        raise Misuse(f"frame has {len(document)} bytes; at most {DOCUMENT_BYTES_MAX} are allowed")
     return _LENGTH.pack(len(document)) + document
 
 
 def decode_frame(data: bytes) -> Frame | None:
-    """A frame, without its length; None for one of a kind that only a later version knows.
-
-    Raises:
-        Malformed: it is neither.
-    """
+    """Decode a frame without its length prefix, or raise `Malformed`. Unknown kinds are None."""
     content = bytes_behind(_PART_HEAD, data)
     if content is not None:
         return Part(body=content)
     document = decode_document(data)
     if len(document) < 2 or document[0] is True or document[0] != FRAME_FORMAT:
-        raise Malformed("a frame of an unknown format")
+        raise Malformed("frame has an unknown format")
     kind = read_printable(document[1], KIND_CHARACTERS_MAX)
     fields = document[2:]
     match kind:
@@ -130,7 +119,7 @@ def decode_frame(data: bytes) -> Frame | None:
 
 
 class FrameReader:
-    """Cuts a stream of bytes into documents, and keeps what was not asked for yet."""
+    """Splits a byte stream into length-prefixed documents."""
 
     __slots__ = ("_held",)
 
@@ -139,24 +128,24 @@ class FrameReader:
 
     @property
     def is_within_frame(self) -> bool:
-        """Whether the stream would be cut in mid-frame if it ended now."""
+        """Whether unconsumed bytes are buffered."""
         return bool(self._held)
 
     def feed(self, data: bytes) -> None:
-        """More of the stream has come."""
+        """Append received bytes."""
         self._held += data
 
     def next_document(self) -> bytes | None:
-        """The next whole document; None while there is none.
+        """Return the next complete document, or None.
 
         Raises:
-            Malformed: a length that no document has. Nothing can be read after that.
+            Malformed: the length is invalid; the stream is unusable afterwards.
         """
         if len(self._held) < _LENGTH.size:
             return None
         (length,) = _LENGTH.unpack_from(self._held)
         if not 0 < length <= DOCUMENT_BYTES_MAX:
-            raise Malformed(f"a frame of {length} bytes; at most {DOCUMENT_BYTES_MAX} are read")
+            raise Malformed(f"frame has {length} bytes; expected 1 to {DOCUMENT_BYTES_MAX}")
         end = _LENGTH.size + length
         if len(self._held) < end:
             return None
@@ -197,21 +186,21 @@ def _read_hello(fields: Document) -> Hello:
 
 def _take(fields: Document, count: int) -> Document:
     if len(fields) < count:
-        raise Malformed("a frame that lacks a field")
+        raise Malformed("frame lacks a field")
     return fields[:count]
 
 
 def _certificate(value: Value) -> bytes:
     data = read_bytes(value)
     if not 0 < len(data) <= CERTIFICATE_BYTES_MAX:
-        raise Malformed("a hello without a certificate")
+        raise Malformed("hello has a missing or oversized certificate")
     return data
 
 
 def _one_line(value: Value) -> str:
-    """What somebody else wrote, fit to be shown."""
+    """Truncate and sanitize a peer's error message."""
     if not isinstance(value, str):
-        raise Malformed("a fault without a line")
+        raise Malformed("error frame has no message")
     return "".join(
         character if character.isprintable() else " " for character in value[:LINE_CHARACTERS_MAX]
     )

@@ -1,12 +1,8 @@
-"""How two nodes of one cluster meet over TLS: contexts that trust the cluster's authority alone.
+"""Mutual TLS contexts that trust only the cluster CA.
 
-Its own file so that the settings, which are the security of every stream, stand on one screen. TLS
-proves that the peer holds a key that the authority's invites have certified, and nothing else: who
-that is, whether it was admitted and whether its time has ended is judged afterwards (`roster`),
-from the certificates of its hello, the first of which must be that of the connection. Hence no
-check of host names, and no check of time: a certificate that has ended must not cut a node off (its
-power still has to be counted). It must not know sockets: the contexts serve trio and the standard
-library alike.
+TLS proves only possession of a certified key. The roster then checks identity and admission from
+the hello frame, whose certificate must match the connection's. Host names and expiry are not
+checked here: a node with an expired certificate must stay reachable so that its power is counted.
 """
 
 import ssl
@@ -23,34 +19,31 @@ NO_CHECK_TIME = 0x200000
 """Source: openssl/x509_vfy.h, X509_V_FLAG_NO_CHECK_TIME; the ssl module has no name for it."""
 
 KEY_EXCHANGE = "X25519"
-"""Said, since a machine's settings may put a curve first that costs three times as much, and a node
-by which a whole rack joins meets everybody. Who refuses this one refuses our certificates too."""
+"""Pinned because system defaults may prefer a curve three times as costly, slowing mass joins. A
+system that forbids X25519 also forbids Ed25519 certificates.
+"""
 
 
 def server_context(folder: Path, authority: TrustedAuthority) -> ssl.SSLContext:
-    """For the node that is called; `folder` is the node's own identity folder.
-
-    Raises:
-        IdentityUnusable: TLS cannot use what lies there.
-    """
+    """Build the server context from an identity directory, or raise `IdentityUnusable`."""
     context = _context(ssl.PROTOCOL_TLS_SERVER, folder, authority)
-    context.num_tickets = 0  # a quarter of a handshake, for sessions that nobody resumes
+    context.num_tickets = 0  # tickets cost a quarter of a handshake and are never used
     return context
 
 
 def client_context(folder: Path, authority: TrustedAuthority) -> ssl.SSLContext:
-    """For the node that calls; otherwise the same."""
+    """Build the client context from an identity directory, or raise `IdentityUnusable`."""
     return _context(ssl.PROTOCOL_TLS_CLIENT, folder, authority)
 
 
 def node_id_of(certificate: bytes | None) -> NodeId | None:
-    """Whose certificate it is, of a peer whose key TLS has seen; None for another kind of key.
+    """Return the node ID of a TLS peer certificate, or None for a non-Ed25519 key.
 
     Raises:
-        Malformed: there is none, or it cannot be read.
+        Malformed: the certificate is missing or unparsable.
     """
     if not certificate:
-        raise Malformed("a peer without a certificate")
+        raise Malformed("peer sent no certificate")
     key = read_certified_key(certificate)
     return None if key is None else NodeId.of_public_key(key)
 
@@ -64,13 +57,13 @@ def _context(protocol: int, folder: Path, authority: TrustedAuthority) -> ssl.SS
         context.verify_flags | NO_CHECK_TIME | ssl.VerifyFlags.VERIFY_X509_STRICT
     )
     context.load_verify_locations(cadata=authority.certificate.der)
-    # Before 3 it comes first by itself; from 3.5 on it is part of a post-quantum exchange.
+    # OpenSSL before 3 prefers X25519 anyway; from 3.5 it is part of a post-quantum exchange.
     if (3,) <= ssl.OPENSSL_VERSION_INFO < (3, 5):
-        with suppress(ssl.SSLError):  # Python 3.11.2, which is Debian's, takes older curves only
+        with suppress(ssl.SSLError):  # Debian's Python 3.11.2 accepts only older curves
             context.set_ecdh_curve(KEY_EXCHANGE)
     try:
         context.load_cert_chain(folder / NODE_CHAIN, folder / NODE_KEY)
-    except OSError as error:  # of which ssl.SSLError is one
+    except OSError as error:  # includes ssl.SSLError
         reason = error.strerror or "cannot be used"
         raise IdentityUnusable(f"{folder}: TLS cannot use key and certificate: {reason}") from None
     return context

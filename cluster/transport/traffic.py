@@ -1,9 +1,6 @@
-"""What goes over the wire, counted by what it is for.
+"""Datagram counters, classified by the first message.
 
-Its own file because a driver that moves bytes must not know their meaning, and gossip does not know
-when they are moved. A datagram is counted as what its first message is: news only fills the room
-that is left. What comes in is counted before it is judged, so anybody can write anything there: the
-classes are a fixed list. It must not know sockets.
+Inbound traffic is counted before authentication, so the set of classes is fixed.
 """
 
 from collections import Counter
@@ -13,14 +10,14 @@ from typing import Final
 from cluster.base.structs import dataclass
 
 OTHER: Final = "other"
-"""Of a later version, or nothing of ours."""
+"""The class of unrecognized datagrams."""
 
 _TAG_OFFSET = 54
 """Envelope (49), payload head (2), length of the message (2), head of its array (1).
 Layout: `docs/protocol.md`."""
 _STATEMENT_TAG = 11
 _BYTES_LENGTHS = {0xC4: 1, 0xC5: 2}
-"""How many bytes of length a byte string has. Source: the msgpack specification, bin 8, bin 16."""
+"""Widths of the length fields of msgpack bin 8 and bin 16."""
 
 _BY_TAG = {
     1: "probe",
@@ -40,7 +37,7 @@ CLASSES: Final = tuple(sorted({*_BY_TAG.values(), *_BY_KIND.values(), OTHER}))
 
 
 def class_of(datagram: bytes) -> str:
-    """What a datagram of ours is for, by its first message."""
+    """Return a datagram's traffic class."""
     if len(datagram) <= _TAG_OFFSET:
         return OTHER
     tag = datagram[_TAG_OFFSET]
@@ -55,13 +52,13 @@ def class_of(datagram: bytes) -> str:
 
 @dataclass(slots=True)
 class Direction:
-    """Datagrams one way since the start, without the headers of IP and UDP."""
+    """Traffic counters for one direction, excluding IP and UDP headers."""
 
     datagrams_total: Counter[str] = field(default_factory=Counter)
     bytes_total: Counter[str] = field(default_factory=Counter)
 
     def count(self, datagram: bytes) -> None:
-        """One more."""
+        """Count a datagram."""
         kind = class_of(datagram)
         self.datagrams_total[kind] += 1
         self.bytes_total[kind] += len(datagram)

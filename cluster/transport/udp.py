@@ -1,30 +1,16 @@
-"""The driver of datagrams: one socket, one pure state machine, one loop.
+"""Drives an I/O-free state machine over a UDP socket.
 
-Its own file because it is the only place where gossip meets a socket. The theory of operation:
+1. The loop wakes on input or a deadline and yields after `BATCH_COUNT` datagrams, so a flood delays
+  timers and other tasks by at most one batch (about 10 ms).
+2. Other tasks in the thread pass effects to `submit`, which executes them at once in FIFO order.
+3. ICMP port unreachable errors come from the socket's error queue. The kernel repeats each error on
+  the next send or receive, where it concerns another peer and is only counted.
+4. Queueing delay is reported to the state machine. After a pause, or when a second behind, stale
+  datagrams are discarded: late acks would cause suspicions and refutations that refill the queue.
+5. Network errors are counted and never end the loop; state machine exceptions do.
 
-1. The loop waits until the socket is readable or the machine's deadline has come, whichever is
-   first. It takes at most `BATCH_COUNT` datagrams, hands each to `receive`, calls `advance` if that
-   is due, and waits again. Waiting lets other tasks run, even if there is nothing to wait for; so a
-   flood delays timers and tasks by one batch (about 10 ms) and no more.
-2. Anybody else in the same thread that has effects (a request to the machine, the end of an
-   exchange over a stream) hands them to `submit`. They are carried out at once and in order; what
-   they lead to comes after them. The loop then waits for the new deadline.
-3. A refused port (ICMP) comes back through the socket's error queue, with the address that it is
-   about, and is handed in as `Refused`. The kernel reports the same error a second time on
-   whatever is sent or received next; that report is about somebody else and is only counted.
-4. After a pause of our own, what came meanwhile is thrown away: it says how things were, and the
-   machine asks at once how they are. Reading it all first made others wait for our sign of life.
-   What has waited longer than a moment without a pause tells the machine that it is behind; and
-   whoever is a whole second behind throws away what is old as well. A full queue that is read in
-   order makes every answer late: others doubt us, we deny it, and all that fills the queue again.
-5. What the network does wrong is counted and never ends the loop: UDP loses things. An error of the
-   machine is a bug of ours and does end it.
-
-`clock` should be CLOCK_BOOTTIME, which goes on while the machine sleeps: gossip knows by how late
-it is called that it was not running, and by CLOCK_MONOTONIC a night's suspend takes no time at all.
-`unix_clock` is the one by which the kernel stamps what comes.
-
-It must not know what a datagram holds, nor whom it is from.
+`clock` should be CLOCK_BOOTTIME, so that gossip detects a system suspend. `unix_clock` must match
+the kernel's receive timestamps.
 """
 
 import errno
@@ -46,13 +32,13 @@ from cluster.transport.binding import SO_TIMESTAMPNS
 from cluster.transport.traffic import Direction
 
 BATCH_COUNT = 64
-"""Datagrams taken in one go. Measured with trio: three times as many a second as one at a time."""
+"""Batching triples the measured receive rate under trio."""
 _RECEIVE_BYTES = DATAGRAM_BYTES_MAX + 1
-"""One more than allowed, so that a longer one is seen to be too long."""
+"""One extra byte detects oversized datagrams."""
 FRESH_SECONDS = 0.25
-"""Whoever was stopped together with us may have spoken up before we did."""
+"""Newer datagrams survive a flush: peers paused with this node may have resumed first."""
 STALE_SECONDS = 1.0
-"""Whoever asked so long ago has asked again."""
+"""Requests this old have already been retried."""
 _FORGOTTEN_MAX = 8192
 """More than the socket's buffer holds."""
 _PLACES_MAX = 8192
@@ -69,32 +55,32 @@ _PORT_UNREACHABLE = {(2, 3, 3), (3, 1, 4)}
 """Origin, type, code: of ICMP and of ICMPv6. Source: RFC 792; RFC 4443, section 3.1."""
 
 _ABOUT_THIS_ONE = (errno.EAGAIN, errno.ENOBUFS, errno.ENOMEM, errno.EMSGSIZE, errno.EPERM)
-"""What `sendto` says of the datagram at hand; other errors may be about an earlier one."""
+"""`sendto` errors about the current datagram; others may concern an earlier one."""
 _EffectT = TypeVar("_EffectT")
 _CoreEffectT = TypeVar("_CoreEffectT", covariant=True)
 
 
 class Core(Protocol[_CoreEffectT]):
-    """The state machine that is driven: Swim, or Peer around it."""
+    """The driven state machine, such as `Swim` or `Peer`."""
 
     def receive(self, came: Input, now: float) -> Sequence[_CoreEffectT]:
-        """Something came from the network."""
+        """Handle a network input."""
         ...
 
     def advance(self, now: float) -> Sequence[_CoreEffectT]:
-        """Time has passed."""
+        """Run due timers."""
         ...
 
     def deadline(self) -> float | None:
-        """When `advance` is wanted, by the clock of `now`."""
+        """Return when `advance` is next due, on the same clock as `now`."""
         ...
 
 
 class Datagrams(Generic[_EffectT]):
     """Drives one state machine over one UDP socket.
 
-    `Send` is done here; every other effect is given to `carry_out`, in order. It must not wait, and
-    may call `submit` itself. The socket is closed by whoever opened it, after `run` has ended.
+    Effects other than `Send` go in order to `carry_out`, which must not block and may call
+    `submit`. The caller closes the socket after `run` ends.
     """
 
     def __init__(
@@ -121,29 +107,28 @@ class Datagrams(Generic[_EffectT]):
         self._sources: dict[SocketAddress, Address] = {}
         self._lag_max_seconds = 0.0
         self.address = read_socket_address(udp_socket.getsockname())
-        """Where the socket is bound; the port is real even if 0 was asked for."""
+        """The bound address, with the actual port."""
         self.received = Direction()
         self.sent = Direction()
         self.errors_total: Counter[str] = Counter()
-        """What went wrong, by the name of the error: `send-eperm`, `icmp-ehostunreach`."""
+        """Counts by error name, such as `send-eperm` or `icmp-ehostunreach`."""
         self.lag_seconds = 0.0
         """How late the loop was for its latest deadline."""
 
     def take_lag_max_seconds(self) -> float:
-        """How late the loop was at worst since this was asked before."""
+        """Return and reset the maximum loop lag."""
         worst, self._lag_max_seconds = self._lag_max_seconds, 0.0
         return worst
 
     def submit(self, effects: Iterable[_EffectT]) -> None:
-        """Carry out effects that the machine returned to somebody else; wake for its deadline."""
+        """Execute effects produced outside the loop and update the timer."""
         self._do(effects)
         self._arm()
 
     async def run(self) -> None:
-        """Drive until cancelled."""
+        """Run the loop until cancelled."""
         while True:
-            # One scope for as long as only datagrams wake us: to open and close it costs as much as
-            # to read one.
+            # Reuse the scope across reads: creating one costs as much as reading a datagram.
             with trio.CancelScope() as self._waiting:
                 while True:
                     self._arm()
@@ -152,7 +137,7 @@ class Datagrams(Generic[_EffectT]):
             self._work()
 
     def _work(self) -> None:
-        """Take what has come, and do what is due."""
+        """Process input and due timers."""
         self._receive_batch()
         self._tell_refused()
         now = self._clock()
@@ -161,13 +146,13 @@ class Datagrams(Generic[_EffectT]):
             self._do(self._core.advance(now))
 
     def _arm(self) -> None:
-        """Ask to be woken for the deadline that now holds, or at once if something is left."""
+        """Set the timer to the next deadline, or to now if errors are pending."""
         asked = self._core.deadline()
         asked_seconds = math.inf if asked is None else asked
         now = self._clock()
         if asked_seconds != self._asked_seconds:
             self._asked_seconds = asked_seconds
-            # What is asked for in the past has only just become due: that is no lag of the loop.
+            # A deadline that was already past when set does not count as lag.
             self._due_seconds = max(asked_seconds, now)
         if self._refused:
             self._waiting.deadline = -math.inf
@@ -213,7 +198,7 @@ class Datagrams(Generic[_EffectT]):
             self._do(self._core.receive(came, self._clock()))
 
     def _read(self, *, is_oldest: bool) -> tuple[bytes, SocketAddress]:
-        """The next datagram; the oldest of a batch tells how far behind we are."""
+        """Read a datagram, measuring queueing delay on the first of a batch."""
         if not is_oldest:
             return self._socket.recvfrom(_RECEIVE_BYTES)
         data, ancillary, _, where = self._socket.recvmsg(_RECEIVE_BYTES, _ERROR_SPACE_BYTES)
@@ -226,7 +211,7 @@ class Datagrams(Generic[_EffectT]):
         return data, where
 
     def _forget_waiting(self, why: str) -> None:
-        """Throw away what waits, up to the first datagram of this last moment."""
+        """Discard queued datagrams older than `FRESH_SECONDS`."""
         fresh_seconds = self._unix_clock() - FRESH_SECONDS
         for _ in range(_FORGOTTEN_MAX):
             try:
@@ -262,7 +247,7 @@ class Datagrams(Generic[_EffectT]):
         self.errors_total["send-errors-of-earlier"] += 1
 
     def _read_errors(self) -> bool:
-        """Empty the error queue; whether anything was in it."""
+        """Drain the error queue; return whether it had entries."""
         for read in range(BATCH_COUNT):
             try:
                 _, ancillary, _, where = self._socket.recvmsg(
@@ -278,7 +263,7 @@ class Datagrams(Generic[_EffectT]):
     def _note_error(self, data: bytes, where: SocketAddress) -> None:
         number, origin, kind, code, *_ = _EXTENDED_ERROR.unpack_from(data)
         if origin == _LOCAL:
-            return  # `sendto` has said so as well
+            return  # already reported by `sendto`
         self.errors_total[f"icmp-{_name(number)}"] += 1
         if number == errno.ECONNREFUSED and (origin, kind, code) in _PORT_UNREACHABLE:
             self._refused.append(self._source(where))
@@ -299,7 +284,7 @@ class Datagrams(Generic[_EffectT]):
 
 
 def _arrival_seconds(ancillary: Iterable[tuple[int, int, bytes]]) -> float:
-    """When a datagram came, as Unix time; 0 if the kernel does not say."""
+    """Return the kernel's receive timestamp in Unix seconds, or 0 if absent."""
     for level, kind, data in ancillary:
         if (level, kind) == (socket.SOL_SOCKET, SO_TIMESTAMPNS) and len(data) >= _TIME.size:
             seconds, nanoseconds = _TIME.unpack_from(data)

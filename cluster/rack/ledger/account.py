@@ -1,9 +1,8 @@
-"""A book on disk, the same book with all that is on its way there, and what is set aside.
+"""A node's ledger account: durable state, pending writes and reservations.
 
-Its own file because every rule of the ledger is about the difference: what may be spent counts
-debits as soon as they are written and credits only once they are on disk; what others are told
-waits for the disk. An entry that was once handed out for keeping stays handed out until it is
-kept: a disk that refuses delays, and nothing is taken back. It must not know why anything changes.
+Debits reduce the spendable balance as soon as they are queued; credits count only once durable.
+Messages wait for the entries they depend on. Queued entries are never withdrawn, so a failing disk
+only causes delay.
 """
 
 from collections import deque
@@ -20,10 +19,7 @@ from cluster.rack.units import BudgetVersion, watts_of
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Keep:
-    """Append this entry to the log, after those of lower numbers; then say `kept`.
-
-    Where the disk refuses, try again until it does not: the entry is not taken back.
-    """
+    """Append an entry in number order, retrying until it is durable, then call `kept`."""
 
     number: int
     entry: Entry
@@ -36,12 +32,12 @@ class Say:
     to: tuple[NodeId, ...]
     message: Message
     copies: int = 1
-    """How often, a few milliseconds apart."""
+    """Transmissions, a few milliseconds apart."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LedgerAlarm:
-    """Something that operators should look at; said once."""
+    """A one-time alert for operators."""
 
     line: str
 
@@ -50,55 +46,50 @@ Effect: TypeAlias = Keep | Say | LedgerAlarm
 
 
 class Account:
-    """The account of this node in one currency."""
+    """The local node's account in one power domain."""
 
     def __init__(self, book: Book) -> None:
         self.book = book
-        """What is on disk."""
+        """The durable state."""
         self.ahead = book
-        """What will be, once all that was handed out is kept."""
+        """The state including pending writes."""
         self.reserved: dict[NodeId, int] = {}
-        """Shares that this node prepares to give: the hardware is being lowered for them."""
+        """Shares reserved by recipient while the cap is being lowered."""
         self.decreed = book.version
-        """The budget that operators decree now; a cut is obeyed before it is kept."""
+        """The latest configured budget. A decrease applies before it is persisted."""
         self.held: dict[str, str] = {}
-        """Why nothing is spent for now, by kind of reason; unlike a quarantine it can end."""
+        """Reasons, by kind, that spending is suspended. Unlike quarantine, a hold can end."""
         self.has_slot = True
-        """Whether this node stands in a slot of the rack; in none it draws nothing above a floor,
-        and its shares are there for others."""
+        """Without a slot the node gets nothing above its floor, but can still transfer shares."""
         self._in_flight: deque[Keep] = deque()
         self._number = 0
         self._effects: list[Effect] = []
         self._alarmed: dict[str, None] = {}
 
-    # -- effects ----------------------------------------------------------------------------------
-
     def say(self, to: Iterable[NodeId], message: Message, *, copies: int = 1) -> None:
-        """One message to each of these."""
+        """Queue a message to each recipient."""
         receivers = tuple(to)
         if receivers:
             self._effects.append(Say(to=receivers, message=message, copies=copies))
 
     def alarm(self, line: str) -> None:
-        """Tell operators, once."""
+        """Raise an alert unless it was already raised."""
         if line not in self._alarmed:
             self._alarmed[line] = None
             self._effects.append(LedgerAlarm(line=line))
 
     @property
     def alarms(self) -> tuple[str, ...]:
-        """All that was told in this life."""
+        """All alerts since startup."""
         return tuple(self._alarmed)
 
     def drain(self) -> list[Effect]:
-        """What is to be done, in order."""
+        """Remove and return the queued effects, in order."""
         effects, self._effects = self._effects, []
         return effects
 
-    # -- the disk ---------------------------------------------------------------------------------
-
     def keep(self, entry: Entry) -> None:
-        """Hand an entry out for keeping."""
+        """Queue an entry for persistence."""
         self.ahead = apply_entry(self.ahead, entry)
         self._number += 1
         keep = Keep(number=self._number, entry=entry)
@@ -106,59 +97,53 @@ class Account:
         self._effects.append(keep)
 
     def kept(self, number: int) -> Entry:
-        """The entry of this number is on disk; they come there in order."""
+        """Apply an entry that is now durable. Entries must be confirmed in order."""
         if not self._in_flight or self._in_flight[0].number != number:
-            raise Misuse(f"entry {number} was kept out of turn")
+            raise Misuse(f"entry {number} was persisted out of order")
         entry = self._in_flight.popleft().entry
         self.book = apply_entry(self.book, entry)
         return entry
 
     @property
     def is_idle(self) -> bool:
-        """Whether nothing is being given, and everything is on disk."""
+        """Whether there are no reservations or pending writes."""
         return not self._in_flight and not self.reserved
 
     @property
     def is_deaf(self) -> bool:
-        """Whether the last word of the epoch is said, or the next one is on its way to disk.
+        """Whether the account is frozen or an epoch switch is being persisted.
 
-        Then `ahead` has forgotten the numbers of the epoch in which `book` still is.
+        During a switch, `ahead` no longer has the sequence numbers of the epoch in `book`.
         """
         return self.ahead.frozen is not None or self.ahead.epoch != self.book.epoch
 
     def quarantine(self, reason: str) -> None:
-        """Stop believing this book: nothing is spent from now on."""
+        """Permanently stop spending from this account."""
         if self.ahead.quarantine:
             return
         self.reserved.clear()
-        self.alarm(f"{self.book.currency}: {reason}; this node holds no watts above its floor")
+        self.alarm(f"{self.book.currency}: {reason}; this node is capped at its floor")
         self.keep(Quarantined(reason=reason))
 
     def hold(self, kind: str, reason: str) -> None:
-        """Spend nothing for a reason that may end."""
+        """Suspend spending until `release`."""
         if kind not in self.held:
             self.reserved.clear()
-            self.alarm(f"{self.book.currency}: {reason}; this node holds no watts above its floor")
+            self.alarm(f"{self.book.currency}: {reason}; this node is capped at its floor")
         self.held[kind] = reason
 
     def release(self, kind: str) -> None:
-        """That reason has ended."""
+        """End a hold."""
         self.held.pop(kind, None)
 
     @property
     def is_believed(self) -> bool:
-        """Whether this book may be acted upon: neither in quarantine nor held."""
+        """Whether the account is neither quarantined nor on hold."""
         return not (self.ahead.quarantine or self.held)
-
-    # -- what may be spent ------------------------------------------------------------------------
 
     @property
     def spendable_shares(self) -> int:
-        """What is owned beyond doubt and not set aside.
-
-        Debits count from the moment that they are written down, credits from that on that they
-        are on disk.
-        """
+        """The durable balance minus pending debits and reservations; 0 if untrusted."""
         if not self.is_believed or not self.book.is_open:
             return 0
         if self.is_idle:
@@ -170,16 +155,16 @@ class Account:
 
     @property
     def budget_watts(self) -> int:
-        """The lowest of the budgets that are decreed, on their way to disk, and on disk."""
+        """The lowest of the configured, pending and durable budgets."""
         return min(self.decreed.watts, self.ahead.version.watts, self.book.version.watts)
 
     @property
     def allowance_watts(self) -> int:
-        """No cap above the floor may be higher than this, now; rounded down."""
+        """The highest permitted cap above the floor, rounded down."""
         if not self.has_slot:
             return 0
         return watts_of(self.spendable_shares, self.budget_watts)
 
     def takes(self, version: BudgetVersion) -> bool:
-        """Whether a budget is newer than what is written down."""
+        """Whether a budget supersedes the latest one written or queued."""
         return version.replaces(self.ahead.version)

@@ -1,20 +1,19 @@
-"""How an epoch ends: an operator's retirement and the last word of everybody who stays.
+"""Closes an epoch to redistribute the shares of decommissioned nodes.
 
-Its own file because it is the one place where shares of the dead are given out again, and a
-mistake here mints watts. The outcome is a pure function of the record and of all its signers'
-statements; with one missing there is none. The rules (power-safety, "Retiring a node"):
+An error here would create shares. The outcome is a pure function of the operator's retirement
+record and the closing statements of all its signers; if one is missing, there is no outcome.
 
-1. Whoever states finishes what is under way, starts nothing, takes nothing, and puts its last word
-   on disk before anybody hears it.
-2. A survivor owns what it stated, and what it had sent to another signer who did not have it.
-   What was sent to a retired node is never refunded: it may have been credited and passed on.
-3. What is left of the whole goes to the newcomers, or to the first survivor; less than nothing is
-   an alarm, and no new epoch.
-4. A rank that was stated is on disk, and no lower one, and no other record of that rank, is stated
-   afterwards: not after a restart that has lost the operators' record, nor when it was revoked.
-5. Whoever has finished one rank never states another, and signs that it has. A lower rank is
-   finished for no other reason than such a word, and only if its speaker is asked by every higher
-   record that this node may have stated: then none of those can be completed.
+1. A signer finishes pending writes, starts and accepts no transfers, and persists its freeze before
+  sending its statement.
+2. A survivor owns its stated balance plus transfers that another signer has not credited. Transfers
+  to a retired node are never refunded: they may have been credited and passed on.
+3. The remainder goes to the new nodes, or to the first survivor. A negative remainder raises an
+  alert and no new epoch starts.
+4. The signed rank is persisted. No lower rank, and no other record of that rank, is signed
+  afterwards, even if the record is lost in a restart or revoked.
+5. A node that completes one rank never signs another, and signs a notice of its switch. A lower
+  rank is completed only on such a notice, and only if its author is a required signer of every
+  higher record that this node may have signed, so none of those can complete.
 """
 
 import random
@@ -45,22 +44,22 @@ RESTATE_SECONDS = 1.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
-    """Who owns what in the next epoch."""
+    """Opening balances of the next epoch."""
 
     epoch: Epoch
     own_shares: Mapping[NodeId, int]
 
     @property
     def members(self) -> tuple[NodeId, ...]:
-        """In the order of the operator's record."""
+        """The members, in the order of the retirement record."""
         return tuple(self.own_shares)
 
 
 def settle_epoch(record: Retired, statements: Mapping[NodeId, Statement]) -> Outcome:
-    """What follows from all statements.
+    """Compute the next epoch's balances from all closing statements.
 
     Raises:
-        Malformed: they contain more shares than there are; nothing may be given out.
+        Malformed: the statements exceed the total shares; nothing may be distributed.
     """
     places = {node_id: place for place, node_id in enumerate(record.members)}
     own: dict[NodeId, int] = {}
@@ -75,7 +74,7 @@ def settle_epoch(record: Retired, statements: Mapping[NodeId, Statement]) -> Out
                 own[node_id] += shares
     left = SHARES_TOTAL - sum(own.values())
     if left < 0:
-        raise Malformed(f"the statements hold {-left} shares more than there are")
+        raise Malformed(f"the closing statements exceed the total by {-left} shares")
     newcomers = [node_id for node_id, _ in record.added if node_id not in record.out]
     if newcomers:
         each, rest = divmod(left, len(newcomers))
@@ -86,7 +85,7 @@ def settle_epoch(record: Retired, statements: Mapping[NodeId, Statement]) -> Out
 
 
 class Closings:
-    """The end of this node's epoch, once operators ask for it."""
+    """Runs the epoch closing protocol for the local node."""
 
     def __init__(
         self,
@@ -102,25 +101,25 @@ class Closings:
         self._words = Words(account, signer=signer, verifier=verifier, public_key_of=public_key_of)
         self._records: tuple[Retired, ...] = ()
         self._is_kept = False
-        """Whether these records are on disk: none is signed before."""
+        """Whether the records are durable, a precondition for signing."""
         self._restate_seconds: float | None = None
         self._helped_seconds: dict[NodeId, float] = {}
         self._stated: dict[bytes, None] = {}
-        """Digests of the records for which this life has made its own words."""
+        """Digests of the records signed since startup."""
         self._last: SignedStatement | None = None
-        """Our last word of the epoch before."""
+        """The local closing statement of the previous epoch."""
         if account.book.last_statement is not None:
             self._last = decode_signed_statement(account.book.last_statement)
             self._words.remember(self._last)
 
     @property
     def is_open(self) -> bool:
-        """Whether operators have asked for the end of this epoch: nothing new is begun."""
+        """Whether the epoch is closing, which blocks new transfers."""
         return bool(self._records)
 
     @property
     def absent(self) -> tuple[NodeId, ...]:
-        """Whose statement is missing."""
+        """Signers whose closing statement is missing."""
         if not self._records:
             return ()
         record = self._records[-1]
@@ -128,22 +127,20 @@ class Closings:
 
     @property
     def deadline(self) -> float | None:
-        """When the last word is to be repeated."""
+        """When to resend the closing statement."""
         return self._restate_seconds
 
     def obey(self, charter: Charter, *, is_kept: bool) -> None:
-        """What operators say about the present epoch; nothing is signed while it is not kept."""
+        """Load the current epoch's retirements. Nothing is signed unless `is_kept`."""
         book = self._account.book
         self._words.named = charter.retired
         self._records = () if book.epoch is None else charter.closings_of(book.epoch)
         self._is_kept = is_kept
         if self._records:
-            self._account.reserved.clear()  # what is not written down yet is not begun
-
-    # -- hearing ----------------------------------------------------------------------------------
+            self._account.reserved.clear()  # cancel transfers not yet debited
 
     def hear_epoch(self, node_id: NodeId, epoch: Epoch, now: float) -> None:
-        """A peer's row says in which epoch it is; one who was left behind is helped."""
+        """Resend closing statements to a peer that reports an older epoch."""
         book = self._account.book
         if book.epoch is None or epoch >= book.epoch:
             return
@@ -166,12 +163,12 @@ class Closings:
         )
 
     def hear(self, signed: SignedStatement) -> None:
-        """Somebody's last word, from whomever; passed on once."""
+        """Handle a closing statement, relaying it if new."""
         if self._words.hear_stated(signed):
             self._pass_on(Stated(signed=signed))
 
     def hear_switched(self, signed: SignedSwitch) -> None:
-        """Somebody's word that it has gone on, from whomever; passed on once."""
+        """Handle an epoch switch notice, relaying it if new."""
         if self._words.hear_switched(signed):
             self._pass_on(HasSwitched(signed=signed))
 
@@ -182,17 +179,15 @@ class Closings:
         chosen = self._rng.sample(others, min(RELAY_COUNT, len(others)))
         self._account.say(chosen, message)
 
-    # -- going on ---------------------------------------------------------------------------------
-
     def advance(self, now: float) -> None:
-        """Do whatever can be done by now."""
+        """Sign, resend or complete the closing as far as possible."""
         account = self._account
         book = account.book
         restate_seconds, self._restate_seconds = self._restate_seconds, None
         if not self._records or book.epoch is None or not account.is_believed:
             return
         if account.ahead.epoch != book.epoch:
-            return  # the switch is on its way to disk
+            return  # the switch is being persisted
         record = self._records[-1]
         if book.node_id in record.out:
             account.quarantine("an operator has retired this node")
@@ -206,36 +201,36 @@ class Closings:
             self._finish(record)
 
     def _may_sign(self, record: Retired) -> bool:
-        """Whether this node may say its last word for the record of the highest rank."""
+        """Whether this node may sign the highest-ranked record; alerts if not."""
         account = self._account
         where = f"retirement {record.rank} of epoch {record.epoch.number}"
         frozen = account.ahead.frozen
         if account.book.node_id not in record.signers:
-            account.alarm(f"{where} forgets a node")
+            account.alarm(f"{where} omits a node")
         elif len(self._records) > 1 and self._records[-2].rank == record.rank:
             account.alarm(
-                f"two retirements of rank {record.rank} contradict each other: neither is signed; "
-                "an operator has to sign the next rank"
+                f"two retirements of rank {record.rank} contradict each other, so neither is "
+                "signed; an operator must sign a retirement of the next rank"
             )
         elif frozen is not None and not _may_follow(frozen, record):
             account.alarm(
-                f"{where} comes after this node has signed another record of rank {frozen.rank}, "
-                "which is not known here now: it is not signed; if an operator has withdrawn that "
-                f"one, rank {frozen.rank + 1} has to be signed"
+                f"{where} is not signed: this node already signed a record of rank {frozen.rank} "
+                "that is no longer in its operator log; if that record was revoked, sign a "
+                f"retirement of rank {frozen.rank + 1}"
             )
         else:
             return True
         return False
 
     def _finished_by_others(self) -> Retired | None:
-        """The record by which some signer has finished, where that is not the one to be signed.
+        """Return a record that another signer completed and this node may safely follow.
 
-        Its speaker must be asked by all records of higher ranks, of which this node may have stated
-        any: it never answers them, so none of them is ever completed.
+        That signer must be required by every higher-ranked record, any of which this node may have
+        signed. It will never sign them, so none of them can complete.
         """
         frozen = self._account.ahead.frozen
         if frozen is None:
-            return None  # nobody can have finished without this node's word
+            return None  # completion requires this node's statement
         is_known = any(_is_of(frozen, one) for one in self._records)
         for one in self._records:
             is_lower = one.rank < frozen.rank and is_known
@@ -248,7 +243,7 @@ class Closings:
         return None
 
     def _state(self, record: Retired, restate_seconds: float | None, now: float) -> None:
-        """Say the last word, once nothing is under way and the record is on disk."""
+        """Freeze once idle and the record is durable; send the statement once the freeze is."""
         account = self._account
         frozen = Frozen(rank=record.rank, digest=record.digest)
         if account.ahead.frozen != frozen:
@@ -264,10 +259,10 @@ class Closings:
             self._restate(record, restate_seconds, now)
 
     def _restate(self, record: Retired, due_seconds: float | None, now: float) -> None:
-        """Say it, and say it again each second; `due_seconds` is when that was to be.
+        """Send the closing statement, and resend it when `due_seconds` is reached.
 
-        From the first freeze on the book does not change, so that the words for a lower rank can be
-        found again after a restart.
+        The account never changes after its first freeze, so statements for lower ranks can be
+        reproduced after a restart.
         """
         account = self._account
         if account.book.frozen is None or account.book.node_id not in record.signers:
@@ -284,16 +279,16 @@ class Closings:
             account.say(others, Stated(signed=word))
 
     def _make_word(self, record: Retired) -> bool:
-        """Our word for this record; a different one under our own signature proves an old copy."""
+        """Sign the closing statement. A different one under the local key proves a rollback."""
         account = self._account
         word = self._words.state(record)
         if word is None:
-            account.alarm(f"retirement {record.rank} of epoch {record.epoch.number} forgets a node")
+            account.alarm(f"retirement {record.rank} of epoch {record.epoch.number} omits a node")
             return False
         known = self._words.statement_of(record, account.book.node_id)
         if known is not None and known.payload != word.payload:
             account.quarantine(
-                "others hold another last word of this node: its book is an old copy"
+                "peers hold a different closing statement from this node: its ledger is an old copy"
             )
             return False
         self._words.remember(word)
@@ -301,7 +296,7 @@ class Closings:
         return True
 
     def _finish(self, record: Retired) -> None:
-        """Begin the next epoch, if every signer has stated, and none of them two things."""
+        """Switch epochs if every signer has sent a statement and none has equivocated."""
         account = self._account
         own_id = account.book.node_id
         is_mine = account.book.frozen is not None and own_id in record.signers
@@ -330,7 +325,7 @@ class Closings:
             )
 
     def kept_switch(self) -> None:
-        """The next epoch is on disk: all signers are told, and what was said is kept."""
+        """Notify all signers once the switch is durable, retaining statements for slow peers."""
         book = self._account.book
         records, self._records = self._records, ()
         self._restate_seconds = None
@@ -346,16 +341,16 @@ class Closings:
 
 
 def _is_of(frozen: Frozen, record: Retired) -> bool:
-    """Whether this is the record that was signed last."""
+    """Whether the account was frozen for this record."""
     return (frozen.rank, frozen.digest) == (record.rank, record.digest)
 
 
 def _may_follow(frozen: Frozen, record: Retired) -> bool:
-    """Whether a record may be signed after that one, or again."""
+    """Whether the record is the one already signed or has a higher rank."""
     return record.rank > frozen.rank or _is_of(frozen, record)
 
 
 def _fits(record: Retired, statement: Statement) -> bool:
-    """Whether a statement has a number for each member, and names no place that is none."""
+    """Whether a statement has one sequence number per member and valid member indexes."""
     count = len(record.members)
     return len(statement.last_in) == count and all(place < count for place, *_ in statement.outbox)

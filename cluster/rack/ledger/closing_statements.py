@@ -1,10 +1,8 @@
-"""Last words: what the signers of a retirement have stated, and which of them have gone on.
+"""Signing, verification and bounded storage of closing statements and switch notices.
 
-Its own file because these words outlive their speakers and are passed on by anybody, so each has a
-signature of its own and is judged here, once: it counts only from whom the record asks, or from a
-member where the record is not known yet, and it takes a bounded room. Two different statements of
-one node for one record are kept both, and shown to all: whoever computes with one of them could
-come to another end than its neighbour, so nobody does. It must not know what follows from words.
+Both are individually signed, so any node can relay them. They count only from a record's required
+signers, or from members while the record is unknown. If a node signs two statements for one record,
+both are relayed and neither is used, since nodes could otherwise reach different outcomes.
 """
 
 from collections.abc import Callable, Iterator
@@ -26,16 +24,16 @@ from cluster.rack.ledger.messages import (
 from cluster.rack.units import CurrencyId, Epoch
 
 UNNAMED_MAX = 16
-"""Words of one member for records that are not known here."""
+"""Statements stored per member for unknown records."""
 
 PublicKeyOf = Callable[[NodeId], bytes | None]
-"""The key of a member; None for one whose certificate is not known here."""
+"""Returns a member's public key, or None if its certificate is unknown."""
 
 _Key = tuple[Epoch, int, bytes, NodeId]
 
 
 class Words:
-    """All that was said at the end of this epoch, and of the one before."""
+    """Closing statements and switch notices of the current and previous epoch."""
 
     def __init__(
         self, account: Account, *, signer: Signer, verifier: Verifier, public_key_of: PublicKeyOf
@@ -45,16 +43,14 @@ class Words:
         self._verifier = verifier
         self._public_key_of = public_key_of
         self.named: tuple[Retired, ...] = ()
-        """All retirements that operators have signed."""
+        """All known retirement records."""
         self._statements: dict[_Key, SignedStatement] = {}
         self._seconds: dict[_Key, SignedStatement] = {}
-        """What contradicts the first."""
+        """Second statements, which prove equivocation."""
         self._switches: dict[_Key, SignedSwitch] = {}
 
-    # -- hearing ----------------------------------------------------------------------------------
-
     def hear_stated(self, signed: SignedStatement) -> bool:
-        """Somebody's statement, from whomever; whether it is new and counts."""
+        """Store a closing statement; return whether it is new and valid."""
         stated = signed.statement
         key = (stated.epoch, stated.rank, stated.digest, stated.node_id)
         known = self._statements.get(key)
@@ -69,13 +65,13 @@ class Words:
         else:
             self._seconds[key] = signed
             self._account.alarm(
-                f"{stated.node_id.short} has stated two different things at the end of epoch "
-                f"{stated.epoch.number}: nobody computes with either; retire it as well"
+                f"{stated.node_id.short} signed conflicting closing statements for epoch "
+                f"{stated.epoch.number}, so the epoch cannot close; retire that node as well"
             )
         return True
 
     def hear_switched(self, signed: SignedSwitch) -> bool:
-        """Somebody says that it is in the next epoch; whether it is new and counts."""
+        """Store a switch notice; return whether it is new and valid."""
         switch = signed.switch
         key = (switch.epoch, switch.rank, switch.digest, switch.node_id)
         if key in self._switches or self._record_of(key) is None or not self._may_speak(key):
@@ -85,17 +81,17 @@ class Words:
         self._switches[key] = signed
         if sum(self._is_same_end(key, other) for other in self._switches) > 1:
             self._account.alarm(
-                f"{switch.node_id.short} says that it has ended epoch {switch.epoch.number} in two "
-                "ways: it is not followed; retire it"
+                f"{switch.node_id.short} reports closing epoch {switch.epoch.number} in two ways, "
+                "so both reports are ignored; retire that node"
             )
         return True
 
     def _may_speak(self, key: _Key) -> bool:
-        """Whether a word under this key is asked for; then it is of this epoch, or of the next."""
+        """Whether the signer is eligible and the epoch is the current or pending one."""
         account = self._account
         epoch, *_, node_id = key
         if epoch not in (account.book.epoch, account.ahead.epoch):
-            return False  # a newcomer listens as soon as its account is on its way to disk
+            return False  # `ahead` covers a new node whose account is not yet durable
         record = self._record_of(key)
         if record is not None:
             return node_id in record.signers
@@ -130,16 +126,14 @@ class Words:
     def _is_same_end(one: _Key, other: _Key) -> bool:
         return (one[0], one[3]) == (other[0], other[3])
 
-    # -- saying -----------------------------------------------------------------------------------
-
     def remember(self, signed: SignedStatement) -> None:
-        """A statement of our own, or one that was kept."""
+        """Store a locally signed statement without verification."""
         stated = signed.statement
         key = (stated.epoch, stated.rank, stated.digest, stated.node_id)
         self._statements.setdefault(key, signed)
 
     def state(self, record: Retired) -> SignedStatement | None:
-        """What this node has to say; None if the record forgets somebody whom it would name."""
+        """Sign the local closing statement; None if the record omits a transfer recipient."""
         book = self._account.book
         places = {node_id: place for place, node_id in enumerate(record.members)}
         if any(to not in places for to in book.outbox):
@@ -162,7 +156,7 @@ class Words:
         )
 
     def switch(self, ended: Statement) -> SignedSwitch:
-        """That this node has gone on by the record of this last word of its own."""
+        """Sign a notice that this node completed the record named in `ended`."""
         book = self._account.book
         switch = Switch(
             node_id=book.node_id, epoch=ended.epoch, rank=ended.rank, digest=ended.digest
@@ -173,19 +167,17 @@ class Words:
             currency=book.currency, switch=switch, payload=payload, signature=signature
         )
 
-    # -- what is known ----------------------------------------------------------------------------
-
     def statement_of(self, record: Retired, node_id: NodeId) -> SignedStatement | None:
         """The statement of a signer, if it is known."""
         return self._statements.get((record.epoch, record.rank, record.digest, node_id))
 
     def is_contradicted(self, record: Retired) -> bool:
-        """Whether some signer has stated two things for this record."""
+        """Whether any signer equivocated on this record."""
         end = (record.epoch, record.rank, record.digest)
         return any(key[:3] == end for key in self._seconds)
 
     def finishers(self, record: Retired) -> tuple[NodeId, ...]:
-        """Who has ended the epoch by this record, and in no other way."""
+        """Return the nodes that closed the epoch with this record and no other."""
         end = (record.epoch, record.rank, record.digest)
         return tuple(
             key[3]
@@ -195,7 +187,7 @@ class Words:
         )
 
     def of(self, epoch: Epoch) -> Iterator[Stated | HasSwitched]:
-        """All that was said at the end of an epoch, to be said again."""
+        """Yield an epoch's statements and notices for retransmission."""
         for words in (self._statements, self._seconds):
             for key, signed in words.items():
                 if key[0] == epoch:
@@ -205,7 +197,7 @@ class Words:
                 yield HasSwitched(signed=switch)
 
     def forget_before(self, number: int) -> None:
-        """Drop what was said at the end of epochs before this one."""
+        """Discard statements and notices of epochs before `number`."""
         for words in (self._statements, self._seconds, self._switches):
             for key in [one for one in words if one[0].number < number]:
                 del words[key]

@@ -1,8 +1,4 @@
-"""What an operator can sign about power, and its one encoding in the operators' log.
-
-Its own file because the bytes outlive a version and are signed: what cannot be obeyed is refused
-here, before anybody could sign it. It must not know the log that the records stand in.
-"""
+"""Power commands and their stable encoding in the operator log. Validated before signing."""
 
 import functools
 import hashlib
@@ -35,52 +31,52 @@ CHANGE_ID_CHARACTERS = 16
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Slot:
-    """One position of the rack, full or empty, and what is always charged for it."""
+    """A rack position and its fixed charge against the budget, occupied or not."""
 
     name: str
     floor_watts: int
-    """What its machine draws without work at its lowest limits; all of a load that has no agent."""
+    """Idle draw at the lowest power limits, or the full draw of a load without an agent."""
     node_id: NodeId | None = None
-    """Whose machine stands in it; None for an empty slot and for a load without an agent."""
+    """The assigned node; None for an empty slot or a load without an agent."""
     is_static: bool = False
-    """Whether it is charged at its maximum and never trades: a switch, a pump, an uncapped node."""
+    """Whether the load is charged at its maximum: a switch, a pump or an uncapped node."""
 
     def filled_by(self, node_id: NodeId) -> "Slot":
-        """The same slot with another machine."""
+        """Return a copy assigned to `node_id`."""
         return replace(self, node_id=node_id)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Founded:
-    """Genesis: from here on the rack's budget is shared out."""
+    """The genesis record, which creates a power domain and all its shares."""
 
     currency: CurrencyId
     budget_watts: int
     margin_ppm: int
-    """Parts per million of the budget that nobody is given: the error of the meters."""
+    """Parts per million of the budget reserved for measurement error."""
     slots: tuple[Slot, ...]
     shares: tuple[tuple[NodeId, int], ...]
-    """Who begins with what; together all of `SHARES_TOTAL`."""
+    """Initial balances, summing to `SHARES_TOTAL`."""
 
     @property
     def digest(self) -> bytes:
-        """Tells this genesis from another of the same currency."""
+        """A hash that distinguishes genesis records of the same domain."""
         return _digest(self)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BudgetSet:
-    """Another budget for the same rack."""
+    """Changes a power domain's budget."""
 
     currency: CurrencyId
     budget_watts: int
     settles: tuple[bytes, ...] = field(default=(), repr=False)
-    """Hashes of the records at the end of other branches that this one makes void."""
+    """Head hashes of the log branches that this record overrides."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Joined:
-    """One more identity, which begins with nothing."""
+    """Adds a member with no shares."""
 
     currency: CurrencyId
     node_id: NodeId
@@ -90,31 +86,31 @@ class Joined:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Retired:
-    """The end of an epoch: machines that are proven off give back what they held."""
+    """Closes an epoch and reclaims the shares of nodes confirmed to be powered off."""
 
     currency: CurrencyId
     epoch: Epoch
-    """The one that it closes."""
+    """The epoch to close."""
     rank: int
-    """A record of a higher rank names all that the lower ones did, and replaces them."""
+    """A higher rank supersedes lower ranks and must name all the nodes they named."""
     members: tuple[NodeId, ...]
-    """Of the epoch, from the operators' log."""
+    """The epoch's members according to the operator log."""
     out: tuple[NodeId, ...]
     added: tuple[tuple[NodeId, str], ...] = ()
-    """New identities, and the slots in which they stand."""
+    """New nodes and their slots."""
     evidence: str = ""
     """How the operator knows that the machines are off."""
 
     @property
     def signers(self) -> tuple[NodeId, ...]:
-        """Whose statements it takes: members and newcomers, less those of both that go."""
+        """Nodes whose closing statements are required: existing and new members not in `out`."""
         staying = tuple(one for one in self.members if one not in self.out)
         coming = (node_id for node_id, _ in self.added if node_id not in self.out)
         return (*staying, *coming)
 
     @property
     def digest(self) -> bytes:
-        """Tells this record from another of the same rank."""
+        """A hash that distinguishes records of the same rank."""
         return _digest(self)
 
     @property
@@ -150,17 +146,17 @@ Decree: TypeAlias = Founded | BudgetSet | Joined | Retired | ChangePrepared | Ch
 
 @functools.lru_cache(maxsize=256)
 def _digest(decree: Founded | Retired) -> bytes:
-    """Kept, because an epoch's end asks for it at every step, of records that never change."""
+    """Cached, because every step of epoch closing needs the digest."""
     return hashlib.sha256(encode_decree(decree)[1]).digest()[:DIGEST_BYTES]
 
 
 def dynamic_watts(founded: Founded, budget_watts: int) -> int:
-    """What can be shared out of a budget: less the margin, less every floor; never below 0."""
+    """Return the budget minus margin and floors, at least 0."""
     return max(0, _above_floors(founded, budget_watts))
 
 
 def is_below_floors(founded: Founded, budget_watts: int) -> bool:
-    """Whether a budget is less than what is charged for the slots alone."""
+    """Whether the budget minus its margin does not cover the floors."""
     return _above_floors(founded, budget_watts) < 0
 
 
@@ -170,11 +166,7 @@ def _above_floors(founded: Founded, budget_watts: int) -> int:
 
 
 def check_decree(decree: Decree) -> None:
-    """Whether it can be obeyed at all.
-
-    Raises:
-        Malformed: it does not add up; one line that says where.
-    """
+    """Raise `Malformed` if a power command is invalid."""
     match decree:
         case Founded():
             _check_founded(decree)
@@ -211,9 +203,9 @@ def _check_change(change: ChangePrepared) -> None:
 def _check_founded(decree: Founded) -> None:
     _check_watts(decree.budget_watts, "the budget")
     if not 0 <= decree.margin_ppm <= MARGIN_PPM_MAX:
-        raise Malformed("a margin is 0 to 50 % of the budget")
+        raise Malformed("the margin must be 0 to 50 % of the budget")
     if not 1 <= len(decree.slots) <= SLOTS_MAX:
-        raise Malformed(f"a rack has 1 to {SLOTS_MAX} slots, not {len(decree.slots)}")
+        raise Malformed(f"a rack must have 1 to {SLOTS_MAX} slots, not {len(decree.slots)}")
     names = [slot.name for slot in decree.slots]
     for name in names:
         if names.count(name) > 1:
@@ -228,24 +220,24 @@ def _check_founded(decree: Founded) -> None:
         raise Malformed("a node is given shares twice")
     settled = {slot.node_id for slot in decree.slots if not slot.is_static}
     if strangers := [one.short for one in holders if one not in settled]:
-        raise Malformed(f"shares for {', '.join(strangers)}, who stand in no slot")
+        raise Malformed(f"shares are assigned to nodes with no slot: {', '.join(strangers)}")
     usable = decree.budget_watts * (MILLION - decree.margin_ppm) // MILLION
     floors = sum(slot.floor_watts for slot in decree.slots)
     if floors > usable:
         raise Malformed(
-            f"floors add up to {floors} W, and {usable} W of the budget can be shared out"
+            f"floors add up to {floors} W, but the budget minus its margin is {usable} W"
         )
 
 
 def _check_retired(decree: Retired) -> None:
     _check_epoch(decree.epoch)
     if not 0 <= decree.rank <= 1000:
-        raise Malformed("a rank is 0 to 1000")
+        raise Malformed("the retirement rank must be 0 to 1000")
     for node_id in decree.out:
         if node_id not in (*decree.members, *(one for one, _ in decree.added)):
-            raise Malformed(f"{node_id.short} is to retire and was no member")
+            raise Malformed(f"cannot retire {node_id.short}: it is not a member")
     if not decree.survivors:
-        raise Malformed("nobody would be left to hold the shares")
+        raise Malformed("at least one member must remain to hold the shares")
     named = (*decree.members, *(node_id for node_id, _ in decree.added))
     if len(set(named)) != len(named):
         raise Malformed("a node is named twice")
@@ -253,20 +245,16 @@ def _check_retired(decree: Retired) -> None:
 
 def _check_watts(watts: int, what: str) -> None:
     if not 0 <= watts <= WATTS_MAX:
-        raise Malformed(f"{what} is {watts} W; 0 to {WATTS_MAX} W can be")
+        raise Malformed(f"{what} is {watts} W; it must be 0 to {WATTS_MAX} W")
 
 
 def _check_epoch(epoch: Epoch) -> None:
     if epoch.number < 1 or epoch.rank < 0:
-        raise Malformed("an epoch that cannot be")
+        raise Malformed("invalid epoch")
 
 
 def encode_decree(decree: Decree) -> tuple[str, bytes]:
-    """Kind and body for the operators' log.
-
-    Raises:
-        Malformed: it cannot be obeyed.
-    """
+    """Return a command's operator log kind and body, or raise `Malformed`."""
     check_decree(decree)
     match decree:
         case Founded():
@@ -293,11 +281,7 @@ def _encode_slots(slots: tuple[Slot, ...]) -> Document:
 
 
 def decode_decree(kind: str, body: bytes) -> Decree:
-    """What an operator signed.
-
-    Raises:
-        Malformed: it says nothing that can be obeyed.
-    """
+    """Decode and validate a power command, or raise `Malformed`."""
     decree = _decode(kind, decode_document(body))
     check_decree(decree)
     return decree
@@ -347,29 +331,21 @@ def _decode(kind: str, document: Document) -> Decree:
                 currency=read_currency(name), change_id=change_id, is_committed=is_committed
             )
         case _:
-            raise Malformed(f"an operator's record of kind {kind} that this version cannot read")
+            raise Malformed(f"this version cannot read an operator record of kind {kind}")
 
 
 def read_currency(value: Value) -> CurrencyId:
-    """A currency's name.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Read a power domain name, or raise `Malformed`."""
     return CurrencyId(read_printable(value, NAME_CHARACTERS_MAX))
 
 
 def read_epoch(value: Value) -> Epoch:
-    """An epoch as it is written in documents.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Read an epoch, or raise `Malformed`."""
     match value:
         case (int() as number, int() as rank) if number >= 1 and rank >= 0:
             return Epoch(number, rank)
         case _:
-            raise Malformed("an epoch is two numbers")
+            raise Malformed("invalid epoch: expected a number and a rank")
 
 
 def _read_slot(value: Value) -> Slot:
@@ -382,7 +358,7 @@ def _read_slot(value: Value) -> Slot:
                 is_static=is_static,
             )
         case _:
-            raise Malformed("a slot is a name, a floor, a node and whether it is static")
+            raise Malformed("invalid slot: expected a name, a floor, a node and a static flag")
 
 
 def _read_share(value: Value) -> tuple[NodeId, int]:
@@ -390,7 +366,7 @@ def _read_share(value: Value) -> tuple[NodeId, int]:
         case (bytes() as node_id, int() as shares):
             return NodeId.from_wire(node_id), shares
         case _:
-            raise Malformed("shares are those of a node")
+            raise Malformed("invalid allocation: expected a node and its shares")
 
 
 def _read_added(value: Value) -> tuple[NodeId, str]:
@@ -398,10 +374,10 @@ def _read_added(value: Value) -> tuple[NodeId, str]:
         case (bytes() as node_id, str() as slot):
             return NodeId.from_wire(node_id), read_printable(slot, NAME_CHARACTERS_MAX)
         case _:
-            raise Malformed("a newcomer is a node and its slot")
+            raise Malformed("invalid new member: expected a node and its slot")
 
 
 def _read_hash(value: Value) -> bytes:
     if not isinstance(value, bytes) or len(value) != HASH_BYTES:
-        raise Malformed(f"a hash has {HASH_BYTES} bytes")
+        raise Malformed(f"a hash must have {HASH_BYTES} bytes")
     return value

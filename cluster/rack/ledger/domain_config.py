@@ -1,23 +1,17 @@
-"""What operators have decreed about one currency: who began with what, budgets, joins, retirements.
+"""Derives each power domain's configuration from verified operator records.
 
-Its own file because the ledger obeys it and nothing else: who is a member, and what the budget is,
-never follows from anybody's view of who is alive. Reading is a function of the set of records
-alone, so nodes with the same records agree. The rules:
+Membership and budget never depend on liveness, so nodes with the same records agree.
 
-1. The first genesis of a currency counts; later ones are ignored, with an alarm. Where the log
-   forks and each branch has one, the first in the log's order counts, and no account is opened,
-   until a budget makes the other branch void.
-2. Where the log forks, the lowest budget of all branches holds, until a later budget names the ends
-   of the branches that it settles.
-3. A join that names no slot of the rack, or comes after the retirement that closes its epoch, is
-   ignored, with an alarm.
-4. Of several that are to stand in one slot the first in the log's order does; the others stand in
-   none and may draw nothing above a floor, with an alarm. They stay members all the same: whoever
-   has let them in counts them, and an epoch ends by the words of all.
-5. Changes to slots and margin (see `layout`) apply in log order, on whichever branch they are. A
-   commit overrides a concurrent cancellation. A slot that holds a member is never removed.
-
-It must not know signatures (they were judged before), files or peers.
+1. The first genesis applies; later ones are ignored with an alert. If forked branches each have
+  one, the first in log order applies, and no account opens until a budget overrides the other
+  branch.
+2. In a fork, the lowest budget applies until a later budget names the branch heads it overrides.
+3. A join to an unknown slot or an already closed epoch is ignored with an alert.
+4. Of several nodes assigned to a slot, the first in log order gets it. The others are capped at the
+  floor, with an alert. They stay members, because peers may already count them and closing an epoch
+  needs every member's statement.
+5. Changes to slots and margin (see `layout`) apply in log order, on any branch. A commit overrides
+  a concurrent cancellation. A slot that holds a member is never removed.
 """
 
 from collections.abc import Container, Iterable, Mapping
@@ -47,23 +41,23 @@ from cluster.rack.units import FIRST_EPOCH, BudgetVersion, CurrencyId, Epoch
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Charter:
-    """What the operators' records say about one currency."""
+    """A power domain's configuration according to the operator log."""
 
     founded: Founded
     version: BudgetVersion
-    """The budget in force, as what can be shared out of it."""
+    """The current budget's dynamic part."""
     budget_watts: int
-    """The same with margin and floors: what an operator calls the budget."""
+    """The total budget, including margin and floors."""
     budgets: tuple[BudgetVersion, ...]
-    """All that were ever in force by these records: somebody silent may still be on any of them."""
+    """Every budget so far; an unreachable node may still enforce any of them."""
     joined: tuple[Joined, ...] = ()
     retired: tuple[Retired, ...] = ()
     """In the order of the log."""
     alarms: tuple[str, ...] = ()
     is_contested: bool = False
-    """Whether branches of the log begin with different geneses: no account is opened."""
+    """Whether log branches have different genesis records, which blocks opening accounts."""
     placed: Mapping[str, NodeId] = field(default_factory=dict)
-    """By slot: who came into it after genesis."""
+    """Slot assignments made after genesis."""
     changed_layout: Layout | None = None
     """None until the first change to slots or margin is prepared."""
 
@@ -90,11 +84,11 @@ class Charter:
 
     @property
     def currency(self) -> CurrencyId:
-        """What it is about."""
+        """The power domain's ID."""
         return self.founded.currency
 
     def members_of(self, epoch: Epoch) -> tuple[NodeId, ...]:
-        """Who may hold shares in an epoch; nobody for one unheard of."""
+        """Return the nodes that may hold shares in an epoch; empty if it is unknown."""
         if epoch == FIRST_EPOCH:
             founders = tuple(node_id for node_id, _ in self.founded.shares)
         else:
@@ -109,7 +103,7 @@ class Charter:
         return tuple(sorted(found, key=lambda one: one.rank))
 
     def closing_of_newcomer(self, node_id: NodeId) -> Retired | None:
-        """The latest record that brings a node in; None for a member from elsewhere."""
+        """Return the latest retirement record that adds this node, if any."""
         found = [one for one in self.retired if node_id in (who for who, _ in one.added)]
         return max(found, key=lambda one: (one.epoch, one.rank), default=None)
 
@@ -123,21 +117,21 @@ class Charter:
         )
 
     def has_slot(self, node_id: NodeId) -> bool:
-        """Whether a node stands in a slot: in none, nothing pays for its floor."""
+        """Whether the node has a slot, and so has its floor charged to the budget."""
         return any(slot.node_id == node_id for slot in self.slots)
 
 
 def charters_of(log: OperatorLog) -> Mapping[CurrencyId, Charter]:
-    """The charters that an operators' log makes, by currency."""
+    """Return the power domain configurations in an operator log."""
     return read_charters(log.records, log.links)
 
 
 def read_charters(
     records: Iterable[SignedRecord], links: Iterable[SignedRecord] = ()
 ) -> Mapping[CurrencyId, Charter]:
-    """The charters that standing records make, by currency; records come in the log's order.
+    """Build domain configurations from valid records in log order.
 
-    `links` are void ones between them: they say nothing, but without them the log seems to fork.
+    `links` are the void records between them, without which the log would appear forked.
     """
     standing = tuple(records)
     decreed: dict[CurrencyId, list[tuple[SignedRecord, Decree]]] = {}
@@ -149,7 +143,7 @@ def read_charters(
         try:
             decree = decode_decree(statement.kind, statement.body)
         except Malformed:
-            continue  # nobody obeys what cannot be read; whoever signed it was told so
+            continue  # every node skips it, and submission already reported the error
         decreed.setdefault(decree.currency, []).append((signed, decree))
     branches = _Branches((*standing, *links))
     charters = {}
@@ -175,9 +169,9 @@ def _read_charter(
             alarms.append(f"operator record {signed.record.sequence}: a second genesis is ignored")
     if len(founders) > 1:
         alarms.append(
-            "the operators' log forks, and each branch has a genesis of its own: no account is "
-            "opened until `esnode power budget set` settles it; who began by another one than the "
-            "first holds nothing"
+            "the operator log forks with a genesis record on each branch: no power account is "
+            "opened until `esnode power budget set` resolves the fork; shares from any genesis "
+            "but the first are void"
         )
     places = _Places(founded, alarms)
     layouts: dict[bytes, Layout] = {}
@@ -189,8 +183,8 @@ def _read_charter(
         alarms.append(budgets.contradiction)
     if places.layout.spare_watts(budgets.budget_watts) < 0:
         alarms.append(
-            f"the budget of {budgets.budget_watts} W, less its margin, is below the floors of the "
-            "slots: nothing can be shared out, and the machines may draw more than the budget"
+            f"the budget of {budgets.budget_watts} W, minus its margin, is below the floors of "
+            "the slots: no power can be allocated, and the rack may exceed its budget"
         )
     is_changed = any(isinstance(one, ChangePrepared) for _, one in decreed)
     return Charter(
@@ -212,7 +206,7 @@ def _first_layout(founded: Founded) -> Layout:
 
 
 def _founders(genesis: list[bytes], standing: list[bytes], branches: "_Branches") -> list[bytes]:
-    """The first genesis of each standing branch, in the log's order; at least one."""
+    """Return the first genesis of each active branch, in log order; never empty."""
     firsts = dict[bytes, None]()
     for head in standing:
         chain = [hash_ for hash_ in branches.back_from(head) if hash_ in genesis]
@@ -275,7 +269,7 @@ class _Places:
         if one.slot not in self._names:
             self._alarms.append(f"{where}: this rack has no slot {one.slot}")
         elif any(closing.epoch == one.epoch for closing in self.retired):
-            self._alarms.append(f"{where}: a join into an epoch that was closed")
+            self._alarms.append(f"{where}: join ignored because its epoch was closed")
         else:
             self.joined.append(one)
             self._place(sequence, one.slot, one.node_id)
@@ -307,13 +301,13 @@ class _Places:
             self.placed[name] = node_id
         else:
             self._alarms.append(
-                f"operator record {sequence}: slot {name} is not free: {node_id.short} stands in "
-                "none and may draw nothing above a floor; retire it"
+                f"operator record {sequence}: slot {name} is not free: {node_id.short} has no "
+                "slot and is capped at its floor; retire that node"
             )
 
 
 class _Budgets:
-    """Which budget holds: the last one of the log, and of several branches the lowest."""
+    """Selects the effective budget: the latest, or the lowest across forked branches."""
 
     def __init__(
         self,
@@ -355,8 +349,8 @@ class _Budgets:
         if len(deciding) > 1:
             names = " and ".join(str(branches.sequence_of(hash_)) for hash_ in deciding)
             self.contradiction = (
-                f"the operators' log forks: of the budgets in records {names} the lowest holds; "
-                "`esnode power budget set` settles it"
+                f"the operator log forks: the lowest of the budgets in records {names} applies; "
+                "run `esnode power budget set` to resolve the fork"
             )
 
     def _deciding(self) -> list[bytes]:
@@ -369,7 +363,7 @@ class _Budgets:
         return list(dict.fromkeys(one for one in last if one is not None))
 
     def _sequence(self, hash_: bytes) -> int:
-        """Higher than that of every branch that it made void."""
+        """Return a budget's sequence, raised above every branch that it overrides."""
         ends = (self._branches.sequence_of(end) + 1 for end in self._settles[hash_])
         return max(self._branches.sequence_of(hash_), *ends, 0)
 
@@ -379,7 +373,7 @@ def _follows(epoch: Epoch, closing: Retired) -> bool:
 
 
 class _Branches:
-    """The shape of the log: which record follows which."""
+    """The branch structure of the operator log."""
 
     def __init__(self, records: tuple[SignedRecord, ...]) -> None:
         self._by_hash = {signed.hash: signed for signed in records}
@@ -387,18 +381,18 @@ class _Branches:
         self.heads = [hash_ for hash_ in self._by_hash if hash_ not in followed]
 
     def standing(self, void: Iterable[bytes]) -> list[bytes]:
-        """The ends of the branches that nobody made void; all, where that would be none."""
+        """Return the heads not overridden, or all heads if none would remain."""
         ends = dict.fromkeys(void)
         return [head for head in self.heads if head not in ends] or self.heads
 
     def back_from(self, head: bytes) -> Iterable[bytes]:
-        """A record and those before it, the newest first."""
+        """Yield the hashes of a record and its ancestors, newest first."""
         at = self._by_hash.get(head)
         while at is not None:
             yield at.hash
             at = self._by_hash.get(at.record.previous)
 
     def sequence_of(self, hash_: bytes) -> int:
-        """Where in the log; 0 for a record that has not arrived."""
+        """Return a record's sequence number, or 0 if it is unknown."""
         signed = self._by_hash.get(hash_)
         return 0 if signed is None else signed.record.sequence

@@ -1,34 +1,33 @@
-"""The ledger of one currency at one node: a state machine without a clock, a disk or a socket.
+"""The I/O-free ledger state machine of one node in one power domain.
 
-The promise: the sum of the caps in force above the floors, over all nodes of the currency, never
-exceeds its budget. Why it holds (`power-safety` has the long form):
+Guarantee: the enforced caps above the floors, summed over the domain, never exceed its budget.
 
-* I1, conservation. Shares are made once, by the operators' genesis. A debit takes from a giver
-  what its outbox then holds, and a credit adds what a grant of that outbox carries; the number of
-  the transfer is kept with the credit, so it is added once. Hence, at every instant and after
-  every crash: all that is owned, and all in outboxes that was not credited, is the whole. An epoch
-  ends by all signers' statements, after which none of them changes its account in it; the outcome
-  is a function of these, and gives out only what they do not hold. A rank that was stated is on
-  disk with its record's digest, and no lower one is stated after it; so one epoch has one end.
-* I2, local. `allowance_watts` falls at the moment when a gift is set aside or a lower budget is
-  heard, and rises only after a credit or a higher budget is on disk. A debit is written only when
-  `bounded` has told that no cap that may still show in the draw is above the allowance. So what
-  the hardware can draw is at all times worth at most what the book on disk owns, in the budget
-  that this node last complied with.
-* I3, the sum. By I1 and I2 the sum of what the hardware of all can draw is at most the largest
-  budget that some powered node may not have left yet.
+* I1, conservation. Only genesis creates shares. A debit moves shares from the balance to the
+  outbox, and a credit adds the amount granted from that outbox. The transfer's sequence number is
+  persisted with the credit, so it applies once. At all times and across crashes, balances plus
+  uncredited outbox entries therefore equal the total. An epoch closes with statements from all
+  signers, whose accounts are then frozen; the outcome is a function of those statements and
+  distributes only what they do not hold. The signed rank is persisted with its record's digest and
+  no lower rank is signed later, so an epoch has one outcome.
+* I2, local bound. `allowance_watts` falls as soon as shares are reserved or a lower budget arrives,
+  and rises only after a credit or higher budget is durable. A debit is written only after `bounded`
+  reports that no cap still affecting the draw exceeds the allowance. So the hardware can never draw
+  more than the durable balance is worth under the budget that the node last complied with.
+* I3, global bound. By I1 and I2, the total possible draw is at most the largest budget that any
+  powered node may still be using.
 * I5, layout changes. A prepared change is acknowledged only when its record and its lower budget
-  are on disk and the hardware has settled under them, so no restart brings the higher cap back.
-* A node that is silent keeps what it owns, for ever, until operators prove it off (`closing`).
-* A disk that was set back breaks what I1 rests on, and cannot tell. Others can: a life with a book
-  of a life before raises nothing and gives nothing until those that are alive have said what they
-  remember (`recollections`). This is no proof: who remembers may be away just then.
-* A member that lies can do what it likes with its own machine. What it can make others do is
-  bounded: its grants must stand in its own row, and leave room for the taker's shares; of its two
-  last words none counts; its row lowers nobody who has confirmed it in this life.
-* No clock takes part but in that question: else time decides when to send again, and nothing else.
+  are durable and the hardware has settled under them, so no restart restores the higher cap.
+* An unreachable node keeps its shares until an operator confirms that it is off (`closing`).
+* A disk rollback breaks I1 and is locally undetectable. A restarted node therefore raises no cap
+  and transfers nothing until live peers report their records (`rollback_detection`). This is not a
+  proof: the peer with the evidence may be unreachable.
+* A malicious member controls its own machine but has bounded influence on others. Its grants must
+  appear in its own report and leave room for the recipient's balance; conflicting closing
+  statements are both ignored; and it cannot lower a node whose ledger it has confirmed in that
+  node's current incarnation.
+* Apart from the rollback check, time only schedules retransmissions.
 
-It must not know hardware, nor who should have how much: `trading` advises, the actuator obeys.
+`rebalancing` proposes transfers and `actuator` applies caps.
 """
 
 import random
@@ -73,7 +72,7 @@ _GENESIS = "genesis"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LedgerView:
-    """The account of this node at one instant."""
+    """A snapshot of the local account."""
 
     currency: CurrencyId
     epoch: Epoch | None
@@ -86,17 +85,17 @@ class LedgerView:
     version: BudgetVersion
     complied: BudgetVersion
     bound_watts: int | None
-    """The highest cap above the floor that may show in the draw; None while it is not known."""
+    """The highest cap above the floor that may affect the draw; None if unknown."""
     is_refusing: bool
     is_closing: bool
     absent: tuple[NodeId, ...]
-    """Whose last word an open retirement waits for."""
+    """Nodes whose closing statement a pending retirement still needs."""
     quarantine: str
     alarms: tuple[str, ...]
 
 
 class Ledger:
-    """The account of this node, and what it says and does about it."""
+    """Coordinates an account's transfers, budget changes and epoch closing."""
 
     def __init__(
         self,
@@ -108,7 +107,7 @@ class Ledger:
         rng: random.Random,
         may_found: bool = True,
     ) -> None:
-        """Begin with what the log says; `may_found` is False where a log should be and is not."""
+        """Start from replayed state. `may_found` is False if an expected log is missing."""
         self._account = Account(book)
         self._recollections = Recollections(self._account)
         self._transfers = Transfers(self._account, self._recollections)
@@ -124,24 +123,23 @@ class Ledger:
         self._is_charter_kept = False
         self._bound_watts: int | None = None
         self._is_known_low = False
-        """Whether the hardware was seen to obey in this life. Before, no grant of an earlier life
-        is sent again: a reboot may have lost the cap that it was given under."""
+        """Whether the hardware has complied since startup. Until then, earlier grants are not
+        resent, because a reboot may have reset the cap that backed them.
+        """
         self._wants: Wants = NOTHING_WANTED
         self._count = 0
         self.acknowledged: tuple[str, ...] = ()
         """IDs of the pending layout changes for which this node has lowered its cap."""
 
-    # -- the five verbs ---------------------------------------------------------------------------
-
     def start(self, now: float) -> list[Effect]:
-        """Begin a life; it is written down before anything is said."""
+        """Start a new incarnation, which is persisted before any message is sent."""
         self._account.keep(Started(incarnation=self._account.book.incarnation + 1))
         self._transfers.start(now)
         self._recollections.start(now)
         return self._account.drain()
 
     def receive(self, sender: NodeId, message: Message, now: float) -> list[Effect]:
-        """A message that this sender signed."""
+        """Handle a message from an authenticated sender."""
         match message:
             case Told(row=row) if row.node_id == sender:
                 self.hear_row(row, now)
@@ -167,18 +165,18 @@ class Ledger:
         return self._go_on(now)
 
     def advance(self, now: float) -> list[Effect]:
-        """Time has passed."""
+        """Run due timers."""
         return self._go_on(now)
 
     def deadline(self) -> float | None:
-        """When `advance` is wanted; None while nothing waits."""
+        """Return when `advance` is next due, or None if idle."""
         resend = self._transfers.deadline if self._is_known_low else None
         closing = None if self._is_doubtful else self._closings.deadline
         wanted = (resend, closing, self._recollections.deadline)
         return min((one for one in wanted if one is not None), default=None)
 
     def view(self) -> LedgerView:
-        """The account now."""
+        """Return a snapshot of the account."""
         account, book = self._account, self._account.book
         return LedgerView(
             currency=book.currency,
@@ -199,50 +197,48 @@ class Ledger:
             alarms=account.alarms,
         )
 
-    # -- requests ---------------------------------------------------------------------------------
-
     @property
     def book(self) -> Book:
-        """What is on disk."""
+        """The durable state."""
         return self._account.book
 
     @property
     def allowance_watts(self) -> int:
-        """No cap above the floor may be higher than this, now."""
+        """The highest permitted cap above the floor."""
         return self._account.allowance_watts
 
     @property
     def may_trade(self) -> bool:
-        """Whether gifts can be begun: a member, in an epoch that nobody closes."""
+        """Whether transfers may start: the account is open, trusted and not closing."""
         account, book = self._account, self._account.ahead
         is_busy = self._closings.is_open or self._recollections.is_asking
         return book.is_open and book.frozen is None and account.is_believed and not is_busy
 
     @property
     def is_asking(self) -> bool:
-        """Whether it is not known yet if this book is the newest: no cap is to be raised."""
+        """Whether the rollback check is pending, during which the cap must not rise."""
         return self._recollections.is_asking
 
     def want(self, wants: Wants) -> None:
-        """What the row says from now on."""
+        """Set the demand included in account reports."""
         self._wants = wants
 
     def row(self, now: float) -> Row | None:
-        """The account as others may hear it; None while there is none."""
+        """Return the account report for peers; None before the account is opened."""
         return None if self._account.book.epoch is None else self._row(now)
 
     def give(self, to: NodeId, shares: int, now: float) -> tuple[bool, list[Effect]]:
-        """Set shares aside for somebody; whether that was possible.
+        """Try to reserve shares for a transfer; return success and effects.
 
-        The allowance has fallen by the time this returns: lower the hardware, and tell `bounded`.
+        The allowance falls immediately. The caller must lower the cap and then call `bounded`.
         """
         is_begun = self.may_trade and self._transfers.give(to, shares)
         return is_begun, self._go_on(now)
 
     def bounded(self, bound_watts: int | None, now: float) -> list[Effect]:
-        """The highest cap above the floor that may show in the draw, now; None for unknown.
+        """Update the highest cap above the floor that may affect the draw (None if unknown).
 
-        Nothing follows from the same one again: whatever else changes goes on by itself.
+        An unchanged bound is a no-op, since every other input advances the ledger itself.
         """
         if bound_watts == self._bound_watts:
             return []
@@ -250,16 +246,16 @@ class Ledger:
         return self._go_on(now)
 
     def refused(self, now: float) -> list[Effect]:
-        """The hardware would not be lowered: gifts that wait for it are given up."""
+        """Cancel reservations because the cap could not be lowered."""
         self._transfers.abort()
         return self._go_on(now)
 
     def nothing_asked(self) -> None:
-        """Nothing is wanted of the hardware: whoever is planned around for ever would starve."""
+        """Clear the refusal flag when no decrease is needed, so peers do not starve this node."""
         self._transfers.is_refusing = False
 
     def hear_row(self, row: Row, now: float) -> None:
-        """A peer's row, from gossip or in a message: it may tell what our own disk has lost."""
+        """Handle a peer's account report, which may reveal a local rollback."""
         book = self._account.book
         if row.node_id == book.node_id:
             return
@@ -267,23 +263,23 @@ class Ledger:
         self._recollections.hear_row(row)
 
     def doubt(self, now: float) -> list[Effect]:
-        """Memory and disk may have been set back together: ask what others remember."""
+        """Restart the rollback check, because memory and disk may both have been restored."""
         if self._account.book.is_open:
             self._recollections.doubt(now)
         return self._go_on(now)
 
     def hear_charter(self, charter: Charter, now: float, *, is_kept: bool = True) -> list[Effect]:
-        """What operators have decreed, by all records that are known now.
+        """Apply the current domain configuration.
 
-        `is_kept` is whether all of them are on disk here: before, no retirement is signed, since
-        after a crash this node would not know what it had signed.
+        `is_kept` means that its records are durable. No retirement is signed before that, because
+        after a crash the node would not know what it had signed.
         """
         self._charter, self._is_charter_kept = charter, is_kept
         self._obey()
         return self._go_on(now)
 
     def kept(self, number: int, now: float) -> tuple[Entry, list[Effect]]:
-        """An entry is on disk: which one, and what may follow now."""
+        """Confirm that an entry is durable; return it and the resulting effects."""
         entry = self._account.kept(number)
         self._transfers.kept(entry, self._row(now), now)
         match entry:
@@ -301,15 +297,13 @@ class Ledger:
                 pass
         return entry, self._go_on(now)
 
-    # -- machinery --------------------------------------------------------------------------------
-
     @property
     def _is_doubtful(self) -> bool:
-        """Whether this book may be an old copy: no last word is said by it."""
+        """Whether the ledger may be rolled back, so no closing statement may be signed."""
         return self._recollections.is_asking or bool(self._account.held)
 
     def _go_on(self, now: float) -> list[Effect]:
-        """Whatever can be done by now, in the order of safety."""
+        """Perform every enabled step. The order matters for safety."""
         account = self._account
         self._recollections.advance(partial(self._row, now), now)
         if not self._is_doubtful:
@@ -337,7 +331,7 @@ class Ledger:
             self.acknowledged = tuple(charter.layout.pending)
 
     def _obey(self) -> None:
-        """Take over what operators decree: membership, budget, the end of the epoch."""
+        """Apply configured membership, budget and retirements."""
         charter, account = self._charter, self._account
         if charter is None:
             return
@@ -360,20 +354,20 @@ class Ledger:
                     account.keep(MemberAdded(node_id=joined.node_id))
 
     def _judge_genesis(self, charter: Charter) -> None:
-        """Shares of another genesis than the one that counts are none."""
+        """Hold the account while its genesis is not the effective one."""
         account = self._account
         opened_by = account.ahead.founded
         if opened_by and opened_by != charter.founded.digest:
             account.hold(
                 _GENESIS,
-                "this account was opened by another genesis than the one that counts now: its "
-                "shares are none; retire this node",
+                "this account was opened by a superseded genesis record, so its shares are void; "
+                "retire this node",
             )
         else:
             account.release(_GENESIS)
 
     def _open(self, charter: Charter) -> None:
-        """Become a member by the newest record that names this node."""
+        """Open the account from the newest record that names this node."""
         account = self._account
         own = account.book.node_id
         found = opening_of(charter, own)
@@ -383,8 +377,8 @@ class Ledger:
             return
         if not self._may_found:
             account.quarantine(
-                "the operators' log makes this node a member, and its book is missing: what it has "
-                "given and taken since is not known"
+                "the operator log lists this node as a member, but its ledger is missing, so its "
+                "balance is unknown"
             )
             return
         account.decreed = charter.version

@@ -1,8 +1,7 @@
-"""What nodes say to each other about one currency, to bytes and back.
+"""Ledger protocol messages and their encoding; see `docs/protocol.md`.
 
-Its own file because these bytes are the protocol of the ledger (docs/protocol.md). A message comes
-in an envelope that its sender signed, so a grant or a receipt needs no signature of its own; a
-statement does, since others pass it on. It must not know what a message leads to.
+The envelope authenticates direct messages. Closing statements and switch notices are relayed, so
+they carry their own signatures.
 """
 
 from dataclasses import field
@@ -24,16 +23,16 @@ _FORMAT = 1
 
 @base_dataclass(frozen=True, slots=True, kw_only=True)
 class Told:
-    """How the account of a node is."""
+    """Announces the sender's account report."""
 
     row: Row
     is_urgent: bool = False
-    """Its demand has changed: decide at once."""
+    """Set after a demand change, to trigger immediate rebalancing."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Grant:
-    """Shares for the receiver; sent until it says that it has them."""
+    """Transfers shares to the receiver; resent until acknowledged."""
 
     epoch: Epoch
     sequence: int
@@ -43,7 +42,7 @@ class Grant:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Receipt:
-    """The shares of this number are on the receiver's disk."""
+    """Acknowledges that a transfer has been durably credited."""
 
     epoch: Epoch
     sequence: int
@@ -52,23 +51,23 @@ class Receipt:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Statement:
-    """The last word of one node in an epoch, as an operator's retirement asks for it."""
+    """A node's final account state in an epoch, for one retirement record."""
 
     node_id: NodeId
     epoch: Epoch
     rank: int
     digest: bytes = field(repr=False)
-    """Of the operator's record: so that two of one rank are never mixed."""
+    """The record's digest, which separates records of equal rank."""
     own_shares: int
     outbox: tuple[tuple[int, int, int], ...]
-    """To whom (a place in the record's members), sequence and shares of each open transfer."""
+    """(recipient's index in the record's members, sequence, shares) of each open transfer."""
     last_in: tuple[int, ...]
-    """Of each of the record's members, the last transfer that was credited; 0 for none."""
+    """The last sequence credited from each of the record's members; 0 for none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SignedStatement:
-    """A statement, the bytes that were signed, and the signature of its node."""
+    """A closing statement with its signed bytes and signature."""
 
     currency: CurrencyId
     statement: Statement
@@ -77,31 +76,31 @@ class SignedStatement:
 
     @property
     def encoded(self) -> bytes:
-        """For the disk, and for whoever asks again."""
+        """The encoding for storage."""
         return encode_document((self.payload, self.signature))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stated:
-    """Somebody's statement, passed on by anybody."""
+    """Carries a closing statement; any node may relay it."""
 
     signed: SignedStatement
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Switch:
-    """That a node has begun the next epoch by one record, and so never states for another."""
+    """A notice that a node completed one retirement record and will sign no other."""
 
     node_id: NodeId
     epoch: Epoch
-    """The one that ended."""
+    """The closed epoch."""
     rank: int
     digest: bytes = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SignedSwitch:
-    """The same, the bytes that were signed, and the signature of its node."""
+    """A switch notice with its signed bytes and signature."""
 
     currency: CurrencyId
     switch: Switch
@@ -111,14 +110,14 @@ class SignedSwitch:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HasSwitched:
-    """Somebody's word that it is in the next epoch, passed on by anybody."""
+    """Carries a switch notice; any node may relay it."""
 
     signed: SignedSwitch
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Asked:
-    """A life with a book of a life before asks what the receiver remembers of it."""
+    """A restarted node's request for a peer's record of its transfers."""
 
     life: int
     row: Row
@@ -126,34 +125,34 @@ class Asked:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Recalled:
-    """What the sender remembers of the receiver."""
+    """The response to a rollback check."""
 
     epoch: Epoch
-    """Of the sender."""
+    """The responder's epoch."""
     life: int
-    """That asked."""
+    """The incarnation in the request."""
     known_life: int
-    """The latest life of the receiver that was heard of."""
+    """The requester's highest incarnation known to the responder."""
     sequence: int
-    """The last transfer that was credited from the receiver; 0 for none."""
+    """The last sequence credited from the requester; 0 for none."""
     row: Row
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Excess:
-    """The rack draws more than its budget: everybody lowers at once (power emergency)."""
+    """Requests emergency throttling because the rack is over budget."""
 
     stamp: int
-    """Of the witness: milliseconds of its own clock, so that a repeat is a new one."""
+    """Increases with each report from a witness."""
     cut_ppm: int
-    """Of what each node has above its floor."""
+    """The cut, relative to the watts above the floors."""
 
 
 Message: TypeAlias = Told | Grant | Receipt | Stated | HasSwitched | Asked | Recalled | Excess
 
 
 def encode_message(currency: CurrencyId, message: Message) -> bytes:
-    """The one encoding of a message."""
+    """Encode a ledger message canonically."""
     return encode_document((_FORMAT, currency, *_encode(message)))
 
 
@@ -180,17 +179,13 @@ def _encode(message: Message) -> Document:
 
 
 def decode_message(data: bytes) -> tuple[CurrencyId, Message]:
-    """A message and the currency that it is about.
-
-    Raises:
-        Malformed: it is none that this version reads.
-    """
+    """Decode a ledger message and its power domain, or raise `Malformed`."""
     document = decode_document(data)
     match document:
         case (1, str() as currency, *rest):
             return read_currency(currency), _decode(tuple(rest))
         case _:
-            raise Malformed("no message of the power ledger")
+            raise Malformed("invalid power ledger message")
 
 
 def _decode(document: Document) -> Message:
@@ -225,11 +220,11 @@ def _decode(document: Document) -> Message:
         case "excess", stamp, cut_ppm:
             return Excess(stamp=read_number(stamp), cut_ppm=read_number(cut_ppm))
         case _:
-            raise Malformed("no message of the power ledger that this version reads")
+            raise Malformed("unsupported power ledger message")
 
 
 def encode_statement(currency: CurrencyId, statement: Statement) -> bytes:
-    """What a node signs as its last word; it names the currency."""
+    """Return a closing statement's signed payload, bound to its power domain."""
     return encode_document(
         (
             _FORMAT,
@@ -247,13 +242,9 @@ def encode_statement(currency: CurrencyId, statement: Statement) -> bytes:
 
 
 def read_statement(payload: bytes, signature: bytes) -> SignedStatement:
-    """A statement as it came; its signature is not judged yet.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Parse a closing statement without verifying its signature, or raise `Malformed`."""
     if len(signature) != SIGNATURE_BYTES:
-        raise Malformed("a statement without a signature")
+        raise Malformed("closing statement has an invalid signature length")
     match decode_document(payload):
         case (
             1,
@@ -283,23 +274,19 @@ def read_statement(payload: bytes, signature: bytes) -> SignedStatement:
                 signature=signature,
             )
         case _:
-            raise Malformed("no statement of the power ledger")
+            raise Malformed("invalid closing statement")
 
 
 def encode_switch(currency: CurrencyId, switch: Switch) -> bytes:
-    """What a node signs when it is in the next epoch; it names the currency."""
+    """Return a switch notice's signed payload, bound to its power domain."""
     fields = (switch.node_id, switch.epoch, switch.rank, switch.digest)
     return encode_document((_FORMAT, "closing-switch", currency, *fields))
 
 
 def read_switch(payload: bytes, signature: bytes) -> SignedSwitch:
-    """A switch as it came; its signature is not judged yet.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Parse a switch notice without verifying its signature, or raise `Malformed`."""
     if len(signature) != SIGNATURE_BYTES:
-        raise Malformed("a switch without a signature")
+        raise Malformed("epoch switch notice has an invalid signature length")
     match decode_document(payload):
         case (
             1,
@@ -320,20 +307,16 @@ def read_switch(payload: bytes, signature: bytes) -> SignedSwitch:
                 currency=read_currency(name), switch=switch, payload=payload, signature=signature
             )
         case _:
-            raise Malformed("no switch of the power ledger")
+            raise Malformed("invalid epoch switch notice")
 
 
 def decode_signed_statement(encoded: bytes) -> SignedStatement:
-    """A statement as it was kept.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Decode a stored closing statement, or raise `Malformed`."""
     match decode_document(encoded):
         case (bytes() as payload, bytes() as signature):
             return read_statement(payload, signature)
         case _:
-            raise Malformed("no statement of the power ledger")
+            raise Malformed("invalid closing statement")
 
 
 def _debt(value: Value) -> tuple[int, int, int]:
@@ -341,4 +324,4 @@ def _debt(value: Value) -> tuple[int, int, int]:
         case (place, sequence, shares):
             return read_number(place), read_number(sequence), read_shares(shares)
         case _:
-            raise Malformed("no debt of the power ledger")
+            raise Malformed("invalid pending transfer in closing statement")

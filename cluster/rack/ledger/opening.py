@@ -1,8 +1,4 @@
-"""How operators' records make a node a member, and with what.
-
-Its own file because it is decided once for each account, by the records alone, and must come out
-the same on every node. It must not know what became of the account.
-"""
+"""Derives an account's opening entry deterministically from operator records."""
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
@@ -12,7 +8,7 @@ from cluster.rack.units import FIRST_EPOCH, Epoch
 
 
 def opening_of(charter: Charter, own: NodeId) -> Opened | None:
-    """How the operators' records make this node a member; None where they do not."""
+    """Return the entry that opens a node's account, or None if it is not a member."""
     openings: list[Opened] = []
     if own in (gone for record in charter.retired for gone in record.out):
         return None

@@ -1,26 +1,19 @@
-"""What members remember of this node's account: how an old copy of a ledger is found out.
+"""Detects a rolled-back ledger by comparing it with peers' records.
 
-Its own file because no disk can tell by itself that it was set back. Whoever was given shares keeps
-the number of the last transfer, on its own disk; more than our book has ever written means that the
-book here is an old copy, or that the other one lies. The rules:
+Recipients persist the last transfer sequence from each sender. A sequence above any written locally
+means that this ledger is an old copy or that the peer is lying.
 
-1. A life with a book of a life before asks all members what they remember. Until all that are
-   alive have answered nothing is given and no cap is raised. An agent that has just started meets
-   nobody for some seconds, so the time for answers begins with the first whom it hears: a life
-   that hears nobody holds what is in force, since nobody can tell it that its book is an old copy.
-   Whoever is heard later is asked then.
-2. Each is a witness about its own book alone, and says so under its own signature. What one says
-   before it has confirmed our numbers in this life is taken seriously at once: a set-back disk has
-   often traded with one neighbour only, and the watts are in force there. Nothing is spent, for as
-   long as it says so. It is not written down: a liar that is retired, or says otherwise, has done
-   no harm that lasts.
-3. Whoever has confirmed our numbers in this life and then claims more contradicts itself, since
-   what was sent afterwards is in our memory. That is told, we trade with it no more, and it lowers
-   nobody. Only if gossip finds that memory and disk were set back together (`doubt`) all are asked
-   again, and rule 2 holds.
-4. Two witnesses under rule 2 are believed for good: the book is quarantined on disk.
-
-It must not know hardware, nor how a transfer is made.
+1. A restarted node queries all members, and neither transfers shares nor raises its cap until the
+  live ones respond. The timeout starts at first contact, so an isolated node, which cannot learn of
+  a rollback, keeps its enforced cap. Members seen later are queried then.
+2. A peer testifies only about its own ledger, under its own signature. One claim from a peer that
+  has not yet confirmed this incarnation suspends spending, because the lost transfers may all have
+  gone to that peer and be in use there. The hold is not persisted: it ends when the peer retracts
+  or is retired, so a liar does no lasting harm.
+3. A peer that confirms and later claims more contradicts itself, since later transfers are in local
+  memory. It is reported and excluded from transfers, and lowers no cap. Only if gossip finds that
+  memory and disk were rolled back together (`doubt`) are all peers queried again under rule 2.
+4. Two claims under rule 2 quarantine the ledger permanently.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -33,7 +26,7 @@ from cluster.rack.rows import Credit, Row
 
 ASK_SECONDS = 0.25
 ASK_SECONDS_MIN = 1.0
-"""In which who is alive has told a row, and is waited for."""
+"""Long enough for every live member to send a report, and so be waited for."""
 ASK_SECONDS_MAX = 3.0
 DOUBTFUL_ASK_SECONDS = 1.0
 WITNESSES = 2
@@ -41,44 +34,42 @@ _HOLD = "witness"
 
 
 class Recollections:
-    """What others remember, and what this node remembers of others' lives."""
+    """Runs the local rollback check and answers those of peers."""
 
     def __init__(self, account: Account) -> None:
         self._account = account
         self._began_seconds: float | None = None
-        """When this life began to ask; None while it does not."""
+        """Start of the current check; None if none is running."""
         self._met_seconds: float | None = None
-        """When somebody was heard first."""
+        """Time of first contact with a peer."""
         self._due_seconds = 0.0
         self._heard: dict[NodeId, None] = {}
         self._confirmed: dict[NodeId, None] = {}
         self._is_fresh = False
-        """No other life has ever written in this epoch: there is nothing to be confirmed."""
+        """True if no earlier incarnation wrote in this epoch, so nothing needs confirming."""
         self._was_frozen = False
-        """Whether the last word of the epoch was said before there was a reason to ask."""
+        """Whether the account was already frozen when the check started."""
         self._claims: dict[NodeId, str] = {}
         self._distrusted: dict[NodeId, None] = {}
         self._gone: tuple[NodeId, ...] = ()
         self._lives: dict[NodeId, int] = {}
 
-    # -- asking -----------------------------------------------------------------------------------
-
     def start(self, now: float) -> None:
-        """Another life begins, with this book."""
+        """Start a check if the account predates this incarnation."""
         if self._account.book.is_open:
             self.doubt(now)
 
     def opened(self, now: float) -> None:
-        """The account was opened in this life; in the first of all there is nobody to ask."""
+        """Check a newly opened account, unless this is the first incarnation."""
         if self._account.book.incarnation > 1:
             self.doubt(now)
         else:
             self._is_fresh = True
 
     def switched(self, now: float) -> None:
-        """A new epoch: its numbers begin in this life, if this life has said the last word.
+        """Reset for a new epoch, skipping the check if this incarnation froze the account.
 
-        Else a life before may have been in it already, and was forgotten.
+        Otherwise a lost incarnation may already have been active in the new epoch.
         """
         was_frozen = self._was_frozen
         self._claims.clear()
@@ -88,7 +79,7 @@ class Recollections:
             self._is_fresh, self._began_seconds = True, None
 
     def doubt(self, now: float) -> None:
-        """Ask everybody, and believe nothing that was confirmed before."""
+        """Discard all confirmations and query every member."""
         self._is_fresh = False
         self._was_frozen = self._account.ahead.frozen is not None
         self._confirmed.clear()
@@ -99,12 +90,12 @@ class Recollections:
 
     @property
     def is_asking(self) -> bool:
-        """Whether this life still waits for what others remember."""
+        """Whether the check is still waiting for responses."""
         return self._began_seconds is not None
 
     @property
     def deadline(self) -> float | None:
-        """When somebody is to be asked again."""
+        """When to resend queries."""
         account = self._account
         is_written = account.ahead.incarnation == account.book.incarnation
         is_wanted = self.is_asking or self.claims or self._late()
@@ -113,7 +104,7 @@ class Recollections:
         return self._due_seconds
 
     def advance(self, row: Callable[[], Row], now: float) -> None:
-        """Ask who has not answered; stop waiting for those who seem to be gone."""
+        """Resend due queries, and stop waiting for unreachable members."""
         account = self._account
         missing = self._missing()
         if self.is_asking and (not missing or self._has_waited(missing, now)):
@@ -127,7 +118,7 @@ class Recollections:
         account.say(asked, Asked(life=account.book.incarnation, row=row()))
 
     def _has_waited(self, missing: tuple[NodeId, ...], now: float) -> bool:
-        """Whether nobody else can be expected to answer."""
+        """Whether no further responses can be expected."""
         if self._met_seconds is None and self._heard:
             self._met_seconds = now
         if self._met_seconds is None:
@@ -139,7 +130,7 @@ class Recollections:
         return not is_anybody_coming or waited_seconds >= ASK_SECONDS_MAX
 
     def _late(self) -> tuple[NodeId, ...]:
-        """Who was heard, and has not said yet what it remembers, in a life that had to ask."""
+        """Return peers seen since the restart that have not yet confirmed."""
         if self._is_fresh or self._account.book.incarnation <= 1:
             return ()
         return tuple(
@@ -149,17 +140,15 @@ class Recollections:
     def _missing(self) -> tuple[NodeId, ...]:
         book, confirmed, gone = self._account.book, self._confirmed, self._gone
         if len(confirmed) + 1 == len(book.members):
-            return ()  # members alone are in there: it is all of them
+            return ()  # only members can confirm, so all have
         return tuple(
             one
             for one in book.members
             if one not in confirmed and one not in gone and one != book.node_id
         )
 
-    # -- what others say --------------------------------------------------------------------------
-
     def hear_row(self, row: Row) -> None:
-        """A row: its node lives, and may say what it has had from us last."""
+        """Record that a peer is live, and check its reported credits from this node."""
         account = self._account
         self._heard[row.node_id] = None
         self._lives[row.node_id] = max(row.life, self._lives.get(row.node_id, 0))
@@ -170,7 +159,7 @@ class Recollections:
                 self.hear_credit(row.node_id, credit.sequence)
 
     def hear_asked(self, asker: NodeId, asked: Asked, row: Row) -> None:
-        """Somebody asks: tell what it has given, and of which later life of it we have heard."""
+        """Reply with the requester's last credited transfer and highest known incarnation."""
         account = self._account
         book = account.book
         if book.epoch is None or asker not in book.members:
@@ -185,20 +174,18 @@ class Recollections:
         account.say((asker,), recalled)
 
     def hear_recalled(self, witness: NodeId, recalled: Recalled) -> None:
-        """An answer: it confirms our numbers, or it does not."""
+        """Treat a response as a confirmation or as evidence of rollback."""
         account = self._account
         book = account.book
         if witness not in book.members or recalled.life != book.incarnation:
             return
         if recalled.known_life > book.incarnation:
-            self._claim(
-                witness, f"a row of life {recalled.known_life}, and this is {recalled.life}"
-            )
+            self._claim(witness, f"incarnation {recalled.known_life} (local: {recalled.life})")
         elif self._has_forgotten_its_word(recalled):
             number = recalled.epoch.number
-            self._claim(witness, f"word of this node in epoch {number}, and here is none")
+            self._claim(witness, f"this node's consent to epoch {number} (not recorded locally)")
         elif recalled.epoch != book.epoch or account.is_deaf:
-            self._confirmed[witness] = None  # numbers of another epoch say nothing
+            self._confirmed[witness] = None  # sequences of different epochs are not comparable
         elif recalled.sequence <= account.ahead.out_sequences.get(witness, 0):
             self._confirmed[witness] = None
             if self._claims.pop(witness, None) is not None:
@@ -207,26 +194,28 @@ class Recollections:
             self.hear_credit(witness, recalled.sequence)
 
     def _has_forgotten_its_word(self, recalled: Recalled) -> bool:
-        """Whether others are in a later epoch, and this node was, which has forgotten it.
+        """Whether a peer's later epoch implies that local history was lost.
 
-        Each takes the word of every node that stays. Whoever has said its word has not changed
-        since, and is only behind, unless it has already given, or said a word, in a later one.
+        Closing needs every survivor's statement. A frozen node one epoch behind is merely late,
+        unless the peer has credited a transfer from it in the new epoch.
         """
         own, frozen = self._account.book.epoch, self._account.ahead.frozen
         ahead = 0 if own is None else recalled.epoch.number - own.number
         return ahead > 1 or (ahead == 1 and (frozen is None or recalled.sequence > 0))
 
     def hear_credit(self, witness: NodeId, sequence: int) -> None:
-        """Somebody says what it has had from us last."""
+        """Check the last sequence that a peer credited from this node."""
         account = self._account
         known = account.ahead.out_sequences.get(witness, 0)
         if sequence > known and witness in account.book.members and not account.is_deaf:
-            self._claim(witness, f"transfer {sequence} of this node, and the last here is {known}")
+            self._claim(
+                witness, f"transfer {sequence} from this node (last recorded locally: {known})"
+            )
 
     def hear_gap(self, giver: NodeId, sequence: int) -> None:
-        """Somebody gives under a number that skips: it has had receipts that we do not know of."""
+        """Handle a grant that skips a sequence, implying a receipt missing from this ledger."""
         last = self._account.ahead.last_in.get(giver, 0)
-        self._claim(giver, f"a receipt for transfer {sequence - 1}, and the last here is {last}")
+        self._claim(giver, f"a receipt for transfer {sequence - 1} (last recorded locally: {last})")
 
     def _claim(self, witness: NodeId, what: str) -> None:
         account = self._account
@@ -235,22 +224,20 @@ class Recollections:
         if self._is_fresh or witness in self._confirmed:
             self._distrusted[witness] = None
             account.alarm(
-                f"{account.book.currency}: {witness.short} says that it has had {what}, which "
-                "cannot be in this life: nothing is traded with it; retire it if its ledger is an "
-                "old copy, or if it is not to be trusted"
+                f"{account.book.currency}: {witness.short} claims to have seen {what}, which is "
+                "impossible in this incarnation; transfers with that node are suspended; retire "
+                "it if its ledger is an old copy or it is compromised"
             )
             return
         self._claims.setdefault(witness, what)
         self._judge()
 
-    # -- what follows -----------------------------------------------------------------------------
-
     def trusts(self, node_id: NodeId) -> bool:
-        """Whether there can be trade with it."""
+        """Whether transfers with this peer are allowed."""
         return node_id not in self._distrusted
 
     def retire(self, gone: Iterable[NodeId]) -> None:
-        """Operators have signed that these are off: what they said counts no more."""
+        """Disregard the claims of retired nodes."""
         gone = tuple(gone)
         if gone != self._gone:
             self._gone = gone
@@ -258,7 +245,7 @@ class Recollections:
 
     @property
     def claims(self) -> Mapping[NodeId, str]:
-        """Who says that this book is an old copy."""
+        """Evidence of a local rollback, by peer."""
         return {one: what for one, what in self._claims.items() if one not in self._gone}
 
     def _judge(self) -> None:
@@ -270,8 +257,8 @@ class Recollections:
             what = next(iter(claims.values()))
             account.hold(
                 _HOLD,
-                f"{names} has had {what}: either this ledger is an old copy, or {names} is not to "
-                "be believed; retire the one that is wrong",
+                f"{names} has seen {what}: either this ledger is an old copy or {names} is "
+                "faulty; retire the node that is wrong",
             )
         else:
-            account.quarantine(f"{names} remember more than the book here: it is an old copy")
+            account.quarantine(f"{names} have records missing from this ledger: it is an old copy")

@@ -1,8 +1,4 @@
-"""A row to bytes and back: what a node tells of its account, in messages and in its state.
-
-Its own file because rows travel in two ways, and both must cut and refuse alike. It must not know
-which way a row came.
-"""
+"""Encoding of account reports, shared by ledger messages and gossiped node state."""
 
 from cluster.base import fields
 from cluster.base.codec import Document, Value
@@ -14,7 +10,7 @@ from cluster.rack.rows import Credit, Promise, Row, Wants
 from cluster.rack.units import SHARES_TOTAL
 
 PROMISES_MAX = 24
-"""Told at once; the rest is told later, and until then counts for nobody."""
+"""Pending transfers per report. Any others count for no node until they are reported."""
 CREDITS_MAX = 24
 _THOUSANDTHS = 1000
 _NUMBER_MAX = 2**63
@@ -22,7 +18,7 @@ _TEXT_MAX = 40
 
 
 def encode_row(row: Row) -> Document:
-    """A row as it is written in documents; also in a node's state."""
+    """Convert an account report to a document."""
     wants = row.wants
     return (
         row.node_id,
@@ -46,11 +42,7 @@ def encode_row(row: Row) -> Document:
 
 
 def decode_row(document: Document) -> Row:
-    """A row as a peer sent it.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Decode an account report, or raise `Malformed`."""
     match document:
         case (
             bytes() as node_id,
@@ -77,7 +69,7 @@ def decode_row(document: Document) -> Row:
                 credits=tuple(_credit(one) for one in credits[:CREDITS_MAX]),
             )
         case _:
-            raise Malformed("no row of the power ledger")
+            raise Malformed("invalid power account report")
 
 
 def _wants(document: Document) -> Wants:
@@ -92,7 +84,7 @@ def _wants(document: Document) -> Wants:
                 gang=gang,
             )
         case _:
-            raise Malformed("no demand of the power ledger")
+            raise Malformed("invalid demand in power account report")
 
 
 def _promise(value: Value) -> Promise:
@@ -102,7 +94,7 @@ def _promise(value: Value) -> Promise:
                 to=NodeId.from_wire(to), sequence=read_number(sequence), shares=read_shares(shares)
             )
         case _:
-            raise Malformed("no promise of the power ledger")
+            raise Malformed("invalid pending transfer in power account report")
 
 
 def _credit(value: Value) -> Credit:
@@ -110,25 +102,17 @@ def _credit(value: Value) -> Credit:
         case (bytes() as giver, sequence):
             return Credit(giver=NodeId.from_wire(giver), sequence=read_number(sequence))
         case _:
-            raise Malformed("no credit of the power ledger")
+            raise Malformed("invalid credit in power account report")
 
 
 def read_number(value: Value) -> int:
-    """A number that is not negative, and not larger than any that is.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Read a non-negative 63-bit integer, or raise `Malformed`."""
     return fields.read_number(value, _NUMBER_MAX - 1)
 
 
 def read_shares(value: Value) -> int:
-    """A part of the whole.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Read a share count of at most `SHARES_TOTAL`, or raise `Malformed`."""
     shares = read_number(value)
     if shares > SHARES_TOTAL:
-        raise Malformed("more shares than there are")
+        raise Malformed("share count exceeds the total")
     return shares

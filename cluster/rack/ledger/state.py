@@ -1,9 +1,7 @@
-"""What one node keeps on disk of one currency, and the entries by which it changes.
+"""Durable ledger state and its log entries.
 
-Its own file because a book is rebuilt at each start by applying the entries of the log again, and
-because invariants are checked against books. Entries are applied in the order in which they came
-to disk; one that contradicts the book is refused, and then the log is not to be believed. It must
-not know files, time or messages.
+State is rebuilt at startup by replaying entries in order. An inconsistent entry makes the whole log
+untrustworthy.
 """
 
 from collections.abc import Iterable, Mapping
@@ -20,7 +18,7 @@ NO_VERSION = BudgetVersion(sequence=0, watts=0)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Debt:
-    """Shares that have left this node, until the taker says that it has them."""
+    """A debited transfer awaiting its receipt."""
 
     sequence: int
     shares: int
@@ -28,39 +26,38 @@ class Debt:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Frozen:
-    """The last word of this node in the epoch was said, for one retirement."""
+    """Identifies the retirement record for which the account is frozen."""
 
     rank: int
     digest: bytes = field(repr=False)
-    """Of the operator's record."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Book:
-    """The account of one node in one currency."""
+    """A node's account state in one power domain."""
 
     node_id: NodeId
     currency: CurrencyId
     incarnation: int = 0
-    """How often this node has started with this book."""
+    """The number of agent starts with this ledger."""
     epoch: Epoch | None = None
     """None before an operator's record opened the account."""
     members: tuple[NodeId, ...] = ()
     own_shares: int = 0
     version: BudgetVersion = NO_VERSION
-    """The newest budget that is kept here."""
+    """The newest persisted budget."""
     complied: BudgetVersion = NO_VERSION
-    """The newest budget that the hardware is known to have obeyed."""
+    """The newest budget that the hardware is known to enforce."""
     outbox: Mapping[NodeId, Debt] = field(default_factory=dict)
     out_sequences: Mapping[NodeId, int] = field(default_factory=dict)
     last_in: Mapping[NodeId, int] = field(default_factory=dict)
     frozen: Frozen | None = None
     last_statement: bytes | None = field(default=None, repr=False)
-    """Signed; of the epoch before, in case that others still wait for it."""
+    """The previous epoch's signed closing statement, for peers that still need it."""
     founded: bytes = field(default=b"", repr=False)
-    """Digest of the genesis by which the account was opened; empty where that was not kept yet."""
+    """Digest of the genesis that opened the account; empty in older logs."""
     quarantine: str = ""
-    """Why this book is not to be believed; empty while it is."""
+    """Why the ledger is untrusted; empty if it is trusted."""
 
     @property
     def is_open(self) -> bool:
@@ -69,18 +66,18 @@ class Book:
 
     @property
     def is_blank(self) -> bool:
-        """Whether nothing was ever owned or moved: such an account can be opened, also again."""
+        """Whether the account never held or moved shares, so it can be opened or reopened."""
         return not (self.own_shares or self.last_in or self.out_sequences or self.quarantine)
 
     @property
     def sent_shares(self) -> int:
-        """All that is on its way to others."""
+        """Total shares in unacknowledged transfers."""
         return sum(debt.shares for debt in self.outbox.values())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Started:
-    """Another life of this node; written before anything is said."""
+    """A new incarnation, persisted before any message is sent."""
 
     incarnation: int
 
@@ -99,7 +96,7 @@ class Opened:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Debited:
-    """Shares were given away; the hardware had been lowered before."""
+    """Shares moved to the outbox, after the cap was lowered."""
 
     to: NodeId
     sequence: int
@@ -108,7 +105,7 @@ class Debited:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Credited:
-    """Shares came."""
+    """Shares were received."""
 
     giver: NodeId
     sequence: int
@@ -117,7 +114,7 @@ class Credited:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settled:
-    """The taker has them: nothing more to send."""
+    """The recipient acknowledged a transfer."""
 
     to: NodeId
     sequence: int
@@ -125,35 +122,35 @@ class Settled:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BudgetTaken:
-    """Another budget is in force."""
+    """A new budget was adopted."""
 
     version: BudgetVersion
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Complied:
-    """The hardware obeys this budget."""
+    """The hardware enforces this budget."""
 
     version: BudgetVersion
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MemberAdded:
-    """An operator let one more identity in."""
+    """An operator added a member."""
 
     node_id: NodeId
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Froze:
-    """The last word of this epoch has been said."""
+    """The account was frozen for epoch closing."""
 
     frozen: Frozen
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Switched:
-    """The epoch ended, and the next began: one record, so that it is one or the other."""
+    """Atomically closes one epoch and opens the next."""
 
     epoch: Epoch
     members: tuple[NodeId, ...]
@@ -163,14 +160,14 @@ class Switched:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Quarantined:
-    """Others remember what this book does not: it is an old copy, or parts of it are lost."""
+    """The ledger is permanently untrusted, for example after a rollback or data loss."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Summed:
-    """The whole book, in the place of all entries before it."""
+    """A snapshot that replaces all earlier entries."""
 
     book: Book
 
@@ -192,11 +189,7 @@ Entry: TypeAlias = (
 
 
 def apply_entry(book: Book, entry: Entry) -> Book:
-    """The book after this entry.
-
-    Raises:
-        Malformed: it contradicts the book; one line.
-    """
+    """Return the state after an entry. Raises `Malformed` if they are inconsistent."""
     match entry:
         case Started(incarnation=incarnation) if incarnation > book.incarnation:
             return replace(book, incarnation=incarnation)
@@ -214,7 +207,7 @@ def apply_entry(book: Book, entry: Entry) -> Book:
             return _debit(book, entry)
         case Credited(giver=giver, sequence=sequence, shares=shares):
             if sequence != book.last_in.get(giver, 0) + 1 or shares <= 0 or not book.is_open:
-                raise Malformed(f"a credit from {giver.short} out of turn")
+                raise Malformed(f"credit from {giver.short} is out of sequence")
             return replace(
                 book,
                 own_shares=book.own_shares + shares,
@@ -223,7 +216,7 @@ def apply_entry(book: Book, entry: Entry) -> Book:
         case Settled(to=to, sequence=sequence):
             debt = book.outbox.get(to)
             if debt is None or debt.sequence != sequence:
-                raise Malformed(f"a receipt of {to.short} for what was not sent")
+                raise Malformed(f"receipt from {to.short} matches no pending transfer")
             left = {node_id: one for node_id, one in book.outbox.items() if node_id != to}
             return replace(book, outbox=left)
         case BudgetTaken(version=version):
@@ -235,7 +228,7 @@ def apply_entry(book: Book, entry: Entry) -> Book:
         case Froze(frozen=frozen):
             before = book.frozen
             if before is not None and frozen != before and frozen.rank <= before.rank:
-                raise Malformed("a last word of a rank that does not follow")
+                raise Malformed("closing statement does not increase the retirement rank")
             return replace(book, frozen=frozen)
         case Switched():
             return _switch(book, entry)
@@ -247,7 +240,7 @@ def apply_entry(book: Book, entry: Entry) -> Book:
         ):
             return whole
         case _:
-            raise Malformed(f"an entry that cannot follow: {type(entry).__name__}")
+            raise Malformed(f"unexpected ledger entry: {type(entry).__name__}")
 
 
 def _can_open(book: Book, entry: Opened) -> bool:
@@ -258,9 +251,11 @@ def _can_open(book: Book, entry: Opened) -> bool:
 def _debit(book: Book, entry: Debited) -> Book:
     to = entry.to
     if entry.sequence != book.out_sequences.get(to, 0) + 1 or to in book.outbox:
-        raise Malformed(f"a debit for {to.short} out of turn")
+        raise Malformed(f"debit for {to.short} is out of sequence")
     if not 0 < entry.shares <= book.own_shares:
-        raise Malformed(f"a debit of {entry.shares} of {book.own_shares} shares")
+        raise Malformed(
+            f"invalid debit of {entry.shares} shares from a balance of {book.own_shares}"
+        )
     return replace(
         book,
         own_shares=book.own_shares - entry.shares,
@@ -271,7 +266,7 @@ def _debit(book: Book, entry: Debited) -> Book:
 
 def _switch(book: Book, entry: Switched) -> Book:
     if book.epoch is None or entry.epoch.number != book.epoch.number + 1:
-        raise Malformed("an epoch that does not follow")
+        raise Malformed("epoch is out of sequence")
     return replace(
         book,
         epoch=entry.epoch,
@@ -286,11 +281,7 @@ def _switch(book: Book, entry: Switched) -> Book:
 
 
 def replay(book: Book, entries: Iterable[Entry]) -> Book:
-    """The book that these entries make of an empty one.
-
-    Raises:
-        Malformed: they contradict each other.
-    """
+    """Apply entries in order. Raises `Malformed` if they are inconsistent."""
     for entry in entries:
         book = apply_entry(book, entry)
     return book

@@ -1,8 +1,7 @@
-"""Entries of the book to bytes and back.
+"""The on-disk encoding of ledger entries.
 
-Its own file because the bytes outlive a version: kinds are never renamed, only added to, and an
-entry that a version cannot read is refused, never skipped: a book with a hole is worth nothing. It
-must not know files.
+Kinds are only added, never renamed. Unknown entries are errors: skipping one could corrupt a
+balance.
 """
 
 from collections.abc import Mapping, Sequence
@@ -35,7 +34,7 @@ _FORMAT = 1
 
 
 def encode_entry(entry: Entry) -> bytes:
-    """The one encoding of an entry."""
+    """Encode a ledger entry canonically."""
     return encode_document((_FORMAT, *_encode(entry)))
 
 
@@ -92,14 +91,10 @@ def _encode_book(book: Book) -> Document:
 
 
 def decode_entry(data: bytes) -> Entry:
-    """An entry as it was kept.
-
-    Raises:
-        Malformed: it is none that this version reads.
-    """
+    """Decode a ledger entry, or raise `Malformed`."""
     document = decode_document(data)
     if document[:1] != (_FORMAT,):
-        raise Malformed("an entry of a later version of the ledger")
+        raise Malformed("ledger entry was written by a later version")
     return _decode(document[1:])
 
 
@@ -141,7 +136,7 @@ def _decode(document: Document) -> Entry:
         case "summed", tuple() as book:
             return Summed(book=_decode_book(book))
         case _:
-            raise Malformed("an entry that this version of the ledger cannot read")
+            raise Malformed("this version cannot read a ledger entry")
 
 
 def _decode_book(document: Document) -> Book:
@@ -181,18 +176,18 @@ def _decode_book(document: Document) -> Book:
                 founded=_founded(later),
             )
         case _:
-            raise Malformed("a book that this version of the ledger cannot read")
+            raise Malformed("this version cannot read the ledger snapshot")
 
 
 def _founded(later: Sequence[Value]) -> bytes:
-    """The digest of the genesis; entries from before it was kept have none."""
+    """Read the genesis digest, which older entries lack."""
     match later:
         case []:
             return b""
         case [bytes() as digest]:
             return digest
         case _:
-            raise Malformed("an entry with more than this version of the ledger can read")
+            raise Malformed("ledger entry has unsupported extra fields")
 
 
 def _frozen(value: Value) -> Frozen | None:
@@ -202,7 +197,7 @@ def _frozen(value: Value) -> Frozen | None:
         case (int() as rank, bytes() as digest):
             return Frozen(rank=rank, digest=digest)
         case _:
-            raise Malformed("a last word is a rank and a digest")
+            raise Malformed("invalid freeze: expected a rank and a digest")
 
 
 def _debt(value: Value) -> tuple[NodeId, Debt]:
@@ -210,7 +205,7 @@ def _debt(value: Value) -> tuple[NodeId, Debt]:
         case (bytes() as to, int() as sequence, int() as shares):
             return NodeId.from_wire(to), Debt(sequence=sequence, shares=shares)
         case _:
-            raise Malformed("a debt is a node, a number and shares")
+            raise Malformed("invalid pending transfer: expected a node, a sequence and shares")
 
 
 def _sequences(values: Document) -> Mapping[NodeId, int]:
@@ -222,12 +217,12 @@ def _sequence(value: Value) -> tuple[NodeId, int]:
         case (bytes() as node_id, int() as sequence):
             return NodeId.from_wire(node_id), sequence
         case _:
-            raise Malformed("a number belongs to a node")
+            raise Malformed("invalid transfer counter: expected a node and a sequence")
 
 
 def _nodes(value: Value) -> tuple[NodeId, ...]:
     if not isinstance(value, tuple):
-        raise Malformed("members are a list of nodes")
+        raise Malformed("members must be a list of nodes")
     return tuple(NodeId.from_wire(one) for one in value)
 
 
@@ -236,13 +231,9 @@ def _version(version: BudgetVersion) -> Document:
 
 
 def read_version(value: Value) -> BudgetVersion:
-    """A budget as it is written in documents.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Read a budget version, or raise `Malformed`."""
     match value:
         case (int() as sequence, int() as watts) if sequence >= 0 and watts >= 0:
             return BudgetVersion(sequence=sequence, watts=watts)
         case _:
-            raise Malformed("a budget is two numbers")
+            raise Malformed("invalid budget: expected a sequence and watts")

@@ -1,9 +1,9 @@
-"""Giving and taking shares: reserve, lower, settle, debit, send, credit, acknowledge, forget.
+"""Share transfers: reserve, lower the cap, settle, debit, send, credit, acknowledge.
 
-Its own file because this order is the whole of safety between two nodes: a giver's hardware is
-lower before the debit is on disk, the debit is on disk before the grant is sent, and a taker's
-credit is on disk before its hardware may be raised. One transfer at a time goes from one node to
-another, so one number per pair tells duplicates apart. It must not know who should give to whom.
+Safety depends on this order. The sender's cap is lowered before the debit is durable, the debit is
+durable before the grant is sent, and the credit is durable before the recipient's cap rises. Each
+sender has at most one open transfer per recipient, so one sequence number per pair detects
+duplicates.
 
 Source: the demarcation protocol (Barbara and Garcia-Molina, VLDB Journal 3, 1994), and escrow
 (O'Neil, ACM TODS 11, 1986), with settling hardware in the place of the lower limit.
@@ -25,36 +25,34 @@ RESEND_GROWTH_RATIO = 1.6
 RESEND_SECONDS_MAX = 2.0
 RESEND_AFTER_START_SECONDS = 0.3
 CREDIT_TOLD_SECONDS = 5.0
-"""So that peers do not count a promise twice that has arrived."""
+"""How long credits are reported, so that peers do not count a completed transfer twice."""
 OUTBOX_MAX = 24
-"""As many as a row tells, and as a last word holds beside the numbers of a whole rack."""
+"""The most that fit in an account report, or in a closing statement for a full rack."""
 GRANT_COPIES = 2
-"""Idempotent: a spare copy costs a datagram, and a lost one half a second."""
+"""Grants are idempotent; a duplicate costs one datagram, a loss half a second."""
 
 
 class Transfers:
-    """All transfers of this node in one currency."""
+    """The local node's transfers in one power domain."""
 
     def __init__(self, account: Account, recollections: Recollections) -> None:
         self._account = account
         self._recollections = recollections
         self._resends: dict[NodeId, tuple[float, float]] = {}
-        """When to send again, and how long to wait after that."""
+        """(next send time, backoff) by recipient."""
         self._credited_seconds: dict[NodeId, float] = {}
         self.is_refusing = False
-        """The hardware would not be lowered the last time that something was to be given."""
+        """Whether the last attempt to lower the cap for a transfer failed."""
 
     def start(self, now: float) -> None:
-        """Grants of the life before are sent again."""
+        """Schedule retransmission of grants from before the restart."""
         for to in self._account.book.outbox:
             self._resends[to] = (now + RESEND_AFTER_START_SECONDS, RESEND_FIRST_SECONDS)
 
-    # -- giving -----------------------------------------------------------------------------------
-
     def give(self, to: NodeId, shares: int) -> bool:
-        """Set shares aside for somebody; the hardware has to follow before anything is debited.
+        """Reserve shares, to be debited once the cap is lowered; return whether possible.
 
-        Until then more can be added for the same one: it goes in one transfer.
+        Reservations for the same recipient merge into one transfer.
         """
         account = self._account
         can_give = (
@@ -74,7 +72,7 @@ class Transfers:
         return can_give
 
     def debit(self) -> None:
-        """The hardware is as low as all reservations ask: write the debits down."""
+        """Debit all reservations. The hardware must already enforce the reduced allowance."""
         account = self._account
         for to, shares in tuple(account.reserved.items()):
             sequence = account.ahead.out_sequences.get(to, 0) + 1
@@ -83,12 +81,12 @@ class Transfers:
             self.is_refusing = False
 
     def abort(self) -> None:
-        """The hardware refuses to be lowered: nothing was promised, nothing is given."""
+        """Cancel all reservations because the cap could not be lowered."""
         self._account.reserved.clear()
         self.is_refusing = True
 
     def send_due(self, row: Callable[[], Row], now: float) -> None:
-        """Send again what has no receipt yet; for ever, but for a book that is not believed."""
+        """Resend unacknowledged grants, indefinitely, while the account is trusted."""
         if not self._account.is_believed:
             return
         for to, (due, wait_seconds) in tuple(self._resends.items()):
@@ -104,7 +102,7 @@ class Transfers:
         if debt is None or book.epoch is None:
             self._resends.pop(to, None)
             return False
-        first = sorted(row.promises, key=lambda one: one.to != to)  # what is cut off is the rest
+        first = sorted(row.promises, key=lambda one: one.to != to)  # must survive truncation
         row = replace(row, promises=tuple(first))
         grant = Grant(epoch=book.epoch, sequence=debt.sequence, shares=debt.shares, row=row)
         self._account.say((to,), grant, copies=copies)
@@ -112,15 +110,13 @@ class Transfers:
 
     @property
     def deadline(self) -> float | None:
-        """When something is to be sent again."""
+        """When the next retransmission is due."""
         if not self._account.is_believed:
             return None
         return min((due for due, _ in self._resends.values()), default=None)
 
-    # -- taking -----------------------------------------------------------------------------------
-
     def hear_grant(self, giver: NodeId, grant: Grant, row: Row, *, is_closing: bool) -> None:
-        """Somebody gives; what is on disk already is acknowledged again."""
+        """Credit a valid grant, or acknowledge it again if it is already durable."""
         account = self._account
         book = account.book
         if grant.epoch != book.epoch or giver not in book.members:
@@ -141,32 +137,31 @@ class Transfers:
             account.keep(Credited(giver=giver, sequence=grant.sequence, shares=grant.shares))
 
     def _is_covered(self, giver: NodeId, grant: Grant) -> bool:
-        """Whether the giver's own account, under the same signature, covers what it gives.
+        """Whether the sender's report, under the same signature, backs the grant.
 
-        So nobody gives more than is left of the whole beside our own, and what it gives stands in
-        its row, where all can add up. A row that came late may count twice what was passed on
-        since: such a grant waits for the next copy.
+        The grant must appear in the report, where peers can audit it, and fit in the total with the
+        local balance. A stale report may count shares twice; the grant then waits for a resend.
         """
         account, own = self._account, self._account.ahead.own_shares
         to, row = account.book.node_id, grant.row
         promise = Promise(to=to, sequence=grant.sequence, shares=grant.shares)
         if promise not in row.promises or grant.shares + own > SHARES_TOTAL:
             account.alarm(
-                f"{giver.short} gives more shares than its own account holds, or than there are: "
-                "it is not believed"
+                f"{giver.short} granted more shares than its account or the power domain holds; "
+                "the transfer is rejected"
             )
             return False
         return row.shares + sum(one.shares for one in row.promises) + own <= SHARES_TOTAL
 
     def _acknowledge(self, giver: NodeId, row: Row) -> None:
-        """Say what has come last: a giver that begins again at a lower number has lost its book."""
+        """Acknowledge the last credited sequence, which also reveals a sender's rollback."""
         book = self._account.book
         last = book.last_in.get(giver, 0)
         if book.epoch is not None and last:
             self._account.say((giver,), Receipt(epoch=book.epoch, sequence=last, row=row))
 
     def hear_receipt(self, taker: NodeId, receipt: Receipt) -> None:
-        """The taker has it: the debt can be forgotten."""
+        """Complete an acknowledged transfer."""
         account = self._account
         if receipt.epoch != account.book.epoch or account.is_deaf:
             return
@@ -178,10 +173,8 @@ class Transfers:
         if debt is not None and is_on_disk and debt.sequence == receipt.sequence:
             account.keep(Settled(to=taker, sequence=receipt.sequence))
 
-    # -- after the disk ---------------------------------------------------------------------------
-
     def kept(self, entry: Entry, row: Row, now: float) -> None:
-        """What follows once an entry is on disk."""
+        """Continue a transfer once its entry is durable."""
         match entry:
             case Debited(to=to):
                 self._send(to, row, copies=GRANT_COPIES)
@@ -195,14 +188,12 @@ class Transfers:
                 pass
 
     def forget(self) -> None:
-        """A new epoch has begun: what was under way in the old one is settled by its close."""
+        """Clear timers after an epoch switch, which settles all open transfers."""
         self._resends.clear()
         self._credited_seconds.clear()
 
-    # -- what the row says ------------------------------------------------------------------------
-
     def promises(self) -> tuple[Promise, ...]:
-        """Shares on their way out, prepared or sent."""
+        """Return reserved and unacknowledged outgoing transfers."""
         ahead = self._account.ahead
         prepared = (
             Promise(to=to, sequence=ahead.out_sequences.get(to, 0) + 1, shares=shares)
@@ -215,7 +206,7 @@ class Transfers:
         return (*prepared, *sent)
 
     def credits(self, now: float) -> tuple[Credit, ...]:
-        """What has come in the last seconds, by giver."""
+        """Return the last credit from each recent sender."""
         last_in = self._account.book.last_in
         return tuple(
             Credit(giver=giver, sequence=last_in[giver])

@@ -1,1 +1,1 @@
-"""The hand-over of one durable run right between two nodes: never two copies, never none."""
+"""Job migration by transfer of a durable ownership token: a job never runs twice or is lost."""

@@ -1,9 +1,4 @@
-"""What operators say about work, as records of their log: a node is to be emptied, a job is lost.
-
-Its own file because these bytes are kept for ever and read by every later version. The log is a set
-of signed records in one order (`cluster.identity.operator_log`), so all nodes that have the same
-records conclude the same. It must not know who signed, nor what follows from it.
-"""
+"""Drain and reclaim commands and their stable encoding in the operator log."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import field
@@ -25,7 +20,7 @@ _FORMAT = 1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Drain:
-    """A node is to be emptied and takes no work, or does again."""
+    """Starts or ends the draining of a node."""
 
     node_id: NodeId
     is_on: bool
@@ -34,11 +29,11 @@ class Drain:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reclaim:
-    """A job's owner is off: the job is another node's, and the old right is void."""
+    """Reassigns a job whose owner is powered off, voiding the old ownership token."""
 
     job: str
     epoch: int
-    """The new one: higher than any that the old owner can have known."""
+    """The new job epoch, higher than any known to the old owner."""
     from_node: NodeId
     to_node: NodeId
     evidence: str
@@ -50,18 +45,18 @@ WorkDecree: TypeAlias = Drain | Reclaim
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WorkDecrees:
-    """What the log says by now."""
+    """The drains and reclaims in effect."""
 
     drained: Mapping[NodeId, str] = field(default_factory=dict)
-    """Nodes that are to be empty, with why."""
+    """Drain reasons by node."""
     reclaimed: Mapping[str, Reclaim] = field(default_factory=dict)
-    """The last word about each job that was reclaimed."""
+    """The highest-epoch reclaim of each job."""
     unread: tuple[str, ...] = ()
-    """Records of these kinds that nobody can obey, a line each."""
+    """An error message for each unreadable record."""
 
 
 def read_decrees(records: Iterable[SignedRecord]) -> WorkDecrees:
-    """What these records say; they come in the order of the log."""
+    """Replay drain and reclaim records, given in log order."""
     drained: dict[NodeId, str] = {}
     reclaimed: dict[str, Reclaim] = {}
     unread: list[str] = []
@@ -87,7 +82,7 @@ def read_decrees(records: Iterable[SignedRecord]) -> WorkDecrees:
 
 
 def encode_decree(decree: WorkDecree) -> tuple[str, bytes]:
-    """Kind and body for the operators' log."""
+    """Return a command's operator log kind and body."""
     match decree:
         case Drain():
             reason = _checked(decree.reason)
@@ -105,11 +100,7 @@ def encode_decree(decree: WorkDecree) -> tuple[str, bytes]:
 
 
 def decode_decree(kind: str, body: bytes) -> WorkDecree:
-    """A decree from the operators' log.
-
-    Raises:
-        Malformed: it is none that this version can obey.
-    """
+    """Decode a drain or reclaim command, or raise `Malformed`."""
     match kind, decode_document(body):
         case "work-drain", (1, bytes() as node_id, bool() as is_on, str() as reason):
             return Drain(node_id=_node(node_id), is_on=is_on, reason=_checked(reason))
@@ -129,18 +120,16 @@ def decode_decree(kind: str, body: bytes) -> WorkDecree:
                 evidence=_checked(evidence),
             )
         case _:
-            raise Malformed(f"a record of kind {kind} that this version cannot obey")
+            raise Malformed(f"this version cannot read a record of kind {kind}")
 
 
 def _node(data: bytes) -> NodeId:
     if len(data) != KEY_ID_BYTES:
-        raise Malformed("not the id of a node")
+        raise Malformed("invalid node id")
     return NodeId(data)
 
 
 def _checked(text: str) -> str:
     if len(text) > TEXT_CHARACTERS_MAX or not text.isprintable():
-        raise Malformed(
-            f"a text of more than {TEXT_CHARACTERS_MAX} characters, or of several lines"
-        )
+        raise Malformed(f"text must be one line of at most {TEXT_CHARACTERS_MAX} characters")
     return text

@@ -1,9 +1,8 @@
-"""The taker's side of all hand-overs: places that are kept, and rights that are taken or declined.
+"""The destination side of job migration.
 
-Its own file because what it answers must depend on its disk alone: the same question twice has the
-same answer, also after a restart. What it keeps only in memory, the places, may be lost without
-harm: a right that comes without a place is taken if the job could run here at all, and queued. It
-must not know how a place is found, nor what a work is.
+Commit responses depend only on durable state, so retries get the same response across restarts.
+Reservations are in memory and safe to lose: a job committed without one is queued if it can run on
+this node at all.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -33,67 +32,67 @@ from cluster.rack.migration.messages import (
 from cluster.rack.migration.ownership import SignedRight, digest_of
 
 TTL_SECONDS = 120
-"""A place that nobody asks for again is given up. Source: work, section 2.3, timers."""
+"""Lifetime of a reservation that is not renewed."""
 PLACES_MAX = 64
 
 
 class Standing(StrEnum):
-    """How a job stands with this node, by its disk."""
+    """This node's durable ownership status for a job."""
 
     HELD = "held"
-    """It is this node's: queued, running, or ended."""
+    """Owned by this node: queued, running or finished."""
     PASSED = "passed"
-    """It was this node's, and has been given on."""
+    """Transferred to another node."""
     DECLINED = "declined"
-    """Never this node's: it has promised not to run it."""
+    """Declined; this node will never run the job with that token."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Known:
-    """What this node's disk says about one job."""
+    """The journal's ownership record for a job."""
 
     standing: Standing
     epoch: int
     came_epoch: int
-    """The one by which it came here, or with which it began here."""
+    """The epoch at which the job arrived or was submitted."""
     giver: NodeId | None = None
-    """Who gave it; None for one that was submitted here."""
+    """The source node; None if submitted locally."""
     is_settled: bool = False
-    """The giver will not ask about it again."""
+    """Whether the source has confirmed that it will not retry."""
     passed_to: NodeId | None = None
-    """To whom it is on its way, until that node has said that it has it."""
+    """The destination of an unacknowledged outbound migration."""
 
 
 class Rights(Protocol):
-    """The journal, as far as hand-overs ask it."""
+    """The journal queries that migration needs."""
 
     def known(self, job: str) -> Known | None:
-        """What is on disk about a job; None for nothing."""
+        """Return a job's durable ownership record, if any."""
         ...
 
     def decreed_epoch(self, job: str) -> int:
-        """With which epoch an operator has given it to another node; 0 for never."""
+        """Return the epoch at which an operator reassigned the job, or 0."""
         ...
 
 
 class Judge(Protocol):
-    """Whoever knows this machine."""
+    """Admission checks and resource reservations for incoming jobs."""
 
     def why_no_place(self, job: str, giver: NodeId, work: bytes) -> str:
-        """Why it cannot be placed now; empty where a place has been kept."""
+        """Reserve resources; return the reason for failure, or an empty string."""
         ...
 
     def why_never(self, giver: NodeId, work: bytes) -> str:
-        """Why it could not be run here at all, now or later; empty where it could."""
+        """Return why the job can never run on this node, or an empty string."""
         ...
 
     def drop_place(self, job: str) -> None:
-        """The place is not kept any more: it is given up, or its job has come."""
+        """Release a reservation after cancellation, expiry or the job's arrival."""
         ...
 
 
 class Kind(StrEnum):
-    """What is put on the taker's disk."""
+    """The types of record that the destination persists."""
 
     ACCEPTED = "accepted"
     DECLINED = "declined"
@@ -102,12 +101,12 @@ class Kind(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Record:
-    """To be on disk before the answer is given; where the disk refuses there is no answer."""
+    """A record to persist before replying. If the write fails, no reply is sent."""
 
     kind: Kind
     job: str
     epoch: int
-    """The one that is taken or declined."""
+    """The epoch accepted or declined."""
     giver: NodeId
     reason: str = ""
     right: SignedRight | None = None
@@ -116,7 +115,7 @@ class Record:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Fetch:
-    """A checkpoint is to be fetched, unless that is under way."""
+    """Fetch a checkpoint, unless it is already being fetched."""
 
     giver: NodeId
     stage: Stage
@@ -124,7 +123,7 @@ class Fetch:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Answer:
-    """What a question leads to: first the record, then the reply."""
+    """A reply, and any record that must be persisted before sending it."""
 
     reply: Reply
     record: Record | None = None
@@ -133,7 +132,7 @@ class Answer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Progress:
-    """How far a checkpoint is."""
+    """The progress of a checkpoint transfer."""
 
     verified_bytes: int = 0
     is_whole: bool = False
@@ -142,7 +141,7 @@ class Progress:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Place:
-    """Kept for one job."""
+    """A resource reservation for an incoming job."""
 
     job: str
     epoch: int
@@ -151,11 +150,11 @@ class Place:
 
 
 ProgressOf: TypeAlias = Callable[[bytes], Progress]
-"""Given a digest."""
+"""Looks up transfer progress by checkpoint digest."""
 
 
 class Arrivals:
-    """What others give, and may give, to this node."""
+    """Handles inbound migration requests."""
 
     def __init__(
         self,
@@ -165,7 +164,7 @@ class Arrivals:
         judge: Judge,
         progress_of: ProgressOf,
     ) -> None:
-        """`own` tells which node this is now: it may come back to its cluster as another."""
+        """`own` returns the current node ID, which can change on rejoining."""
         self._own = own
         self._rights = rights
         self._judge = judge
@@ -174,11 +173,11 @@ class Arrivals:
 
     @property
     def places(self) -> Mapping[str, Place]:
-        """Those that are kept now, by job."""
+        """Current reservations by job."""
         return dict(self._places)
 
     def receive(self, question: Question, giver: NodeId, now: float) -> Answer:
-        """What to do, and then to answer; nothing is remembered of a right until it is on disk."""
+        """Handle a request. Ownership changes only when the returned record is persisted."""
         match question:
             case Reserve():
                 return self._reserve(question, giver, now)
@@ -195,40 +194,38 @@ class Arrivals:
                 return self._settle(question, giver)
 
     def advance(self, now: float) -> None:
-        """Give up places that nobody has asked for again."""
+        """Release expired reservations."""
         for job in [one.job for one in self._places.values() if now >= one.until_seconds]:
             self._drop(job)
 
     def give_up(self, givers: Collection[NodeId]) -> None:
-        """Keep no more places for these, who are gone: whoever has their jobs next may ask.
+        """Release the reservations of departed sources, so a job's next owner can reserve.
 
-        A right that comes from one of them after all is taken without a place.
+        A late commit from such a source is still accepted.
         """
         for job in [one.job for one in self._places.values() if one.giver in givers]:
             self._drop(job)
 
     def deadline(self) -> float | None:
-        """When the next place is given up."""
+        """Return when the next reservation expires."""
         return min((one.until_seconds for one in self._places.values()), default=None)
 
     def kept(self, record: Record) -> None:
-        """The record is on disk."""
+        """Confirm that a record is durable."""
         if record.kind is not Kind.SETTLED:
             self._drop(record.job)
-
-    # -- questions --------------------------------------------------------------------------------
 
     def _reserve(self, asked: Reserve, giver: NodeId, now: float) -> Answer:
         known = self._rights.known(asked.job)
         place = self._places.get(asked.job)
         if known is not None and known.epoch > asked.epoch:
-            reason = f"the job is of epoch {known.epoch} here, not {asked.epoch}"
+            reason = f"the destination has the job at epoch {known.epoch}, not {asked.epoch}"
         elif known is not None and known.standing is Standing.HELD:
-            reason = "the job is here already"
+            reason = "the destination already owns the job"
         elif place is not None and (place.giver, place.epoch) != (giver, asked.epoch):
-            reason = "a place is kept for it on behalf of another node"
+            reason = "another node holds a reservation for the job"
         elif place is None and len(self._places) >= PLACES_MAX:
-            reason = f"{PLACES_MAX} places are kept for others already"
+            reason = f"the limit of {PLACES_MAX} reservations is reached"
         elif place is not None:
             reason = ""
         else:
@@ -243,7 +240,7 @@ class Arrivals:
     def _stage(self, asked: Stage, giver: NodeId, now: float) -> Answer:
         place = self._places.get(asked.job)
         if place is None or (place.giver, place.epoch) != (giver, asked.epoch):
-            return _refuse(asked, "no place is kept for it")
+            return _refuse(asked, "the job has no reservation")
         self._places[asked.job] = Place(
             job=asked.job, epoch=asked.epoch, giver=giver, until_seconds=now + TTL_SECONDS
         )
@@ -261,9 +258,9 @@ class Arrivals:
         right = asked.right.right
         named = (right.job, right.epoch, right.giver, right.taker)
         if named != (asked.job, asked.epoch + 1, giver, self._own()):
-            return _refuse(asked, "the right is not one of this node by that giver")
+            return _refuse(asked, "the ownership token does not match this migration")
         if right.work_digest != digest_of(asked.work):
-            return _refuse(asked, "the right is for another work")
+            return _refuse(asked, "the ownership token is for a different job specification")
         known = self._rights.known(asked.job)
         if known is not None and known.epoch >= right.epoch:
             return Answer(reply=self._said_before(asked, known, giver))
@@ -275,12 +272,12 @@ class Arrivals:
             later = Superseded(job=asked.job, epoch=asked.epoch, later_epoch=decreed)
             return Answer(reply=later)
         if known is not None and known.standing is Standing.HELD:
-            return _refuse(asked, f"the job is this node's own, as epoch {known.epoch}")
+            return _refuse(asked, f"the destination already owns the job at epoch {known.epoch}")
         reason = self._judge.why_never(giver, asked.work)
         if not reason and right.data_digest:
             progress = self._progress_of(right.data_digest)
             if not progress.is_whole:
-                reason = "its checkpoint is not here"
+                reason = "the checkpoint is missing on the destination"
         kind = Kind.DECLINED if reason else Kind.ACCEPTED
         reply: Reply = (
             Declined(job=asked.job, epoch=asked.epoch, reason=reason)
@@ -299,16 +296,16 @@ class Arrivals:
         return Answer(reply=reply, record=record)
 
     def _why_not_by(self, job: str, known: Known | None, giver: NodeId) -> str:
-        """Why nobody but the one whose turn it is can give this job; it may ask again later."""
+        """Return why this source cannot commit the job yet, or an empty string."""
         place = self._places.get(job)
         if place is not None and place.giver != giver:
-            return "a place is kept for it on behalf of another node"
+            return "another node holds a reservation for the job"
         if known is not None and known.passed_to not in (None, giver):
-            return "it is on its way from here to another node"
+            return "the destination is migrating the job to another node"
         return ""
 
     def _said_before(self, asked: Commit, known: Known, giver: NodeId) -> Reply:
-        """What this node has answered to that right, or why it matters no more."""
+        """Repeat the earlier response to a token, or report it as superseded or conflicting."""
         epoch = asked.right.right.epoch
         if known.came_epoch == epoch and known.giver == giver:
             if known.standing is Standing.DECLINED:
@@ -319,7 +316,7 @@ class Arrivals:
         return Refused(
             job=asked.job,
             epoch=asked.epoch,
-            reason=f"another right of epoch {known.epoch} is known here: two givers contradict",
+            reason=f"another source issued a conflicting ownership token for epoch {known.epoch}",
         )
 
     def _settle(self, asked: Settle, giver: NodeId) -> Answer:

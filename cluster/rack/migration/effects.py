@@ -1,8 +1,4 @@
-"""What a giver is told and what it orders, in one hand-over.
-
-Its own file because these are the words between the table of steps and whoever carries it out. It
-must not know which step follows which.
-"""
+"""Inputs and effects of the source side of a migration."""
 
 from dataclasses import field
 from enum import StrEnum
@@ -15,13 +11,13 @@ from cluster.rack.migration.ownership import SignedRight
 
 
 class Step(StrEnum):
-    """Where a hand-over is."""
+    """The phase of an outbound migration."""
 
     RESERVING = "reserving"
     STOPPING = "stopping"
     STAGING = "staging"
     HANDING = "handing"
-    """The right is being put on disk as given: the point of no return."""
+    """The ownership transfer is being persisted: the point of no return."""
     COMMITTING = "committing"
     RELEASING = "releasing"
     RETAKING = "retaking"
@@ -32,7 +28,7 @@ class Step(StrEnum):
 
 
 class Keeping(StrEnum):
-    """What is put on the giver's disk."""
+    """The types of record that the source persists."""
 
     HANDED = "handed"
     RELEASED = "released"
@@ -41,7 +37,7 @@ class Keeping(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Checkpoint:
-    """What the job is to go on from."""
+    """Describes the checkpoint from which the job resumes."""
 
     digest: bytes = field(repr=False)
     manifest_bytes: int
@@ -53,22 +49,22 @@ class Checkpoint:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """One hand-over as it was decided."""
+    """The parameters of one migration."""
 
     job: str
     epoch: int
-    """The giver's."""
+    """The job's epoch at the source."""
     to: NodeId
     decision: str
     reason: str
     work: bytes = field(repr=False)
     stop_seconds: float = 0.0
-    """How long saving and stopping may take; then it stays where it is."""
+    """Timeout for checkpointing and stopping, after which the migration aborts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Say:
-    """Ask the taker; the answer comes back as an input."""
+    """Send a request to the destination; the reply returns as an input."""
 
     to: NodeId
     message: Question
@@ -76,21 +72,21 @@ class Say:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stop:
-    """Save and stop the job, if it runs: `Dead` is to follow."""
+    """Checkpoint and stop the job if it is running, then report `Dead`."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Give:
-    """Make the right, put it on disk as given, and say `Kept` with it."""
+    """Sign the ownership token, persist the transfer, then report `Kept` with the token."""
 
     data_digest: bytes = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Keep:
-    """Put this on disk, and say `Kept`; it is asked for until that has come."""
+    """Persist the outcome, then report `Kept`. Repeated until confirmed."""
 
     what: Keeping
     reason: str
@@ -98,7 +94,7 @@ class Keep:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Over:
-    """It has ended: as what, and why."""
+    """The migration ended."""
 
     step: Step
     reason: str
@@ -109,28 +105,28 @@ Effect: TypeAlias = Say | Stop | Give | Keep | Over
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Dead:
-    """Nothing of the job runs any more, and this is what it left."""
+    """All of the job's processes have exited."""
 
     checkpoint: Checkpoint | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Kept:
-    """What was asked for is on disk; with `Give` the right that was made."""
+    """The requested write is durable. After `Give`, carries the signed token."""
 
     right: SignedRight | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NotKept:
-    """The disk, or the journal, refuses; nothing has happened."""
+    """The write failed and changed nothing."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Dropped:
-    """It is not to be moved any more."""
+    """The migration was cancelled."""
 
     reason: str
 

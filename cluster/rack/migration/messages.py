@@ -1,9 +1,7 @@
-"""What the giver and the taker of a job say to each other, to bytes and back.
+"""Migration protocol messages and their encoding; see `docs/protocol.md`.
 
-Its own file because these bytes are the protocol (docs/protocol.md). The giver asks, the taker
-answers; both may come more than once, late, or in another order. They travel over mutual TLS, so
-who speaks is known; only the right itself is signed, since it is kept. It must not know what a
-message leads to.
+The source sends requests and the destination replies; both may be duplicated, delayed or reordered.
+Mutual TLS authenticates them. Only the ownership token is signed, because it is stored.
 """
 
 from dataclasses import field
@@ -25,7 +23,7 @@ from cluster.rack.migration.ownership import (
 )
 
 WORK_BYTES_MAX = 48 * 1024
-"""Of what is to be run, as bytes; within one document together with its right."""
+"""Largest encoded job specification; fits in one document with the ownership token."""
 DATA_BYTES_MAX = 2**60
 REASON_CHARACTERS_MAX = 300
 TOKEN_BYTES_MAX = 64
@@ -34,7 +32,7 @@ _FORMAT = 1
 
 @base_dataclass(frozen=True, slots=True, kw_only=True)
 class About:
-    """Part of all messages: the job, and its epoch at the giver before anything is given."""
+    """Fields common to all messages: the job and its epoch at the source before migration."""
 
     job: str
     epoch: int
@@ -42,7 +40,7 @@ class About:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reserve(About):
-    """Keep a place for it; said again to keep it longer."""
+    """Create or renew a resource reservation."""
 
     decision: str
     work: bytes = field(repr=False)
@@ -50,26 +48,26 @@ class Reserve(About):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cancel(About):
-    """The place is not needed."""
+    """Release the reservation."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stage(About):
-    """Fetch the checkpoint, and say how far that is; said again until it is there."""
+    """Fetch the checkpoint and report progress; repeated until complete."""
 
     digest: bytes = field(repr=False)
     manifest_bytes: int
     data_bytes: int
     entries_count: int
     token: bytes = field(repr=False)
-    """Opens it at the giver."""
+    """Authorizes the download from the source."""
     is_shared: bool = False
-    """The taker sees the same files, and only has to make sure of that."""
+    """Whether the checkpoint is on shared storage and only needs verifying."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Commit(About):
-    """The right is the taker's; said until it is taken or declined for good."""
+    """Transfer ownership; repeated until durably accepted or declined."""
 
     right: SignedRight
     work: bytes = field(repr=False)
@@ -77,7 +75,7 @@ class Commit(About):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settle(About):
-    """The giver has the taker's word on its disk: the taker may forget the matter one day."""
+    """The source persisted the outcome, so the destination may eventually discard its record."""
 
 
 Question: TypeAlias = Reserve | Cancel | Stage | Commit | Settle
@@ -85,52 +83,52 @@ Question: TypeAlias = Reserve | Cancel | Stage | Commit | Settle
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reserved(About):
-    """There is a place, kept for so long."""
+    """Resources are reserved for `ttl_seconds`."""
 
     ttl_seconds: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Refused(About):
-    """No; nothing has changed at the taker."""
+    """The request was rejected without changing the destination's state."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Staging(About):
-    """So many bytes of the checkpoint are there, and right."""
+    """The checkpoint transfer is in progress."""
 
     verified_bytes: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Staged(About):
-    """All of it is on the taker's disk."""
+    """The whole checkpoint is on the destination's disk."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Accepted(About):
-    """The right is on the taker's disk: the taker runs the job, and nobody else."""
+    """The destination persisted the token and is the job's sole owner."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Declined(About):
-    """The taker's disk has its promise never to run the job by this right."""
+    """The destination durably promises never to run the job with this token."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Superseded(About):
-    """A right of a later epoch is known: the giver has none any more."""
+    """A later epoch exists, so the source no longer owns the job."""
 
     later_epoch: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Done(About):
-    """What was asked is so."""
+    """Acknowledges `Cancel` or `Settle`."""
 
 
 Reply: TypeAlias = Reserved | Refused | Staging | Staged | Accepted | Declined | Superseded | Done
@@ -153,7 +151,7 @@ _TAGS: dict[type[Message], int] = {
 
 
 def encode_message(message: Message) -> bytes:
-    """Its bytes; what does not fit is a bug of the speaker."""
+    """Encode a message. The caller must respect the size limits."""
     head: Document = (_FORMAT, _TAGS[type(message)], message.job, message.epoch)
     return encode_document((*head, *_fields(message)))
 
@@ -180,17 +178,13 @@ def _fields(message: Message) -> Document:
 
 
 def decode_message(data: bytes) -> Message:
-    """A message from its bytes. Fields after those that this version knows are passed over.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Decode a message, ignoring extra trailing fields, or raise `Malformed`."""
     match decode_document(data):
         case (1, int() as tag, str() as job, int() as epoch, *fields):
             return _read(tag, read_job(job), read_epoch(epoch), fields)
         case _:
             pass
-    raise Malformed("not a message about a job that this version knows")
+    raise Malformed("unsupported migration message format")
 
 
 def _read(tag: int, job: str, epoch: int, fields: list[Value]) -> Message:
@@ -229,7 +223,7 @@ def _read(tag: int, job: str, epoch: int, fields: list[Value]) -> Message:
             return Done(job=job, epoch=epoch)
         case _:
             pass
-    raise Malformed(f"a message about a job of kind {tag}, which this version does not know")
+    raise Malformed(f"invalid or unsupported migration message of kind {tag}")
 
 
 def _read_stage(job: str, epoch: int, digest: bytes, fields: list[Value]) -> Stage:
@@ -253,21 +247,23 @@ def _read_stage(job: str, epoch: int, digest: bytes, fields: list[Value]) -> Sta
                 is_shared=is_shared,
             )
         case _:
-            raise Malformed("not a checkpoint that can be fetched")
+            raise Malformed("invalid checkpoint description")
 
 
 def _read_work(data: bytes) -> bytes:
     if len(data) > WORK_BYTES_MAX:
-        raise Malformed(f"work of {len(data)} bytes; at most {WORK_BYTES_MAX} are taken")
+        raise Malformed(
+            f"job specification has {len(data)} bytes; at most {WORK_BYTES_MAX} allowed"
+        )
     return data
 
 
 def _read_reason(text: str) -> str:
     if len(text) > REASON_CHARACTERS_MAX:
-        raise Malformed("a reason that is too long")
+        raise Malformed("reason is too long")
     return printable(text)
 
 
 def printable(text: str) -> str:
-    """Fit to stand in a line, and to be encoded."""
+    """Replace unprintable characters with question marks."""
     return "".join(one if one.isprintable() else "?" for one in text)

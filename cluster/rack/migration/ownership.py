@@ -1,9 +1,6 @@
-"""The signed word by which one node gives another the right to run a job.
+"""Signed ownership tokens, stored in both nodes' journals as evidence of a migration.
 
-Its own file because it is evidence: it is kept in both journals, and shown to whoever asks why a
-node runs a job. It says which job, as which epoch, from whom to whom, and what exactly is to be
-run. That its speaker had the right to give is not in it: see `docs/protocol.md` on what a hostile
-member can do. It must not know how a job is run.
+A token does not prove that its signer owned the job; `docs/protocol.md` has the threat model.
 """
 
 import hashlib
@@ -24,24 +21,24 @@ _FORMAT = 1
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Right:
-    """What is given."""
+    """Transfers ownership of a job from `giver` to `taker`."""
 
     job: str
     epoch: int
-    """The one that the taker gets: one more than the giver's."""
+    """The job's epoch at the destination: the source's plus one."""
     giver: NodeId
     taker: NodeId
     decision: str
-    """Which decision led to it; found again in the audits of both."""
+    """The decision ID, recorded in both nodes' audit logs."""
     work_digest: bytes = field(repr=False)
-    """SHA-256 of the work as it was sent."""
+    """SHA-256 of the encoded job specification."""
     data_digest: bytes = field(default=b"", repr=False)
-    """Of the checkpoint from which it is to go on; empty for none."""
+    """Digest of the checkpoint to resume from; empty for none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SignedRight:
-    """A right, the bytes that were signed, and the giver's signature."""
+    """An ownership token with its signed bytes and the source's signature."""
 
     right: Right
     payload: bytes = field(repr=False)
@@ -49,11 +46,11 @@ class SignedRight:
 
     @property
     def encoded(self) -> bytes:
-        """For the disk, and for whoever asks again."""
+        """The encoding for storage and transmission."""
         return encode_document((self.payload, self.signature))
 
     def is_of(self, public_key: bytes, verifier: Verifier) -> bool:
-        """Whether the holder of this key gave it."""
+        """Whether this key belongs to the source and signed the token."""
         message = Purpose.RUN_RIGHT.wrap(self.payload)
         return NodeId.of_public_key(public_key) == self.right.giver and verifier.verify(
             public_key=public_key, signature=self.signature, message=message
@@ -61,7 +58,7 @@ class SignedRight:
 
 
 def sign_right(right: Right, signer: Signer) -> SignedRight:
-    """Give it; the signer is the giver's."""
+    """Sign a token with the source's key."""
     payload = encode_document(
         (
             _FORMAT,
@@ -79,19 +76,15 @@ def sign_right(right: Right, signer: Signer) -> SignedRight:
 
 
 def read_right(data: bytes) -> SignedRight:
-    """A right from its bytes; whose it is has still to be judged.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Parse a token without verifying its signature, or raise `Malformed`."""
     match decode_document(data):
         case (bytes() as payload, bytes() as signature) if len(signature) == SIGNATURE_BYTES:
             return SignedRight(right=_read(payload), payload=payload, signature=signature)
-    raise Malformed("not a signed run right")
+    raise Malformed("not a signed ownership token")
 
 
 def digest_of(work: bytes) -> bytes:
-    """Tells one work from another."""
+    """Return the SHA-256 of an encoded job specification."""
     return hashlib.sha256(work).digest()
 
 
@@ -118,45 +111,33 @@ def _read(payload: bytes) -> Right:
             )
         case _:
             pass
-    raise Malformed("not a run right that this version knows")
+    raise Malformed("unsupported ownership token format")
 
 
 def read_job(text: str) -> str:
-    """The id of a job.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Validate a job ID, or raise `Malformed`."""
     if not 0 < len(text) <= JOB_CHARACTERS_MAX or not text.isalnum() or not text.isascii():
-        raise Malformed("not the id of a job")
+        raise Malformed("invalid job id")
     return text
 
 
 def read_epoch(number: int) -> int:
-    """A job's epoch.
-
-    Raises:
-        Malformed: it is none.
-    """
+    """Validate a job epoch, or raise `Malformed`."""
     if isinstance(number, bool) or not 1 <= number <= EPOCH_MAX:
-        raise Malformed("a job's epoch that cannot be")
+        raise Malformed("invalid job epoch")
     return number
 
 
 def read_decision(text: str) -> str:
-    """The name of a decision.
-
-    Raises:
-        Malformed: it is too long, or would break a line.
-    """
+    """Validate a decision ID, or raise `Malformed`."""
     if len(text) > DECISION_CHARACTERS_MAX or not text.isprintable():
-        raise Malformed("not the name of a decision")
+        raise Malformed("invalid decision id")
     return text
 
 
 def _read_node(data: bytes) -> NodeId:
     if len(data) != KEY_ID_BYTES:
-        raise Malformed("not the id of a node")
+        raise Malformed("invalid node id")
     return NodeId(data)
 
 

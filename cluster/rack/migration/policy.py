@@ -1,10 +1,7 @@
-"""Which jobs of a node should leave it, and why: the policy of moving work.
+"""Decides which jobs should migrate off a node, subject to rate limits.
 
-Pure. Its own file because a move costs work, and everything that keeps moves few stands here. The
-owner decides about its own jobs and nobody else does: it knows what the others know, from the same
-records, and what they do not. Watts move before work: a shortage counts only once it has lasted
-much longer than a move takes. It must not know where a job could go.
-Source: the hand-over of run rights, section 2.3, policy limits; rack power, section 6.2.
+Only a job's owner decides. Rebalancing power is cheaper than migrating, so a power shortfall counts
+only after lasting much longer than a migration would.
 """
 
 from collections.abc import Mapping, Sequence
@@ -14,29 +11,29 @@ from enum import IntEnum
 from cluster.base.structs import dataclass
 
 OUTGOING_MAX = 1
-"""Moves that a node has under way at once."""
+"""Concurrent outbound migrations per node."""
 RACK_OUTGOING_MAX = 2
-"""Moves that the nodes of a rack have under way at once."""
+"""Concurrent outbound migrations per rack."""
 HOUR_SECONDS = 3600.0
 DAY_SECONDS = 86_400.0
 HOUR_RATIO = 0.1
-"""Part of a node's jobs that may be moved within an hour; at least one."""
+"""Fraction of a node's jobs that may migrate per hour; at least one job."""
 COOL_DOWN_SECONDS = 900.0
 DAY_MAX = 3
-"""Moves of one job within a day."""
+"""Migrations per job per day."""
 STEADY_SECONDS = 30.0
-"""Nothing is moved until the membership has not changed for so long."""
+"""How long membership must be stable before migrating."""
 SHORT_TIMES = 5.0
-"""A shortage counts after so many times what the move takes."""
+"""A shortfall must last this multiple of the migration time."""
 GAIN_RATIO_MIN = 0.2
 COST_TIMES = 1.5
-"""What is won has to be so many times what the move costs."""
+"""Minimum ratio of benefit to migration cost."""
 HORIZON_SECONDS = 1800.0
-"""For so long a shortage is taken to last once it counts (an estimate of ours)."""
+"""Assumed remaining duration of a shortfall; an estimate."""
 
 
 class Cause(IntEnum):
-    """Why jobs should leave, the most pressing first."""
+    """Reasons to migrate, most urgent first."""
 
     DRAIN = 1
     FAILING = 2
@@ -45,52 +42,52 @@ class Cause(IntEnum):
 
     @property
     def word(self) -> str:
-        """For metrics and audits."""
+        """The label used in metrics and audit logs."""
         return {1: "drain", 2: "failing", 3: "thermal", 4: "power"}[int(self)]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Condition:
-    """How the node is."""
+    """Node conditions that affect migration."""
 
     drain_reason: str = ""
-    """Why an operator wants it empty; empty for no such wish."""
+    """The operator's drain reason; empty if not draining."""
     failing: Mapping[str, str] = field(default_factory=dict)
     """GPUs that are about to fail, with the evidence."""
     hot: Mapping[str, str] = field(default_factory=dict)
-    """GPUs that thermal care wants empty, with the evidence."""
+    """GPUs to evacuate for overheating, with the evidence."""
     short_since_seconds: float | None = None
-    """Since when the node has had less power than its work wants, without a break."""
+    """Start of the current continuous power shortfall."""
     short_line: str = ""
     steady_seconds: float = 0.0
-    """For how long the membership has not changed, as this node sees it."""
+    """Time since the last observed membership change."""
     why_alone: str = ""
-    """Why this node is not to decide anything: it is cut off, it leaves."""
+    """Why this node must not start migrations, such as being isolated or leaving."""
     mates_moving_count: int = 0
-    """Other nodes of the rack that say that a job is leaving them."""
+    """Rack peers that report an outbound migration."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Mover:
-    """One job of the node, as a candidate."""
+    """A job considered for migration."""
 
     job: str
     gpus: tuple[str, ...] = ()
     priority: int = 0
     is_running: bool = True
     why_fixed: str = ""
-    """Why it cannot be moved; empty where it can."""
+    """Why the job cannot migrate; empty if it can."""
     moved_at_seconds: tuple[float, ...] = ()
-    """When it was moved before."""
+    """Times of earlier migrations."""
     move_seconds: float = 60.0
-    """What a move takes: save, stop, transfer, start."""
+    """Expected time to checkpoint, stop, transfer and restart."""
     work_seconds_lost: float = 0.0
-    """Work since its last save that a move would throw away."""
+    """Progress since the last checkpoint that migrating would lose."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Proposal:
-    """One job that should leave."""
+    """A job to migrate now."""
 
     job: str
     cause: Cause
@@ -99,7 +96,7 @@ class Proposal:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Held:
-    """One job that should leave and does not now."""
+    """A job that should migrate but is blocked."""
 
     job: str
     cause: Cause
@@ -113,10 +110,10 @@ def decide(
     outgoing_count: int,
     now: float,
 ) -> tuple[tuple[Proposal, ...], tuple[Held, ...]]:
-    """Which job is to leave next, and which others should, with what keeps them.
+    """Return the migrations to start and those that are blocked.
 
-    `moves_at_seconds` are the moves of this node that nobody ordered, `outgoing_count` those under
-    way. Running jobs go before waiting ones, and among them the one that loses least.
+    `moves_at_seconds` has the times of past automatic migrations; `outgoing_count` counts active
+    ones. For each cause, running jobs go first, starting with the one that loses least progress.
     """
     wanted = [(cause, evidence, job) for job in jobs for cause, evidence in _causes(condition, job)]
     wanted.sort(key=lambda one: (one[0], not one[2].is_running, _lost(one[2]), one[2].job))
@@ -128,7 +125,7 @@ def decide(
             job.why_fixed
             or _why_not_now(condition, cause)
             or _why_damped(job, cause, moves_at_seconds, len(jobs), now)
-            or ("" if room > len(proposals) else "another job is leaving this node")
+            or ("" if room > len(proposals) else "another job is migrating from this node")
         )
         if reason:
             held.append(Held(job=job.job, cause=cause, reason=reason))
@@ -140,22 +137,22 @@ def decide(
 def why_not_worth(
     *, speed_here: float | None, speed_there: float | None, job: Mover, short_seconds: float
 ) -> str:
-    """Why leaving for more power does not pay; empty where it does.
+    """Return why migrating for more power is not worthwhile, or an empty string.
 
-    Speeds are in units of one reference GPU; unknown ones pay nothing.
+    Speeds are relative to one reference GPU. Unknown speeds never justify a migration.
     """
     least = SHORT_TIMES * job.move_seconds
     if short_seconds < least:
-        return f"short of power for {short_seconds:.0f} s; it counts after {least:.0f} s"
+        return f"short of power for {short_seconds:.0f} s; migration requires {least:.0f} s"
     if not speed_here or speed_there is None:
-        return "what it would gain is not known"
+        return "the expected speedup is not known"
     gain = speed_there / speed_here - 1.0
     if gain < GAIN_RATIO_MIN:
-        return f"it would gain {gain:.0%}; less than {GAIN_RATIO_MIN:.0%} is not worth a move"
+        return f"the expected speedup of {gain:.0%} is below the minimum of {GAIN_RATIO_MIN:.0%}"
     won = (speed_there - speed_here) * HORIZON_SECONDS
     cost = speed_here * (job.move_seconds + job.work_seconds_lost)
     if won < COST_TIMES * cost:
-        return f"it would lose as much by moving as it gains in {HORIZON_SECONDS:.0f} s"
+        return f"the speedup would not justify the migration cost within {HORIZON_SECONDS:.0f} s"
     return ""
 
 
@@ -175,7 +172,7 @@ def _causes(condition: Condition, job: Mover) -> list[tuple[Cause, str]]:
 def _first_of_each(
     wanted: Sequence[tuple[Cause, str, Mover]],
 ) -> list[tuple[Cause, str, Mover]]:
-    """Each job once, by its most pressing cause."""
+    """Keep only the most urgent cause of each job."""
     seen: dict[str, tuple[Cause, str, Mover]] = {}
     for one in wanted:
         seen.setdefault(one[2].job, one)
@@ -190,7 +187,7 @@ def _why_not_now(condition: Condition, cause: Cause) -> str:
     if condition.why_alone:
         return condition.why_alone
     if condition.steady_seconds < STEADY_SECONDS and cause is not Cause.DRAIN:
-        return f"the membership has changed {condition.steady_seconds:.0f} s ago"
+        return f"cluster membership changed {condition.steady_seconds:.0f} s ago"
     if condition.mates_moving_count >= RACK_OUTGOING_MAX:
         return f"{condition.mates_moving_count} other nodes of the rack are moving jobs"
     return ""
@@ -208,14 +205,16 @@ def _why_damped(
         return ""
     today = sum(1 for at in job.moved_at_seconds if now - at < DAY_SECONDS)
     if today >= DAY_MAX:
-        return f"it was moved {today} times within a day"
+        return f"the job was moved {today} times within a day, which is the limit"
     if cause in (Cause.HOT, Cause.FAILING):
         return ""
     last = max(job.moved_at_seconds, default=None)
     if last is not None and now - last < COOL_DOWN_SECONDS:
-        return f"it was moved {now - last:.0f} s ago; not again within {COOL_DOWN_SECONDS:.0f} s"
+        return (
+            f"the job was moved {now - last:.0f} s ago; the cooldown is {COOL_DOWN_SECONDS:.0f} s"
+        )
     within_hour = sum(1 for at in moves_at_seconds if now - at < HOUR_SECONDS)
     most = max(1, int(HOUR_RATIO * jobs_count))
     if within_hour >= most:
-        return f"{within_hour} jobs have left this node within an hour; at most {most} may"
+        return f"{within_hour} jobs have left this node within an hour; the limit is {most}"
     return ""

@@ -1,11 +1,8 @@
-"""The giver's side of one hand-over, as a table of steps.
+"""The source side of one migration, as a table-driven state machine.
 
-Its own file because the whole of it is one table, small enough to be looked through. Everything up
-to `HANDING` can be given up, and the job goes on where it is. From the moment at which `Handed` is
-on the giver's disk the job is never run there again by that right: it is given until the taker has
-taken or declined it, whatever times out and however often the giver restarts. What has to be on
-disk is asked for as `Keep` and confirmed as `Kept`. It must not know processes, files or networks.
-Source: the hand-over of run rights in the specification of work, section 2.3.
+Before `HANDING`, a migration can abort and the job resumes locally. Once the transfer is durable,
+the source never runs the job in that epoch again. It resends the token, across timeouts and
+restarts, until the destination accepts or declines it.
 """
 
 from collections.abc import Mapping
@@ -50,23 +47,23 @@ from cluster.rack.migration.ownership import SignedRight
 SAY_SECONDS = 1.0
 SAY_SECONDS_MAX = 30.0
 STAGE_SECONDS = 0.2
-"""How often it is asked how far a checkpoint is."""
+"""Poll interval for checkpoint transfer progress."""
 RENEW_SECONDS = 20.0
-"""How often a place that is kept is asked for again, while the job saves and stops."""
+"""Reservation renewal interval while the job checkpoints and stops."""
 RESERVE_SECONDS = 10.0
-"""Without an answer for so long there is no place."""
+"""Timeout for obtaining a reservation."""
 STALL_SECONDS = 60.0
-"""A checkpoint that does not get on for so long is given up."""
+"""Timeout for a checkpoint transfer without progress."""
 SETTLE_SECONDS = 600.0
 
 
 class Event(StrEnum):
-    """What moves it on."""
+    """Events that trigger transitions."""
 
     PLACE = "place"
     NO = "no"
     DEAD = "dead"
-    """Nothing of the job runs any more: proved."""
+    """All of the job's processes are confirmed to have exited."""
     STAGED = "staged"
     KEPT = "kept"
     NOT_KEPT = "not kept"
@@ -76,7 +73,7 @@ class Event(StrEnum):
     DONE = "done"
     LATE = "late"
     DROPPED = "dropped"
-    """Somebody does not want it moved any more, or it has ended."""
+    """The migration was cancelled or the job finished."""
 
 
 TABLE: Mapping[tuple[Step, Event], Step] = {
@@ -102,23 +99,23 @@ TABLE: Mapping[tuple[Step, Event], Step] = {
     (Step.SETTLING, Event.DONE): Step.RELEASED,
     (Step.SETTLING, Event.LATE): Step.RELEASED,
 }
-"""Each pair that is not here changes nothing: an answer that comes late or twice."""
+"""Unlisted pairs, such as late or duplicate replies, are ignored."""
 
 OVER = (Step.RELEASED, Step.REOWNED, Step.ABORTED)
 MAY_BE_GIVEN_UP = (Step.RESERVING, Step.STOPPING, Step.STAGING)
 
 
 class Departure:
-    """One hand-over, at its giver."""
+    """One outbound migration."""
 
     def __init__(self, plan: Plan, *, right: SignedRight | None = None) -> None:
-        """One that begins, or with a `right` one that goes on from what is on disk as given."""
+        """Prepare a migration, or resume committing the persisted token `right`."""
         self.plan = plan
         self.step = Step.RESERVING if right is None else Step.COMMITTING
         self.reason = ""
-        """Why it ended, or what it waits for; for people."""
+        """Why the migration ended or is waiting."""
         self.verified_bytes: int | None = None
-        """Of the checkpoint, at the taker."""
+        """Checkpoint bytes verified by the destination."""
         self.checkpoint: Checkpoint | None = None
         self._right = right
         self._ends_as = Step.RELEASED
@@ -129,30 +126,28 @@ class Departure:
 
     @property
     def is_over(self) -> bool:
-        """Whether nothing follows any more."""
+        """Whether the migration has reached a final state."""
         return self.step in OVER
 
     @property
     def outcome(self) -> Step | None:
-        """How it ended, as soon as that is on disk; None before."""
+        """The final state once it is durable, otherwise None."""
         if self.step is Step.SETTLING:
             return self._ends_as
         return self.step if self.is_over else None
 
     @property
     def may_be_given_up(self) -> bool:
-        """Whether the job can still go on where it is."""
+        """Whether the migration can still be aborted."""
         return self.step in MAY_BE_GIVEN_UP
 
-    # -- the verbs --------------------------------------------------------------------------------
-
     def start(self, now: float) -> list[Effect]:
-        """Begin."""
+        """Send the first request."""
         self._enter(now)
         return self._drain()
 
     def receive(self, came: Input, now: float) -> list[Effect]:
-        """What the taker answered, or what became of what was asked for here."""
+        """Handle a reply from the destination or the result of a local effect."""
         if isinstance(came, Reply) and not self._is_for_us(came):
             return []
         match came:
@@ -170,14 +165,14 @@ class Departure:
             case Superseded(later_epoch=later_epoch):
                 if later_epoch <= self.plan.epoch + 1:
                     return []
-                self.reason = f"the job is of epoch {later_epoch} by now"
+                self.reason = f"the job has advanced to epoch {later_epoch}"
             case _:
                 pass
         self._turn(_EVENTS[type(came)], now)
         return self._drain()
 
     def advance(self, now: float) -> list[Effect]:
-        """What is due by now."""
+        """Run due timeouts and retries."""
         if self._late_at is not None and now >= self._late_at:
             self._turn(Event.LATE, now)
         elif not self.is_over and now >= self._say_at:
@@ -185,12 +180,10 @@ class Departure:
         return self._drain()
 
     def deadline(self) -> float | None:
-        """When `advance` is wanted next."""
+        """Return when `advance` is next due."""
         if self.is_over:
             return None
         return min(self._say_at, float("inf") if self._late_at is None else self._late_at)
-
-    # -- turns ------------------------------------------------------------------------------------
 
     def _is_for_us(self, came: Reply) -> bool:
         return (came.job, came.epoch) == (self.plan.job, self.plan.epoch)
@@ -213,7 +206,7 @@ class Departure:
         self._enter(now)
 
     def _enter(self, now: float) -> None:
-        """What a step begins with."""
+        """Run the current step's entry actions."""
         self._wait_seconds, self._late_at = SAY_SECONDS, None
         self._say_at = now + SAY_SECONDS
         match self.step:
@@ -229,7 +222,7 @@ class Departure:
                 self._say_at = now + STAGE_SECONDS
                 self._say(self._stage())
             case Step.HANDING:
-                self._say_at = float("inf")  # the disk answers, or the giver restarts
+                self._say_at = float("inf")  # no retry: wait for the write's result or a restart
                 digest = b"" if self.checkpoint is None else self.checkpoint.digest
                 self._effects.append(Give(data_digest=digest))
             case Step.COMMITTING:
@@ -322,7 +315,7 @@ _EVENTS: Mapping[type[Input], Event] = {
 }
 _LATE: Mapping[Step, str] = {
     Step.RESERVING: "the other node did not answer",
-    Step.STOPPING: "it did not stop in time",
-    Step.STAGING: "its checkpoint does not get on",
+    Step.STOPPING: "the job did not stop in time",
+    Step.STAGING: "the checkpoint transfer stalled",
     Step.SETTLING: "",
 }
