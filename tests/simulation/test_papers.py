@@ -163,7 +163,7 @@ def test_one_that_waits_for_an_operator_is_told_so_and_let_in_by_a_word() -> Non
     came = fleet.run_for(5.0, until=AllSee(fleet, fleet.nodes))
 
     assert before == [names(members)] * 3
-    assert late.told.refusals[0] == "n003: waits for an operator's approval"
+    assert late.told.refusals[0] == "n003: is waiting for an operator's approval"
     assert came
 
 

@@ -37,7 +37,7 @@ PLACES_MAX = 64
 
 
 class Standing(StrEnum):
-    """This node's durable ownership status for a job."""
+    """The local node's durable ownership status for a job."""
 
     HELD = "held"
     """Owned by this node: queued, running or finished."""

@@ -48,7 +48,7 @@ async def test_who_may_not_come_is_told_so_without_waiting_for_others(tmp_path: 
     first, late = cluster.enrol("n1", may_found=True), cluster.enrol("n2", needs_approval=True)
 
     async with first.running(clock=lambda: 0.0) as founder:  # nobody's wait would ever end
-        with pytest.raises(StreamRefused, match="waits for an operator's approval"):
+        with pytest.raises(StreamRefused, match="is waiting for an operator's approval"):
             await ask_for_all(late, founder.address)
 
 

@@ -132,7 +132,7 @@ async def test_a_member_that_an_operator_chose_renews_others_and_admits_nobody(
         assert is_in
         assert renewed.identity.node_id == keys.identity.node_id
         assert renewed.identity.rights.kind is Kind.ISSUER
-        with pytest.raises(PeerFault, match="end no later"):
+        with pytest.raises(PeerFault, match="would not extend the certificate"):
             await second.renewing.by_member()
 
 

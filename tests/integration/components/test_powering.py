@@ -314,7 +314,7 @@ async def test_a_lost_ledger_holds_nothing(rack: Rack) -> None:
         await until(lambda: node.state == "quarantined")
         await until(lambda: node.device.enforced_watts == 200)
 
-    assert any("its book is missing" in line for line in node.told)
+    assert any("its ledger is missing" in line for line in node.told)
 
 
 async def test_hardware_that_refuses_keeps_its_watts_and_shuts_the_gate(rack: Rack) -> None:

@@ -166,11 +166,11 @@ async def test_a_hello_with_another_s_certificate_is_refused_by_either_side(
         assert await is_closed(wrapped)
         await wrapped.aclose()
     async with impostor([foreign], one) as address:
-        with pytest.raises(StreamFailed, match="another certificate than that of the connection"):
+        with pytest.raises(StreamFailed, match="certificate differs from the TLS certificate"):
             await two.client().ask(address, "echo")
 
     assert served.server.connections_total == {"malformed": 1}
-    assert served.notes == ["a hello with another certificate than that of the connection"]
+    assert served.notes == ["hello certificate differs from the TLS certificate"]
 
 
 async def test_a_peer_without_a_certificate_is_refused(tmp_path: Path) -> None:
@@ -314,10 +314,12 @@ async def test_who_takes_the_connection_and_says_nothing_is_given_up(tmp_path: P
     ("after_hello", "line"),
     [
         pytest.param([], "no answer within 1 s", id="silent"),
-        pytest.param([b"junkjunk"], "a frame of 1786080875 bytes; at most 65536", id="junk"),
+        pytest.param([b"junkjunk"], "frame has 1786080875 bytes; expected 1 to 65536", id="junk"),
         pytest.param([struct.pack(">I", 100) + b"half"], "no answer within 1 s", id="half-frame"),
         pytest.param([encode_frame(Part(body=b"x"))], "no answer within 1 s", id="no-end"),
-        pytest.param([encode_frame(Request(kind="x"))], "no answer came", id="a-question"),
+        pytest.param(
+            [encode_frame(Request(kind="x"))], "unexpected response frame", id="a-question"
+        ),
         pytest.param([encode_frame(Part(body=bytes(60_000)))] * 50, "too long", id="too-long"),
     ],
 )

@@ -174,7 +174,7 @@ async def test_a_stranger_s_certificate_is_refused_by_either_side(tmp_path: Path
             await ours.client().ask(served_by_theirs.address, "echo")
 
     for caught in (as_caller, as_called):
-        assert ": its certificate is not of this cluster (" in str(caught.value)
+        assert ": peer certificate is not from this cluster (" in str(caught.value)
     assert served.answering.asked == served_by_theirs.answering.asked == []
     assert served.server.connections_total == {"failed": 1}
 

@@ -48,7 +48,7 @@ def test_damage_with_whole_records_behind_it_is_no_torn_tail(tmp_path: Path, at:
     damaged[begin + at] ^= 0x40
     path.write_bytes(damaged)
 
-    with pytest.raises(DurableFailed, match=f"damaged at byte {begin}, and whole records follow"):
+    with pytest.raises(DurableFailed, match=f"damaged at byte {begin}, before intact records"):
         open_log(path).load(may_lose_records=False)
 
     assert path.read_bytes() == damaged
@@ -133,7 +133,7 @@ def test_a_log_torn_in_its_first_line_begins_anew(tmp_path: Path, length: int) -
     ("content", "says"),
     [
         pytest.param(b"esnode test 2\nwhatever", "later version", id="of-a-later-version"),
-        pytest.param(b"esnode other 1\n", "not a log of this kind", id="of-another-kind"),
+        pytest.param(b"esnode other 1\n", "unrecognized log header", id="of-another-kind"),
         pytest.param(b"#!/bin/sh\necho hello, this is a script\n", "move it away", id="foreign"),
     ],
 )
@@ -259,7 +259,7 @@ def test_a_log_without_a_record_has_lost_them(tmp_path: Path, left_bytes: int) -
     path = tmp_path / "it.log"
     path.write_bytes(path.read_bytes()[:left_bytes])
 
-    with pytest.raises(DurableFailed, match="has lost all that was in it: no test is run"):
+    with pytest.raises(DurableFailed, match="has lost all its records: no test is run"):
         open_log(path).load(may_lose_records=False)
 
     assert path.stat().st_size == left_bytes

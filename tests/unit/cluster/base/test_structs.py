@@ -110,7 +110,9 @@ def test_what_may_change_has_no_hash_unless_it_is_compared_by_identity(kind: Any
     "option", [{"init": False}, {"compare": False}], ids=["no argument", "not compared"]
 )
 def test_what_a_struct_cannot_do_is_refused_where_it_is_declared(option: dict[str, Any]) -> None:
-    with pytest.raises(TypeError, match=r"Odd\.value: only the standard dataclass"):
+    with pytest.raises(
+        TypeError, match="Odd\\.value: init=False and compare=False need the standard dataclass"
+    ):
 
         @structs.dataclass(slots=True)
         class Odd:

@@ -175,7 +175,7 @@ def test_keys_alone_are_made_for_a_first_node_elsewhere(machine: Machine) -> Non
             id="ttl-for-ever",
         ),
         pytest.param(("invite", "--rack", "r01"), "no operator keys in", id="no-keys"),
-        pytest.param(("join", "hello"), "this is no invite token", id="token"),
+        pytest.param(("join", "hello"), "not an invite token", id="token"),
         pytest.param(("join", "-"), "standard input holds no token", id="nothing-typed"),
         pytest.param(("join", "--token-file", "nowhere"), "No such file", id="no-token-file"),
     ],

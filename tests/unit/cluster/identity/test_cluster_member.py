@@ -196,7 +196,7 @@ def test_an_invite_of_another_cluster_renews_nothing(founded: Machine, tmp_path:
     result = founded.run("renew", typed=token_of(other))
 
     assert result.exit_code == 2
-    assert "this node is of lab" in result.output
+    assert "this node belongs to lab" in result.output
 
 
 def leaving(agent: PretendedAgent) -> None:

@@ -134,7 +134,7 @@ def test_an_invite_admits_until_its_end_and_not_a_second_longer() -> None:
     late = decide(node, now=NOW + DAY + 1)
     assert rule_of(late) is Rule.ADMISSION_ENDED
     assert isinstance(late, Refused)
-    assert late.line == "gpu-02: its invite has ended; `esnode cluster invite` prints a new one"
+    assert late.line == "gpu-02: its invite has expired; `esnode cluster invite` prints a new one"
     assert rule_of(decide(node, now=NOW - DAY)) is Rule.LIFETIME
 
 

@@ -274,6 +274,6 @@ def test_a_refusal_names_the_certificate_and_the_two_racks() -> None:
 
     assert refused is not None
     assert refused.line == (
-        "certificate of 'gpu-17': its name 'gpu-17.rack-r02.esnode.invalid' is not below what its "
-        "issuer may name"
+        "certificate of 'gpu-17': name 'gpu-17.rack-r02.esnode.invalid' is not permitted by the "
+        "issuer's name constraints"
     )

@@ -91,7 +91,9 @@ def test_renewal_by_another_cluster_s_invite_is_refused() -> None:
     lab, other = Lab(), Lab(seed=2, name="other")
     node = lab.join(lab.invite(), "gpu-17")
 
-    with pytest.raises(PeerFault, match=r"the invite is to cluster other \(.*this node is of lab"):
+    with pytest.raises(
+        PeerFault, match="the invite is for cluster other \\(.*this node belongs to lab"
+    ):
         renew(node, other.invite(), now_unix_seconds=NOW, random_bytes=lab.random_bytes)
 
 

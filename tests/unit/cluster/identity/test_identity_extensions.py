@@ -63,64 +63,62 @@ def test_what_is_at_its_default_is_not_written() -> None:
 @pytest.mark.parametrize(
     ("values", "line"),
     [
-        pytest.param({}, "a certificate that does not say what it is for", id="no-kind"),
+        pytest.param({}, "certificate kind is missing", id="no-kind"),
         pytest.param(
             {"1": "0c0377687a"},
-            "a certificate for something that this version does not know",
+            "certificate kind is unknown to this version",
             id="unknown-kind",
         ),
-        pytest.param({"1": ""}, "extension .1 is an element that is cut short", id="nothing"),
-        pytest.param({"1": "0c0377"}, "extension .1 is an element that is cut short", id="torn"),
+        pytest.param({"1": ""}, "extension .1: DER element is truncated", id="nothing"),
+        pytest.param({"1": "0c0377"}, "extension .1: DER element is truncated", id="torn"),
         pytest.param({"1": "0403616263"}, "extension .1 is not a text", id="no-text"),
-        pytest.param({"1": "0c01ff"}, "extension .1 is a text that is not UTF-8", id="no-utf-8"),
-        pytest.param(
-            {"1": FULL_BYTES["1"]}, "an invite without an end", id="an-invite-without-an-end"
-        ),
+        pytest.param({"1": "0c01ff"}, "extension .1: string is not UTF-8", id="no-utf-8"),
+        pytest.param({"1": FULL_BYTES["1"]}, "invite has no expiry", id="an-invite-without-an-end"),
         pytest.param(
             {**FULL_BYTES, "2": "0c0a776f726b2c706f776572"},
-            "roles that are not sorted, or empty",
+            "roles are empty or not sorted",
             id="roles-unsorted",
         ),
-        pytest.param({**FULL_BYTES, "2": "0c00"}, "roles that are not sorted, or empty", id="none"),
-        pytest.param({**FULL_BYTES, "3": "0c00"}, "a name prefix that is empty", id="no-prefix"),
-        pytest.param({**FULL_BYTES, "5": "020100"}, "an invite for no node at all", id="no-uses"),
+        pytest.param({**FULL_BYTES, "2": "0c00"}, "roles are empty or not sorted", id="none"),
+        pytest.param({**FULL_BYTES, "3": "0c00"}, "name prefix is empty", id="no-prefix"),
+        pytest.param({**FULL_BYTES, "5": "020100"}, "invite allows zero uses", id="no-uses"),
         pytest.param(
             {**FULL_BYTES, "5": "0201ff"},
-            "extension .5 is a number that is negative, too large or not in its shortest form",
+            "extension .5: number is negative, too large or not in its shortest form",
             id="negative",
         ),
         pytest.param(
             {**FULL_BYTES, "5": "02020005"},
-            "extension .5 is a number that is negative, too large or not in its shortest form",
+            "extension .5: number is negative, too large or not in its shortest form",
             id="padded",
         ),
         pytest.param(
             {**FULL_BYTES, "5": "02" + "09" + "01" * 9},
-            "extension .5 is a number that is negative, too large or not in its shortest form",
+            "extension .5: number is negative, too large or not in its shortest form",
             id="too-large",
         ),
         pytest.param(
             {**FULL_BYTES, "5": "028101c8"},
-            "extension .5 is an element whose length is not in its shortest form",
+            "extension .5: DER length is not in its shortest form",
             id="long-length",
         ),
         pytest.param(
             {**FULL_BYTES, "5": "028001c8"},
-            "extension .5 is an element whose length cannot be read",
+            "extension .5: DER element has an invalid length",
             id="no-length",
         ),
         pytest.param(
-            {**FULL_BYTES, "6": "010100"}, "extension .6 is a truth that is not true", id="false"
+            {**FULL_BYTES, "6": "010100"}, "extension .6: boolean must be true", id="false"
         ),
         pytest.param({**FULL_BYTES, "6": "0101ff00"}, "extension .6 is not a truth", id="more"),
         pytest.param(
             {"1": "0c046e6f6465", "5": "020101"},
-            "extension .5 has no place in a certificate of node",
+            "extension .5 is not allowed for certificate kind node",
             id="uses-of-a-node",
         ),
         pytest.param(
             {"1": "0c06697373756572", "3": "0c046770752d"},
-            "extension .3 has no place in a certificate of issuer",
+            "extension .3 is not allowed for certificate kind issuer",
             id="prefix-of-an-issuer",
         ),
     ],

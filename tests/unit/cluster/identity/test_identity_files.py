@@ -179,41 +179,42 @@ def make_pipe(folder: Path) -> None:
         ),
         pytest.param(
             tear("node.key", 60),
-            "{}/node.key: not a private key in PEM without a password; restore it from a copy",
+            "{}/node.key: not a private key in PEM without a password; restore it from a backup",
             id="torn-key",
         ),
         pytest.param(
-            tear("node.key", 0), "{}/node.key: is empty; restore it from a copy", id="empty-key"
+            tear("node.key", 0), "{}/node.key: is empty; restore it from a backup", id="empty-key"
         ),
         pytest.param(
             tear("node.crt", 300),
-            "{}/node.crt: not certificates in PEM; restore it from a copy",
+            "{}/node.crt: not certificates in PEM; restore it from a backup",
             id="torn-chain",
         ),
         pytest.param(
             tear("authority.crt", 300),
-            "{}/authority.crt: not certificates in PEM; restore it from a copy",
+            "{}/authority.crt: not certificates in PEM; restore it from a backup",
             id="torn-authority",
         ),
         pytest.param(
             put("seeds", b"nonsense\n"),
-            "{}/seeds: seed 'nonsense' is not HOST:PORT, e.g. gpu-01:7947; restore it from a copy",
+            "{}/seeds: seed 'nonsense' is not HOST:PORT, e.g. gpu-01:7947; restore it from a "
+            "backup",
             id="torn-seeds",
         ),
         pytest.param(
             put("seeds", b"\xff\n"),
-            "{}/seeds: not a list of addresses; restore it from a copy",
+            "{}/seeds: not a list of addresses; restore it from a backup",
             id="binary-seeds",
         ),
         pytest.param(
             put("node.key", b"x" * 65_537),
-            "{}/node.key: is larger than 65536 bytes; not a file of ours",
+            "{}/node.key: is larger than 65536 bytes, the limit for credential files",
             id="large-key",
         ),
         pytest.param(make_pipe, "{}/node.key: is not a plain file", id="a-pipe"),
         pytest.param(
             foreign("node.key"),
-            "{}/node.key: is not the key of the certificate beside it",
+            "{}/node.key: does not match its certificate",
             id="foreign-key",
         ),
         pytest.param(
@@ -228,7 +229,7 @@ def make_pipe(folder: Path) -> None:
         ),
         pytest.param(
             lambda f: shutil.copy(f / "node.crt", f / "authority.crt"),
-            "{}/authority.crt: holds 2 certificates, not one",
+            "{}/authority.crt: contains 2 certificates, expected one",
             id="two-authorities",
         ),
     ],

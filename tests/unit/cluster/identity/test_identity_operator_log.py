@@ -128,7 +128,7 @@ def test_what_is_no_record_is_refused(payload: bytes) -> None:
 
 
 def test_a_signature_of_a_wrong_length_is_refused() -> None:
-    with pytest.raises(Malformed, match="a signature of 3 bytes, not of 64"):
+    with pytest.raises(Malformed, match="signature has 3 bytes, expected 64"):
         read_signed_record(FIRST.payload, b"abc")
 
 

@@ -161,7 +161,7 @@ async def test_tls_does_not_look_at_the_clock(now: int, tmp_path: Path) -> None:
 
 
 def test_a_peer_without_a_certificate_is_nobody() -> None:
-    with pytest.raises(Malformed, match="a peer without a certificate"):
+    with pytest.raises(Malformed, match="peer sent no certificate"):
         node_id_of(None)
 
 

@@ -29,8 +29,8 @@ def test_the_window_is_the_invite_s_and_begins_an_hour_ago() -> None:
             BEGIN - 1,
             Validity.NOT_YET,
             (),
-            "certificate of gpu-17 in rack r01 has not begun, it has no roles yet; "
-            "compare the clocks",
+            "certificate of gpu-17 in rack r01 is not valid yet and grants no roles; check clock "
+            "synchronization",
             id="before",
         ),
         pytest.param(BEGIN, Validity.CURRENT, ("power", "work"), None, id="first-second"),
@@ -39,22 +39,24 @@ def test_the_window_is_the_invite_s_and_begins_an_hour_ago() -> None:
             END - 30 * DAY + 1,
             Validity.ENDING,
             ("power", "work"),
-            "certificate of gpu-17 in rack r01 ends in 29 days; `esnode cluster renew` on it",
+            "certificate of gpu-17 in rack r01 expires in 29 days; run `esnode cluster renew` on "
+            "that node",
             id="less-than-30-days-left",
         ),
         pytest.param(
             END,
             Validity.ENDING,
             ("power", "work"),
-            "certificate of gpu-17 in rack r01 ends in 0 days; `esnode cluster renew` on it",
+            "certificate of gpu-17 in rack r01 expires in 0 days; run `esnode cluster renew` on "
+            "that node",
             id="last-second",
         ),
         pytest.param(
             END + 1,
             Validity.ENDED,
             (),
-            "certificate of gpu-17 in rack r01 has ended, it has no roles left; "
-            "`esnode cluster renew` on it",
+            "certificate of gpu-17 in rack r01 has expired and grants no roles; run `esnode "
+            "cluster renew` on that node",
             id="after",
         ),
     ],

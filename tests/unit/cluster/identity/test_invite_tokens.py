@@ -58,9 +58,9 @@ TEXT = print_token(new_token())
 @pytest.mark.parametrize(
     ("text", "line"),
     [
-        pytest.param("", "this is no invite token; one begins with esnode-invite-1.", id="nothing"),
+        pytest.param("", "not an invite token; tokens begin with esnode-invite-1.", id="nothing"),
         pytest.param(
-            "hello", "this is no invite token; one begins with esnode-invite-1.", id="a-word"
+            "hello", "not an invite token; tokens begin with esnode-invite-1.", id="a-word"
         ),
         pytest.param(
             TEXT.replace("-1.", "-2."),
@@ -91,7 +91,7 @@ TEXT = print_token(new_token())
         ),
         pytest.param(
             TEXT + "AAAA",
-            "the invite token has something behind its end; copy only its line",
+            "the invite token has trailing characters; copy only its line",
             id="more-behind",
         ),
         pytest.param(
@@ -143,7 +143,7 @@ def test_a_token_that_holds_something_else_is_refused(document: tuple[Any, ...])
     head = len(data).to_bytes(2, "big") + hashlib.sha256(data).digest()[:8]
     text = "esnode-invite-1." + base64.urlsafe_b64encode(head + data).decode().rstrip("=")
 
-    with pytest.raises(Malformed, match="the invite token holds"):
+    with pytest.raises(Malformed, match="the invite token has (an )?invalid"):
         parse_token(text)
 
 
@@ -157,7 +157,7 @@ def test_a_token_with_another_key_than_its_invite_s_is_refused() -> None:
         seeds=(),
     )
 
-    with pytest.raises(PeerFault, match="key is not that of its invite"):
+    with pytest.raises(PeerFault, match="key does not match its certificate"):
         open_invite(mixed)
 
 

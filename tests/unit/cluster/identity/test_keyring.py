@@ -69,7 +69,7 @@ def test_two_simulated_nodes_of_one_stream_of_randomness_are_a_bug() -> None:
     keyring = KeyedHashKeyring()
     keyring.new_signer(random.Random(1).randbytes)
 
-    with pytest.raises(Misuse, match="the same secret twice"):
+    with pytest.raises(Misuse, match="duplicate secret"):
         keyring.new_signer(random.Random(1).randbytes)
 
 
@@ -118,7 +118,7 @@ def ec_key(password: bytes | None) -> bytes:
             "not a private key in PEM without a password",
             id="torn",
         ),
-        pytest.param(ec_key(None), "a private key, but not an Ed25519 one", id="other-kind"),
+        pytest.param(ec_key(None), "private key is not an Ed25519 key", id="other-kind"),
         pytest.param(
             ec_key(b"secret"), "not a private key in PEM without a password", id="password"
         ),
@@ -140,7 +140,7 @@ def test_a_seed_of_a_wrong_length_is_refused_without_being_quoted() -> None:
     with pytest.raises(Malformed) as caught:
         Ed25519Signer.from_seed(b"secret")
 
-    assert str(caught.value) == "a private key of 6 bytes, not of 32"
+    assert str(caught.value) == "private key has 6 bytes, expected 32"
 
 
 def test_certificates_go_through_pem_and_are_the_same() -> None:
@@ -220,7 +220,7 @@ def test_a_plan_that_is_no_certificate_is_a_bug_of_ours() -> None:
         }
     )
 
-    with pytest.raises(Misuse, match="this plan is no certificate"):
+    with pytest.raises(Misuse, match="invalid certificate template"):
         lab.keys.signer.issue(wrong, lab.root)
 
 

@@ -109,7 +109,7 @@ def test_a_revocation_behind_a_damaged_order_stands_after_a_restart(tmp_path: Pa
     assert "revoked" in roster.withdrawals()[thief.identity.node_id]
     assert remembered.is_cut
     assert f"{len(encode_paper(before)) + 8} bytes were damaged" in remembered.losses[0]
-    assert "comes back by itself" in remembered.losses[0]
+    assert "recovered automatically" in remembered.losses[0]
     assert "esnode cluster log" in remembered.losses[0]
     assert again.losses == ()
     assert set(map(encode_paper, again.papers)) == set(map(encode_paper, remembered.papers))

@@ -138,7 +138,7 @@ def test_the_gate_closes_when_the_hardware_has_forgotten_its_cap_and_opens_once_
     during = look(actuator, 600, 14.6)
     after = look(actuator, 600, 14.8)
 
-    assert GateClosed(reason="the cap that was set is not in force any more") in effects
+    assert GateClosed(reason="the power cap that was set is no longer in effect") in effects
     assert GateOpened() not in during
     assert GateOpened() in after
 

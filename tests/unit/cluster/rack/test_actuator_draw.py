@@ -37,7 +37,7 @@ def test_hardware_that_goes_on_drawing_more_than_its_cap_refuses_and_shuts_the_g
 
     assert [one for one in effects if isinstance(one, HardwareRefused | GateClosed)] == [
         HardwareRefused(wanted_watts=600, in_force_watts=900),
-        GateClosed(reason="the hardware says that it keeps its cap, and draws more"),
+        GateClosed(reason="the hardware draws more than the power cap it reports"),
     ]
     assert was_refusing
     assert back == [GateOpened()]

@@ -105,7 +105,7 @@ def test_who_joins_is_a_member_of_the_epoch_that_the_record_names() -> None:
     ("slot", "is_closed", "words"),
     [
         pytest.param("u9", False, "no slot u9", id="no such slot"),
-        pytest.param("u2", True, "an epoch that was closed", id="after the retirement"),
+        pytest.param("u2", True, "its epoch was closed", id="after the retirement"),
     ],
 )
 def test_a_join_that_cannot_be_is_ignored_and_told(slot: str, is_closed: bool, words: str) -> None:
@@ -146,14 +146,14 @@ _SLOTS = genesis().slots
             replace(genesis(), slots=(*_SLOTS, _SLOTS[0])), "named twice", id="a slot twice"
         ),
         pytest.param(
-            replace(genesis(), shares=((D, SHARES_TOTAL),)), "stand in no slot", id="no slot"
+            replace(genesis(), shares=((D, SHARES_TOTAL),)), "nodes with no slot", id="no slot"
         ),
         pytest.param(
             replace(
                 genesis(),
                 slots=(*_SLOTS[:2], replace(_SLOTS[2], is_static=True)),
             ),
-            "stand in no slot",
+            "nodes with no slot",
             id="shares for a static load",
         ),
         pytest.param(
@@ -164,8 +164,8 @@ _SLOTS = genesis().slots
         pytest.param(
             BudgetSet(currency=CURRENCY, budget_watts=-5), "the budget is -5 W", id="below nothing"
         ),
-        pytest.param(_retired((A, B, C)), "nobody would be left", id="all retire"),
-        pytest.param(_retired((D,)), "was no member", id="a stranger retires"),
+        pytest.param(_retired((A, B, C)), "at least one member must remain", id="all retire"),
+        pytest.param(_retired((D,)), "is not a member", id="a stranger retires"),
         pytest.param(_retired((C,), members=(A, A, C)), "named twice", id="a member twice"),
     ],
 )

@@ -53,9 +53,9 @@ def test_shares_of_two_geneses_are_never_both_in_force() -> None:
         hear(node, whole)
 
     assert sum(node.ledger.allowance_watts for node in nodes) <= whole.version.watts
-    assert any("each branch has a genesis" in line for line in whole.alarms)
+    assert any("a genesis record on each branch" in line for line in whole.alarms)
     held = [node for node in nodes if node.ledger.allowance_watts == 0]
-    assert all("another genesis" in node.alarms[-1] for node in held)
+    assert all("superseded genesis" in node.alarms[-1] for node in held)
 
 
 def test_nobody_opens_an_account_while_two_geneses_stand() -> None:

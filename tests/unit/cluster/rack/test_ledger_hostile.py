@@ -134,7 +134,7 @@ def test_two_words_of_one_node_under_one_record_stop_all_who_hear_of_them() -> N
     assert first.book.epoch == second.book.epoch == FIRST_EPOCH
     assert first.messages(Stated) == []
     for node in (first, second):
-        assert "two different things" in node.alarms[-1]
+        assert "conflicting closing statements" in node.alarms[-1]
 
 
 def test_a_second_word_is_passed_on_like_the_first() -> None:
@@ -162,7 +162,7 @@ def test_another_last_word_under_the_own_signature_proves_an_old_copy() -> None:
 
     first.keep_all()
 
-    assert "another last word" in first.view.quarantine
+    assert "a different closing statement" in first.view.quarantine
     assert {one.signed.statement.own_shares for one in first.messages(Stated)} == {7}
 
 

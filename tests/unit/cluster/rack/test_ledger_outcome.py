@@ -90,5 +90,5 @@ def test_what_was_sent_to_a_retired_node_is_never_refunded() -> None:
 def test_statements_that_hold_too_much_give_nothing_out() -> None:
     words = {A: stated(A, SHARES_TOTAL), B: stated(B, 1)}
 
-    with pytest.raises(Malformed, match="1 shares more"):
+    with pytest.raises(Malformed, match="exceed the total by 1 shares"):
         settle_epoch(retired_of(), words)

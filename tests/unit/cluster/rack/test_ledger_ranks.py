@@ -123,7 +123,7 @@ def test_a_record_of_a_rank_that_was_signed_otherwise_is_not_signed() -> None:
     first.wait(3.0)
 
     assert first.written == []
-    assert "has to be signed" in first.alarms[-1]
+    assert "sign a retirement of rank" in first.alarms[-1]
 
 
 def test_who_has_finished_one_of_two_records_of_a_rank_is_followed() -> None:

@@ -268,7 +268,7 @@ def test_more_shares_than_there_are_is_nobodys_to_give() -> None:
     taker.hear(A, _grant(giver, 1, 701))
 
     assert taker.waiting == []
-    assert "more shares than its own account holds, or than there are" in taker.alarms[0]
+    assert "more shares than its account or the power domain holds" in taker.alarms[0]
 
 
 def test_a_grant_of_another_epoch_is_not_heard() -> None:

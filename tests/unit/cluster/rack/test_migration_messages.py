@@ -153,5 +153,5 @@ def test_what_an_operator_says_of_work_is_read_as_it_was_said(decree: Drain | Re
 
 def test_a_reason_of_an_operator_is_one_line_of_bounded_length() -> None:
     for reason in ("two\nlines", "x" * 201):
-        with pytest.raises(Malformed, match="a text of more than 200 characters"):
+        with pytest.raises(Malformed, match="one line of at most 200 characters"):
             encode_decree(Drain(node_id=TAKER_ID, is_on=True, reason=reason))

@@ -50,7 +50,7 @@ def test_one_job_at_a_time_leaves_a_drained_node_and_the_one_that_loses_least_go
 
     assert leaving(drained, *jobs) == "b"
     assert leaving(drained, *jobs, out=1) == ""
-    assert why_held(drained, *jobs, out=1) == "another job is leaving this node"
+    assert why_held(drained, *jobs, out=1) == "another job is migrating from this node"
 
 
 def test_the_most_pressing_cause_is_the_one_that_is_told() -> None:
@@ -74,7 +74,7 @@ def test_a_shortage_moves_running_jobs_with_gpus_alone() -> None:
     ("condition", "words"),
     [
         ({"why_alone": "this node is cut off from the others"}, "cut off"),
-        ({"steady_seconds": 5.0}, "membership has changed 5 s ago"),
+        ({"steady_seconds": 5.0}, "membership changed 5 s ago"),
         ({"mates_moving_count": 2}, "2 other nodes of the rack are moving jobs"),
     ],
     ids=["alone", "unsteady", "others move"],
@@ -93,7 +93,7 @@ def test_nothing_leaves_while_the_cluster_is_not_to_be_relied_on(
     [
         ((NOW - 60.0,), (), "moved 60 s ago"),
         ((NOW - 5000.0, NOW - 6000.0, NOW - 7000.0), (), f"moved {DAY_MAX} times within a day"),
-        ((), (NOW - 100.0,), "1 jobs have left this node within an hour; at most 1 may"),
+        ((), (NOW - 100.0,), "1 jobs have left this node within an hour; the limit is 1"),
     ],
     ids=["just now", "too often", "node's hour"],
 )
@@ -127,10 +127,10 @@ def test_a_job_that_cannot_be_moved_says_why() -> None:
 @pytest.mark.parametrize(
     ("speed_here", "speed_there", "short_seconds", "words"),
     [
-        (1.0, 2.0, 100.0, "it counts after 150 s"),
+        (1.0, 2.0, 100.0, "migration requires 150 s"),
         (None, 2.0, 600.0, "not known"),
         (1.0, None, 600.0, "not known"),
-        (1.0, 1.1, 600.0, "would gain 10%"),
+        (1.0, 1.1, 600.0, "speedup of 10%"),
         (1.0, 2.0, 600.0, ""),
     ],
     ids=["too short", "speed here unknown", "speed there unknown", "little gain", "worth it"],
@@ -154,4 +154,4 @@ def test_a_move_that_throws_away_hours_of_work_does_not_pay() -> None:
 
     found = why_not_worth(speed_here=1.0, speed_there=1.5, job=job, short_seconds=600.0)
 
-    assert "it would lose as much by moving" in found
+    assert "would not justify the migration cost" in found

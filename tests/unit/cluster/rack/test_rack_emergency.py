@@ -88,7 +88,9 @@ def test_whoever_hears_of_it_cuts_alike() -> None:
     effects = emergency.receive(message(115_000), NOW)
 
     assert effects == [
-        CutChanged(cut_parts_per_million=115_000, reason=f"{OTHER.short} measured too much power")
+        CutChanged(
+            cut_parts_per_million=115_000, reason=f"{OTHER.short} measured the rack over budget"
+        )
     ]
     assert emergency.throttle_watts(2000, 1) == 230
 
@@ -248,7 +250,7 @@ def test_one_witness_alone_holds_nothing_for_ever(every_seconds: int) -> None:
     disputed = speak(emergency, range(0, 1000, every_seconds))
 
     assert len(disputed) == 1
-    assert "nobody agrees" in disputed[0].line
+    assert "unconfirmed reports" in disputed[0].line
     assert cut(emergency) < 500_000
 
 

@@ -148,7 +148,7 @@ def test_a_length_that_no_document_has_is_malformed_before_anything_is_kept(leng
     reader = FrameReader()
     reader.feed(struct.pack(">I", length))
 
-    with pytest.raises(Malformed, match=f"a frame of {length} bytes"):
+    with pytest.raises(Malformed, match=f"frame has {length} bytes"):
         reader.next_document()
 
 

@@ -329,7 +329,7 @@ def test_somebody_has_to_stay() -> None:
     alone = founded(1)
     off = machine(1, state="failed", is_asked=False)
 
-    with pytest.raises(CannotOrder, match="nobody would be left"):
+    with pytest.raises(CannotOrder, match="at least one member must remain"):
         retire(alone, who=off, known=known(slot(1)), is_insisting=True)
 
 

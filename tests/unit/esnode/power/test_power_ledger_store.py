@@ -200,7 +200,7 @@ async def test_a_ledger_that_rots_within_is_left_alone_and_holds_nothing(disk: D
     rotten[rotten.index(encode_entry(OPENED)) + 3] ^= 1
     disk.path.write_bytes(rotten)
 
-    with pytest.raises(LedgerUnusable, match="whole records follow: this node holds nothing"):
+    with pytest.raises(LedgerUnusable, match="before intact records: this node holds nothing"):
         Disk(disk.folder).begin()
 
     assert Disk(disk.folder).logs.holds_any()
