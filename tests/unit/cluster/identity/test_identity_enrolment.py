@@ -92,7 +92,7 @@ def test_renewal_by_another_cluster_s_invite_is_refused() -> None:
     node = lab.join(lab.invite(), "gpu-17")
 
     with pytest.raises(
-        PeerFault, match="the invite is for cluster other \\(.*this node belongs to lab"
+        PeerFault, match=r"the invite is for cluster other \(.*this node belongs to lab"
     ):
         renew(node, other.invite(), now_unix_seconds=NOW, random_bytes=lab.random_bytes)
 

@@ -71,7 +71,7 @@ def test_what_is_at_its_default_is_not_written() -> None:
         ),
         pytest.param({"1": ""}, "extension .1: DER element is truncated", id="nothing"),
         pytest.param({"1": "0c0377"}, "extension .1: DER element is truncated", id="torn"),
-        pytest.param({"1": "0403616263"}, "extension .1 is not a text", id="no-text"),
+        pytest.param({"1": "0403616263"}, "extension .1: not a string", id="no-text"),
         pytest.param({"1": "0c01ff"}, "extension .1: string is not UTF-8", id="no-utf-8"),
         pytest.param({"1": FULL_BYTES["1"]}, "invite has no expiry", id="an-invite-without-an-end"),
         pytest.param(
@@ -110,7 +110,7 @@ def test_what_is_at_its_default_is_not_written() -> None:
         pytest.param(
             {**FULL_BYTES, "6": "010100"}, "extension .6: boolean must be true", id="false"
         ),
-        pytest.param({**FULL_BYTES, "6": "0101ff00"}, "extension .6 is not a truth", id="more"),
+        pytest.param({**FULL_BYTES, "6": "0101ff00"}, "extension .6: not a boolean", id="more"),
         pytest.param(
             {"1": "0c046e6f6465", "5": "020101"},
             "extension .5 is not allowed for certificate kind node",

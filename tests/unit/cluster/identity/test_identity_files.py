@@ -77,7 +77,7 @@ def test_an_identity_is_not_overwritten(folder: Path) -> None:
     with pytest.raises(IdentityUnusable) as caught:
         save_node(folder, LAB.join(LAB.invite(), "gpu-18"))
 
-    assert str(caught.value) == f"{folder}: is there already; move it away first"
+    assert str(caught.value) == f"{folder}: already exists; move it away first"
     assert load_node(folder).identity == NODE.identity
     assert [path.name for path in folder.parent.iterdir()] == ["identity"]
 
@@ -211,7 +211,7 @@ def make_pipe(folder: Path) -> None:
             "{}/node.key: is larger than 65536 bytes, the limit for credential files",
             id="large-key",
         ),
-        pytest.param(make_pipe, "{}/node.key: is not a plain file", id="a-pipe"),
+        pytest.param(make_pipe, "{}/node.key: is not a regular file", id="a-pipe"),
         pytest.param(
             foreign("node.key"),
             "{}/node.key: does not match its certificate",
@@ -260,7 +260,7 @@ def test_a_folder_that_is_a_file_is_said_in_one_line(tmp_path: Path) -> None:
     path = tmp_path / "identity"
     path.write_text("")
 
-    with pytest.raises(IdentityUnusable, match="identity: is not a folder"):
+    with pytest.raises(IdentityUnusable, match="identity: is not a directory"):
         check_folder(path)
     with pytest.raises(IdentityUnusable, match="identity: is there already"):
         create_folder(path, {"a": b"a"})

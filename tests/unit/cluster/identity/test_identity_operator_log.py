@@ -232,7 +232,7 @@ def test_a_record_in_a_wrong_place_is_refused() -> None:
     log = read(FIRST, wrong)
 
     assert rules(log) == [Rule.CHAIN_ORDER]
-    assert log.refused[0][1].line == "operator record 5 stands where 2 should"
+    assert log.refused[0][1].line == "operator record 5 should have sequence number 2"
 
 
 @pytest.mark.parametrize("written", [NOW - 3601, NOW + 1826 * 86_400 + 1])

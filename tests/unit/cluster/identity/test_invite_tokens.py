@@ -143,7 +143,7 @@ def test_a_token_that_holds_something_else_is_refused(document: tuple[Any, ...])
     head = len(data).to_bytes(2, "big") + hashlib.sha256(data).digest()[:8]
     text = "esnode-invite-1." + base64.urlsafe_b64encode(head + data).decode().rstrip("=")
 
-    with pytest.raises(Malformed, match="the invite token has (an )?invalid"):
+    with pytest.raises(Malformed, match=r"the invite token has (an )?invalid"):
         parse_token(text)
 
 

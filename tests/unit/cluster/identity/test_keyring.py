@@ -195,7 +195,9 @@ def test_the_same_randomness_and_time_give_the_same_certificates() -> None:
         pytest.param(b"", "not a certificate that can be read", id="empty"),
         pytest.param(Lab().root.der[:-1], "not a certificate that can be read", id="torn"),
         pytest.param(Lab().root.der + b"\0", "not a certificate that can be read", id="longer"),
-        pytest.param(b"\x30" * 9000, "a certificate of 9000 bytes; at most 8192", id="too-large"),
+        pytest.param(
+            b"\x30" * 9000, "certificate has 9000 bytes; at most 8192 allowed", id="too-large"
+        ),
     ],
 )
 def test_what_is_no_certificate_is_said_in_one_line(data: bytes, line: str) -> None:

@@ -83,7 +83,7 @@ def test_a_damaged_end_of_the_roster_is_told_and_the_rest_is_used(tmp_path: Path
     remembered = Keeping(tmp_path).begin(OWN)
 
     assert len(remembered.papers) == 3
-    assert any("cut a damaged end" in note for note in remembered.notes)
+    assert any("truncated a damaged tail" in note for note in remembered.notes)
 
 
 def test_a_revocation_behind_a_damaged_order_stands_after_a_restart(tmp_path: Path) -> None:

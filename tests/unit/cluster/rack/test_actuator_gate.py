@@ -30,8 +30,8 @@ def test_the_gate_stays_closed_while_nobody_has_said_what_is_wanted() -> None:
 
 @pytest.mark.parametrize(
     ("read", "words"),
-    [pytest.param(900, "does not take a lower cap", id="it refuses"),
-     pytest.param(None, "does not take a lower cap", id="nobody knows")],
+    [pytest.param(900, "rejects a lower power cap", id="it refuses"),
+     pytest.param(None, "rejects a lower power cap", id="nobody knows")],
 )  # fmt: skip
 def test_the_gate_closes_when_the_cap_cannot_be_brought_down(read: int | None, words: str) -> None:
     actuator = settled(900)

@@ -283,7 +283,7 @@ def test_a_retirement_that_forgets_a_member_is_not_signed() -> None:
 
     assert (first.written, second.written) == ([], [])
     assert second.id.short in first.alarms[0]
-    assert "forgets" in second.alarms[0]
+    assert "omits" in second.alarms[0]
 
 
 def test_a_node_that_is_retired_while_it_runs_holds_nothing_any_more() -> None:

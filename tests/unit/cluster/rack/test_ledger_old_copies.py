@@ -196,7 +196,7 @@ def test_a_later_life_that_others_have_heard_of_is_a_claim_too() -> None:
     bench.settle()
 
     assert node.ledger.allowance_watts == 0
-    assert "life 4" in node.alarms[-1]
+    assert "incarnation 4" in node.alarms[-1]
 
 
 def test_a_receipt_names_the_last_transfer_and_not_the_one_that_came_again() -> None:

@@ -156,7 +156,7 @@ def test_the_largest_body_fits_and_a_larger_one_is_a_bug_of_ours() -> None:
     whole = Request(kind="k" * 64, body=bytes(BODY_BYTES_MAX))
 
     assert decode_frame(encode_frame(whole)[4:]) == whole
-    with pytest.raises(Misuse, match="at most 65536 are sent"):
+    with pytest.raises(Misuse, match="at most 65536 are allowed"):
         encode_frame(Part(body=bytes(DOCUMENT_BYTES_MAX)))
 
 
