@@ -262,7 +262,7 @@ def test_a_folder_that_is_a_file_is_said_in_one_line(tmp_path: Path) -> None:
 
     with pytest.raises(IdentityUnusable, match="identity: is not a directory"):
         check_folder(path)
-    with pytest.raises(IdentityUnusable, match="identity: is there already"):
+    with pytest.raises(IdentityUnusable, match="identity: already exists"):
         create_folder(path, {"a": b"a"})
 
 
