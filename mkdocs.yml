@@ -5,6 +5,7 @@ strict: true
 exclude_docs: |
   generate.py
 nav:
+  - Quick start: quickstart.md
   - Running: operating/running.md
   - Configuration: configuration.md
   - Input formats and limits: input.md
@@ -14,14 +15,14 @@ nav:
   - Rack power: operating/power.md
   - Jobs: operating/jobs.md
   - Checkpoints: operating/checkpoints.md
-  - Jobs that move: operating/moving.md
-  - What a node does by itself: operating/control.md
+  - Job migration: operating/moving.md
+  - Automatic control: operating/control.md
   - Simulated machines: operating/simulated.md
-  - Coming from another exporter: operating/migrating.md
+  - Replacing other exporters: operating/migrating.md
   - Architecture: architecture.md
   - Power safety: power-safety.md
   - Protocol: protocol.md
   - Identity: identity.md
   - Simulations: simulation.md
-  - Figures: benchmarks.md
+  - Benchmarks: benchmarks.md
   - Reported faults: reported-faults.md
