@@ -1,4 +1,4 @@
-"""Fixtures of all tiers. Large recorded trees are used where they are present."""
+"""Test selection, and fixtures shared by all tiers."""
 
 import os
 import signal
@@ -15,24 +15,45 @@ SHARED_FIXTURES = Path(__file__).resolve().parents[2] / "shared" / "fixtures"
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--slow", action="store_true", help="also run the long soaks")
+    parser.addoption(
+        "--tier",
+        choices=("quick", "e2e", "all"),
+        help="default: quick, or all of the paths that are named; e2e is everything but quick",
+    )
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """What a shell starts in the background (`&`, nohup) is deaf to Ctrl-C, and so is all below."""
+    """Undo the SIGINT setting that background shell jobs inherit and would pass on to agents."""
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     # Common where containers are built; with it each of hundreds of agents would compile itself.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 
 
-OF_PROGRAMS = ("process", "interop")
-"""Tiers that start programs. A file of them stays with one worker, and long files come first."""
+QUICK = (
+    "tests/unit/",
+    "tests/architecture/",
+    "tests/compat/test_interfaces.py",
+    "tests/compat/test_aliases.py",
+    "tests/simulation/test_scenarios.py",
+    "tests/simulation/test_power_scenarios.py",
+    "tests/e2e/process/test_quickstart.py",
+)
 
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    is_narrowed = config.option.file_or_dir or config.option.keyword or config.option.markexpr
+    tier = config.getoption("--tier") or (
+        "all" if is_narrowed or config.getoption("--slow") else "quick"
+    )
+    if tier != "all":
+        quick = [item for item in items if item.nodeid.startswith(QUICK)]
+        e2e = [item for item in items if not item.nodeid.startswith(QUICK)]
+        items[:], deselected = (quick, e2e) if tier == "quick" else (e2e, quick)
+        config.hook.pytest_deselected(items=deselected)
     for item in items:
-        if item.path.parent.name in OF_PROGRAMS:
+        if item.nodeid.startswith("tests/e2e/"):  # the tests of a file share their agents
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
     if config.getoption("--slow"):
         return

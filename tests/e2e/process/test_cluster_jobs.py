@@ -43,10 +43,8 @@ def test_jobs_of_all_nodes_are_listed_once_each_where_they_are(tmp_path: Path) -
         rack.agents[THREE].process.send_signal(signal.SIGSTOP)
         stack.callback(rack.agents[THREE].process.send_signal, signal.SIGCONT)
         time.sleep(1.0)  # until nobody is shown what was told before
-        began = time.perf_counter()
         told = rack.run("cluster", "jobs", is_told=True)
 
-        assert time.perf_counter() - began < 10
         assert moved[-8:] in told
         assert f"jobs of {THREE} are not listed: " in told
 

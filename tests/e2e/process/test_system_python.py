@@ -3,7 +3,6 @@
 import json
 import platform
 import subprocess
-import sysconfig
 from pathlib import Path
 
 import pytest
@@ -26,7 +25,7 @@ def test_two_agents_meet_under_the_python_of_the_distribution(tmp_path: Path) ->
     version, own = system_version(), platform.python_version()
     if version == own or version.rpartition(".")[0] != own.rpartition(".")[0]:
         pytest.skip(f"{SYSTEM_PYTHON} is {version}: what is installed for {own} says nothing of it")
-    packages = sysconfig.get_path("purelib")
+    packages = Path(pytest.__file__).parents[1]
 
     done = subprocess.run(
         [str(SYSTEM_PYTHON), "-m", "esnode", "demo", "--nodes", "2", "--once", "--json"],

@@ -33,13 +33,13 @@ CHANGES: dict[str, tuple[tuple[str, str], ...]] = {
             'encoded_body = encode_document((*body, "later"))',
         ),
     ),
-    "stream_frames.py": (
+    "transport/stream_frames.py": (
         (
             "encode_document((FRAME_FORMAT, *_fields(frame)))",
             'encode_document((FRAME_FORMAT, *_fields(frame), "later"))',
         ),
     ),
-    "papers.py": (
+    "membership/records.py": (
         ('"chain", node_der, issuer_der)', '"chain", node_der, issuer_der, "later")'),
         (
             '"admission", paper.payload, paper.signature, *beside)',
