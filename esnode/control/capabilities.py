@@ -1,9 +1,6 @@
-"""What this agent is able to do on this machine, each with the reason where it is not.
+"""Probes the host capabilities that controllers need, at startup and hourly.
 
-Its own file because a feature that is enforced and cannot act would else look as if all were well.
-Looked at when the agent starts and each hour, and never by trying: nothing is written to find out.
-It must not know what the features decide.
-Source: the capability probe of the rules common to every actuator.
+Probes are read-only. They expose a controller that is in enforce mode but cannot act.
 """
 
 import os
@@ -18,7 +15,7 @@ from cluster.base.structs import dataclass
 log = structlog.get_logger("esnode.abilities")
 
 FIRST_SECONDS = 5.0
-"""By then devices have been looked for and groups have been made."""
+"""Allows time for device discovery and cgroup setup."""
 AGAIN_SECONDS = 3600.0
 CAP_KILL = 5
 """Source: linux/capability.h."""
@@ -27,27 +24,27 @@ STATUS = Path("/proc/self/status")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ability:
-    """One thing that features need."""
+    """Result of one capability probe."""
 
     name: str
-    """``set-power-limits``."""
+    """For example ``set-power-limits``."""
     needed_by: tuple[str, ...]
-    """Which features need it."""
+    """Controller names."""
     why_not: str
-    """In one line, with what would help; empty where it can be done."""
+    """Cause and remedy if unavailable; otherwise empty."""
 
 
 class Abilities:
-    """What one agent is able to do."""
+    """Periodically probes the agent's capabilities."""
 
     def __init__(self, probes: tuple[tuple[str, tuple[str, ...], Callable[[], str]], ...]) -> None:
-        """`probes` are (name, features that need it, why not); each may block."""
+        """`probes` holds (name, controllers, blocking function that returns an error or "")."""
         self._probes = probes
         self.all: tuple[Ability, ...] = ()
-        """None before the first look."""
+        """Empty before the first probe."""
 
     async def run(self) -> None:
-        """Look now and then, until cancelled."""
+        """Probe periodically until cancelled."""
         await trio.sleep(FIRST_SECONDS)
         while True:
             before = {one.name: one.why_not for one in self.all}
@@ -58,14 +55,14 @@ class Abilities:
             await trio.sleep(AGAIN_SECONDS)
 
     def look(self) -> tuple[Ability, ...]:
-        """Look at all of them."""
+        """Run every probe."""
         return tuple(
             Ability(name=name, needed_by=needed_by, why_not=probe())
             for name, needed_by, probe in self._probes
         )
 
     def describe(self) -> list[dict[str, object]]:
-        """For documents."""
+        """Return the latest results as JSON."""
         return [
             {
                 "name": one.name,
@@ -78,7 +75,7 @@ class Abilities:
 
 
 def why_no_signals(status: Path = STATUS) -> str:
-    """Why this agent cannot signal jobs of other users; empty where it can."""
+    """Return why the agent cannot signal other users' jobs, or "" if it can."""
     if os.geteuid() == 0:
         return ""
     try:
@@ -88,4 +85,4 @@ def why_no_signals(status: Path = STATUS) -> str:
     effective = next((int(line.split()[1], 16) for line in lines if line.startswith("CapEff:")), 0)
     if effective >> CAP_KILL & 1:
         return ""
-    return "it runs without CAP_KILL and not as root: it ends its own user's jobs alone"
+    return "the agent is not root and lacks CAP_KILL, so it can stop only its own user's jobs"

@@ -1,7 +1,6 @@
-"""What is wrong with this node that its jobs might leave for: hot or failing GPUs, too few watts.
+"""Node conditions that trigger migration: hot or failing GPUs and power shortfall.
 
-Its own file because these facts come from three rooms that know nothing of moving jobs. What is not
-known is no reason to go. It must not know what follows.
+Unknown readings never trigger a migration.
 """
 
 from collections.abc import Callable
@@ -16,12 +15,12 @@ from esnode.power.controller import Powering
 from esnode.workloads.manager import Workloads
 
 SHORT_RATIO = 0.03
-"""A node that has nearly what its work wants is not short: demand is partly guessed."""
+"""Smaller shortfalls are ignored because demand is an estimate."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Plight:
-    """The plight of one node."""
+    """Collects the node conditions for the migration policy."""
 
     neighbours: Neighbours
     heat: HeatWatch
@@ -31,7 +30,7 @@ class Plight:
     _short_since: float | None = field(default=None)
 
     def look(self) -> Condition:
-        """How it is now; asked often, so that it is known since when."""
+        """Return current conditions. Poll often: this also records when a shortfall began."""
         short_line = self._short_line()
         if not short_line:
             self._short_since = None
@@ -55,7 +54,7 @@ class Plight:
         )
 
     def _short_line(self) -> str:
-        """What its work wants and it may not draw; empty where it has enough, or nobody knows."""
+        """Describe the power shortfall; empty if there is none or it is unknown."""
         shortfall = self.power_shortfall()
         return "" if shortfall is None else "power-capped: demand {} W, cap {} W".format(*shortfall)
 
@@ -72,7 +71,7 @@ class Plight:
         return (demand, cap) if demand - cap > SHORT_RATIO * demand > 0 else None
 
     def _failing(self) -> dict[str, str]:
-        """GPUs that need a reset, a reboot or a repair: by their readings, or as was reported."""
+        """Return GPUs that need a reset, reboot or repair, with the reason."""
         snapshot = self.work.snapshot
         found = {} if snapshot is None else {one.gpu: one.line for one in snapshot.troubles}
         for gpu in () if snapshot is None else snapshot.gpus:
@@ -80,7 +79,7 @@ class Plight:
             if reading is None:
                 continue
             if reading.is_remap_failed:
-                found[gpu.uuid] = f"GPU {gpu.uuid}: a failed memory row cannot be replaced"
+                found[gpu.uuid] = f"GPU {gpu.uuid}: memory row remapping failed"
             elif reading.is_remap_pending and gpu.has_new_ecc_errors:
-                found[gpu.uuid] = f"GPU {gpu.uuid}: uncorrected memory errors, and a reset is due"
+                found[gpu.uuid] = f"GPU {gpu.uuid}: uncorrected memory errors; reset required"
         return found

@@ -1,8 +1,4 @@
-"""All that this node does by itself, as one thing to run: cooling, sharing, and what it is able to.
-
-Its own file so that whoever composes an agent need not know the features one by one. It must not
-know what any of them decides.
-"""
+"""Starts and runs the local controllers."""
 
 import trio
 
@@ -13,7 +9,7 @@ from esnode.control.priority_throttling import Sharing
 
 
 class OwnActs:
-    """What one node does by itself."""
+    """Runs the action executor, cooling, priority throttling and capability probes."""
 
     def __init__(
         self, acting: Acting, cooling: Cooling, sharing: Sharing, abilities: Abilities
@@ -27,9 +23,9 @@ class OwnActs:
         }
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Begin with what was kept, then act by the rules until cancelled."""
+        """Restore persisted state, then run until cancelled."""
         async with trio.open_nursery() as nursery:
-            await nursery.start(self._acting.run)  # it hears SIGUSR2
+            await nursery.start(self._acting.run)  # installs the SIGUSR2 handler
             await nursery.start(self._cooling.run)
             nursery.start_soon(self._sharing.run)
             nursery.start_soon(self._abilities.run)

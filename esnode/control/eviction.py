@@ -1,7 +1,6 @@
-"""Jobs that leave this node by its own decision, each by the common rules and in the audit.
+"""Passes automatic migrations through the guardrails and the audit log.
 
-Its own file because here a policy's proposal becomes an order with evidence. An operator's drain is
-an order already: it is written down, and asks nobody. It must not know how a job is handed over.
+An operator's drain is audited but needs no authorization.
 """
 
 from collections.abc import Callable, Iterable
@@ -17,7 +16,7 @@ from esnode.workloads.job import Job
 
 
 class Leaving:
-    """Asks for leave, and says what became of it."""
+    """Authorizes evictions and records their results."""
 
     def __init__(
         self,
@@ -32,9 +31,9 @@ class Leaving:
         self._tickets: dict[str, Ticket] = {}
 
     async def ask(self, wish: Wish, job: Job, to: str) -> Leave:
-        """Whether this job may be sent there now."""
+        """Request a permit to migrate the job to node `to`."""
         if wish.cause is Cause.DRAIN:
-            line = f"job {job.id} ({job.name}) leaves for {to}: {wish.evidence}"
+            line = f"job {job.id} ({job.name}) is migrating to {to}: {wish.evidence}"
             await self._acting.note(line, target=f"job {job.id}")
             return Leave()
         verdict = await self._acting.judge(self._proposal(wish, job, to))
@@ -46,7 +45,7 @@ class Leaving:
         return Leave(why_not=self._acting.rules_line(MIGRATION.name) or verdict.line)
 
     async def follow(self, leave: Leave, trip: Trip | None, why_not: str) -> None:
-        """Say how it went; without a trip it was refused at once."""
+        """Wait for the result and record it. `trip` is None if the migration never started."""
         ticket = self._tickets.pop(leave.ticket, None)
         if ticket is None:
             return
@@ -59,7 +58,9 @@ class Leaving:
         await self._acting.done(
             ticket,
             Result.DONE if is_gone else Result.FAILED,
-            read_back=f"{name} has it" if is_gone else f"it stays here: {trip.departure.reason}",
+            read_back=f"migrated to {name}"
+            if is_gone
+            else f"not migrated: {trip.departure.reason}",
             has_effect=is_gone,
         )
 
@@ -69,16 +70,16 @@ class Leaving:
             value=wish.evidence,
             age_seconds=0.0,
             interval_seconds=self._interval_seconds,
-            source={Cause.HOT: "thermal care", Cause.SHORT: "rack power"}.get(
-                wish.cause, "readings of the GPUs"
+            source={Cause.HOT: "thermal monitor", Cause.SHORT: "rack power"}.get(
+                wish.cause, "GPU telemetry"
             ),
         )
         return Proposal(
             feature=MIGRATION.name,
             rule=wish.cause.word,
             target=f"job {job.id}",
-            action=f"send it to {to}; it saves, stops here, and goes on there",
+            action=f"checkpoint the job and migrate it to {to}",
             evidence=(evidence,),
-            expects=f"{', '.join(job.gpus) or 'its place'} free of it",
+            expects=f"{', '.join(job.gpus) or 'resources'} released",
             about=(job.name, to, *job.gpus),
         )

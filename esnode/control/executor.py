@@ -1,10 +1,7 @@
-"""The rules of actuators with their edges: the audit, what is remembered, and the kill switch.
+"""Action executor: connects the guardrails to the audit log, state file and kill switch.
 
-Its own file because here, and nowhere else, a verdict becomes leave to act: the line in the audit
-is on disk first, and where that fails nothing is done. Pauses are files, `PAUSED` for everything
-and `PAUSED.FEATURE` for one: a person may touch one, commands make and remove them with the agent
-up or down, and they outlive everything. They are looked at twice a second, and again before
-each deed. It must not know what any action does.
+An action is authorized only after its audit record is durable. Pause files are checked twice a
+second and again before each action.
 """
 
 import contextlib
@@ -47,20 +44,20 @@ T = TypeVar("T")
 MEMORY = "memory.json"
 LOOK_SECONDS = 0.5
 IDLE_LOOK_SECONDS = 2.0
-"""While nothing here may act: a pause is shown a little later, and stops nothing."""
+"""Poll interval while no controller is in enforce mode."""
 STEP_SECONDS = 2.0
-"""More than that between two clocks in half a second is a step, or a sleep."""
+"""A larger jump in clock offsets between polls means a clock step or a suspend."""
 RETRY_SECONDS = 10.0
 DISK_SECONDS = 3.0
-"""For one file. A silent disk keeps neither thermal care nor the agent's end waiting."""
+"""Timeout per file operation, so that a hung disk blocks neither cooling nor shutdown."""
 
 Restore = Callable[[Lease], Awaitable[bool]]
-"""Puts back what a lease changed; whether it is as it was."""
+"""Reverts a leased change and returns whether it succeeded."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Clocks:
-    """What is needed to see that one of them stepped, or that the machine slept."""
+    """Clocks that are compared to detect a clock step or a suspend."""
 
     boottime: Callable[[], float]
     monotonic: Callable[[], float]
@@ -68,7 +65,7 @@ class Clocks:
 
 
 class Acting:
-    """The rules of one node. Nothing is opened or written before `run`."""
+    """Authorizes and audits this node's automatic actions. Does no I/O before `run`."""
 
     def __init__(
         self,
@@ -81,34 +78,36 @@ class Acting:
         restores: Mapping[LeaseKind, Restore] | None = None,
         settling_seconds: float = SETTLING_SECONDS,
     ) -> None:
-        """Prepare. `tell` is called with each alarm, in one line."""
+        """`tell` receives each alarm."""
         self.folder = state_folder / FOLDER
         self._features, self._modes = features, modes
         self._clocks = clocks
         self._settling_seconds = settling_seconds
         self.rules = self._rules(Memory())
         self.leases = Leases()
-        self.trouble = "the rules have not been read yet"
-        """Why nothing is done, whatever the rules say; empty while all is well."""
+        self.trouble = "the control state has not been loaded yet"
+        """An error that blocks all actions; otherwise empty."""
         self._audit = AuditJournal(self.folder, clocks.unix)
         self._tell = tell
         self.restores = dict(restores or {})
-        """What puts back each kind of lease."""
         self._held: dict[str, Pause] = {}
-        """Pauses whose file could not be made: they hold until somebody ends them."""
+        """In-memory pauses whose file could not be created. They last until resumed."""
         self._retry_at: dict[str, float] = {}
-        """When a lease that could not be put back is tried again."""
+        """Next retry time for each lease that could not be reverted."""
         self._limiter = trio.CapacityLimiter(1)
         self.more: dict[str, Callable[[], object]] = {}
-        """What else is shown of what this node does by itself, by its name in the document."""
+        """Providers of extra status fields, by JSON key."""
 
     @property
     def now(self) -> float:
-        """On the clock of the rules."""
+        """Current time on the guardrails' clock."""
         return self._clocks.boottime()
 
     def rules_line(self, feature: str) -> str:
-        """Why a feature is not to act now, in one line; empty where it is."""
+        """Return why a controller cannot act, or "" if it can.
+
+        The local scheduler detects a disabled controller by the suffix ``off``.
+        """
         if self.trouble:
             return self.trouble
         mode = self.rules.mode(feature) if feature in self.rules.features else Mode.OFF
@@ -126,10 +125,8 @@ class Acting:
             settling_seconds=self._settling_seconds,
         )
 
-    # -- running ----------------------------------------------------------------------------------
-
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Read what was kept, then watch the switch, the clocks and the leases, until cancelled."""
+        """Restore state, then watch the kill switch, clocks and leases until cancelled."""
         await self._begin()
         async with trio.open_nursery() as nursery:
             await nursery.start(self._watch_signal)
@@ -141,18 +138,18 @@ class Acting:
             try:
                 memory, leases, bad = await self._in_thread(self._read_memory)
                 break
-            except TimeoutError:  # it says what is lent out: going on without would lose that
+            except TimeoutError:  # retry: starting without the file would lose active leases
                 await trio.lowlevel.checkpoint()
         self.rules = self._rules(memory)
         self.leases = Leases(leases)
         self.trouble = ""
         await self.look()
         if bad:
-            reason = f"{MEMORY} cannot be read ({bad}); look at the audit before you resume"
+            reason = f"{MEMORY} cannot be read ({bad}); review the audit log before resuming"
             await self.pause(EVERYTHING, reason=reason, by="agent")
             self._alarm(reason)
         for ticket, target in self.rules.interrupted:
-            line = f"{ticket} was being done when the agent ended: how it went is unknown"
+            line = f"{ticket} was in progress when the agent stopped; its result is unknown"
             await self.note(line, id=ticket, target=target, result=Result.UNKNOWN.value)
         await self._keep()
         log.info(
@@ -165,7 +162,7 @@ class Acting:
         try:
             document = json.loads(path.read_bytes())
             if not isinstance(document, dict):
-                raise BadMemory("it is no object")
+                raise BadMemory("expected a JSON object")
             saved = document.get("saved_at_unix_seconds")
             elapsed = unix - saved if isinstance(saved, int | float) else 0.0
             return *decode_memory(document, now=now, elapsed_seconds=elapsed), ""
@@ -174,7 +171,7 @@ class Acting:
         except (OSError, ValueError, ArithmeticError, RecursionError) as error:
             with contextlib.suppress(OSError):
                 path.replace(path.with_name(f"{MEMORY}.unreadable"))
-            # Ids go on where no older one can be.
+            # Continue from a number above every earlier ticket ID.
             return Memory(last_number=int(unix)), (), str(error)
 
     async def _watch(self) -> None:
@@ -182,15 +179,13 @@ class Acting:
         while True:
             may_act = any(self.rules.mode(name) is Mode.ENFORCE for name in self.rules.features)
             if may_act:
-                await trio.sleep(LOOK_SECONDS)  # no longer: a pause counts from here on
+                await trio.sleep(LOOK_SECONDS)  # bounds the delay before a pause takes effect
             else:
                 await sleep_to_beat(IDLE_LOOK_SECONDS)
             offsets = self._offsets()
             if any(abs(a - b) > STEP_SECONDS for a, b in zip(offsets, ahead, strict=True)):
                 self.rules.unsettle(self.now)
-                await self.note(
-                    "the clock stepped or the machine slept: nothing is begun for a while"
-                )
+                await self.note("clock step or system suspend detected: new actions are delayed")
             ahead = offsets
             await self.look()
             for lease in self.leases.expired(self.now):
@@ -209,10 +204,8 @@ class Acting:
             async for _ in received:
                 await self.pause(EVERYTHING, reason="SIGUSR2", by="a signal")
 
-    # -- the switch -------------------------------------------------------------------------------
-
     async def look(self) -> None:
-        """See which pauses there are now."""
+        """Reload the pause files and audit any changes."""
         try:
             found = await self._in_thread(read_pauses, self.folder)
         except TimeoutError as silent:
@@ -226,7 +219,7 @@ class Acting:
             await self.note(f"resumed: {name or 'everything'}")
 
     async def pause(self, feature: str, *, reason: str, by: str) -> str:
-        """Stop a feature, or `EVERYTHING`; returns trouble in one line, or nothing."""
+        """Pause a controller or `EVERYTHING`. Return an error message, or "" on success."""
         pause = Pause(reason=reason, by=by, at_unix_seconds=self._clocks.unix())
         trouble = await self._change_pause(make_pause, feature, pause)
         if trouble:
@@ -235,7 +228,7 @@ class Acting:
         return trouble
 
     async def resume(self, feature: str, *, by: str) -> str:
-        """Let a feature act again, or `EVERYTHING`; returns trouble in one line, or nothing."""
+        """Resume a controller or `EVERYTHING`. Return an error message, or "" on success."""
         names = [feature] if feature else [EVERYTHING, *self.rules.features]
         trouble = ""
         for name in names:
@@ -249,17 +242,15 @@ class Acting:
         return trouble
 
     async def undo(self, lease_id: str | None, *, by: str) -> tuple[Lease, ...]:
-        """Have one lease, or all (None), put back; returns those still held after it."""
+        """Revert one lease, or all if None. Return those that could not be reverted."""
         ended = self.leases.end(lease_id, self.now)
         for lease in ended:
-            await self.note(f"an operator undoes {lease.line}", id=lease.id, by=by)
+            await self.note(f"an operator is reverting {lease.line}", id=lease.id, by=by)
             await self._put_back(lease)
         return tuple(one for one in self.leases.all if one.id in {lease.id for lease in ended})
 
-    # -- acting -----------------------------------------------------------------------------------
-
     async def judge(self, proposal: Proposal) -> Verdict:
-        """Whether this may be done. After `Do` its line is on disk; tell `done` how it went."""
+        """Evaluate a proposal. On `Do` it is already audited; report the result to `done`."""
         if self.trouble:
             return Skip(reason="settling", line=self.trouble)
         if self.rules.mode(proposal.feature) is Mode.ENFORCE:
@@ -284,11 +275,13 @@ class Acting:
             await self._write_line(entry_before(ticket, by="agent"))
         except AuditFailed as error:
             self.rules.cancel(ticket)
-            return Skip(reason="no-audit", line=f"not done: {error}")
+            return Skip(reason="no-audit", line=f"action skipped: {error}")
         if not await self._keep():
             self.rules.cancel(ticket)
-            await self.note(f"{ticket.id} was not done: {MEMORY} cannot be written", id=ticket.id)
-            return Skip(reason="no-audit", line=f"not done: {self.folder / MEMORY} is not written")
+            await self.note(f"{ticket.id} was skipped: {MEMORY} cannot be written", id=ticket.id)
+            return Skip(
+                reason="no-audit", line=f"action skipped: cannot write {self.folder / MEMORY}"
+            )
         return verdict
 
     async def done(
@@ -300,7 +293,7 @@ class Acting:
         effect: str = "",
         has_effect: bool | None = None,
     ) -> None:
-        """How it went, once: when the effect has been seen, or there is no more waiting for it."""
+        """Record an action's result. Call once, when the effect is observed or times out."""
         now = self.now
         alarm = self.rules.done(ticket, result, has_effect=has_effect, now=now)
         fields = entry_after(
@@ -319,7 +312,7 @@ class Acting:
         await self._keep()
 
     async def lend(self, lease: Lease) -> bool:
-        """Keep a lease, before its change is made; False where it could not be kept: do not."""
+        """Persist a lease before making its change. On False, do not make the change."""
         self.leases.take(lease)
         if await self._keep():
             return True
@@ -327,12 +320,12 @@ class Acting:
         return False
 
     async def renew(self, lease_id: str, until_seconds: float) -> None:
-        """Hold a lease for longer."""
+        """Extend a lease."""
         self.leases.renew(lease_id, until_seconds)
         await self._keep()
 
     async def end(self, lease_id: str, why: str) -> None:
-        """Put back at once what is not wanted any more; it stays held until it is."""
+        """Revert a lease now. It stays active until the revert succeeds."""
         for lease in self.leases.end(lease_id, self.now):
             await self.note(f"{lease.id} ends: {why}", id=lease.id, target=lease.target)
             await self._put_back(lease)
@@ -341,17 +334,15 @@ class Acting:
         restore = self.restores.get(lease.kind)
         if restore is None or not await restore(lease):
             self._retry_at[lease.id] = self.now + RETRY_SECONDS
-            return  # it stays
+            return
         self._retry_at.pop(lease.id, None)
         self.leases.put_back(lease.id)
-        await self.note(f"put back {lease.line_after}", id=lease.id, target=lease.target)
+        await self.note(f"reverted {lease.line_after}", id=lease.id, target=lease.target)
         await self._keep()
-
-    # -- disks ------------------------------------------------------------------------------------
 
     async def _keep(self) -> bool:
         document = encode_memory(self.rules.memory, self.leases.all, self.now)
-        document["pauses"] = {}  # they are files
+        document["pauses"] = {}  # stored as separate files
         document["saved_at_unix_seconds"] = self._clocks.unix()
         content = json.dumps(document).encode()
         try:
@@ -366,14 +357,14 @@ class Acting:
         replace_file(self.folder / MEMORY, content)
 
     async def note(self, line: str, **fields: object) -> None:
-        """Put into the audit what is no action, and follows from one."""
+        """Audit an event that is not an action."""
         log.info("control", line=line)
         with self._telling():
             await self._write_line(entry_note(line, **fields))
 
     @contextlib.contextmanager
     def _telling(self) -> Iterator[None]:
-        """A line that does not go to disk is told, and stops nothing that is done already."""
+        """Log and suppress audit write failures."""
         try:
             yield
         except AuditFailed as error:
@@ -393,12 +384,12 @@ class Acting:
         try:
             await self._in_thread(self._audit.add, fields)
         except TimeoutError as silent:
-            raise AuditFailed(f"{self.folder}: the audit cannot be written: {silent}") from None
+            raise AuditFailed(f"{self.folder}: cannot write the audit log: {silent}") from None
 
     async def _in_thread(self, call: Callable[..., T], *arguments: object) -> T:
-        """One after the other, not cut off by the agent's end; TimeoutError for a silent disk."""
+        """Run disk I/O serially, shielded from cancellation. Raises TimeoutError if it hangs."""
         with trio.CancelScope(deadline=trio.current_time() + DISK_SECONDS, shield=True):
             return await trio.to_thread.run_sync(
                 partial(call, *arguments), limiter=self._limiter, abandon_on_cancel=True
             )
-        raise TimeoutError(f"the disk has not answered for {DISK_SECONDS:g} s")
+        raise TimeoutError(f"disk I/O timed out after {DISK_SECONDS:g} s")

@@ -1,8 +1,7 @@
-"""The kill switch: files in the state folder that stop what this node does by itself.
+"""Kill switch: files in the state directory that pause automatic actions.
 
-Its own file because the agent and commands use it alike, with the agent up or down. `PAUSED` stops
-everything, `PAUSED.FEATURE` one feature. An empty file that a person touched counts, and so does
-one that cannot be read. It must not know what is stopped.
+`PAUSED` pauses all controllers and `PAUSED.FEATURE` pauses one. Empty and unreadable files count.
+The files survive restarts and can be changed while the agent is down.
 """
 
 import contextlib
@@ -20,12 +19,12 @@ _BYTES_MAX = 4096
 
 
 def pause_file(folder: Path, feature: str) -> Path:
-    """The file that stops a feature, or `EVERYTHING`."""
+    """Return the pause file for a controller or `EVERYTHING`."""
     return folder / (f"{NAME}.{feature}" if feature else NAME)
 
 
 def read_pauses(folder: Path) -> dict[str, Pause]:
-    """All pauses that there are. A folder that cannot be read pauses everything."""
+    """Return all pauses. An unreadable directory pauses everything."""
     try:
         names = sorted(os.listdir(folder))
     except FileNotFoundError:
@@ -43,13 +42,13 @@ def read_pauses(folder: Path) -> dict[str, Pause]:
 
 
 def pause_unread(folder: Path, why: object) -> dict[str, Pause]:
-    """What holds while nobody knows which pauses there are."""
+    """Return the global pause that applies while pause files cannot be read."""
     reason = f"{folder} cannot be read: {why}"
     return {EVERYTHING: Pause(reason=reason, by="agent", at_unix_seconds=0.0)}
 
 
 def make_pause(folder: Path, feature: str, pause: Pause) -> str:
-    """Make the file; returns trouble in one line, or nothing. A full disk still takes its name."""
+    """Create a pause file, empty if the disk is full. Return an error, or "" on success."""
     path = pause_file(folder, feature)
     words = {"by": pause.by, "reason": pause.reason, "at_unix_seconds": pause.at_unix_seconds}
     try:
@@ -58,19 +57,19 @@ def make_pause(folder: Path, feature: str, pause: Pause) -> str:
             path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600
         )
         try:
-            with contextlib.suppress(OSError):  # empty it counts, too
+            with contextlib.suppress(OSError):  # an empty file also pauses
                 os.ftruncate(descriptor, 0)
                 os.write(descriptor, json.dumps(words).encode() + b"\n")
                 os.fsync(descriptor)
         finally:
             os.close(descriptor)
     except OSError as error:
-        return "" if os.path.lexists(path) else f"{path}: cannot be made: {error.strerror}"
+        return "" if os.path.lexists(path) else f"{path}: cannot be created: {error.strerror}"
     return ""
 
 
 def end_pause(folder: Path, feature: str) -> str:
-    """Remove the file; returns trouble in one line, or nothing."""
+    """Remove a pause file. Return an error, or "" on success."""
     path = pause_file(folder, feature)
     try:
         path.unlink(missing_ok=True)
@@ -82,7 +81,7 @@ def end_pause(folder: Path, feature: str) -> str:
 
 
 def _read(path: Path) -> Pause:
-    """Who stopped it and why, as far as the file says."""
+    """Parse a pause file, falling back to its owner and modification time."""
     by, at, text = "somebody", 0.0, ""
     try:
         status = path.lstat()
@@ -101,5 +100,5 @@ def _read(path: Path) -> Pause:
             at_unix_seconds=float(words["at_unix_seconds"]),
         )
     except (OSError, ValueError, KeyError, TypeError, RecursionError):
-        reason = text.partition("\n")[0][:200] or f"{path} is there"
+        reason = text.partition("\n")[0][:200] or f"{path} exists"
         return Pause(reason=reason, by=by, at_unix_seconds=at)

@@ -1,8 +1,6 @@
-"""Preemption by the rules: leave is asked before anybody has to go, and how it went is kept.
+"""Passes preemption plans through the guardrails and the audit log.
 
-Its own file because it is where one job takes another's place, and nothing but the rules may allow
-it. A plan is one order: all of its jobs go, or none. It must not know how a plan is made, nor how a
-job is stopped.
+A plan is one action: all of its victims are authorized, or none.
 """
 
 from collections.abc import Callable, Sequence
@@ -21,13 +19,13 @@ from esnode.workloads.state import Book
 RULE = "make-room"
 LOOK_SECONDS = 1.0
 STOP_SECONDS = 120.0
-"""Beyond a job's own times to drain, save and stop."""
+"""Extra wait beyond a job's drain, checkpoint and stop timeouts."""
 START_SECONDS = 30.0
-"""For the one that waited to be started, once there is room."""
+"""Time allowed for the waiting job to start after the victims stop."""
 
 
 class Yielding:
-    """Who makes room on this node, by the rules of its actuators."""
+    """Authorizes preemptions and records their results."""
 
     def __init__(
         self, acting: Acting, *, interval_seconds: float, unix_clock: Callable[[], float]
@@ -40,15 +38,15 @@ class Yielding:
     async def ask(
         self, room: RoomMaking, book: Book, pids_of: Callable[[JobId], Sequence[int]]
     ) -> Leave:
-        """Whether this may be done now."""
+        """Request a permit for a preemption plan."""
         for one in room.makings:
             job = book.get(one.job)
             if job is None:
-                return Leave(why_not=f"job {one.job} is gone")
+                return Leave(why_not=f"job {one.job} no longer exists")
             found = pids_of(one.job)
             why = await trio.to_thread.run_sync(why_untouchable, found, job.owner.uid)
             if why:
-                return Leave(why_not=f"{shown(job)} is left alone: {why}")
+                return Leave(why_not=f"{shown(job)} cannot be preempted: {why}")
         verdict = await self._acting.judge(self.proposal(room, book))
         if isinstance(verdict, Do):
             self._tickets[verdict.ticket.id] = verdict.ticket
@@ -57,7 +55,7 @@ class Yielding:
         return Leave(why_not=why_not or verdict.line)
 
     def proposal(self, room: RoomMaking, book: Book) -> Proposal:
-        """The order as the rules and the audit have it."""
+        """Convert a preemption plan to a guardrail proposal."""
         waiter = book.get(room.for_job)
         owners = sorted({one.owner: None for one in room.makings if one.gpus})
         gpus = [gpu for one in room.makings for gpu in one.gpus]
@@ -65,7 +63,7 @@ class Yielding:
         promise = ""
         if promises:
             left = max(one.promised_by_unix_seconds for one in promises) - self._unix_clock()
-            promise = f"; queued again, to be on within {left / 3600:.1f} h"
+            promise = f"; requeued, to restart within {left / 3600:.1f} h"
         lines = "; ".join(one.line for one in room.makings)
         named = (book.get(job) for job in (room.for_job, *(one.job for one in room.makings)))
         names = [job.name for job in named if job is not None]
@@ -73,7 +71,7 @@ class Yielding:
             feature=PREEMPTION.name,
             rule=RULE,
             target=f"job {room.for_job}",
-            action=f"have {room.victims_shown} make room ({room.level})",
+            action=f"preempt {room.victims_shown} ({room.level})",
             evidence=self._evidence(room, waiter),
             expects=f"frees {len(gpus)} GPUs for {shown(waiter, room.for_job)}{promise}; {lines}",
             about=(*(one.job for one in room.makings), *gpus, *names),
@@ -91,29 +89,29 @@ class Yielding:
                 unit=unit,
                 age_seconds=0.0,
                 interval_seconds=LOOK_SECONDS,
-                source="journal of jobs",
+                source="job journal",
             )
 
         since = waiter.requeued_unix_seconds or waiter.waits_since_unix_seconds
         facts = [
             said(f"priority of {waiter.name}", waiter.spec.priority),
-            said(f"{waiter.name} waits for", round(self._unix_clock() - since), "s"),
+            said(f"queue time of {waiter.name}", round(self._unix_clock() - since), "s"),
         ]
         for one in room.makings:
             facts.append(said(f"priority of {one.job[-8:]}", one.priority))
-            facts.append(said(f"work of {one.job[-8:]} lost", round(one.lost_gpu_seconds), "GPU s"))
+            facts.append(said(f"lost work of {one.job[-8:]}", round(one.lost_gpu_seconds), "GPU s"))
         age = room.reading_age_seconds
         read = Evidence(
-            what="GPUs that are freed",
+            what="GPUs freed",
             value=None if age is None else float(sum(len(one.gpus) for one in room.makings)),
             age_seconds=age or 0.0,
             interval_seconds=self._interval_seconds,
-            source="readings of the GPUs",
+            source="GPU telemetry",
         )
         return (*facts, read)
 
     async def follow(self, ticket: str, room: RoomMaking, book: Book) -> None:
-        """Wait until they have gone and the one that waited is on, or for long enough."""
+        """Wait, with timeouts, for the victims to stop and the job to start; record the result."""
         before = {one.job: book.get(one.job) for one in room.makings}
         with trio.move_on_after(max(map(_patience_seconds, before.values()))):
             await _until(lambda: all(_is_gone(book, job) for job in before.values()))
@@ -130,7 +128,9 @@ class Yielding:
             self._tickets.pop(ticket),
             Result.DONE if are_gone else Result.UNKNOWN,
             read_back=", ".join(phases),
-            effect=f"{name} has its place, {after:.0f} s later" if is_on else f"{name} still waits",
+            effect=f"{name} was scheduled {after:.0f} s later"
+            if is_on
+            else f"{name} is still queued",
             has_effect=is_on if are_gone else None,
         )
 
@@ -151,7 +151,7 @@ def _patience_seconds(job: Job | None) -> float:
 
 
 def _is_gone(book: Book, before: Job | None) -> bool:
-    """Whether the run that was to go has gone; a later run of the same job is another."""
+    """Whether this attempt has ended, even if a later attempt is running."""
     if before is None:
         return True
     now = book.get(before.id)

@@ -1,10 +1,7 @@
-"""The mildest step of making room: who may be preempted gets less beside who comes first.
+"""Throttles preemptible jobs while a higher-priority job runs (preemption level L1).
 
-Its own file because it takes nothing that has to be given back by hand: a smaller share of the
-processors, lent for minutes and renewed while there is a reason, and a smaller share of the
-machine's power while that is short. Both count only where somebody else wants more. It must not
-know who is placed where.
-Source: the requirements of preemption, L1; leases of the rules common to every actuator.
+The job's CPU weight is lowered under a renewable lease, and its GPUs get a smaller share of the
+node's power. Both matter only under contention.
 """
 
 from collections.abc import Callable, Mapping
@@ -23,14 +20,14 @@ from esnode.workloads.weights import CpuWeight, read_cpu_weight, read_weight, se
 
 RULE = "less-weight"
 PART = 4
-"""To what part of its weight it is set."""
+"""Divisor for a throttled job's weight."""
 LOOK_SECONDS = 2.0
 LEASE_SECONDS = 120.0
 RENEW_SECONDS = 60.0
 
 
 class Sharing:
-    """Whose share is lowered on this node."""
+    """Lowers the CPU and power weights of lower-priority jobs."""
 
     def __init__(
         self,
@@ -39,20 +36,20 @@ class Sharing:
         *,
         share_power: Callable[[Mapping[str, int]], None],
     ) -> None:
-        """`share_power` takes the weights of GPUs in the machine's power; the rest weighs 1."""
+        """`share_power` receives power weights by GPU; unlisted devices have weight 1."""
         self._acting = acting
         self._work = work
         self._share_power = share_power
         acting.restores[LeaseKind.CPU_WEIGHT] = restore_weight
 
     async def run(self) -> None:
-        """Look who runs beside whom, until cancelled."""
+        """Reconcile weights periodically until cancelled."""
         while True:
             await sleep_to_beat(LOOK_SECONDS)
             await self.look()
 
     async def look(self) -> None:
-        """Lower who has somebody of higher priority beside it; let the others go."""
+        """Throttle jobs that run beside a higher-priority job, and restore the rest."""
         running = self._work.book.held(Phase.RUNNING)
         behind = {job.id: first for job in running if (first := _first_before(job, running))}
         held = {_job_of(lease): lease for lease in self._leases()}
@@ -61,7 +58,7 @@ class Sharing:
                 await self._lower(job, behind[job.id])
         for job_id, lease in held.items():
             if job_id not in behind:
-                await self._acting.end(lease.id, f"nobody comes before job {job_id} any more")
+                await self._acting.end(lease.id, f"no higher-priority job runs beside job {job_id}")
             elif lease.until_seconds - self._acting.now < LEASE_SECONDS - RENEW_SECONDS:
                 await self._renew(lease)
         self._weigh(running)
@@ -74,7 +71,7 @@ class Sharing:
             await self._acting.renew(lease.id, self._acting.now + LEASE_SECONDS)
 
     def _weigh(self, running: tuple[Job, ...]) -> None:
-        """The lowered jobs' GPUs weigh a part of what the others do, where power is short."""
+        """Give the GPUs of throttled jobs a lower power weight."""
         lowered = {_job_of(lease): None for lease in self._leases()}
         weights: dict[str, int] = {}
         if lowered:
@@ -87,7 +84,7 @@ class Sharing:
             read_cpu_weight, self._work.means.adapter.groups_of(job)
         )
         if weight is None:
-            return  # no controller here: the abilities say so
+            return  # no cgroup CPU controller; the capability probe reports this
         lower = max(weight.lowest, weight.value // PART)
         if lower >= weight.value:
             return
@@ -106,7 +103,7 @@ class Sharing:
             until_seconds=self._acting.now + LEASE_SECONDS,
         )
         if not await self._acting.lend(lease):
-            await self._acting.done(ticket, Result.FAILED, read_back="the lease cannot be kept")
+            await self._acting.done(ticket, Result.FAILED, read_back="cannot persist the lease")
             return
         trouble = await trio.to_thread.run_sync(set_weight, weight.path, lower)
         if trouble:
@@ -120,7 +117,7 @@ class Sharing:
 
 
 def _first_before(job: Job, running: tuple[Job, ...]) -> Job | None:
-    """The first of those beside it that come before it; None where nobody does, or it may not."""
+    """Return a running job of higher priority, if `job` is preemptible."""
     assert job.spec is not None
     if not job.spec.is_preemptible:
         return None
@@ -132,15 +129,15 @@ def _proposal(job: Job, first: Job, weight: CpuWeight, lower: int) -> Proposal:
     assert job.spec is not None
     assert first.spec is not None
     facts = (
-        (f"priority of {first.name}", first.spec.priority, "journal of jobs"),
-        (f"priority of {job.name}", job.spec.priority, "journal of jobs"),
+        (f"priority of {first.name}", first.spec.priority, "job journal"),
+        (f"priority of {job.name}", job.spec.priority, "job journal"),
         (weight.path.name, weight.value, str(weight.path.parent)),
     )
     return Proposal(
         feature=SHARING.name,
         rule=RULE,
         target=f"job {job.id}",
-        action=f"lower its {weight.path.name} from {weight.value} to {lower} (L1)",
+        action=f"lower {weight.path.name} from {weight.value} to {lower} (L1)",
         evidence=tuple(
             Evidence(
                 what=what,
@@ -151,7 +148,7 @@ def _proposal(job: Job, first: Job, weight: CpuWeight, lower: int) -> Proposal:
             )
             for what, value, source in facts
         ),
-        expects=f"{shown(first)} has its processors, and power, first while these are short",
+        expects=f"{shown(first)} gets more CPU time and power under contention",
         about=(first.id, job.name, first.name),
     )
 
@@ -161,9 +158,9 @@ def _job_of(lease: Lease) -> str:
 
 
 async def restore_weight(lease: Lease) -> bool:
-    """Put a weight back; whether it is as it was, or no longer ours to put back."""
+    """Restore a CPU weight. Return True if it was restored or no longer needs to be."""
     path = Path(lease.target.partition(" ")[2])
     found = await trio.to_thread.run_sync(read_weight, path)
     if found is None or str(found) != lease.changed:
-        return True  # the group is gone, or somebody else has set it since
+        return True  # the cgroup was removed or the weight was changed externally
     return not await trio.to_thread.run_sync(set_weight, path, int(lease.original))

@@ -1,4 +1,4 @@
-"""What this node does by itself, in figures for `/metrics`: read when somebody scrapes."""
+"""Control plane metrics, computed at scrape time."""
 
 from esnode.control.guardrails.rules import Rules
 from esnode.control.guardrails.types import Mode
@@ -6,7 +6,7 @@ from esnode.metrics import ControlStats
 
 
 def count_control(rules: Rules, now: float) -> ControlStats:
-    """The figures of one node's rules."""
+    """Return the guardrails' metric values."""
     return ControlStats(
         modes=tuple(
             ((name, mode.value), mode is rules.mode(name))

@@ -1,7 +1,4 @@
-"""What this node may do by itself, and does, as one document (`esnode.control/1`).
-
-Its own file because people and tools read it: names are only added to. It must not know who asks.
-"""
+"""The control status document (`esnode.control/1`). Fields may only be added."""
 
 from collections.abc import Iterable
 
@@ -17,7 +14,7 @@ Document = dict[str, object]
 def describe_control(
     rules: Rules, leases: Iterable[Lease], *, trouble: str, now: float
 ) -> Document:
-    """All of it."""
+    """Build the control status document."""
     return {
         "schema": SCHEMA,
         "trouble": trouble,

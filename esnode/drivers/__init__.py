@@ -1,1 +1,1 @@
-"""Back ends that read the hardware, and later act on it, in our units."""
+"""Hardware drivers: read sensors and set power limits, in normalized units."""

@@ -1,8 +1,8 @@
-"""What every GPU back end can do, in our units, and how it fails.
+"""The GPU driver interface and its errors.
 
-A driver is blocking and is called from one worker thread per device (`esnode.telemetry.scheduler`), so it
-must be safe to call for different devices at the same time. It keeps one session open and
-re-opens it by itself after `release` or a driver reload.
+Calls block and come from one thread per device (`esnode.telemetry.scheduler`), so calls for
+different devices must be thread-safe. A driver keeps one session and reopens it after `release` or
+a driver reload.
 """
 
 from typing import Protocol
@@ -14,37 +14,36 @@ from esnode.readings.limits import EnforcedLimit
 
 
 class DriverUnavailable(Exception):
-    """The whole back end cannot be used: no library, no kernel module, version mismatch.
+    """The back end is unusable: missing library or kernel module, or a version mismatch.
 
-    The text is one line for the operator: what is missing and what would help. Discovery is tried
-    again for ever, because a driver may be loaded later.
+    The message gives the cause and remedy. Discovery retries forever, as a driver may load later.
     """
 
     def __init__(self, reason: str, *, is_absent: bool = False) -> None:
         super().__init__(reason)
         self.is_absent = is_absent
-        """The machine simply has none: not an error, unlike a driver that is broken."""
+        """The machine has no such hardware, which is not an error."""
 
 
 class DeviceFault(Exception):
-    """One device did not answer; the others are not affected."""
+    """One device failed to respond; others are unaffected."""
 
     def __init__(self, reason: str, *, is_lost: bool = False) -> None:
         super().__init__(reason)
         self.reason = reason
         self.is_lost = is_lost
-        """The device has fallen off the bus or needs a reset: its handles are void."""
+        """The device fell off the bus or needs a reset; its handles are invalid."""
 
 
 class PowerLimitRefused(Exception):
-    """The device would not take a power limit: out of range, no permission, not supported."""
+    """The device rejected a power limit: out of range, not permitted or unsupported."""
 
 
 class GpuDriver(Protocol):
-    """One vendor's library, or the simulated machine."""
+    """Interface to one vendor's GPUs, or to simulated GPUs."""
 
     name: str
-    """``nvml`` or ``simulated``: the `driver` of its inventories."""
+    """Reported as `GpuInventory.driver`, for example ``nvml``."""
 
     def discover(self) -> GpuInventory:
         """Open the session if need be, and list the devices.
@@ -64,10 +63,10 @@ class GpuDriver(Protocol):
         ...
 
     def read_detail(self, gpu: GpuIdentity, *, has_instances: bool = True) -> GpuDetail:
-        """Read what takes long, or many calls; may be called while `read` is under way.
+        """Read expensive metrics. May run concurrently with `read`.
 
-        `has_instances` says whether the MIG instances of a split device are wanted as well. Shares
-        of time are over the span since the call before, so the first one has none.
+        `has_instances` includes MIG instances. Activity ratios cover the time since the previous
+        call, so the first call has none.
 
         Raises:
             DeviceFault: the device did not answer.
@@ -76,7 +75,7 @@ class GpuDriver(Protocol):
         ...
 
     def read_power_limit(self, gpu: GpuIdentity) -> EnforcedLimit:
-        """What one device obeys, was asked for, and draws: a few calls, as it is asked very often.
+        """Read the enforced limit, requested limit and draw. Polled often, so must be cheap.
 
         Raises:
             DeviceFault: the device did not answer.
@@ -85,22 +84,22 @@ class GpuDriver(Protocol):
         ...
 
     def set_power_limit(self, gpu: GpuIdentity, watts: int) -> None:
-        """Ask for a limit of whole watts. `read_power_limit` says what is in force then.
+        """Request a power limit. Confirm it with `read_power_limit`.
 
         Raises:
             PowerLimitRefused: the device kept its old limit.
-            DeviceFault: the device did not answer: what is in force is unknown.
+            DeviceFault: the device did not respond; its limit is unknown.
         """
         ...
 
     def wait_events(self, timeout_seconds: float) -> tuple[GpuEvent, ...]:
-        """What devices reported by themselves since the call before; waits at most this long.
+        """Return device events since the previous call, waiting up to the timeout.
 
-        One thread listens. It opens no session, and keeps nobody from closing one.
+        Called from one thread. Never opens a session or prevents one from closing.
 
         Raises:
-            DriverUnavailable: no session is open, or the driver reports nothing by itself.
-            DeviceFault: a device or the session has gone; the next call listens anew.
+            DriverUnavailable: no session is open, or events are unsupported.
+            DeviceFault: a device or the session was lost; the next call resubscribes.
         """
         ...
 

@@ -1,9 +1,8 @@
-"""Blocking calls of devices, side by side, none waited for past its deadline.
+"""Concurrent device calls with a deadline, so that a hung device cannot block the others.
 
-Its own file because a hung device must not keep the others from being lowered. A call in the kernel
-cannot be cancelled, only left behind: its thread stays, and its device gets no second call until it
-comes back. It must not know limits. `esnode.telemetry.worker` does the same for the event loop's collectors;
-this one runs without a loop, since the setter may be a process of its own.
+A kernel call cannot be cancelled: its thread is abandoned, and the device gets no further call
+until it returns. Unlike `esnode.telemetry.worker`, this needs no event loop, because the setter may
+run in a separate process.
 """
 
 import threading
@@ -16,11 +15,11 @@ _Answer = TypeVar("_Answer")
 
 
 class CallHangs(Exception):
-    """A call has not come back; whether it does what it was to do is unknown. One line."""
+    """A device call has not returned; its effect is unknown."""
 
 
 class _Call(Generic[_Answer]):
-    """One call, and what came of it once `done` is set."""
+    """A call whose outcome is available once `done` is set."""
 
     def __init__(self, function: Callable[[], _Answer]) -> None:
         self._function = function
@@ -34,13 +33,13 @@ class _Call(Generic[_Answer]):
     def run(self) -> None:
         try:
             self._outcomes.append(self._function())
-        except Exception as error:  # handed to whoever asked, or left behind with the call
+        except Exception as error:  # returned to the caller, unless the call was abandoned
             self._outcomes.append(error)
         self.done.set()
 
 
 class DeviceCalls:
-    """At most one call for each name at a time. Safe to use from several threads."""
+    """Runs at most one call per device at a time. Thread-safe."""
 
     def __init__(self, deadline_seconds: float) -> None:
         self._deadline_seconds = deadline_seconds
@@ -48,7 +47,7 @@ class DeviceCalls:
         self._under_way: dict[str, threading.Event] = {}
 
     def run(self, calls: Mapping[str, Callable[[], _Answer]]) -> dict[str, _Answer | Exception]:
-        """Make one call for each name; what it returned or raised, `CallHangs` for no answer."""
+        """Run the calls and return each result or exception, with `CallHangs` for a timeout."""
         end = monotonic_seconds() + self._deadline_seconds
         begun: dict[str, _Call[_Answer]] = {}
         with self._gate:
@@ -62,11 +61,11 @@ class DeviceCalls:
         outcomes: dict[str, _Answer | Exception] = {}
         for name in calls:
             if name not in begun:
-                outcomes[name] = CallHangs(f"{name}: an earlier call has not come back")
+                outcomes[name] = CallHangs(f"{name}: an earlier call has not returned")
             elif begun[name].done.wait(max(0.0, end - monotonic_seconds())):
                 outcomes[name] = begun[name].outcome
             else:
-                waited = f"no answer within {self._deadline_seconds:g} s"
+                waited = f"timed out after {self._deadline_seconds:g} s"
                 outcomes[name] = CallHangs(f"{name}: {waited}")
         return outcomes
 
@@ -75,5 +74,5 @@ def _start(call: _Call[_Answer]) -> None:
     try:
         threading.Thread(target=call.run, daemon=True).start()
     except RuntimeError:
-        # No thread is to be had on a crowded machine: a lowering is made all the same.
+        # Out of threads: run inline so that limits can still be lowered.
         call.run()

@@ -1,8 +1,7 @@
-"""All GPU back ends of a machine as one: one list, one numbering, each call to whom it belongs.
+"""Combines the GPU drivers of several vendors under one index space.
 
-Its own file because a machine may have cards of several vendors, and neither their drivers nor who
-uses GPUs need to know it. NVIDIA's come first, so that their indices are those of its own tools.
-What a back end says of itself (versions) stays apart, in `GpuInventory.parts`.
+NVIDIA comes first, so that its indices match its own tools. Per-driver versions are in
+`GpuInventory.parts`.
 """
 
 from collections.abc import Sequence
@@ -15,20 +14,20 @@ from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.host import Absence
 from esnode.readings.limits import EnforcedLimit
 
-NOT_LISTED = "the GPUs are not listed yet: the next discovery does it"
+NOT_LISTED = "the GPUs have not been discovered yet"
 
 
 class _BackEnd:
-    """One driver, and what it has had so far."""
+    """A driver and the devices it has reported."""
 
     def __init__(self, driver: GpuDriver) -> None:
         self.driver = driver
         self.count = 0
-        """The most devices that it ever counted: the others' indices begin behind them."""
+        """Highest device count seen; the next driver's indices start after it."""
         self.seen: dict[str, GpuIdentity] = {}
 
     def discover(self, first_index: int) -> GpuInventory | DriverUnavailable:
-        """Its devices under the machine's indices, or why it cannot be used now."""
+        """Return the inventory with node-wide indices, or the driver's error."""
         try:
             found = self.driver.discover()
         except DriverUnavailable as error:
@@ -45,7 +44,10 @@ class _BackEnd:
 
 
 class SeveralGpus:
-    """Several drivers behind one door. Safe to call as each of them is."""
+    """A `GpuDriver` that routes calls to each device's driver, with the same thread safety.
+
+    Reads raise `DriverUnavailable` for a device that has not been discovered.
+    """
 
     name = "gpu"
 
@@ -54,10 +56,10 @@ class SeveralGpus:
         self._owners: dict[str, _BackEnd] = {}
 
     def discover(self) -> GpuInventory:
-        """List the devices of every driver that can be used.
+        """List the devices of all available drivers.
 
         Raises:
-            DriverUnavailable: none can.
+            DriverUnavailable: no driver is available.
         """
         found: list[GpuInventory] = []
         refusals: list[tuple[_BackEnd, int, DriverUnavailable]] = []
@@ -79,43 +81,23 @@ class SeveralGpus:
         return _joined(found, refusals)
 
     def read(self, gpu: GpuIdentity) -> GpuReading:
-        """As the driver whose device it is.
-
-        Raises:
-            DeviceFault: the device did not answer.
-            DriverUnavailable: its driver cannot be used, or nothing is listed yet.
-        """
+        """Read one device."""
         driver, own = self._own(gpu)
         reading = driver.read(own)
         return reading if own is gpu else replace(reading, identity=gpu)
 
     def read_detail(self, gpu: GpuIdentity, *, has_instances: bool = True) -> GpuDetail:
-        """As the driver whose device it is.
-
-        Raises:
-            DeviceFault: the device did not answer.
-            DriverUnavailable: its driver cannot be used, or nothing is listed yet.
-        """
+        """Read a device's detailed metrics."""
         driver, own = self._own(gpu)
         return driver.read_detail(own, has_instances=has_instances)
 
     def read_power_limit(self, gpu: GpuIdentity) -> EnforcedLimit:
-        """As the driver whose device it is.
-
-        Raises:
-            DeviceFault: the device did not answer.
-            DriverUnavailable: its driver cannot be used, or nothing is listed yet.
-        """
+        """Read a device's power limits and draw."""
         driver, own = self._own(gpu)
         return driver.read_power_limit(own)
 
     def set_power_limit(self, gpu: GpuIdentity, watts: int) -> None:
-        """As the driver whose device it is.
-
-        Raises:
-            PowerLimitRefused: the device kept its old limit.
-            DeviceFault: what is in force is unknown.
-        """
+        """Set a power limit. An unavailable driver raises `PowerLimitRefused`."""
         try:
             driver, own = self._own(gpu)
             driver.set_power_limit(own, watts)
@@ -123,11 +105,11 @@ class SeveralGpus:
             raise PowerLimitRefused(str(error)) from error
 
     def wait_events(self, timeout_seconds: float) -> tuple[GpuEvent, ...]:
-        """Of the first driver that reports any: NVIDIA's, as the others leave it to the kernel.
+        """Wait on the first driver with event support (NVIDIA; others use the kernel log).
 
         Raises:
-            DriverUnavailable: none does.
-            DeviceFault: a device or the session has gone.
+            DriverUnavailable: no driver supports events.
+            DeviceFault: a device or the session was lost.
         """
         refusals = []
         for one in [one for one in self._back_ends if one.count] or self._back_ends:
@@ -139,13 +121,13 @@ class SeveralGpus:
         raise DriverUnavailable(_each_once(refusals), is_absent=is_absent)
 
     def release(self) -> None:
-        """Close every session. Their devices are not missed by those who let them go."""
+        """Close every session. Released devices are not reported as lost."""
         for one in self._back_ends:
             one.driver.release()
             one.seen = {}
 
     def _own(self, gpu: GpuIdentity) -> tuple[GpuDriver, GpuIdentity]:
-        """The driver of a device, and the device as that driver knows it."""
+        """Return the device's driver and its identity within that driver."""
         owner = self._owners.get(gpu.uuid)
         if owner is None:
             raise DriverUnavailable(NOT_LISTED)
@@ -153,7 +135,7 @@ class SeveralGpus:
 
 
 def _each_once(errors: Sequence[DriverUnavailable]) -> str:
-    """Back ends that read the same folder refuse in the same words."""
+    """Join the error messages without duplicates."""
     return "; ".join(dict.fromkeys(map(str, errors)))
 
 
@@ -166,7 +148,7 @@ def _moved(loss: Absence, first_index: int) -> Absence:
 def _joined(
     found: Sequence[GpuInventory], refusals: Sequence[tuple[_BackEnd, int, DriverUnavailable]]
 ) -> GpuInventory:
-    """One inventory; devices of a driver that has gone since are missed, one by one."""
+    """Merge inventories, reporting the devices of a failed driver as lost."""
     missed = [
         Absence(what=f"gpu:{first_index + gpu.index}", reason=str(error))
         for one, first_index, error in refusals

@@ -1,7 +1,7 @@
-"""Reads of small kernel files that are asked again and again, through descriptors that stay open.
+"""Caches open descriptors for frequently read sysfs attributes.
 
-Its own file because only sysfs allows it: there each read at offset 0 makes the value anew, for a
-tenth of what opening the file costs (1.6 and 16 microseconds). It must not know what a file means.
+Only valid for sysfs, which regenerates the value on each read at offset 0. A read costs 1.6
+microseconds, against 16 with an open.
 """
 
 import os
@@ -13,11 +13,10 @@ ATTRIBUTE_BYTES_MAX = 64 << 10
 """A sysfs attribute is at most one page, and pages have at most 64 KiB."""
 
 _SHARE_OF_LIMIT = 4
-"""All readers of the process together keep one descriptor in so many that it may have. The others
-are for sockets, jobs and files that are opened for each read, as those beyond this are."""
+"""All caches together use at most 1/N of RLIMIT_NOFILE. Further files are opened per read."""
 
 _open: set[int] = set()
-"""Every descriptor that is kept, by whichever reader."""
+"""Descriptors held by all caches."""
 
 
 def _is_room() -> bool:
@@ -26,7 +25,7 @@ def _is_room() -> bool:
 
 
 class _Open:
-    """One descriptor, closed when nobody refers to it: never under the feet of a reading thread."""
+    """A descriptor that closes on garbage collection, so never during another thread's read."""
 
     __slots__ = ("descriptor",)
 
@@ -37,7 +36,7 @@ class _Open:
 
     def __del__(self) -> None:
         if self.descriptor >= 0:
-            _open.discard(self.descriptor)  # first: another thread may be given its number at once
+            _open.discard(self.descriptor)  # before close: the number may be reused at once
             os.close(self.descriptor)
 
 
@@ -47,20 +46,20 @@ class KeptFiles:
     def __init__(self) -> None:
         self._files: dict[str, _Open] = {}
         self._before: dict[str, _Open] = {}
-        """Asked for in the round before this one, and not yet in this."""
+        """Files read in the previous round but not yet in this one."""
 
     def begin_round(self) -> None:
-        """Close what the last round did not ask for: groups and devices come and go."""
+        """Close files not read in the last round, such as those of removed devices."""
         self._before, self._files = self._files, {}
 
     def __call__(self, path: str) -> str | Unreadable:
-        """The attribute as it is now. A device that came back under its old path is found anew."""
+        """Read an attribute, reopening the path if the cached descriptor fails."""
         kept = self._files.get(path) or self._before.pop(path, None)
         if kept is not None:
             self._files[path] = kept
             try:
                 return _read(kept)
-            except OSError:  # the device is gone, or the driver has no value: ask the path
+            except OSError:  # device removed or value unavailable: reopen
                 del self._files[path], kept
         if not _is_room():
             return read_text(path)
@@ -69,8 +68,8 @@ class KeptFiles:
             text = _read(opened)
         except OSError as error:
             return explain_error(path, error)
-        except ValueError:  # a NUL byte in the path, which only a foreign name can bring in
-            return Unreadable(reason=f"{path!r} is not a possible file name")
+        except ValueError:  # NUL byte in an externally supplied name
+            return Unreadable(reason=f"{path!r} is not a valid file name")
         self._files[path] = opened
         return text
 

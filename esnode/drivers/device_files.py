@@ -1,7 +1,6 @@
-"""Who has the device files of NVIDIA's driver open: what keeps its kernel module from unloading.
+"""Finds processes whose open NVIDIA device files prevent the kernel module from unloading.
 
-Its own file because it asks the process table and not the driver, which may lie or hang. A file
-that is closed and still mapped counts as open: the kernel thinks so too.
+Uses procfs because the driver may hang or misreport. A mapped file counts as open.
 """
 
 import os
@@ -14,7 +13,7 @@ PREFIX = "/dev/nvidia"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Holder:
-    """A process that has some open."""
+    """A process with NVIDIA device files open."""
 
     pid: int
     name: str
@@ -23,17 +22,17 @@ class Holder:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Holders:
-    """Who was found, and how many processes could not be looked into."""
+    """The processes found, and the number that could not be inspected."""
 
     found: tuple[Holder, ...]
     unseen_count: int
 
 
 def own_device_files() -> tuple[str, ...]:
-    """Those that this process has open or mapped.
+    """Return the NVIDIA device files that this process has open or mapped.
 
     Raises:
-        OSError: its own entry in /proc cannot be read, so nobody knows.
+        OSError: /proc/self cannot be read.
     """
     own = Path("/proc/self")
     mapped = {
@@ -45,7 +44,7 @@ def own_device_files() -> tuple[str, ...]:
 
 
 def find_holders(besides: int, procfs: Path = Path("/proc")) -> Holders:
-    """All processes that have some open, but for one, ascending by pid."""
+    """Return processes with NVIDIA device files open, by PID, excluding PID `besides`."""
     found: list[Holder] = []
     unseen_count = 0
     pids = sorted(int(entry.name) for entry in procfs.iterdir() if entry.name.isdecimal())
@@ -59,7 +58,7 @@ def find_holders(besides: int, procfs: Path = Path("/proc")) -> Holders:
         except PermissionError:
             unseen_count += 1
         except OSError:
-            continue  # it has ended meanwhile
+            continue  # the process exited
         else:
             if files:
                 found.append(Holder(pid=pid, name=name, files=files))

@@ -1,9 +1,8 @@
-"""Packets that a network card has thrown away, queue by queue, as its driver counts them.
+"""Per-queue packet drop counters from the ethtool ioctl.
 
-Its own file because the kernel gives these counters by a call alone, each driver has names of its
-own for them, and most have none. A name is taken only if it says queue, direction and loss; drops
-that an XDP program has decided are no loss. It must not know which card matters.
-Source: linux/ethtool.h; the drivers virtio_net, veth, mlx4, mlx5, ionic, bnxt_en and gve.
+Names vary by driver, and most drivers have none. A counter is used only if its name gives queue,
+direction and drop; deliberate XDP drops are excluded. Source: linux/ethtool.h; the drivers
+virtio_net, veth, mlx4, mlx5, ionic, bnxt_en and gve.
 """
 
 import ctypes
@@ -15,21 +14,22 @@ import struct
 from collections.abc import Callable, Iterator
 
 QueueDrop = tuple[str, str, int]
-"""(queue, the driver's word without its number, packets)."""
+"""(queue, counter name without the queue number, packets)."""
 
 ETHTOOL = 0x8946
 """SIOCETHTOOL."""
 GET_STRINGS, GET_STATS = 0x1B, 0x1D
 _STATS = 1
-"""Of the sets of strings the one that names the statistics."""
+"""ETH_SS_STATS."""
 _REQUEST = struct.Struct("=16sQ16x")
 """struct ifreq."""
 _STRINGS, _VALUES = struct.Struct("=III"), struct.Struct("=II")
 NAME_BYTES = 32
 
 ROOM_BYTES = 8 << 20
-"""The kernel writes as much as a driver has at that moment, however much room there is. This is a
-hundred times what the largest cards have; pages that are not written take no memory."""
+"""The kernel ignores the buffer size, so allow 100 times the largest known output. Untouched pages
+use no memory.
+"""
 
 _WAY, _QUEUE, _WORD = r"(?P<way>rx|tx)", r"(?P<queue>\d+)", r"(?P<word>\w*(?:drop|discard)\w*)"
 _LOSSES = (
@@ -39,18 +39,18 @@ _LOSSES = (
 )
 
 Ioctl = Callable[[int, int, bytes], object]
-"""How the kernel is asked: `fcntl.ioctl`, unless a test hands in another."""
+"""Signature of `fcntl.ioctl`, replaceable in tests."""
 
 
 def read_queue_drops(interface: str, ioctl: Ioctl = fcntl.ioctl) -> tuple[QueueDrop, ...] | None:
-    """The losses of each queue, also where there are none yet; ``None`` if nobody counts them."""
+    """Return drop counters per queue, including zeros; None if the driver has none."""
     with (
         socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as door,
         mmap.mmap(-1, ROOM_BYTES, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS) as room,
     ):
         anchor = ctypes.c_char.from_buffer(room)
         request = _REQUEST.pack(interface.encode()[:15], ctypes.addressof(anchor))
-        del anchor  # the room stays where it is until it is closed
+        del anchor  # the mapping keeps its address until closed
         try:
             _STRINGS.pack_into(room, 0, GET_STRINGS, _STATS, 0)
             ioctl(door.fileno(), ETHTOOL, request)
@@ -70,7 +70,7 @@ def read_queue_drops(interface: str, ioctl: Ioctl = fcntl.ioctl) -> tuple[QueueD
 
 
 def _find_losses(room: mmap.mmap) -> Iterator[tuple[int, str, str]]:
-    """(place, queue, word) of the names that tell of a queue's losses."""
+    """Yield (index, queue, name) for each per-queue drop counter."""
     count = _STRINGS.unpack_from(room)[2]
     names = room[_STRINGS.size : _STRINGS.size + NAME_BYTES * count]
     if b"drop" not in names and b"discard" not in names:

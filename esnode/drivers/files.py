@@ -1,8 +1,4 @@
-"""Bounded reads of kernel files: text, or one line that says why there is none.
-
-It is its own file, below drivers and collectors, because both read `/proc` and `/sys` and must
-fail in the same words. It must not know what any file means.
-"""
+"""Bounded reads and writes of procfs and sysfs files, with uniform error messages."""
 
 import errno
 import os
@@ -18,9 +14,9 @@ MAX_FILE_BYTES = 16 << 20
 
 _CHUNK_BYTES = 64 << 10
 _SAFE_DIGITS = 19
-"""Whatever they are, the number fits 64 bits."""
+"""Any number with this many digits fits in 64 bits."""
 _LARGEST_COUNT = (1 << 64) - 1
-"""The kernel's counters are 64 bits wide; a longer number is not one of them."""
+"""Kernel counters are 64 bits wide."""
 
 _MEANINGS = {
     errno.ENOENT: "does not exist",
@@ -28,10 +24,10 @@ _MEANINGS = {
     errno.EACCES: "permission denied: needs root or CAP_DAC_READ_SEARCH",
     errno.EPERM: "operation not permitted: needs root",
     errno.EISDIR: "is a folder, not a file",
-    errno.EINVAL: "invalid argument: the driver offers no value here",
-    errno.EOPNOTSUPP: "not supported by this kernel as it was booted",
-    errno.ENODATA: "no data: the device gives no value now",
-    errno.EAGAIN: "temporarily unavailable: the device gives no value now",
+    errno.EINVAL: "invalid argument: the driver provides no value",
+    errno.EOPNOTSUPP: "not supported by the running kernel",
+    errno.ENODATA: "no data available from the device",
+    errno.EAGAIN: "temporarily unavailable",
     errno.EIO: "input/output error: the device did not answer",
     errno.ENXIO: "no such device: it was removed or is not powered",
     errno.ENODEV: "no such device: it was removed or is not powered",
@@ -46,30 +42,29 @@ _LASTING_ERRORS = frozenset(
         errno.EOPNOTSUPP,
     }
 )
-"""Without EPERM: for reading, it is what amdgpu says during a reset."""
+"""Excludes EPERM, which amdgpu returns for reads during a reset."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Unreadable:
-    """Why a file or folder gave nothing."""
+    """A failed file or directory access."""
 
     reason: str
-    """One line that names the path."""
+    """Includes the path."""
     error_number: int | None = None
-    """The errno, where the kernel gave one."""
 
     @property
     def is_passing(self) -> bool:
-        """Whether the next look may have it: the device is silent, busy or being reset."""
+        """Whether the error is transient: the device is unresponsive, busy or resetting."""
         return self.error_number is not None and self.error_number not in _LASTING_ERRORS
 
 
 ReadFile = Callable[[str], str | Unreadable]
-"""How a driver reads one file: `read_text`, unless a test hands in another."""
+"""Signature of `read_text`, replaceable in tests."""
 
 
 def explain_error(path: str, error: OSError) -> Unreadable:
-    """Turn the kernel's refusal into one line for the operator."""
+    """Convert an OS error to an operator-facing message."""
     meaning = _MEANINGS.get(error.errno or 0, error.strerror or type(error).__name__)
     return Unreadable(reason=f"{path} {meaning}", error_number=error.errno)
 
@@ -96,10 +91,10 @@ def _read_bytes(path: str, flags: int) -> bytes | Unreadable:
         descriptor = os.open(path, flags)
     except OSError as error:
         return explain_error(path, error)
-    except ValueError:  # a NUL byte in the path, which only a foreign name can bring in
-        return Unreadable(reason=f"{path!r} is not a possible file name")
+    except ValueError:  # NUL byte in an externally supplied name
+        return Unreadable(reason=f"{path!r} is not a valid file name")
     try:
-        # A kernel file says its length by ending: a short read is not the last one.
+        # Read to EOF: kernel files can return short reads.
         chunks: list[bytes] = []
         length = 0
         while chunk := os.read(descriptor, _CHUNK_BYTES):
@@ -115,7 +110,7 @@ def _read_bytes(path: str, flags: int) -> bytes | Unreadable:
 
 
 def list_folder(path: str) -> tuple[str, ...] | Unreadable:
-    """Name the entries of a folder, sorted."""
+    """Return a directory's entries, sorted."""
     try:
         return tuple(sorted(os.listdir(path)))
     except OSError as error:
@@ -123,7 +118,7 @@ def list_folder(path: str) -> tuple[str, ...] | Unreadable:
 
 
 def parse_count(text: str) -> int | None:
-    """Read a whole number that is not negative and fits the kernel's 64 bits."""
+    """Parse an unsigned 64-bit integer, or return None."""
     text = text.strip()
     if not (text.isascii() and text.isdigit()) or len(text) > 20:
         return None
@@ -132,7 +127,7 @@ def parse_count(text: str) -> int | None:
 
 
 def parse_counts(words: Sequence[str]) -> list[int | None]:
-    """`parse_count` of each: at once where all are counts, as the kernel's long rows mostly are."""
+    """Apply `parse_count` to each word, with a fast path for valid rows."""
     row = "".join(words)
     if row.isascii() and row.isdigit() and max(map(len, words)) <= _SAFE_DIGITS:
         return list(map(int, words))
@@ -140,9 +135,9 @@ def parse_counts(words: Sequence[str]) -> list[int | None]:
 
 
 def parse_rows(pattern: re.Pattern[str], text: str) -> dict[str, int]:
-    """Names to counts, of a pattern that finds both in each row of a text."""
+    """Return the (name, count) pairs that the pattern captures."""
     names, words = tuple(zip(*pattern.findall(text), strict=True)) or ((), ())
-    counts = list(map(int, words))  # at once: hundreds of rows, each second
+    counts = list(map(int, words))  # hot path: hundreds of rows per second
     if max(counts, default=0) <= _LARGEST_COUNT:
         return dict(zip(names, counts, strict=True))
     return {
@@ -151,7 +146,7 @@ def parse_rows(pattern: re.Pattern[str], text: str) -> dict[str, int]:
 
 
 def parse_whole(text: str) -> int | None:
-    """Read a whole number of either sign."""
+    """Parse a signed integer, or return None."""
     text = text.strip()
     count = parse_count(text.removeprefix("-"))
     return -count if count is not None and text.startswith("-") else count
@@ -165,21 +160,20 @@ def read_number(path: str, parse: Callable[[str], int | None], read: ReadFile) -
     number = parse(text)
     if number is None:
         shown = repr(text.strip()[:40]) if text.strip() else "nothing"
-        return Unreadable(reason=f"{path} holds {shown} where a number belongs")
+        return Unreadable(reason=f"{path} contains {shown}, expected a number")
     return number
 
 
 WriteFile = Callable[[str, str], Unreadable | None]
-"""How one file is written: `write_text`, unless a test hands in another."""
+"""Signature of `write_text`, replaceable in tests."""
 
 
 def write_text(
-    path: str, text: str, *, forbidden: str = "is not to be written now: the driver forbids it"
+    path: str, text: str, *, forbidden: str = "is currently write-protected by the driver"
 ) -> Unreadable | None:
-    """Write a kernel file in one go; ``None`` when the kernel took it.
+    """Write a kernel file in one call; return None on success.
 
-    `forbidden` is what it means that the file can be opened and the value is not permitted: each
-    driver has its own reason for that.
+    `forbidden` is the driver-specific message for a permission error after a successful open.
     """
     try:
         descriptor = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
@@ -194,7 +188,7 @@ def write_text(
         if error.errno in (errno.EACCES, errno.EPERM):
             return Unreadable(reason=f"{path} {forbidden}", error_number=error.errno)
         if error.errno == errno.EINVAL:
-            return Unreadable(reason=f"{path} does not take this value", error_number=error.errno)
+            return Unreadable(reason=f"{path} rejected the value", error_number=error.errno)
         return explain_error(path, error)
     finally:
         os.close(descriptor)

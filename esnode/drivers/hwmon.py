@@ -1,8 +1,6 @@
-"""Temperatures, fans and power of the kernel's hwmon chips, under names that survive a reboot.
+"""Reads hwmon temperatures, fans and power, with chip names that are stable across reboots.
 
-It is its own file because three collectors read hwmon: the CPU's temperatures, the power
-sensors and everything else. It must not know which chip matters to the node; that is decided
-where readings are weighed. Source: kernel documentation, hwmon/sysfs-interface.
+Source: kernel documentation, hwmon/sysfs-interface.
 """
 
 import os
@@ -25,10 +23,10 @@ from esnode.readings.host import Absence, TemperatureReading
 from esnode.readings.power import PowerSensorReading
 
 MAX_POWER_WATTS = 100_000.0
-"""Above any single machine: such a value is a broken sensor."""
+"""Higher values indicate a broken sensor."""
 
 _COLDEST_CELSIUS, _HOTTEST_CELSIUS = -60.0, 200.0
-"""Outside of what silicon and its sensors survive; -128 and 255 are common "no value" codes."""
+"""Plausible range; -128 and 255 are common "no value" codes."""
 
 _CHANNEL = re.compile(r"(temp|power|fan)(\d+)_(input|average)")
 _KINDS = ("temp", "power", "fan")
@@ -45,7 +43,7 @@ class HwmonChip:
     """The `name` file, e.g. ``coretemp``; empty when the chip has none."""
     folder: str
     attributes: tuple[tuple[str, str], ...]
-    """(attribute, folder it lies in), sorted; old drivers keep theirs in `device/`."""
+    """Sorted (attribute, directory) pairs; old drivers use `device/`."""
 
 
 def _clean(name: str) -> str:
@@ -67,7 +65,7 @@ def name_chip(folder: str, driver: str) -> str:
 
 
 def list_chips(sysfs: str, read: ReadFile = read_text) -> tuple[HwmonChip, ...] | Unreadable:
-    """List the chips, each under a name of its own."""
+    """List the chips, with unique names."""
     base = f"{sysfs}/class/hwmon"
     names = list_folder(base)
     if isinstance(names, Unreadable):
@@ -76,10 +74,9 @@ def list_chips(sysfs: str, read: ReadFile = read_text) -> tuple[HwmonChip, ...] 
 
 
 class KeptChips:
-    """The chips of one host, looked at again only when a driver has come or gone.
+    """Caches the chip list until the hwmon directory names change.
 
-    The kernel numbers chips anew each time, so the names of their folders tell. Looking costs ten
-    times what reading the sensors does.
+    The kernel renumbers chips on driver load. A scan costs ten times as much as the sensor reads.
     """
 
     def __init__(self, sysfs: str, read: ReadFile) -> None:
@@ -89,7 +86,7 @@ class KeptChips:
         self._chips: tuple[HwmonChip, ...] | Unreadable = ()
 
     def list(self) -> tuple[HwmonChip, ...] | Unreadable:
-        """The same as `list_chips`."""
+        """Return the cached result of `list_chips`."""
         names = list_folder(f"{self._sysfs}/class/hwmon")
         if isinstance(names, Unreadable):
             self._names = None
@@ -119,13 +116,13 @@ def _open_chip(folder: str, read: ReadFile) -> HwmonChip:
 
 
 def _tell_apart(chips: Iterable[HwmonChip]) -> tuple[HwmonChip, ...]:
-    """Give chips of one device different names: by driver first, by folder at the last."""
+    """Make names unique by appending the driver name, then the directory name."""
     by_driver = _lengthen([(chip, chip.driver) for chip in chips])
     return tuple(_lengthen([(chip, os.path.basename(chip.folder)) for chip in by_driver]))
 
 
 def _lengthen(chips: list[tuple[HwmonChip, str]]) -> list[HwmonChip]:
-    """Append the given words to the names that are taken twice."""
+    """Append each suffix to its chip's name if that name is duplicated."""
     taken = Counter(chip.chip for chip, _ in chips)
     return [
         replace(chip, chip=f"{chip.chip}_{_clean(word)}".rstrip("_"))
@@ -158,7 +155,7 @@ def _read_label(paths: dict[str, str], read: ReadFile) -> str:
 
 
 def _is_set(paths: dict[str, str], suffix: str, value: int, read: ReadFile) -> bool:
-    """Whether an optional switch of the channel has the given value."""
+    """Whether an optional channel attribute has this value."""
     return suffix in paths and read_number(paths[suffix], parse_whole, read) == value
 
 
@@ -191,31 +188,31 @@ def _read_celsius(paths: dict[str, str], read: ReadFile) -> float | Unreadable:
     if _is_set(paths, "enable", 0, read):
         return Unreadable(reason="the sensor is switched off (enable is 0)")
     if _is_set(paths, "fault", 1, read):
-        return Unreadable(reason="the driver says that the sensor is broken (fault is 1)")
+        return Unreadable(reason="the driver reports a sensor fault (fault is 1)")
     return read_millidegrees(paths["input"], read)
 
 
 def _read_critical(paths: dict[str, str], read: ReadFile) -> float | None:
-    """The chip's own limit, which many chips lack and some give as 0."""
+    """Return the critical temperature, or None if it is missing or 0."""
     celsius = read_millidegrees(paths["crit"], read) if "crit" in paths else 0.0
     return None if isinstance(celsius, Unreadable) or celsius <= 0 else celsius
 
 
 def read_millidegrees(path: str, read: ReadFile = read_text) -> float | Unreadable:
-    """Read a kernel temperature, refusing what no machine can have."""
+    """Read millidegrees as degrees Celsius, rejecting implausible values."""
     number = read_number(path, parse_whole, read)
     if isinstance(number, Unreadable):
         return number
     celsius = number / 1000
     if not _COLDEST_CELSIUS <= celsius <= _HOTTEST_CELSIUS:
-        return Unreadable(reason=f"{path} says {celsius:g} degrees Celsius: not a real temperature")
+        return Unreadable(reason=f"{path} reports {celsius:g} degrees Celsius: implausible value")
     return celsius
 
 
 def read_fans(
     chip: HwmonChip, read: ReadFile = read_text
 ) -> tuple[tuple[FanReading, ...], tuple[Absence, ...]]:
-    """Read the fans of one chip. A fan that stands still says 0, and that is a reading."""
+    """Read one chip's fans. 0 RPM is a valid reading."""
     readings: list[FanReading] = []
     absent: list[Absence] = []
     for sensor, paths in _channels(chip, "fan").items():
@@ -237,9 +234,9 @@ def read_fans(
 def read_power(
     chip: HwmonChip, read: ReadFile = read_text
 ) -> tuple[tuple[PowerSensorReading, ...], tuple[Absence, ...]]:
-    """Read the power sensors of one chip: the present draw, else the meter's own average.
+    """Read one chip's power sensors, preferring instantaneous to average values.
 
-    One reading a channel, never both, so that a sum over a chip counts each channel once.
+    Each channel yields one reading, so sums do not double-count.
     """
     readings: list[PowerSensorReading] = []
     absent: list[Absence] = []
@@ -268,7 +265,7 @@ def read_power(
 
 
 def _read_draw(paths: dict[str, str], read: ReadFile) -> tuple[float, bool] | Unreadable:
-    """(watts, whether they are an average) of one channel, or why the first try failed."""
+    """Return a channel's (watts, is_average), or the first error."""
     failed: Unreadable | None = None
     for suffix in ("input", "average"):
         if suffix in paths:
@@ -285,10 +282,10 @@ def _read_microwatts(path: str, read: ReadFile) -> float | Unreadable:
         return text
     microwatts = parse_count(text)
     if microwatts is None:
-        return Unreadable(reason=f"{path} holds {text.strip()[:40]!r}, not a draw in microwatts")
+        return Unreadable(reason=f"{path} contains {text.strip()[:40]!r}, expected microwatts")
     watts = microwatts / 1e6
     if watts == 0:
-        return Unreadable(reason=f"{path} says 0 W: the meter is not measuring")
+        return Unreadable(reason=f"{path} reports 0 W: the meter is not measuring")
     if watts > MAX_POWER_WATTS:
-        return Unreadable(reason=f"{path} says {watts:g} W: more than any machine draws")
+        return Unreadable(reason=f"{path} reports {watts:g} W: implausibly high")
     return watts

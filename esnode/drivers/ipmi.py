@@ -1,9 +1,6 @@
-"""What the baseboard controller says, through the program `ipmitool`.
+"""Runs `ipmitool` with time and output limits, since a BMC can hang, and parses its output.
 
-It is its own file because two different outputs of one program are parsed here, purely, and the
-program is run here, with a bound on time and on size: a slow controller can hold it for ever.
-It must not know how often it is asked. Source for the formats: ipmitool, lib/ipmi_dcmi.c and
-lib/ipmi_sdr.c.
+Source for the formats: ipmitool, lib/ipmi_dcmi.c and lib/ipmi_sdr.c.
 """
 
 import fcntl
@@ -27,14 +24,15 @@ SENSORS_COMMAND = ("sdr", "elist", "full")
 
 MAX_TEMPERATURE_CELSIUS = 1000.0
 MAX_FAN_SPEED_RPM = 1e6
-"""No sensor of a machine comes near these: beyond them a controller makes numbers up."""
+"""Values above these limits are BMC errors."""
 
 MAX_OUTPUT_BYTES = 1 << 20
 """A controller with 500 sensors prints about 40 kB."""
 
 _SLACK_BYTES = 64 << 10
-"""The kernel may refuse a write that would cross the end as a whole, and programs write in
-blocks of up to this size: fuller than the end less one block counts as full."""
+"""The kernel may reject a whole block that crosses the end of the buffer, so a buffer within one
+block of its end counts as full.
+"""
 
 _GRACE_SECONDS = 2.0
 """How long a killed process may take to die. One that takes longer is stuck in the kernel."""
@@ -42,24 +40,24 @@ _GRACE_SECONDS = 2.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProcessOutcome:
-    """How one run of a program ended."""
+    """Result of running a program."""
 
     exit_status: int
     output: str
     errors: str
     is_overdue: bool = False
-    """It was killed at its deadline."""
+    """Killed at the deadline."""
     is_cut: bool = False
-    """It filled the space for its output."""
+    """The output reached its size limit."""
 
 
 class ProcessUnavailable(Exception):
-    """The program could not be started. The text is one line for the operator."""
+    """The program could not be started."""
 
     def __init__(self, reason: str, *, is_absent: bool = False) -> None:
         super().__init__(reason)
         self.is_absent = is_absent
-        """It is not installed."""
+        """The program is not installed."""
 
 
 RunProcess = Callable[[Sequence[str], float], ProcessOutcome]
@@ -67,7 +65,7 @@ RunProcess = Callable[[Sequence[str], float], ProcessOutcome]
 
 
 class _BoundedOutput:
-    """Memory that a process writes to as a file, and that the kernel keeps from growing."""
+    """A fixed-size memfd for a child process's output."""
 
     def __init__(self, limit_bytes: int) -> None:
         self.descriptor = os.memfd_create("output", os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
@@ -76,13 +74,13 @@ class _BoundedOutput:
         fcntl.fcntl(self.descriptor, fcntl.F_ADD_SEALS, fcntl.F_SEAL_GROW | fcntl.F_SEAL_SHRINK)
 
     def text(self) -> str:
-        """What was written: the process shares our file position, which is where it stopped."""
+        """Return the output. The shared file offset marks its end."""
         length = os.lseek(self.descriptor, 0, os.SEEK_CUR)
         written = os.pread(self.descriptor, min(length, self._limit_bytes), 0)
         return written.decode("utf-8", "backslashreplace")
 
     def is_full(self) -> bool:
-        """Whether a write must have been refused, or soon would be."""
+        """Whether the output may have been truncated."""
         return os.lseek(self.descriptor, 0, os.SEEK_CUR) > self._limit_bytes - _SLACK_BYTES
 
     def __enter__(self) -> Self:
@@ -93,7 +91,7 @@ class _BoundedOutput:
 
 
 class ProcessRunner:
-    """Runs one program at a time, each in a process group of its own that ends at its deadline."""
+    """Runs one program at a time and kills its process group at the deadline."""
 
     def __init__(
         self,
@@ -124,7 +122,7 @@ class ProcessRunner:
                 raise ProcessUnavailable(f"{command[0]} (pid {pid}) hangs and cannot be killed")
             self._stuck = None
             if self._is_closed:
-                raise ProcessUnavailable(f"{command[0]} is not started: esnode is ending")
+                raise ProcessUnavailable(f"{command[0]} was not started: esnode is shutting down")
             try:
                 with (
                     _BoundedOutput(self._max_output_bytes) as output,
@@ -138,13 +136,13 @@ class ProcessRunner:
                 ) from None
 
     def close(self) -> None:
-        """Kill the program under way, and start no other: it would outlive this process."""
+        """Kill the running program and reject new ones, so that none outlives the agent."""
         self._is_closed = True
         self._kill_running()
 
     def _kill_running(self) -> None:
         process = self._running
-        # Asked for just before, so the number is still its own.
+        # Not yet reaped, so the PID cannot have been reused.
         if process is not None and process.poll() is None:
             self._kill_group(process.pid, signal.SIGKILL)
 
@@ -165,14 +163,14 @@ class ProcessRunner:
             start_new_session=True,
         )
         self._running = process
-        if self._is_closed:  # between the look at it and the start
+        if self._is_closed:  # closed while starting
             self._kill_running()
         is_overdue = False
         try:
             process.wait(deadline_seconds)
         except subprocess.TimeoutExpired:
             is_overdue = True
-            # Not yet waited for, so its number, which is its group's too, is still its own.
+            # Not yet reaped, so the process group ID cannot have been reused.
             self._kill_group(process.pid, signal.SIGKILL)
             try:
                 process.wait(self._grace_seconds)
@@ -188,7 +186,7 @@ class ProcessRunner:
 
 
 def explain_start(program: str, error: OSError) -> str:
-    """Say in one line why a program could not be started."""
+    """Explain why a program could not be started."""
     if isinstance(error, FileNotFoundError):
         return f"{program} is not installed: install the package ipmitool, or turn ipmi off"
     if isinstance(error, PermissionError):
@@ -197,15 +195,15 @@ def explain_start(program: str, error: OSError) -> str:
 
 
 def has_no_device(outcome: ProcessOutcome) -> bool:
-    """Whether the program found no way to a controller: the host has none, or no driver for it."""
+    """Whether ipmitool found no BMC or no IPMI driver."""
     told = outcome.errors.lower()
     return "could not open device" in told and "permission denied" not in told
 
 
 def explain_exit(outcome: ProcessOutcome) -> str:
-    """Say in one line why a run gave nothing, with what would help."""
+    """Explain a failed ipmitool run, with a remedy if known."""
     said = [line.strip() for line in outcome.errors.splitlines() if line.strip()]
-    first = ascii(said[0][:160])[1:-1] if said else "it says nothing"
+    first = ascii(said[0][:160])[1:-1] if said else "no error output"
     told = outcome.errors.lower()
     if "could not open device" in told and "permission denied" in told:
         return "permission denied for /dev/ipmi0: run as root or give this user access to it"
@@ -215,7 +213,7 @@ def explain_exit(outcome: ProcessOutcome) -> str:
 
 
 def parse_value(text: str) -> float | None:
-    """Read a number as ipmitool prints it: finite, else nothing."""
+    """Parse a finite number, or return None."""
     try:
         value = float(text.replace("_", "x"))
     except ValueError:
@@ -224,11 +222,11 @@ def parse_value(text: str) -> float | None:
 
 
 def find_power_fault(watts: float) -> str | None:
-    """Why a draw cannot be a reading; nothing when it can."""
+    """Return why a power reading is implausible, or None."""
     if watts <= 0:
-        return f"the controller says {watts:g} W: it is not measuring"
+        return f"the BMC reports {watts:g} W: it is not measuring"
     if watts > MAX_POWER_WATTS:
-        return f"the controller says {watts:g} W: more than any machine draws"
+        return f"the BMC reports {watts:g} W: implausibly high"
     return None
 
 
@@ -242,10 +240,9 @@ _DCMI_LABELS = {
 
 
 def parse_dcmi(text: str) -> DcmiPowerReading | Absence:
-    """Read the answer to `dcmi power reading`.
+    """Parse the output of `dcmi power reading`.
 
-    A draw of 0 W, or one given while measurement is switched off, is no reading: controllers
-    print either for "unknown".
+    BMCs report an unknown draw as 0 W or as deactivated measurement; both become an absence.
     """
     lines = {match[1].lower(): match[2] for match in _DCMI_LINE.finditer(text)}
     values: dict[str, float | None] = {}
@@ -254,7 +251,7 @@ def parse_dcmi(text: str) -> DcmiPowerReading | Absence:
         values[key] = parse_value(number) if unit.strip() == "Watts" else None
     watts, state = values["now"], lines.get("power reading state is")
     if watts is None:
-        return Absence(what="dcmi", reason="the answer has no line with the present draw")
+        return Absence(what="dcmi", reason="the output has no instantaneous power reading")
     if state != "activated":
         shown = ascii((state or "not given")[:40])[1:-1]
         return Absence(what="dcmi", reason=f"power measurement is {shown}: {watts:g} W not used")
@@ -276,7 +273,7 @@ def _keep_draw(watts: float | None) -> float | None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SensorTable:
-    """What a table of sensors holds of draws, temperatures and fans."""
+    """Power, temperature and fan readings from a BMC sensor table."""
 
     power_sensors: tuple[PowerSensorReading, ...]
     sensors: tuple[BmcSensorReading, ...]
@@ -354,7 +351,7 @@ def _unique_names(rows: list[_Row]) -> list[str]:
 def _read_row(name: str, row: _Row) -> PowerSensorReading | BmcSensorReading | Absence | None:
     what = f"ipmi:{name}"
     if not row.value:
-        return Absence(what=what, reason=f"the controller has no reading of it ({row.status})")
+        return Absence(what=what, reason=f"the BMC has no reading for this sensor ({row.status})")
     value = parse_value(row.value)
     if value is None:
         return None
@@ -366,10 +363,12 @@ def _read_row(name: str, row: _Row) -> PowerSensorReading | BmcSensorReading | A
     if row.unit in ("degrees C", "degrees F"):
         celsius = value if row.unit == "degrees C" else (value - 32) / 1.8
         if abs(celsius) > MAX_TEMPERATURE_CELSIUS:
-            return Absence(what=what, reason=f"the controller says {celsius:g} degrees C")
+            return Absence(
+                what=what, reason=f"the BMC reports an implausible {celsius:g} degrees C"
+            )
         return BmcSensorReading(sensor=name, kind="temperature", temperature_celsius=celsius)
     if row.unit == "RPM":
         if not 0 <= value <= MAX_FAN_SPEED_RPM:
-            return Absence(what=what, reason=f"the controller says {value:g} revolutions a minute")
+            return Absence(what=what, reason=f"the BMC reports an implausible {value:g} RPM")
         return BmcSensorReading(sensor=name, kind="fan", fan_speed_rpm=value)
     return None

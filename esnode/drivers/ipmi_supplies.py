@@ -1,6 +1,5 @@
-"""The state of the power supplies, as `ipmitool sdr type 0x08` prints it.
+"""Parses power supply states from `ipmitool sdr type 0x08`.
 
-Its own file because these sensors have words and no values, and stand in a list of their own.
 Source: IPMI 2.0 specification, table 42-3 (sensor type 08h); ipmitool, lib/ipmi_sdr.c.
 """
 
@@ -10,13 +9,13 @@ SUPPLIES_COMMAND = ("sdr", "type", "0x08")
 
 _PRESENT = "presence detected"
 _FAULTS = ("failure", "ac lost", "out-of-range", "config error", "vendor mismatch")
-"""What the words for each fault hold; "predictive failure" is one."""
+"""Substrings that indicate a fault, including "predictive failure"."""
 
 
 def parse_supplies(text: str) -> tuple[SupplyReading, ...]:
-    """Every supply whose state is given: ``PS1 Status | C8h | ok | 10.1 | Presence detected``.
+    """Parse lines like ``PS1 Status | C8h | ok | 10.1 | Presence detected``.
 
-    One that says nothing at all may be an empty bay or a controller without an opinion: left out.
+    Supplies without a state, such as empty bays, are omitted.
     """
     readings: dict[str, SupplyReading] = {}
     for line in text.splitlines():

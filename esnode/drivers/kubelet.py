@@ -1,8 +1,7 @@
-"""Which pod has which device, asked of the kubelet: `v1.PodResourcesLister/List` on its socket.
+"""Minimal blocking gRPC client for the kubelet's `v1.PodResourcesLister/List`.
 
-Its own file because it speaks gRPC, as little of it as one call with an empty question needs, over
-an HTTP/2 library that is imported only where a kubelet runs. A gRPC library would weigh more than
-this agent. It blocks, and ends at its deadline. Source: gRPC over HTTP/2.
+Uses h2, imported only on nodes with a kubelet, because a gRPC library would be larger than the
+agent. Source: gRPC over HTTP/2.
 """
 
 import socket
@@ -20,19 +19,19 @@ from esnode.runtime.clock import monotonic_seconds
 
 METHOD = "/v1.PodResourcesLister/List"
 MAX_ANSWER_BYTES = 64 << 20
-"""Other exporters stop at gRPC's default of 4 MiB, which nodes with many devices pass."""
+"""Nodes with many devices exceed gRPC's default of 4 MiB."""
 
 _WINDOW_BYTES = 4 << 20
 _PREFIX_BYTES = 5
-"""Of a gRPC message: whether it is compressed, and its length in four bytes."""
+"""gRPC message prefix: a compression flag and a four-byte length."""
 
 
 def list_pod_resources(path: str, *, deadline_seconds: float) -> bytes:
-    """Ask once; the answer is a `ListPodResourcesResponse`.
+    """Return a serialized `ListPodResourcesResponse`.
 
     Raises:
-        KubeletError: it refused, said something else, or took too long.
-        OSError: the socket cannot be reached.
+        KubeletError: the call failed, timed out or returned an invalid response.
+        OSError: the socket is unreachable.
     """
     ends_at = monotonic_seconds() + deadline_seconds
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as stream:
@@ -43,7 +42,7 @@ def list_pod_resources(path: str, *, deadline_seconds: float) -> bytes:
         except TimeoutError:
             raise KubeletError(f"no answer within {deadline_seconds:g} s") from None
         except h2.exceptions.ProtocolError as error:
-            raise KubeletError(f"it does not speak HTTP/2: {type(error).__name__}") from None
+            raise KubeletError(f"HTTP/2 protocol error: {type(error).__name__}") from None
 
 
 class _Call:
@@ -81,7 +80,7 @@ class _Call:
             self._wait_at_most_to_the_end()
             received = self._socket.recv(256 << 10)
             if not received:
-                raise KubeletError("it closed the connection before its answer was whole")
+                raise KubeletError("connection closed before the response was complete")
             for event in self._http.receive_data(received):
                 self._take(event)
             self._send()
@@ -104,22 +103,22 @@ class _Call:
         elif isinstance(event, h2.events.DataReceived):
             self._body += event.data or b""
             if len(self._body) > MAX_ANSWER_BYTES:
-                raise KubeletError(f"its answer is longer than {MAX_ANSWER_BYTES} bytes")
+                raise KubeletError(f"the response is longer than {MAX_ANSWER_BYTES} bytes")
             if event.flow_controlled_length:
                 length = event.flow_controlled_length
                 self._http.acknowledge_received_data(length, event.stream_id)
         elif isinstance(event, h2.events.StreamEnded):
             self._is_over = True
         elif isinstance(event, h2.events.StreamReset | h2.events.ConnectionTerminated):
-            raise KubeletError(f"it broke the call off (HTTP/2 error {event.error_code})")
+            raise KubeletError(f"call aborted (HTTP/2 error {event.error_code})")
 
     def _message(self) -> bytes:
         status = self._headers.get("grpc-status", "")
         if status != "0":
             told = ascii(unquote(self._headers.get("grpc-message", ""))[:160])[1:-1]
             code = f"gRPC status {status}" if status else f"HTTP {self._headers.get(':status')}"
-            raise KubeletError(f"it refused: {code} {told}".rstrip())
+            raise KubeletError(f"request refused: {code} {told}".rstrip())
         length = int.from_bytes(self._body[1:_PREFIX_BYTES])
         if len(self._body) != _PREFIX_BYTES + length or self._body[0]:
-            raise KubeletError("its answer is not one plain gRPC message")
+            raise KubeletError("the response is not a single uncompressed gRPC message")
         return bytes(self._body[_PREFIX_BYTES:])

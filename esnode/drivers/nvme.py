@@ -1,8 +1,5 @@
-"""The health of NVMe drives, as each keeps it in its own SMART log.
+"""Reads NVMe SMART logs, with one call per drive and a deadline because drives can hang.
 
-Its own file because the drive itself is asked, through the kernel: it may take its time, or hang.
-So each has one call at a time, none of which is waited for past a deadline. It must not know what
-is healthy.
 Source: NVM Express Base Specification 2.0, "SMART / Health Information"; linux/nvme_ioctl.h.
 """
 
@@ -20,15 +17,16 @@ from esnode.readings.hardware import NvmeHealth
 DEADLINE_SECONDS = 1.0
 
 NEEDS_RIGHT = (
-    "the kernel gives wear, spare and media errors of a drive only to who has CAP_SYS_ADMIN, as an "
-    "agent that runs as root; else smartctl_exporter or `nvme smart-log` has them"
+    "reading drive wear, spare capacity and media errors requires CAP_SYS_ADMIN; run the agent "
+    "as root, or use smartctl_exporter or `nvme smart-log`"
 )
 
 ADMIN_COMMAND = 0xC0484E41
 """NVME_IOCTL_ADMIN_CMD."""
 _COMMAND = struct.Struct("=BBHIIIQQIIIIIIIIII")
-"""struct nvme_passthru_cmd. Its `timeout_ms` stays 0, the kernel's own: the kernel resets a drive
-that is later than that, which no reading is worth."""
+"""struct nvme_passthru_cmd. `timeout_ms` stays 0 (the default) because a timeout makes the kernel
+reset the drive.
+"""
 _GET_LOG_PAGE = 0x02
 _SMART_LOG = 0x02
 _WHOLE_DRIVE = 0xFFFFFFFF
@@ -38,18 +36,18 @@ _WARNINGS = (
     "spare_low", "temperature", "reliability_degraded", "read_only", "backup_failed",
     "persistent_memory",
 )  # fmt: skip
-"""By bit of the first byte."""
+"""Critical warning names, by bit."""
 
 Ioctl = Callable[[int, int, bytearray], int]
-"""How a command reaches a drive: `fcntl.ioctl`, unless a test hands in another."""
+"""Signature of `fcntl.ioctl`, replaceable in tests."""
 
 
 class DriveFault(Exception):
-    """A drive has no log for us; one line."""
+    """A drive rejected the SMART log request."""
 
 
 class NvmeDrives:
-    """Asks drives for their logs."""
+    """Reads the SMART logs of NVMe drives."""
 
     def __init__(
         self, *, ioctl: Ioctl = fcntl.ioctl, deadline_seconds: float = DEADLINE_SECONDS
@@ -57,10 +55,10 @@ class NvmeDrives:
         self._ioctl = ioctl
         self._calls = DeviceCalls(deadline_seconds)
         self._is_forbidden = False
-        """For good: a process gains no rights."""
+        """Permanent, since the process cannot gain privileges."""
 
     def read(self, paths: Mapping[str, str]) -> dict[str, NvmeHealth | str]:
-        """The health of each drive by its name, or why there is none. `paths` are device files."""
+        """Return health or an error message per drive. `paths` maps names to device files."""
         if self._is_forbidden:
             return dict.fromkeys(paths, NEEDS_RIGHT)
         answers = self._calls.run(
@@ -83,7 +81,7 @@ class NvmeDrives:
 
 
 def parse_health(log: bytes) -> NvmeHealth:
-    """The fields of a log of 512 bytes."""
+    """Parse a 512-byte SMART log page."""
 
     def count(offset: int) -> int:
         return int.from_bytes(log[offset : offset + 16], "little")
@@ -100,7 +98,7 @@ def parse_health(log: bytes) -> NvmeHealth:
 
 def _read_log(path: str, ioctl: Ioctl) -> bytes:
     log = ctypes.create_string_buffer(LOG_BYTES)
-    words = (LOG_BYTES // 4 - 1) << 16 | _SMART_LOG  # how many there are, less one; which log
+    words = (LOG_BYTES // 4 - 1) << 16 | _SMART_LOG  # dword count minus one, and log ID
     command = bytearray(
         _COMMAND.pack(
             *(_GET_LOG_PAGE, 0, 0, _WHOLE_DRIVE, 0, 0, 0, ctypes.addressof(log), 0, LOG_BYTES),

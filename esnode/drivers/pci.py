@@ -1,6 +1,5 @@
-"""What the kernel counts of a PCI device: errors that its port reported, and the link's state.
+"""Reads PCIe AER counters and link state from sysfs; NVML lacks them for most GPUs.
 
-Its own file because NVML does not tell these of most parts, and sysfs does of every vendor's.
 Source: kernel documentation, ABI/testing/sysfs-bus-pci-devices-aer_stats and sysfs-bus-pci.
 """
 
@@ -11,11 +10,11 @@ from esnode.readings.gpu_detail import PcieErrors
 _SEVERITIES = ("correctable", "nonfatal", "fatal")
 
 _GENERATIONS = {"2.5": 1, "5.0": 2, "8.0": 3, "16.0": 4, "32.0": 5, "64.0": 6}
-"""Gigatransfers a second, as sysfs writes them."""
+"""PCIe generation by link speed in GT/s."""
 
 
 def device_folder(sysfs: Path, pci_bus_id: str) -> Path:
-    """The device's folder. A driver may write more digits of the domain than the kernel does."""
+    """Return the device's sysfs directory, normalizing the PCI domain's width."""
     domain, _, rest = pci_bus_id.lower().partition(":")
     return sysfs / "bus/pci/devices" / f"{int(domain, 16):04x}:{rest}"
 
@@ -43,7 +42,7 @@ def read_errors(folder: Path) -> tuple[PcieErrors, ...]:
 
 
 def read_link(folder: Path, which: str) -> tuple[int | None, int | None]:
-    """Generation and lanes, ``current`` or ``max``; ``None`` for what is not there."""
+    """Return the ``current`` or ``max`` (generation, lanes), with None if unknown."""
     speed = _read_word(folder / f"{which}_link_speed")
     width = _read_word(folder / f"{which}_link_width")
     lanes = int(width) if width.isdecimal() else 0

@@ -1,7 +1,6 @@
-"""What a kubelet answers when it is asked which pod has which device.
+"""Minimal protobuf parser for the kubelet's pod resources response. Skips unknown fields.
 
-Its own file because it knows no connection: a reader of protocol buffers that skips what it does
-not know. Source: kubernetes, kubelet/pkg/apis/podresources/v1/api.proto.
+Source: kubernetes, kubelet/pkg/apis/podresources/v1/api.proto.
 """
 
 import re
@@ -10,21 +9,19 @@ from collections.abc import Iterator
 from esnode.readings.work import Allocation
 
 _DEVICE = re.compile(rb"(?:GPU|MIG)-|nvidia\d")
-"""How the device plugins of GPUs name what they give out; network cards and others do not."""
+"""Device ID prefixes used by GPU device plugins."""
 _GPU_DRIVERS = frozenset({"gpu.nvidia.com"})
 
 
 class KubeletError(Exception):
-    """No answer. The text is one line for the operator."""
+    """The kubelet request failed or its response is invalid."""
 
 
 def read_fields(message: memoryview) -> Iterator[tuple[int, memoryview]]:
-    """(number, content) of the fields that hold text or messages; numbers are passed over.
-
-    Source: protocol buffers, encoding.
+    """Yield (field number, content) for length-delimited protobuf fields, skipping others.
 
     Raises:
-        KubeletError: it is no such message.
+        KubeletError: the message is malformed.
     """
     at = 0
     while at < len(message):
@@ -35,13 +32,13 @@ def read_fields(message: memoryview) -> Iterator[tuple[int, memoryview]]:
         elif kind == 2:
             length, at = _read_varint(message, at)
             if at + length > len(message):
-                raise KubeletError("its answer is cut off")
+                raise KubeletError("the response is truncated")
             yield tag >> 3, message[at : at + length]
             at += length
         elif kind in (1, 5):
             at += 8 if kind == 1 else 4
         else:
-            raise KubeletError("its answer is no protocol buffer")
+            raise KubeletError("the response is not a protocol buffer")
 
 
 def _read_varint(message: memoryview, at: int) -> tuple[int, int]:
@@ -53,14 +50,14 @@ def _read_varint(message: memoryview, at: int) -> tuple[int, int]:
         if byte < 0x80:
             return value, at
         shift += 7
-    raise KubeletError("its answer is cut off")
+    raise KubeletError("the response is truncated")
 
 
 def parse_pod_resources(answer: bytes) -> tuple[Allocation, ...]:
-    """The GPUs that pods have; every pod that shares one is listed.
+    """Return GPU allocations, including every pod that shares a GPU.
 
     Raises:
-        KubeletError: the answer is damaged.
+        KubeletError: the response is malformed.
     """
     found: dict[Allocation, None] = {}
     for number, pod in read_fields(memoryview(answer)):

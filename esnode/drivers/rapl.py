@@ -1,8 +1,5 @@
-"""Energy counters of the processors: the powercap zones of RAPL, raw.
+"""Reads raw RAPL energy counters. Rates and wraparound are handled downstream.
 
-It is its own file because the naming of zones is a subject of its own: numbers in hexadecimal,
-twins of one package behind two interfaces, the same names under every socket. It must not know
-time: rates and wraps are worked out where readings are folded.
 Source: kernel documentation, power/powercap/powercap.
 """
 
@@ -38,14 +35,14 @@ class _Zone:
     path: str
     name: str
     outer_name: str
-    """Name of the top zone it lies in; empty for a top zone."""
+    """Name of the enclosing top-level zone; empty at the top level."""
     is_mmio: bool
 
 
 def read_zones(
     sysfs: str, read: ReadFile = read_text
 ) -> tuple[tuple[RaplZoneReading, ...], tuple[Absence, ...]]:
-    """Read every zone once; a zone that fails is an absence of its own."""
+    """Read every zone, reporting each failure as an absence."""
     base = f"{sysfs}/class/powercap"
     folders = list_folder(base)
     if isinstance(folders, Unreadable):
@@ -57,8 +54,7 @@ def read_zones(
         absent.append(Absence(what="rapl", reason=f"{base} holds no RAPL zone"))
     readings: list[RaplZoneReading] = []
     given: set[tuple[str, str]] = set()
-    # The memory-mapped interface repeats the package that the MSR interface gives, so it comes
-    # last and fills gaps only: both together would count the same joules twice.
+    # MMIO zones duplicate MSR zones, so use them only to fill gaps and avoid double counting.
     for zone in sorted(zones, key=lambda zone: zone.is_mmio):
         identity = (zone.outer_name, zone.name)
         if zone.is_mmio and identity in given:

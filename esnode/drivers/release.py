@@ -1,10 +1,7 @@
-"""Letting go of the GPUs on an operator's word, so that their driver can be unloaded.
+"""Releases the GPUs on request, so that their kernel driver can be unloaded.
 
-Its own file because closing may hang with the driver: it is waited for so long and no longer, and
-what is said in the end is what the process table says, not what was asked for. The word is kept on
-disk until it is taken back, its time is over, or the machine starts anew: an upgrade restarts
-services, and an agent that came back with the GPUs in its hands would spoil it. It must not know
-what the GPUs are used for.
+Closing may hang, so it has a timeout and the result is read from procfs. A release persists until
+it is resumed, expires or the node reboots, because upgrades often restart the agent.
 """
 
 import json
@@ -34,18 +31,18 @@ DISK_SECONDS = 2.0
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Held:
-    """How it stands with the GPUs' device files."""
+    """GPU release status."""
 
     left_seconds: float | None
-    """How long this agent keeps its hands off; None while it does not."""
+    """Time until the release ends; None if not released."""
     files: tuple[str, ...]
-    """What this agent itself has open."""
+    """Device files that the agent still has open."""
     trouble: str = ""
-    """Why an agent that starts anew will not know of it."""
+    """Why the change could not be persisted."""
 
 
 class Releasing:
-    """The GPUs of one agent, in its hands or not."""
+    """Releases and reacquires the agent's GPUs."""
 
     def __init__(
         self,
@@ -60,7 +57,7 @@ class Releasing:
         self._tell = tell
 
     async def let_go(self, seconds: float) -> Held:
-        """Close them for so long, infinity for until `take_up`; how it stands then."""
+        """Release the GPUs for `seconds` (infinity: until `take_up`) and return the status."""
         self._access.let_go(seconds)
         trouble = await self._write(partial(self._keep, seconds))
         with trio.move_on_after(CLOSE_SECONDS):
@@ -69,25 +66,25 @@ class Releasing:
                 await trio.sleep(LOOK_SECONDS)
         held = self.held(trouble)
         log.info("gpus_let_go", still_open=held.files)
-        self._tell("GPUs let go by an operator" if not held.files else "GPUs are being let go")
+        self._tell("GPUs released by an operator" if not held.files else "GPU release in progress")
         return held
 
     async def take_up(self) -> Held:
-        """Use them again; the next discovery opens them."""
+        """End the release. The next discovery reopens the GPUs."""
         trouble = await self._write(self._forget)
         self._access.take_up()
         log.info("gpus_taken_up")
-        self._tell("GPUs taken up again")
+        self._tell("GPU access resumed")
         return self.held(trouble)
 
     def held(self, trouble: str = "") -> Held:
-        """Ask the process table."""
+        """Return the status, reading open files from procfs."""
         return Held(
             left_seconds=self._access.left_seconds, files=own_device_files(), trouble=trouble
         )
 
     def recall(self) -> None:
-        """At the start, before any driver is opened: go on as the agent before was told."""
+        """Restore a persisted release. Call at startup, before opening any driver."""
         try:
             kept = json.loads(self._path.read_text())
             until = kept["until_boottime_seconds"]
@@ -105,7 +102,7 @@ class Releasing:
     async def _write(self, change: Callable[[], str]) -> str:
         with trio.move_on_after(DISK_SECONDS):
             return await trio.to_thread.run_sync(change, abandon_on_cancel=True)
-        return f"{self._path}: the disk has not answered for {DISK_SECONDS:g} s"
+        return f"{self._path}: disk I/O timed out after {DISK_SECONDS:g} s"
 
     def _keep(self, seconds: float) -> str:
         until = None if math.isinf(seconds) else boottime_seconds() + seconds

@@ -1,8 +1,7 @@
-"""What rack power did on this node: a journal for operators, and the gate's file for shells.
+"""Background writers for the power audit log and the gate file.
 
-Its own file because neither may hold up the ledger: lines wait here, and a task writes them. A disk
-that refuses loses lines, counted, and nothing else. JSON lines, mode 0600; at 4 MiB the file is
-renamed to `.1`, in the place of the one before. It must not know why anything was done.
+Neither blocks the ledger: audit lines that cannot be written are dropped and counted. The log is
+JSON lines, mode 0600, rotated to `.1` at 4 MiB.
 """
 
 import contextlib
@@ -26,7 +25,7 @@ GATE_RETRY_SECONDS = 1.0
 
 
 class PowerAudit:
-    """The journal of one node."""
+    """Buffered audit log of this node's power decisions."""
 
     def __init__(self, folder: Path, unix_clock: Callable[[], float]) -> None:
         self._folder = folder
@@ -37,7 +36,7 @@ class PowerAudit:
         self.lost_total = 0
 
     def add(self, kind: str, **fields: object) -> None:
-        """One more line."""
+        """Queue a record, dropping the oldest if the queue is full."""
         line = {"at": utc_text(self._unix_clock()), "kind": kind, **fields}
         if len(self._waiting) >= WAITING_MAX:
             self._waiting.popleft()
@@ -46,7 +45,7 @@ class PowerAudit:
         self._has_work.set()
 
     async def run(self) -> None:
-        """Write what waits, until cancelled."""
+        """Write queued records until cancelled."""
         limiter = trio.CapacityLimiter(1)
         while True:
             await self._has_work.wait()
@@ -68,7 +67,7 @@ class PowerAudit:
 
 
 async def keep_gate_file(gate: Gate, folder: Path, read_boot_id: Callable[[], str]) -> None:
-    """Write the gate's file whenever it changes, and until it says so; ends when cancelled."""
+    """Mirror the gate's state to its file, retrying failed writes, until cancelled."""
     limiter = trio.CapacityLimiter(1)
     while True:
         text = gate_document(gate, boot_id=read_boot_id())
@@ -82,7 +81,7 @@ async def keep_gate_file(gate: Gate, folder: Path, read_boot_id: Callable[[], st
 
 
 def _write_gate(folder: Path, text: str) -> bool:
-    """Replace the file; where the disk refuses, what is there is taken away: unknown is shut."""
+    """Replace the gate file. On failure, empty it so that readers treat the gate as closed."""
     path = folder / GATE_FILE
     try:
         folder.mkdir(mode=0o700, exist_ok=True)

@@ -1,9 +1,8 @@
-"""From a cap to the devices and back, over the power setter.
+"""Applies a node's cap to its devices through the power setter.
 
-Its own file because every call here may hang: each is made in a thread, none is waited for past the
-setter's own deadlines, and one is made at a time. A lowering is over when the devices say that they
-obey it, or when they have had time enough; a raise is over at once, as the cap then bounds what the
-devices do on their way. It must not know shares.
+Calls may hang, so they run in threads, bounded by the setter's deadlines. A reduction completes
+when the devices confirm it or the wait times out. A raise completes immediately, because the new
+cap also bounds the transition.
 """
 
 from collections import deque
@@ -35,21 +34,21 @@ POLL_SECONDS = 0.1
 THREADS_MAX = 8
 """More than one, because a cancelled call keeps its thread until the setter answers."""
 TOLD_MAX = 200
-"""Lines that are not told again: whoever fights over a limit finds new figures for months."""
+"""Size of the deduplication window; an external writer can cause endless distinct messages."""
 OBEY_SECONDS_MIN = 2.0
-"""For a device to take up a lower limit, however short its settle time is said to be."""
+"""Minimum wait for a device to apply a lower limit, regardless of settle time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Told:
-    """Something about the devices that people should know; an alarm, or only for the audit."""
+    """A device message for the audit log, optionally also an alarm."""
 
     line: str
     is_alarm: bool
 
 
 class PowerHardware:
-    """The caps of one machine."""
+    """Reads and writes this node's power limits."""
 
     def __init__(
         self,
@@ -67,16 +66,16 @@ class PowerHardware:
         self._tell = tell
         self._told: deque[str] = deque(maxlen=TOLD_MAX)
         self._given_up: dict[str, str] = {}
-        """What was told of each device when it was last given up."""
+        """The latest `GivenUp` message per device."""
         self.trouble: str | None = None
-        """Why the setter cannot be asked, while that is so."""
+        """The current setter error, if any."""
         self.journal_fault: str | None = None
         self.is_any_missing = False
-        """A device was silent at the last discovery, or its range is not known yet."""
+        """A device did not respond to the last discovery, or its range is unknown."""
 
     @property
     def standing(self) -> tuple[str, ...]:
-        """What is wrong with the setter and the devices now, a line each."""
+        """Current setter and device problems."""
         given_up = (
             line
             for device, line in self._given_up.items()
@@ -90,7 +89,7 @@ class PowerHardware:
         return "" if self.journal_fault is None else f"power setter: {self.journal_fault}"
 
     async def discover(self) -> tuple[str, ...]:
-        """Look for devices; why some, or all, take no limit."""
+        """Discover devices and return the reasons why any cannot be limited."""
         reply = await self._ask(ListRanges())
         self.is_any_missing = True
         if isinstance(reply, RangesListed):
@@ -102,7 +101,7 @@ class PowerHardware:
         return () if self.trouble is None else (self.trouble,)
 
     async def look(self) -> int | None:
-        """Read what the devices obey; the cap that is in force by that."""
+        """Poll device limits and return the enforced cap, or None if unknown."""
         reply = await self._ask(ReadLimits())
         if not isinstance(reply, LimitsRead):
             return None
@@ -110,7 +109,7 @@ class PowerHardware:
         for finding in findings:
             self._hear(finding)
         if any(isinstance(one, LowerAgain | CameBack) for one in findings):
-            await self.arrange("a limit was not ours any more")
+            await self.arrange("a limit was changed externally")
         return self.devices.in_force_watts
 
     async def set_cap(
@@ -121,10 +120,10 @@ class PowerHardware:
         *,
         is_overtaken: Callable[[], bool] = lambda: False,
     ) -> int | None:
-        """Bring the machine to a cap at its inlet; what is in force then, None for unknown.
+        """Apply an inlet cap and return the enforced cap, or None if unknown.
 
-        `seen` is told of each look while the devices are on their way, and when it began. Nothing
-        is waited for once a lower cap is wanted (`is_overtaken`): that one goes out at once.
+        `seen` receives the result and start time of each poll. The wait ends as soon as
+        `is_overtaken` reports that a lower cap is pending.
         """
         self.devices.cap_watts = cap_watts
         await self._order(reason)
@@ -136,7 +135,7 @@ class PowerHardware:
         return None if self.trouble is not None else self.devices.in_force_watts
 
     async def arrange(self, reason: str, source: str = "rack") -> None:
-        """Bring the devices to what they may have now, as their work or a claim has changed."""
+        """Rebalance device limits after a change in load or claims."""
         await self._order(reason, source)
 
     def _is_obeyed(self, cap_watts: int) -> bool:

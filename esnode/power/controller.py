@@ -1,12 +1,8 @@
-"""Rack power at one node, through all that its cluster's part goes through.
+"""Lifecycle of rack power control as this node joins and leaves its cluster.
 
-Its own file because an agent joins, leaves and is withdrawn while it runs, and because a node that
-never trades still shows its rack. The order is a promise: the ledgers are read, or begun, before
-operators are heard, and nothing is written to the hardware before an operator has decreed a budget
-for this rack. A machine that may hold watts is governed without a host, too, by its books alone;
-where these are of no use it is held at its lowest. Devices are looked for again and again: one that
-was silent at the start is found later, and a machine that cannot keep its cap says so. It must not
-know how a cap is kept (`governing`).
+Ledgers are loaded or created before operator commands are applied, and no limit is written before
+the rack has a budget. Without a cluster host, a node that may hold shares enforces the cap from its
+own ledger, or its lowest cap if the ledger is unusable. Device discovery repeats.
 """
 
 from collections.abc import Iterator, Mapping
@@ -33,80 +29,78 @@ from esnode.power.truncation import fit_state
 from esnode.readings.snapshot import Snapshot
 
 READ_AGAIN_SECONDS = 10.0
-"""A ledger that cannot be read now may be, once somebody has put it right."""
+"""Retry interval for an unreadable ledger, which an operator may repair."""
 
 DISCOVER_SECONDS = 60.0
 DISCOVER_SOON_SECONDS = 5.0
-"""While a device is missing or silent, or none takes a limit."""
+"""Used while a device is missing or unresponsive, or none supports limits."""
 
 ALONE = (
-    "this machine has an account of its rack's power, and takes no part in its cluster now: its "
-    "cap is not set; see `esnode cluster status`"
+    "this node has a rack power ledger but is not connected to its cluster: its cap is not set; "
+    "see `esnode cluster status`"
 )
 NOT_KEPT = (
-    "this machine holds watts of its rack, and keeps no cap: {reason}. Its rack is unprotected "
-    "until it does, or until it is retired"
+    "this node holds a rack power allocation but enforces no cap: {reason}. The rack is "
+    "unprotected until the node enforces a cap or is retired"
 )
-LET_GO = "its GPUs were let go by an operator; `esnode release --resume` takes them up again"
-HELD_ABOVE = "somebody keeps raising the limits of its GPUs above its cap: find and stop it"
-CONTESTED = "another machine goes on with this node's key, and nobody counts what that one draws"
+LET_GO = "the GPUs were released by an operator; run `esnode release --resume` to reopen them"
+HELD_ABOVE = "another program keeps raising GPU limits above the node's cap: find and stop it"
+CONTESTED = "another machine is using this node's key, and its draw is not accounted for"
 FORGETS = (
-    "{gpu}: persistence mode is off, so its limit is lost once nobody has it open, also when this "
-    "agent dies: run nvidia-persistenced, or nvidia-smi -pm 1"
+    "{gpu}: persistence mode is off, so the power limit is lost when no process has the GPU "
+    "open, such as after an agent crash: run nvidia-persistenced, or nvidia-smi -pm 1"
 )
 ALONE_SECONDS = 3.0
-"""For a host to begin, before this machine is governed without one."""
+"""Wait for the cluster host before enforcing the cap offline."""
 
 
 class Powering:
-    """Rack power at one node."""
+    """Runs this node's power governor and restarts it as cluster state changes."""
 
     def __init__(self, means: Means, hardware: MachineHardware) -> None:
         self.means = means
         self.hardware = hardware
         self._unsettable = ""
-        """Why no device takes a limit, as long as none does."""
+        """Why no device supports limits; otherwise empty."""
         self.trouble = ""
-        """Why there is no ledger to rely on."""
+        """Why the ledger is unusable; otherwise empty."""
         self.governed: Governed | None = None
         self.host: Host | None = None
         self.host_trouble = ""
-        """Why no host can begin, while that is so; empty where one has only not begun yet."""
+        """Why the cluster host cannot start; empty if it is merely still starting."""
         self._host_changed = trio.Event()
         self._life = trio.CancelScope()
         self._has_news = trio.Event()
         self._forgetting: tuple[str, ...] = ()
-        """GPUs that lose their limits once this agent is gone, a line for each."""
+        """Warnings for GPUs without persistence mode."""
         self._named: frozenset[CurrencyId] = frozenset()
-        """In which currencies this node had shares by what was on disk when its host began."""
+        """Domains in which the on-disk operator log gave this node shares at host start."""
 
     @property
     def static_reason(self) -> str:
-        """Why this node does not trade; empty where it may."""
+        """Why this node does not trade power; otherwise empty."""
         return self.means.terms.static_reason or self._unsettable
 
-    # -- the host ---------------------------------------------------------------------------------
-
     def begin(self, host: Host) -> None:
-        """A host runs from now on; what it knows now is what was on disk."""
+        """Attach a newly started cluster host, whose state is still that on disk."""
         self.host, self.host_trouble = host, ""
-        self._life.cancel()  # of a machine that was governed alone
+        self._life.cancel()  # stop the offline governor
         self.means.heard.forget()
         self.means.heard.read_charters(host, rack_currency(host))
         self._named = self._named_to(host)
         self._host_changed.set()
 
     def end(self, trouble: str = "") -> None:
-        """It runs no more, if it ever did, for this trouble; the hardware keeps its caps."""
+        """Detach the host, recording any error. Hardware limits stay in place."""
         self.host_trouble = trouble
         if self.host is None:
-            return  # who is governed alone goes on being so while a host cannot begin
+            return  # keep the offline governor running
         self.host, self.governed = None, None
         self._life.cancel()
         self._host_changed.set()
 
     def hear(self, effect: Effect) -> None:
-        """What the host's peer brings: messages of members, records of operators."""
+        """Handle a peer message, incarnation change or operator command."""
         if isinstance(effect, Deliver):
             if effect.message.channel == POWER_CHANNEL and self.governed is not None:
                 self.governed.hear_message(effect)
@@ -118,10 +112,8 @@ class Powering:
             if self.governed is not None:
                 self.governed.hear_operators()
 
-    # -- each second ------------------------------------------------------------------------------
-
     def tick(self, snapshot: Snapshot) -> None:
-        """What the machine does now."""
+        """Process a telemetry snapshot and refresh ongoing alarms."""
         host, now = self.host, self.means.clock()
         rows = [] if host is None else self.means.heard.hear_states(host, now)
         if not isinstance(self.hardware, Hardwareless):
@@ -134,7 +126,7 @@ class Powering:
             self.means.alarm(line, is_standing=True)
 
     def _standing(self) -> Iterator[str]:
-        """What is wrong now, a line each: nothing of it is shown for long once it has ended."""
+        """Yield the ongoing alarms."""
         if self.trouble:
             yield self.trouble
         not_kept = NOT_KEPT.format(reason=self.static_reason)
@@ -145,7 +137,7 @@ class Powering:
         yield from self.hardware.standing
         if self.governed is not None:
             for line in self.hardware.devices.unbounded:
-                yield f"{line}; until then nothing bounds this machine, and its gate is shut"
+                yield f"{line}; the node's draw is unbounded, so job starts are blocked"
             yield from self._forgetting
 
     def _look_after(self, devices: Devices, snapshot: Snapshot) -> None:
@@ -156,7 +148,7 @@ class Powering:
         self._forgetting = tuple(FORGETS.format(gpu=gpu) for gpu in limited if gpu in forget)
 
     def dress(self, state: NodeState) -> NodeState:
-        """The state of this node with its cap and its accounts."""
+        """Add this node's cap and ledger rows to its gossip state."""
         governed, host, now = self.governed, self.host, self.means.clock()
         state = replace(
             self._with_bounds(state),
@@ -177,7 +169,7 @@ class Powering:
 
     @property
     def unset_reason(self) -> str:
-        """Why nothing bounds this machine for good, by its own word; empty where its cap does."""
+        """Why this node's draw is not reliably capped; otherwise empty."""
         if self.host is not None and self.host.standing().is_contested:
             return CONTESTED
         if isinstance(self.hardware, Hardwareless):
@@ -190,7 +182,7 @@ class Powering:
         return next(iter((*devices.unbounded, *self._forgetting)), "")
 
     def _with_bounds(self, state: NodeState) -> NodeState:
-        """The state with what this machine can be held to, and what it can draw."""
+        """Add the node's lowest enforceable cap and maximum draw."""
         if isinstance(self.hardware, Hardwareless) or not self.hardware.devices.parts():
             return state
         devices = self.hardware.devices
@@ -200,10 +192,8 @@ class Powering:
             power_highest_watts=float(devices.highest_watts),
         )
 
-    # -- life -------------------------------------------------------------------------------------
-
     async def run(self) -> None:
-        """Govern this machine's power whenever there is a host, until cancelled."""
+        """Control this node's power until cancelled."""
         means = self.means
         async with trio.open_nursery() as nursery:
             nursery.start_soon(means.audit.run)
@@ -222,7 +212,7 @@ class Powering:
                     await self._host_changed.wait()
 
     async def _discover(self) -> None:
-        """Look for devices; a life that began without one of them ends."""
+        """Discover devices, and restart the governor if there are new ones."""
         if isinstance(self.hardware, Hardwareless):
             self._unsettable = self.hardware.reason
             return
@@ -231,9 +221,9 @@ class Powering:
         devices = self.hardware.devices
         self._unsettable = ""
         if not devices.is_any_settable:
-            self._unsettable = absent[0] if absent else "no device takes a limit"
+            self._unsettable = absent[0] if absent else "no device supports power limits"
         if self.governed is not None and len(devices.parts()) > before:
-            self.governed.end_life()  # the next one counts with all devices
+            self.governed.end_life()  # restart with all devices
         elif was_static and not self._unsettable:
             self._life.cancel()
             self._host_changed.set()
@@ -243,14 +233,14 @@ class Powering:
             due = self.means.clock() + DISCOVER_SECONDS
             while self.means.clock() < due:
                 await trio.sleep(DISCOVER_SOON_SECONDS)
-                # A GPU that falls silent now is one that nothing bounds: the rack is told soon.
+                # An unresponsive GPU is unbounded, so report it to the rack promptly.
                 is_silent = self.hardware.devices.in_force_watts is None
                 if self._unsettable or self.hardware.is_any_missing or is_silent:
                     break
             await self._discover()
 
     async def _begin_alone(self) -> None:
-        """Without a host a machine that may hold watts keeps the cap that its books say."""
+        """Without a host, enforce the cap from the local ledger if it may hold shares."""
         means = self.means
         holds_any = await means.logs.in_thread(means.logs.holds_any)
         if self.host is not None:
@@ -291,7 +281,7 @@ class Powering:
             except LedgerUnusable as error:
                 await self._wait_unusable(str(error))
                 continue
-            self._named = frozenset()  # a log may be missing now because its currency is new
+            self._named = frozenset()  # from now on, a missing log may belong to a new domain
             means.heard.read_charters(host, currency)
             if not means.heard.charters and not any(book.is_open for book in books.values()):
                 means.gate.open()
@@ -307,7 +297,7 @@ class Powering:
         self.trouble = ""
         for note in ledgers.notes:
             self.means.alarm(note)
-        # A ledger that nobody has opened is no account yet.
+        # Skip ledgers that were never started.
         begun = {one: book for one, book in ledgers.books.items() if book.incarnation}
         return begun, ledgers.is_lost
 
@@ -319,7 +309,7 @@ class Powering:
             await self._hold_lowest(line)
 
     async def _hold_lowest(self, reason: str) -> None:
-        """Hold a machine that may hold watts at its lowest, until cancelled."""
+        """Enforce the lowest cap until cancelled, if the node may hold shares."""
         means, own = self.means, None if self.host is None else self.host.keys.identity.node_id
         charters = means.heard.charters.values()
         may_hold = bool(charters) or await means.logs.in_thread(means.logs.holds_any)
@@ -329,7 +319,7 @@ class Powering:
         await trio.sleep_forever()
 
     def _say_not_kept(self) -> None:
-        """An account and no cap: no work is to be started here."""
+        """Raise an alarm and close the gate: the node has a ledger but cannot enforce a cap."""
         line = NOT_KEPT.format(reason=self.static_reason)
         self.means.alarm(line, is_standing=True)
         self.means.gate.close(line, is_governed=True)
@@ -351,7 +341,7 @@ class Powering:
             self.governed = None
 
     async def _watch(self, host: Host | Alone, currency: CurrencyId, *, is_once: bool) -> None:
-        """Only listen to operators; until they decree something where that is asked."""
+        """Follow the operator log. With `is_once`, return when a budget exists."""
         while True:
             await self._has_news.wait()
             self._has_news = trio.Event()
@@ -360,7 +350,7 @@ class Powering:
                 return
 
     def _named_to(self, host: Host) -> frozenset[CurrencyId]:
-        """In which currencies operators had given shares to this node before this life."""
+        """Return the domains whose genesis gave this node shares."""
         own = host.keys.identity.node_id
         return frozenset(
             currency
@@ -370,5 +360,5 @@ class Powering:
 
 
 def rack_currency(host: Host | Alone) -> CurrencyId:
-    """What every machine of the rack of this node is under."""
+    """Return the power domain of this node's rack."""
     return CurrencyId(f"rack:{host.keys.identity.rack}")

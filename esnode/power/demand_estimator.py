@@ -1,8 +1,4 @@
-"""What this machine could use of its rack's power, from its snapshots.
-
-Its own file because demand is folded over time, beside the caps and apart from them. It must not
-know shares.
-"""
+"""Estimates this node's power demand from telemetry."""
 
 from collections.abc import Callable
 
@@ -22,26 +18,26 @@ from esnode.readings.snapshot import Snapshot
 
 
 class Wishes:
-    """The demand of one machine."""
+    """Tracks the node's draw and estimates its demand."""
 
     def __init__(self, priority: int = 1, promised_watts: Callable[[], int] = lambda: 0) -> None:
         self._priority = priority
         self._demand = Demand()
         self._learning = Learning()
         self.promised_watts = promised_watts
-        """What work here must be able to draw beyond the lowest limits of the devices."""
+        """Power reserved for jobs above the devices' minimum limits."""
         self.draw = NodeDraw(watts=None, source="", is_estimated=True)
         self._besides_watts: float | None = None
-        """What everything without a limit draws, by meter and devices of one moment."""
+        """Uncapped load, from simultaneous meter and device readings."""
         self._kept: tuple[int, float] | None = None
-        """The cap that is in force and has settled, and since when that is known."""
+        """The settled cap and when it was first observed."""
 
     def take(
         self, snapshot: Snapshot, devices: Devices, *, is_settled: bool, now: float
     ) -> tuple[str, ...]:
-        """What the machine does now; devices that draw more than they may, a line for each, once.
+        """Process a snapshot and return new alarms for devices that exceed their limits.
 
-        `is_settled` while its cap is in force for long enough.
+        `is_settled` means that the cap has been enforced for the settle time.
         """
         devices.saw_gpus(gpus_without_limit(snapshot))
         lines = devices.loaded(device_loads(snapshot), now)
@@ -65,7 +61,7 @@ class Wishes:
         return lines
 
     def _draw_now_watts(self, devices: Devices) -> float | None:
-        """What the machine draws now: devices are asked far more often than meters."""
+        """Estimate the current draw from device readings, which are fresher than the meter's."""
         names = [part.range.device for part in devices.parts()]
         devices_watts = devices.draws.newest_watts(names)
         if devices_watts is None or self._besides_watts is None:
@@ -73,8 +69,8 @@ class Wishes:
         return devices.efficiency.wall_watts(devices_watts + self._besides_watts)
 
     def wants(self, devices: Devices, floor_watts: int, *, is_short: bool, now: float) -> Wants:
-        """The same as what the rack is told; all above the floor of the slot."""
-        usable_watts = maximum_watts(devices.parts(), devices.chassis)  # as they are held down now
+        """Return the demand to report to the rack, in watts above the slot's floor."""
+        usable_watts = maximum_watts(devices.parts(), devices.chassis)  # under current claims
         maximum = max(0, usable_watts - floor_watts)
         parts = devices.parts()
         loads = devices.draws.loads(part.range.device for part in parts)

@@ -1,8 +1,4 @@
-"""What rack power has at hand on this machine, and the words that its parts use for it.
-
-Its own file so that the life of a governed node and the comings and goings of its cluster are two
-files that share these. It must not know either.
-"""
+"""Settings and services shared by the power controller and governor."""
 
 import random
 from collections import Counter
@@ -23,26 +19,26 @@ log = structlog.get_logger("esnode.power")
 
 ALARMS_MAX = 50
 SHOWN_SECONDS = 3600.0
-"""For what has happened and is over: operators who look an hour later have the audit."""
+"""How long a one-off alarm is shown; it remains in the audit log."""
 STANDING_SECONDS = 5.0
-"""For what goes on: whoever sees it says so again each second."""
+"""How long an ongoing alarm is shown unless refreshed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PowerTerms:
-    """What the operator of this machine chose."""
+    """Per-node power settings."""
 
     settle_seconds: float
     priority: int = 1
     limit_watts: int | None = None
     static_reason: str = ""
-    """Why this node never trades; empty where it may."""
+    """Why this node never trades power; otherwise empty."""
     is_observing: bool = False
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Means:
-    """Everything that outlives one life of the cluster's part."""
+    """Services and state that outlive governor restarts."""
 
     terms: PowerTerms
     gate: Gate
@@ -51,28 +47,27 @@ class Means:
     clock: Callable[[], float]
     rng: random.Random
     read_boot_id: Callable[[], str]
-    """Of the machine whose power it is: a simulated one starts anew by itself."""
+    """Injected because a simulated machine reboots independently of its host."""
     tell: Callable[[str], None] = lambda line: None
-    """Told what operators should look at, one line each."""
+    """Receives alarms."""
     is_let_go: Callable[[], bool] = lambda: False
-    """Whether the GPUs are out of this agent's hands, on an operator's word. Their driver may be
-    unloaded then, and the next one knows nothing of their limits."""
+    """Whether an operator released the GPUs. A driver reload may then reset their limits."""
     wishes: Wishes = field(default_factory=Wishes)
     heard: Heard = field(default_factory=Heard)
     counts: Counter[str] = field(default_factory=Counter)
     _alarms: dict[str, float] = field(default_factory=dict)
-    """Each line with the time until which it is shown."""
+    """Expiry time by message."""
 
     @property
     def alarms(self) -> tuple[str, ...]:
-        """What operators should look at now, the latest last."""
+        """Active alarms, newest last."""
         now = self.clock()
         return tuple(line for line, until in self._alarms.items() if now < until)
 
     def alarm(self, line: str, *, is_standing: bool = False) -> None:
-        """Something that operators should look at; said once while it is shown.
+        """Raise an alarm, emitting it only if it is not already active.
 
-        What stands is to be said again each second: it is gone soon after its cause.
+        An ongoing (`is_standing`) alarm expires quickly and must be raised again every second.
         """
         known = self.alarms
         until = self.clock() + (STANDING_SECONDS if is_standing else SHOWN_SECONDS)
@@ -89,7 +84,7 @@ class Means:
 
 @dataclass(slots=True, eq=False)
 class Hardwareless:
-    """Why there is nothing to govern on this machine."""
+    """Placeholder for a node without controllable power hardware."""
 
     reason: str
 

@@ -1,7 +1,4 @@
-"""What people are shown of one limited device.
-
-Its own file because it is read by whoever tells of devices, who has no use for how they are held.
-"""
+"""Read-only view of a power-limited device."""
 
 from cluster.base.structs import dataclass
 from esnode.readings.limits import LimitRange
@@ -9,14 +6,14 @@ from esnode.readings.limits import LimitRange
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeviceView:
-    """One device, for people."""
+    """A device's power limit and draw, for display."""
 
     range: LimitRange
     enforced_watts: int | None
     draw_watts: float | None
     set_by: str
-    """``esnode``, ``other``, ``default``, or ``unknown`` where it does not say what it obeys."""
+    """``esnode``, ``other``, ``default``, or ``unknown`` if the limit is unreadable."""
     is_given_up: bool
     is_refusing: bool
-    """It takes no raise: what it cannot have goes to the others."""
+    """The device rejects raises, so its unused power goes to other devices."""
     refusal: str

@@ -1,10 +1,9 @@
-"""The limited devices of this machine: what is in force, what may still show, what to write next.
+"""Tracks device power limits and plans the next writes. No I/O.
 
-Pure; `now` is handed in. Its own file because it keeps one promise for the core: a cap that is said
-to be in force bounds all that the devices can draw together, also while limits move. So a device is
-raised only as far as the highest limits of the last settle time of all devices leave room under
-the cap: after a lowering of another it waits. Limits that fill a cap only in part count as the
-whole cap. It must not know how devices are asked, nor who wants the cap.
+Invariant: the cap reported as enforced bounds the combined draw, even while limits change. Each
+device counts at its highest limit within the last settle time, and a raise must fit under the cap
+on that basis, so it waits for other devices' reductions to settle. Limits that use only part of the
+cap are reported as the whole cap.
 """
 
 from collections.abc import Iterable, Mapping
@@ -31,7 +30,7 @@ from esnode.readings.limits import EnforcedLimit, Limit, LimitOutcome, LimitRang
 
 
 class Devices:
-    """All limited devices of one machine."""
+    """State of all power-limited devices on this node."""
 
     def __init__(
         self,
@@ -40,7 +39,7 @@ class Devices:
         rest_watts: int | None,
         efficiency: Efficiency = EFFICIENCY,
     ) -> None:
-        """Begin; `rest_watts` is an operator's figure for everything without a limit."""
+        """`rest_watts` is the configured maximum uncapped load, if any."""
         self.settle_seconds = settle_seconds
         self.efficiency = efficiency
         self._besides = Besides(rest_watts, efficiency)
@@ -54,71 +53,69 @@ class Devices:
         self._gpus: Mapping[str, bool] = {}
         self._lost: Mapping[str, str] = {}
         self._claims: dict[tuple[Source, str], Claim] = {}
-        self.weights: Mapping[str, int] = {}  # in what is short; those not named weigh 1
+        self.weights: Mapping[str, int] = {}  # share under contention; default 1
         self.cap_watts: int | None = None
-        """What was last asked for, of the whole machine at its inlet."""
+        """The last requested node cap, at the inlet."""
         self.lowered_seconds: float | None = None
-        """When a device has last taken a lower limit, as far as that is known; else was seen to."""
+        """When a device last accepted a lower limit, or was first seen with one."""
         self.is_raise_waiting = False
-        """A device could be raised once another has settled."""
+        """A raise is waiting for another device to settle."""
 
     def claim(self, source: Source, claims: Mapping[str, Claim]) -> None:
-        """All that a source holds down now, by device; what it held before and does not is free.
+        """Replace all of a source's claims.
 
-        Without a cap a device that is claimed is set to what its claims leave, up or down, and no
-        other is touched: so whoever claims never asks for more than was there before.
+        Without a node cap, only claimed devices are written, and they move up or down to the claim.
+        A source must therefore never claim more than the original limit.
         """
         others = {key: claim for key, claim in self._claims.items() if key[0] is not source}
         self._claims = others | {(source, device): claim for device, claim in claims.items()}
 
-    # -- what is there ----------------------------------------------------------------------------
-
     def found(self, ranges: Iterable[LimitRange], *, lost: Mapping[str, str] | None = None) -> None:
-        """These take limits, GPUs are lost for these reasons; who was found stays: it draws."""
+        """Record discovery results. Devices are never dropped: lost ones may still draw power."""
         self._lost = lost or {}
         self._ranges = self._ranges | {one.device: one for one in ranges}
         if self._ranges:
             self._besides.count_gpus(sum(one.kind == "gpu" for one in self._ranges.values()))
 
     def saw_gpus(self, gpus: Mapping[str, bool]) -> None:
-        """The GPUs that this machine has; for each, whether it says that it takes no limit."""
+        """Record all GPUs, each mapped to whether it reports that limits are unsupported."""
         self._gpus = gpus
 
     @property
     def unbounded(self) -> tuple[str, ...]:
-        """GPUs that nothing bounds, a line for each: so nothing bounds the machine."""
-        lost = (f"{gpu}: does not answer ({why})" for gpu, why in self._lost.items())
+        """One message per GPU with unbounded draw. Any such GPU leaves the node unbounded."""
+        lost = (f"{gpu}: not responding ({why})" for gpu, why in self._lost.items())
         return (*lost, *self._besides.uncounted(self._gpus, self._ranges))
 
     @property
     def is_any_settable(self) -> bool:
-        """Whether this machine can hold a cap at all."""
+        """Whether any device accepts a limit."""
         return any(part.is_settable for part in self.parts())
 
     @property
     def rest(self) -> Rest:
-        """What the meter shows besides the devices."""
+        """The meter-based estimate of uncapped load."""
         return self._besides.rest
 
     @property
     def chassis(self) -> Chassis:
-        """Everything without a limit, at its most."""
+        """Maximum uncapped load and power supply efficiency."""
         return self._besides.chassis
 
     @property
     def lowest_watts(self) -> int:
-        """The lowest cap that this machine can keep, also while fans and processors work hard."""
+        """Lowest enforceable cap, allowing for fans and CPUs at full load."""
         return floor_watts(self.parts(), self.chassis)
 
     @property
     def highest_watts(self) -> int:
-        """What this machine can draw at most, also once nobody of this agent claims any more."""
+        """Maximum node draw, ignoring this agent's claims."""
         free = tuple(self._part(one, is_free=True) for one in self._ranges.values())
         return maximum_watts(free, self.chassis)
 
     @property
     def in_force_watts(self) -> int | None:
-        """The cap that bounds the draw by what the devices obey now; None while one is unknown."""
+        """The cap that current device limits enforce; None if any limit is unknown."""
         bound = None if self.unbounded else bound_watts(self.parts(), self.chassis)
         if bound is None or self.cap_watts is None:
             return bound
@@ -126,12 +123,12 @@ class Devices:
 
     @property
     def is_held_above(self) -> bool:
-        """Whether somebody keeps devices so high that the others cannot make room for them."""
+        """Whether an external writer holds devices too high for the others to compensate."""
         given_up = any(map(self.foreign.is_given_up, self._ranges))
         return given_up and self.cap_watts is not None and self.lowest_watts > self.cap_watts
 
     def drawn_watts(self, now: float) -> int | None:
-        """What the machine may draw by devices that do not keep their limits; None where all do."""
+        """Bound the draw, counting noncompliant devices as measured; None if all comply."""
         drawn = {device: self.draws.obedience.drawn_watts(device, now) for device in self._ranges}
         if not any(drawn.values()):
             return None
@@ -145,11 +142,11 @@ class Devices:
 
     @property
     def is_draw_measured(self) -> bool:
-        """Whether each device was seen to draw no more than its limit since it has it."""
+        """Whether a reading confirms that every device respects its current limit."""
         return bool(self._ranges) and all(map(self.draws.obedience.is_measured, self._ranges))
 
     def views(self) -> tuple[DeviceView, ...]:
-        """The devices, for people."""
+        """Return the devices' state for display."""
         return tuple(
             DeviceView(
                 range=limits,
@@ -163,10 +160,8 @@ class Devices:
             for device, limits in self._ranges.items()
         )
 
-    # -- what comes in ----------------------------------------------------------------------------
-
     def seen(self, limits: Iterable[EnforcedLimit], now: float) -> tuple[Finding, ...]:
-        """Take in what the devices obey; what is new about other writers."""
+        """Record polled limits and return new findings about external writers."""
         known = [one for one in limits if one.device in self._ranges]
         for one in known:
             self._note_peak(one.device, self.may_show(one.device), now)
@@ -178,18 +173,18 @@ class Devices:
         return self.foreign.judge(known, now)
 
     def asked(self, limits: Iterable[Limit], now: float) -> None:
-        """These are about to be written: what goes up may show from now on."""
+        """Record limits about to be written. Raises count from this moment."""
         for limit in limits:
             self._note_peak(limit.device, limit.watts, now)
             self._note_peak(limit.device, self.may_show(limit.device), now)
             self.foreign.asked(limit.device, limit.watts)
 
     def answered(self, outcomes: Iterable[LimitOutcome], now: float) -> None:
-        """What came of a write."""
+        """Record the outcomes of a write."""
         for outcome in outcomes:
             device, before = outcome.device, self._limits.get(outcome.device)
             shows = self.may_show(device)
-            self._note_peak(device, shows, now)  # it may have come down only now
+            self._note_peak(device, shows, now)  # the old limit may have applied until now
             is_raise = shows is not None and outcome.asked_watts > shows
             if isinstance(outcome, LimitRefused):
                 self._refusals[device] = outcome
@@ -216,27 +211,25 @@ class Devices:
             self.draws.obedience.limited(device, self.may_show(device), now)
 
     def release(self) -> None:
-        """An operator has taken the devices: what others did to them no longer counts."""
+        """Forget external writes because an operator released the devices."""
         for device in self._ranges:
             self.foreign.release(device)
 
     def loaded(self, loads: Mapping[str, DeviceLoad], now: float) -> tuple[str, ...]:
-        """What the devices do; who does not keep its limit, a line for each, once."""
+        """Record device loads and return new alarms for exceeded limits."""
         return self.draws.loaded(loads, now)
 
     @property
     def devices_watts(self) -> float | None:
-        """What all of them drew by the last snapshot; None when one does not say."""
+        """Total device draw in the last snapshot; None if any is unknown."""
         return self.draws.told_watts(self._ranges)
 
-    # -- what to write ----------------------------------------------------------------------------
-
     def parts(self) -> tuple[NodePart, ...]:
-        """The devices as the split sees them."""
+        """Return the devices as input for `split`."""
         return tuple(map(self._part, self._ranges.values()))
 
     def plan(self, now: float) -> tuple[Limit, ...]:
-        """What may be written now to bring the limits to the cap."""
+        """Return the limits that can safely be written now to approach the cap."""
         self.is_raise_waiting = False
         if self.cap_watts is None:
             return self._claimed(now)
@@ -254,17 +247,17 @@ class Devices:
             if shows is not None and limit.watts >= shows:
                 if self._raises.is_resting(limit.device, now):
                     continue
-                if self._raises.is_to_try(limit.device, now):  # so small a change is else none
+                if self._raises.is_to_try(limit.device, now):  # bypass the deadband
                     limit = replace(limit, watts=shows + TRY_WATTS)
             if shows is None:
                 wanted.append(self._set_unseen(limit, room + self._peak(limit.device, now)))
             elif limit.watts < shows:
                 wanted.append(limit)
             elif limit.watts == shows and self.foreign.ours_watts(limit.device) is None:
-                wanted.append(limit)  # of an earlier life, or of somebody else: ours from now on
+                wanted.append(limit)  # rewrite a pre-existing limit to take ownership
             elif limit.watts > shows:
                 more = max(0, limit.watts - self._peak(limit.device, now))
-                if more > room:  # also where it may have had as much: so may the others
+                if more > room:  # even within its own peak: others may be at theirs
                     self.is_raise_waiting = True
                     continue
                 room -= more
@@ -272,12 +265,12 @@ class Devices:
         return (*wanted, *self._lowered_again(self.cap_watts))
 
     def _set_unseen(self, limit: Limit, room_watts: int) -> Limit:
-        """For a device whose limit is unknown: ours again, and more only if there is room."""
+        """For an unreadable device, exceed our last limit only if there is headroom."""
         ours = self.foreign.ours_watts(limit.device) or self._ranges[limit.device].minimum_watts
         return replace(limit, watts=min(limit.watts, max(ours, room_watts)))
 
     def _lowered_again(self, cap_watts: int) -> list[Limit]:
-        """Given-up devices whose turn it is: to what they would have if they were obeyed."""
+        """Return the periodic reductions due for contested devices, at their normal split."""
         if not any(map(self.foreign.is_to_lower, self._ranges)):
             return []
         free = tuple(self._part(one, is_obeyed=True) for one in self._ranges.values())
@@ -289,7 +282,7 @@ class Devices:
         ]
 
     def _claimed(self, now: float) -> tuple[Limit, ...]:
-        """Without a cap: the limits of claimed devices alone."""
+        """Return limits for claimed devices only, for use without a node cap."""
         wanted: list[Limit] = []
         for device in dict.fromkeys(device for _, device in self._claims):
             limits, claim = self._ranges.get(device), arbitrate(self._claims_on(device))
@@ -303,12 +296,10 @@ class Devices:
             ):
                 continue
             if watts == shows and self.foreign.ours_watts(device) is not None:
-                continue  # of an earlier life it is written again: ours, so another's is noticed
+                continue  # skip only limits we wrote, so that external changes are detected
             if not (is_raise and self._raises.is_resting(device, now)):
                 wanted.append(Limit(device=device, watts=watts))
         return tuple(wanted)
-
-    # -- machinery --------------------------------------------------------------------------------
 
     def _part(
         self, limits: LimitRange, *, is_free: bool = False, is_obeyed: bool = False
@@ -320,7 +311,7 @@ class Devices:
         demand = None if load is None or load.is_capped else load.draw_watts
         if (self.foreign.is_given_up(device) and not is_obeyed) or is_locked:
             found = max(limits.minimum_watts, self._enforced(device) or limits.maximum_watts)
-            raised = self.foreign.raised_watts(device)  # it may be there again at any moment
+            raised = self.foreign.raised_watts(device)  # may be set again at any moment
             shows = self.may_show(device) or limits.maximum_watts
             most = limits.maximum_watts if is_locked else max(found, raised, shows)
             counted = replace(limits, maximum_watts=max(limits.minimum_watts, most))
@@ -336,21 +327,21 @@ class Devices:
         )
 
     def _claims_on(self, device: str, *, is_free: bool = False) -> list[Claim]:
-        """Who holds it down: those of this agent, another writer, its own refusal to go up."""
+        """Return claims from this agent, external writers and the device's rejected raises."""
         ours = () if is_free else self._claims.items()
         claims = [claim for (_, claimed), claim in ours if claimed == device]
         if (foreign := self._foreign_ceiling_watts(device)) is not None:
-            claims.append(Claim(source=Source.OTHER, watts=foreign))  # a lower one is respected
+            claims.append(Claim(source=Source.OTHER, watts=foreign))  # respect a lower limit
         shows = self.may_show(device)
         if shows is not None and self._raises.is_refusing(device):
             claims.append(Claim(source=Source.DEVICE, watts=shows + TRY_WATTS))
         return claims
 
     def _foreign_ceiling_watts(self, device: str) -> int | None:
-        """What somebody else leaves of it.
+        """Return the ceiling imposed by an external writer, if any.
 
-        Out-of-band, our own request is written down to a watt above: lower requests bound the
-        device when the ceiling is let go, and the watt tells that it was.
+        For an out-of-band ceiling, request one watt more: the request bounds the device when the
+        ceiling is lifted, and the extra watt reveals that it was.
         """
         ceiling = self.foreign.ceiling_watts(device)
         if ceiling is None or not self.foreign.is_ceiling_out_of_band(device):
@@ -362,7 +353,7 @@ class Devices:
         return None if limit is None else limit.enforced_watts
 
     def may_show(self, device: str) -> int | None:
-        """The highest limit that the device obeys or is on its way to; None for unknown."""
+        """Return the higher of the enforced and pending limits, or None if unknown."""
         limit = self._limits.get(device)
         return None if limit is None else limit.shows_watts
 
@@ -373,7 +364,7 @@ class Devices:
         self._peaks[device] = [*kept, (now + self.settle_seconds, watts)]
 
     def _peak(self, device: str, now: float) -> int:
-        """The highest limit that may show in the draw."""
+        """Return the highest limit that may still affect the draw."""
         shows = self.may_show(device)
         if shows is None:
             shows = self._ranges[device].maximum_watts
@@ -386,7 +377,7 @@ class Devices:
         is_others = self.foreign.is_given_up(device) or self.foreign.ceiling_watts(device)
         if not is_others and self.foreign.ours_watts(device) in (
             limit.enforced_watts,
-            limit.requested_watts,  # on its way there
+            limit.requested_watts,  # still being applied
         ):
             return "esnode"
         return "default" if limit.enforced_watts == limits.default_watts else "other"

@@ -1,9 +1,7 @@
-"""What the limited devices of this machine draw: by every look at their limits, and by snapshots.
+"""Tracks device draw from limit polls (five per second) and telemetry snapshots.
 
-Pure; `now` is handed in. Its own file because looks come five times a second and snapshots when
-metrics are collected: what is decided follows the newest, and what is compared with the machine's
-own meter is of the snapshot, which reads both at one moment. Devices that say nothing of their draw
-at a look are known by snapshots alone. It must not know caps.
+Decisions use polls if a device reports its draw in them. Comparisons with the node meter use
+snapshots, which sample meter and devices together.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -14,41 +12,42 @@ from esnode.power.limits.settling import Settling
 from esnode.readings.limits import EnforcedLimit
 
 LOOK_SECONDS_MAX = 2.0
-"""A look that is older says no more than a snapshot."""
+"""Fall back to the snapshot when the last poll is older than this."""
 PEAK_SECONDS = 0.3
-"""A pause of a job that is shorter is none: what a device drew before it counts. Work waits for
-data and for other ranks all the time, and watts that were let go take seconds to come back."""
+"""Peak-hold window. Jobs often stall briefly on data or other ranks, and released power takes
+seconds to regain.
+"""
 NEWS_WATTS = 25.0
-"""By so much a draw has to move for anybody to be told before the next second."""
+"""A larger change in draw triggers an immediate demand update."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeviceLoad:
-    """What one device does."""
+    """A device's draw and throttle state."""
 
     draw_watts: float | None
     is_capped: bool | None
-    """Whether its limit holds it back; None where it does not say."""
+    """Whether the power limit is throttling the device; None if unknown."""
     age_seconds: float | None = None
-    """Of the draw; None where that is not known."""
+    """Age of the draw reading; None if unknown."""
 
 
 class Draws:
-    """The draws of all devices, and whether they follow the limits."""
+    """Tracks each device's draw and its compliance with limits."""
 
     def __init__(self, settle_seconds: float) -> None:
         self.settling = Settling()
         self.obedience = Obedience(settle_seconds)
         self.told: Mapping[str, DeviceLoad] = {}
-        """By the newest snapshot."""
+        """Loads from the latest snapshot."""
         self._looked: dict[str, list[tuple[DeviceLoad, float]]] = {}
         self._known: dict[str, DeviceLoad] = {}
-        """What was there when `has_news` was asked for the last time."""
+        """Loads as last reported by `has_news`."""
         self._lines: list[str] = []
         self._now_seconds = 0.0
 
     def seen(self, limits: Iterable[EnforcedLimit], now: float) -> None:
-        """What devices say at a look."""
+        """Record draws from a limit poll."""
         self._now_seconds = now
         draws: dict[str, tuple[float, float]] = {}
         for one in limits:
@@ -66,7 +65,7 @@ class Draws:
         self._judge(draws, now)
 
     def loaded(self, loads: Mapping[str, DeviceLoad], now: float) -> tuple[str, ...]:
-        """What a snapshot says; who does not keep its limit, a line for each, once."""
+        """Record draws from a snapshot and return new alarms for exceeded limits."""
         self.told, self._now_seconds = loads, now
         draws = {
             device: (load.draw_watts, load.age_seconds)
@@ -80,7 +79,7 @@ class Draws:
         return lines
 
     def newest(self, device: str) -> DeviceLoad | None:
-        """What a device does now, as far as anybody knows."""
+        """Return the device's current load, or None if unknown."""
         if not self._is_looked(device):
             return self.told.get(device)
         loads = [load for load, _ in self._looked[device]]
@@ -93,20 +92,20 @@ class Draws:
         )
 
     def loads(self, devices: Iterable[str]) -> dict[str, DeviceLoad]:
-        """The same of several, but for those of whom nothing is known."""
+        """Return current loads, omitting devices without data."""
         loads = {device: self.newest(device) for device in devices}
         return {device: load for device, load in loads.items() if load is not None}
 
     def told_watts(self, devices: Iterable[str]) -> float | None:
-        """What they drew together by the last snapshot; None when one does not say."""
+        """Return the total draw in the last snapshot, or None if any is unknown."""
         return _sum([self.told.get(device) for device in devices])
 
     def newest_watts(self, devices: Iterable[str]) -> float | None:
-        """What they draw together now; None when one does not say."""
+        """Return the current total draw, or None if any is unknown."""
         return _sum([self.newest(device) for device in devices])
 
     def has_news(self) -> bool:
-        """Whether a device was held back or let go, or draws far more or less, since last asked."""
+        """Whether any device's throttle state or draw changed notably since last reported."""
         is_new = False
         for device, load in self.loads(self._looked).items():
             known = self._known.get(device)

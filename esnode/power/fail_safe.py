@@ -1,8 +1,6 @@
-"""A machine whose account cannot be relied on, or not kept: what its hardware is held to meanwhile.
+"""Fail-safe cap for a node that may hold shares but cannot use its ledger.
 
-Its own file because this is not governing: no share says what may be drawn, so nothing above the
-lowest may be, and after a reboot the devices are at their defaults. Only machines that may hold
-watts of a rack are held. It must not know why the account is of no use.
+With an unknown allocation only the lowest cap is safe, and a reboot resets devices to defaults.
 """
 
 import trio
@@ -10,11 +8,11 @@ import trio
 from esnode.power.cap_writer import PowerHardware
 
 HOLD_SECONDS = 1.0
-"""Between two looks: what somebody raised, or a driver that was loaded anew, is lowered again."""
+"""Interval for reapplying the cap, to undo external raises and driver reloads."""
 
 
 async def hold_lowest(hardware: PowerHardware, floor_watts: int | None, reason: str) -> None:
-    """Keep the machine at the lowest that it can keep, or at its slot's floor, until cancelled."""
+    """Enforce the lower of the node's lowest cap and its slot's floor, until cancelled."""
     devices = hardware.devices
     while True:
         await hardware.look()
@@ -25,9 +23,9 @@ async def hold_lowest(hardware: PowerHardware, floor_watts: int | None, reason: 
 
 
 def _ignore(in_force_watts: int | None, begun: float) -> None:
-    """Nobody asks what is in force: nothing is given away, and the gate is shut."""
+    """Discard a poll result: no shares are traded and the gate is closed."""
 
 
 def _is_true() -> bool:
-    """The next round looks whether it is obeyed."""
+    """Skip the wait for confirmation; the next iteration checks again."""
     return True

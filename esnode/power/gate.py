@@ -1,8 +1,6 @@
-"""The gate of work: whether anything new may be started on this machine.
+"""The power gate blocks new workloads until the node's draw is known to be within its cap.
 
-Its own file because whoever starts work (jobs, the simulated load, a unit at boot) waits here, and
-only rack power opens and closes it: work runs only while it is known that the draw is bounded as it
-has to be. It must not know why.
+Jobs, simulated loads and boot-time units wait on the gate. Only rack power changes it.
 """
 
 import json
@@ -12,13 +10,13 @@ from typing import Protocol
 import trio
 
 FOLDER = "power"
-"""In the state folder."""
+"""Relative to the state directory."""
 FILE = "gate.json"
 SCHEMA = "esnode.power_gate/1"
 
 
 class WorkloadGate(Protocol):
-    """What whoever starts work may ask."""
+    """Read-only interface to the power gate."""
 
     @property
     def is_open(self) -> bool:
@@ -27,7 +25,7 @@ class WorkloadGate(Protocol):
 
     @property
     def reason(self) -> str:
-        """Why not, in one line; empty while it is open."""
+        """Why the gate is closed; empty if open."""
         ...
 
     async def wait_open(self) -> None:
@@ -36,12 +34,12 @@ class WorkloadGate(Protocol):
 
 
 class Gate:
-    """The one gate of an agent; closed until somebody knows better."""
+    """The agent's power gate, initially closed."""
 
-    def __init__(self, reason: str = "this agent has just begun") -> None:
+    def __init__(self, reason: str = "the agent is starting") -> None:
         self._reason = reason
         self.is_governed = False
-        """Whether rack power has ever had a say in this life of the agent."""
+        """Whether a rack budget has controlled the gate since the agent started."""
         self._opened = trio.Event()
         self._changed = trio.Event()
 
@@ -52,7 +50,7 @@ class Gate:
 
     @property
     def reason(self) -> str:
-        """Why not, in one line; empty while it is open."""
+        """Why the gate is closed; empty if open."""
         return self._reason
 
     async def wait_open(self) -> None:
@@ -61,15 +59,15 @@ class Gate:
             await self._opened.wait()
 
     async def wait_change(self) -> None:
-        """Wait until it is opened, closed, or closed for another reason."""
+        """Wait until the gate's state or reason changes."""
         await self._changed.wait()
 
     def open(self, *, is_governed: bool = False) -> None:
-        """Let work start."""
+        """Allow new workloads."""
         self._set("", is_governed=is_governed)
 
     def close(self, reason: str, *, is_governed: bool = False) -> None:
-        """Let no more work start."""
+        """Block new workloads."""
         self._set(reason, is_governed=is_governed)
 
     def _set(self, reason: str, *, is_governed: bool) -> None:
@@ -85,7 +83,7 @@ class Gate:
 
 
 def gate_document(gate: Gate, *, boot_id: str) -> str:
-    """The gate as shells read it. What another boot wrote says nothing of this one."""
+    """Serialize the gate for scripts. The document is valid only for this boot."""
     document = {
         "schema": SCHEMA,
         "boot_id": boot_id,
@@ -97,17 +95,21 @@ def gate_document(gate: Gate, *, boot_id: str) -> str:
 
 
 def closed_line(file: Path, *, boot_id: str) -> str | None:
-    """Why no work may be started, by the file of an agent; None where it may.
+    """Read a gate file and return why work cannot start, or None if it can.
 
-    A machine whose agent never governed anything has no such file, and may work.
+    A missing file means that no budget was ever enforced, so work can start.
     """
     try:
         document = json.loads(file.read_text(encoding="utf-8"))
         if document["is_governed"] is False:
             return None
         if document["boot_id"] != boot_id:
-            return "the machine has started anew, and its power cap is not set yet"
-        return None if document["is_open"] is True else f"the gate is shut: {document['reason']}"
+            return "the node rebooted and its power cap is not set yet"
+        return (
+            None
+            if document["is_open"] is True
+            else f"the power gate is closed: {document['reason']}"
+        )
     except FileNotFoundError:
         return None
     except (OSError, ValueError, KeyError, TypeError):

@@ -1,9 +1,7 @@
-"""One life of a governed node: the core's effects meet disk, network and hardware.
+"""Executes the rack power core's effects, in order, on disk, network and hardware.
 
-Its own file because it is the whole of what may write a cap, in the order that the core asks for;
-it decides nothing. A life ends when the host does, when the machine has started anew, or when the
-node comes into another slot; the next one begins with what is on disk. **Nothing raises a cap at
-the end of a life**, however it ends. It must not know how operators or members were heard of.
+A governor stops when its host stops, the machine reboots or its slot's floor changes; the next one
+starts from disk. **Stopping never raises a cap**, whatever the cause.
 """
 
 import random
@@ -38,19 +36,19 @@ from esnode.power.truncation import fit_message
 from esnode.readings.snapshot import Snapshot
 
 POWER_CHANNEL = 1
-"""Of application messages between members."""
+"""Application channel for power messages."""
 LOOK_SECONDS = 0.2
 ARRANGE_SECONDS = 1.0
 COPY_SECONDS = 0.01
 INBOX_MAX = 2000
 STEP_SECONDS_MIN = 0.001
 MAXIMUM_FACTOR = 1.25
-"""The rest of a machine may come to draw more than is known when the life begins."""
-NOT_SET = "the power cap of this machine is not set and settled yet"
+"""Headroom in case uncapped load grows after the governor starts."""
+NOT_SET = "this node's power cap is not set and settled yet"
 
 
 class Governed:
-    """One life."""
+    """One run of the rack power protocol on this node."""
 
     def __init__(
         self,
@@ -72,7 +70,7 @@ class Governed:
         floor = floor_of(means.heard.charters.values(), self._own)
         self._slot_floor = floor
         self.floor_watts = devices.lowest_watts if floor is None else floor
-        """AC watts; a node outside of all slots is held at the lowest that it can keep."""
+        """AC watts. A node without a slot uses its lowest enforceable cap."""
         self._inbox: deque[Deliver] = deque(maxlen=INBOX_MAX)
         self._has_news = trio.Event()
         self._is_log_new = True
@@ -80,7 +78,7 @@ class Governed:
         self._order: SetCap | None = None
         self._was_short = False
         self._is_known = False
-        """Whether a snapshot of this life has said what the machine does."""
+        """Whether this governor has received a snapshot."""
         self._has_order = trio.Event()
         self._scope = trio.CancelScope()
         self._nursery: trio.Nursery | None = None
@@ -102,17 +100,15 @@ class Governed:
             verifier=RememberingVerifier(Ed25519Verifier()),
             public_key_of=self._public_key_of,
             rng=random.Random(means.rng.getrandbits(64)),
-            decide_seconds=PEAK_SECONDS + LOOK_SECONDS,  # then it is known who has let go
+            decide_seconds=PEAK_SECONDS + LOOK_SECONDS,  # long enough to see falling demand
         )
 
     def _public_key_of(self, node_id: NodeId) -> bytes | None:
         identity = self._host.peer.roster.identity_of(node_id)
         return None if identity is None else identity.public_key
 
-    # -- life -------------------------------------------------------------------------------------
-
     async def run(self) -> None:
-        """Govern until cancelled, or until a new life is wanted."""
+        """Run until cancelled or a restart is needed."""
         means, now = self._means, self._means.clock()
         means.gate.close(NOT_SET, is_governed=True)
         log.info("power_governed", rack=self._currency, floor_watts=self.floor_watts)
@@ -127,10 +123,10 @@ class Governed:
                     nursery.start_soon(self._keep_time)
                     await self._listen()
                 finally:
-                    self._nursery = None  # whoever speaks to this life now finds it closed
+                    self._nursery = None  # late callers must not start tasks
 
     async def _begin_cap(self) -> None:
-        """What is in force by the hardware, and what this node's operator allows."""
+        """Give the core the enforced cap and the configured node limit."""
         terms, in_force = self._means.terms, self._above_floor(await self._hardware.look())
         now = self._means.clock()
         self._do(self.power.observed(in_force, now))
@@ -140,14 +136,14 @@ class Governed:
             self._do(self.power.constrain(limit, now))
 
     def end_life(self) -> None:
-        """The next life begins anew, with what is there then."""
+        """Stop this governor so that the controller starts a new one."""
         self._scope.cancel()
 
     def _kept(self, currency: CurrencyId, number: int) -> None:
         self._do(self.power.kept(currency, number, self._means.clock()))
 
     async def _keep_time(self) -> None:
-        """Call the core when it wants to be called."""
+        """Advance the core at each of its deadlines."""
         while True:
             self._wake = trio.Event()
             due = self.power.deadline()
@@ -161,7 +157,7 @@ class Governed:
             await trio.sleep(STEP_SECONDS_MIN)
 
     async def _keep_cap(self) -> None:
-        """Write caps as they are ordered, and look at the hardware between."""
+        """Write requested caps and poll the hardware in between."""
         arranged = self._means.clock()
         while True:
             with trio.move_on_after(LOOK_SECONDS):
@@ -180,11 +176,11 @@ class Governed:
             self._do(self.power.observed(in_force, now, begun=begun, drawn_watts=drawn))
             self._hear_devices()
             is_due = devices.is_raise_waiting or now - arranged >= ARRANGE_SECONDS
-            if devices.cap_watts is None:  # else claims alone would say how high devices go
+            if devices.cap_watts is None:  # otherwise claims alone could raise limits
                 devices.cap_watts = devices.in_force_watts
             elif is_due and self._order is None:
                 arranged = now
-                await self._hardware.arrange("the same cap, divided anew")
+                await self._hardware.arrange("rebalancing under the same cap")
 
     async def _write(self, order: SetCap) -> None:
         cap_watts = self.floor_watts + order.watts
@@ -208,10 +204,10 @@ class Governed:
         self._do(self.power.written(self._above_floor(in_force), now, taken_seconds=taken))
 
     def _has_started_anew(self) -> bool:
-        """Whether the machine, and not this agent, has begun another life: this one ends then."""
+        """Stop the governor and return True if the machine's boot ID changed."""
         if self._means.read_boot_id() == self._boot_id:
             return False
-        self._means.alarm("the machine has started anew, and its limits are lost")
+        self._means.alarm("the node rebooted and lost its power limits")
         self._means.gate.close(NOT_SET, is_governed=True)
         self._scope.cancel()
         return True
@@ -225,30 +221,28 @@ class Governed:
         self._hear_devices()
 
     def _hear_devices(self) -> None:
-        """Work that begins, or ends, waits for no second and no snapshot."""
+        """Report a load change without waiting for the next snapshot."""
         if self._hardware.devices.draws.has_news():
             self._want()
 
     def _above_floor(self, watts: int | None) -> int | None:
         return None if watts is None else max(0, watts - self.floor_watts)
 
-    # -- what comes in ----------------------------------------------------------------------------
-
     def hear_message(self, delivered: Deliver) -> None:
-        """A member has sent something on our channel."""
+        """Queue a power message from a peer."""
         self._inbox.append(delivered)
         self._has_news.set()
 
     def hear_set_back(self) -> None:
-        """Gossip has outlived a later life of this node: a copy, or a disk that was set back."""
+        """Handle a newer incarnation of this node in gossip: a clone or a state rollback."""
         self._means.alarm(
-            "others have heard a later life of this node: its disk or its memory was set back, or "
-            "somebody goes on with a copy of its key; all are asked what they remember of it"
+            "peers have seen a newer incarnation of this node: its disk or memory was rolled "
+            "back, or another machine is using its key; checking the ledger against peer records"
         )
         self._do(self.power.doubt(self._means.clock()))
 
     def hear_operators(self) -> None:
-        """Operators have decreed something, maybe about power."""
+        """Schedule a reread of the operator log."""
         self._is_log_new = True
         self._has_news.set()
 
@@ -268,19 +262,19 @@ class Governed:
         heard = self._means.heard
         heard.read_charters(self._host, self._currency)
         if floor_of(heard.charters.values(), self._own) != self._slot_floor:
-            self._scope.cancel()  # another slot: the next life counts from its floor
+            self._scope.cancel()  # restart with the new floor
             return
         now = self._means.clock()
         self._do(self.power.hear_charters(heard.charters, now, are_kept=are_kept))
 
     async def _obey_what_is_kept(self) -> None:
-        """Budgets are obeyed at once; what is signed waits until the records are on disk."""
+        """Allow signing once the operator records are durable. Budgets apply without waiting."""
         host = self._host
         if not isinstance(host, Alone) and await host.kept() is not None:
-            await trio.sleep(ARRANGE_SECONDS)  # the disk refuses: budgets are obeyed meanwhile
+            await trio.sleep(ARRANGE_SECONDS)  # write failed; budgets still apply
             self.hear_operators()
             return
-        self._obey(are_kept=True)  # before anybody else has a turn
+        self._obey(are_kept=True)  # before any other task can run
 
     def _receive(self, delivered: Deliver) -> None:
         try:
@@ -297,22 +291,19 @@ class Governed:
 
     @contextmanager
     def _guarded(self, sender: str) -> Iterator[None]:
-        """Whatever a member says ends no life of ours: an error of this code is told and counted.
-
-        Whoever can end every agent with one message would else do so.
-        """
+        """Count and report handler errors, so that one message cannot crash every agent."""
         try:
             yield
         except Exception as error:
             self._means.counts["faults"] += 1
             self._means.alarm(
-                f"what {sender} said of rack power could not be worked out and was dropped: "
-                f"{type(error).__name__}; report it"
+                f"dropped a power message from {sender} after an internal error: "
+                f"{type(error).__name__}; report this as a bug"
             )
             log.exception("power_message_failed", sender=sender)
 
     def tick(self, snapshot: Snapshot, rows: Rows) -> None:
-        """A second has passed: what the machine does, and what rack mates have told."""
+        """Process the latest snapshot and peer ledger rows. Called every second."""
         means, now = self._means, self._means.clock()
         view = self.actuator.view(now)
         devices = self._hardware.devices
@@ -328,13 +319,13 @@ class Governed:
             self._do(self.power.measured(self._currency, reading.watts, reading.age_seconds, now))
 
     def _let_go(self) -> None:
-        """What is held for a pause of a job is let go once somebody is short."""
+        """Release power held for a stalled job as soon as any node is short."""
         was_short, self._was_short = self._was_short, self.power.is_short
         if self._was_short and not was_short:
             self._want()
 
     def _want(self) -> None:
-        """Tell the rack what this machine could use, once it was seen to do anything."""
+        """Report this node's demand, once a snapshot is available."""
         if not self._is_known:
             return
         devices, now = self._hardware.devices, self._means.clock()
@@ -342,8 +333,6 @@ class Governed:
             devices, self.floor_watts, is_short=self.power.is_short, now=now
         )
         self._do(self.power.want(wants, now))
-
-    # -- effects ----------------------------------------------------------------------------------
 
     def _do(self, effects: list[Effect]) -> None:
         for effect in effects:
@@ -369,8 +358,8 @@ class Governed:
             self._means.counts["too_large"] += 1
             if isinstance(effect.message, Stated):
                 self._means.alarm(
-                    f"{effect.currency}: a last word does not fit into a datagram, so the epoch "
-                    "cannot end; retire fewer at a time, or report it"
+                    f"{effect.currency}: the closing statement does not fit into a datagram, so "
+                    "the epoch cannot end; retire fewer nodes at a time, or report this as a bug"
                 )
             return
         message = Application(channel=POWER_CHANNEL, priority=0, payload=payload)
@@ -386,7 +375,7 @@ class Governed:
     def _send_once(self, to: tuple[NodeId, ...], message: Application) -> None:
         host = self._host
         if isinstance(host, Alone):
-            return  # what must arrive is sent again by the next life
+            return  # the next governor resends required messages
         for node_id in to:
             host.submit(host.peer.send_application(node_id, message, host.now))
             self._means.counts["sent"] += 1

@@ -1,8 +1,4 @@
-"""What an entry of the ledger means, for whoever reads the audit.
-
-Its own file because the words are read long after, by people and tools: they are only added to. It
-must not know who writes them.
-"""
+"""Audit representation of ledger entries. Kinds and fields may only be added."""
 
 from cluster.rack.ledger.state import (
     BudgetTaken,
@@ -19,7 +15,7 @@ from cluster.rack.ledger.state import (
 
 
 def describe_entry(entry: Entry) -> tuple[str, dict[str, object]] | None:
-    """The kind and the fields of an entry in the audit; None for those that only keep the books."""
+    """Return an entry's audit kind and fields, or None for bookkeeping entries."""
     match entry:
         case Debited(to=to, sequence=sequence, shares=shares):
             return "given", {"to": to.hex(), "sequence": sequence, "shares": shares}

@@ -1,12 +1,10 @@
-"""The ledgers of this node on disk: one log for each currency, and the one task that writes them.
+"""Durable power ledgers: one log per power domain, written by one task.
 
-Its own file because of its promises. What was handed in is written in order, all that waits with
-one sync; `kept` is told only of what is on disk; a disk that refuses is tried again for ever, since
-an entry is never taken back. A log that contradicts itself, that is damaged anywhere but at its
-end, or that a later version wrote, is left alone, and this node then holds nothing. That a log is
-missing where one was is noticed by marks beside the node's key, one for each currency. A write that
-hangs and is left behind writes nothing once a later life has read the logs. It must not know what
-an entry leads to.
+Entries are written in order, one sync per batch, and acknowledged only when durable. Failed writes
+are retried forever because an entry cannot be withdrawn. A log that is inconsistent, corrupt before
+its tail or from a later version is left untouched, and the node then holds no shares. Marker files
+beside the node key reveal a missing log. An abandoned write is fenced off once the logs have been
+reloaded.
 """
 
 import contextlib
@@ -34,12 +32,11 @@ from esnode.power.gate import FOLDER
 
 KIND = "power-ledger"
 MARK = "power-ledger"
-"""In the folder of the node's key: a ledger of its rack was begun under it; with the currency
-behind it, one of that currency."""
+"""Marker file beside the node key: a rack ledger was created. Other domains add a suffix."""
 COMPACT_ENTRIES = 2000
-"""At a start, more entries than this are put together into one."""
+"""Compaction threshold at startup."""
 COMPACT_RUNNING_ENTRIES = 20_000
-"""The same while the agent runs: some hours of busy trading."""
+"""Compaction threshold while running: a few hours of busy trading."""
 RETRY_SECONDS = 0.5
 RETRY_SECONDS_MAX = 10.0
 THREADS_MAX = 8
@@ -47,8 +44,8 @@ THREADS_MAX = 8
 _SUFFIX = ".log"
 _PREFIX = "ledger-"
 _ADVICE = (
-    "this node holds nothing; put back the file as it was, or retire the node, which is "
-    "quarantined if the file is moved away"
+    "this node holds no shares; restore the original file or retire the node (moving the file "
+    "away quarantines the node)"
 )
 
 Kept = Callable[[CurrencyId, int], None]
@@ -57,18 +54,18 @@ _Arguments = TypeVarTuple("_Arguments")
 
 
 class LedgerUnusable(Exception):
-    """A log is not to be believed, or cannot be read; one line: which, and what to do."""
+    """A ledger is unreadable or cannot be trusted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ledgers:
-    """What the life before this one left."""
+    """Ledger state loaded from disk."""
 
     books: Mapping[CurrencyId, Book] = field(repr=False)
     is_lost: bool
-    """There should be a log of the rack's currency, and there was none."""
+    """An expected log is missing."""
     notes: tuple[str, ...] = ()
-    """What was found damaged, for people."""
+    """Warnings about damaged files."""
 
 
 @dataclass(slots=True)
@@ -80,10 +77,10 @@ class _Log:
 
 
 class PowerLogs:
-    """All ledgers of one node."""
+    """Loads and persists this node's ledgers."""
 
     def __init__(self, state_folder: Path, complain: Callable[[str], None]) -> None:
-        """`complain` is told once, in a line, when the disk begins to refuse."""
+        """`complain` is called once when writes start to fail."""
         self.state_folder = state_folder
         self.folder = state_folder / FOLDER
         self._complain = complain
@@ -91,18 +88,18 @@ class PowerLogs:
         self._queues: dict[CurrencyId, deque[tuple[int, Entry]]] = {}
         self._has_work = trio.Event()
         self._in_use = threading.Lock()
-        """A write that its task has left behind goes on: whoever reads the logs waits for it."""
+        """Makes readers wait for a write that outlived its cancelled task."""
         self._reads = count(1)
         self._last_read = 0
-        """The number of the last `begin`; an earlier one that waited for the disk reads no more."""
+        """Number of the latest `begin`; earlier calls that are still waiting abort."""
         self._life_number = 0
-        """Of the life that has read the logs last: an entry of an earlier one is not its own."""
+        """Load generation. Writes from earlier generations are discarded."""
         self.trouble: str | None = None
-        """Why entries wait, in one line, while that is so."""
+        """The current write error, if any."""
         self.written_total = 0
         self._rack_currency = CurrencyId("")
         self._cuts: list[str] = []
-        """Told by the next `begin`: whoever reads a log first cuts it."""
+        """Truncation warnings for the next `begin`; any reader may truncate a torn tail."""
         self._limiter = trio.CapacityLimiter(THREADS_MAX)
 
     async def in_thread(
@@ -113,23 +110,21 @@ class PowerLogs:
             call, *arguments, abandon_on_cancel=True, limiter=self._limiter
         )
 
-    # -- reading ----------------------------------------------------------------------------------
-
     def begin(
         self, own: NodeId, rack_currency: CurrencyId, named: frozenset[CurrencyId]
     ) -> Ledgers:
-        """Read all logs, and begin that of the rack where none ever was. Blocks.
+        """Load all logs, creating the rack's if it never existed. Blocks.
 
-        `named` are the currencies in which operators, by what is on disk, have given shares to this
-        node: their logs should be there.
+        `named` lists domains in which the stored operator log gives this node shares, so their logs
+        must exist.
 
         Raises:
-            LedgerUnusable: nothing may be spent.
+            LedgerUnusable: no shares may be used.
         """
         number = self._last_read = next(self._reads)
         with self._in_use:
             if number != self._last_read:
-                raise LedgerUnusable(f"{self.folder}: is read by a later life")
+                raise LedgerUnusable(f"{self.folder}: load superseded by a newer one")
             self._life_number += 1
             self._queues.clear()
             self._logs.clear()
@@ -149,14 +144,14 @@ class PowerLogs:
                 for currency in (rack_currency, *sorted(self._logs)):
                     _touch(self._mark(currency))
             except (DurableFailed, OSError) as error:
-                raise LedgerUnusable(f"{self.folder}: no ledger can be begun: {error}") from None
+                raise LedgerUnusable(f"{self.folder}: cannot create a ledger: {error}") from None
             books = {currency: log.book for currency, log in self._logs.items()}
             notes += self._cuts
             self._cuts = []
             return Ledgers(books=books, is_lost=is_lost, notes=tuple(notes))
 
     def _is_any_lost(self, named: frozenset[CurrencyId]) -> bool:
-        """Whether a log should be there, by a mark or by what operators gave, and is not."""
+        """Whether a log implied by a marker file or by `named` is missing."""
         folder, prefix = node_folder(self.state_folder), f"{MARK}-"
         marked = [
             CurrencyId(unquote(path.name[len(prefix) :]))
@@ -172,10 +167,7 @@ class PowerLogs:
         return node_folder(self.state_folder) / name
 
     def holds_any(self) -> bool:
-        """Whether a ledger on disk was ever opened: this machine may hold watts of a rack. Blocks.
-
-        One that cannot be read may be such a one, and one of which only its mark is left.
-        """
+        """Whether this node may hold shares: a ledger is open, unreadable or lost. Blocks."""
         with self._in_use:
             try:
                 paths = sorted(self.folder.glob(f"{_PREFIX}*{_SUFFIX}"))
@@ -202,13 +194,13 @@ class PowerLogs:
             first = entries[0]
             if isinstance(first, Summed) and first.book.node_id != own:
                 _move_aside(path, first.book.node_id)
-                notes.append(f"{path}: is that of another key; kept under its name")
+                notes.append(f"{path}: belongs to another key; renamed with that node's ID")
                 return
             book = replay(Book(node_id=own, currency=currency), entries)
         except DurableFailed as error:
             raise LedgerUnusable(str(error)) from None
         except Malformed as error:
-            raise LedgerUnusable(f"{path}: contradicts itself ({error}): {_ADVICE}") from None
+            raise LedgerUnusable(f"{path}: is inconsistent ({error}): {_ADVICE}") from None
         self._note_cut(path, kept.cut_bytes)
         log = _Log(file=file, book=book, entries_count=len(entries))
         self._logs[currency] = log
@@ -217,7 +209,9 @@ class PowerLogs:
 
     def _note_cut(self, path: Path, cut_bytes: int) -> None:
         if cut_bytes:
-            self._cuts.append(f"{path}: cut a damaged end of {cut_bytes} bytes, kept as .cut")
+            self._cuts.append(
+                f"{path}: truncated a damaged tail of {cut_bytes} bytes, saved as .cut"
+            )
 
     def _found(self, own: NodeId, currency: CurrencyId) -> None:
         path = self.folder / f"{_PREFIX}{quote(currency, safe=':')}{_SUFFIX}"
@@ -227,15 +221,13 @@ class PowerLogs:
         file.append([encode_entry(Summed(book=book))])
         self._logs[currency] = _Log(file=file, book=book, entries_count=1)
 
-    # -- writing ----------------------------------------------------------------------------------
-
     def keep(self, currency: CurrencyId, number: int, entry: Entry) -> None:
-        """Write an entry, after those before it."""
+        """Queue an entry for writing, in order."""
         self._queues.setdefault(currency, deque()).append((number, entry))
         self._has_work.set()
 
     async def run(self, own: NodeId, kept: Kept) -> None:
-        """Write as it comes, until cancelled; `kept` is told of each entry, in order."""
+        """Write entries until cancelled, calling `kept` in order as each becomes durable."""
         wait_seconds = RETRY_SECONDS
         while True:
             await self._has_work.wait()
@@ -247,14 +239,14 @@ class PowerLogs:
                 self.trouble, wait_seconds = None, RETRY_SECONDS
                 continue
             if self.trouble is None:
-                self._complain(f"{trouble}: the power ledger waits for the disk")
+                self._complain(f"{trouble}: retrying the power ledger write")
             self.trouble = trouble
             await trio.sleep(wait_seconds)
             wait_seconds = min(RETRY_SECONDS_MAX, 2 * wait_seconds)
             self._has_work.set()
 
     async def _write_queue(self, own: NodeId, currency: CurrencyId, kept: Kept) -> str | None:
-        """Put on disk what waits for one log; why not, if the disk refuses."""
+        """Write one log's queued entries. Return an error message, or None."""
         queue = self._queues[currency]
         batch = list(queue)
         entries = [entry for _, entry in batch]
@@ -264,7 +256,7 @@ class PowerLogs:
         except (DurableFailed, Malformed) as error:
             return str(error)
         if not is_ours:
-            return None  # a later life has read the logs, and its entries are others
+            return None  # the logs were reloaded, so this batch is obsolete
         for number, _ in batch:
             queue.popleft()
             self.written_total += 1
@@ -274,18 +266,18 @@ class PowerLogs:
     def _write(
         self, life_number: int, own: NodeId, currency: CurrencyId, entries: list[Entry]
     ) -> bool:
-        """In a thread; all of them come to disk, or none; whether the life they are of still runs.
+        """Append all entries or none. Return False if their generation is obsolete. Blocks.
 
         Raises:
-            DurableFailed: the disk refuses.
-            Malformed: they contradict what is on disk; nothing was written.
+            DurableFailed: the write failed.
+            Malformed: the entries conflict with the log; nothing was written.
         """
         with self._in_use:
             if life_number != self._life_number:
                 return False
             if currency not in self._logs:
                 self._found(own, currency)
-                with contextlib.suppress(OSError):  # the next life marks what it finds
+                with contextlib.suppress(OSError):  # the next load creates missing markers
                     _touch(self._mark(currency))
             log = self._logs[currency]
             book = replay(log.book, entries)
@@ -298,12 +290,12 @@ class PowerLogs:
 
 
 def _says_nothing(entry: Entry) -> bool:
-    """Whether a book with this entry may still be one that nobody has opened."""
+    """Whether the entry can occur in a ledger that was never opened."""
     return isinstance(entry, Started) or (isinstance(entry, Summed) and not entry.book.is_open)
 
 
 def _compact(log: _Log) -> None:
-    """Put the whole book in the place of its entries; a full disk leaves them as they are."""
+    """Replace the log with one snapshot entry. A failed write leaves it unchanged."""
     with contextlib.suppress(DurableFailed):
         log.file.replace([encode_entry(Summed(book=log.book))])
         log.entries_count = 1

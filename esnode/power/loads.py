@@ -1,8 +1,6 @@
-"""What this machine does, as rack power needs to know it, from a snapshot.
+"""Extracts power loads from telemetry snapshots.
 
-Pure. Its own file because a draw is only worth something beside the moment at which it was read: a
-machine's meter and its devices are compared only when both are fresh and both hold still. It must
-not know caps.
+Meter and device readings are compared only when both are fresh and steady.
 """
 
 from collections.abc import Iterable, Mapping
@@ -16,16 +14,16 @@ from esnode.readings.gpu import SW_POWER_CAP
 from esnode.readings.snapshot import GpuState, Snapshot
 
 FRESH_SECONDS = 2.0
-"""Older draws of meter and devices are not of one moment."""
+"""Maximum age for meter and device readings to count as simultaneous."""
 METER_SECONDS_MAX = 10.0
-"""An older meter says nothing of the present draw."""
+"""Older meter readings are stale."""
 STILL_RATIO = 0.03
-"""Of the draw: devices that moved more between two looks do not hold still."""
+"""Maximum relative change between samples for a draw to count as steady."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeDraw:
-    """What the whole machine draws at its inlet."""
+    """The node's total draw at the inlet."""
 
     watts: float | None
     source: str
@@ -33,7 +31,7 @@ class NodeDraw:
 
 
 def device_loads(snapshot: Snapshot) -> dict[str, DeviceLoad]:
-    """What each GPU and each processor package does."""
+    """Return the load of each GPU and CPU package."""
     loads = {state.uuid: _gpu_load(state) for state in snapshot.gpus}
     for zone in snapshot.power.zones:
         if zone.power_watts is not None:
@@ -42,12 +40,12 @@ def device_loads(snapshot: Snapshot) -> dict[str, DeviceLoad]:
 
 
 def gpus_without_limit(snapshot: Snapshot) -> dict[str, bool]:
-    """The GPUs of this machine; for each, whether it answers and says that it takes no limit."""
+    """Map each GPU to whether it reports that power limits are unsupported."""
     return {state.uuid: _takes_none(state) for state in snapshot.gpus}
 
 
 def gpus_that_forget(snapshot: Snapshot) -> frozenset[str]:
-    """The GPUs whose driver loses its power limit as soon as nobody has them open."""
+    """Return GPUs without persistence mode, which lose their limit when last closed."""
     return frozenset(
         state.uuid
         for state in snapshot.gpus
@@ -58,9 +56,9 @@ def gpus_that_forget(snapshot: Snapshot) -> frozenset[str]:
 def held_back_watts(
     loads: Mapping[str, DeviceLoad], parts: Iterable[NodePart], efficiency: Efficiency
 ) -> float | None:
-    """How much more those could draw that say that their limits hold them back, at the inlet.
+    """Return the extra inlet power that throttled devices could draw at their maximum limits.
 
-    One at its highest limit could draw no more, whatever it says. None where none says anything.
+    None if no device reports its throttle state.
     """
     room: list[int] = []
     for part in parts:
@@ -77,7 +75,7 @@ def held_back_watts(
 def node_draw(
     snapshot: Snapshot, devices_watts: float | None, rest: Rest, efficiency: Efficiency
 ) -> NodeDraw:
-    """The draw by the machine's own meter; else its devices' and the estimate of all else."""
+    """Return the metered draw, or else device draw plus estimated uncapped load."""
     power = snapshot.power.node
     if power is not None and not power.is_estimated and power.age_seconds <= METER_SECONDS_MAX:
         return NodeDraw(watts=power.power_watts, source=power.source, is_estimated=False)
@@ -88,7 +86,7 @@ def node_draw(
 
 
 class Learning:
-    """Feeds the estimate of the rest with what meter and devices say of one moment."""
+    """Feeds simultaneous meter and device readings to the uncapped load estimator."""
 
     def __init__(self) -> None:
         self._before: tuple[float, float] | None = None
@@ -103,9 +101,9 @@ class Learning:
         efficiency: Efficiency,
         now: float,
     ) -> None:
-        """Take in one snapshot; `kept` is the cap that has settled, and since when.
+        """Process a snapshot. `kept` is the settled cap and when it settled.
 
-        A draw that was read before that is no excess over it.
+        Earlier readings do not count as an excess over that cap.
         """
         power = snapshot.power.node
         if power is None or power.is_estimated or power.age_seconds > FRESH_SECONDS:
@@ -131,7 +129,7 @@ class Learning:
 
 
 def _takes_none(state: GpuState) -> bool:
-    """By the device's own word: an error of the moment is none."""
+    """Whether the GPU reports that limits are unsupported, ignoring transient errors."""
     why = None if state.reading is None else state.reading.why_no_limit
     return why is not None and not why.is_passing
 

@@ -1,7 +1,6 @@
-"""What the whole rack draws, by the word of its nodes, for the emergency path.
+"""Sums node reports into the rack's draw, for emergency throttling.
 
-Its own file because who reads the meter is a decision: the two live members of lowest id, so that
-one excess is said by two and not by seventy. It must not know what follows from it.
+Only the two live members with the lowest IDs do this, to limit duplicate emergency messages.
 """
 
 from cluster.base.ids import NodeId
@@ -17,7 +16,7 @@ READERS = 2
 def rack_reading(
     heard: Heard, currency: CurrencyId, own: NodeId, now: float
 ) -> MeterReading | None:
-    """The rack's draw, if it is this node's turn to read it and it is to be believed."""
+    """Return the rack's draw if this node is a designated reader and the sum is usable."""
     charter = heard.charters.get(currency)
     if charter is None or own not in _readers(heard, currency, now):
         return None

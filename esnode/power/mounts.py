@@ -1,22 +1,18 @@
-"""Whether what is written in a folder is still there after a reboot.
+"""Detects state directories that do not survive a reboot.
 
-Its own file because a ledger that a reboot forgets is worse than none: a node that trades must not
-keep it in memory, nor in the writable layer of a container. It must not know what is kept.
+A node that trades power must not keep its ledger in memory or in a container's writable layer.
 """
 
 import os
 from pathlib import Path
 
 FLEETING = frozenset({"tmpfs", "ramfs", "overlay", "aufs", "devtmpfs", "squashfs", "rootfs"})
-"""Types of file systems whose content ends with the boot or with the container."""
+"""File system types whose contents are lost on reboot or container removal."""
 MOUNTS = Path("/proc/self/mountinfo")
 
 
 def fleeting_line(folder: Path, mounts: Path = MOUNTS) -> str | None:
-    """Why a folder does not survive a reboot, in one line; None where it does.
-
-    Where the kernel does not tell what is mounted, it is taken to survive.
-    """
+    """Return why the directory is not persistent; None if it is, or if mounts are unreadable."""
     try:
         lines = mounts.read_text(encoding="utf-8", errors="replace").splitlines()
     except OSError:
@@ -28,7 +24,7 @@ def fleeting_line(folder: Path, mounts: Path = MOUNTS) -> str | None:
 
 
 def file_system_of(path: str, lines: list[str]) -> str | None:
-    """The type of the file system that a path is on, by the lines of mountinfo.
+    """Return the file system type of a path, given the lines of mountinfo.
 
     Source: proc_pid_mountinfo(5): fields 5 (mount point) and the first one after the hyphen.
     """
@@ -40,7 +36,7 @@ def file_system_of(path: str, lines: list[str]) -> str | None:
         point = _unescape(fields[4])
         kind = fields[fields.index("-", 6) + 1]
         is_above = path == point or path.startswith(point.rstrip("/") + "/")
-        if is_above and len(point) >= best:  # of two at one point the later one is on top
+        if is_above and len(point) >= best:  # a later mount hides an earlier one
             best, found = len(point), kind
     return found
 

@@ -1,8 +1,6 @@
-"""What a node knows of its cluster while its part in it does not run: keys and papers on disk.
+"""Offline substitute for the cluster host, built from keys and membership records on disk.
 
-Its own file because a machine that holds watts keeps its cap by its own books, whether or not a
-port can be bound. It stands where a host would for whoever governs the machine: it knows who signed
-what, and neither hears nor sends. It must not know why no host runs.
+Lets a node enforce its cap even if, for example, the cluster port cannot be bound.
 """
 
 from pathlib import Path
@@ -20,21 +18,21 @@ from cluster.node.state_store import Keeping
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LonePeer:
-    """A peer that nobody hears."""
+    """A peer with a roster but no network."""
 
     roster: Roster
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Alone:
-    """The place of a host."""
+    """A cluster host that neither sends nor receives."""
 
     keys: NodeKeys
     peer: LonePeer
 
 
 def open_alone(state_folder: Path) -> Alone | None:
-    """Read them; None where this machine has no identity, or what is there is unusable. Blocks."""
+    """Load an offline host, or None if its state is missing or unusable. Blocks."""
     try:
         keys = load_node(node_folder(state_folder))
         roster = make_roster(keys, Keeping(state_folder).read_papers())

@@ -1,8 +1,4 @@
-"""What this node has heard of its rack's power: operators' charters, members' accounts and states.
-
-Its own file because it is known whether or not this node trades: a node that counts as static
-shows its rack all the same. It must not know the ledger.
-"""
+"""The local view of rack power, maintained even if the node does not trade."""
 
 from collections.abc import Iterable, Mapping
 
@@ -21,18 +17,18 @@ Rows = list[tuple[CurrencyId, Row]]
 
 
 class Heard:
-    """Everything that came, the newest of each."""
+    """Cache of the latest domain configurations, ledger rows and peer states."""
 
     def __init__(self) -> None:
         self.charters: Mapping[CurrencyId, Charter] = {}
-        """Those that this node has a part in, and that of its rack."""
+        """The rack's domain and any others that include this node."""
         self._rows: dict[tuple[CurrencyId, NodeId], tuple[Row, float]] = {}
         self._mates: dict[NodeId, tuple[str, NodeState, float]] = {}
         self._states: dict[NodeId, bytes] = {}
-        """As they came: what has not changed is not read again."""
+        """Raw peer states, to skip decoding unchanged ones."""
 
     def read_charters(self, host: Host | Alone, rack_currency: CurrencyId) -> None:
-        """Read the operators' log anew."""
+        """Rebuild the domain configurations from the operator log."""
         own = host.keys.identity.node_id
         charters = charters_of(host.peer.roster.log)
         self.charters = {
@@ -42,7 +38,7 @@ class Heard:
         }
 
     def hear_states(self, host: Host, now: float) -> Rows:
-        """Take in what rack mates have told; the rows that are new."""
+        """Record rack peers' states and return the ledger rows of those that changed."""
         new: Rows = []
         for member in host.mates():
             if member.state == self._states.get(member.node_id):
@@ -60,7 +56,7 @@ class Heard:
         return new
 
     def hear_row(self, currency: CurrencyId, row: Row, now: float) -> bool:
-        """Keep a row that its node signed, if it is newer; whether it was kept."""
+        """Store an authenticated row if it is newer; return whether it was stored."""
         if currency not in self.charters:
             return False
         known = self._rows.get((currency, row.node_id))
@@ -70,20 +66,20 @@ class Heard:
         return True
 
     def hear_own(self, name: str, own: NodeId, state: NodeState, now: float) -> None:
-        """What this node itself tells."""
+        """Record this node's own state."""
         self._mates[own] = (name, state, now)
         for currency, row in state.power_rows:
             self._rows[(currency, own)] = (row, now)
 
     def rows(self, now: float) -> Mapping[tuple[CurrencyId, NodeId], RowFact]:
-        """Members' accounts."""
+        """Return members' ledger rows with their ages."""
         return {
             key: RowFact(row=row, age_seconds=max(0.0, now - at))
             for key, (row, at) in self._rows.items()
         }
 
     def mates(self, now: float) -> Mapping[NodeId, MateFact]:
-        """What members told of themselves."""
+        """Return members' power reports."""
         return {
             node_id: MateFact(
                 name=name,
@@ -99,7 +95,7 @@ class Heard:
         }
 
     def forget(self) -> None:
-        """Another cluster, or none."""
+        """Clear the cache when cluster membership restarts."""
         self.charters = {}
         self._rows.clear()
         self._mates.clear()
@@ -107,7 +103,7 @@ class Heard:
 
 
 def nodes_of(charter: Charter) -> tuple[NodeId, ...]:
-    """Everybody who holds, held or may come to hold shares of it, or stands in one of its slots."""
+    """Return the domain's past, present and pending members and slot occupants."""
     return (
         *(node_id for node_id, _ in charter.founded.shares),
         *(one.node_id for one in charter.joined),
@@ -117,7 +113,7 @@ def nodes_of(charter: Charter) -> tuple[NodeId, ...]:
 
 
 def floor_of(charters: Iterable[Charter], own: NodeId) -> int | None:
-    """What is charged for this node's slot; the lowest of several constraints, to be safe."""
+    """Return this node's floor. With several domains, the lowest is the safe choice."""
     floors = [
         slot.floor_watts for charter in charters for slot in charter.slots if slot.node_id == own
     ]

@@ -1,8 +1,4 @@
-"""What becomes of effects that change nothing: gate, counters, audit, alarms, the log.
-
-Its own file because it is all that people see of a governed node's decisions. It must not know what
-is done besides.
-"""
+"""Routes the power core's notifications to the gate, counters, audit log and alarms."""
 
 from cluster.rack.actuator import GateClosed, GateOpened, HardwareRefused
 from cluster.rack.power_effects import Effect, EmergencyChanged, EntryKept, PowerAlarm
@@ -11,7 +7,7 @@ from esnode.power.ledger_audit import describe_entry
 
 
 def tell_of(effect: Effect, means: Means) -> None:
-    """Whoever starts work, operators and the audit hear of it."""
+    """Report one effect."""
     match effect:
         case EntryKept(currency=currency, entry=entry):
             means.counts[type(entry).__name__] += 1
@@ -22,7 +18,9 @@ def tell_of(effect: Effect, means: Means) -> None:
             means.counts["emergencies"] += 1
             log.warning("power_emergency", currency=currency, cut_ppm=cut_ppm, detail=reason)
             means.audit.add("emergency", currency=currency, cut_ppm=cut_ppm, reason=reason)
-            means.tell(f"{currency}: power emergency, {cut_ppm / 10_000:.1f} % off: {reason}")
+            means.tell(
+                f"{currency}: emergency power throttle is now {cut_ppm / 10_000:.1f}%: {reason}"
+            )
         case PowerAlarm(line=line):
             means.alarm(line)
         case GateOpened():

@@ -1,4 +1,4 @@
-"""Rack power in figures, for `/metrics`: read when somebody scrapes."""
+"""Rack power metrics, computed at scrape time."""
 
 from collections import Counter
 from collections.abc import Callable
@@ -14,7 +14,7 @@ GRADES = ("A", "B", "C")
 
 
 def count_power(powering: Powering) -> RackPowerStats | None:
-    """What this node holds and its rack is; None where nothing is decreed."""
+    """Return node and rack power metrics, or None if there is no budget."""
     if not powering.means.heard.charters and powering.governed is None:
         return None
     known = known_of(powering)

@@ -1,8 +1,6 @@
-"""The document of rack power: this node's cap, and its rack as this node knows it.
+"""The node's part of the power status document.
 
-Pure, from frozen values. Its own file because commands and dashboards read it. All watts are those
-of whole machines at their inlets, in whole numbers; what is not known is null, never 0. It must not
-know how anything was heard.
+Node figures are whole watts at the inlet. Unknown values are null, never 0.
 """
 
 from collections.abc import Mapping
@@ -25,7 +23,7 @@ SCHEMA = "esnode.power/1"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeviceFact:
-    """One device that takes a limit, or is known to take none from us."""
+    """Power status of one device."""
 
     range: LimitRange
     limit_watts: int | None
@@ -33,29 +31,29 @@ class DeviceFact:
     set_by: str
     is_given_up: bool
     is_refusing: bool = False
-    """It takes no raise."""
+    """The device rejects raises."""
     refusal: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MateFact:
-    """What a node told of itself, this node too."""
+    """The latest power report of a rack peer or of this node."""
 
     name: str
     draw_watts: float | None
     is_draw_estimated: bool
     cap_watts: float | None
     age_seconds: float | None
-    """Since it told; None where it never did."""
+    """None if the node never reported."""
     is_unset: bool = False
-    """It says that nothing bounds its draw."""
+    """The node reports that its draw is not capped."""
     supports_layout_changes: bool = False
     acknowledged_changes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RowFact:
-    """A member's account."""
+    """A member's ledger row and its age."""
 
     row: Row
     age_seconds: float
@@ -63,43 +61,42 @@ class RowFact:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Slots:
-    """Who draws on the budget of a rack, by the word of operators alone."""
+    """Consumers of a rack's budget, according to the operator log."""
 
     holders: frozenset[NodeId] = frozenset()
-    """Each may draw its cap until it is retired, whether or not it is in the cluster."""
+    """Each node may draw its cap until retired, even after leaving the cluster."""
     unmetered_watts: int = 0
-    """Static loads that no node tells of."""
+    """Static loads without an agent."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PowerKnown:
-    """All that one node knows of rack power at one instant."""
+    """Snapshot of one node's rack power state."""
 
     state: str
     """``ungoverned``, ``starting``, ``enforcing``, ``parked``, ``quarantined``, ``static``,
     ``observing`` or ``unavailable``."""
     detail: str
     unset_reason: str = ""
-    """Why nothing bounds this node's draw for good; empty where its cap does."""
+    """Why this node's draw is not reliably capped; otherwise empty."""
     node: str = ""
     rack: str = ""
     node_id: NodeId | None = None
     is_gate_open: bool = False
     gate_reason: str = ""
     floor_watts: int | None = None
-    """Of this node's slot."""
     lowest_watts: int | None = None
-    """What the machine can be held to."""
+    """Lowest enforceable cap."""
     highest_watts: int | None = None
-    """What it can draw at most."""
+    """Maximum draw."""
     settle_seconds: float = 0.0
     """As configured."""
     settle_seen: SettleSeen | None = None
-    """What lowerings on this machine have shown of it."""
+    """As measured."""
     draw_watts: float | None = None
     draw_source: str = ""
     is_draw_measured: bool = False
-    """Whether every device was seen to draw no more than its limit since it has it."""
+    """Whether a reading confirms that every device respects its current limit."""
     view: PowerView | None = field(repr=False, default=None)
     devices: tuple[DeviceFact, ...] = ()
     charters: Mapping[CurrencyId, Charter] = field(repr=False, default_factory=dict)
@@ -107,23 +104,23 @@ class PowerKnown:
     mates: Mapping[NodeId, MateFact] = field(repr=False, default_factory=dict)
     alarms: tuple[str, ...] = ()
     counts: Mapping[str, int] = field(repr=False, default_factory=dict)
-    """Of entries kept by their kind, of messages, caps, refusals."""
+    """Counts of ledger entries by kind, messages, cap writes and rejections."""
     has_disk_trouble: bool = False
 
     def ledger(self, currency: CurrencyId) -> LedgerView | None:
-        """The account of this node in one currency."""
+        """Return this node's ledger for a power domain."""
         views = () if self.view is None else self.view.ledgers
         return next((one for one in views if one.currency == currency), None)
 
     def cap_watts(self, dynamic_watts: int | None) -> int | None:
-        """Of the whole machine, from what is above its floor."""
+        """Add the floor to a value that is relative to it."""
         if dynamic_watts is None or self.floor_watts is None:
             return None
         return self.floor_watts + dynamic_watts
 
 
 def describe_cap(known: PowerKnown) -> Document:
-    """The cap of this node."""
+    """Return this node's cap as JSON."""
     view = known.view
     actuator = None if view is None else view.actuator
     demand = None if view is None else view.wants.demand_watts
@@ -149,12 +146,12 @@ def describe_cap(known: PowerKnown) -> Document:
 
 
 def _bound_source(known: PowerKnown) -> str:
-    """Whether draws were read that agree with the limits, or the settle time alone speaks."""
+    """Return whether the bound rests on measured draw or only on the settle time."""
     return "measured" if known.is_draw_measured else "modelled"
 
 
 def describe_settle(seen: SettleSeen | None) -> Document | None:
-    """How long draws took to fall after lowerings; None before any showed it."""
+    """Return observed settle times as JSON, or None without samples."""
     if seen is None:
         return None
     return {
@@ -165,19 +162,19 @@ def describe_settle(seen: SettleSeen | None) -> Document | None:
 
 
 def settle_alarm(known: PowerKnown) -> str:
-    """That the configured settle time is too short for what was seen; empty where it is not."""
+    """Return an alarm if the configured settle time is shorter than observed, else empty."""
     seen = known.settle_seen
     if seen is None or seen.at_least_seconds <= known.settle_seconds:
         return ""
     return (
-        f"power_settle is {known.settle_seconds:g} s, and draws took {seen.at_least_seconds:.1f} s "
-        f"and more to fall after a lowering (99th of 100, by {seen.lowerings_count} seen): "
-        f"set it to {ceil(seen.at_most_seconds)}s"
+        f"power_settle is {known.settle_seconds:g} s, but draw took at least "
+        f"{seen.at_least_seconds:.1f} s to fall after a cap reduction (99th percentile of "
+        f"{seen.lowerings_count}): set it to {ceil(seen.at_most_seconds)}s"
     )
 
 
 def describe_devices(known: PowerKnown) -> list[Document]:
-    """The devices of this machine."""
+    """Return this node's devices as JSON."""
     counts: dict[str, int] = {}
     described: list[Document] = []
     for fact in known.devices:
@@ -202,5 +199,5 @@ def describe_devices(known: PowerKnown) -> list[Document]:
 
 
 def whole(watts: float | None) -> int | None:
-    """Whole watts; unknown stays unknown."""
+    """Round to whole watts, preserving None."""
     return None if watts is None else round(watts)

@@ -1,8 +1,4 @@
-"""A whole rack in the document of rack power: what was decreed, and what became of it, by slot.
-
-Its own file because here the operators' word, the members' accounts and what they told of
-themselves meet. Pure. It must not know how any of them came.
-"""
+"""The rack's part of the power status document: configuration and node reports by slot."""
 
 from typing import Any
 
@@ -29,11 +25,11 @@ from esnode.power.status import (
 from esnode.runtime.documents import Document
 
 FRESH_SECONDS = 10.0
-"""Figures that a node told longer ago say nothing of now."""
+"""Older node reports are stale."""
 
 
 def describe_power(known: PowerKnown) -> Document:
-    """The whole document."""
+    """Build the power status document."""
     return {
         "schema": SCHEMA,
         "node": known.node,
@@ -49,14 +45,14 @@ def describe_power(known: PowerKnown) -> Document:
 
 
 def describe_currency(known: PowerKnown, currency: CurrencyId) -> Document:
-    """One constraint."""
+    """Return one power domain as JSON."""
     charter = known.charters[currency]
     ledger = known.ledger(currency)
     graded = grade(known, charter)
     slots = [_describe_slot(known, charter, slot, graded) for slot in charter.slots]
     caps = [slot["cap_watts"] for slot in slots]
     draws = [slot["draw_watts"] for slot in slots if slot["draw_watts"] is not None]
-    # The breaker carries these as well.
+    # Nodes without a slot also load the breaker.
     standing = {slot.node_id for slot in charter.slots}
     unslotted = [
         mate
@@ -131,7 +127,7 @@ def _is_outdated(charter: Charter, mate: MateFact) -> bool:
 
 
 def slots_of(charter: Charter) -> Slots:
-    """Who draws on a budget, whoever is heard."""
+    """Return the budget's consumers, whether or not they are reporting."""
     holders = (slot.node_id for slot in charter.slots if not _is_out(charter, slot))
     return Slots(
         holders=frozenset(one for one in holders if one is not None),
@@ -142,42 +138,43 @@ def slots_of(charter: Charter) -> Slots:
 
 
 def grade(known: PowerKnown, charter: Charter) -> Activation:
-    """What may be claimed of a rack."""
+    """Grade how well the rack's budget is enforced."""
     return activation(
         [_fact(known, charter, slot) for slot in charter.slots],
         charter.version,
-        # One that came back under a new key is told once.
+        # List a node that rejoined with a new key only once.
         outside=tuple(dict.fromkeys(mate.name for mate in _outside(known, charter).values())),
         is_below_floors=charter.layout.spare_watts(charter.budget_watts) < 0,
     )
 
 
 def grade_reason(graded: Activation) -> str:
-    """The grade in a line."""
+    """Explain the grade in one line."""
     reasons = []
     if graded.missing:
-        reasons.append(f"nothing is known to hold {', '.join(graded.missing)}")
+        reasons.append(f"no confirmed cap for {', '.join(graded.missing)}")
     if graded.outside:
-        verb = "stands" if len(graded.outside) == 1 else "stand"
-        reasons.append(f"{', '.join(graded.outside)} {verb} in no slot")
+        verb = "is" if len(graded.outside) == 1 else "are"
+        reasons.append(
+            f"{', '.join(graded.outside)} {verb} not included in the rack's power budget"
+        )
     if graded.is_below_floors:
-        reasons.append("the budget, less its margin, is below the floors of the slots")
+        reasons.append("the budget minus its margin is below the sum of the slot floors")
     if reasons:
-        return f"unprotected: {'; '.join(reasons)}"
+        return f"budget NOT enforced: {'; '.join(reasons)}"
     if graded.late:
         return f"still on an older budget: {', '.join(graded.late)}"
     if graded.unread:
-        return f"the cap in force cannot be read, and is what it was: {', '.join(graded.unread)}"
+        return f"cap unreadable, assumed unchanged: {', '.join(graded.unread)}"
     if graded.silent:
-        return f"not heard for long, and held by what was heard: {', '.join(graded.silent)}"
+        return f"not reporting, last known cap assumed: {', '.join(graded.silent)}"
     return "enforced and metered" if graded.grade == "A" else "enforced; some draws are modelled"
 
 
 def stranded_watts(known: PowerKnown, charter: Charter) -> int | None:
-    """What members hold who do not answer: nobody else can use it; None while it is not known.
+    """Return the power reserved for members that are not reporting, or None if unknown.
 
-    Only accounts of one epoch add up: while a member that answers has told nothing in the present
-    one, what it holds is not known.
+    Rows add up only within one epoch, so a live member in another epoch makes it unknown.
     """
     live = {
         fact.row.node_id: fact.row
@@ -203,10 +200,7 @@ def stranded_watts(known: PowerKnown, charter: Charter) -> int | None:
 
 
 def _outside(known: PowerKnown, charter: Charter) -> dict[NodeId, MateFact]:
-    """Machines of this node's rack that say something and stand in none of its slots.
-
-    Who is retired stands nowhere, whatever was signed of it, once it is heard after that.
-    """
+    """Return this rack's reporting nodes that have no slot, including retired ones."""
     if charter.currency != f"rack:{known.rack}":
         return {}
     standing = {slot.node_id: not _is_out(charter, slot) for slot in charter.slots}
@@ -229,7 +223,7 @@ def _fact(known: PowerKnown, charter: Charter, slot: Slot) -> SlotFact:
         node_id=slot.node_id,
         floor_watts=slot.floor_watts,
         is_static=slot.is_static,
-        # Who is retired, and what stands empty, is an operator's signed word.
+        # Retired and empty slots are attested by a signed operator record.
         is_proven_off=not slot.is_static and (slot.node_id is None or _is_out(charter, slot)),
         complied=complied,
         row_age_seconds=None if fact is None else fact.age_seconds,
@@ -270,38 +264,38 @@ def _describe_slot(known: PowerKnown, charter: Charter, slot: Slot, graded: Acti
 
 
 def _state(known: PowerKnown, charter: Charter, slot: Slot, graded: Activation) -> tuple[str, str]:
-    """A slot in a word, and why."""
+    """Return a slot's state and the reason for it."""
     claimed = dict(graded.states)[slot.name]
     if claimed == "static":
         return "static", "counted at its maximum"
     if claimed == "proven_off":
         if slot.node_id is None:
-            return "empty", "an operator has signed that nothing stands there"
-        return "off", "an operator has signed that it is off"
+            return "empty", "declared empty by an operator"
+        return "off", "declared powered off by an operator"
     fact, ledger = _row(known, charter, slot.node_id), known.ledger(charter.currency)
     if slot.node_id == known.node_id and ledger is not None and ledger.quarantine:
         return "quarantined", ledger.quarantine
     if fact is None:
         if slot.node_id == known.node_id and known.detail:
             return "missing", known.detail
-        return "missing", "it has told nothing of its power"
+        return "missing", "the node has not reported its power state"
     mate = _mate(known, slot.node_id)
     if mate is not None and _is_outdated(charter, mate):
         return "missing", f"the agent ignores changes to slots and margin; upgrade {mate.name}"
     if mate is not None and mate.is_unset:
         if slot.node_id == known.node_id and known.unset_reason:
             return "missing", known.unset_reason
-        return "missing", "it says itself that nothing bounds its draw"
+        return "missing", "the node reports that its draw is not capped"
     if fact.age_seconds > ROW_ALIVE_SECONDS:
-        return "silent", "it keeps the cap that it had; its watts stay reserved"
+        return "silent", "the node keeps its last cap; its allocation stays reserved"
     if fact.row.is_frozen:
-        return "closing", "it has said its last word in this epoch, or does not trust its ledger"
+        return "closing", "the node has closed this epoch or is verifying its ledger"
     if claimed == "missing":
-        return "missing", "its cap is not set and settled yet"
+        return "missing", "the cap is not set and settled yet"
     if fact.row.is_refusing:
-        return "refusing", "its hardware does not take a lower cap"
+        return "refusing", "the hardware rejects a lower cap"
     if slot.name in graded.unread:
-        return "unread", "what cap is in force cannot be read: it keeps the one that it had"
+        return "unread", "the cap cannot be read; the node keeps its last cap"
     return "enforcing", ""
 
 
@@ -329,7 +323,7 @@ def _is_fresh(mate: MateFact) -> bool:
 
 
 def _is_out(charter: Charter, slot: Slot) -> bool:
-    """Whether who stands there was retired since, and nobody has come in its place."""
+    """Whether the slot's node was retired and not replaced."""
     return any(slot.node_id in record.out for record in charter.retired)
 
 

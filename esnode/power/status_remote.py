@@ -1,7 +1,6 @@
-"""The power of a rack in which this agent is not: what operators decreed, and what its nodes told.
+"""Power status of another rack, from the operator log and its nodes' reports.
 
-Its own file because here everything is at second hand: there is no ledger of ours, and a rack of
-which nobody answered is not unprotected but unknown. Pure. It must not know who asked, nor how.
+A rack without reports is shown as unknown, not as unprotected.
 """
 
 from collections.abc import Mapping
@@ -21,12 +20,11 @@ SCHEMA = "esnode.power_rack/1"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ToldNode:
-    """One node of that rack."""
+    """The reported state of a node in another rack."""
 
     name: str
     state: NodeState = field(repr=False)
     age_seconds: float
-    """Since it told that."""
 
 
 def describe_power_elsewhere(
@@ -34,7 +32,7 @@ def describe_power_elsewhere(
     charters: Mapping[CurrencyId, Charter],
     nodes: Mapping[NodeId, ToldNode],
 ) -> Document:
-    """The constraints of a rack; none are described while no node of it has told anything."""
+    """Describe another rack's power. No domain is listed until one of its nodes reports."""
     currency = CurrencyId(f"rack:{rack}")
     known = PowerKnown(
         state="",

@@ -1,8 +1,7 @@
-"""What is told of rack power, cut to what a datagram and a state hold.
+"""Truncates ledger rows to fit a datagram or gossip state.
 
-Its own file because cutting is a decision: promises and credits are advice, the account is not. A
-row that does not fit is told without some of them, and what still does not fit is not sent. It must
-not know who listens.
+Only promises and credits, which are advisory, are dropped. A row that is still too large is not
+sent.
 """
 
 from cluster.base.structs import replace
@@ -20,13 +19,13 @@ from cluster.rack.units import CurrencyId
 from cluster.rack.wire import encode_node_state
 
 STATE_BYTES_MAX = 980
-"""A state's own bytes; a statement of 1100 has the names and the signature besides."""
+"""Leaves room for names and a signature in a 1100-byte statement."""
 _LINES = (24, 12, 6, 3, 1, 0)
-"""How many promises and credits are tried."""
+"""Successive limits on the number of promises and credits."""
 
 
 def fit_message(currency: CurrencyId, message: Message) -> bytes | None:
-    """The bytes of a message that a datagram holds; None where nothing would do."""
+    """Encode a message to fit a datagram, or return None if impossible."""
     for count in _LINES:
         if isinstance(message, Told | Grant | Receipt):
             message = replace(message, row=cut_row(message.row, count))
@@ -37,7 +36,7 @@ def fit_message(currency: CurrencyId, message: Message) -> bytes | None:
 
 
 def fit_state(state: NodeState, rows: tuple[tuple[CurrencyId, Row], ...]) -> NodeState:
-    """The state with as much of the rows as it can hold."""
+    """Add the rows to the state, truncated to fit."""
     for count in _LINES:
         cut = tuple((currency, cut_row(row, count)) for currency, row in rows)
         told = replace(state, power_rows=cut)
@@ -47,7 +46,7 @@ def fit_state(state: NodeState, rows: tuple[tuple[CurrencyId, Row], ...]) -> Nod
 
 
 def cut_row(row: Row, count: int) -> Row:
-    """A row with at most so many promises and credits."""
+    """Return the row with at most `count` promises and `count` credits."""
     if len(row.promises) <= count and len(row.credits) <= count:
         return row
     return replace(row, promises=row.promises[:count], credits=row.credits[:count])

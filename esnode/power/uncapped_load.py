@@ -1,9 +1,8 @@
-"""What a machine draws besides the devices that take limits: the figure that bounds it.
+"""Upper bound on the draw of components that have no power limit.
 
-Pure. Its own file because it is a decision: the bound of a whole machine is only as good as this
-figure, so a meter may raise it and never lower it. What a machine draws while it idles bounds
-nothing once work begins; an operator who has measured it under load says so (`power_rest_watts`).
-It must not know limits.
+The node's cap is only as safe as this bound, and idle draw says nothing about draw under load. The
+meter can therefore raise the bound but never lower it. Operators can set a value measured under
+load with `power_rest_watts`.
 """
 
 from collections.abc import Container, Mapping
@@ -13,29 +12,29 @@ from esnode.power.limits.supply import Efficiency
 from esnode.power.limits.uncapped_load import MARGIN_RATIO, Rest
 
 EFFICIENCY = Efficiency(points=((0, 0.92),))
-"""Of power supplies nobody said anything about: the worst of 80 PLUS Platinum at half load."""
+"""Default efficiency: the 80 PLUS Platinum minimum at half load."""
 REST_BASE_WATTS = 200
 REST_PER_GPU_WATTS = 300
-"""Fans, processors, memory and network of a server, for each GPU in it, until an operator says.
-Source: an eight-GPU system of 10.2 kW with GPUs of 700 W, its fans at full speed, draws 4.6 kW
-beside them; half of that without load."""
+"""Default allowance per GPU for fans, CPUs, memory and network. A 10.2 kW system with eight 700 W
+GPUs draws 4.6 kW besides them at full fan speed, and half that when idle.
+"""
 
 
 class Besides:
-    """Everything without a limit in one machine."""
+    """Bounds this node's uncapped load."""
 
     def __init__(self, said_watts: int | None, efficiency: Efficiency) -> None:
-        """Begin; `said_watts` is an operator's figure."""
+        """`said_watts` is the configured `power_rest_watts`, if any."""
         self._efficiency = efficiency
         self._figure_watts = REST_BASE_WATTS if said_watts is None else said_watts
         self._has_devices = False
         self.is_said = said_watts is not None
-        """Whether an operator has said what it is at most."""
+        """Whether an operator configured the bound."""
         self.rest = _begin_rest(self._figure_watts)
-        """What the meter shows of it; it falls, too."""
+        """The meter-based estimate, which can also fall."""
 
     def count_gpus(self, count: int) -> None:
-        """So many GPUs are in the machine."""
+        """Scale the default bound to the number of GPUs."""
         if self.is_said:
             return
         self._figure_watts = REST_BASE_WATTS + REST_PER_GPU_WATTS * count
@@ -44,26 +43,29 @@ class Besides:
         self._has_devices = True
 
     def uncounted(self, gpus: Mapping[str, bool], limited: Container[str]) -> tuple[str, ...]:
-        """Of the machine's GPUs those whose draw is neither limited nor in an operator's figure.
+        """Describe GPUs that are neither limited nor covered by `power_rest_watts`.
 
-        `gpus` says of each whether it answers that it takes no limit. One that is silent is in no
-        figure: its limit, and its most, will be known once it answers.
+        `gpus` maps each GPU to whether it reports that limits are unsupported. An unresponsive GPU
+        is never covered, because its range is unknown.
         """
         lines: list[str] = []
         for gpu, takes_none in gpus.items():
             if gpu in limited or (takes_none and self.is_said):
                 continue
-            why = "it has not said yet between what its power limit can be set"
+            why = "power limit range not reported yet"
             if takes_none:
-                why = "it takes no power limit: set power_rest_watts, with its most in it"
+                why = (
+                    "power limits are not supported; include this GPU's maximum draw in "
+                    "power_rest_watts"
+                )
             lines.append(f"{gpu}: {why}")
         return tuple(lines)
 
     @property
     def chassis(self) -> Chassis:
-        """At its most: what the meter shows only ever adds to the figure.
+        """The configured or default bound, raised if the meter shows more.
 
-        The figure has its own margin: that of the estimate counts once it is above.
+        The bound has its own margin, so the estimate's margin applies only above it.
         """
         rest_watts = self._figure_watts + self.rest.surplus_watts
         if self.rest.seen_watts > self._figure_watts:
@@ -72,7 +74,7 @@ class Besides:
 
 
 def _begin_rest(figure_watts: int) -> Rest:
-    """An estimate that begins at this figure, its margin included, so that it falls from there."""
+    """Return an estimator whose initial value, including its margin, is `figure_watts`."""
     rest = Rest(int(figure_watts / (1.0 + MARGIN_RATIO)))
     rest.observe(draw_watts=0.0, devices_watts=0.0, cap_watts=None, efficiency=EFFICIENCY, now=0.0)
     return rest

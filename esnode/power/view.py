@@ -1,7 +1,4 @@
-"""Rack power as this node knows it, frozen for whoever looks: documents and metrics.
-
-Its own file because it reads everything and changes nothing. It must not know how it is shown.
-"""
+"""Read-only snapshots of the power controller, for status documents and metrics."""
 
 from cluster.rack.actuator import ActuatorView
 from cluster.rack.model import RackPower
@@ -13,7 +10,7 @@ from esnode.power.status_rack import grade, stranded_watts
 
 
 def known_of(powering: Powering) -> PowerKnown:
-    """All of it at this instant."""
+    """Return a snapshot of the controller's state."""
     means, governed, host = powering.means, powering.governed, powering.host
     now = means.clock()
     view = None if governed is None else governed.power.view(now)
@@ -54,7 +51,7 @@ def known_of(powering: Powering) -> PowerKnown:
 
 
 def rack_power_of(powering: Powering) -> RackPower:
-    """What became of the budget of this node's rack, as this node knows it."""
+    """Return the budget, stranded power and grade of this node's rack."""
     if powering.host is None:
         return RackPower()
     charter = powering.means.heard.charters.get(rack_currency(powering.host))
@@ -69,7 +66,7 @@ def rack_power_of(powering: Powering) -> RackPower:
 
 
 def _state(powering: Powering, view: PowerView | None) -> tuple[str, str]:
-    """The node in a word, and a line about it."""
+    """Return the node's power state and an explanation."""
     means = powering.means
     if means.terms.is_observing:
         return "observing", powering.static_reason
@@ -79,22 +76,22 @@ def _state(powering: Powering, view: PowerView | None) -> tuple[str, str]:
         return "unavailable", powering.trouble
     if view is None:
         if powering.host is None and means.gate.is_governed:
-            if powering.host_trouble:  # it does not only begin just now
-                return "unavailable", f"its cluster part cannot run: {powering.host_trouble}"
-            return "starting", "its part of the cluster does not run; the last cap stays"
+            if powering.host_trouble:  # failed, not merely starting
+                return "unavailable", f"the cluster service cannot run: {powering.host_trouble}"
+            return "starting", "the cluster service is not running; the last cap stays in place"
         if powering.host is None:
-            return "ungoverned", "this node is in no cluster that runs"
-        return "ungoverned", "no operator has decreed a budget for this rack"
+            return "ungoverned", "this node is not in a running cluster"
+        return "ungoverned", "no power budget is configured for this rack"
     for ledger in view.ledgers:
         if ledger.quarantine:
             return "quarantined", ledger.quarantine
     if view.is_parked:
         if _stands_static(powering):
-            return "static", "its slot is counted at its maximum by the operators' record"
+            return "static", "the slot is configured as a static load, counted at its maximum"
         return "parked", view.reason
     is_begun = [ledger.epoch is not None and ledger.complied.sequence for ledger in view.ledgers]
     if not (is_begun and all(is_begun)):
-        return "starting", "its cap is not set and settled yet"
+        return "starting", "the cap is not set and settled yet"
     governed, hardware = powering.governed, powering.hardware
     if governed is not None and not isinstance(hardware, Hardwareless):
         lowest = hardware.devices.lowest_watts
@@ -104,25 +101,30 @@ def _state(powering: Powering, view: PowerView | None) -> tuple[str, str]:
     if powering.unset_reason:
         return "enforcing", powering.unset_reason
     if powering.host is None:
-        return "enforcing", "its part of the cluster does not run: its cap is what its books say"
+        return (
+            "enforcing",
+            "the cluster service is not running; enforcing the cap from the local ledger",
+        )
     return "enforcing", view.reason
 
 
 def parked_reason(actuator: ActuatorView, *, floor_watts: int, lowest_watts: int) -> str:
-    """Why no work can run under the cap that should be in force; empty where some can.
+    """Return why no job can run under the target cap, or an empty string.
 
-    A node that idles at its floor is not parked: its machine can be held there.
+    A node idling at an enforceable floor is not parked.
     """
     if actuator.wanted_watts is None:
         return ""
     cap_watts = floor_watts + actuator.wanted_watts
     if cap_watts >= lowest_watts:
         return ""
-    return f"its cap of {cap_watts} W is below {lowest_watts} W, the lowest that its machine keeps"
+    return (
+        f"the cap of {cap_watts} W is below {lowest_watts} W, the lowest that this node can enforce"
+    )
 
 
 def _stands_static(powering: Powering) -> bool:
-    """Whether operators have given this node a slot that never trades."""
+    """Whether this node's slot is configured as a static load."""
     host = powering.host
     own = None if host is None else host.keys.identity.node_id
     return any(

@@ -1,4 +1,4 @@
-"""What this node did by itself, and why: lines that are chained, so that a change shows."""
+"""Hash-chained audit log of this node's automatic actions."""
 
 from esnode.control.audit.journal import AuditFailed, AuditJournal
 from esnode.control.audit.reader import Entry, is_about, read_entries, verify

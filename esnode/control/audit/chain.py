@@ -1,10 +1,8 @@
-"""The chain: each line carries the SHA-256 of the line before it, and its own number.
+"""Hash chain: each line holds its sequence number and the SHA-256 of the previous line.
 
-Pure. Its own file because whoever checks an audit, in whatever language, has to do exactly this.
-The hash is of the bytes of the line as it lies in the file, without its end. The first line of all
-carries zeros. What was changed, taken out or put in breaks the next line's hash. That the *last*
-lines were taken away shows only to somebody who has noted the hash of the end elsewhere: `verify`
-prints it. It must not know what a line says.
+The hash covers the stored bytes without the newline; the first line holds zeros. Editing, removing
+or inserting a line breaks the chain. Removal of the last lines is detectable only against a head
+hash (see `verify`) recorded elsewhere.
 """
 
 import hashlib
@@ -16,18 +14,18 @@ NAMES = ("number", "previous")
 
 
 def hash_of(line: bytes) -> str:
-    """What the next line has to carry."""
+    """Return the hash that the next line must hold."""
     return hashlib.sha256(line).hexdigest()
 
 
 def make_line(fields: Mapping[str, object], *, number: int, previous: str) -> bytes:
-    """One line, without its end."""
+    """Encode a line, without the newline."""
     whole = {"number": number, **fields, "previous": previous}
     return json.dumps(whole, ensure_ascii=True, separators=(",", ":"), allow_nan=False).encode()
 
 
 def read_line(line: bytes) -> dict[str, object] | None:
-    """What a line says; None where it is none of ours."""
+    """Decode a line, or return None if it is malformed."""
     try:
         whole = json.loads(line)
     except (ValueError, RecursionError):
@@ -39,6 +37,6 @@ def read_line(line: bytes) -> dict[str, object] | None:
 
 
 def lines_of(data: bytes) -> list[bytes]:
-    """The lines of a file without their ends: only a newline is one, or a change could hide."""
+    """Split on newline only: accepting other line endings could hide an edit."""
     lines = data.split(b"\n")
     return lines if lines[-1] else lines[:-1]

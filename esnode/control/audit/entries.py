@@ -1,8 +1,4 @@
-"""What an action looks like in the audit, before it is done and after.
-
-Its own file because people and tools read these lines long after: names are only added to. It must
-not know how lines reach the disk.
-"""
+"""Audit record formats. Fields may be added, but never renamed or removed."""
 
 from esnode.control.guardrails.types import Mode, Proposal, Result, Ticket, Would
 
@@ -10,12 +6,12 @@ Fields = dict[str, object]
 
 
 def entry_before(ticket: Ticket, *, by: str) -> Fields:
-    """What will be done now."""
+    """Build the record written before an action."""
     return {"id": ticket.id, "phase": "before", "by": by, **_of(ticket.proposal, Mode.ENFORCE)}
 
 
 def entry_would(proposal: Proposal, verdict: Would) -> Fields:
-    """What would have been done, in observe mode."""
+    """Build the record of a dry run in observe mode."""
     return {"phase": "would", "line": verdict.line, **_of(proposal, Mode.OBSERVE)}
 
 
@@ -28,7 +24,7 @@ def entry_after(
     has_effect: bool | None,
     latency_seconds: float,
 ) -> Fields:
-    """How it went."""
+    """Build the record of an action's result."""
     proposal = ticket.proposal
     return {
         "id": ticket.id,
@@ -46,7 +42,7 @@ def entry_after(
 
 
 def entry_note(line: str, **fields: object) -> Fields:
-    """What people did, and what went wrong besides actions."""
+    """Build the record of an operator command or other event that is not an action."""
     return {"phase": "note", "line": line, **fields}
 
 

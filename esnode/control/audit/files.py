@@ -1,27 +1,23 @@
-"""The files of an audit: numbered, the highest is written, the oldest go.
-
-Its own file because the journal that writes and the commands that read have to agree on it. It must
-not know lines.
-"""
+"""Audit file naming. The file with the highest number is the active one."""
 
 import re
 from pathlib import Path
 
 FOLDER = "control"
-"""In the state folder."""
+"""Relative to the state directory."""
 _NAME = re.compile(r"audit-([0-9]{6,})\.jsonl")
 
 
 def file_of(folder: Path, number: int) -> Path:
-    """The path of one file."""
+    """Return the path of the audit file with this number."""
     return folder / f"audit-{number:06}.jsonl"
 
 
 def files_in(folder: Path) -> list[tuple[int, Path]]:
-    """All files, the oldest first; none where the folder is not there.
+    """List audit files, oldest first; empty if the directory is missing.
 
     Raises:
-        OSError: the folder is there and cannot be read.
+        OSError: the directory cannot be read.
     """
     try:
         found = [(_NAME.fullmatch(path.name), path) for path in folder.iterdir()]

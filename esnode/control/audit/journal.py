@@ -1,10 +1,8 @@
-"""Writing the audit: a line is whole, chained and on disk when `add` returns, or it is refused.
+"""Audit log writer. A line is durable when `add` returns.
 
-Its own file because an action rests on it: what cannot be written down is not done. A line that a
-crash tore is cut off at the next start; a note says so, holds what was cut, and is chained to the
-last whole line. Files are 0600; a full one is followed by the next, with the chain going on, and
-the oldest are taken away. One process writes: the agent, which holds the state folder. It must not
-know what actions are.
+A partial line left by a crash is truncated at the next start and quoted in a note. Files have mode
+0600 and rotate by size; the chain continues across files. The only writer is the agent that holds
+the state directory.
 """
 
 import os
@@ -22,11 +20,11 @@ _CUT_SHOWN_BYTES = 400
 
 
 class AuditFailed(Exception):
-    """The audit cannot be written; one line."""
+    """The audit log cannot be written."""
 
 
 class AuditJournal:
-    """The audit of one node, for its one writer. Blocking: to be called in a thread."""
+    """Single-writer audit log. Blocking: call from a worker thread."""
 
     def __init__(
         self,
@@ -41,25 +39,25 @@ class AuditJournal:
         self._bytes_max = bytes_max
         self._files_max = files_max
         self._file_number = 0
-        """0: the end of the chain is not known yet."""
+        """0 until the end of the chain has been located."""
         self._number = 0
         self._previous = FIRST
 
     def add(self, fields: Mapping[str, object]) -> str:
-        """Write one line; returns its hash.
+        """Append a line and return its hash.
 
         Raises:
-            AuditFailed: it is not on disk, and nothing may be done on the strength of it.
+            AuditFailed: the line is not durable, so the action must not proceed.
         """
         taken = [name for name in (*NAMES, "at") if name in fields]
-        assert not taken, f"{taken}: are the chain's own"
+        assert not taken, f"{taken}: reserved field names"
         try:
             if not self._file_number:
                 self._find_end()
             return self._add(fields)
         except OSError as error:
-            self._file_number = 0  # what is on disk is looked at anew before the next line
-            where = f"{self.folder}: the audit cannot be written"
+            self._file_number = 0  # rescan the files before the next write
+            where = f"{self.folder}: cannot write the audit log"
             raise AuditFailed(f"{where}: {error.strerror or error}") from None
 
     def _add(self, fields: Mapping[str, object]) -> str:
@@ -77,8 +75,6 @@ class AuditJournal:
         self._file_number += 1
         for _, old in files_in(self.folder)[: -self._files_max + 1]:
             old.unlink()
-
-    # -- where it ends ----------------------------------------------------------------------------
 
     def _find_end(self) -> None:
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -102,12 +98,12 @@ class AuditJournal:
             self._add(
                 {
                     "phase": "note",
-                    "line": f"a torn line of {len(torn)} bytes was cut off here",
+                    "line": f"removed a partial line of {len(torn)} bytes",
                     "cut": torn[:_CUT_SHOWN_BYTES].decode("ascii", "backslashreplace"),
                 }
             )
         if not is_readable:
-            self._add({"phase": "note", "line": "the line before this one cannot be read"})
+            self._add({"phase": "note", "line": "the previous audit line is unreadable"})
 
 
 def _number_of(last: Mapping[str, object] | None) -> int:
@@ -116,7 +112,7 @@ def _number_of(last: Mapping[str, object] | None) -> int:
 
 
 def _cut_torn(path: Path) -> bytes:
-    """Cut off what follows the last whole line, and return it."""
+    """Truncate the file after its last complete line and return the removed bytes."""
     descriptor = open_log(path)
     try:
         data = os.pread(descriptor, os.fstat(descriptor).st_size, 0)

@@ -1,7 +1,4 @@
-"""Reading the audit: its lines, which of them are about something, and whether the chain holds.
-
-Its own file because it works on the files alone, with the agent down. It must not write.
-"""
+"""Reads, filters and verifies the audit log. Needs no running agent."""
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -12,41 +9,41 @@ from esnode.control.audit.chain import FIRST, hash_of, lines_of, read_line
 from esnode.control.audit.files import files_in
 
 SHORT_MIN = 4
-"""Fewer letters of an id name too many things."""
+"""Minimum length of an abbreviated ID."""
 KINDS = ("gpu", "job", "pid", "unit", "started", "boot")
-"""Words of a target that name nothing by themselves."""
+"""Target keywords that searches ignore."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Entry:
-    """One line of the audit."""
+    """One audit log record."""
 
     file: str
     line_number: int
     fields: Mapping[str, object]
 
     def text(self, name: str) -> str:
-        """One of its texts; empty where it has none of that name."""
+        """Return a string field, or "" if it is missing."""
         value = self.fields.get(name)
         return value if isinstance(value, str) else ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Verified:
-    """What `verify` found."""
+    """Result of `verify`."""
 
     line_count: int
     file_count: int
     first_number: int | None
-    """Of the oldest line that is still there; those before it were rotated away."""
+    """Sequence number of the oldest line not yet rotated away."""
     head: str
-    """The hash of the last line: note it elsewhere, and nobody can take lines off the end."""
+    """Hash of the last line. Record it elsewhere to detect truncation."""
     broken: str
-    """The first broken place and what is wrong there; empty where the chain holds."""
+    """Location and cause of the first error; empty if the chain is intact."""
 
 
 def read_entries(folder: Path) -> Iterator[Entry]:
-    """All lines that can be read, the oldest first; a torn or foreign line is passed over.
+    """Yield all entries, oldest first, skipping malformed lines.
 
     Raises:
         OSError: a file cannot be read.
@@ -77,7 +74,7 @@ def entries_about(folder: Path, subjects: Sequence[str], count: int) -> list[Ent
 
 
 def verify(folder: Path) -> Verified:
-    """Follow the whole chain; stops at the first place where it does not hold.
+    """Verify the hash chain, stopping at the first error.
 
     Raises:
         OSError: a file cannot be read.
@@ -93,7 +90,7 @@ def verify(folder: Path) -> Verified:
             fields = read_line(line)
             if fields is None:
                 is_torn = line_number == len(lines) and not data.endswith(b"\n")
-                broken = f"{where}: {'is torn' if is_torn else 'is no line of an audit'}"
+                broken = f"{where}: {'is truncated' if is_torn else 'is not an audit record'}"
                 break
             if previous is None and file_number == 1:
                 previous = FIRST
@@ -116,13 +113,13 @@ def verify(folder: Path) -> Verified:
 
 
 def _wrong(fields: Mapping[str, object], *, previous: str | None, number: int, where: str) -> str:
-    """What is wrong with a line, by the one before it (None: that one was rotated away)."""
+    """Return the line's chain error, or "". `previous` is None after a rotated-away line."""
     if previous is None:
         return ""
     if fields["previous"] != previous:
-        return f"{where}: does not follow the line before it: one of them was changed or taken out"
+        return f"{where}: hash chain is broken: a line was modified or removed"
     if fields["number"] != number + 1:
-        return f"{where}: is number {fields['number']}, and {number + 1} is due"
+        return f"{where}: sequence number is {fields['number']}, expected {number + 1}"
     return ""
 
 
@@ -131,7 +128,7 @@ def _whole(value: object) -> int:
 
 
 def is_about(entry: Entry, what: str) -> bool:
-    """Whether a line is about a job, a GPU, a pid, a unit, a feature or a ticket."""
+    """Whether an entry mentions the given job, GPU, PID, unit, controller or ticket."""
     wanted = what.lower()
     return any(_is_named(word.lower(), wanted) for word in _words(entry.fields))
 

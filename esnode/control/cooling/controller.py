@@ -1,10 +1,8 @@
-"""Thermal care carried out: less power, work that saves, work that goes, each by the rules.
+"""Thermal controller: lowers power limits, checkpoints jobs and evicts them from hot GPUs.
 
-Its own file because it is where heat takes something away from somebody. Each rung asks the rules
-first, and its line is in the audit before anything is done. An episode of less power is one order:
-it begins with leave, follows the care's ceiling down and up, and ends when the limit is what it was
-before. While nothing may be done (a pause, a fallen feature, the first minute) what is in force
-stays in force: nothing goes down, and nothing goes up. It must not know how hot is too hot.
+Each step passes the guardrails and is audited first. One overheating episode counts as one action,
+from the first reduction until the original limit is restored. While the controller is paused,
+rate-limited or settling, limits are neither lowered nor raised.
 """
 
 from collections.abc import Awaitable, Callable
@@ -36,24 +34,24 @@ log = structlog.get_logger("esnode.heat")
 FEATURE = "thermal"
 LOOK_SECONDS = 1.0
 EFFECT_SECONDS = 30.0
-"""A heat sink's time constant: what a cut has brought shows by then."""
+"""A heat sink's time constant: a power reduction is measurable by then."""
 STOP_SECONDS = 120.0
-"""Beyond a job's own times to drain, save and stop: then it is told that nobody knows."""
+"""Extra wait beyond a job's drain, checkpoint and stop timeouts before the result is unknown."""
 KEEP_SECONDS = 30.0
-"""Between two writes of a memory in which only times have gone on."""
+"""Interval between state writes when only timers have changed."""
 
 
 @dataclass(slots=True, eq=False)
 class _Open:
-    """Which rungs of one GPU were begun and have not ended."""
+    """Thermal actions in progress on one GPU."""
 
     rules: dict[str, None] = field(default_factory=dict)
     told: dict[str, None] = field(default_factory=dict)
-    """What was said of it, once for each time that it is hot."""
+    """Warnings already emitted in this episode."""
 
 
 class Cooling:
-    """What this node does about its hot GPUs."""
+    """Applies the thermal policy to this node's GPUs and jobs."""
 
     def __init__(
         self,
@@ -66,7 +64,7 @@ class Cooling:
         unix_clock: Callable[[], float],
         tell: Callable[[str], None],
     ) -> None:
-        """Prepare; `tell` is told in one line what people should look at."""
+        """`tell` receives warnings for the operator."""
         self.limits = limits
         self._acting = acting
         self._heat = heat
@@ -80,12 +78,12 @@ class Cooling:
         self._kept: object = None
         self._nursery: trio.Nursery | None = None
         self.next_look = trio.Event()
-        """Set once all GPUs have been looked after the next time."""
+        """Set when the next control cycle completes."""
         self.trouble = ""
-        """Why the memory of heat cannot be written; empty while it can."""
+        """Error from the last state write; empty on success."""
 
     def describe(self) -> list[dict[str, object]]:
-        """Limits that are held down now, for documents."""
+        """Return the active thermal power limits as JSON."""
         words = {care.gpu: care for care in self._heat.cares}
         indices = self.gpu_indices()
         return [
@@ -103,14 +101,12 @@ class Cooling:
         ]
 
     def gpu_indices(self) -> dict[str, int | None]:
-        """The number of each GPU of this machine, by which people call it."""
+        """Return GPU indices by UUID."""
         snapshot = self._work.snapshot
         return {} if snapshot is None else {gpu.uuid: gpu.index for gpu in snapshot.gpus}
 
-    # -- life -------------------------------------------------------------------------------------
-
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Read what was kept, then look after hot GPUs until cancelled; limits stay as they are."""
+        """Restore state and run until cancelled. Limits stay in place on exit."""
         await self._begin()
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
@@ -119,9 +115,10 @@ class Cooling:
                 await sleep_to_beat(LOOK_SECONDS)
                 for care in self._heat.cares:
                     await self._look_after(care)
-                await self._keep()  # before: else the next agent takes this cut for somebody's
+                # Persist first, or after a restart the reduction would look like an external write.
+                await self._keep()
                 for gpu, line in await self.limits.write():
-                    await self._acting.note(f"GPU {gpu} is held down no more: {line}", target=gpu)
+                    await self._acting.note(f"GPU {gpu} thermal limit lifted: {line}", target=gpu)
                 looked, self.next_look = self.next_look, trio.Event()
                 looked.set()
 
@@ -130,8 +127,8 @@ class Cooling:
             memory = await trio.to_thread.run_sync(read_heat, self._folder, self._unix_clock())
         except (BadHeatMemory, OSError) as error:
             line = (
-                f"what was known of hot GPUs cannot be read ({error}): none gets new work before "
-                "it has said how hot it is; a limit that was lowered for heat stays as it is"
+                f"cannot read the saved thermal state ({error}): GPUs get no new jobs until they "
+                "report a temperature, and lowered power limits stay in place"
             )
             self._heat.begin(None)
             await trio.to_thread.run_sync(set_aside, self._folder)
@@ -145,8 +142,6 @@ class Cooling:
                 self._opened(one.gpu).rules[orders.LESS_POWER] = None
                 log.info("heat_ceiling_held", gpu=one.gpu, ceiling_watts=one.ceiling_watts)
 
-    # -- one GPU ----------------------------------------------------------------------------------
-
     async def _look_after(self, care: Care) -> None:
         opened = self._opened(care.gpu)
         facts = orders.evidence_of(
@@ -154,7 +149,7 @@ class Cooling:
         )
         if care.is_taking_work:
             if opened.rules.pop(orders.NO_NEW_WORK, "none") is None:
-                await self._acting.note(f"GPU {care.gpu} takes new work again", target=care.gpu)
+                await self._acting.note(f"GPU {care.gpu} accepts new jobs again", target=care.gpu)
             opened.told.clear()
         elif orders.NO_NEW_WORK not in opened.rules and facts:
             await self._ask(opened, orders.keep_away(care, facts), self._keep_away)
@@ -175,7 +170,7 @@ class Cooling:
     async def _ask(
         self, opened: _Open, proposal: Proposal, do: Callable[[Ticket], Awaitable[None]]
     ) -> bool:
-        """Have the rules judge it, and do it where they allow it; whether they did."""
+        """Run the action if the guardrails allow it; return whether they did."""
         verdict = await self._acting.judge(proposal)
         if not isinstance(verdict, Do):
             return False
@@ -185,10 +180,8 @@ class Cooling:
 
     async def _keep_away(self, ticket: Ticket) -> None:
         await self._acting.done(
-            ticket, Result.DONE, read_back="placement leaves it out", has_effect=True
+            ticket, Result.DONE, read_back="excluded from scheduling", has_effect=True
         )
-
-    # -- less power -------------------------------------------------------------------------------
 
     async def _look_after_power(
         self, care: Care, opened: _Open, facts: tuple[Evidence, ...]
@@ -208,7 +201,7 @@ class Cooling:
         why_not = self.limits.why_not(gpu)
         if why_not:
             self._heat.settle(gpu, None)
-            self._say_once(opened, f"GPU {gpu}: its power cannot be limited: {why_not}")
+            self._say_once(opened, f"GPU {gpu}: cannot set a power limit: {why_not}")
             return
         before = await self.limits.look(gpu)
         proposal = orders.less_power(
@@ -225,7 +218,7 @@ class Cooling:
     async def _lower(self, care: Care, before_watts: int | None, ticket: Ticket) -> None:
         gpu, wished = care.gpu, care.ceiling_watts
         assert wished is not None
-        assert before_watts is not None  # the rules refuse an order whose evidence is unknown
+        assert before_watts is not None  # the guardrails reject unknown evidence
         self.limits.hold(gpu, wished, before_watts)
         if not await self._keep(is_urgent=True):
             self.limits.forget(gpu)
@@ -245,7 +238,7 @@ class Cooling:
         await self._acting.done(
             ticket,
             Result.UNKNOWN if is_lower is None else Result.DONE if is_lower else Result.FAILED,
-            read_back=f"{shown} in force, was {before_watts} W"
+            read_back=f"power limit {shown}, was {before_watts} W"
             + (f"; {refusal}" if refusal else ""),
             effect=orders.effect_line(care, after),
             has_effect=is_lower,
@@ -253,11 +246,9 @@ class Cooling:
 
     @property
     def _is_frozen(self) -> bool:
-        """Whether what is in force stays as it is, up and down."""
+        """Whether limits must be neither lowered nor raised."""
         acting = self._acting
         return bool(acting.rules_line(FEATURE)) or acting.rules.is_settling(acting.now)
-
-    # -- work -------------------------------------------------------------------------------------
 
     def _jobs_on(self, gpu: str) -> tuple[Job, ...]:
         return tuple(job for job in self._work.book.held(Phase.RUNNING) if gpu in job.gpus)
@@ -265,9 +256,9 @@ class Cooling:
     def _hot_job(self, job: Job) -> HotJob:
         spec = job.spec
         assert spec is not None
-        why = "" if spec.is_preemptible else "it is not preemptible"
+        why = "" if spec.is_preemptible else "the job is not preemptible"
         if not why and not spec.may_run_again:
-            why = "it may not run a second time"
+            why = "the job is not restartable"
         return HotJob(
             id=job.id,
             name=spec.name,
@@ -280,15 +271,17 @@ class Cooling:
         self._nursery_of().start_soon(self._have_saved, jobs, ticket)
 
     async def _have_saved(self, jobs: tuple[Job, ...], ticket: Ticket) -> None:
-        """Ask each that can to save; side by side, as each has its own time for it."""
+        """Checkpoint the jobs concurrently, each with its own timeout."""
         said: dict[str, str] = {}
 
         async def ask(job: Job) -> None:
             tender = self._work.tenders.get(job.id)
             if tender is None or not self._hot_job(job).can_save:
-                said[job.name] = "does not save when asked"
+                said[job.name] = "does not support checkpoints"
             else:
-                said[job.name] = "has saved" if await tender.save() else "did not save in time"
+                said[job.name] = (
+                    "checkpointed" if await tender.save() else "did not checkpoint in time"
+                )
 
         async with trio.open_nursery() as nursery:
             for job in jobs:
@@ -305,7 +298,10 @@ class Cooling:
             why_untouchable, pids, job.owner.uid
         )
         if why:
-            line = f"GPU {care.gpu} is {care.word} and {hot.shown} stays on it: {why}; look at it"
+            line = (
+                f"GPU {care.gpu} is {care.word} but {hot.shown} cannot be evicted: {why}; "
+                "check the GPU"
+            )
             self._say_once(opened, line)
             return
         verdict = await self._acting.judge(orders.stop(care, facts, hot))
@@ -343,19 +339,17 @@ class Cooling:
             ticket,
             Result.DONE if is_gone else Result.UNKNOWN,
             read_back="forgotten" if now is None else f"the job is {now.phase}{where}",
-            effect=f"{', '.join(job.gpus)} free of it" if is_gone else "it has not ended yet",
+            effect=f"{', '.join(job.gpus)} released" if is_gone else "the job has not stopped yet",
             has_effect=is_gone,
         )
 
     def _has_gone(self, before: Job) -> bool:
-        """Whether that run is over; a later run of the same job is another."""
+        """Whether this attempt has ended, even if a later attempt is running."""
         now = self._work.book.get(before.id)
         return now is None or not now.is_live or now.attempt != before.attempt
 
-    # -- what is kept and said --------------------------------------------------------------------
-
     async def _keep(self, *, is_urgent: bool = False) -> bool:
-        """Have on disk what the next agent has to know; whether it is."""
+        """Persist the thermal state if needed; return False on failure."""
         kept, befores = self._heat.keep(), self.limits.befores
         kept = self.limits.dress(kept)
         said = [(one.gpu, one.level, one.ceiling_watts, one.flap_count) for one in kept]
@@ -371,7 +365,7 @@ class Cooling:
             )
         except (IdentityUnusable, OSError) as error:
             if not self.trouble:
-                self._say(f"what is known of hot GPUs cannot be kept: {error}")
+                self._say(f"cannot save the thermal state: {error}")
             self.trouble = str(error)
             return False
         self.trouble = ""

@@ -1,11 +1,8 @@
-"""The limits that thermal care holds down, on their way through the one arbiter.
+"""Thermal power limits, submitted as claims to the arbiter in `esnode.power.devices`.
 
-Its own file because a limit is a claim here, and never written past the place where all claims on
-a device meet (`powering.devices`). Under a rack's budget the rack's own loop carries the claim
-within a second; without one nobody else writes, so it is done from here, and what was in force
-before is where the way back ends. An agent that has just begun does not know yet which of the two
-holds, and writes nothing; and what an earlier one held never raises a limit that was found lower.
-It must not know heat.
+Under a rack budget, the governor applies a claim within a second. Without one, this module writes
+the limit and later restores the original. Nothing is written after startup until it is known which
+case applies. A restored claim never raises a limit that was found lower.
 """
 
 from collections.abc import Iterable, Mapping
@@ -16,24 +13,24 @@ from esnode.power.cap_writer import PowerHardware
 from esnode.power.controller import Powering
 from esnode.power.limits.arbiter import Claim, Source
 
-REASON = "it is too hot"
+REASON = "GPU is overheating"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Hold:
-    """One limit that is held down."""
+    """The thermal power limit of one GPU."""
 
     watts: int
     before_watts: int | None
-    """In force before; None where that is not known, and then it is not raised without a cap."""
+    """The original limit. If unknown (None), the limit is raised only under a node cap."""
     is_returning: bool = False
-    """No ceiling is wished for any more: only what was before is to be back."""
+    """The episode is over and the original limit is being restored."""
     resumed_watts: int | None = None
-    """At what an earlier agent held it, until that was compared with what is in force now."""
+    """The limit persisted before a restart, until it is compared with the device's."""
 
 
 class HeldLimits:
-    """Those of one machine."""
+    """The thermal power limits of this node."""
 
     def __init__(self, power: Powering) -> None:
         self._power = power
@@ -42,12 +39,12 @@ class HeldLimits:
 
     @property
     def holds(self) -> Mapping[str, Hold]:
-        """By GPU."""
+        """Active limits by GPU."""
         return self._holds
 
     @property
     def befores(self) -> Mapping[str, int]:
-        """What was in force before, by GPU."""
+        """Original limits by GPU."""
         return {
             gpu: hold.before_watts
             for gpu, hold in self._holds.items()
@@ -55,30 +52,30 @@ class HeldLimits:
         }
 
     def watts(self, gpu: str) -> int | None:
-        """At what it is held; None where it is not."""
+        """Return the GPU's thermal limit, or None if it has none."""
         hold = self._holds.get(gpu)
         return None if hold is None or hold.is_returning else hold.watts
 
     def why_none(self) -> str:
-        """Why no GPU's power can be limited here; empty where one's can."""
+        """Return why no GPU can be power-limited, or "" if any can."""
         hardware = self._power.hardware
         if self._power.static_reason:
             return self._power.static_reason
         if not isinstance(hardware, PowerHardware):
             return hardware.reason
         is_any = any(view.range.kind == "gpu" for view in hardware.devices.views())
-        return hardware.trouble or ("" if is_any else "no GPU here takes a limit")
+        return hardware.trouble or ("" if is_any else "no GPU on this node supports power limits")
 
     def why_not(self, gpu: str) -> str:
-        """Why its power cannot be limited here, in one line; empty where it can."""
+        """Return why this GPU cannot be power-limited, or "" if it can."""
         hardware = self._power.hardware
         if (why := self.why_none()) or not isinstance(hardware, PowerHardware):
             return why
         is_known = any(view.range.device == gpu for view in hardware.devices.views())
-        return "" if is_known else "it takes no limit"
+        return "" if is_known else "the GPU does not support power limits"
 
     def in_force_watts(self, gpu: str) -> int | None:
-        """What it obeys now, by the last look; None for unknown."""
+        """Return the enforced limit at the last poll, or None if unknown."""
         hardware = self._power.hardware
         if not isinstance(hardware, PowerHardware):
             return None
@@ -86,34 +83,32 @@ class HeldLimits:
         return next((view.enforced_watts for view in views), None)
 
     async def look(self, gpu: str) -> int | None:
-        """What it obeys now, by a look at the devices; None for unknown."""
+        """Poll the devices and return the enforced limit, or None if unknown."""
         hardware = self._power.hardware
         if isinstance(hardware, PowerHardware):
             await hardware.look()
         return self.in_force_watts(gpu)
 
     def refusal(self, gpu: str) -> str:
-        """What it said to the last write that it did not take."""
+        """Return the error from the GPU's last rejected write."""
         hardware = self._power.hardware
         if not isinstance(hardware, PowerHardware):
             return ""
         views = (view for view in hardware.devices.views() if view.range.device == gpu)
         return next((view.refusal for view in views), "")
 
-    # -- what is held -----------------------------------------------------------------------------
-
     def hold(self, gpu: str, watts: int, before_watts: int) -> None:
-        """Hold it down from now on."""
+        """Set a thermal limit, keeping the earliest original limit."""
         known = self._holds.get(gpu)
         before = before_watts if known is None else known.before_watts
         self._holds[gpu] = Hold(watts=watts, before_watts=before)
 
     def resume(self, gpu: str, watts: int, before_watts: int | None) -> None:
-        """Go on holding what an earlier agent held."""
+        """Restore a limit that was persisted before a restart."""
         self._holds[gpu] = Hold(watts=watts, before_watts=before_watts, resumed_watts=watts)
 
     def follow(self, gpu: str, watts: int | None) -> bool:
-        """Another ceiling, or none; whether it is over, but for the way back."""
+        """Update the target (None lifts it); return whether the episode is over."""
         hold = self._holds[gpu]
         before = None if self._is_governed else hold.before_watts
         is_over = watts is None or (before is not None and watts >= before and watts > hold.watts)
@@ -126,7 +121,7 @@ class HeldLimits:
         return is_over
 
     def freeze(self, gpu: str) -> bool:
-        """Go no further on the way back; whether it was on it."""
+        """Stop restoring the original limit; return whether a restore was in progress."""
         hold = self._holds.get(gpu)
         if hold is None or not hold.is_returning:
             return False
@@ -136,18 +131,18 @@ class HeldLimits:
         return True
 
     def forget(self, gpu: str) -> None:
-        """It never came to it."""
+        """Drop a limit that was never applied."""
         self._holds.pop(gpu, None)
 
     def dress(self, kept: Iterable[Kept]) -> tuple[Kept, ...]:
-        """What is kept of heat, with the ceilings that are really in force."""
+        """Return the state to persist, with applied limits in place of the policy's targets."""
         watts = {gpu: self._kept_watts(gpu, hold) for gpu, hold in self._holds.items()}
         return tuple(replace(one, ceiling_watts=watts.get(one.gpu)) for one in kept)
 
     def _kept_watts(self, gpu: str, hold: Hold) -> int:
-        """What the next agent finds or more, unless somebody else went lower: so it can tell.
+        """Return a lower bound on the device's limit, so a restart can detect external writes.
 
-        A step up counts once the device has taken it.
+        A raise counts only once the device has accepted it.
         """
         hardware = self._power.hardware
         if hold.resumed_watts is not None:
@@ -159,12 +154,10 @@ class HeldLimits:
             return hold.watts
         return min(hold.watts, shows)
 
-    # -- into the hardware ------------------------------------------------------------------------
-
     async def write(self) -> tuple[tuple[str, str], ...]:
-        """Hand in the claims; without a cap, look at the devices and bring them there.
+        """Submit the claims, and apply them if no governor does.
 
-        Returns (GPU, in one line what its limit is now) for each that is held no more.
+        Returns (GPU, description of its limit) for each thermal limit that was lifted.
         """
         hardware = self._power.hardware
         if not isinstance(hardware, PowerHardware) or not (self._holds or self._is_claimed):
@@ -186,38 +179,38 @@ class HeldLimits:
         return tuple(ended.items())
 
     def _end_of(self, gpu: str, hold: Hold, hardware: PowerHardware) -> str:
-        """What its limit is now, where the way back has ended; empty while it goes on.
+        """Describe the limit once the restore is complete; otherwise return an empty string.
 
-        A device that takes no raise now is asked again and again: no cut is forgotten.
+        A rejected raise is retried indefinitely.
         """
         if self._is_governed:
-            return "the share of its rack decides again"
+            return "the rack power allocation applies again"
         in_force, foreign = self.in_force_watts(gpu), hardware.devices.foreign.ceiling_watts(gpu)
         if foreign is not None and foreign < hold.watts:
-            return f"somebody else holds it at {foreign} W"
+            return f"another program set the limit to {foreign} W"
         if in_force is None or in_force < hold.watts:
             return ""
         if hold.before_watts is None:
-            return f"it stays at {in_force} W: what it was before is not known"
-        return f"{in_force} W in force, as before"
+            return f"the limit stays at {in_force} W because the original is unknown"
+        return f"restored to {in_force} W"
 
     @property
     def _is_governed(self) -> bool:
-        """Whether the rack's loop writes the limits of this machine."""
+        """Whether the rack power governor writes this node's limits."""
         return self._power.governed is not None
 
     def _is_writer(self, hardware: PowerHardware) -> bool:
-        """Whether limits are written from here.
+        """Whether this object writes the limits.
 
-        Not before rack power has said that no share bounds this machine, or has set a cap: what is
-        in force may be the share, and nothing else would keep a claim below it.
+        False until rack power has set a cap or reported that no share applies: the current limits
+        may be enforcing a share, and nothing else would keep a claim below it.
         """
         if self._is_governed or self._power.static_reason:
             return False
         return self._power.means.gate.is_open or hardware.devices.cap_watts is not None
 
     def _respect_lower(self, hardware: PowerHardware) -> None:
-        """Whoever went below a cut while there was no agent meant it: that is what was before."""
+        """Adopt as the original any lower limit that was set while the agent was down."""
         if not self._is_free(hardware):
             return
         for gpu, hold in self._holds.items():
@@ -229,7 +222,7 @@ class HeldLimits:
             self._holds[gpu] = replace(hold, resumed_watts=None)
 
     def _is_free(self, hardware: PowerHardware) -> bool:
-        """Whether limits are written from here, and no cap bounds them."""
+        """Whether this object writes the limits and no node cap applies."""
         return self._is_writer(hardware) and hardware.devices.cap_watts is None
 
     def _claims(self, hardware: PowerHardware) -> dict[str, Claim]:
@@ -237,7 +230,7 @@ class HeldLimits:
         found = {}
         for gpu, hold in self._holds.items():
             if hold.resumed_watts is not None and self._is_free(hardware):
-                continue  # what it obeys is not known, so any limit might be a raise
+                continue  # the current limit is unknown, so any write might raise it
             watts = max(hold.watts, lowest.get(gpu, 0))
             if hold.before_watts is not None and not self._is_governed:
                 watts = min(watts, hold.before_watts)

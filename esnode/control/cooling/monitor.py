@@ -1,9 +1,6 @@
-"""Thermal care of this machine: its GPUs are looked at each second, and hot ones get no new work.
+"""Feeds GPU readings to the thermal policy and excludes hot GPUs from scheduling.
 
-Its own file because it is where the rules of heat meet what the agent sees. Each change is told,
-with its evidence, whether or not anything may be done about it; keeping new work away needs no
-leave, as it takes nothing from anybody. It must not know jobs, nor how a limit is written
-(`cooling`).
+State changes are reported in every mode. Exclusion needs no permit: it affects no running job.
 """
 
 from collections.abc import Callable, Iterable, Mapping
@@ -18,7 +15,7 @@ log = structlog.get_logger("esnode.heat")
 
 
 class HeatWatch:
-    """The care of this machine's GPUs."""
+    """Tracks the thermal state of this node's GPUs."""
 
     def __init__(
         self,
@@ -26,21 +23,21 @@ class HeatWatch:
         tell: Callable[[str], None],
         settings: Settings | None = None,
     ) -> None:
-        """`rules_line` says why nothing may be done now; `tell` is told of each change."""
+        """`rules_line` returns why a controller cannot act; `tell` receives state changes."""
         self._care = ThermalCare(settings)
         self._rules_line = rules_line
         self._tell = tell
         self._words: dict[str, str] = {}
         self.cares: tuple[Care, ...] = ()
-        """Of every GPU that was seen, or that is remembered."""
+        """One per GPU seen or restored from disk."""
         self.now: float | None = None
-        """When the cares were worked out; None before anything was."""
+        """When `cares` was computed; None before the first tick."""
         self._kept: tuple[Kept, ...] = ()
         self._evacuated: set[str] = set()
         """GPUs that became hot enough to evacuate and have not recovered since."""
 
     def begin(self, kept: Iterable[Kept] | None) -> None:
-        """Go on where the agent before this one was; None where that cannot be known any more."""
+        """Restore persisted state. None means that the state was lost."""
         if kept is None:
             self._care.distrust()
         else:
@@ -48,7 +45,7 @@ class HeatWatch:
             self._evacuated = {state.gpu for state in self._kept}
 
     def tick(self, snapshot: Snapshot, now: float) -> None:
-        """What the machine's sensors say now."""
+        """Update the thermal state from a snapshot."""
         self.now = now
         if self._kept:
             self._care.begin(self._kept, now)
@@ -69,17 +66,17 @@ class HeatWatch:
             before = self._words.get(one.gpu, "ok")
             self._words[one.gpu] = one.word
             if one.word != before and {one.word, before} != {"ok", "unknown"}:
-                end = f" (nothing is done: {why_not})" if why_not else ""
+                end = f" (no action taken: {why_not})" if why_not else ""
                 lines = "; ".join(one.lines)
                 log.warning("gpu_heat", gpu=one.gpu, word=one.word, before=before, detail=lines)
                 self._tell(f"GPU {one.gpu} is {one.word}, was {before}: {lines}{end}")
 
     def settle(self, gpu: str, ceiling_watts: int | None) -> None:
-        """What is in force at a GPU, where it is not what its care wishes for."""
+        """Record the applied limit when it differs from the policy's target."""
         self._care.settle(gpu, ceiling_watts)
 
     def keep(self) -> tuple[Kept, ...]:
-        """What the next agent has to know."""
+        """Return the state to persist."""
         return self._kept if self._kept or self.now is None else self._care.keep(self.now)
 
     def exclude(self, gpus: Iterable[str]) -> None:

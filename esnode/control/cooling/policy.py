@@ -1,25 +1,18 @@
-"""Thermal care: what each GPU's heat asks of this node, look by look.
+"""Thermal policy: an I/O-free state machine per GPU. The figures are in `Settings`.
 
-Pure; `now` is handed in. Its own file because it is one state machine, apart from what one look
-says (`heat`) and from who writes limits: its ceilings are claims, and the one arbiter takes the
-lowest of all. Rules, each with its figure in `Settings`:
+1. A level is entered when three of the last four samples, or all for ten seconds, reach it. Thermal
+  slowdown is severe immediately. A level is left when every sensor has been 5 C below it for two
+  minutes.
+2. Warm: no new jobs. Hot: starting from the draw, lower the limit by 5% of the maximum every 10 s,
+  down to the device minimum. Severe: lower it by 20% every 30 s and checkpoint jobs. Preemptible
+  jobs stop when critical, or after a minute at severe if the limit can go no lower.
+3. The limit rises by 2% every 30 s, only while the level is OK.
+4. Each departure from OK is a flap and doubles a penalty (1 to 30 minutes) that blocks raises and
+  new jobs. The count resets after two hours without a flap.
+5. A missing or stale sensor freezes the state, but thermal slowdown is still acted on.
 
-1. A level is reached when three of the last four looks say so, or all of ten seconds; a device that
-   says that heat holds its clocks back is severe at once. It is left when every sensor has been
-   5 C below it for two minutes.
-2. Warm: no new work. Hot: its ceiling goes down 5 % of its maximum every 10 s while it is still
-   hot, from what it draws, down to the lowest that it takes. Severe: 20 % at once, again after
-   30 s if that was not enough, and its work is to save. Where that does not help for a minute, and
-   there is no less power to be had, and at once when it is critical: preemptible work stops.
-3. The ceiling goes back up by 2 % every 30 s, and only while everything is well.
-4. Each time a GPU stops being well counts as a flap and doubles a penalty, from one minute to
-   thirty, in which it gets neither more power nor new work. Two hours without one and it is
-   forgotten.
-5. A sensor that is missing or old holds everything where it is: nothing is raised, nothing given
-   back. That a device is slowed down is believed even then.
-
-What it says is a wish: whoever carries it out tells with `settle` what is really in force.
-Source: the power ledger's specification, 6.3, and the requirements of thermal care.
+Limits are targets: the arbiter applies the lowest claim, and the caller reports the applied limit
+with `settle`.
 """
 
 from collections import deque
@@ -35,82 +28,80 @@ NEVER = float("-inf")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """How patient thermal care is."""
+    """Thresholds and timers of the thermal policy."""
 
     look_count: int = 4
     agreeing_count: int = 3
-    """Of the last `look_count`, how many must agree: one wrong look changes nothing."""
+    """Samples out of the last `look_count` that must agree, to filter outliers."""
     insistence_seconds: float = 10.0
-    """Or all looks for so long: where looks are rare, four of them would take too long."""
+    """Unanimous samples for this long also confirm a level, for slow sampling rates."""
     reset_celsius: float = 5.0
     reset_seconds: float = 120.0
     """Longer than a fan's cycle, and several time constants of a heat sink (20 to 30 s)."""
     stale_seconds: float = 15.0
-    """Three intervals of collecting; older than that is unknown."""
+    """Three collection intervals; older samples count as unknown."""
     lower_ratio: float = 0.05
     lower_seconds: float = 10.0
     cut_ratio: float = 0.2
     cut_seconds: float = 30.0
-    """Between two cuts: the first has shown by then whether it is enough."""
+    """Minimum time between large reductions, so that each can take effect."""
     raise_ratio: float = 0.02
     raise_seconds: float = 30.0
     penalty_min_seconds: float = 60.0
     penalty_max_seconds: float = 1800.0
     flaps_forgotten_seconds: float = 7200.0
     leave_seconds: float = 60.0
-    """Severe for so long although its power was cut: its work has to go."""
+    """Time at severe, despite reduced power, before jobs are evicted."""
     evacuated_seconds: float = 900.0
     """Minimum exclusion after a migration for heat: an idle GPU looks cool even with a bad fan."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Care:
-    """What one GPU's heat asks for."""
+    """The thermal policy's decision for one GPU."""
 
     gpu: str
     word: str
-    """``ok``, ``warm``, ``hot``, ``critical``, or ``unknown`` when its sensors do not say."""
+    """``ok``, ``warm``, ``hot``, ``critical``, or ``unknown`` without a fresh reading."""
     is_taking_work: bool
     away_line: str
-    """Why it takes no work, in a few words; empty while it does."""
+    """Why the GPU is excluded from scheduling; otherwise empty."""
     ceiling_watts: int | None
-    """The most that it should be set to; ``None`` where its heat asks for no ceiling."""
+    """Target power limit; None if no thermal limit is needed."""
     must_drain: bool
-    """Its work should go elsewhere."""
+    """Jobs should move off the GPU."""
     must_stop: bool
-    """It is critical: preemptible work on it has to stop now, and somebody has to look."""
+    """Critical: stop preemptible jobs now and alert the operator."""
     must_leave: bool
-    """Preemptible work on it has to stop: it is critical, or less power did not help."""
+    """Stop preemptible jobs: the GPU is critical, or reducing power did not help."""
     is_degraded: bool
-    """Its own protection slowed it down since it was last well."""
+    """Thermal slowdown occurred since the level was last OK."""
     level: Level
     look: Look | None
-    """The newest, however old."""
+    """The latest sample, possibly stale."""
     lines: tuple[str, ...]
-    """Why, for people: the evidence, and what follows."""
+    """Evidence and consequences, for display."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Kept:
-    """What has to outlive the process about one GPU; times as ages, since clocks begin anew."""
+    """Persisted thermal state of one GPU. Times are relative because clocks reset on reboot."""
 
     gpu: str
     level: str
     ceiling_watts: int | None
-    """In force, by this agent's doing."""
+    """The limit that this agent applied."""
     flap_count: int
     left_age_seconds: float
     penalty_seconds: float
-    """What is left of it."""
+    """Remaining time."""
 
 
 @dataclass(slots=True, eq=False)
 class _Gpu:
-    """What is known of one GPU."""
-
     level: Level = Level.OK
     newest: Level = Level.OK
-    """What the newest look says by itself."""
+    """Level of the latest sample alone."""
     look: Look | None = None
     core_at_seconds: float = NEVER
     levels: deque[tuple[float, Level]] = field(default_factory=deque)
@@ -129,7 +120,7 @@ class _Gpu:
 
 
 class ThermalCare:
-    """The care of one node's GPUs."""
+    """Thermal state machine for all GPUs of a node."""
 
     def __init__(self, settings: Settings | None = None) -> None:
         self._settings = settings or Settings()
@@ -137,7 +128,7 @@ class ThermalCare:
         self._is_distrusting = False
 
     def take(self, looks: Iterable[Look], now: float) -> tuple[Care, ...]:
-        """Take in the newest looks (a look seen before counts once), and say what follows."""
+        """Process samples, ignoring repeats, and return a decision per GPU."""
         for look in looks:
             gpu = self._gpus.setdefault(look.gpu, _Gpu())
             if gpu.look is None or look.at_seconds > gpu.look.at_seconds:
@@ -147,7 +138,7 @@ class ThermalCare:
         return tuple(self._describe(uuid, gpu, now) for uuid, gpu in self._gpus.items())
 
     def keep(self, now: float) -> tuple[Kept, ...]:
-        """What to hand to `begin` in the next life of this process."""
+        """Return the state to pass to `begin` after a restart."""
         return tuple(
             Kept(
                 gpu=uuid,
@@ -162,7 +153,7 @@ class ThermalCare:
         )
 
     def begin(self, kept: Iterable[Kept], now: float) -> None:
-        """Go on where the process before this one was: a restart cools nothing."""
+        """Restore persisted state."""
         for one in kept:
             gpu = self._gpus.setdefault(one.gpu, _Gpu())
             gpu.level = Level.__members__.get(one.level.upper(), Level.WARM)
@@ -173,7 +164,7 @@ class ThermalCare:
             gpu.severe_since = now if gpu.level >= Level.SEVERE else None
 
     def distrust(self) -> None:
-        """What was kept is lost: no GPU gets new work before it has said how hot it is."""
+        """After state loss, exclude each GPU until it reports a temperature."""
         self._is_distrusting = True
 
     def exclude(self, gpu: str, now: float) -> None:
@@ -182,12 +173,10 @@ class ThermalCare:
         known.penalty_until_seconds = max(known.penalty_until_seconds, until)
 
     def settle(self, gpu: str, ceiling_watts: int | None) -> None:
-        """What is in force, where what was wished for is not carried out now."""
+        """Record the applied limit when the target was not applied."""
         known = self._gpus.get(gpu)
         if known is not None:
             known.ceiling_watts = ceiling_watts
-
-    # -- what a look says -------------------------------------------------------------------------
 
     def _take_look(self, gpu: _Gpu, look: Look) -> None:
         gpu.look = look
@@ -203,7 +192,7 @@ class ThermalCare:
             gpu.clear_since.clear()
             return
         if at - gpu.core_at_seconds > self._settings.stale_seconds:
-            # Nobody saw what was in between: neither heat nor calm has lasted.
+            # A gap in the samples restarts the debounce and recovery timers.
             gpu.levels.clear()
             gpu.above_since.clear()
             gpu.clear_since.clear()
@@ -229,7 +218,7 @@ class ThermalCare:
                 gpu.above_since.setdefault(level, at)
 
     def _confirmed(self, gpu: _Gpu, at: float) -> Level:
-        """The highest level on which the last looks agree."""
+        """Return the highest level that recent samples confirm."""
         for level in reversed(RISING):
             agreeing = sum(seen >= level for _, seen in gpu.levels)
             since = gpu.above_since.get(level, at)
@@ -281,8 +270,6 @@ class ThermalCare:
         seconds = self._settings.penalty_min_seconds * 2.0**doublings
         return min(seconds, self._settings.penalty_max_seconds)
 
-    # -- what follows -----------------------------------------------------------------------------
-
     def _act(self, gpu: _Gpu, now: float) -> None:
         look = gpu.look
         if look is None or now - look.at_seconds > self._settings.stale_seconds:
@@ -315,9 +302,9 @@ class ThermalCare:
         present = most if gpu.ceiling_watts is None else gpu.ceiling_watts
         draw = round_up(max(gpu.draws, default=None))
         if draw is not None and draw < least and not look.is_slowed_by_heat:
-            return  # no ceiling that it takes would cool it, and each has to be given back
+            return  # draw is below the minimum limit, so no limit would cool the GPU
         if draw is not None:
-            present = min(present, draw)  # a ceiling above the draw cools nothing
+            present = min(present, draw)  # a limit above the draw has no effect
         lower = max(least, present - int(ratio * most))
         gpu.ceiling_watts = lower if gpu.ceiling_watts is None else min(gpu.ceiling_watts, lower)
 
@@ -328,8 +315,6 @@ class ThermalCare:
         step = max(1, int(self._settings.raise_ratio * look.maximum_watts))
         higher = gpu.ceiling_watts + step
         gpu.ceiling_watts = None if higher >= look.maximum_watts else higher
-
-    # -- what is said -----------------------------------------------------------------------------
 
     def _describe(self, uuid: str, gpu: _Gpu, now: float) -> Care:
         was_ever_known = gpu.core_at_seconds > NEVER or gpu.flap_count > 0
@@ -354,7 +339,7 @@ class ThermalCare:
         )
 
     def _is_beyond_help(self, gpu: _Gpu, now: float) -> bool:
-        """Severe for long, still hot by its newest look, and no less power to be had."""
+        """Whether the GPU has long been severe, is still hot, and its limit can go no lower."""
         since, look = gpu.severe_since, gpu.look
         if since is None or look is None or gpu.newest < Level.HOT:
             return False
@@ -362,7 +347,7 @@ class ThermalCare:
         least, ceiling = look.minimum_watts, gpu.ceiling_watts
         is_at_least = ceiling is None or least is None or ceiling <= least
         if least is not None and gpu.draws and max(gpu.draws) < least:
-            is_at_least = True  # it draws less than any ceiling that it takes
+            is_at_least = True  # draw is already below the minimum limit
         return is_fresh and is_at_least and now - since >= self._settings.leave_seconds
 
     def _lines(self, gpu: _Gpu, now: float, *, is_known: bool) -> list[str]:
@@ -372,32 +357,32 @@ class ThermalCare:
             lines += [warmth.line for warmth in look.warmths]
         elif gpu.core_at_seconds > NEVER:
             age = now - gpu.core_at_seconds
-            lines.append(f"its temperature is unknown for {age:.0f} s: nothing is raised")
+            lines.append(
+                f"no temperature reading for {age:.0f} s: the power limit will not be raised"
+            )
         else:
-            lines.append("says no temperature that could be read")
+            lines.append("no temperature reading available")
         if look is not None and look.is_slowed_by_heat:
-            lines.append("slowed down by its own thermal protection")
+            lines.append("thermal slowdown active")
         if gpu.ceiling_watts is not None:
             lines.append(f"thermal power target {gpu.ceiling_watts} W")
         elif gpu.level >= Level.HOT and (look is None or look.minimum_watts is None):
-            lines.append("its power cannot be limited")
+            lines.append("power limits are not supported")
         left = gpu.penalty_until_seconds - now
         if left > 0:
-            lines.append(
-                f"has been too hot {_times(gpu.flap_count)}: on probation for {left:.0f} s"
-            )
+            lines.append(f"overheated {_times(gpu.flap_count)}: on probation for {left:.0f} s")
         return lines
 
 
 def _away_line(gpu: _Gpu, now: float, *, is_known: bool) -> str:
-    """The one thing that keeps work away, for whoever asks why a job waits."""
+    """Return why the GPU is excluded from scheduling."""
     if not is_known:
-        return "its temperature is not known"
+        return "temperature unknown"
     if gpu.level is Level.OK:
         return f"recently overheated, excluded for another {gpu.penalty_until_seconds - now:.0f} s"
     if gpu.newest < gpu.level:
         return f"cooling down, was {gpu.level.word}"
-    return f"it is {gpu.level.word}"
+    return f"thermal state is {gpu.level.word}"
 
 
 def _times(count: int) -> str:

@@ -1,10 +1,6 @@
-"""What thermal care proposes to do about one GPU, rung by rung, with its evidence.
+"""Thermal action proposals, in escalating order: exclude, lower power, checkpoint, stop.
 
-Pure. Its own file because it is the ladder that people read before they allow it: keep new work
-away; less power; have the work save; stop what may run elsewhere. Each rung is a rule of its own,
-so that each has its own cool-down and its own line in the audit. It must not know how any of it is
-done.
-Source: the requirements of thermal care.
+Each step is a separate rule with its own cooldown and audit record.
 """
 
 from cluster.base.structs import dataclass
@@ -18,7 +14,7 @@ DRAIN = "drain"
 STOP = "stop"
 
 PROMISE_SECONDS = 7200.0
-"""By then a job that was stopped is to be on again: from then on it counts as aged to the full."""
+"""Restart deadline for a stopped job, after which it gets the maximum aging bonus."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -29,18 +25,18 @@ class HotJob:
     name: str
     owner: str
     can_save: bool
-    """It saves its state when asked."""
+    """The job checkpoints on request."""
     why_it_stays: str
-    """Why it may not be stopped; empty where it may."""
+    """Why the job cannot be stopped; otherwise empty."""
 
     @property
     def shown(self) -> str:
-        """For people."""
+        """Name and short ID, for display."""
         return f"{self.name} ({self.id[-8:]})"
 
 
 def evidence_of(care: Care, *, now: float, interval_seconds: float) -> tuple[Evidence, ...]:
-    """What the sensors of a GPU say, each with its age; nothing where they say nothing."""
+    """Return the GPU's available sensor readings as evidence."""
     look = care.look
     if look is None:
         return ()
@@ -59,7 +55,7 @@ def evidence_of(care: Care, *, now: float, interval_seconds: float) -> tuple[Evi
     if look.is_slowed_by_heat:
         found.append(
             Evidence(
-                what="slowed down by its own thermal protection",
+                what="thermal slowdown active",
                 value="yes",
                 age_seconds=age,
                 interval_seconds=interval_seconds,
@@ -70,14 +66,14 @@ def evidence_of(care: Care, *, now: float, interval_seconds: float) -> tuple[Evi
 
 
 def keep_away(care: Care, facts: tuple[Evidence, ...]) -> Proposal:
-    """No new work on it."""
+    """Propose excluding the GPU from scheduling."""
     return Proposal(
         feature=THERMAL.name,
         rule=NO_NEW_WORK,
         target=f"gpu {care.gpu}",
-        action="give it no new work",
+        action="exclude the GPU from scheduling",
         evidence=facts,
-        expects="what is on it goes on; it gets no more",
+        expects="running jobs continue; no new jobs start",
         about=(care.gpu,),
     )
 
@@ -85,46 +81,48 @@ def keep_away(care: Care, facts: tuple[Evidence, ...]) -> Proposal:
 def less_power(
     care: Care, facts: tuple[Evidence, ...], *, in_force: Evidence, jobs: tuple[HotJob, ...]
 ) -> Proposal:
-    """Its limit down, and on from there while it stays hot; back up by steps once it is well."""
+    """Propose lowering the power limit until the GPU recovers."""
     return Proposal(
         feature=THERMAL.name,
         rule=LESS_POWER,
         target=f"gpu {care.gpu}",
-        action=f"lower its power limit to {care.ceiling_watts} W, and further while it stays hot",
+        action=f"lower the power limit to {care.ceiling_watts} W, and further while the GPU "
+        "stays hot",
         evidence=(*facts, in_force),
-        expects="it cools; the limit goes back up by 2 % every 30 s once it is well",
+        expects="the GPU cools; after recovery the limit rises by 2% every 30 s",
         about=(care.gpu, *_names(jobs)),
     )
 
 
 def drain(care: Care, facts: tuple[Evidence, ...], jobs: tuple[HotJob, ...]) -> Proposal:
-    """The work on it saves while it still runs."""
+    """Propose checkpointing the GPU's jobs without stopping them."""
     who = ", ".join(job.shown for job in jobs)
     return Proposal(
         feature=THERMAL.name,
         rule=DRAIN,
         target=f"gpu {care.gpu}",
-        action=f"have {who} save, and start nothing there",
+        action=f"checkpoint {who} and start no new jobs on the GPU",
         evidence=facts,
-        expects="little work is lost if it has to stop",
+        expects="little progress is lost if the jobs must stop",
         about=(care.gpu, *_names(jobs)),
     )
 
 
 def stop(care: Care, facts: tuple[Evidence, ...], job: HotJob) -> Proposal:
-    """A job off it: saved if it can, stopped with its own grace, and back into the queue."""
+    """Propose stopping and requeueing a job, with a checkpoint if supported."""
     how = (
-        "L4: let it save, stop it" if job.can_save else "L6: stop it, it runs again from its start"
+        "L4: checkpoint and stop the job"
+        if job.can_save
+        else "L6: stop the job without a checkpoint"
     )
     return Proposal(
         feature=THERMAL.name,
         rule=STOP,
         target=f"job {job.id}",
-        action=f"{how}, queue it again",
+        action=f"{how}, then requeue it",
         evidence=facts,
         expects=(
-            f"GPU {care.gpu} cools; the job goes on elsewhere, within "
-            f"{PROMISE_SECONDS / 3600:g} h at the latest"
+            f"GPU {care.gpu} cools; the job restarts elsewhere within {PROMISE_SECONDS / 3600:g} h"
         ),
         about=(care.gpu, job.name),
         gpu_owners=(job.owner,),
@@ -132,16 +130,16 @@ def stop(care: Care, facts: tuple[Evidence, ...], job: HotJob) -> Proposal:
 
 
 def _names(jobs: tuple[HotJob, ...]) -> tuple[str, ...]:
-    """All under which people may ask for them."""
+    """Return job IDs and names, for audit searches."""
     return (*(job.id for job in jobs), *(job.name for job in jobs))
 
 
 def limit_evidence(
     gpu: str, watts: int | None, *, age_seconds: float, interval_seconds: float
 ) -> Evidence:
-    """The limit that is in force now; unknown where the device does not say."""
+    """Return the enforced power limit as evidence; `watts` is None if unknown."""
     return Evidence(
-        what="power limit in force",
+        what="enforced power limit",
         value=None if watts is None else float(watts),
         unit="W",
         age_seconds=age_seconds,
@@ -151,7 +149,7 @@ def limit_evidence(
 
 
 def effect_line(before: Care, after: Care | None) -> str:
-    """Watts and degrees, then and now; what is not known is a dash."""
+    """Format draw and temperatures before and after, with a dash for unknown values."""
     then, now = _figures(before.look), _figures(None if after is None else after.look)
     named = zip(("draw", "core", "margin"), then, now, ("W", "C", "C"), strict=True)
     return ", ".join(

@@ -1,8 +1,6 @@
-"""What thermal care has to know after a restart, in one small file of the state folder.
+"""Persists thermal state, so that a restart keeps hot GPUs limited and excluded.
 
-Its own file because a restart cools nothing: without it the next agent would give a hot GPU its
-work and its watts back. It also holds what each limit was before this agent lowered it, so that no
-cut outlives its reason for longer than there is no agent. It must not know what is done about heat.
+Original power limits are stored too, so that a restarted agent can restore them.
 """
 
 import contextlib
@@ -19,17 +17,17 @@ from esnode.control.cooling.policy import Kept
 from esnode.runtime.decoding import convert, parse_object
 
 FILE = "heat.json"
-"""In the folder of `esnode control`."""
+"""In the state directory's `control` folder."""
 SCHEMA = "esnode.heat/1"
 
 
 class BadHeatMemory(ValueError):
-    """The file is none of ours; one line."""
+    """The thermal state file is invalid."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HeatMemory:
-    """All of it."""
+    """Contents of the thermal state file."""
 
     kept: tuple[Kept, ...] = ()
     befores: tuple[tuple[str, int], ...] = ()
@@ -37,11 +35,11 @@ class HeatMemory:
 
 
 def read_heat(folder: Path, unix_seconds: float) -> HeatMemory:
-    """What was kept; nothing where nothing was.
+    """Load the thermal state; empty if there is no file.
 
     Raises:
-        BadHeatMemory: it is damaged, or a later version wrote it.
-        OSError: it cannot be read.
+        BadHeatMemory: the file is corrupt or from a later version.
+        OSError: the read failed.
     """
     try:
         text = (folder / FILE).read_bytes()
@@ -49,7 +47,7 @@ def read_heat(folder: Path, unix_seconds: float) -> HeatMemory:
         return HeatMemory()
     document = parse_object(text, BadHeatMemory)
     if document.get("schema") != SCHEMA:
-        raise BadHeatMemory(f"schema: {SCHEMA} is needed")
+        raise BadHeatMemory(f"schema: expected {SCHEMA}")
     stored = convert(document, _StoredState, BadHeatMemory)
     elapsed = max(0.0, unix_seconds - stored.saved_at_unix_seconds)
     return HeatMemory(
@@ -61,7 +59,7 @@ def read_heat(folder: Path, unix_seconds: float) -> HeatMemory:
 
 
 def set_aside(folder: Path) -> None:
-    """Keep a file that cannot be read for whoever wants to look at it, out of the way."""
+    """Rename an unreadable state file for later inspection."""
     with contextlib.suppress(OSError):
         (folder / FILE).replace(folder / f"{FILE}.unreadable")
 
@@ -69,11 +67,11 @@ def set_aside(folder: Path) -> None:
 def keep_heat(
     folder: Path, kept: Iterable[Kept], befores: Mapping[str, int], unix_seconds: float
 ) -> None:
-    """Put it on disk, mode 0600.
+    """Write the thermal state atomically, with mode 0600.
 
     Raises:
-        IdentityUnusable: it cannot be written. Nothing has changed.
-        OSError: the folder cannot be made.
+        IdentityUnusable: the write failed; the old file is unchanged.
+        OSError: the directory cannot be created.
     """
     document = {
         "schema": SCHEMA,

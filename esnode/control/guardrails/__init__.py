@@ -1,1 +1,1 @@
-"""The rules that every actuator of this node stands under, as pure code: no clock and no file."""
+"""I/O-free guardrails for all automatic actions."""

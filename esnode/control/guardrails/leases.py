@@ -1,10 +1,6 @@
-"""Changes that end by themselves: what was there before, and when it is put back.
+"""Leases: temporary changes that are reverted on expiry.
 
-Pure; `now` is handed in. Its own file because a lease outlives whatever made it. There is no kind
-for power limits and clocks: nothing may raise a cap on its own way out, so nobody can lease one,
-and no undo can reach it. It must not know how a change is made or put back.
-Source: leases with a time to live, of the rules common to every actuator; the exemption of power
-from the design's section on rack power.
+Power limits and clocks deliberately have no lease kind: expiry or undo must never raise a cap.
 """
 
 from enum import StrEnum
@@ -13,51 +9,50 @@ from cluster.base.structs import dataclass, replace
 
 
 class LeaseKind(StrEnum):
-    """What may be lent. Words are only added to."""
+    """Settings that can be leased. Values are persisted and must not change."""
 
     CPU_WEIGHT = "cpu-weight"
-    """Of a job's control group; the target is the job, a space, and the file."""
+    """A job's cgroup CPU weight. The target is the job ID, a space and the file path."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Lease:
-    """One change, with the way back."""
+    """A temporary change and the value to restore."""
 
     id: str
-    """The id of the ticket that made it."""
+    """ID of the ticket that authorized the change."""
     feature: str
     kind: LeaseKind
     target: str
     original: str
-    """What to put back."""
     changed: str
-    """What was put there: where something else is found, somebody else has changed it since."""
+    """The value written. Any other current value indicates an external change."""
     until_seconds: float
 
     @property
     def line(self) -> str:
-        """For people."""
+        """Description of the change."""
         return f"{self.id}: {self.kind} of {self.target} {self.original} -> {self.changed}"
 
     @property
     def line_after(self) -> str:
-        """For people, once it was put back."""
+        """Description of the revert."""
         return f"{self.id}: {self.kind} of {self.target} is {self.original} again"
 
 
 class Leases:
-    """The leases of one node. A lease is there until it was put back, however long that takes."""
+    """Active leases. A lease remains until it is reverted, even after expiry."""
 
     def __init__(self, leases: tuple[Lease, ...] = ()) -> None:
         self._leases = {lease.id: lease for lease in leases}
 
     @property
     def all(self) -> tuple[Lease, ...]:
-        """All that are held, the oldest first."""
+        """All leases, oldest first."""
         return tuple(self._leases.values())
 
     def take(self, lease: Lease) -> None:
-        """One more. The first original of a target is kept: that is what people had."""
+        """Add a lease, replacing any on the same target but keeping its original value."""
         for one in self._leases.values():
             if (one.kind, one.target) == (lease.kind, lease.target):
                 lease = replace(lease, original=one.original)
@@ -66,21 +61,21 @@ class Leases:
         self._leases[lease.id] = lease
 
     def renew(self, lease_id: str, until_seconds: float) -> None:
-        """It is wanted for longer."""
+        """Set a new expiry time."""
         if (lease := self._leases.get(lease_id)) is not None:
             self._leases[lease_id] = replace(lease, until_seconds=until_seconds)
 
     def expired(self, now: float) -> tuple[Lease, ...]:
-        """Those to put back now; they stay until `put_back`, so that a failure is tried again."""
+        """Return expired leases. They remain until `put_back`, so failed reverts are retried."""
         return tuple(lease for lease in self._leases.values() if now >= lease.until_seconds)
 
     def end(self, lease_id: str | None, now: float) -> tuple[Lease, ...]:
-        """Let one (or all, for None) expire at once; returns those that were held."""
+        """Expire one lease now, or all if None, and return them."""
         ended = [one for one in self._leases.values() if lease_id in (None, one.id)]
         for one in ended:
             self._leases[one.id] = replace(one, until_seconds=min(now, one.until_seconds))
         return tuple(self._leases[one.id] for one in ended)
 
     def put_back(self, lease_id: str) -> None:
-        """It is as it was."""
+        """Remove a lease that has been reverted."""
         self._leases.pop(lease_id, None)

@@ -1,26 +1,23 @@
-"""The rules that every actuator stands under, as one state machine.
+"""Guardrail state machine, shared by all controllers.
 
-Pure; `now` is handed in. Its own file because no feature may judge itself. `judge` asks in this
-order, and the first no is the answer; its word is the reason in metrics:
+`judge` runs these checks in order; the first to fail is the skip reason in metrics:
 
-    off            the feature is off
-    settling       this agent, this machine or its clock has just begun anew
-    no-evidence    a proposal without evidence, or with an unknown value
-    failed-source  its source is in error
-    stale          evidence older than three intervals
-    in-progress    the same thing is being done
-    dwell          the condition has not lasted long enough
-    cooldown       the same rule did (or would have done) it to the same target just now
-    no-effect      three times in a row it changed nothing: given up for this target
-    (observe)      `Would`
-    paused         somebody stopped it, all or this feature
-    owner          another owner has lost a GPU of this node within ten minutes, or would now
-    budget         the hour's budget is spent: the feature falls back to observing, with an alarm
+- off: the controller is disabled
+- settling: recent agent start, system resume or clock step
+- no-evidence: evidence is missing or has an unknown value
+- failed-source: the evidence source is failing
+- stale: evidence is older than three intervals
+- in-progress: the same action is running
+- dwell: the condition has not lasted long enough
+- cooldown: the rule recently acted (or would have) on this target
+- no-effect: three consecutive actions on this target had no effect
+- (observe mode returns `Would` here, at no cost to the budget)
+- paused: this controller or all are paused
+- owner: more than one owner would lose GPUs on this node within ten minutes
+- budget: the hourly limit is reached; switch to observe mode and raise an alarm
 
-What is observed costs nothing of the budget. A fallen feature and a given-up target stay so until
-an operator resumes them, over restarts too. It must not know how anything is done, nor whether the
-audit could be written: who is told `Do` writes the line first, and `cancel`s where that fails.
-Source: the rules common to every actuator (modes, fresh evidence, budgets, hysteresis, effect).
+The budget and no-effect states survive restarts and last until an operator resumes. On `Do`, the
+caller must write the audit record first, and call `cancel` if that fails.
 """
 
 from collections import Counter
@@ -47,18 +44,18 @@ HOUR_SECONDS = 3600.0
 OWNER_SECONDS = 600.0
 INEFFECTIVE_MAX = 3
 GAP_SECONDS = 30.0
-"""A condition that nobody proposed for so long has ended, and begins anew."""
+"""A longer gap between proposals restarts the dwell timer."""
 STANDING_SECONDS = 60.0
-"""How long what was last judged still counts as what would be done now."""
+"""How long a verdict is reported as current."""
 REMEMBERED_MAX = 1000
 
 EVERYTHING = ""
-"""The name of a pause that stops every feature."""
+"""Pause key that applies to all controllers."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Pause:
-    """Somebody stopped enforcement."""
+    """Who paused enforcement, when and why."""
 
     reason: str
     by: str
@@ -67,17 +64,17 @@ class Pause:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Standing:
-    """What was last said of one proposal."""
+    """The latest verdict on a proposal."""
 
     proposal: Proposal
     verdict: Verdict
     at_seconds: float
     result: Result | None = None
-    """How it went, once it is over: then it is no longer wanted."""
+    """Set once the action has finished."""
 
     @property
     def word(self) -> str:
-        """``do``, ``would``, the reason why not, or how it went."""
+        """``do``, ``would``, the skip reason or the result."""
         if self.result is not None:
             return self.result.value
         match self.verdict:
@@ -91,26 +88,26 @@ class Standing:
 
 @dataclass(slots=True, eq=False)
 class Condition:
-    """What is remembered of one rule on one target."""
+    """State of one rule on one target."""
 
     since_seconds: float
     seen_at_seconds: float
     acted_at_seconds: float | None = None
     ineffective_count: int = 0
-    """In a row."""
+    """Consecutive actions without effect."""
     ticket: str = ""
-    """The one in progress."""
+    """ID of the action in progress."""
 
 
 @dataclass(slots=True, eq=False)
 class Memory:
-    """All that has to outlive a restart; see `keeping`."""
+    """Guardrail state that survives restarts; see `state_store`."""
 
     pauses: dict[str, Pause] = field(default_factory=dict)
     tripped: dict[str, str] = field(default_factory=dict)
-    """Feature to why it fell back to observing."""
+    """Why each rate-limited controller switched to observe mode."""
     spent: dict[str, list[float]] = field(default_factory=dict)
-    """Feature to when it acted within the last hour."""
+    """Action times within the last hour, by controller."""
     conditions: dict[tuple[str, str, str], Condition] = field(default_factory=dict)
     owner: str = ""
     owner_at_seconds: float | None = None
@@ -118,7 +115,7 @@ class Memory:
 
 
 class Rules:
-    """The rules of one node."""
+    """Decides whether proposed actions may run."""
 
     def __init__(
         self,
@@ -133,7 +130,7 @@ class Rules:
         self._modes = dict(modes or {})
         self.memory = memory or Memory()
         self.actions: Counter[tuple[str, str, str]] = Counter()
-        """(feature, mode, result), since this agent began."""
+        """Keyed by (feature, mode, result), since agent start."""
         self.skipped: Counter[tuple[str, str]] = Counter()
         """(feature, reason)."""
         self._standing: dict[tuple[str, str, str], Standing] = {}
@@ -141,34 +138,32 @@ class Rules:
         self._settling_seconds = settling_seconds
         self._quiet_until = now + settling_seconds
         self.interrupted: tuple[tuple[str, str], ...] = ()
-        """(ticket, target) of what the process before was doing: how it went, nobody can say."""
+        """(ticket, target) of actions interrupted by a restart; their results are unknown."""
         for (_, _, target), condition in self.memory.conditions.items():
             if condition.ticket:
                 self.interrupted += ((condition.ticket, target),)
                 condition.ticket = ""
 
-    # -- what people decide -----------------------------------------------------------------------
-
     def configured_mode(self, feature: str) -> Mode:
-        """By the configuration."""
+        """Return the controller's configured mode."""
         return self._modes.get(feature, self.features[feature].default_mode)
 
     def mode(self, feature: str) -> Mode:
-        """By the configuration, unless it fell back to observing."""
+        """Return the effective mode, which is observe if the rate limit tripped."""
         mode = self.configured_mode(feature)
         is_fallen = mode is Mode.ENFORCE and feature in self.memory.tripped
         return Mode.OBSERVE if is_fallen else mode
 
     def pause_of(self, feature: str) -> Pause | None:
-        """Who stopped it, if anybody did."""
+        """Return the pause that applies to the controller, if any."""
         return self.memory.pauses.get(EVERYTHING) or self.memory.pauses.get(feature)
 
     def pause(self, feature: str, pause: Pause) -> None:
-        """Stop the enforcement of a feature, or of `EVERYTHING`."""
+        """Pause a controller or `EVERYTHING`."""
         self.memory.pauses[feature] = pause
 
     def resume(self, feature: str) -> None:
-        """Let it act again: ends its pause, its fall and its given-up targets."""
+        """Clear the controller's pause, tripped rate limit and no-effect counts."""
         self.memory.pauses.pop(feature, None)
         if feature == EVERYTHING:
             self.memory.pauses.clear()
@@ -180,20 +175,18 @@ class Rules:
                 condition.ineffective_count = 0
 
     def unsettle(self, now: float) -> None:
-        """The clock stepped, or the machine woke up: what was measured before says nothing."""
+        """Restart the settling period after a clock step or suspend."""
         self._quiet_until = max(self._quiet_until, now + self._settling_seconds)
 
     def is_settling(self, now: float) -> bool:
-        """Whether nothing is begun now, because agent, machine or clock has just begun anew."""
+        """Whether actions are blocked after a recent start, suspend or clock step."""
         return now < self._quiet_until
 
-    # -- judging ----------------------------------------------------------------------------------
-
     def judge(self, proposal: Proposal, now: float) -> Verdict:
-        """Whether this may be done now.
+        """Decide whether the proposal may run now.
 
         Raises:
-            KeyError: there is no such feature.
+            KeyError: the controller is unknown.
         """
         feature = self.features[proposal.feature]
         key = (proposal.feature, proposal.rule, proposal.target)
@@ -209,11 +202,11 @@ class Rules:
         return verdict
 
     def _shown(self, key: tuple[str, str, str], proposal: Proposal, verdict: Verdict) -> Verdict:
-        """What to show of it: that it would be done also shows between two lines of the audit."""
+        """Return the verdict to display. A dry run stays visible during its cooldown."""
         before = self._standing.get(key)
         is_between = isinstance(verdict, Skip) and verdict.reason == "cooldown"
         if is_between and before is not None and isinstance(before.verdict, Would):
-            return _would(proposal)  # as it is wanted by now
+            return _would(proposal)  # use the current proposal
         return verdict
 
     def _judge(
@@ -236,22 +229,26 @@ class Rules:
         left = self._quiet_until - now
         if left <= 0:
             return None
-        line = f"nothing is done for another {left:.0f} s: agent, machine or clock has just begun"
+        line = f"waiting another {left:.0f} s after an agent start, system resume or clock step"
         return Skip(reason="settling", line=line)
 
     def _too_soon(self, feature: Feature, condition: Condition, now: float) -> Skip | None:
         if condition.ticket:
-            return Skip(reason="in-progress", line=f"is being done ({condition.ticket})")
+            return Skip(reason="in-progress", line=f"already in progress ({condition.ticket})")
         lasted = now - condition.since_seconds
         if lasted < feature.dwell_seconds:
-            line = f"has lasted {lasted:.0f} s of {feature.dwell_seconds:.0f} s"
+            line = (
+                f"condition has lasted {lasted:.0f} s of the required {feature.dwell_seconds:.0f} s"
+            )
             return Skip(reason="dwell", line=line)
         acted = condition.acted_at_seconds
         if acted is not None and now - acted < feature.cooldown_seconds:
             left = feature.cooldown_seconds - (now - acted)
-            return Skip(reason="cooldown", line=f"was done just now; again in {left:.0f} s")
+            return Skip(reason="cooldown", line=f"in cooldown for another {left:.0f} s")
         if condition.ineffective_count >= INEFFECTIVE_MAX:
-            line = f"changed nothing {condition.ineffective_count} times: given up for this target"
+            line = (
+                f"disabled for this target after {condition.ineffective_count} ineffective attempts"
+            )
             return Skip(reason="no-effect", line=line)
         return None
 
@@ -272,7 +269,7 @@ class Rules:
         if left <= 0:
             return None
         line = (
-            f"{owner} has lost a GPU here just now; the next owner in {left:.0f} s at the soonest"
+            f"{owner} recently lost a GPU on this node; other users are protected for {left:.0f} s"
         )
         return Skip(reason="owner", line=line)
 
@@ -280,11 +277,12 @@ class Rules:
         if self.remaining_count(feature.name, now) > 0:
             return None
         alarm = (
-            f"{feature.name} did {feature.per_hour_count} things within an hour and wanted more: it"
-            f" only observes from now on; look why, then `esnode control resume {feature.name}`"
+            f"{feature.name} reached its limit of {feature.per_hour_count} actions per hour and "
+            "switched to observe mode; find the cause, then run `esnode control resume "
+            f"{feature.name}`"
         )
         self.memory.tripped[feature.name] = alarm
-        return Skip(reason="budget", line="the hour's budget is spent", alarm=alarm)
+        return Skip(reason="budget", line="hourly action limit reached", alarm=alarm)
 
     def _give_ticket(self, proposal: Proposal, condition: Condition, now: float) -> Do:
         self.memory.last_number += 1
@@ -297,10 +295,8 @@ class Rules:
         self._tickets[ticket.id] = ticket
         return Do(ticket=ticket)
 
-    # -- afterwards -------------------------------------------------------------------------------
-
     def done(self, ticket: Ticket, result: Result, *, has_effect: bool | None, now: float) -> str:
-        """Take in how it went; returns an alarm, or nothing. `has_effect` None is unknown."""
+        """Record a result and return an alarm or "". `has_effect` is None if unknown."""
         condition = self._release(ticket)
         self._settle_standing(ticket, result, now)
         self.actions[ticket.proposal.feature, "enforce", result.value] += 1
@@ -314,14 +310,14 @@ class Rules:
             if condition.ineffective_count == INEFFECTIVE_MAX:
                 proposal = ticket.proposal
                 return (
-                    f"{proposal.feature}: `{proposal.action}` changed nothing {INEFFECTIVE_MAX} "
-                    f"times at {proposal.target}: given up there until `esnode control resume "
-                    f"{proposal.feature}`"
+                    f"{proposal.feature}: `{proposal.action}` had no effect {INEFFECTIVE_MAX} "
+                    f"times on {proposal.target}: disabled for this target until `esnode control "
+                    f"resume {proposal.feature}`"
                 )
         return ""
 
     def cancel(self, ticket: Ticket) -> None:
-        """It was not even begun: its audit line could not be written."""
+        """Refund a ticket whose action never started because it could not be audited."""
         self._release(ticket)
         feature = ticket.proposal.feature
         spent = self.memory.spent.get(feature, [])
@@ -337,16 +333,14 @@ class Rules:
             condition.ticket = ""
         return condition
 
-    # -- what is known ----------------------------------------------------------------------------
-
     def remaining_count(self, feature: str, now: float) -> int:
-        """How much of the hour's budget is left."""
+        """Return the number of actions left in the hourly budget."""
         spent = [at for at in self.memory.spent.get(feature, []) if now - at < HOUR_SECONDS]
         self.memory.spent[feature] = spent
         return max(0, self.features[feature].per_hour_count - len(spent))
 
     def standing(self, now: float, *, age_seconds: float = STANDING_SECONDS) -> list[Standing]:
-        """What was last said of everything that was proposed lately, the oldest first."""
+        """Return the latest verdict on each recent proposal, oldest first."""
         return [one for one in self._standing.values() if now - one.at_seconds <= age_seconds]
 
     def _settle_standing(self, ticket: Ticket, result: Result, now: float) -> None:
@@ -364,7 +358,7 @@ class Rules:
         elif now - condition.seen_at_seconds > GAP_SECONDS:
             condition.since_seconds = now
         condition.seen_at_seconds = now
-        conditions[key] = condition  # at the end: the first are those not seen for longest
+        conditions[key] = condition  # reinsert last for LRU order
         if len(conditions) > REMEMBERED_MAX:
             forgotten = next(iter(conditions))
             del conditions[forgotten]
@@ -382,12 +376,12 @@ def _would(proposal: Proposal) -> Would:
 
 
 def _doubt(evidence: tuple[Evidence, ...]) -> Skip | None:
-    """Why this evidence is not enough to act on."""
+    """Return a `Skip` if the evidence is insufficient."""
     if not evidence:
-        return Skip(reason="no-evidence", line="nothing is said of why")
+        return Skip(reason="no-evidence", line="the proposal has no evidence")
     for one in evidence:
         if one.is_source_failed:
-            return Skip(reason="failed-source", line=f"{one.source} is in error")
+            return Skip(reason="failed-source", line=f"{one.source} is failing")
         if one.value is None:
             return Skip(reason="no-evidence", line=f"{one.what} is unknown")
         if one.age_seconds > INTERVALS_MAX * one.interval_seconds:

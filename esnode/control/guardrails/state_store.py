@@ -1,8 +1,6 @@
-"""What the rules remember, as one JSON object, and back.
+"""JSON encoding of guardrail state.
 
-Pure. Its own file because it is read by the next version of this program and by people: names are
-only added to. Times are written as ages, since a clock may begin anew with the machine. It must not
-know where the object is kept.
+Fields may only be added. Times are stored as ages because the clock resets on reboot.
 """
 
 from collections.abc import Mapping, Sequence
@@ -19,11 +17,11 @@ Document = dict[str, object]
 
 
 class BadMemory(ValueError):
-    """It is no such object; one line."""
+    """The stored guardrail state is invalid."""
 
 
 def encode_memory(memory: Memory, leases: Sequence[Lease], now: float) -> Document:
-    """The object to keep."""
+    """Encode guardrail state and leases."""
     owner_at = memory.owner_at_seconds
     return {
         "schema": SCHEMA,
@@ -68,13 +66,13 @@ def encode_memory(memory: Memory, leases: Sequence[Lease], now: float) -> Docume
 def decode_memory(
     document: object, *, now: float, elapsed_seconds: float
 ) -> tuple[Memory, tuple[Lease, ...]]:
-    """What was kept, `elapsed_seconds` ago.
+    """Decode state that was saved `elapsed_seconds` ago.
 
     Raises:
-        BadMemory: it is not what `encode_memory` makes.
+        BadMemory: the document is invalid.
     """
     if not isinstance(document, Mapping) or document.get("schema") != SCHEMA:
-        raise BadMemory(f"schema: {SCHEMA} is needed")
+        raise BadMemory(f"schema: expected {SCHEMA}")
     stored = convert(document, _StoredState, BadMemory)
     then = now - max(0.0, elapsed_seconds)
     memory = Memory(last_number=stored.last_number, tripped=stored.tripped, owner=stored.owner)

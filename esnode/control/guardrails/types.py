@@ -1,8 +1,4 @@
-"""The words of acting: features and their modes, what is proposed, on what evidence, what is said.
-
-Pure values. Their own file because whoever proposes needs these alone, and never the rules. They
-must not know how anything is done.
-"""
+"""Guardrail types: controllers (features), modes, proposals, evidence and verdicts."""
 
 from enum import StrEnum
 
@@ -10,89 +6,88 @@ from cluster.base.structs import dataclass
 
 
 class Mode(StrEnum):
-    """How far a feature may go."""
+    """Operating mode of a controller."""
 
     OFF = "off"
     OBSERVE = "observe"
-    """It says what it would do."""
+    """Dry run: report actions without taking them."""
     ENFORCE = "enforce"
 
 
 class Result(StrEnum):
-    """How an action went."""
+    """Outcome of an action."""
 
     DONE = "done"
     FAILED = "failed"
     UNKNOWN = "unknown"
-    """Nobody can say: it timed out, or this agent ended in between."""
+    """The action timed out or the agent stopped during it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Feature:
-    """One thing that this node may do by itself."""
+    """A controller and its rate limits."""
 
     name: str
     summary: str
     default_mode: Mode = Mode.OBSERVE
     per_hour_count: int
-    """Its budget: one more than that within an hour, and it falls back to observing."""
+    """Hourly action limit. Exceeding it switches the controller to observe mode."""
     dwell_seconds: float
-    """How long its condition has to last before it acts."""
+    """How long a condition must last before the controller acts."""
     cooldown_seconds: float
-    """Between two actions of one rule on one target."""
+    """Minimum time between actions of one rule on one target."""
 
 
 THERMAL = Feature(
     name="thermal",
-    summary="keeps new work off a hot GPU, lowers its power, stops what may run elsewhere",
+    summary="excludes hot GPUs from scheduling, lowers their power and evicts preemptible jobs",
     per_hour_count=60,
-    dwell_seconds=0.0,  # thermal care has its own: three of four looks
-    cooldown_seconds=120.0,  # one rung at one target; within an episode its steps need no new leave
+    dwell_seconds=0.0,  # the thermal policy already debounces samples
+    cooldown_seconds=120.0,  # further reductions within an episode need no new permit
 )
 PREEMPTION = Feature(
     name="preemption",
-    summary="stops a preemptible job to make room for one that comes first",
+    summary="stops preemptible jobs to make room for a higher-priority job",
     per_hour_count=6,
-    dwell_seconds=0.5,  # it rests on the journal, not on a sensor: a second pass has to want it too
+    dwell_seconds=0.5,  # no sensor noise to filter; a second scheduling pass must agree
     cooldown_seconds=600.0,
 )
 SHARING = Feature(
     name="sharing",
-    summary="gives a preemptible job less of processors and power beside one that comes first",
+    summary="reduces a preemptible job's CPU and power share while a higher-priority job runs",
     per_hour_count=60,
     dwell_seconds=10.0,
     cooldown_seconds=60.0,
 )
 MIGRATION = Feature(
     name="migration",
-    summary="sends jobs to other nodes when their own is too hot, about to fail, or short of power",
+    summary="migrates jobs off a node that is overheating, failing or short of power",
     per_hour_count=12,
-    dwell_seconds=0.0,  # its policy has its own: a shortage counts after five times a move
-    cooldown_seconds=60.0,  # the policy lets the same job alone for much longer
+    dwell_seconds=0.0,  # the policy already waits for five times the migration cost
+    cooldown_seconds=60.0,  # the policy has a much longer per-job cooldown
 )
 FEATURES = (THERMAL, PREEMPTION, SHARING, MIGRATION)
-"""Those that this version has."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Evidence:
-    """One fact that a proposal rests on."""
+    """A measurement that supports a proposal."""
 
     what: str
-    """``temperature margin``."""
+    """For example ``temperature margin``."""
     value: float | str | None
-    """``None`` where it is unknown, and then nothing is done."""
+    """None if unknown, which blocks the action."""
     unit: str = ""
     age_seconds: float
     interval_seconds: float
-    """How often its source is asked."""
+    """Polling interval of the source."""
     source: str
-    """Which collector or driver says so."""
+    """The reporting collector or driver."""
     is_source_failed: bool = False
 
     @property
     def line(self) -> str:
-        """For people."""
+        """The measurement, formatted for display."""
         if self.value is None:
             return f"{self.what} unknown ({self.source})"
         shown = f"{self.value:g}" if isinstance(self.value, int | float) else self.value
@@ -102,27 +97,27 @@ class Evidence:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Proposal:
-    """What a feature wants to do to one target, and why."""
+    """An action that a controller proposes for one target, with its evidence."""
 
     feature: str
     rule: str
-    """Which rule of the feature: ``severe-heat``."""
+    """For example ``less-power``."""
     target: str
-    """What it is, beyond doubt: ``gpu GPU-1a2b``, ``job 01J...``, ``pid 77 started 123 boot x``."""
+    """Unique identifier: ``gpu GPU-1a2b``, ``job 01J...``, ``pid 77 started 123 boot x``."""
     action: str
-    """In one line: ``drain``, ``stop with 30 s of grace``."""
+    """One-line description."""
     evidence: tuple[Evidence, ...]
     expects: str = ""
-    """What it should bring: ``frees 2 GPUs``."""
+    """Expected effect, such as ``frees 2 GPUs``."""
     about: tuple[str, ...] = ()
-    """Other names under which people may ask for it: job ids, GPUs, pids, units."""
+    """Extra audit search terms: job IDs, GPUs, PIDs, units."""
     gpu_owners: tuple[str, ...] = ()
-    """Whose GPUs it takes away; none where it takes none."""
+    """Users who would lose GPUs."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ticket:
-    """Leave to do one proposal, once."""
+    """Authorization to execute a proposal once."""
 
     id: str
     proposal: Proposal
@@ -131,33 +126,33 @@ class Ticket:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Do:
-    """Do it: first the audit's line, then the deed, then `Rules.done`."""
+    """Verdict: write the audit record, act, then call `Rules.done`."""
 
     ticket: Ticket
 
     @property
     def line(self) -> str:
-        """For people."""
+        """The action and its target, for display."""
         proposal = self.ticket.proposal
         return f"{proposal.action}: {proposal.target}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Would:
-    """It would be done if the feature were enforced."""
+    """Verdict: the action would run in enforce mode."""
 
     line: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Skip:
-    """It is not done."""
+    """Verdict: the action must not run."""
 
     reason: str
-    """One word, for metrics: see `rules`."""
+    """Metric label value; see `rules`."""
     line: str
     alarm: str = ""
-    """What somebody has to look at; said once, when it begins."""
+    """Operator alert, set only on the first occurrence."""
 
 
 Verdict = Do | Would | Skip

@@ -1,4 +1,4 @@
-"""GPUs of AMD and Intel, by what their kernel drivers tell in sysfs: no library is needed."""
+"""AMD and Intel GPU drivers based on sysfs; no vendor library is needed."""
 
 from esnode.drivers.drm.amd import Amd
 from esnode.drivers.drm.driver import DrmDriver

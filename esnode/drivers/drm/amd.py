@@ -1,8 +1,7 @@
-"""AMD's cards by the files of amdgpu and of its compute driver (KFD).
+"""AMD GPUs, read from the sysfs files of amdgpu and its compute driver (KFD).
 
-Its own file because the names and units are that driver's. AMD's own library (amdsmi) is not asked:
-it reads the same files (docs/decisions/0019-amd-by-its-files.md).
-Source: kernel documentation, gpu/amdgpu/thermal and gpu/amdgpu/driver-misc.
+amdsmi is not used because it reads the same files. Source: kernel documentation, gpu/amdgpu/thermal
+and gpu/amdgpu/driver-misc.
 """
 
 import re
@@ -38,12 +37,12 @@ from esnode.readings.host import Absence
 from esnode.runtime.clock import monotonic_seconds
 
 ECC_SECONDS = 10.0
-"""The firmware is asked for errors block by block, which takes long."""
+"""Cache lifetime of ECC counts, which need a slow firmware query per block."""
 
 SMALLEST_BYTES = 4 << 30
-"""Memory of the smallest card that is worth a job."""
+"""GPUs with less VRAM are treated as integrated."""
 
-UNKNOWN_TO_KFD = "AMD's compute driver (KFD) does not have this card"
+UNKNOWN_TO_KFD = "AMD's compute driver (KFD) does not list this card"
 
 _BLOCKS = {"umc": "device_memory", "sdma": "sdma", "gfx": "gfx", "mmhub": "mmhub"}
 _LEVEL = re.compile(r"^\d+:\s*(\d+)\s*mhz", re.IGNORECASE | re.MULTILINE)
@@ -51,7 +50,7 @@ _ERRORS = re.compile(r"^(ue|ce):\s*(\d+)$", re.MULTILINE)
 
 
 class Amd:
-    """What amdgpu tells."""
+    """Reads amdgpu sysfs attributes."""
 
     name = "amdgpu"
     drivers = frozenset({"amdgpu"})
@@ -68,15 +67,15 @@ class Amd:
         self._ecc: dict[str, tuple[float, tuple[EccCount, ...]]] = {}
         self._nodes: Mapping[str, KfdNode] = {}
         self._generation = ""
-        """Of the topology that `_nodes` is of: a card may be split, or made whole, at any time."""
+        """Topology generation of `_nodes`; a card can be repartitioned at any time."""
 
     def is_integrated(self, card: Card) -> bool:
-        """Graphics within a processor have a small part of its memory as their own."""
+        """Whether the GPU is integrated, judging by its VRAM size."""
         own = read_number(f"{card.device}/mem_info_vram_total", parse_count, self._read)
         return not isinstance(own, Unreadable) and own < SMALLEST_BYTES
 
     def identify(self, card: Card, index: int) -> GpuIdentity:
-        """Who the card is: by its unique id, which ROCm calls its UUID, else by its slot."""
+        """Identify the card by its unique ID (the ROCm UUID), or else its PCI address."""
         unique_id = self._word(f"{card.device}/unique_id").lower().removeprefix("0x")
         is_unique = unique_id.strip("0") != ""
         generation = read_generation(self._sysfs, self._read)
@@ -99,7 +98,7 @@ class Amd:
         )
 
     def read(self, card: Card, gpu: GpuIdentity) -> GpuReading:
-        """Everything that is quickly told."""
+        """Read the card's inexpensive metrics."""
         fields = Fields(self._read)
         device = card.device
         total = fields.count("memory_total_bytes", f"{device}/mem_info_vram_total")
@@ -131,10 +130,10 @@ class Amd:
             processes=self._processes(card, fields),
         )
         reading = self._with_sensors(card, reading, fields)
-        return explained(reading, fields.absent, "amdgpu has no file for it")
+        return explained(reading, fields.absent, "not exposed by amdgpu")
 
     def read_instances(self, card: Card) -> tuple[GpuInstance, ...] | Absence | None:
-        """The parts of a split card, as its compute driver has them."""
+        """Return the card's KFD partitions, or None if it is not partitioned."""
         node = self._nodes.get(slot_of(card.address))
         if node is None:
             return Absence(what="instances", reason=UNKNOWN_TO_KFD)
@@ -156,7 +155,7 @@ class Amd:
         return None if isinstance(found, Unreadable) else sum(found.values())
 
     def read_cap(self, card: Card) -> Cap | Absence:
-        """`power1_cap`, which the driver keeps until it is unloaded or the card is reset."""
+        """Read `power1_cap`, which persists until a driver unload or card reset."""
         folder = hwmon_folder(card.device, self._read, self.name)
         if folder is None:
             return Absence(what="power_limit", reason=f"{card.device}/hwmon holds no sensors")
@@ -172,10 +171,10 @@ class Amd:
             maximum_watts=fields.watts("power_limit", f"{path}_max"),
             default_watts=fields.watts("power_limit", f"{path}_default"),
         )
-        return fields.passing or cap  # half a range is none
+        return fields.passing or cap  # never return a partial range
 
     def read_draw(self, card: Card) -> float | None:
-        """The draw, by whichever file this part has."""
+        """Read the draw from `power1_input`, or else `power1_average`."""
         folder = hwmon_folder(card.device, self._read, self.name)
         fields = Fields(self._read)
         for file in ("power1_input", "power1_average") if folder else ():
@@ -193,7 +192,7 @@ class Amd:
         if folder is None:
             return reading
         sensors = labelled(folder, "temp", self._read)
-        # Parts without an edge sensor are judged, by their own driver too, at the hottest place.
+        # Like amdgpu, use the junction temperature if there is no edge sensor.
         core = sensors.get("edge") or sensors.get("junction") or f"{folder}/temp1"
         quiet = Fields(self._read)
         clocks = labelled(folder, "freq", self._read)
@@ -233,7 +232,7 @@ class Amd:
             metrics = None
         else:
             version = metrics.version if metrics else "unknown"
-            reason = f"{path} is of version {version}, which does not tell it in a known unit"
+            reason = f"{path} version {version} does not report this value in a known unit"
         if metrics is None or metrics.energy_joules_total is None:
             fields.leave_out("energy_joules_total", reason)
         if metrics is None or metrics.throttle_reasons is None:
@@ -252,7 +251,7 @@ class Amd:
         return found
 
     def _errors(self, card: Card) -> tuple[EccCount, ...]:
-        """Errors since the driver was loaded, as old as `ECC_SECONDS` at most."""
+        """Return ECC counts since the driver was loaded, cached for `ECC_SECONDS`."""
         now = self._clock()
         at, counts = self._ecc.get(card.address, (float("-inf"), ()))
         if now - at < ECC_SECONDS:
@@ -276,7 +275,7 @@ class Amd:
         return counts
 
     def _highest(self, path: str) -> float | None:
-        """The highest of a clock's levels: ``1: 2100Mhz *`` a line."""
+        """Return the highest clock level in hertz, from lines like ``1: 2100Mhz *``."""
         text = self._read(path)
         levels = [] if isinstance(text, Unreadable) else _LEVEL.findall(text)
         return max(map(float, levels)) * 1e6 if levels else None
@@ -291,7 +290,7 @@ def _clock(clocks: Mapping[str, str], label: str, quiet: Fields) -> float | None
 
 
 def _margin(sensors: Iterable[str], quiet: Fields) -> float | None:
-    """How far the sensor that is nearest to its own critical temperature is from it."""
+    """Return the smallest margin between a sensor and its critical temperature."""
     found = []
     for sensor in sensors:
         now, critical = quiet.celsius("", f"{sensor}_input"), quiet.celsius("", f"{sensor}_crit")

@@ -1,9 +1,8 @@
-"""The binary table that amdgpu gives as `gpu_metrics`: energy, and what holds the clocks.
+"""Parses energy and throttle reasons from amdgpu's versioned `gpu_metrics` table.
 
-Its own file because the table's layout changes with its version. Only what a version is known to
-mean is taken: of 1.1 to 1.3 the unit of the energy depends on the part, so theirs is left alone.
-Source: Linux, drivers/gpu/drm/amd/include/kgd_pp_interface.h (gpu_metrics_v1_3 to v1_7), and the
-throttler bits of drivers/gpu/drm/amd/pm/swsmu/inc/amdgpu_smu.h.
+Energy is ignored in versions 1.1 to 1.3, where its unit depends on the GPU model. Source: Linux,
+drivers/gpu/drm/amd/include/kgd_pp_interface.h (gpu_metrics_v1_3 to v1_7), and the throttler bits of
+drivers/gpu/drm/amd/pm/swsmu/inc/amdgpu_smu.h.
 """
 
 import struct
@@ -13,7 +12,7 @@ from cluster.base.structs import dataclass
 _JOULES_PER_COUNT = 2**-16
 _ENERGY_AT = {(1, 4): 24, (1, 5): 88, (1, 6): 16, (1, 7): 24}
 _SIZE_OF_1_6 = 1664
-"""A first 1.6 with another layout was in some kernels for a while, and was taken back."""
+"""Some kernels shipped a different 1.6 layout that was later reverted."""
 _THROTTLE_AT = {(1, 3): 112, (2, 2): 120, (2, 3): 120, (2, 4): 120}
 _UNSET = 2**64 - 1
 
@@ -22,12 +21,12 @@ _REASONS = (
     ("sw_thermal_slowdown", range(32, 48)),
     ("hw_power_brake_slowdown", range(16, 32)),
 )
-"""Power limits, temperatures, current limits: by the bits that are alike for all parts."""
+"""Model-independent throttler bits for power, temperature and current."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class AmdMetrics:
-    """What one table says."""
+    """Values parsed from `gpu_metrics`."""
 
     version: str
     energy_joules_total: float | None = None
@@ -35,7 +34,7 @@ class AmdMetrics:
 
 
 def parse_metrics(table: bytes) -> AmdMetrics | None:
-    """Read a table; ``None`` for what is none."""
+    """Parse a table, or return None if it is malformed."""
     if len(table) < 4:
         return None
     size, major, minor = struct.unpack_from("<HBB", table)
@@ -53,7 +52,7 @@ def parse_metrics(table: bytes) -> AmdMetrics | None:
 
 
 def _count(table: bytes, size: int, at: int | None) -> int | None:
-    """A number of 64 bits; all ones are what a part says that does not count."""
+    """Read a 64-bit value; all ones means unsupported."""
     if at is None or at + 8 > size:
         return None
     value: int = struct.unpack_from("<Q", table, at)[0]

@@ -1,8 +1,7 @@
-"""Graphics cards as the kernel lists them: which there are, and which driver has each.
+"""Enumerates DRM cards on the PCI bus.
 
-Its own file because every vendor's cards are found alike. Only devices on a PCI bus count: the
-parts of a split Instinct, which are cards of their own to the kernel, do not.
-Source: kernel documentation, ABI/testing/sysfs-bus-pci; drivers/pci/pci-driver.c (uevent).
+Partitions of an AMD Instinct appear as non-PCI cards and are skipped. Source: kernel documentation,
+ABI/testing/sysfs-bus-pci; drivers/pci/pci-driver.c (uevent).
 """
 
 import re
@@ -16,28 +15,28 @@ _CARD = re.compile(r"card\d+")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Card:
-    """One card and where its files lie."""
+    """A DRM card and its sysfs paths."""
 
     address: str
-    """On the PCI bus, as the kernel writes it: ``0000:c1:00.0``."""
+    """PCI address in kernel format: ``0000:c1:00.0``."""
     driver: str
     """``amdgpu``, ``i915``, ``xe`` ..."""
     pci_id: str
     """Vendor and device, e.g. ``1002:74A1``."""
     subsystem_id: str
     device: str
-    """The device's folder."""
+    """The PCI device directory."""
     card: str
-    """The card's own folder, in which i915 keeps its clocks."""
+    """The DRM card directory, where i915 exposes its clocks."""
 
     @property
     def uuid(self) -> str:
-        """A key for a card that has none: it names the slot, not the board."""
+        """Fallback ID for a card without a UUID. Identifies the slot, not the board."""
         return f"PCI-{self.address}"
 
 
 def list_cards(sysfs: Path, read: ReadFile) -> tuple[Card, ...] | Unreadable:
-    """All cards that a driver has, by address."""
+    """List cards that are bound to a driver, sorted by PCI address."""
     base = f"{sysfs}/class/drm"
     names = list_folder(base)
     if isinstance(names, Unreadable):
@@ -46,7 +45,7 @@ def list_cards(sysfs: Path, read: ReadFile) -> tuple[Card, ...] | Unreadable:
     for name in filter(_CARD.fullmatch, names):
         text = read(f"{base}/{name}/device/uevent")
         if isinstance(text, Unreadable):
-            continue  # it is going at this moment, or is no device
+            continue  # being removed, or not a device
         told = dict(line.partition("=")[::2] for line in text.splitlines())
         if "PCI_SLOT_NAME" in told and "DRIVER" in told:
             found.append(
@@ -69,12 +68,12 @@ def joined_id(pci_id: str) -> str | None:
 
 
 def numa_node(card: Card, read: ReadFile) -> int | None:
-    """Whose memory is near; the kernel writes -1 where it does not know."""
+    """Return the card's NUMA node, or None if unknown (the kernel reports -1)."""
     node = read_number(f"{card.device}/numa_node", parse_whole, read)
     return None if isinstance(node, Unreadable) or node < 0 else node
 
 
 def is_asleep(card: Card, read: ReadFile) -> bool:
-    """Whether the kernel has switched the card off: most sensors would switch it on again."""
+    """Whether the card is runtime-suspended. Reading most sensors would wake it."""
     status = read(f"{card.device}/power/runtime_status")
     return not isinstance(status, Unreadable) and status.strip() == "suspended"

@@ -1,9 +1,7 @@
-"""Who uses a card, how long and with how much memory: what the kernel tells with each open file.
+"""Per-process GPU usage from DRM fdinfo, the only source of utilization for Intel GPUs.
 
-Its own file because it is the one way to know how busy an Intel card is, and because it costs: the
-open files of all processes are looked through. That is done every `LOOK_SECONDS`; in between only
-those that were found are read. Without root it cannot be told at all, as others may use the card.
-Source: kernel documentation, gpu/drm-usage-stats.
+Scanning all processes is expensive and needs root. It runs every `LOOK_SECONDS`; in between, only
+known descriptors are read. Source: kernel documentation, gpu/drm-usage-stats.
 """
 
 import errno
@@ -18,22 +16,22 @@ from esnode.drivers.files import ReadFile, Unreadable, list_folder
 LOOK_SECONDS = 30.0
 _SIZES = {"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 _MEMORIES = ("vram", "local")
-"""Regions on the card: xe's and i915's words, followed by a number."""
+"""Prefixes of device memory regions in xe and i915."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Client:
-    """One opening of a card by one process."""
+    """A process's open handle to a card."""
 
     id: str
     pid: int
     memory_used_bytes: int
     engines: Mapping[str, tuple[float, float]]
-    """By engine: its work for this client, and all that it could do; in seconds or cycles."""
+    """(busy, total) per engine, in seconds or cycles."""
 
 
 class Clients:
-    """The openings of all cards of a machine. Safe to use from several threads."""
+    """Tracks the DRM clients of all cards. Thread-safe."""
 
     def __init__(self, procfs: Path, read: ReadFile, clock: Callable[[], float]) -> None:
         self._procfs, self._read, self._clock = procfs, read, clock
@@ -42,7 +40,7 @@ class Clients:
         self._files: tuple[tuple[int, str], ...] | Unreadable = ()
 
     def of(self, address: str) -> tuple[Client, ...] | Unreadable:
-        """Those of one card, each opening once however many files share it."""
+        """Return a card's clients, deduplicated by client ID."""
         with self._lock:
             if self._clock() - self._looked_at >= LOOK_SECONDS:
                 self._looked_at = self._clock()
@@ -69,8 +67,8 @@ class Clients:
             numbers = list_folder(f"{folder}/fd")
             if isinstance(numbers, Unreadable):
                 if numbers.error_number in (errno.EACCES, errno.EPERM):
-                    return Unreadable(reason="who uses the card is told to root alone")
-                continue  # it has ended
+                    return Unreadable(reason="listing GPU processes requires root")
+                continue  # the process exited
             for number in numbers:
                 try:
                     is_card = os.readlink(f"{folder}/fd/{number}").startswith("/dev/dri/")
@@ -105,7 +103,7 @@ def _client(pid: int, told: Mapping[str, str], now: float) -> Client:
 
 
 def busiest_ratio(before: Iterable[Client], after: Iterable[Client]) -> float:
-    """How busy the busiest engine was between two looks, by the clients that both have seen."""
+    """Return the busiest engine's utilization, counting clients present in both samples."""
     earlier = {client.id: client.engines for client in before}
     shares: dict[str, float] = {}
     for client in after:

@@ -1,8 +1,6 @@
-"""A `GpuDriver` over one vendor's files: which cards there are, which are gone, one limit each.
+"""Vendor-independent `GpuDriver` over sysfs.
 
-Its own file because vendors differ in what their files mean (`vendor`), and in nothing of this.
-There is no session: a file is open for as long as it is read, so `release` has nothing to close,
-and the kernel module can be unloaded at any time.
+Files are open only during a read, so the kernel module can be unloaded at any time.
 """
 
 import threading
@@ -20,10 +18,11 @@ from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.host import Absence
 from esnode.readings.limits import EnforcedLimit, round_up
 
-ASLEEP = "the card sleeps: to ask it would wake it up"
-BUSY = "takes no limit now: the driver resets the card, or has put it to sleep"
-"""What EPERM means on a write. Intel's drivers wait for the end of a reset and never say it.
-Source: amdgpu_pm.c (amdgpu_hwmon_set_power_cap)."""
+ASLEEP = "the card is suspended and reading it would wake it"
+BUSY = "cannot be set while the card is resetting or suspended"
+"""Meaning of EPERM on write (amdgpu_pm.c, amdgpu_hwmon_set_power_cap). Intel's drivers wait for the
+reset instead.
+"""
 _MICROWATTS = 1_000_000
 _write_cap = partial(write_text, forbidden=BUSY)
 
@@ -45,9 +44,9 @@ class DrmDriver:
         self._sysfs, self._procfs, self._read, self._write = sysfs, procfs, read, write
         self._lock = threading.Lock()
         self._known: dict[str, GpuIdentity] = {}
-        """By address, those that are gone as well: they are missed, and keep their index."""
+        """By PCI address. Lost cards stay here and keep their index."""
         self._cards: dict[str, Card] = {}
-        """Those that are there, by UUID."""
+        """Present cards by UUID."""
 
     def discover(self) -> GpuInventory:
         """List the cards.
@@ -86,7 +85,7 @@ class DrmDriver:
             )
 
     def read(self, gpu: GpuIdentity) -> GpuReading:
-        """Read one card; a value that it does not give is in the reading's `absent`.
+        """Read one card. Unavailable values are listed in `absent`.
 
         Raises:
             DeviceFault: the card is gone.
@@ -96,17 +95,17 @@ class DrmDriver:
             why = Absence(what=EVERYTHING, reason=ASLEEP, is_passing=True)
             return GpuReading(identity=gpu, absent=(why,))
         reading = self._vendor.read(card, gpu)
-        self._card(gpu)  # one that went meanwhile has left half of its values out
+        self._card(gpu)  # discard a partial reading if the card disappeared
         return reading
 
     def read_detail(self, gpu: GpuIdentity, *, has_instances: bool = True) -> GpuDetail:
-        """Errors of the PCIe port, and the parts of a split card: no more is told in files.
+        """Read PCIe errors and partitions, the only details that sysfs exposes.
 
         Raises:
             DeviceFault: the card is gone.
         """
         card = self._card(gpu)
-        reason = f"{card.driver} does not tell it in files"
+        reason = f"not exposed in sysfs by {card.driver}"
         absent = [Absence(what=what, reason=reason) for what in ("activity", "links")]
         instances = self._vendor.read_instances(card) if has_instances else None
         if isinstance(instances, Absence):
@@ -120,10 +119,10 @@ class DrmDriver:
         )
 
     def read_power_limit(self, gpu: GpuIdentity) -> EnforcedLimit:
-        """What one card obeys and draws.
+        """Read the card's power limit and draw.
 
         Raises:
-            DeviceFault: the card is gone, or does not tell its limit.
+            DeviceFault: the card is gone or reports no limit.
         """
         card = self._card(gpu)
         cap = self._cap(gpu, card)
@@ -137,7 +136,7 @@ class DrmDriver:
         )
 
     def set_power_limit(self, gpu: GpuIdentity, watts: int) -> None:
-        """Write a limit of whole watts, and see that it moved.
+        """Write a power limit and verify it by reading it back.
 
         Raises:
             PowerLimitRefused: the card kept its old limit.
@@ -148,7 +147,8 @@ class DrmDriver:
         if watts < max(low, 1.0) or (high is not None and watts > high):
             upper = "its maximum" if high is None else f"{high:g} W"
             raise PowerLimitRefused(
-                f"{gpu.uuid} takes no {watts} W: its limit is between {low:g} W and {upper}"
+                f"{gpu.uuid} cannot be set to {watts} W: the limit must be between {low:g} W and "
+                f"{upper}"
             )
         failure = self._write(cap.path, f"{watts * _MICROWATTS}\n")
         self._card(gpu)
@@ -157,31 +157,27 @@ class DrmDriver:
         after = self._cap(gpu, self._card(gpu)).watts
         if after != watts:
             told = "nothing" if after is None else f"{after:g} W"
-            raise PowerLimitRefused(f"{cap.path} took {watts} W and says {told}")
+            raise PowerLimitRefused(f"{cap.path}: wrote {watts} W but read back {told}")
 
     def wait_events(self, timeout_seconds: float) -> tuple[GpuEvent, ...]:
-        """Nothing: what befalls these cards is in the kernel's log.
-
-        Raises:
-            DriverUnavailable: always.
-        """
-        reason = f"{self.name} reports events in the kernel's log alone"
+        """Always raise `DriverUnavailable`: these cards report events in the kernel log."""
+        reason = f"{self.name} reports events only in the kernel log"
         raise DriverUnavailable(reason, is_absent=True)
 
     def release(self) -> None:
-        """Forget the cards: one that was taken out on purpose is not missed."""
+        """Forget all cards, so that a deliberately removed card is not reported as lost."""
         with self._lock:
             self._known, self._cards = {}, {}
 
     def _card(self, gpu: GpuIdentity) -> Card:
-        """The card, if it is there now.
+        """Return the card after checking that it is present.
 
         Raises:
-            DeviceFault: it is gone.
-            DriverUnavailable: nothing was listed yet, or since `release`.
+            DeviceFault: the card is gone.
+            DriverUnavailable: no discovery has run since startup or `release`.
         """
         if not self._known:
-            raise DriverUnavailable("the cards are not listed: the next discovery does it")
+            raise DriverUnavailable("the cards have not been discovered yet")
         card = self._cards.get(gpu.uuid)
         text = None if card is None else self._read(f"{card.device}/uevent")
         if card is None or isinstance(text, Unreadable) or text is None:
@@ -195,7 +191,7 @@ class DrmDriver:
         return cap
 
     def _version(self, card: Card | None) -> str | None:
-        """The module's own version, else that of the kernel that it came with."""
+        """Return the module version, or else the kernel release."""
         module = "" if card is None else f"{self._sysfs}/module/{card.driver}/version"
         for path in (module, f"{self._procfs}/sys/kernel/osrelease"):
             text = self._read(path) if path else ""
@@ -205,4 +201,4 @@ class DrmDriver:
 
 
 def _gone(gpu: GpuIdentity) -> str:
-    return f"the card at {gpu.pci_bus_id} has no driver any more: unbound, reset or off the bus"
+    return f"the card at {gpu.pci_bus_id} no longer has a driver: unbound, reset or off the bus"

@@ -1,7 +1,6 @@
-"""Values from a card's files, each with the reason where there is none.
+"""Reads numeric GPU attributes from sysfs, recording why any is missing.
 
-Its own file because all vendors' sensors lie alike: 0 W, 0 degrees, and percentages above 100 are
-what broken ones say.
+0 W, 0 degrees and percentages above 100 indicate a broken sensor and are discarded.
 """
 
 from collections.abc import Mapping
@@ -24,63 +23,63 @@ from esnode.readings.host import Absence
 Number = TypeVar("Number", int, float)
 
 _UNTOLD = ("performance_state", "is_mig_enabled", "is_persistence_enabled", "board_id")
-"""Words of NVIDIA's: nobody misses them elsewhere."""
+"""NVIDIA-only fields, not reported as missing for other vendors."""
 
 
 class Fields:
-    """Reads numbers of one card and keeps why some are missing."""
+    """Reads one card's attributes and collects the reasons for missing values."""
 
     def __init__(self, read: ReadFile) -> None:
         self.read = read
         self.absent: list[Absence] = []
 
     def leave_out(self, what: str, reason: str, *, is_passing: bool = False) -> None:
-        """There is no value."""
+        """Record a missing value."""
         self.absent.append(Absence(what=what, reason=reason, is_passing=is_passing))
 
     def leave_out_cap(self, why: Absence) -> None:
-        """There is no power limit, nor a range of it."""
+        """Record the power limit and its range as missing."""
         for what in ("enforced_watts", "min_watts", "max_watts"):
             self.leave_out(f"power_limit_{what}", why.reason, is_passing=why.is_passing)
 
     @property
     def passing(self) -> Absence | None:
-        """The first value that is missing by an error of the moment."""
+        """The first value missing because of a transient error."""
         return next((one for one in self.absent if one.is_passing), None)
 
     def count(self, what: str, path: str) -> int | None:
-        """A whole number that is not negative."""
+        """Read a non-negative integer."""
         return self._known(what, read_number(path, parse_count, self.read))
 
     def ratio(self, what: str, path: str) -> float | None:
-        """A percentage, as a share."""
+        """Read a percentage as a ratio."""
         percent = self.count(what, path)
         if percent is not None and percent > 100:
-            self.leave_out(what, f"{path} says {percent} %")
+            self.leave_out(what, f"{path} reports {percent} %")
             return None
         return None if percent is None else percent / 100
 
     def watts(self, what: str, path: str, *, is_draw: bool = False) -> float | None:
-        """Microwatts, as watts. A draw of 0 is that of a sensor that does not measure."""
+        """Read microwatts as watts. A draw of 0 indicates an inactive sensor."""
         microwatts = self.count(what, path)
         if microwatts is None:
             return None
         watts = microwatts / 1e6
         if (is_draw and watts == 0) or watts > MAX_POWER_WATTS:
-            self.leave_out(what, f"{path} says {watts:g} W: not a real value")
+            self.leave_out(what, f"{path} reports {watts:g} W: implausible value")
             return None
         return watts
 
     def celsius(self, what: str, path: str) -> float | None:
-        """Thousandths of a degree, as degrees. No machine room is at 0."""
+        """Read millidegrees as degrees Celsius. Exactly 0 indicates an inactive sensor."""
         celsius = self._known(what, read_millidegrees(path, self.read))
         if celsius == 0:
-            self.leave_out(what, f"{path} says 0 degrees Celsius: the sensor does not measure")
+            self.leave_out(what, f"{path} reports 0 degrees Celsius: the sensor is inactive")
             return None
         return celsius
 
     def hertz(self, what: str, path: str, factor: float = 1.0) -> float | None:
-        """A clock; 0 is what a card says whose engine rests."""
+        """Read a clock frequency. 0 is valid for an idle engine."""
         value = self._known(what, read_number(path, parse_whole, self.read))
         return None if value is None else value * factor
 
@@ -92,7 +91,7 @@ class Fields:
 
 
 def hwmon_folder(device: str, read: ReadFile, name: str) -> str | None:
-    """The folder of the card's own sensors, by the name that its driver gives them."""
+    """Return the card's hwmon directory with this chip name, if any."""
     chips = list_folder(f"{device}/hwmon")
     for chip in () if isinstance(chips, Unreadable) else chips:
         folder = f"{device}/hwmon/{chip}"
@@ -103,7 +102,7 @@ def hwmon_folder(device: str, read: ReadFile, name: str) -> str | None:
 
 
 def labelled(folder: str, kind: str, read: ReadFile) -> Mapping[str, str]:
-    """Sensors of one kind by their labels: ``junction`` to ``.../temp2``."""
+    """Map sensor labels to paths, such as ``junction`` to ``.../temp2``."""
     names = list_folder(folder)
     found = {}
     for name in () if isinstance(names, Unreadable) else names:
@@ -115,7 +114,7 @@ def labelled(folder: str, kind: str, read: ReadFile) -> Mapping[str, str]:
 
 
 def explained(reading: GpuReading, absent: list[Absence], why: str) -> GpuReading:
-    """The reading with a reason for every value that is missing."""
+    """Attach a reason to every missing value, with `why` as the default."""
     told = {one.what for one in absent}
     rest = [
         Absence(what=field.name, reason=why)

@@ -1,9 +1,8 @@
-"""Intel's cards by the files of i915 and of xe.
+"""Intel GPUs, read from the sysfs files of i915 and xe.
 
-Its own file because the names and units are those drivers'. Neither tells how busy a card is or how
-much of its memory is used: that is added up from what each process' open files say (`clients`).
-Neither has a draw either: it follows from the energy of two readings.
-Source: kernel documentation, ABI/testing/sysfs-driver-intel-i915-hwmon and -xe-hwmon, gpu/xe.
+Utilization and memory use are summed from per-process fdinfo (`clients`); draw is derived from the
+energy counter. Source: kernel documentation, ABI/testing/sysfs-driver-intel-i915-hwmon and
+-xe-hwmon, gpu/xe.
 """
 
 import threading
@@ -23,10 +22,10 @@ from esnode.readings.host import Absence
 from esnode.runtime.clock import monotonic_seconds
 
 DRAW_SECONDS = 0.1
-"""The shortest time over which energy is a draw: the counter moves in steps."""
+"""Minimum interval for deriving draw, because the energy counter advances in steps."""
 
 INTEGRATED = "0000:00:02.0"
-"""Where every processor of Intel has its own graphics, if it has any."""
+"""Fixed PCI address of Intel integrated graphics."""
 
 _REASONS = (
     ("sw_power_cap", ("pl1", "pl2", "pl4")),
@@ -34,11 +33,11 @@ _REASONS = (
     ("hw_thermal_slowdown", ("prochot", "vr_thermalert")),
     ("hw_power_brake_slowdown", ("vr_tdc",)),
 )
-"""NVIDIA's word for each, as everywhere in these readings."""
+"""Intel throttle reasons, mapped to the NVML names used in all readings."""
 
 
 class Intel:
-    """What i915 and xe tell."""
+    """Reads i915 and xe sysfs attributes."""
 
     name = "intel"
     drivers = frozenset({"i915", "xe"})
@@ -54,16 +53,16 @@ class Intel:
         self._clients = Clients(procfs, read, clock)
         self._lock = threading.Lock()
         self._energy: dict[str, tuple[float, float, float | None]] = {}
-        """By address: when, joules, and the draw since the time before."""
+        """(time, joules, watts since the previous sample) by PCI address."""
         self._users: dict[str, tuple[Client, ...]] = {}
-        """By address, at the reading before."""
+        """Clients at the previous reading, by PCI address."""
 
     def is_integrated(self, card: Card) -> bool:
-        """Graphics within a processor are always at the same place."""
+        """Whether the GPU is integrated, judging by its PCI address."""
         return card.address == INTEGRATED
 
     def identify(self, card: Card, index: int) -> GpuIdentity:
-        """Who the card is: by its slot, as these drivers tell no serial number."""
+        """Identify the card by PCI address; these drivers expose no serial number."""
         return GpuIdentity(
             uuid=card.uuid,
             index=index,
@@ -76,7 +75,7 @@ class Intel:
         )
 
     def read(self, card: Card, gpu: GpuIdentity) -> GpuReading:
-        """Everything that is quickly told."""
+        """Read the card's inexpensive metrics."""
         fields = Fields(self._read)
         tiles = [f"{card.device}/{name}" for name in self._names(card.device, "tile")]
         sizes = [
@@ -98,18 +97,18 @@ class Intel:
             pcie_link_width_max=width_max,
         )
         reading = self._with_sensors(card, self._with_clients(card, reading, fields), fields)
-        return explained(reading, fields.absent, f"{card.driver} has no file for it")
+        return explained(reading, fields.absent, f"not exposed by {card.driver}")
 
     def read_instances(self, card: Card) -> tuple[GpuInstance, ...] | Absence | None:
-        """Nothing: parts of a card are cards of their own to these drivers."""
-        return Absence(what="instances", reason=f"{card.driver} does not tell it in files")
+        """Return an absence: these drivers expose partitions as separate cards."""
+        return Absence(what="instances", reason=f"not exposed in sysfs by {card.driver}")
 
     def read_cap(self, card: Card) -> Cap | Absence:
-        """`power1_max`, the sustained limit; 0 there is no limit at all."""
+        """Read the sustained limit, `power1_max`, where 0 means unlimited."""
         folder = hwmon_folder(card.device, self._read, card.driver)
         if folder is None:
             return Absence(what="power_limit", reason=f"{card.device}/hwmon holds no sensors")
-        for channel in ("power1", "power2"):  # the card's, or its package's
+        for channel in ("power1", "power2"):  # card, then package
             fields = Fields(self._read)
             watts = fields.watts("power_limit", f"{folder}/{channel}_max")
             if not fields.absent:
@@ -126,11 +125,11 @@ class Intel:
         return fields.absent[0]
 
     def read_draw(self, card: Card) -> float | None:
-        """The draw since the time before that it was asked for; ``None`` at first."""
+        """Return the average draw since the previous call; None on the first."""
         return self._draw(card, Fields(self._read))[1]
 
     def _draw(self, card: Card, fields: Fields) -> tuple[float | None, float | None]:
-        """Joules so far, and watts."""
+        """Return (total joules, watts)."""
         folder = hwmon_folder(card.device, self._read, card.driver)
         if folder is None:
             fields.leave_out("energy_joules_total", f"{card.device}/hwmon holds no sensors")
@@ -178,7 +177,7 @@ class Intel:
         )
 
     def _with_clients(self, card: Card, reading: GpuReading, fields: Fields) -> GpuReading:
-        """And what follows from who uses the card."""
+        """Add utilization, memory use and processes from DRM clients."""
         clients = self._clients.of(card.address)
         if isinstance(clients, Unreadable):
             for what in ("utilization_ratio", "memory_used_bytes", "processes"):
@@ -188,7 +187,7 @@ class Intel:
             before = self._users.get(card.address)
             self._users[card.address] = clients
         if before is None:
-            fields.leave_out("utilization_ratio", "it takes two readings")
+            fields.leave_out("utilization_ratio", "requires two readings")
         used: dict[int, int] = {}
         for client in clients:
             used[client.pid] = used.get(client.pid, 0) + client.memory_used_bytes
@@ -215,7 +214,7 @@ class Intel:
         )
 
     def _clock_folders(self, card: Card) -> list[str]:
-        """Where each part of the card has its clocks."""
+        """Return the frequency directory of each GT."""
         found = [f"{card.card}/gt/{name}" for name in self._names(f"{card.card}/gt", "gt")]
         for tile in self._names(card.device, "tile"):
             folder = f"{card.device}/{tile}"
@@ -239,6 +238,6 @@ class Intel:
                     if any(values):
                         active.add(reason)
         if not is_told:
-            fields.leave_out("throttle_reasons", "the driver has no file for it")
+            fields.leave_out("throttle_reasons", "not exposed by the driver")
             return None
         return tuple(reason for reason, _ in _REASONS if reason in active)

@@ -1,8 +1,7 @@
-"""AMD's compute driver: which generation a card is of, how it is split, and who has memory on it.
+"""Reads architecture, partitions and process memory from AMD's optional compute driver (KFD).
 
-Its own file because these come from another driver than the sensors, which a machine may lack. Each
-part of a split card is a card of its own to this driver, and a process is listed by its part alone.
-Source: Linux, drivers/gpu/drm/amd/amdkfd/kfd_topology.c and kfd_process.c.
+KFD treats each partition as a separate GPU and lists processes per partition. Source: Linux,
+drivers/gpu/drm/amd/amdkfd/kfd_topology.c and kfd_process.c.
 """
 
 from collections.abc import Mapping
@@ -14,12 +13,12 @@ from esnode.readings.gpu import GpuProcess
 
 _KFD = "class/kfd/kfd"
 _VIDEO_MEMORY = (1, 2)
-"""Kinds of heap: the part that processors see, and the one that they do not."""
+"""Heap types of CPU-visible and CPU-invisible VRAM."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KfdPart:
-    """One part of a split card, or the whole of another."""
+    """A partition, or a whole unpartitioned card."""
 
     number: int
     gpu_id: str
@@ -28,21 +27,21 @@ class KfdPart:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KfdNode:
-    """One card as the compute driver knows it."""
+    """A card in the KFD topology."""
 
     architecture: str | None
-    """As compilers call it: ``gfx942``."""
+    """Compiler target name, such as ``gfx942``."""
     parts: tuple[KfdPart, ...]
 
 
 def read_generation(sysfs: Path, read: ReadFile) -> str:
-    """A number that is another after each change of the topology; empty without that driver."""
+    """Return the topology generation ID; empty without KFD."""
     text = read(f"{sysfs}/{_KFD}/topology/generation_id")
     return "" if isinstance(text, Unreadable) else text.strip()
 
 
 def read_topology(sysfs: Path, read: ReadFile) -> Mapping[str, KfdNode]:
-    """The cards by their slots on the PCI bus; empty without that driver."""
+    """Return cards by PCI slot; empty without KFD."""
     base = f"{sysfs}/{_KFD}/topology/nodes"
     names = list_folder(base)
     nodes: dict[str, KfdNode] = {}
@@ -50,11 +49,11 @@ def read_topology(sysfs: Path, read: ReadFile) -> Mapping[str, KfdNode]:
         told = _read_numbers(f"{base}/{name}/properties", read)
         gpu_id = read(f"{base}/{name}/gpu_id")
         if isinstance(gpu_id, Unreadable) or gpu_id.strip() == "0" or "location_id" not in told:
-            continue  # a processor
+            continue  # a CPU node
         place = told["location_id"]
         slot = f"{told.get('domain', 0):04x}:{place >> 8 & 255:02x}:{place >> 3 & 31:02x}"
         part = KfdPart(
-            # Some versions of the driver write the part's number where the function stands.
+            # Some driver versions put the partition number in the PCI function bits.
             number=place >> 28 & 15 or place & 7,
             gpu_id=gpu_id.strip(),
             memory_total_bytes=_read_memory(f"{base}/{name}/mem_banks", read),
@@ -68,12 +67,12 @@ def read_topology(sysfs: Path, read: ReadFile) -> Mapping[str, KfdNode]:
 
 
 def slot_of(address: str) -> str:
-    """An address on the PCI bus without its function."""
+    """Strip the function number from a PCI address."""
     return address.rpartition(".")[0]
 
 
 def _read_numbers(path: str, read: ReadFile) -> Mapping[str, int]:
-    """The numbers of a file with a name and a number a line."""
+    """Parse a file of ``name number`` lines."""
     text = read(path)
     lines = () if isinstance(text, Unreadable) else text.splitlines()
     return {
@@ -84,7 +83,7 @@ def _read_numbers(path: str, read: ReadFile) -> Mapping[str, int]:
 
 
 def _read_memory(folder: str, read: ReadFile) -> int | None:
-    """The memory of one part, by its banks."""
+    """Sum a partition's VRAM banks."""
     names = list_folder(folder)
     banks = [
         _read_numbers(f"{folder}/{name}/properties", read)
@@ -103,7 +102,7 @@ def _name(version: int) -> str | None:
 
 
 def read_memory_use(sysfs: Path, part: KfdPart, read: ReadFile) -> Mapping[int, int] | Unreadable:
-    """How many bytes each process has on one part; those that have none are left out."""
+    """Return the bytes used on a partition by PID, omitting zeros."""
     base = f"{sysfs}/{_KFD}/proc"
     pids = list_folder(base)
     if isinstance(pids, Unreadable):
@@ -112,7 +111,7 @@ def read_memory_use(sysfs: Path, part: KfdPart, read: ReadFile) -> Mapping[int, 
     for pid in filter(str.isdecimal, pids):
         used = read_number(f"{base}/{pid}/vram_{part.gpu_id}", parse_count, read)
         if isinstance(used, Unreadable) or used == 0:
-            continue  # it has ended, or only looks at the card
+            continue  # exited, or has no allocation
         found[int(pid)] = used
     return found
 
@@ -120,7 +119,7 @@ def read_memory_use(sysfs: Path, part: KfdPart, read: ReadFile) -> Mapping[int, 
 def read_processes(
     sysfs: Path, procfs: Path, node: KfdNode, read: ReadFile
 ) -> tuple[GpuProcess, ...] | Unreadable:
-    """Who has memory on a card, on whichever part of it."""
+    """Return processes with memory on any partition of the card."""
     total: dict[int, int] = {}
     for part in node.parts:
         of_part = read_memory_use(sysfs, part, read)

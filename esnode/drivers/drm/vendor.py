@@ -1,7 +1,4 @@
-"""What a vendor's files mean: the part of a back end that differs between vendors.
-
-Its own file because `driver` is the same for all: it finds cards, and tells lost ones.
-"""
+"""Interface for the vendor-specific part of the DRM driver."""
 
 from typing import Protocol
 
@@ -14,10 +11,10 @@ from esnode.readings.host import Absence
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Cap:
-    """A card's power limit, as its files have it."""
+    """A card's power limit and its range."""
 
     path: str
-    """Where it is written, in microwatts."""
+    """The file to write, in microwatts."""
     watts: float | None
     minimum_watts: float | None
     maximum_watts: float | None
@@ -25,33 +22,33 @@ class Cap:
 
 
 class Vendor(Protocol):
-    """One vendor's reading of sysfs. Every call is about one card, and may hang with it."""
+    """Reads one vendor's sysfs attributes. Each call covers one card and may hang."""
 
     name: str
-    """The `driver` of inventories."""
+    """Reported as `GpuInventory.driver`."""
     drivers: frozenset[str]
-    """The kernel's drivers whose cards it knows."""
+    """Supported kernel drivers."""
 
     def is_integrated(self, card: Card) -> bool:
-        """Whether the card is a processor's own graphics: none that anybody would give work."""
+        """Whether the card is integrated graphics, which is not used for jobs."""
         ...
 
     def identify(self, card: Card, index: int) -> GpuIdentity:
-        """Who the card is. No sensor is asked, so that a card that hangs can be listed."""
+        """Identify the card without reading sensors, so that a hung card can be listed."""
         ...
 
     def read(self, card: Card, gpu: GpuIdentity) -> GpuReading:
-        """Everything that is quickly told."""
+        """Read the card's inexpensive metrics."""
         ...
 
     def read_instances(self, card: Card) -> tuple[GpuInstance, ...] | Absence | None:
-        """The parts of a split card, None for a whole one, or why it does not tell."""
+        """Return the partitions, None if unpartitioned, or why they are unknown."""
         ...
 
     def read_cap(self, card: Card) -> Cap | Absence:
-        """The power limit, or why the card takes none."""
+        """Return the power limit, or why it is unavailable."""
         ...
 
     def read_draw(self, card: Card) -> float | None:
-        """The draw in watts, by as few files as can be."""
+        """Return the draw in watts, reading as few files as possible."""
         ...

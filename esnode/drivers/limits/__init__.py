@@ -1,4 +1,4 @@
-"""Devices whose power can be limited, whatever kind they are of."""
+"""Power limit back ends for GPUs and CPUs."""
 
 from esnode.drivers.limits.base import FoundDevices, LimitDevices
 from esnode.drivers.limits.gpu import GpuLimits

@@ -1,8 +1,6 @@
-"""What every back end of limited devices can do, in whole watts, and how it fails.
+"""Interface of power limit back ends, in whole watts.
 
-Its own file because GPUs and processors are limited through the same four calls. All of them block
-and may hang with the device, so each is about one device, and calls for different devices may be
-made at the same time. It must not know who asks, or why.
+Calls block and may hang, so each covers one device. Different devices may be called concurrently.
 """
 
 from typing import Protocol
@@ -12,14 +10,14 @@ from esnode.readings.host import Absence
 from esnode.readings.limits import EnforcedLimit, LimitRange
 
 LOWEST_RATIO = 0.5
-"""Of a device's maximum, where it names no lowest limit. Far below it work costs more energy than
-it saves, and the limit is overshot (Zhang and Hoffmann: under 65 % of the best performance at very
-low caps)."""
+"""Default minimum limit, as a fraction of the maximum. Much lower limits waste energy and are
+overshot (Zhang and Hoffmann: under 65% of optimal performance at very low caps).
+"""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FoundDevices:
-    """What a back end has, and what it has not."""
+    """Result of device discovery."""
 
     devices: tuple[str, ...] = ()
     absent: tuple[Absence, ...] = ()
@@ -27,17 +25,17 @@ class FoundDevices:
 
 
 class LimitDevices(Protocol):
-    """The devices of one kind."""
+    """Reads and sets power limits for one kind of device."""
 
     name: str
     """``gpu``, ``simulated`` or ``rapl``."""
 
     def discover(self) -> FoundDevices:
-        """List the devices. Nothing is raised: what fails is in `absent`."""
+        """List the devices. Failures are reported in `absent`, never raised."""
         ...
 
     def limit_range(self, device: str) -> LimitRange | Absence:
-        """Between what the limit can be set, or why it cannot.
+        """Return the allowed limit range, or why limits are unsupported.
 
         Raises:
             DeviceFault: the device did not answer.
@@ -45,7 +43,7 @@ class LimitDevices(Protocol):
         ...
 
     def enforced(self, device: str) -> EnforcedLimit:
-        """What is in force now.
+        """Return the enforced limit.
 
         Raises:
             DeviceFault: the device did not answer.
@@ -53,10 +51,10 @@ class LimitDevices(Protocol):
         ...
 
     def set_limit(self, device: str, watts: int) -> None:
-        """Ask for a limit. What is in force is what `enforced` says, after the settle time.
+        """Request a limit. Confirm it with `enforced` after the settle time.
 
         Raises:
             PowerLimitRefused: the device kept its old limit.
-            DeviceFault: the device did not answer: what is in force is unknown.
+            DeviceFault: the device did not respond; its limit is unknown.
         """
         ...

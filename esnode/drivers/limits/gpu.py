@@ -1,15 +1,11 @@
-"""GPUs as limited devices: over NVML, or over the simulated machine.
+"""Power limit back end over a `GpuDriver`.
 
-Its own file because the mapping is a decision: what is *enforced* counts, not what was requested,
-and a range is rounded up to whole watts at both ends (drivers give whole watts in practice).
+The enforced limit counts, not the requested one, and ranges are rounded up to whole watts. Use a
+dedicated driver instance, since drivers expect one call per device at a time.
 
-Scope: limits are those of the GPU, as nvmlDeviceSetPowerManagementLimit sets them. On a superchip
-(Grace and its GPUs) there is a limit of the whole module besides; it is not written here, as the
-GPU driver has no call for it. A lower one still shows, since the enforced limit is the least of all
-limiters; the processor's own watts are not under any limit of ours and belong to the chassis' rest.
-
-It must not know simulated machines or NVML: it has a `GpuDriver`, best one of its own, since a
-driver is made for one call per device at a time.
+Limits have GPU scope (nvmlDeviceSetPowerManagementLimit). The module limit of a Grace superchip is
+not written, as `GpuDriver` has no call for it, but a lower one shows in the enforced limit. The
+Grace CPU counts as uncapped load.
 """
 
 import math
@@ -27,7 +23,7 @@ _Answer = TypeVar("_Answer")
 
 
 class GpuLimits:
-    """The GPUs of one driver. Safe to call from one thread per device."""
+    """Power limits of one driver's GPUs. Safe to call from one thread per device."""
 
     def __init__(self, driver: GpuDriver) -> None:
         self.name = driver.name
@@ -37,7 +33,7 @@ class GpuLimits:
         self._found = FoundDevices()
 
     def discover(self) -> FoundDevices:
-        """List the GPUs that answer, and name those that do not."""
+        """List responsive GPUs and report the others as absent."""
         try:
             self._open()
         except DriverUnavailable as error:
@@ -45,20 +41,20 @@ class GpuLimits:
         return self._found
 
     def limit_range(self, device: str) -> LimitRange | Absence:
-        """The driver's constraints of one GPU, or why it takes no limit.
+        """Return a GPU's limit range, or why limits are unsupported.
 
         Raises:
-            DeviceFault: the device did not answer, or not this.
+            DeviceFault: the device or its range is temporarily unreadable.
         """
         reading = self._ask(device, self._driver.read)
         low, high = reading.power_limit_min_watts, reading.power_limit_max_watts
         if low == 0.0 and high is not None:
-            low = LOWEST_RATIO * high  # AMD's and Intel's drivers take anything
+            low = LOWEST_RATIO * high  # AMD and Intel drivers report no minimum
         if low is None or high is None or not 0.0 < low <= high:
-            reason = "the device gives no usable range for its power limit"
+            reason = "the device reports no usable power limit range"
             why = reading.why_no_limit
             if why is not None:
-                reason = f"the range of its power limit is unknown: {why.reason}"
+                reason = f"the power limit range is unknown: {why.reason}"
                 if why.is_passing:
                     raise DeviceFault(reason)
             return Absence(what=f"limit:{device}", reason=reason)
@@ -71,7 +67,7 @@ class GpuLimits:
         )
 
     def enforced(self, device: str) -> EnforcedLimit:
-        """What one GPU obeys, and what it was last asked for.
+        """Return a GPU's enforced and requested limits.
 
         Raises:
             DeviceFault: the device did not answer.
@@ -79,16 +75,16 @@ class GpuLimits:
         return self._ask(device, self._driver.read_power_limit)
 
     def set_limit(self, device: str, watts: int) -> None:
-        """Ask one GPU for a limit.
+        """Request a power limit.
 
         Raises:
-            PowerLimitRefused: it kept its old limit.
-            DeviceFault: what is in force is unknown.
+            PowerLimitRefused: the GPU kept its old limit.
+            DeviceFault: the limit is now unknown.
         """
         self._ask(device, lambda gpu: self._driver.set_power_limit(gpu, watts))
 
     def _ask(self, device: str, question: Callable[[GpuIdentity], _Answer]) -> _Answer:
-        """Ask about one GPU, through a new session if there is none or the last one is gone."""
+        """Call the driver for one GPU, reopening the session if necessary."""
         gpu = self._gpus.get(device)
         if gpu is not None:
             try:
@@ -97,12 +93,12 @@ class GpuLimits:
                 pass
             except PowerLimitRefused as error:
                 if not isinstance(error.__cause__, DriverUnavailable):
-                    raise  # the device's own word, not that of a closed session
+                    raise  # rejected by the device, not by a closed session
         try:
             self._open()
             gpu = self._gpus.get(device)
             if gpu is None:
-                raise DeviceFault(f"no GPU {device} answers", is_lost=True)
+                raise DeviceFault(f"GPU {device} is not responding", is_lost=True)
             return question(gpu)
         except DriverUnavailable as error:
             raise DeviceFault(f"{device}: {error}") from None

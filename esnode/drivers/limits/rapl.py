@@ -1,21 +1,15 @@
-"""Processors as limited devices: the long-term limit of each package's powercap zone.
+"""CPU power limits: the long-term constraint of each package's powercap zone.
 
-Its own file, apart from the counters of `esnode.drivers.rapl`, because writing has rules of its
-own:
+- Only packages are limited: psys and MMIO zones overlap them, and subzones count within them.
+- A zone whose `enabled` is not 1 enforces no limit, whatever its files show.
+- `constraint_0` must be the long-term limit. The short-term limit and the time window (about a
+  second) are left alone, since a cap is an average.
+- Without `constraint_0_min_power_uw`, the minimum is `LOWEST_RATIO` of the maximum.
+- Writes are read back; an unchanged value counts as rejected. Writing a locked register gives
+  "permission denied" even for root.
 
-* Packages only: psys and the memory-mapped twins limit what the packages limit already, and the
-  cores and memory below a package count within it.
-* A zone whose `enabled` is not 1 keeps no limit, whatever its file says, so it has none here.
-* `constraint_0` must be the long-term limit. The short-term one is left alone: a cap is an average,
-  and the time window of the long-term limit is the hardware's (about a second).
-* The kernel gives no lowest limit, or only on some machines (`constraint_0_min_power_uw`). Without
-  it the lowest is `LOWEST_RATIO` of the maximum.
-* A write proves nothing: the value is read back, and one that did not move was refused. The kernel
-  answers a locked register with "permission denied" on the write, also to root.
-
-It must not know time or GPUs. The root of `/sys` is handed in.
-Source: kernel documentation, power/powercap/powercap, and drivers/powercap/intel_rapl_common.c;
-the enable bit that stays set is geopm issue 4026.
+Source: kernel documentation, power/powercap/powercap; drivers/powercap/intel_rapl_common.c; geopm
+issue 4026 (enable bit that stays set).
 """
 
 import math
@@ -43,12 +37,12 @@ _MMIO = "-mmio"
 _MICROWATTS = 1_000_000
 _LONG_TERM = "long_term"
 LOCKED = "is locked: the firmware keeps this limit until the next boot"
-"""What the kernel means by EACCES here. Source: drivers/powercap/intel_rapl_common.c."""
+"""Meaning of EACCES on write. Source: drivers/powercap/intel_rapl_common.c."""
 _write_limit = partial(write_text, forbidden=LOCKED)
 
 
 class RaplLimits:
-    """The processor packages of one machine."""
+    """Power limits of this node's CPU packages."""
 
     name = "rapl"
 
@@ -66,7 +60,7 @@ class RaplLimits:
         self._lowest_ratio = lowest_ratio
 
     def discover(self) -> FoundDevices:
-        """List the packages' zones; where two interfaces give a package, the first one counts."""
+        """List package zones, preferring the MSR interface to its MMIO duplicate."""
         folders = list_folder(self._base)
         if isinstance(folders, Unreadable):
             reason = f"no RAPL: {folders.reason}; virtual machines have none"
@@ -83,15 +77,15 @@ class RaplLimits:
                 names.add(name.strip())
                 devices.append(zone)
         if not devices and not absent:
-            reason = f"{self._base} holds no package of a processor"
+            reason = f"{self._base} has no CPU package zone"
             absent.append(Absence(what="limits:rapl", reason=reason))
         return FoundDevices(devices=tuple(sorted(devices)), absent=tuple(absent))
 
     def limit_range(self, device: str) -> LimitRange | Absence:
-        """A package's range, or why it takes no limit.
+        """Return a package's limit range, or why limits are unsupported.
 
         Raises:
-            DeviceFault: the kernel does not say it now.
+            DeviceFault: the range is temporarily unreadable.
         """
         unusable = self._why_unusable(device)
         maximum = unusable or self._read_watts(device, "constraint_0_max_power_uw")
@@ -111,10 +105,10 @@ class RaplLimits:
         )
 
     def enforced(self, device: str) -> EnforcedLimit:
-        """What one package obeys. A zone that is not enabled obeys nothing, so that is unknown.
+        """Return a package's limit. The enforced value is None if the zone is disabled.
 
         Raises:
-            DeviceFault: the kernel gives no value.
+            DeviceFault: the limit is unreadable.
         """
         limit = self._read_watts(device, "constraint_0_power_limit_uw")
         if isinstance(limit, Unreadable):
@@ -126,11 +120,11 @@ class RaplLimits:
         )
 
     def set_limit(self, device: str, watts: int) -> None:
-        """Write one package's long-term limit and see that it moved.
+        """Write a package's long-term limit and read it back.
 
         Raises:
             PowerLimitRefused: the zone kept its old limit.
-            DeviceFault: what is in force is unknown.
+            DeviceFault: the limit is now unknown.
         """
         unusable = self._why_unusable(device)
         if unusable is not None:
@@ -146,11 +140,12 @@ class RaplLimits:
             raise DeviceFault(f"{watts} W were written and cannot be read back: {after.reason}")
         if after == before and _to_watts(after) != watts:
             raise PowerLimitRefused(
-                f"{path} took {watts} W and still says {_to_watts(after)} W: locked by the firmware"
+                f"{path}: wrote {watts} W but read back {_to_watts(after)} W: locked by the "
+                "firmware"
             )
 
     def _why_unusable(self, device: str) -> Unreadable | None:
-        """Why no limit of this zone is kept; ``None`` when one is."""
+        """Return why the zone cannot enforce a limit, or None if it can."""
         if _TOP_ZONE.fullmatch(device) is None:
             return Unreadable(reason=f"{device!r} is not a powercap zone")
         folder = f"{self._base}/{device}"
@@ -159,7 +154,7 @@ class RaplLimits:
             return enabled
         if enabled.strip() != "1":
             said = f"{folder}/enabled is {enabled.strip()[:20]!r}"
-            return Unreadable(reason=f"{said}: the zone keeps no limit")
+            return Unreadable(reason=f"{said}: the zone enforces no limit")
         name = self._read(f"{folder}/constraint_0_name")
         if isinstance(name, Unreadable):
             return name
@@ -169,7 +164,7 @@ class RaplLimits:
         return None
 
     def _read_watts(self, device: str, file: str) -> int | Unreadable:
-        """A number of microwatts; 0 is what the kernel says where there is none."""
+        """Read microwatts. The kernel reports 0 for no value."""
         path = f"{self._base}/{device}/{file}"
         value = read_number(path, parse_count, self._read)
         return Unreadable(reason=f"{path} is 0: no value") if value == 0 else value

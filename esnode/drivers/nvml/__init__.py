@@ -1,7 +1,6 @@
-"""NVIDIA GPUs through NVML: the only package that imports `pynvml`.
+"""NVIDIA GPU driver, the only package that imports `pynvml`.
 
-`driver` is all that others use, and it imports no `pynvml` until the first discovery; every other
-module of this package imports it at its top. Nothing here knows collectors, intervals or metrics.
+Use only `driver`, which defers that import until the first discovery.
 """
 
 from esnode.drivers.nvml.driver import NvmlDriver

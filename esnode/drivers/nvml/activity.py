@@ -1,7 +1,6 @@
-"""What a device does now: utilisation, memory, temperatures, power, clocks, fans.
+"""Reads utilization, memory, temperatures, power, clocks and fans from NVML.
 
-Its own file because `health` asks what went wrong, which is a different list of calls. Units are
-converted here and nowhere else: NVML speaks of percent, milliwatts, millijoules and megahertz.
+Converts NVML's percent, milliwatts, millijoules and megahertz to base units.
 """
 
 from collections.abc import Callable, Mapping
@@ -39,17 +38,16 @@ Source: nvml.h, NVML_FI_DEV_PERF_POLICY_*.
 
 _REASON_COUNTERS = ("sw_thermal_slowdown", "hw_thermal_slowdown", "hw_power_brake_slowdown")
 _REASON_FIELDS_FROM = ((590, 269), (581, None), (575, 251), (0, None))
-"""First driver branch to the field of the first of `_REASON_COUNTERS`; the others follow it.
+"""(first driver branch, field ID of the first of the consecutive `_REASON_COUNTERS`).
 
-NVIDIA has renumbered them: what counts nanoseconds in one branch is a setting of power smoothing in
-another, and the binding that is installed says nothing of the driver that is loaded. Branches
-between those that we know are not asked. Source: nvidia-ml-py 12.570, 12.575, 13.580 and 13.590,
-NVML_FI_DEV_CLOCKS_EVENT_REASON_*.
+NVIDIA renumbered these fields: a counter in one branch is a power smoothing setting in another, and
+the installed binding need not match the driver. Unknown branches are not queried. Source:
+nvidia-ml-py 12.570, 12.575, 13.580 and 13.590, NVML_FI_DEV_CLOCKS_EVENT_REASON_*.
 """
 
 
 def violation_fields(driver_version: str | None) -> dict[str, FieldId]:
-    """The nanosecond counters of held clocks, as this driver numbers them."""
+    """Return the field IDs of throttle time counters for this driver version."""
     major = (driver_version or "").partition(".")[0]
     branch = int(major) if major.isascii() and major.isdigit() and len(major) < 6 else 0
     first = next(field for since, field in _REASON_FIELDS_FROM if branch >= since)
@@ -60,7 +58,7 @@ def violation_fields(driver_version: str | None) -> dict[str, FieldId]:
 
 
 def read_utilization(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give the shares of time in which the engines were busy."""
+    """Read engine utilization ratios."""
     rates = fields.take("utilization_ratio", pynvml.nvmlDeviceGetUtilizationRates, fields.handle)
     if rates is None:
         fields.leave_out_too("memory_utilization_ratio")
@@ -87,7 +85,7 @@ def read_utilization(identity: GpuIdentity, fields: Fields) -> Values:
 
 
 def read_memory(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give the fill of the device's memory."""
+    """Read device memory usage."""
     reserved: int | None = None
     memory: pynvml.c_nvmlMemory_t | pynvml.c_nvmlMemory_v2_t | None = fields.take(
         "memory_reserved_bytes",
@@ -98,15 +96,15 @@ def read_memory(identity: GpuIdentity, fields: Fields) -> Values:
     if isinstance(memory, pynvml.c_nvmlMemory_v2_t):
         reserved = memory.reserved
     else:
-        # Drivers before 510 have the first version alone, which counts reserved memory as used.
+        # Drivers before 510 have only v1, which counts reserved memory as used.
         memory = fields.take("memory_total_bytes", pynvml.nvmlDeviceGetMemoryInfo, fields.handle)
     if memory is not None and max(memory.used, memory.free, reserved or 0) > memory.total:
-        # What a struct of another version than the driver's looks like.
+        # Symptom of a struct version mismatch.
         for what in ("memory_total_bytes", "memory_used_bytes", "memory_free_bytes"):
             fields.leave_out(
                 what,
-                f"nvmlDeviceGetMemoryInfo: {memory.used} bytes used and {memory.free} free "
-                f"of {memory.total} cannot be",
+                f"nvmlDeviceGetMemoryInfo: {memory.used} bytes used and {memory.free} free of "
+                f"{memory.total} is inconsistent",
             )
         memory = None
         reserved = None
@@ -119,7 +117,7 @@ def read_memory(identity: GpuIdentity, fields: Fields) -> Values:
 
 
 def read_bar1(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give the fill of the window through which others reach the device's memory."""
+    """Read BAR1 memory usage."""
     bar1 = fields.take("bar1_total_bytes", pynvml.nvmlDeviceGetBAR1MemoryInfo, fields.handle)
     return {
         "bar1_total_bytes": None if bar1 is None else bar1.bar1Total,
@@ -128,7 +126,7 @@ def read_bar1(identity: GpuIdentity, fields: Fields) -> Values:
 
 
 def read_temperatures(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give the core's temperature and the distance to its own limit."""
+    """Read the core temperature and its margin to the limit."""
     margin: int | None = None
     if hasattr(pynvml, "nvmlDeviceGetMarginTemperature"):
         margin = fields.take(
@@ -146,15 +144,17 @@ def read_temperatures(identity: GpuIdentity, fields: Fields) -> Values:
 
 
 def read_draw(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give the power and the memory's temperature, in one call where the driver can."""
+    """Read power draw and memory temperature, in one call if supported."""
     values = fields.take_field_values(_DRAW_FIELDS)
     memory_celsius = values.get("memory_temperature_celsius")
     if memory_celsius == 0:
         # Parts without this sensor answer with success and 0.
-        fields.leave_out("memory_temperature_celsius", "the device has no such sensor (it says 0)")
+        fields.leave_out(
+            "memory_temperature_celsius", "the device has no such sensor (it reports 0)"
+        )
         memory_celsius = None
     draw = {name: from_milli(values.get(name)) for name in _POWER_FIELDS}
-    # Which of the two the device's older function gives depends on the part.
+    # nvmlDeviceGetPowerUsage is averaged or instantaneous, depending on the model.
     older = _POWER_FIELDS[0] if is_power_usage_averaged(identity) else _POWER_FIELDS[1]
     if draw[older] is None:
         milliwatts = fields.take(f"{older}.usage", pynvml.nvmlDeviceGetPowerUsage, fields.handle)
@@ -165,14 +165,14 @@ def read_draw(identity: GpuIdentity, fields: Fields) -> Values:
 
 
 def read_violations(fields: Fields, violations: Mapping[str, FieldId]) -> Values:
-    """Give for how long each policy has held clocks back."""
+    """Read the cumulative throttle time per policy."""
     key_of = {name: f"violation_seconds_total.{name}" for name in violations}
     values = fields.take_field_values({key_of[name]: violations[name] for name in violations})
     for name in _REASON_COUNTERS:
         if name not in violations:
             fields.leave_out(
                 f"violation_seconds_total.{name}",
-                "the number that this branch of the driver has for it is not known",
+                "the field ID is not known for this driver branch",
             )
     return {
         "violation_seconds_total": tuple(
@@ -182,14 +182,14 @@ def read_violations(fields: Fields, violations: Mapping[str, FieldId]) -> Values
 
 
 def read_energy(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give what the device has drawn since its driver was loaded."""
+    """Read the energy used since the driver was loaded."""
     function = pynvml.nvmlDeviceGetTotalEnergyConsumption
     millijoules = fields.take("energy_joules_total", function, fields.handle)
     return {"energy_joules_total": from_milli(millijoules)}
 
 
 def read_limits_in_force(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give the limit that was asked for, and the one in force."""
+    """Read the requested and enforced power limits."""
 
     def take(what: str, function: Callable[[pynvml.c_nvmlDevice_t], int]) -> float | None:
         return from_milli(fields.take(what, function, fields.handle))
@@ -205,7 +205,7 @@ def read_limits_in_force(identity: GpuIdentity, fields: Fields) -> Values:
 
 
 def read_draw_now(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give what the device draws at this instant, and what holds its clocks back."""
+    """Read instantaneous draw and throttle reasons."""
     instant: FieldId = (pynvml.NVML_FI_DEV_POWER_INSTANT, pynvml.NVML_POWER_SCOPE_GPU)
     milliwatts = fields.take_field_values({"power_instant_watts": instant}).get(
         "power_instant_watts"
@@ -221,7 +221,7 @@ def read_draw_now(identity: GpuIdentity, fields: Fields) -> Values:
 
 
 def read_clocks(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give the clocks, the performance state and what holds the clocks back."""
+    """Read clocks, performance state and throttle reasons."""
 
     def take(what: str, clock: int) -> float | None:
         value = fields.take(what, pynvml.nvmlDeviceGetClockInfo, fields.handle, clock)
@@ -238,7 +238,7 @@ def read_clocks(identity: GpuIdentity, fields: Fields) -> Values:
 
 
 def read_fans(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give the fans' speeds. All or none: a fan is known by its place in the row only."""
+    """Read all fan speeds or none, because fans are identified by position."""
     count = fields.take("fan_speed_ratios", pynvml.nvmlDeviceGetNumFans, fields.handle)
     speeds: list[float] = []
     for fan in range(count or 0):
@@ -247,7 +247,7 @@ def read_fans(identity: GpuIdentity, fields: Fields) -> Values:
         )
         if percent is None:
             return {}
-        # May exceed 1: it is a share of the speed that the fan's maker rates as maximal (nvml.h).
+        # Relative to the rated maximum, so it may exceed 1 (nvml.h).
         speeds.append(percent / 100)
     return {"fan_speed_ratios": tuple(speeds)}
 
@@ -295,10 +295,10 @@ def _take_throttle_reasons(fields: Fields) -> tuple[str, ...] | None:
 
 
 def _to_ratio(what: str, percent: int | None, fields: Fields) -> float | None:
-    """Turn percent into a ratio; more than 100 % is no share of time."""
+    """Convert a percentage to a ratio, rejecting values above 100."""
     if percent is None:
         return None
     if percent > 100:
-        fields.leave_out(what, f"NVML says {percent} %, which is no share of time")
+        fields.leave_out(what, f"NVML reports {percent} %, which is out of range")
         return None
     return percent / 100

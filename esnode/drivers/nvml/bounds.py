@@ -1,8 +1,4 @@
-"""What a device could do at most: temperature thresholds, highest clocks, range of its power limit.
-
-Its own file because these change with the board, its firmware or an operator's hand, and are asked
-for more seldom than what `activity` asks. It knows nothing of what the device does now.
-"""
+"""Reads rarely changing device bounds: temperature thresholds, maximum clocks, power range."""
 
 import pynvml
 
@@ -11,7 +7,7 @@ from esnode.readings.gpu import GpuIdentity
 
 
 def read_thresholds(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give the temperatures at which the device slows down, and at which it switches off."""
+    """Read the slowdown and shutdown temperatures."""
 
     def take(what: str, threshold: int) -> float | None:
         function = pynvml.nvmlDeviceGetTemperatureThreshold
@@ -24,7 +20,7 @@ def read_thresholds(identity: GpuIdentity, fields: Fields) -> Values:
 
 
 def read_highest_clocks(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give the highest clocks."""
+    """Read the maximum clocks."""
 
     def take(what: str, clock: int) -> float | None:
         return to_hertz(fields.take(what, pynvml.nvmlDeviceGetMaxClockInfo, fields.handle, clock))
@@ -38,7 +34,7 @@ def read_highest_clocks(identity: GpuIdentity, fields: Fields) -> Values:
 
 
 def read_limit_range(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give between what the power limit can be set, and what it is if nobody does."""
+    """Read the minimum, maximum and default power limits."""
     limits = fields.take(
         "power_limit_min_watts",
         pynvml.nvmlDeviceGetPowerManagementLimitConstraints,

@@ -1,8 +1,4 @@
-"""The slow reading of a device: what blocks, or takes many calls.
-
-Its own file because it has a memory of its own, apart from the quick reading's: the two may be
-under way at the same time.
-"""
+"""Expensive NVML reads. Their state is separate because regular reads may run concurrently."""
 
 from collections.abc import Mapping
 from ctypes import byref
@@ -21,7 +17,7 @@ from esnode.drivers.nvml.mig import read_instances
 from esnode.readings.gpu_detail import GpuDetail, GpuFabric, GpuNeighbour, PcieErrors
 
 NEIGHBOUR_READS = 60
-"""Readings for which the ways between devices are believed: only a reboot changes them."""
+"""Number of reads for which GPU topology is cached; only a reboot changes it."""
 
 _KILO = 1000
 _MILLI = 1000
@@ -44,7 +40,7 @@ _PCIE_ERROR_FIELDS: dict[str, FieldId] = {
     "pcie_errors.nonfatal": (179, 0),
     "pcie_errors.fatal": (180, 0),
 }
-"""The device's own counts, which the newest parts give: for machines whose kernel tells none."""
+"""Counters on recent GPUs, used if the kernel reports no AER statistics."""
 _POWER_FIELDS: dict[str, FieldId] = {
     "scope_power_watts.module": MODULE_POWER,
     "scope_power_watts.memory": (185, 2),
@@ -54,7 +50,7 @@ _REMAP_BANKS = ("max", "high", "partial", "low", "none")
 
 @dataclass(slots=True)
 class DetailMemory:
-    """What the slow readings of one device keep between them; used by one thread at a time."""
+    """Per-device state between detail reads. Not thread-safe."""
 
     unsupported: UnsupportedFields = field(default_factory=UnsupportedFields)
     links: LinkMemory = field(default_factory=LinkMemory)
@@ -65,13 +61,13 @@ class DetailMemory:
     neighbour_reads_left: int = 0
 
     def sampler(self, gpu_instance: int | None) -> Sampler:
-        """The sampler of an instance, made at its first reading."""
+        """Return an instance's sampler, creating it on first use."""
         if gpu_instance not in self.samplers:
             self.samplers[gpu_instance] = Sampler(self.answer, gpu_instance)
         return self.samplers[gpu_instance]
 
     def keep(self, *gpu_instances: int | None) -> None:
-        """Free the samplers of all others: their instances are gone, and numbers are used again.
+        """Free the samplers of all other instances, whose IDs may be reused.
 
         The library must still be open.
         """
@@ -87,10 +83,10 @@ def read_detail(
     others: Mapping[str, pynvml.c_nvmlDevice_t],
     has_instances: bool,
 ) -> GpuDetail:
-    """Ask one device for everything slow. `others` are the handles of those beside it.
+    """Read a device's expensive metrics. `others` holds the other GPUs' handles.
 
     Raises:
-        DeviceGone: the device or the session is void.
+        DeviceGone: the device or the session is invalid.
     """
     fields = Fields(handle, memory.unsupported)
     gpm = memory.sampler(None).read(fields)
@@ -133,7 +129,7 @@ def read_detail(
 def _read_pcie_traffic(
     fields: Fields, gpm: Mapping[str, float]
 ) -> tuple[float | None, float | None]:
-    """Sent and received: over the whole interval, or else a look of 20 ms in each direction."""
+    """Return (TX, RX) rates from GPM, or else from a 20 ms sample per direction."""
     if "pcie_transmit" in gpm and "pcie_receive" in gpm:
         return gpm["pcie_transmit"], gpm["pcie_receive"]
     rates = [
@@ -149,13 +145,13 @@ def _read_pcie_traffic(
 
 def _read_fabric(fields: Fields) -> GpuFabric | None:
     info = pynvml.c_nvmlGpuFabricInfo_v2_t()
-    # The binding hands this one on as it is: the structure itself would crash the process.
+    # Pass a pointer: the binding forwards it unchanged, and a struct would crash the process.
     function = pynvml.nvmlDeviceGetGpuFabricInfoV
     if fields.take("fabric", function, fields.handle, byref(info)) is None:
         return None
     state = _FABRIC_STATES.get(info.state)
     if state is None:
-        fields.leave_out("fabric", "the device is part of none")
+        fields.leave_out("fabric", "the device is not part of a fabric")
         return None
     is_joined = state == "completed"
     mask = info.healthMask
@@ -173,7 +169,7 @@ def _read_fabric(fields: Fields) -> GpuFabric | None:
 
 
 def _name_cluster(uuid: bytes) -> str:
-    """Empty for the fabric of one machine, which has no name."""
+    """Format the cluster UUID; empty for a single-node fabric."""
     return str(UUID(bytes=uuid)) if any(uuid) else ""
 
 
@@ -198,7 +194,7 @@ def _read_remap_banks(fields: Fields) -> tuple[tuple[str, int], ...]:
 def _read_neighbours(
     fields: Fields, memory: DetailMemory, others: Mapping[str, pynvml.c_nvmlDevice_t]
 ) -> tuple[GpuNeighbour, ...]:
-    """The ways to the other devices, looked at seldom or when another device has come."""
+    """Return paths to other GPUs, refreshed periodically or when their number changes."""
     memory.neighbour_reads_left -= 1
     is_same = len(memory.neighbours) == len(others)
     if is_same and memory.neighbour_reads_left >= 0:

@@ -1,19 +1,14 @@
-"""The NVML back end: one session shared by threads, opened late and re-opened when it is void.
+"""NVML driver: one lazily opened session, shared by threads and reopened when invalid.
 
-Rules:
-
-1. Nothing is imported or opened before the first `discover`, and nothing stays open after
-   `release`: an agent without GPU collection must not keep the driver from being unloaded.
-2. No lock is held during a device call, because such a call may never return. `_gate` guards
-   the counting of calls alone; `_discovery` lets one discovery run at a time.
-3. A session is closed only when none of its calls is under way: the last to return closes it.
-4. A void session (the driver was reloaded, or somebody shut NVML down) is dropped, never closed:
-   a late nvmlShutdown would count against the session that follows.
-5. A lost device is looked for with a fresh session at once, and then every `REOPEN_SECONDS`, as a
-   reset device has a new handle; the others wait for that moment. How often devices are listed
-   meanwhile is for others to choose.
-
-It must not know collectors, intervals or metrics.
+1. Nothing is imported or opened before `discover` or left open after `release`, so that the kernel
+  driver can be unloaded.
+2. No lock is held during a device call, which may never return. `_gate` guards only the call count;
+  `_discovery` serializes discoveries.
+3. A session closes only when idle: the last call to return closes it.
+4. An invalid session (driver reload, external shutdown) is dropped, never closed: a late
+  nvmlShutdown would affect the next session.
+5. A reset device has a new handle, so a lost device triggers a fresh session immediately and then
+  every `REOPEN_SECONDS`. Calls to other devices wait during the reopen.
 """
 
 import math
@@ -40,30 +35,27 @@ if TYPE_CHECKING:
     from esnode.drivers.nvml.session import Session
 
 REOPEN_SECONDS = 120.0
-"""Between two fresh sessions while a device stays lost.
-
-Opening NVML can take seconds, or hang on a bad device, so it is not done at every discovery.
-"""
+"""Reopen interval while a device is lost. Opening NVML can take seconds or hang."""
 
 OPEN_SECONDS = 5.0
-"""For a device to be opened: one that nobody keeps initialised takes some seconds."""
+"""Timeout for opening a device, which takes seconds without persistence mode."""
 
 _BUSY_SECONDS = 25.0
-"""Until a re-opening is tried again that a hanging call has prevented."""
+"""Retry delay after a hung call prevented a reopen."""
 
 _CALLS_WAIT_SECONDS = 1.0
-"""How long a re-opening waits for calls under way: a healthy read takes some milliseconds."""
+"""How long a reopen waits for running calls; a healthy read takes milliseconds."""
 
 _EVENTS_WAIT_SECONDS = 0.5
-"""The longest wait for events: half of what a re-opening waits for it."""
+"""Maximum event wait: half of `_CALLS_WAIT_SECONDS`."""
 
 _REOPEN_WAIT_SECONDS = 2.0
-"""How long a call waits for a re-opening before it gives its device up for this round."""
+"""How long a call waits for a reopen before failing."""
 
 
 @dataclass(slots=True, eq=False, kw_only=True)
 class _Lease:
-    """A session and the number of calls under way in it."""
+    """A session and its number of running calls."""
 
     session: "Session"
     calls: int = 0
@@ -105,18 +97,20 @@ class NvmlDriver:
             try:
                 return self._discover_once()
             except DeviceGone:
-                # The session had been void for some time without our noticing.
+                # The session was already invalid; retry with a new one.
                 pass
             try:
                 return self._discover_once()
             except DeviceGone as gone:
-                raise DriverUnavailable(f"NVML closes as soon as it opens: {gone.line}") from gone
+                raise DriverUnavailable(
+                    f"NVML failed immediately after initialization: {gone.line}"
+                ) from gone
 
     def read(self, gpu: GpuIdentity) -> GpuReading:
-        """Read one device; a value that it does not give is in the reading's `absent`.
+        """Read one device. Unavailable values are listed in `absent`.
 
         Raises:
-            DeviceFault: the device or its handle is void.
+            DeviceFault: the device or its handle is invalid.
             DriverUnavailable: NVML is not open.
         """
         with self._calling(gpu.uuid) as session:
@@ -124,10 +118,10 @@ class NvmlDriver:
         return self._with_link(reading)
 
     def read_detail(self, gpu: GpuIdentity, *, has_instances: bool = True) -> GpuDetail:
-        """Read what is slow; errors of the PCIe port are the kernel's where it counts them.
+        """Read expensive metrics, preferring the kernel's PCIe error counters.
 
         Raises:
-            DeviceFault: the device or its handle is void.
+            DeviceFault: the device or its handle is invalid.
             DriverUnavailable: NVML is not open.
         """
         with self._calling(gpu.uuid) as session:
@@ -141,21 +135,21 @@ class NvmlDriver:
         return replace(detail, pcie_errors=errors, absent=absent)
 
     def read_power_limit(self, gpu: GpuIdentity) -> EnforcedLimit:
-        """Read what one device obeys, and what it was asked for, and nothing else.
+        """Read a device's power limits and draw.
 
         Raises:
-            DeviceFault: the device or its handle is void.
+            DeviceFault: the device or its handle is invalid.
             DriverUnavailable: NVML is not open.
         """
         with self._calling(gpu.uuid) as session:
             return session.read_power_limit(gpu)
 
     def set_power_limit(self, gpu: GpuIdentity, watts: int) -> None:
-        """Ask for a limit of whole watts.
+        """Request a power limit.
 
         Raises:
             PowerLimitRefused: the device kept its old limit.
-            DeviceFault: what is in force is unknown.
+            DeviceFault: the limit is now unknown.
         """
         try:
             with self._calling(gpu.uuid) as session:
@@ -164,17 +158,17 @@ class NvmlDriver:
             raise PowerLimitRefused(str(error)) from error
 
     def wait_events(self, timeout_seconds: float) -> tuple[GpuEvent, ...]:
-        """Wait for what the devices report by themselves. A wait is a call as any other.
+        """Wait for device events. The wait counts as a running call.
 
         Raises:
             DriverUnavailable: NVML is not open, or reports nothing.
-            DeviceFault: a device or the session is void.
+            DeviceFault: a device or the session is invalid.
         """
         with self._calling("events") as session:
             return session.wait_events(min(timeout_seconds, _EVENTS_WAIT_SECONDS))
 
     def release(self) -> None:
-        """Close NVML, at once or when the last call under way returns."""
+        """Close NVML as soon as no call is running."""
         with self._gate:
             lease, self._lease = self._lease, None
             self._has_lost = False
@@ -200,11 +194,7 @@ class NvmlDriver:
         return inventory
 
     def _open(self) -> _Lease:
-        """Give the session, opened now if there is none.
-
-        Raises:
-            DriverUnavailable: it cannot be opened.
-        """
+        """Return the session, opening it if needed. Raises `DriverUnavailable` on failure."""
         lease = self._lease
         if lease is not None:
             return lease
@@ -220,7 +210,7 @@ class NvmlDriver:
         return lease
 
     def _reopen_for_lost(self) -> None:
-        """Close the session if a device is lost and the time has come to look for it anew."""
+        """Reopen the session if a device is lost and a retry is due."""
         if not self._has_lost or self._clock() < self._reopen_at_seconds:
             return
         with self._gate:
@@ -232,8 +222,8 @@ class NvmlDriver:
             if is_idle and self._lease is lease:
                 self._lease = None
             else:
-                # Some call hangs: the healthy devices keep the session that they have, and do not
-                # wait for this at every discovery.
+                # A call is hung. Keep the session and back off, so that healthy devices do not wait
+                # at every discovery.
                 self._reopen_at_seconds = self._clock() + _BUSY_SECONDS
                 self._is_reopening = False
                 self._gate.notify_all()
@@ -250,7 +240,7 @@ class NvmlDriver:
 
     @contextmanager
     def _calling(self, what: str) -> Iterator["Session"]:
-        """Count a call in and out, and word what voids it."""
+        """Track a running call and convert `DeviceGone` to `DeviceFault`."""
         with self._gate:
             if not self._gate.wait_for(lambda: not self._is_reopening, _REOPEN_WAIT_SECONDS):
                 raise DeviceFault(f"{what}: NVML is being re-opened")
@@ -261,7 +251,7 @@ class NvmlDriver:
         try:
             yield lease.session
             if lease.is_void:
-                # Another device's call noticed it first; this one's answers may be empty.
+                # Another call found the session invalid, so these results may be empty.
                 raise DeviceFault(f"{what}: NVML was closed during the call", is_lost=True)
         except DeviceGone as gone:
             if gone.is_session_void:
@@ -296,14 +286,14 @@ class NvmlDriver:
             lease.session.close()
 
     def _drop(self, lease: _Lease) -> None:
-        """Forget a void session, unless another has taken its place already."""
+        """Drop an invalid session unless it was already replaced."""
         with self._gate:
             lease.is_void = True
             if self._lease is lease:
                 self._lease = None
 
     def _with_link(self, reading: GpuReading) -> GpuReading:
-        """Fill in the PCIe link's state from the kernel where NVML does not tell it."""
+        """Fill in missing PCIe link state from sysfs."""
         bus_id = reading.identity.pci_bus_id
         if bus_id is None or reading.pcie_link_width is not None:
             return reading

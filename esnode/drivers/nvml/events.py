@@ -1,9 +1,7 @@
-"""What NVML reports by itself: one event set for all devices of a session.
+"""NVML event subscription, with one event set per session.
 
-Its own file because a wait is another thing than a question. The wait is short, so that whoever
-closes or re-opens the session is never kept for long, and what came in is taken out to the last
-piece. Nothing here is remembered by NVML from before a device was registered.
-Source: nvml.h, nvmlEventSetWait_v2 and nvmlEventType*.
+Waits are short so that they do not delay a close or reopen. NVML keeps no events from before a
+device was registered. Source: nvml.h, nvmlEventSetWait_v2 and nvmlEventType*.
 """
 
 import ctypes
@@ -16,7 +14,7 @@ from esnode.drivers.nvml.faults import UNSUPPORTED_CODES, DeviceGone, describe, 
 from esnode.readings.events import RECOVERY_ACTION, XID, GpuEvent
 
 AT_ONCE = 256
-"""Events taken out in one call: a flood must not keep the session."""
+"""Maximum events per call, so that a flood cannot hold the session open."""
 
 _KINDS = {
     0x1: "ecc_single_bit",
@@ -34,20 +32,20 @@ _KINDS = {
     0x4000: "gpu_unavailable",
     0x8000: RECOVERY_ACTION,
 }
-"""Numbers and not the binding's names: older bindings lack the later ones."""
+"""Numeric because older bindings lack the newer constants."""
 
 _ALL = sum(_KINDS)
 
 
 class EventSet:
-    """The reports of one session's devices."""
+    """An NVML event set for all devices of a session."""
 
     def __init__(self) -> None:
-        """Make the set.
+        """Create the event set.
 
         Raises:
-            DeviceGone: the session is void.
-            DriverUnavailable: this driver reports nothing by itself.
+            DeviceGone: the session is invalid.
+            DriverUnavailable: events are unsupported.
         """
         function = "nvmlEventSetCreate"
         try:
@@ -58,10 +56,10 @@ class EventSet:
         self._uuids: dict[int | None, str] = {}
 
     def listen(self, handles: Mapping[str, pynvml.c_nvmlDevice_t]) -> None:
-        """Register the devices that are not yet; one that refuses is asked again next time.
+        """Register new devices. Failed registrations are retried on the next call.
 
         Raises:
-            DeviceGone: the session is void.
+            DeviceGone: the session is invalid.
             DriverUnavailable: no device reports anything.
         """
         refusal: DriverUnavailable | None = None
@@ -82,11 +80,11 @@ class EventSet:
             raise refusal or DriverUnavailable("no GPU reports events", is_absent=True)
 
     def wait(self, timeout_seconds: float) -> tuple[GpuEvent, ...]:
-        """What was reported since the last call, waiting for the first at most this long.
+        """Return pending events, waiting up to the timeout for the first.
 
         Raises:
-            DeviceGone: a device or the session is void, and so is this set.
-            DeviceFault: the set is of no use any more.
+            DeviceGone: a device or the session is invalid, and so is this set.
+            DeviceFault: the set is unusable.
         """
         function = "nvmlEventSetWait_v2"
         events: list[GpuEvent] = []
@@ -96,7 +94,7 @@ class EventSet:
                 data = pynvml.nvmlEventSetWait_v2(self._set, milliseconds)
             except pynvml.NVMLError as error:
                 if error.value == pynvml.NVML_ERROR_TIMEOUT or events:
-                    break  # what an error means is told by the next call as well
+                    break  # the next call will report any error
                 raise_if_gone(function, error.value)
                 raise DeviceFault(describe(function, error.value)) from error
             milliseconds = 0
@@ -107,7 +105,7 @@ class EventSet:
         return tuple(events)
 
     def free(self) -> None:
-        """Give the set back; one of a void session is left alone by NVML itself."""
+        """Free the set, ignoring errors from an invalid session."""
         try:
             pynvml.nvmlEventSetFree(self._set)
         except pynvml.NVMLError:
@@ -124,12 +122,12 @@ class EventSet:
 
 
 def _place(handle: pynvml.c_nvmlDevice_t) -> int | None:
-    """What a handle points to: two handles of one device are different objects."""
+    """Return the handle's address, since one device can have several handle objects."""
     return ctypes.cast(handle, ctypes.c_void_p).value  # type: ignore[arg-type]  # a pointer
 
 
 def _raise_if_void(function: str, code: int) -> None:
-    """Only the whole session matters here: a lost device is one that is not listened to."""
+    """Raise only for an invalid session; a lost device is skipped."""
     try:
         raise_if_gone(function, code)
     except DeviceGone as gone:
@@ -139,7 +137,7 @@ def _raise_if_void(function: str, code: int) -> None:
 
 def _unsupported(function: str, code: int) -> DriverUnavailable:
     return DriverUnavailable(
-        f"this driver reports no events, so Xids come from the kernel's log alone "
+        "this driver reports no events, so Xids come only from the kernel log "
         f"[{describe(function, code)}]",
         is_absent=code in UNSUPPORTED_CODES,
     )

@@ -1,8 +1,4 @@
-"""What NVML's return codes mean to us, and how we word them.
-
-Its own file because every other module of the package needs it, and none of the others is needed
-by it. It knows codes and lines of text, no device.
-"""
+"""Classification of NVML return codes, and their messages."""
 
 import pynvml
 
@@ -10,7 +6,7 @@ from esnode.drivers.base import DriverUnavailable
 
 
 class DeviceGone(Exception):
-    """A call found the device, or the whole session, void. Never leaves this package."""
+    """The device or session is invalid. Internal to this package."""
 
     def __init__(self, line: str, *, is_session_void: bool) -> None:
         super().__init__(line)
@@ -27,10 +23,10 @@ UNSUPPORTED_CODES = frozenset(
         pynvml.NVML_ERROR_DEPRECATED,
     }
 )
-"""Answers that will hardly change while this driver is loaded."""
+"""Results that are unlikely to change while this driver is loaded."""
 
 SESSION_CODES = frozenset({pynvml.NVML_ERROR_UNINITIALIZED, pynvml.NVML_ERROR_DRIVER_NOT_LOADED})
-"""The whole session is void: the driver was unloaded, or somebody closed the library."""
+"""The session is invalid: the driver was unloaded or the library was shut down."""
 
 LOST_CODES = frozenset(
     {
@@ -39,7 +35,7 @@ LOST_CODES = frozenset(
         pynvml.NVML_ERROR_GPU_NOT_FOUND,
     }
 )
-"""One device has fallen off the bus, or needs a reset: its handle is void."""
+"""One device has fallen off the bus, or needs a reset: its handle is invalid."""
 
 _ADVICE = {
     pynvml.NVML_ERROR_LIBRARY_NOT_FOUND: (
@@ -51,8 +47,8 @@ _ADVICE = {
         "try `modprobe nvidia` and read `dmesg`"
     ),
     pynvml.NVML_ERROR_LIB_RM_VERSION_MISMATCH: (
-        "driver mismatch: the NVIDIA library and the loaded kernel module are of different "
-        "versions, as after an upgrade: reload the module or reboot, and start containers anew"
+        "driver mismatch: the NVIDIA library and the loaded kernel module have different "
+        "versions, usually after an upgrade: reload the module or reboot, and restart containers"
     ),
     pynvml.NVML_ERROR_NO_PERMISSION: (
         "no permission to open the NVIDIA devices: the agent's user needs read and write access "
@@ -68,28 +64,24 @@ _CODE_NAMES: dict[int, str] = {
 
 
 def name_code(code: int) -> str:
-    """Word a return code as NVML's own headers do, e.g. ``NOT_SUPPORTED (3)``."""
+    """Format a return code, such as ``NOT_SUPPORTED (3)``."""
     return f"{_CODE_NAMES.get(code, 'unknown code')} ({code})"
 
 
 def describe(function: str, code: int) -> str:
-    """Say which function gave which code, in one line."""
+    """Format a function name and its return code."""
     return f"{function}: {name_code(code)}"
 
 
 def raise_if_gone(function: str, code: int) -> None:
-    """Stop the whole read if the code voids the device's handle rather than one value.
-
-    Raises:
-        DeviceGone: it does.
-    """
+    """Raise `DeviceGone` if the code invalidates the device handle or the session."""
     if code in LOST_CODES or code in SESSION_CODES:
         raise DeviceGone(describe(function, code), is_session_void=code in SESSION_CODES)
 
 
 def explain_unavailable(function: str, code: int, details: str = "") -> DriverUnavailable:
-    """Word why the whole driver cannot be used, and what would help."""
-    advice = _ADVICE.get(code, "NVML does not open")
+    """Build a `DriverUnavailable` error with a suggested remedy."""
+    advice = _ADVICE.get(code, "NVML failed to initialize")
     return DriverUnavailable(
         f"{advice}{details} [{describe(function, code)}]",
         is_absent=code == pynvml.NVML_ERROR_LIBRARY_NOT_FOUND,

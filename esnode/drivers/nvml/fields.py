@@ -1,8 +1,4 @@
-"""Takes one value at a time from NVML, so that a value that fails takes no other with it.
-
-Its own file because it is the one place that turns a return code into an `Absence`. It knows no
-particular field; units and sanity limits are with those who ask.
-"""
+"""Reads NVML values individually, so that one failure becomes an `Absence` for that value only."""
 
 from collections.abc import Callable
 from ctypes import Array, Structure
@@ -15,10 +11,9 @@ from esnode.drivers.nvml.faults import UNSUPPORTED_CODES, describe, raise_if_gon
 from esnode.readings.host import Absence
 
 REPROBE_READS = 60
-"""Reads of a device after which an unsupported value is asked for again.
+"""Reads before an unsupported value is retried: five minutes at the default interval.
 
-A device may call a value unsupported for a while only (during a reset, or after days on some
-parts), so the answer is kept for five minutes at the default interval and never for ever.
+NOT_SUPPORTED can be temporary (during a reset, or after days on some models).
 """
 
 _MILLI = 1000
@@ -28,14 +23,14 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 Values = dict[str, Any]
-"""Some fields of a `GpuReading` by their names. It has 65 of them, so it is made once and whole."""
+"""`GpuReading` fields by name, collected so that the large object is built only once."""
 
 FieldId = tuple[int, int]
 """NVML's (field, scope)."""
 
 
 class UnsupportedFields:
-    """What one device lately called unsupported: outlives its reads, dies with the session."""
+    """Per-device, per-session cache of values reported as unsupported."""
 
     def __init__(self) -> None:
         self._reason_of: dict[str, str] = {}
@@ -43,14 +38,14 @@ class UnsupportedFields:
         self._mode: object = None
 
     def take_mode(self, mode: object) -> None:
-        """Forget everything once the device is in another mode: what it gives depends on it."""
+        """Clear the cache if the device's mode changed, since support depends on the mode."""
         if mode != self._mode:
             self._mode = mode
             self._reason_of.clear()
             self._reads_left.clear()
 
     def start_read(self) -> None:
-        """Count one read, and forget what has been skipped for long enough."""
+        """Count a read and expire old entries."""
         for what in list(self._reads_left):
             self._reads_left[what] -= 1
             if self._reads_left[what] <= 0:
@@ -62,19 +57,19 @@ class UnsupportedFields:
         self._reads_left[what] = REPROBE_READS
 
     def reason(self, what: str) -> str | None:
-        """Say why the value is being skipped, or ``None`` if it should be asked for."""
+        """Return why the value is skipped, or None if it should be read."""
         return self._reason_of.get(what)
 
 
 class _NeverSkipped(UnsupportedFields):
-    """Remembers nothing."""
+    """A cache that stores nothing."""
 
     def remember(self, what: str, reason: str) -> None:
-        """Let the value be asked for at once."""
+        """Do nothing."""
 
 
 class Fields:
-    """The values of one device during one read, and the list of those that it did not give."""
+    """Reads one device's values and collects the reasons for missing ones."""
 
     def __init__(self, handle: pynvml.c_nvmlDevice_t, unsupported: UnsupportedFields) -> None:
         self.handle = handle
@@ -83,7 +78,7 @@ class Fields:
         unsupported.start_read()
 
     def of_parts(self) -> "Fields":
-        """The same read, of instances or neighbours: what one refuses is asked of the others."""
+        """Return an uncached reader for MIG instances or peers, whose support may differ."""
         parts = Fields(self.handle, _NeverSkipped())
         parts.absent = self.absent
         return parts
@@ -95,10 +90,10 @@ class Fields:
         *args: P.args,
         **kwargs: P.kwargs,
     ) -> T | None:
-        """Call one NVML function; a refusal makes `what` absent and nothing else.
+        """Call an NVML function. On failure, record `what` as absent and return None.
 
         Raises:
-            DeviceGone: the device or the session is void, so no further call makes sense.
+            DeviceGone: the device or session is invalid.
         """
         skipped = self._unsupported.reason(what)
         if skipped is not None:
@@ -110,12 +105,12 @@ class Fields:
         except pynvml.NVMLError as error:
             self.refuse(what, name, error.value)
         except ValueError as error:
-            # Text that is no UTF-8, from a corrupt inforom.
+            # Invalid UTF-8 from a corrupt InfoROM.
             self.leave_out(what, f"{name}: the answer is unreadable ({error})")
         return None
 
     def take_field_values(self, wanted: dict[str, FieldId]) -> dict[str, float]:
-        """Ask for many field values in one call; those not given become absences.
+        """Read several field values in one call, recording failures as absent.
 
         Raises:
             DeviceGone: as `take`.
@@ -152,22 +147,22 @@ class Fields:
         return values
 
     def is_skipped(self, what: str) -> bool:
-        """Whether the value is called unsupported, and will not be asked for during some reads."""
+        """Whether the value is cached as unsupported."""
         return self._unsupported.reason(what) is not None
 
     def leave_out(self, what: str, reason: str, *, is_passing: bool = False) -> None:
-        """Say that this value is not given, and why."""
+        """Record a missing value."""
         self.absent.append(Absence(what=what, reason=reason, is_passing=is_passing))
 
     def leave_out_too(self, what: str) -> None:
-        """Say that this value is not given for the same reason as the last one."""
+        """Record a missing value with the same reason as the previous one."""
         self.absent.append(replace(self.absent[-1], what=what))
 
     def refuse(self, what: str, function: str, code: int) -> None:
-        """Leave a value out for a return code.
+        """Record a value as missing because of a return code.
 
         Raises:
-            DeviceGone: the code voids the device or the session.
+            DeviceGone: the code invalidates the device or session.
         """
         raise_if_gone(function, code)
         line = describe(function, code)
@@ -178,7 +173,7 @@ class Fields:
 
 
 class _FieldValue(Structure):
-    """One answer, as the binding has it; of its own class each look is a call in Python."""
+    """The binding's field value layout, without its slow Python attribute hooks."""
 
     _fields_ = pynvml.c_nvmlFieldValue_t._fields_
 
@@ -204,7 +199,7 @@ def _unwrap(answer: _FieldValue) -> float | None:
 
 
 def to_float(value: float | None) -> float | None:
-    """Make a number of NVML's one of ours."""
+    """Convert to float, preserving None."""
     return None if value is None else float(value)
 
 

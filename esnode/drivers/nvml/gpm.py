@@ -1,7 +1,7 @@
-"""Activity over the time between two readings: NVIDIA's GPU performance monitoring (GPM).
+"""Activity metrics from NVIDIA GPU Performance Monitoring (GPM), on Hopper and later.
 
-GPM needs no lock on the device and disturbs no profiler, unlike the counters that DCGM reads. It
-compares two samples, so the last one is kept; Hopper and later have it.
+GPM compares two samples. Unlike DCGM's counters, it needs no device lock and does not interfere
+with profilers.
 """
 
 from contextlib import suppress
@@ -37,7 +37,7 @@ class Sampler:
     def __init__(
         self, answer: pynvml.c_nvmlGpmMetricsGet_t, gpu_instance: int | None = None
     ) -> None:
-        """Prepare; `answer` is room for hundreds of metrics, shared by a device's samplers."""
+        """`answer` is a large result buffer shared by the device's samplers."""
         self._answer = answer
         self._gpu_instance = gpu_instance
         self._name = "gpm" if gpu_instance is None else "instances.gpm"
@@ -45,7 +45,7 @@ class Sampler:
         self._spare: pynvml.c_nvmlGpmSample_t | None = None
 
     def read(self, fields: Fields) -> dict[str, float]:
-        """The values since the call before, by the names above: ratios, and bytes a second."""
+        """Return ratios and byte rates since the previous call, by metric name."""
         sample = self._spare or fields.take(self._name, pynvml.nvmlGpmSampleAlloc)
         if sample is None:
             return {}
@@ -60,12 +60,12 @@ class Sampler:
             return {}
         before, self._before, self._spare = self._before, sample, self._before
         if before is None:
-            fields.leave_out(self._name, "it takes two readings: the next one has it")
+            fields.leave_out(self._name, "requires two readings; available after the next one")
             return {}
         return self._compare(fields, before, sample)
 
     def free(self) -> None:
-        """Give the samples back. The library must still be open."""
+        """Free the samples. The library must still be open."""
         for sample in (self._before, self._spare):
             if sample is not None:
                 with suppress(pynvml.NVMLError):
@@ -94,7 +94,7 @@ class Sampler:
             if metric.nvmlReturn != pynvml.NVML_SUCCESS:
                 fields.refuse(what, f"nvmlGpmMetricsGet {metric.metricId}", metric.nvmlReturn)
             elif not 0 <= metric.value < float("inf"):
-                fields.leave_out(what, f"NVML says {metric.value}, which is no measurement")
+                fields.leave_out(what, f"NVML reports an invalid value: {metric.value}")
             elif name in _RATES:
                 values[name] = metric.value * _MEBIBYTE
             else:
@@ -107,14 +107,14 @@ class Sampler:
 
 
 def activity_of(values: dict[str, float]) -> Activity:
-    """The shares among a sampler's values."""
+    """Select the activity ratios from a sampler's values."""
     return tuple((name, values[name]) for name in _RATIOS if name in values)
 
 
 def _to_ratio(what: str, percent: float, fields: Fields) -> float:
-    """A share. NVML's can be above 100 % on MIG instances (DCGM issue 152): cut, and said."""
+    """Convert to a ratio, clamping the values above 100% seen on MIG (DCGM issue 152)."""
     if percent > 100:
         if percent > 101:
-            fields.leave_out(what, f"NVML says {percent:.0f} %: served as 100 %")
+            fields.leave_out(what, f"NVML reports {percent:.0f} %: clamped to 100 %")
         return 1.0
     return round(percent / 100, 6)

@@ -1,8 +1,4 @@
-"""What went wrong with a device: memory errors, retired memory, the PCIe link, and its modes.
-
-Its own file because `activity` asks what the device does now. It judges nothing: a count is a
-count, and whether a row remapping is bad news is for the rules to say.
-"""
+"""Reads ECC errors, retired memory, PCIe link state and device modes from NVML."""
 
 from collections.abc import Callable
 
@@ -38,7 +34,7 @@ _RETIRED_PAGE_FIELDS = {
 
 
 def read_ecc(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give the memory errors in total."""
+    """Read total ECC error counts."""
     mode = fields.take("is_ecc_enabled", pynvml.nvmlDeviceGetEccMode, fields.handle)
     return {
         "is_ecc_enabled": None if mode is None else bool(mode[0]),
@@ -47,7 +43,7 @@ def read_ecc(identity: GpuIdentity, fields: Fields) -> Values:
 
 
 def read_ecc_by_location(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give the memory errors by where they were: 28 questions."""
+    """Read ECC error counts by location, which takes 28 calls."""
     counts: list[EccCount] = []
     for location, location_type in _LOCATIONS:
         counts += _count_errors(fields, location, location_type)
@@ -55,7 +51,7 @@ def read_ecc_by_location(identity: GpuIdentity, fields: Fields) -> Values:
 
 
 def _count_errors(fields: Fields, location: str, location_type: int | None) -> list[EccCount]:
-    """Take the four counters of one location; one absence stands for all four if none is kept."""
+    """Read a location's four counters, recording one absence if all fail alike."""
     counts: list[EccCount] = []
     first_absent = len(fields.absent)
     for error, error_type in _ERRORS:
@@ -89,7 +85,7 @@ def _count_errors(fields: Fields, location: str, location_type: int | None) -> l
 
 
 def read_lost_memory(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give the memory that the device took out of use: pages before Ampere, rows since."""
+    """Read retired pages (before Ampere) or remapped rows."""
     if identity.architecture in PRE_AMPERE:
         values = fields.take_field_values(_RETIRED_PAGE_FIELDS)
         return {
@@ -111,7 +107,7 @@ def read_lost_memory(identity: GpuIdentity, fields: Fields) -> Values:
 
 
 def read_pcie(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give the link's state. Its throughput is left alone: asking for it blocks for 20 ms."""
+    """Read PCIe link state, but not throughput, which blocks for 20 ms."""
     return _take_numbers(
         fields,
         pcie_link_generation=pynvml.nvmlDeviceGetCurrPcieLinkGeneration,
@@ -121,7 +117,7 @@ def read_pcie(identity: GpuIdentity, fields: Fields) -> Values:
 
 
 def read_best_pcie(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give what the link could be."""
+    """Read the maximum PCIe generation and width."""
     return _take_numbers(
         fields,
         pcie_link_generation_max=pynvml.nvmlDeviceGetMaxPcieLinkGeneration,
@@ -134,7 +130,7 @@ def _take_numbers(fields: Fields, **functions: Callable[[pynvml.c_nvmlDevice_t],
 
 
 def read_modes(identity: GpuIdentity, fields: Fields) -> Values:
-    """Give how the operator has set the device up."""
+    """Read persistence mode and MIG mode."""
     persistence = fields.take(
         "is_persistence_enabled", pynvml.nvmlDeviceGetPersistenceMode, fields.handle
     )

@@ -1,7 +1,4 @@
-"""Who a device is: what does not change while the driver is loaded.
-
-Its own file because discovery needs it and reading does not. It knows nothing of sessions.
-"""
+"""Reads device attributes that are constant while the driver is loaded."""
 
 import pynvml
 
@@ -22,7 +19,7 @@ _ARCHITECTURE_NAMES = {
 }
 
 MODULE_POWER: FieldId = (185, 1)
-"""The draw of a superchip: the GPU and the processor beside it."""
+"""Combined GPU and CPU draw of a superchip."""
 
 PRE_AMPERE = frozenset({"kepler", "maxwell", "pascal", "volta", "turing"})
 
@@ -36,10 +33,10 @@ _NUMA_WORDS = 16
 
 
 def read_identity(handle: pynvml.c_nvmlDevice_t, *, uuid: str, index: int) -> GpuIdentity:
-    """Ask one device who it is; what it does not say is ``None``.
+    """Read a device's identity; unavailable fields are None.
 
     Raises:
-        DeviceGone: the device or the session is void.
+        DeviceGone: the device or the session is invalid.
     """
     fields = Fields(handle, UnsupportedFields())
     pci = fields.take("pci", pynvml.nvmlDeviceGetPciInfo_v3, handle)
@@ -58,7 +55,7 @@ def read_identity(handle: pynvml.c_nvmlDevice_t, *, uuid: str, index: int) -> Gp
         pci_subsystem_id=None if pci is None else f"0x{pci.pciSubSystemId:08x}",
         board_id=fields.take("board_id", pynvml.nvmlDeviceGetBoardId, handle),
         is_mig_supported=_take_mig_support(fields),
-        # Parts without a module refuse, or answer with success and 0.
+        # Other models fail or return 0.
         is_superchip=bool(fields.take_field_values({"module": MODULE_POWER}).get("module")),
     )
 
@@ -91,10 +88,9 @@ def _take_architecture(fields: Fields) -> str | None:
 
 
 def _take_numa_node(fields: Fields) -> int | None:
-    """Name the node nearest to the device, if it is one only.
+    """Return the nearest NUMA node, if there is exactly one.
 
-    Not nvmlDeviceGetNumaNodeId: that is the node that a device's own memory makes up, on machines
-    whose GPU memory is coherent with the CPU's.
+    nvmlDeviceGetNumaNodeId is different: it returns the node of CPU-coherent GPU memory.
     """
     words = fields.take(
         "numa_node",

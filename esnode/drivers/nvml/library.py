@@ -1,14 +1,11 @@
-"""Which file of the vendor's library this process runs, and the way to the one that replaced it.
+"""Switches to the new NVML library after a driver upgrade, without an agent restart.
 
-A driver upgrade replaces the library's file and the kernel module. This process keeps the old file
-in memory, and asking for the library by its name again gives the same one: every session would fail
-with a version mismatch until the agent is restarted. Only for a path that it has not heard yet does
-the loader look at the file itself (it knows loaded ones by device and inode, too): then the new one
-comes beside the old. Source: glibc, elf/dl-load.c, _dl_map_object.
+Loading by the same name returns the old library, which fails with a version mismatch. A new
+spelling of the path makes the loader compare device and inode and load the new file. Source: glibc,
+elf/dl-load.c, _dl_map_object.
 
-The old one stays in memory, as a call may still hang in it. Handles of one file mean nothing to the
-other, so files are changed only while this process has no session but the one that is being opened.
-Its own file because it knows the loader and the inside of the binding, and no device.
+The old library stays loaded because a call may be hung in it. Handles are not portable between the
+two, so the switch happens only when no other session is open.
 """
 
 import ctypes
@@ -22,7 +19,7 @@ _sessions: list[object] = []
 
 
 class _Symbol(ctypes.Structure):
-    """What dladdr(3) says of an address."""
+    """Dl_info; see dladdr(3)."""
 
     _fields_ = (
         ("file", ctypes.c_char_p),
@@ -33,7 +30,7 @@ class _Symbol(ctypes.Structure):
 
 
 def begin_session() -> object:
-    """Count a session that is about to be opened, by whichever driver of this process."""
+    """Register a session that is about to open, and return its ticket."""
     ticket = object()
     with _gate:
         _sessions.append(ticket)
@@ -41,14 +38,14 @@ def begin_session() -> object:
 
 
 def end_session(ticket: object) -> None:
-    """It was closed, or could not be opened, or is void; none of its calls is under way."""
+    """Unregister a closed, failed or invalid session that has no running calls."""
     with _gate:
         if ticket in _sessions:
             _sessions.remove(ticket)
 
 
 def take_replacement() -> bool:
-    """Go on with the file that has taken the place of the loaded one; whether there is one."""
+    """Switch to the replacement library file, if any; return whether it was loaded."""
     with _gate:
         library = pynvml.nvmlLib
         if len(_sessions) > 1 or not isinstance(library, ctypes.CDLL):
@@ -58,9 +55,10 @@ def take_replacement() -> bool:
             return False
         folder, name = os.path.split(path)
         try:
-            found = ctypes.CDLL(f"{folder}/./{name}")  # the same file, in words not heard yet
+            # new spelling bypasses the loader's name cache
+            found = ctypes.CDLL(f"{folder}/./{name}")
         except OSError:
-            return False  # removed, or half written: the next discovery looks again
+            return False  # missing or half written; the next discovery retries
         if found._handle == library._handle:
             return False
         pynvml.nvmlLib = found
@@ -69,7 +67,7 @@ def take_replacement() -> bool:
 
 
 def _path_of(library: ctypes.CDLL) -> str | None:
-    """Where the loader found it, as the name of the file may mean another one now."""
+    """Return the path from which the library was loaded."""
     symbol = _Symbol()
     address = ctypes.cast(library.nvmlInit_v2, ctypes.c_void_p)
     if not ctypes.CDLL(None).dladdr(address, ctypes.byref(symbol)) or not symbol.file:

@@ -1,7 +1,6 @@
-"""The NVLinks of a device: all of their counters in one call.
+"""Reads all NVLink counters of a device in one field value call.
 
-Its own file because field numbers and their scopes are a subject by themselves. NVML's older
-functions for links reset counters or know six links only, so none of them is used.
+NVML's older counter functions are avoided: they reset counters or support only six links.
 """
 
 from collections.abc import Callable
@@ -16,7 +15,7 @@ from esnode.readings.gpu_detail import ACTIVE, SWITCH, GpuLink
 from esnode.readings.host import Absence
 
 FACTS_READS = 60
-"""Readings for which the version and the peer of a link are believed."""
+"""Number of reads for which a link's version and peer are cached."""
 
 T = TypeVar("T")
 
@@ -27,10 +26,10 @@ _LINK_COUNT = 91
 _STATE, _SPEED_MEGABYTES = 165, 164
 _TRANSMIT_KIBIBYTES, _RECEIVE_KIBIBYTES = 138, 139
 _TRANSMIT_BYTES, _RECEIVE_BYTES = 202, 204
-"""These count on NVLink 5, and are not given before it."""
+"""Available from NVLink 5."""
 _TRANSMIT_NAMES = ("links.transmit", "links.transmit_bytes")
 _RECEIVE_NAMES = ("links.receive", "links.receive_bytes")
-"""Either is enough: one that is missing beside the other is missed by nobody."""
+"""Alternative counters: a value is absent only if both are."""
 
 _ERRORS = {
     "replay": 161,
@@ -53,7 +52,7 @@ _ERRORS_BY_LINK = {
     "crc_data": (*range(39, 45), *range(102, 108)),
     "ecc_data": tuple(range(148, 160)),
 }
-"""Fields of their own for links 0 to 11; there are none for those beyond."""
+"""Per-link field IDs, defined only for links 0 to 11."""
 
 _STATES = {0: "inactive", 1: ACTIVE, 2: "sleep", 3: "disabled"}
 _VERSIONS = {1: "1.0", 2: "2.0", 3: "2.2", 4: "3.0", 5: "3.1", 6: "4.0", 7: "5.0", 8: "6.0"}
@@ -62,13 +61,13 @@ _PEER_KINDS = {0: "gpu", 1: "npu", 2: SWITCH}
 
 @dataclass(slots=True)
 class LinkMemory:
-    """What is known of a device's links between two readings."""
+    """Cached NVLink information of one device."""
 
     facts: tuple[GpuLink, ...] = ()
-    """The links with what hardly changes."""
+    """Links with only their static fields."""
     wanted: dict[str, FieldId] = field(default_factory=dict)
     absent: tuple[Absence, ...] = ()
-    """Of what is not asked for, because no such part has it."""
+    """Unsupported fields that are no longer requested."""
     reads_left: int = 0
 
 
@@ -95,7 +94,7 @@ def read_links(fields: Fields, memory: LinkMemory) -> tuple[GpuLink, ...]:
 
 
 def _count_links(fields: Fields) -> int:
-    """How many links the device has: by its own word, else by trying one after another."""
+    """Return the reported link count, or else probe the links one by one."""
     first_absent = len(fields.absent)
     told = fields.take_field_values({"links": (_LINK_COUNT, 0)}).get("links")
     if told is not None:
@@ -107,13 +106,13 @@ def _count_links(fields: Fields) -> int:
         is not None
     ):
         count += 1
-    # The end of the links is no value that is missing; a device without any says so once.
+    # The final failed probe is not an absence. A device without links reports one.
     del fields.absent[first_absent + (0 if count else 1) :]
     return count
 
 
 def _ask_less(fields: Fields, memory: LinkMemory, first_absent: int) -> None:
-    """Leave out from now on what the part calls unsupported: more than half of the fields."""
+    """Stop requesting unsupported fields, typically more than half."""
     skipped = {what for what in memory.wanted if fields.is_skipped(what)}
     names = {what.rpartition(".")[0] for what in skipped}
     memory.wanted = {what: one for what, one in memory.wanted.items() if what not in skipped}
@@ -121,7 +120,7 @@ def _ask_less(fields: Fields, memory: LinkMemory, first_absent: int) -> None:
 
 
 def _wanted_fields(count: int) -> dict[str, FieldId]:
-    """The name of each value to its field and scope."""
+    """Map value names to (field ID, scope)."""
     each = {
         "state": _STATE,
         "speed": _SPEED_MEGABYTES,
@@ -140,7 +139,7 @@ def _wanted_fields(count: int) -> dict[str, FieldId]:
 
 
 def _read_facts(fields: Fields, link: int) -> GpuLink:
-    """What hardly changes; a link that is down may tell none of it, and the others do."""
+    """Read a link's static fields, which may be missing while it is down."""
 
     def take(what: str, function: Callable[[pynvml.c_nvmlDevice_t, int], T]) -> T | None:
         return fields.take(f"links.{what}.{link}", function, fields.handle, link)
@@ -157,7 +156,7 @@ def _read_facts(fields: Fields, link: int) -> GpuLink:
 
 
 def _sum_up_absent(fields: Fields, first: int, count: int) -> None:
-    """Say once of a value that no link gives, instead of once for each link."""
+    """Merge per-link absences into one per value."""
     absent = fields.absent[first:]
     by_name: dict[str, list[str]] = {}
     for absence in absent:

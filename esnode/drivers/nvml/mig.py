@@ -1,8 +1,4 @@
-"""The MIG instances of a split device, as a tree: GPU instances, and compute instances in them.
-
-Its own file because handles of MIG devices take other functions than those of whole devices. It
-creates and destroys nothing.
-"""
+"""Read-only enumeration of MIG GPU instances and their compute instances."""
 
 import math
 import re
@@ -23,11 +19,11 @@ _PROFILE = re.compile(r"\bMIG (\S+)$")
 _GPU_INSTANCE_PROFILE = re.compile(r"^\d+c\.")
 
 ReadActivity = Callable[[Fields, int], tuple[tuple[str, float], ...]]
-"""The activity of a GPU instance, by its number."""
+"""Reads the activity of a GPU instance, by ID."""
 
 
 def read_instances(fields: Fields, read_activity: ReadActivity) -> tuple[GpuInstance, ...] | None:
-    """Read the tree; ``None`` where the device is not split."""
+    """Read the MIG instances; None if MIG is disabled."""
     mode = fields.take("instances", pynvml.nvmlDeviceGetMigMode, fields.handle)
     if mode is None or not mode[0]:
         return None
@@ -51,7 +47,7 @@ def read_instances(fields: Fields, read_activity: ReadActivity) -> tuple[GpuInst
 
 
 def _open(fields: Fields, index: int) -> pynvml.c_nvmlDevice_t | None:
-    """The MIG device of an index; most of the indices have none."""
+    """Return the MIG device at an index, or None; most indices are unused."""
     try:
         return pynvml.nvmlDeviceGetMigDeviceHandleByIndex(fields.handle, index)
     except pynvml.NVMLError as error:
@@ -69,7 +65,7 @@ def _read_gpu_instance(
     profile: str,
     read_activity: ReadActivity,
 ) -> GpuInstance:
-    """What all compute instances of a partition share."""
+    """Read the resources shared by a GPU instance's compute instances."""
     memory = fields.take("instances.memory", pynvml.nvmlDeviceGetMemoryInfo, device)
     bar1 = fields.take("instances.bar1", pynvml.nvmlDeviceGetBAR1MemoryInfo, device)
     # Nothing else is counted for each instance (nvml.h, nvmlDeviceGetMemoryErrorCounter).
@@ -131,7 +127,7 @@ def _read_profile(
     device: pynvml.c_nvmlDevice_t,
     attributes: pynvml.c_nvmlDeviceAttributes | None,
 ) -> str:
-    """The profile's name: the end of the device's, which drivers before 470 leave out."""
+    """Take the profile from the device name, or compute it for drivers before 470."""
     name = fields.take("instances.name", pynvml.nvmlDeviceGetName, device)
     match = _PROFILE.search(name or "")
     if match is not None:
@@ -150,9 +146,9 @@ def _read_profile(
 def profile_name(
     *, compute_slices: int, gpu_slices: int, memory_bytes: int, device_bytes: int
 ) -> str:
-    """Name a profile as ``nvidia-smi`` does: memory is told in eighths of the device's.
+    """Name a profile as ``nvidia-smi`` does, with memory in eighths of the device's.
 
-    The device's own size counts in whole GiB, rounded up: 81559 MiB are 80, and an eighth is 10.
+    Device memory is rounded up to GiB: 81559 MiB is 80, so an eighth is 10.
     """
     eighths = math.ceil(memory_bytes * _MEMORY_SLICES / device_bytes)
     gigabytes = math.floor(eighths * math.ceil(device_bytes / _GIBIBYTE) / _MEMORY_SLICES + 0.5)

@@ -1,7 +1,6 @@
-"""Which processes hold a context on a device.
+"""Lists processes that hold a GPU context.
 
-Its own file because it merges two lists and knows process names, which no other value does. The
-names come from a reader that is handed in; NVML's own would need the process's namespace.
+The caller resolves names, because NVML's lookup needs the process's PID namespace.
 """
 
 from collections.abc import Callable, Iterable
@@ -18,9 +17,9 @@ ReadName = Callable[[int], str | None]
 def read_processes(
     fields: Fields, read_name: ReadName, memory_total_bytes: int | None
 ) -> tuple[GpuProcess, ...] | None:
-    """List the processes, ascending by id; one that computes and draws is a compute process.
+    """List processes by PID. A process in both lists counts as compute.
 
-    ``None`` without the list of those that compute: those that draw alone would pass for all.
+    Returns None without the compute list, rather than a misleading partial result.
 
     Raises:
         DeviceGone: as `Fields.take`.
@@ -54,7 +53,7 @@ def _sum_by_pid(
     for entry in entries:
         used = entry.usedGpuMemory
         if used is not None and memory_total_bytes is not None and used > memory_total_bytes:
-            # More than the device has: the driver's struct is not the one we asked for.
+            # Exceeds device memory: a struct version mismatch.
             used = None
         if entry.pid in used_of:
             known = used_of[entry.pid]
@@ -64,7 +63,7 @@ def _sum_by_pid(
 
 
 def _larger(one: int | None, other: int | None) -> int | None:
-    """Both lists name the whole memory of the process, so they are not added up."""
+    """Return the larger value: both lists report the process's total memory."""
     if one is None or other is None:
         return other if one is None else one
     return max(one, other)

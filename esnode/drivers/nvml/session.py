@@ -1,8 +1,4 @@
-"""One opened NVML: finds devices, reads them, sets their limits.
-
-Its own file because it is the whole of what `driver` needs of `pynvml`, and is imported at the
-first discovery only. It knows no threads: who may call what when is decided in `driver`.
-"""
+"""An open NVML session. Imported at first discovery; `driver` handles synchronization."""
 
 from collections.abc import Callable
 from contextlib import AbstractContextManager
@@ -47,7 +43,7 @@ from esnode.readings.host import Absence
 from esnode.readings.limits import EnforcedLimit, round_up
 
 IDENTITY_ROUNDS = 60
-"""Discoveries for which an identity is believed: it hardly changes, and asking costs 12 calls."""
+"""Number of discoveries for which an identity is cached; reading it takes 12 calls."""
 
 _MILLIWATTS = 1000
 
@@ -72,7 +68,7 @@ Counted = Callable[[], AbstractContextManager[None]]
 
 @dataclass(slots=True, kw_only=True)
 class Device:
-    """One device of this session: its handle, and what is known of it."""
+    """A device handle and its cached data."""
 
     handle: pynvml.c_nvmlDevice_t
     identity: GpuIdentity
@@ -84,10 +80,10 @@ class Device:
 
 
 def open_session(module_version: Callable[[], str | None]) -> "Session":
-    """Initialise NVML once. `module_version` reads the loaded kernel module's, to explain.
+    """Initialize NVML. `module_version` supplies the kernel module version for errors.
 
     Raises:
-        DriverUnavailable: it cannot be opened now.
+        DriverUnavailable: initialization failed.
     """
     ticket = begin_session()
     try:
@@ -103,7 +99,7 @@ def open_session(module_version: Callable[[], str | None]) -> "Session":
 
 
 def _initialise() -> None:
-    """Open NVML, with the library's new file if an upgrade has left us with the old one."""
+    """Initialize NVML, switching to the upgraded library on a version mismatch."""
     try:
         pynvml.nvmlInit()
     except pynvml.NVMLError as error:
@@ -123,21 +119,21 @@ class Session:
         self._devices: dict[str, Device] = {}
         self._events: EventSet | None = None
         self._details: dict[str, DetailMemory] = {}
-        """Kept for as long as the session is, because the library lends memory for them."""
+        """Kept for the whole session because they hold memory allocated by NVML."""
         self._driver_version = _ask(pynvml.nvmlSystemGetDriverVersion)
         self._violation_fields = violation_fields(self._driver_version)
         self._library_version = _ask(pynvml.nvmlSystemGetNVMLVersion)
         self._cuda_version = _word_cuda_version(_ask(pynvml.nvmlSystemGetCudaDriverVersion_v2))
 
     def discover(self, calls: DeviceCalls, counted: Counted) -> GpuInventory:
-        """List the devices. One that does not answer is in `lost`, and the others go on.
+        """List the devices, reporting unresponsive ones in `lost`.
 
-        Each is opened in a thread of its own, as a device may hang already then; `counted` is
-        entered for as long as such a call takes, which may be longer than the discovery.
+        Each device is opened in its own thread because it may hang. `counted` spans that call,
+        which can outlast the discovery.
 
         Raises:
-            DeviceGone: the session is void.
-            DriverUnavailable: not even a count can be had.
+            DeviceGone: the session is invalid.
+            DriverUnavailable: the device count is unreadable.
         """
         try:
             count = pynvml.nvmlDeviceGetCount()
@@ -175,10 +171,10 @@ class Session:
         )
 
     def read(self, gpu: GpuIdentity, read_name: ReadName) -> GpuReading:
-        """Ask for every value of one device.
+        """Read a device's regular metrics.
 
         Raises:
-            DeviceGone: the device or the session is void.
+            DeviceGone: the device or the session is invalid.
         """
         device = self._recall(gpu)
         fields = Fields(device.handle, device.unsupported)
@@ -191,10 +187,10 @@ class Session:
         return GpuReading(identity=gpu, processes=processes, absent=tuple(fields.absent), **values)
 
     def read_detail(self, gpu: GpuIdentity, *, has_instances: bool) -> GpuDetail:
-        """Ask one device for what is slow.
+        """Read a device's expensive metrics.
 
         Raises:
-            DeviceGone: the device or the session is void.
+            DeviceGone: the device or the session is invalid.
         """
         device = self._recall(gpu)
         memory = self._details.setdefault(gpu.uuid, DetailMemory())
@@ -212,10 +208,10 @@ class Session:
         )
 
     def read_power_limit(self, gpu: GpuIdentity) -> EnforcedLimit:
-        """Ask what limit one device obeys, and what it draws.
+        """Read a device's power limits and draw.
 
         Raises:
-            DeviceGone: the device or the session is void.
+            DeviceGone: the device or the session is invalid.
         """
         device = self._recall(gpu)
         fields = Fields(device.handle, device.unsupported)
@@ -231,17 +227,17 @@ class Session:
         )
 
     def set_power_limit(self, gpu: GpuIdentity, watts: int) -> None:
-        """Ask one device for a limit.
+        """Request a power limit.
 
         Raises:
-            PowerLimitRefused: it kept its old one.
-            DeviceFault: it did not say.
-            DeviceGone: the device or the session is void.
+            PowerLimitRefused: the device kept its old limit.
+            DeviceFault: the result is unknown.
+            DeviceGone: the device or session is invalid.
         """
         function = "nvmlDeviceSetPowerManagementLimit"
         milliwatts = watts * _MILLIWATTS
         if not 0 < milliwatts <= _MILLIWATTS_MAX:
-            raise PowerLimitRefused(f"{watts} W is no power limit")
+            raise PowerLimitRefused(f"{watts} W is not a valid power limit")
         device = self._recall(gpu)
         try:
             pynvml.nvmlDeviceSetPowerManagementLimit(device.handle, milliwatts)
@@ -256,16 +252,18 @@ class Session:
                     f"setting a power limit needs root or CAP_SYS_ADMIN [{said}]"
                 ) from error
             if error.value in UNSUPPORTED_CODES:
-                raise PowerLimitRefused(f"this device takes no power limit [{said}]") from error
-            raise DeviceFault(f"whether {watts} W are in force is unknown [{said}]") from error
+                raise PowerLimitRefused(
+                    f"this device does not support power limits [{said}]"
+                ) from error
+            raise DeviceFault(f"the result of setting {watts} W is unknown [{said}]") from error
 
     def wait_events(self, timeout_seconds: float) -> tuple[GpuEvent, ...]:
-        """Wait for reports of any device; for one thread at a time.
+        """Wait for events from any device. Call from one thread at a time.
 
         Raises:
-            DeviceGone: a device or the session is void.
-            DeviceFault: NVML does not go on with its events; the next call begins anew.
-            DriverUnavailable: this driver reports nothing by itself.
+            DeviceGone: a device or the session is invalid.
+            DeviceFault: the event set failed; the next call recreates it.
+            DriverUnavailable: events are unsupported.
         """
         if self._events is None:
             self._events = EventSet()
@@ -291,15 +289,15 @@ class Session:
         end_session(self._ticket)
 
     def forget(self) -> None:
-        """Leave a void session alone: there is nothing to close any more."""
+        """Abandon an invalid session without calling NVML."""
         self._devices = {}
         end_session(self._ticket)
 
     def _recall(self, gpu: GpuIdentity) -> Device:
-        """Give a device that some discovery found, be it one of an earlier session.
+        """Return a device discovered in this or an earlier session.
 
         Raises:
-            DeviceGone: the device is not there any more, or the session is void.
+            DeviceGone: the device is not there any more, or the session is invalid.
         """
         known = self._devices.get(gpu.uuid)
         if known is not None:
@@ -318,11 +316,7 @@ class Session:
         return Device(handle=handle, identity=identity, seldom=Seldom(self._violation_fields))
 
     def _find(self, index: int) -> Device:
-        """Open one device, and ask who it is unless that is known.
-
-        Raises:
-            DeviceGone: it does not answer.
-        """
+        """Open a device and read its identity unless cached. Raises `DeviceGone` on failure."""
         function = "nvmlDeviceGetHandleByIndex_v2"
         try:
             handle = pynvml.nvmlDeviceGetHandleByIndex(index)
@@ -346,7 +340,7 @@ class Session:
 
 
 def _ask(function: Callable[[], T]) -> T | None:
-    """Call a function of the library itself whose refusal costs us nothing."""
+    """Call an optional NVML function, returning None on failure."""
     try:
         return function()
     except (pynvml.NVMLError, ValueError):

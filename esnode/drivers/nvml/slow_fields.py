@@ -1,8 +1,4 @@
-"""What hardly changes of a device: error counters, lost memory, the link, modes, bounds.
-
-Its own file because it decides how often they are asked for. They are most of the calls of a
-reading, and each is a question to the driver.
-"""
+"""Caches slowly changing NVML values, which account for most calls of a full read."""
 
 from collections.abc import Callable, Sequence
 from dataclasses import field
@@ -24,17 +20,15 @@ from esnode.readings.host import Absence
 from esnode.runtime.clock import monotonic_seconds
 
 SELDOM_SECONDS = 4.5
-"""How long the answers are believed; at the default interval each reading asks anew.
+"""Cache lifetime, just under the default collection interval.
 
-What changes meanwhile changes by a fault, which NVML's events tell at once, or by hand; counters
-lose nothing by it.
+Faults also arrive immediately as events, and counters lose nothing by a late read.
 """
 
 HARDLY_EVER = 12
-"""So many times as long for what changes with the board, its firmware or by an operator's hand.
+"""Lifetime multiplier for values that change only with hardware, firmware or configuration.
 
-An answer that lacks something by an error of the moment is believed no longer than others at first,
-and then twice as long each time: on some parts such an error stays.
+After a transient error it restarts at 1 and doubles, since such errors persist on some models.
 """
 
 Step = Callable[[GpuIdentity, Fields], Values]
@@ -42,21 +36,21 @@ Step = Callable[[GpuIdentity, Fields], Values]
 
 @dataclass(slots=True)
 class _Kept:
-    """The last answers to some questions."""
+    """Cached results of a group of reads."""
 
     steps: Sequence[Step]
     times: int = 1
     values: Values = field(default_factory=dict)
     absent: tuple[Absence, ...] = ()
     errors: int = 0
-    """How often in a row something was missing by an error of the moment."""
+    """Consecutive refreshes with a transient error."""
     asked_at_seconds: float | None = None
 
     def recall(self, identity: GpuIdentity, fields: Fields) -> Values:
-        """The answers, asked for anew once their time is over.
+        """Return the values, refreshing them if expired.
 
         Raises:
-            DeviceGone: the device or the session is void.
+            DeviceGone: the device or the session is invalid.
         """
         now = monotonic_seconds()
         asked = self.asked_at_seconds
@@ -76,10 +70,10 @@ class _Kept:
 
 
 class Seldom:
-    """The last answers of one device."""
+    """Cache of one device's slowly changing values."""
 
     def __init__(self, violations: dict[str, FieldId]) -> None:
-        """`violations` are the fields of the counters of held clocks, by policy."""
+        """`violations` maps throttle policies to their counters' field IDs."""
         self._changing = _Kept(
             (
                 read_bar1,
@@ -104,13 +98,13 @@ class Seldom:
         self._errors: object = None
 
     def recall(self, identity: GpuIdentity, fields: Fields) -> Values:
-        """These values; asked for anew once their time is over.
+        """Return the values, refreshing them if expired.
 
         Raises:
-            DeviceGone: the device or the session is void.
+            DeviceGone: the device or the session is invalid.
         """
         values = self._changing.recall(identity, fields)
-        if values["ecc"] != self._errors:  # where they were has changed with their number
+        if values["ecc"] != self._errors:  # totals changed: refresh per-location counts
             self._errors = values["ecc"]
             self._lasting.asked_at_seconds = None
         lasting = self._lasting.recall(identity, fields)

@@ -1,8 +1,7 @@
-"""The simulated machine: a product for trying the agent without GPUs, not a test double.
+"""Simulated GPU node, a supported way to run the agent without GPUs.
 
-`parts` is the catalogue; `machine` the state, `changes` and `physics` what events and time do to
-it; `codec`, `files` and `store` its two files; `truth` what a checker reads; `readout` and
-`driver` the agent's back end.
+`parts` lists the models and `machine` the state, which `changes` and `physics` advance and `store`
+persists. `driver` serves the agent, and `truth` serves independent checkers.
 """
 
 from esnode.drivers.simulated.driver import SimulatedGpus

@@ -1,8 +1,6 @@
-"""What an event does to a simulated machine, and how a machine begins.
+"""Applies instantaneous events to a simulated machine.
 
-Pure, and apart from `physics` because events are instantaneous: time has passed before they are
-applied. A history is replayed through `follow`, so nothing here may depend on anything but the
-state and the event.
+History is replayed through `follow`, so results must depend only on the state and the event.
 """
 
 import hashlib
@@ -46,7 +44,7 @@ INLET_DEFAULT_CELSIUS = 30.0
 """Air at the heat sinks behind the front drives and fans of a machine in a 25 C aisle."""
 
 INLET_RANGE_CELSIUS = (-20.0, 80.0)
-"""Beyond this the linear thermal model says nothing."""
+"""Valid range of the linear thermal model."""
 
 COOLING_RATIO_MIN = 0.05
 COUNT_MAX = 1_000_000_000
@@ -67,7 +65,7 @@ def boot_id(machine: Machine) -> str:
 
 
 def create(event: Created, now_seconds: float) -> Machine:
-    """Build a machine that has been idle for long, with every limit at its default."""
+    """Create a machine at idle equilibrium with default limits."""
     gpus = tuple(
         _new_gpu(f"GPU-{uuid_text(event.seed, f'gpu/{index}')}", index, part, event.inlet_celsius)
         for index, part in enumerate(parse_spec(event.spec))
@@ -98,10 +96,10 @@ def _new_gpu(uuid: str, index: int, part: Part, inlet_celsius: float) -> Gpu:
 
 
 def follow(machine: Machine | None, event: Event, now_seconds: float) -> Machine:
-    """The machine after an event: time passes up to it, then it happens.
+    """Advance the machine to `now_seconds` and apply the event.
 
     Raises:
-        ChangeRefused: the event cannot happen to this machine.
+        ChangeRefused: the event is invalid for this machine.
     """
     if isinstance(event, Created):
         if machine is not None:
@@ -115,10 +113,9 @@ def follow(machine: Machine | None, event: Event, now_seconds: float) -> Machine
 
 
 def as_of(machine: Machine, now_seconds: float, host_boot_id: str) -> Machine:
-    """The machine at an instant of the given boot of the host, without anything being written.
+    """Compute the machine's state at a time within the given host boot.
 
-    When the host has rebooted since, the simulated machine has too: with its loads gone and its
-    limits at their defaults since second 0 of the host's new clock.
+    A host reboot also reboots the machine at second 0, resetting its loads and limits.
     """
     if machine.host_boot_id != host_boot_id:
         event = Rebooted(host_boot_id=host_boot_id, is_host_reboot=True)
@@ -127,11 +124,7 @@ def as_of(machine: Machine, now_seconds: float, host_boot_id: str) -> Machine:
 
 
 def find_gpu(machine: Machine, uuid: str) -> Gpu:
-    """The GPU with exactly this UUID.
-
-    Raises:
-        ChangeRefused: there is none.
-    """
+    """Return the GPU with this UUID, or raise `ChangeRefused`."""
     for gpu in machine.gpus:
         if gpu.uuid == uuid:
             return gpu
@@ -156,7 +149,8 @@ def _apply(machine: Machine, event: Event) -> Machine:
         case CoolingSet():
             if not COOLING_RATIO_MIN <= event.cooling_ratio <= 1.0:
                 raise ChangeRefused(
-                    f"a cooling ratio is {COOLING_RATIO_MIN:g} to 1, not {event.cooling_ratio:g}"
+                    f"the cooling ratio must be {COOLING_RATIO_MIN:g} to 1, not "
+                    f"{event.cooling_ratio:g}"
                 )
             gpu = find_gpu(machine, event.gpu)
             return _with_gpu(machine, replace(gpu, cooling_ratio=event.cooling_ratio))
@@ -180,15 +174,11 @@ def _with_gpu(machine: Machine, changed: Gpu) -> Machine:
 
 
 def check_load(load: Load) -> None:
-    """Refuse a load that no GPU could carry.
-
-    Raises:
-        ChangeRefused: one line that says which value and why.
-    """
+    """Raise `ChangeRefused` if the load is invalid."""
     if not 0.0 <= load.ratio <= 1.0:
-        raise ChangeRefused(f"a load is a share from 0 to 1, not {load.ratio:g}")
+        raise ChangeRefused(f"the load must be from 0 to 1, not {load.ratio:g}")
     if load.kind not in CURVES:
-        raise ChangeRefused(f"no kind of load {load.kind!r} (kinds: {', '.join(CURVES)})")
+        raise ChangeRefused(f"unknown load kind {load.kind!r} (kinds: {', '.join(CURVES)})")
     if load.memory_bytes is not None and load.memory_bytes < 0:
         raise ChangeRefused(f"memory of {load.memory_bytes} bytes is negative")
     if load.owner_pid is not None and load.owner_pid < 1:
@@ -196,11 +186,7 @@ def check_load(load: Load) -> None:
 
 
 def check_limit(gpu: Gpu, watts: int) -> None:
-    """Refuse a power limit that this GPU would refuse.
-
-    Raises:
-        ChangeRefused: one line with the reason, as a driver would give it.
-    """
+    """Raise `ChangeRefused` if the GPU would reject this power limit."""
     part = PARTS[gpu.part]
     if REFUSE_LIMIT in gpu.faults:
         raise ChangeRefused(f"GPU {gpu.index} refuses power limits (simulated fault)")
@@ -224,7 +210,7 @@ def _limit_at_once(gpu: Gpu, watts: int) -> Gpu:
 
 def _break(machine: Machine, gpu: Gpu, event: FaultInjected) -> Gpu:
     if event.kind not in FAULT_KINDS:
-        raise ChangeRefused(f"no fault {event.kind!r} (faults: {', '.join(FAULT_KINDS)})")
+        raise ChangeRefused(f"unknown fault {event.kind!r} (faults: {', '.join(FAULT_KINDS)})")
     if event.kind in COUNTED_FAULTS:
         if event.count is None or not 0 < event.count <= COUNT_MAX:
             raise ChangeRefused(f"{event.kind} needs a number from 1 to {COUNT_MAX}")
@@ -285,10 +271,9 @@ def _reboot(machine: Machine, event: Rebooted, now_seconds: float) -> Machine:
 
 
 def _restart(gpu: Gpu, machine: Machine, event: Rebooted, *, keeps_limit: bool) -> Gpu:
-    """A GPU after power-up: what lived in the driver is gone, what lives in the board is not.
+    """Return the GPU after a reboot: driver state is reset and board state is kept.
 
-    A host's own reboot gives no idea how long it was off, so it has cooled; a simulated reboot
-    takes no time, so it has not.
+    The GPU cools during a host reboot but not during a simulated one, which is instantaneous.
     """
     part = PARTS[gpu.part]
     fresh = _new_gpu(gpu.uuid, gpu.index, part, machine.inlet_celsius)

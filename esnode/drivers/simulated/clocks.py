@@ -1,8 +1,4 @@
-"""The instants and the boot that a simulated machine's file is written in.
-
-Its own file because this is the only place of the package that asks the operating system for the
-boot's clock; everything else has it handed in, and a test hands in its own.
-"""
+"""Injectable clocks and boot ID for the simulated machine."""
 
 import time
 from collections.abc import Callable
@@ -16,16 +12,13 @@ BOOT_ID_PATH = Path("/proc/sys/kernel/random/boot_id")
 
 
 def read_boottime_seconds() -> float:
-    """Seconds since the host booted, suspend included: one clock for every process, never set."""
+    """Return CLOCK_BOOTTIME, which is shared by all processes and includes suspend."""
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 @cache
 def read_host_boot_id() -> str:
-    """The running kernel's boot id; a constant where there is no such file.
-
-    Kept, because no process outlives a boot.
-    """
+    """Return the kernel's boot ID, or a constant if it is unavailable."""
     try:
         return BOOT_ID_PATH.read_text(encoding="ascii").strip()
     except OSError:
@@ -34,7 +27,7 @@ def read_host_boot_id() -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Clocks:
-    """Where the instants come from."""
+    """Time sources of the simulated machine."""
 
     now_seconds: Callable[[], float] = read_boottime_seconds
     wall_seconds: Callable[[], float] = unix_seconds

@@ -1,9 +1,4 @@
-"""The simulated machine's values as JSON, and back with every type checked.
-
-Its own file because `store` is about files and locks. It follows the dataclasses' own annotations,
-so that a field added to `machine` is written and read without a second list of fields. It must not
-know where the text lies.
-"""
+"""Type-checked JSON encoding of the simulated machine, driven by dataclass annotations."""
 
 import json
 from collections.abc import Mapping
@@ -16,17 +11,17 @@ from esnode.drivers.simulated.machine import EVENT_NAMES, Event, Machine
 from esnode.runtime.decoding import convert, parse_object
 
 FORMAT_VERSION = 1
-"""Of the state and of the history. A reader refuses what it does not know."""
+"""Covers state and history. Readers reject other versions."""
 
 Value = TypeVar("Value")
 
 
 class Undecodable(ValueError):
-    """The text is not what was written. One line: where, and what is wrong."""
+    """The stored data is invalid."""
 
 
 class UnknownFormat(Undecodable):
-    """The text was written by another version of this program: not corrupt, and not ours."""
+    """The data has an unsupported format version."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -40,22 +35,22 @@ class SavedState:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HistoryLine:
-    """One change, as the history keeps it."""
+    """One event in the history file."""
 
     sequence: int
     at_seconds: float
-    """On the host's clock since its boot."""
+    """Host CLOCK_BOOTTIME."""
     wall_seconds: float
-    """Unix time, for people: nothing is computed from it."""
+    """Unix time, for display only."""
     cause: str
     actor_pid: int
     event: Event
     remaining: int = 0
-    """How many lines of the same change follow: a change counts once its last line is there."""
+    """Lines left in this transaction, which commits with its last line."""
 
 
 def encode_state(state: SavedState) -> bytes:
-    """The whole state file."""
+    """Encode the state file."""
     document = {"format_version": FORMAT_VERSION, "state": msgspec.to_builtins(state)}
     return json.dumps(document, allow_nan=False).encode() + b"\n"
 
@@ -73,7 +68,7 @@ def decode_state(text: bytes) -> SavedState:
 
 
 def encode_line(line: HistoryLine) -> bytes:
-    """One line of the history, with its end."""
+    """Encode a history line, including the newline."""
     names = {kind: name for name, kind in EVENT_NAMES.items()}
     document = {
         "format_version": FORMAT_VERSION,
@@ -114,7 +109,7 @@ def decode_line(text: bytes) -> HistoryLine:
 
 
 def describe_event(event: Event) -> dict[str, object]:
-    """An event's own fields, for a listing."""
+    """Return an event's fields for display."""
     return cast("dict[str, object]", _plain(event))
 
 

@@ -1,6 +1,6 @@
-"""What a simulated GPU tells seldom: links, traffic, activity, instances. Pure, as `readout`.
+"""Simulated NVLink, PCIe, activity and MIG metrics.
 
-All of it follows from the work that the GPU gets done, so a cap or a hot GPU shows here as well.
+All derive from achieved throughput, so they reflect power capping and thermal throttling.
 """
 
 from collections.abc import Iterable
@@ -34,19 +34,21 @@ SWITCHES = 4
 """NVSwitches of a chassis, which share the links of each GPU."""
 PCIE_TRANSMIT_BYTES = 0.2e9
 PCIE_RECEIVE_BYTES = 1e9
-"""A second, at full work: batches come in, results go out; fitted by us."""
+"""Bytes per second at full load; fitted values."""
 BANKS = 2560
 """Of an H100 (driver 590.48.01 capture)."""
 
-NO_ACTIVITY = Absence(what="activity", reason="the part has no GPM counters: they came with Hopper")
-NO_LINKS = Absence(what="links", reason="the part has no NVLink")
+NO_ACTIVITY = Absence(
+    what="activity", reason="this model has no GPM counters, which require Hopper or later"
+)
+NO_LINKS = Absence(what="links", reason="this model has no NVLink")
 
 _TENSOR_RATIOS = {"compute": 0.6, "mixed": 0.3, "decode": 0.1}
 _OCCUPANCY_RATIO = 0.5
 
 
 def read_detail(gpu: Gpu, machine: Machine, *, has_instances: bool) -> GpuDetail:
-    """One GPU, in the state that it is in; `machine` tells its air, and who its neighbours are."""
+    """Return a GPU's detailed metrics. `machine` supplies inlet temperature and topology."""
     part = PARTS[gpu.part]
     operation = operate(gpu, machine.inlet_celsius)
     done_ratio = gpu.load.ratio * (performance_ratio(gpu, operation) or 0.0)
@@ -96,7 +98,7 @@ def _activity(gpu: Gpu, part: Part, done_ratio: float) -> Activity:
     return tuple((name, round(ratio, 4)) for name, ratio in ratios.items())
 
 
-@lru_cache(maxsize=8)  # while a GPU has no work they stay as they are
+@lru_cache(maxsize=8)  # constant while the GPU is idle
 def _links(part_name: str, carried_bytes: int, errors_total: int) -> tuple[GpuLink, ...]:
     part = PARTS[part_name]
     return tuple(
@@ -116,7 +118,7 @@ def _links(part_name: str, carried_bytes: int, errors_total: int) -> tuple[GpuLi
 
 
 def _neighbours(gpu: Gpu, machine: Machine) -> Iterable[GpuNeighbour]:
-    """Half of the GPUs are at each processor, as `readout.identify` says."""
+    """Yield paths to the other GPUs, with half on each NUMA node as in `readout.identify`."""
 
     def node(index: int) -> int:
         return 2 * index // len(machine.gpus)
@@ -131,7 +133,7 @@ def _neighbours(gpu: Gpu, machine: Machine) -> Iterable[GpuNeighbour]:
 
 
 def _instances(gpu: Gpu, part: Part, done_ratio: float) -> tuple[GpuInstance, ...]:
-    """The load is on all instances alike."""
+    """Return the MIG instances, all equally loaded."""
     activity = _activity(gpu, part, done_ratio)
     used = memory_used_bytes(gpu)
     return tuple(_instance(one, part, activity, used) for one in slices_of(gpu))

@@ -1,9 +1,4 @@
-"""The simulated machine as a `GpuDriver`: what the agent sees of it, and all that it may do to it.
-
-Its own file because it is the one place where the machine's own words become the driver protocol's:
-its failures, its identities, its blocking. It must not decide anything physical. Besides the
-protocol it has the door through which jobs put work on a GPU, since no real kernel runs here.
-"""
+"""`GpuDriver` for the simulated machine, with extra methods for jobs to apply load."""
 
 import time
 from collections.abc import Callable, Sequence
@@ -43,12 +38,12 @@ from esnode.readings.limits import EnforcedLimit
 EVENTS_POLL_SECONDS = 0.5
 
 HANG_POLL_SECONDS = 0.05
-"""How soon a call that hangs notices that the fault was cleared."""
+"""How often a hung call checks whether the fault was cleared."""
 
 DRIVER_VERSION = "590.48.01"
 LIBRARY_VERSION = "12.590.48.01"
 CUDA_VERSION = "13.1"
-"""Those of the capture that the parts are taken from."""
+"""Versions from the capture on which the models are based."""
 
 
 def read_process_name(pid: int) -> str | None:
@@ -86,7 +81,7 @@ class SimulatedGpus:
 
     @property
     def repairs(self) -> tuple[str, ...]:
-        """What was found broken in the machine's files and mended, one line each."""
+        """Descriptions of repairs made to the machine's files."""
         return self._store.repairs
 
     def discover(self) -> GpuInventory:
@@ -132,7 +127,7 @@ class SimulatedGpus:
         )
 
     def read_detail(self, gpu: GpuIdentity, *, has_instances: bool = True) -> GpuDetail:
-        """Read what a real driver would be slow to tell. Blocks as `read` does.
+        """Read a GPU's detailed metrics. Blocks as `read` does.
 
         Raises:
             DeviceFault: the GPU is lost, or not one of this machine.
@@ -152,11 +147,11 @@ class SimulatedGpus:
         return read_limit(state, inlet_celsius=machine.inlet_celsius)
 
     def set_power_limit(self, gpu: GpuIdentity, watts: int) -> None:
-        """Ask for a limit. It is in force once the part's settle time has passed.
+        """Request a limit, which takes effect after the model's settle time.
 
         Raises:
-            PowerLimitRefused: the GPU, or the file it lives in, did not take it.
-            DeviceFault: the GPU is lost, not one of this machine, or its file is unreadable.
+            PowerLimitRefused: the limit was rejected or could not be saved.
+            DeviceFault: the GPU is lost or unknown, or its file is unreadable.
         """
         try:
             self._answering(gpu)
@@ -176,7 +171,7 @@ class SimulatedGpus:
             raise PowerLimitRefused(str(error)) from None
 
     def wait_events(self, timeout_seconds: float) -> tuple[GpuEvent, ...]:
-        """Wait for faults that somebody injects, and for their end.
+        """Wait for injected faults and recoveries.
 
         Raises:
             DriverUnavailable: the machine's file cannot be used.
@@ -193,7 +188,7 @@ class SimulatedGpus:
             waited_seconds += EVENTS_POLL_SECONDS
 
     def release(self) -> None:
-        """Nothing is held open between calls; the next `discover` opens the file anew."""
+        """Forget the devices. No files stay open between calls."""
         self._identities = {}
 
     def set_load(
@@ -205,7 +200,7 @@ class SimulatedGpus:
         owner_pid: int | None = None,
         memory_bytes: int | None = None,
     ) -> None:
-        """Put work on a GPU, in place of what it did; a ratio of 0 takes it away.
+        """Replace a GPU's load; a ratio of 0 removes it.
 
         Raises:
             ChangeRefused: no such GPU, or no such load.
@@ -224,7 +219,7 @@ class SimulatedGpus:
             raise DriverUnavailable(str(error)) from None
 
     def load(self, gpu_uuid: str) -> Load:
-        """The work that is on a GPU now.
+        """Return a GPU's current load.
 
         Raises:
             ChangeRefused: no such GPU.
@@ -233,7 +228,7 @@ class SimulatedGpus:
         return find_gpu(self._now(), gpu_uuid).load
 
     def performance_ratio(self, gpu_uuid: str) -> float | None:
-        """Throughput of a GPU's work relative to unhindered; ``None`` without work.
+        """Return throughput relative to unthrottled; None if idle.
 
         Raises:
             ChangeRefused: no such GPU.
@@ -244,7 +239,7 @@ class SimulatedGpus:
         return performance_ratio(gpu, operate(gpu, machine.inlet_celsius))
 
     def xids(self, gpu_uuid: str) -> tuple[Xid, ...]:
-        """The latest error reports of a GPU, oldest first.
+        """Return a GPU's recent Xid errors, oldest first.
 
         Raises:
             ChangeRefused: no such GPU.
@@ -253,7 +248,7 @@ class SimulatedGpus:
         return find_gpu(self._now(), gpu_uuid).xids
 
     def chassis_power_watts(self) -> float:
-        """What the machine's own meter reads at the wall.
+        """Return the machine's wall power.
 
         Raises:
             DriverUnavailable: the machine's file cannot be used.
@@ -261,7 +256,7 @@ class SimulatedGpus:
         return chassis_power_watts(self._now())
 
     def boot_id(self) -> str:
-        """The simulated machine's boot: another one after each of its reboots.
+        """Return the simulated machine's boot ID.
 
         Raises:
             DriverUnavailable: the machine's file cannot be used.
@@ -275,7 +270,7 @@ class SimulatedGpus:
             raise DriverUnavailable(str(error)) from None
 
     def _now(self) -> Machine:
-        """The machine at this instant, built if there is none: any call may be the first."""
+        """Return the current state, creating the machine if needed."""
         try:
             return self._store.read_now()
         except NoMachine:
@@ -285,7 +280,7 @@ class SimulatedGpus:
             raise DriverUnavailable(str(error)) from None
 
     def _answering(self, identity: GpuIdentity) -> tuple[Gpu, Machine]:
-        """The GPU as it is once it answers, and the machine that it is in."""
+        """Wait out a ``hang`` fault, then return the GPU and its machine."""
         while True:
             gpu, machine = self._look(identity.uuid)
             if gpu.is_lost:
@@ -295,10 +290,7 @@ class SimulatedGpus:
             self._sleep(HANG_POLL_SECONDS)
 
     def _look(self, uuid: str) -> tuple[Gpu, Machine]:
-        """One GPU carried to now, and the machine with the others as they were at its last change.
-
-        So reading eight costs eight, not 64.
-        """
+        """Advance only this GPU to now, so that reading all GPUs takes linear time."""
         clocks = self._store.clocks
         host_boot_id = clocks.host_boot_id()
         try:

@@ -1,8 +1,4 @@
-"""The five things that the store does to files: look, open, lock, append, replace.
-
-Their own file because each is a promise about a crash, to be read apart from what is written.
-They raise the plain `OSError`; `store` says what it means.
-"""
+"""Crash-safe file operations for the simulated machine's store. These raise `OSError`."""
 
 import contextlib
 import errno
@@ -18,15 +14,15 @@ from cluster.base.files import atomic_write
 
 LOCK_ATTEMPTS = 500
 LOCK_PAUSE_SECONDS = 0.01
-"""A change takes milliseconds; a writer that waits 5 s is waiting for a stopped process."""
+"""A change takes milliseconds, so a 5 s wait implies a stopped lock holder."""
 
 
 class LockedTooLong(Exception):
-    """Another process holds the lock and does not let go."""
+    """Timed out waiting for another process's lock."""
 
 
 def fingerprint(path: Path) -> tuple[int, int, int]:
-    """What changes when the file does; zeros where there is no file."""
+    """Return (mtime, size, inode), or zeros if the file is missing."""
     try:
         status = os.stat(path)
     except FileNotFoundError:
@@ -35,10 +31,10 @@ def fingerprint(path: Path) -> tuple[int, int, int]:
 
 
 def open_to_read(path: Path) -> BinaryIO:
-    """Open a regular file; a pipe in its place would keep the caller until somebody writes.
+    """Open a regular file without blocking on a FIFO.
 
     Raises:
-        OSError: it cannot be opened, or is something else.
+        OSError: the open failed or the file is not regular.
     """
     descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     mode = os.fstat(descriptor).st_mode
@@ -52,13 +48,12 @@ def open_to_read(path: Path) -> BinaryIO:
 
 @contextlib.contextmanager
 def exclusive_lock(path: Path, *, attempts: int = LOCK_ATTEMPTS) -> Iterator[None]:
-    """Hold a lock file. The kernel lets it go when the process ends, however it ends.
+    """Hold an exclusive file lock, which the kernel releases on process exit.
 
-    Whoever waits holds a turnstile, through which the holder must pass before it can have the lock
-    again: a writer that changes the machine without a pause would else keep all others out.
+    Waiters hold a turnstile lock, so that a busy writer cannot starve them.
 
     Raises:
-        LockedTooLong: nobody let go.
+        LockedTooLong: the wait timed out.
     """
     turn = path.with_name(path.name + ".turn")
     with _locked_file(turn, attempts) as turnstile, _locked_file(path, attempts):
@@ -68,7 +63,7 @@ def exclusive_lock(path: Path, *, attempts: int = LOCK_ATTEMPTS) -> Iterator[Non
 
 @contextlib.contextmanager
 def _locked_file(path: Path, attempts: int) -> Iterator[list[int]]:
-    """Hold one file's lock; the descriptor is the caller's to close when it takes it out."""
+    """Lock a file. A caller that pops the descriptor from the list must close it."""
     held = [os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)]
     try:
         for _ in range(attempts):
@@ -87,10 +82,7 @@ def _locked_file(path: Path, attempts: int) -> Iterator[list[int]]:
 
 
 def append_durably(path: Path, text: bytes, *, at: int) -> None:
-    """Write at the end of the complete lines, cutting what follows them; on disk when it returns.
-
-    On failure the file is as it was, but for the cut.
-    """
+    """Truncate to `at`, append and sync. A failed append is rolled back."""
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         os.ftruncate(descriptor, at)
@@ -107,5 +99,5 @@ def append_durably(path: Path, text: bytes, *, at: int) -> None:
 
 
 def replace_whole(path: Path, text: bytes) -> None:
-    """Replace a file in one step. Not forced to disk: the history can make it again."""
+    """Replace a file atomically, without fsync: the history can rebuild it."""
     atomic_write(path, text, fsync=False)

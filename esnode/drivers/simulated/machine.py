@@ -1,8 +1,6 @@
-"""The state of a simulated machine, and the things that can happen to it.
+"""State and event types of the simulated machine.
 
-These are the nouns alone: what time does to a state is in `physics`, what an event does is in
-`changes`. Seconds are the host's clock since boot (CLOCK_BOOTTIME), the one clock that an agent,
-a command line and a checker on the same host share and that no operator can turn back.
+Times are the host's CLOCK_BOOTTIME, which all processes share and which cannot be set back.
 """
 
 from cluster.base.structs import dataclass
@@ -30,15 +28,15 @@ XIDS_KEPT = 16
 
 
 class ChangeRefused(ValueError):
-    """The machine cannot do that. The text is one line."""
+    """The change is invalid for this machine."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Load:
-    """The work that is asked of one GPU."""
+    """The workload on one GPU."""
 
     ratio: float = 0.0
-    """Share of the GPU's full throughput that the work would take if nothing held it."""
+    """Requested fraction of the GPU's unthrottled throughput."""
     kind: str = "compute"
     """Which curve: ``compute``, ``mixed`` or ``decode``."""
     owner_pid: int | None = None
@@ -48,7 +46,7 @@ class Load:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PendingLimit:
-    """A limit that was accepted and is not yet obeyed."""
+    """An accepted limit that has not taken effect yet."""
 
     watts: int
     takes_effect_seconds: float
@@ -56,7 +54,7 @@ class PendingLimit:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Xid:
-    """One error report of the driver."""
+    """An Xid error reported by the driver."""
 
     code: int
     at_seconds: float
@@ -64,7 +62,7 @@ class Xid:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class StuckSensors:
-    """What a GPU goes on saying after its sensors stopped following it."""
+    """The frozen values that stuck sensors report."""
 
     temperature_celsius: float
     power_instant_watts: float
@@ -81,10 +79,10 @@ class Gpu:
     limit_requested_watts: int
     limit_in_force_watts: int
     limits_pending: tuple[PendingLimit, ...] = ()
-    """In the order of their instants; the last one is what was requested."""
+    """In time order; the last is the requested limit."""
     load: Load = Load()
     cooling_ratio: float = 1.0
-    """1 is clean; 0.5 lets half as much heat out at the same temperature."""
+    """Heat dissipation relative to healthy cooling."""
     temperature_celsius: float
     power_average_watts: float
     energy_joules: float = 0.0
@@ -92,18 +90,18 @@ class Gpu:
     thermal_violation_seconds: float = 0.0
     faults: tuple[str, ...] = ()
     is_shut_down: bool = False
-    """It reached its shutdown temperature and stays off until a reboot."""
+    """Thermal shutdown, which lasts until a reboot."""
     stuck: StuckSensors | None = None
     ecc_corrected_volatile_total: int = 0
     ecc_uncorrected_volatile_total: int = 0
     ecc_corrected_aggregate_total: int = 0
     ecc_uncorrected_aggregate_total: int = 0
     link_bytes: float = 0.0
-    """What each NVLink has carried each way since the boot."""
+    """Bytes per NVLink and direction since boot."""
     link_errors_total: int = 0
     """CRC errors, all on the first link."""
     mig_profiles: tuple[str, ...] = ()
-    """The MIG instances that it is split into; ``()`` is a whole GPU."""
+    """Empty if MIG is disabled."""
     xids: tuple[Xid, ...] = ()
     """The last `XIDS_KEPT`, oldest first."""
 
@@ -119,7 +117,7 @@ class Machine:
 
     spec: str
     seed: str
-    """Makes the UUIDs, serial numbers and boot ids."""
+    """Determines UUIDs, serial numbers and boot IDs."""
     boot_number: int
     boot_seconds: float
     """When the simulated machine came up, on the host's clock."""
@@ -128,7 +126,7 @@ class Machine:
     at_seconds: float
     inlet_celsius: float
     keeps_limits: bool
-    """Whether power limits outlive a reboot, as where a baseboard controller holds them."""
+    """Whether power limits survive a reboot, as when a BMC stores them."""
     gpus: tuple[Gpu, ...]
 
 
@@ -144,7 +142,7 @@ class Created:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LimitSet:
-    """Someone asked for a power limit, and the GPU took it."""
+    """A GPU accepted a power limit."""
 
     gpu: str
     watts: int
@@ -152,7 +150,7 @@ class LimitSet:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LoadSet:
-    """Work came or went."""
+    """A GPU's load changed."""
 
     gpu: str
     load: Load
@@ -160,14 +158,14 @@ class LoadSet:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InletSet:
-    """The air that reaches the machine changed."""
+    """The inlet temperature changed."""
 
     inlet_celsius: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CoolingSet:
-    """One GPU's cooling got worse or better."""
+    """A GPU's cooling efficiency changed."""
 
     gpu: str
     cooling_ratio: float
@@ -175,7 +173,7 @@ class CoolingSet:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MigSet:
-    """A GPU was split into instances, or made whole again."""
+    """A GPU's MIG configuration changed."""
 
     gpu: str
     profiles: tuple[str, ...]
@@ -183,7 +181,7 @@ class MigSet:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FaultInjected:
-    """Something broke, or was mended (`CLEAR`)."""
+    """A fault was injected or cleared (`CLEAR`)."""
 
     gpu: str
     kind: str
@@ -193,7 +191,7 @@ class FaultInjected:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rebooted:
-    """The machine came up again."""
+    """The machine rebooted."""
 
     host_boot_id: str
     is_host_reboot: bool
@@ -204,7 +202,7 @@ class Rebooted:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Repaired:
-    """The store mended its files; the machine itself did not change."""
+    """The store repaired its files; the machine is unchanged."""
 
     what: str
 
@@ -232,4 +230,4 @@ EVENT_NAMES: dict[str, type[Event]] = {
     "reboot": Rebooted,
     "repair": Repaired,
 }
-"""How each event is called in the file: never renamed, only added to."""
+"""Persisted event names, which must not change."""

@@ -1,8 +1,4 @@
-"""The catalogue: what each simulated part is, and what a machine may be built of.
-
-Its own file because these are data with sources, not behaviour. It knows no state, no file and
-no time. Figures without a source of their own are fitted by us and say so.
-"""
+"""Catalog of simulated GPU models. Figures without a source are marked as fitted."""
 
 import hashlib
 import re
@@ -13,11 +9,11 @@ from cluster.base.structs import dataclass, replace
 MEBIBYTE = 1024 * 1024
 MEGAHERTZ = 1_000_000.0
 GPUS_MAX = 64
-"""More than any real chassis holds; keeps a mistyped count from making a machine of a million."""
+"""Guards against a mistyped count; more than any real chassis holds."""
 
 
 class UnknownSpec(ValueError):
-    """A machine that cannot be built. The text is one line that names the known parts."""
+    """The machine specification is invalid."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,7 +31,7 @@ class Curve:
     floor_ratio: float
     """`p0`: the share of the part's maximum below which no work is done."""
     knee_ratio: float
-    """The share of the part's maximum that this kind of work draws when nothing holds it."""
+    """Unthrottled draw of this workload type, as a fraction of the maximum."""
     exponent: float
     link_ratio: float
     """Share of the NVLinks' speed that this kind of work uses; fitted by us."""
@@ -44,7 +40,7 @@ class Curve:
     memory)."""
 
     def throughput_ratio(self, power_ratio: float) -> float:
-        """Throughput at a share of the part's maximum power, relative to unhindered work."""
+        """Return relative throughput at a fraction of the maximum power."""
         if power_ratio >= self.knee_ratio:
             return 1.0
         if power_ratio <= self.floor_ratio:
@@ -82,10 +78,10 @@ CURVES = {curve.kind: curve for curve in (COMPUTE, MIXED, DECODE)}
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Part:
-    """One model of GPU as its driver would describe it, and its place in a chassis."""
+    """Specification of a GPU model."""
 
     key: str
-    """What a specification calls it: ``h100``."""
+    """Name in machine specifications, such as ``h100``."""
     name: str
     architecture: str
     pci_device_id: str
@@ -110,12 +106,12 @@ class Part:
     memory_temperature_offset_celsius: float | None
     """How much hotter memory reads than the core; ``None`` where there is no such sensor."""
     settle_seconds: float
-    """From a changed limit to the draw that obeys it."""
+    """Delay before a new limit takes effect."""
     pcie_link_generation: int
     links: int
     """NVLinks, all of them to switches."""
     link_bytes_per_second: float
-    """What one of them carries each way."""
+    """Per link and direction."""
     link_version: str
     multiprocessors: int
     has_activity: bool
@@ -162,7 +158,7 @@ H100 = Part(
 """Source: everything but the thermal constants from a driver 590.48.01 capture of an H100 SXM
 (nvidia_gpu_exporter), whose T.Limit of 46 at 41 C puts the operating maximum at 87 C, slowdown
 2 C and shutdown 8 C above it. Thermal constants fitted by us to the same capture (65 C and rising
-after some 30 s at 634 W). Settle: the start value that the power specification asks to calibrate.
+after some 30 s at 634 W). Settle: an initial estimate, not calibrated.
 Chassis share: a DGX H100 draws 8.4 kW in training of which its GPUs draw some 5.4 kW (IEEE Access
 2025), through power supplies of `SUPPLY_EFFICIENCY_RATIO`."""
 
@@ -281,19 +277,19 @@ thermal constants are taken by us without a capture of the part."""
 PARTS = {part.key: part for part in (H100, H200, B200, A100, L40S)}
 
 SUPPLY_EFFICIENCY_RATIO = 0.94
-"""From the wall to the boards, at the load where a Titanium power supply is near its best."""
+"""Near the peak efficiency of an 80 PLUS Titanium supply."""
 
 MIXED_SPEC = "h100x4+l40sx2"
-"""What ``mixed`` means: a training machine that also serves; two makes of board, two ranges."""
+"""Expansion of ``mixed``: two GPU models with different power ranges."""
 
 _GROUP = re.compile(r"(?P<part>[a-z][a-z0-9]*?)x(?P<count>[0-9]+)")
 
 
 def parse_spec(text: str) -> tuple[Part, ...]:
-    """Read ``h100x8``, ``h100x4+l40sx2`` or ``mixed`` as one part per GPU, in order.
+    """Expand ``h100x8``, ``h100x4+l40sx2`` or ``mixed`` to one model per GPU.
 
     Raises:
-        UnknownSpec: one line that says what is wrong and which parts there are.
+        UnknownSpec: the specification is invalid.
     """
     spec = text.strip().lower()
     known = ", ".join(sorted(PARTS))
@@ -316,7 +312,7 @@ def parse_spec(text: str) -> tuple[Part, ...]:
 
 
 def canonical_spec(text: str) -> str:
-    """The specification as the file keeps it, so that ``mixed`` and its meaning are the same.
+    """Normalize a specification for storage and comparison.
 
     Raises:
         UnknownSpec: as `parse_spec`.
@@ -332,7 +328,7 @@ def canonical_spec(text: str) -> str:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Individual:
-    """How one board differs from its part's data sheet, so that eight of them are not clones."""
+    """One board's deviation from its model's data sheet."""
 
     idle_watts: float
     demand_ratio: float
@@ -342,10 +338,10 @@ class Individual:
 
 @lru_cache(maxsize=4 * GPUS_MAX)
 def individual(part_key: str, uuid: str) -> Individual:
-    """The board behind a UUID: the same for ever, and within a few per cent of its part.
+    """Derive a board's deviation deterministically from its UUID.
 
-    Source: spreads are ours, small enough that a board never leaves its part's range; boards of
-    one model measurably differ in idle draw and cooling.
+    Real boards differ in idle draw and cooling. The assumed spreads of a few percent keep each
+    board within its model's range.
     """
     part = PARTS[part_key]
     digest = hashlib.sha256(uuid.encode()).digest()

@@ -1,8 +1,6 @@
-"""What time does to a simulated GPU: draw, heat, throttling, energy.
+"""Physical model of a simulated GPU: draw, temperature, throttling and energy.
 
-Pure: state and instants in, state out; it knows no file, no clock and no driver. Between two
-events of the machine a GPU passes through a few segments of constant draw, each in closed form, so
-a state can be carried any distance at once and two short steps make one long one:
+Time advances in closed-form segments of constant draw, so results do not depend on step size.
 
 * demand is linear in the load: idle, and a share of what this kind of work draws unhindered;
 * draw is demand, cut to the cap in force;
@@ -32,36 +30,35 @@ POWER_AVERAGE_SECONDS = 1.0
 """The lag of the averaged power field (Ampere and later, but for GA100)."""
 
 HELD_CELSIUS = 1e-6
-"""Nearer than this to the slowdown temperature counts as at it, so that rounding cannot make a
-held GPU flicker between two draws."""
+"""Tolerance at the slowdown temperature, so that rounding cannot cause oscillation."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Operation:
-    """How a GPU runs at one instant, and until its next segment begins."""
+    """A GPU's operating point during one segment."""
 
     demanded_watts: float
-    """What the work would draw if neither cap nor heat held it."""
+    """Unthrottled draw."""
     draw_watts: float
     is_power_capped: bool
     is_thermally_held: bool
     settling_celsius: float
-    """Where the temperature is heading at this draw."""
+    """Steady-state temperature at this draw."""
 
 
 def board(gpu: Gpu) -> tuple[Part, Individual]:
-    """The part of a GPU and its own deviation from it."""
+    """Return a GPU's model and its individual deviation."""
     return PARTS[gpu.part], individual(gpu.part, gpu.uuid)
 
 
 def full_demand_watts(gpu: Gpu, kind: str) -> float:
-    """What unhindered work of this kind draws on this board at a load of 1."""
+    """Return the unthrottled draw of this workload type at full load."""
     part, own = board(gpu)
     return max(own.idle_watts, part.limit_max_watts * CURVES[kind].knee_ratio * own.demand_ratio)
 
 
 def demanded_watts(gpu: Gpu) -> float:
-    """What the present load would draw if nothing held it; a lost GPU works for no one."""
+    """Return the unthrottled draw of the current load. A lost GPU idles."""
     _, own = board(gpu)
     if gpu.is_shut_down:
         return 0.0
@@ -72,7 +69,7 @@ def demanded_watts(gpu: Gpu) -> float:
 
 
 def operate(gpu: Gpu, inlet_celsius: float) -> Operation:
-    """The operating point that demand, cap and temperature leave the GPU."""
+    """Compute the operating point from demand, cap and temperature."""
     part, own = board(gpu)
     resistance = own.thermal_resistance_celsius_per_watt / gpu.cooling_ratio
     demanded = demanded_watts(gpu)
@@ -103,7 +100,7 @@ def _seconds_until(celsius: float, gpu: Gpu, operation: Operation, time_constant
 
 
 def _pass(gpu: Gpu, operation: Operation, duration_seconds: float) -> Gpu:
-    """Carry a GPU through one segment of constant draw."""
+    """Advance a GPU through one segment of constant draw."""
     part = PARTS[gpu.part]
     settling = operation.settling_celsius
     if operation.is_thermally_held and abs(settling - gpu.temperature_celsius) < HELD_CELSIUS:
@@ -130,7 +127,7 @@ def _pass(gpu: Gpu, operation: Operation, duration_seconds: float) -> Gpu:
 
 
 def advance_gpu(gpu: Gpu, inlet_celsius: float, since_seconds: float, until_seconds: float) -> Gpu:
-    """Carry one GPU from one instant to a later one, through every segment between."""
+    """Advance a GPU from one time to a later one."""
     part = PARTS[gpu.part]
     now = since_seconds
     while True:
@@ -155,7 +152,7 @@ def advance_gpu(gpu: Gpu, inlet_celsius: float, since_seconds: float, until_seco
 
 
 def advance(machine: Machine, now_seconds: float) -> Machine:
-    """Carry the whole machine to `now_seconds`; an instant before its own leaves it as it is."""
+    """Advance the machine to `now_seconds`. An earlier time leaves it unchanged."""
     if now_seconds <= machine.at_seconds:
         return machine
     gpus = tuple(
@@ -166,13 +163,13 @@ def advance(machine: Machine, now_seconds: float) -> Machine:
 
 
 def idle_celsius(part: Part, uuid: str, inlet_celsius: float) -> float:
-    """Where a GPU without work settles."""
+    """Return the steady-state idle temperature."""
     own = individual(part.key, uuid)
     return inlet_celsius + own.idle_watts * own.thermal_resistance_celsius_per_watt
 
 
 def throttle_reasons(gpu: Gpu, operation: Operation) -> tuple[str, ...]:
-    """What holds the clocks now, in the order of `readings.gpu.THROTTLE_REASONS`."""
+    """Return the active throttle reasons, in `THROTTLE_REASONS` order."""
     reasons: list[str] = []
     if utilization_ratio(gpu) == 0.0:
         reasons.append("gpu_idle")
@@ -189,10 +186,9 @@ def utilization_ratio(gpu: Gpu) -> float:
 
 
 def _busy_power_ratio(gpu: Gpu, draw_watts: float) -> float:
-    """Power while work runs, as a share of what this board would draw at its part's maximum.
+    """Return the power while busy, as a fraction of this board's maximum.
 
-    A load of a quarter runs for a quarter of the time, so its busy power is idle and four times
-    what the average shows above it.
+    The load is a duty cycle: at 0.25, busy power above idle is four times the average.
     """
     part, own = board(gpu)
     busy_watts = own.idle_watts + (draw_watts - own.idle_watts) / gpu.load.ratio
@@ -200,7 +196,7 @@ def _busy_power_ratio(gpu: Gpu, draw_watts: float) -> float:
 
 
 def performance_ratio(gpu: Gpu, operation: Operation) -> float | None:
-    """Throughput at the present power relative to unhindered; ``None`` without work."""
+    """Return throughput relative to unthrottled; None if idle."""
     if utilization_ratio(gpu) == 0.0:
         return None
     if operation.draw_watts >= operation.demanded_watts:
@@ -210,7 +206,7 @@ def performance_ratio(gpu: Gpu, operation: Operation) -> float | None:
 
 
 def link_bytes_per_second(gpu: Gpu, operation: Operation) -> float:
-    """What each NVLink carries each way: it follows the work that gets done."""
+    """Return traffic per NVLink and direction, proportional to throughput."""
     done_ratio = gpu.load.ratio * (performance_ratio(gpu, operation) or 0.0)
     return PARTS[gpu.part].link_bytes_per_second * CURVES[gpu.load.kind].link_ratio * done_ratio
 
@@ -228,7 +224,7 @@ def clock_sm_hertz(gpu: Gpu, operation: Operation) -> float:
 
 
 def memory_used_bytes(gpu: Gpu) -> int:
-    """What the load holds: what it says, or four fifths of the free memory at a load of 1."""
+    """Return the load's declared memory, or else 80% of usable memory times its ratio."""
     part = PARTS[gpu.part]
     available = part.memory_total_bytes - part.memory_reserved_bytes
     if gpu.is_lost:
@@ -239,7 +235,7 @@ def memory_used_bytes(gpu: Gpu) -> int:
 
 
 def chassis_power_watts(machine: Machine) -> float:
-    """What the machine's own meter reads at the wall: the GPUs, the rest, and the supply's loss."""
+    """Return wall power: GPUs, other components and power supply losses."""
     watts = 0.0
     for gpu in machine.gpus:
         watts += operate(gpu, machine.inlet_celsius).draw_watts

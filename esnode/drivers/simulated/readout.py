@@ -1,7 +1,6 @@
-"""What a simulated GPU's own sensors and counters say: the machine's state as a `GpuReading`.
+"""Converts simulated state to sensor readings.
 
-Apart from `driver` because it is pure. It differs from `truth` as a real driver's answer does from
-the board: whole degrees, milliwatts, a lagging average, and sensors that may be stuck.
+Unlike `truth`, readings are rounded, include a lagging average and can be stuck.
 """
 
 import hashlib
@@ -25,16 +24,16 @@ from esnode.readings.limits import EnforcedLimit, round_up
 
 PCIE_LINK_WIDTH = 16
 MEMORY_LOAD_CELSIUS = 6.0
-"""How much further memory runs above the core when it is busy all the time; fitted by us."""
+"""Extra memory temperature above the core at full utilization; fitted."""
 
 VBIOS_VERSION = "96.00.00.00.01"
 
-NO_FAN = Absence(what="fan_speed_ratios", reason="the part has no fans of its own")
+NO_FAN = Absence(what="fan_speed_ratios", reason="this model has no fans")
 NO_MEMORY_SENSOR = Absence(
-    what="memory_temperature_celsius", reason="the part has no memory temperature sensor"
+    what="memory_temperature_celsius", reason="this model has no memory temperature sensor"
 )
 SPLIT = tuple(
-    Absence(what=what, reason="not given while MIG is on: ask its instances")
+    Absence(what=what, reason="unavailable while MIG is on; see the per-instance metrics")
     for what in (
         "utilization_ratio",
         "memory_utilization_ratio",
@@ -42,11 +41,11 @@ SPLIT = tuple(
         "decoder_utilization_ratio",
     )
 )
-NO_MIG = Absence(what="is_mig_enabled", reason="the part does not support MIG")
+NO_MIG = Absence(what="is_mig_enabled", reason="this model does not support MIG")
 
 
 def identify(machine: Machine, gpu: Gpu) -> GpuIdentity:
-    """The identity that a driver would give: nothing in it changes while the file lives."""
+    """Return a GPU's identity, which is stable for the life of the state file."""
     part = PARTS[gpu.part]
     digits = hashlib.sha256(gpu.uuid.encode()).hexdigest()
     slot = 0x18 + 0x10 * (gpu.index % 8)
@@ -69,7 +68,7 @@ def identify(machine: Machine, gpu: Gpu) -> GpuIdentity:
 
 @lru_cache(maxsize=256)
 def nameplate(identity: GpuIdentity, part_key: str) -> GpuReading:
-    """What every reading of a board has in common."""
+    """Return a reading with only the board's constant fields."""
     part = PARTS[part_key]
     return GpuReading(
         identity=identity,
@@ -104,7 +103,7 @@ def nameplate(identity: GpuIdentity, part_key: str) -> GpuReading:
 
 
 def read_limit(gpu: Gpu, *, inlet_celsius: float) -> EnforcedLimit:
-    """What one GPU says of its limit, and of its draw at this instant."""
+    """Return a GPU's reported power limits and instantaneous draw."""
     operation = operate(gpu, inlet_celsius)
     *_, instant_watts = _sensors(gpu, operation)
     return EnforcedLimit(
@@ -123,7 +122,7 @@ def read_out(
     inlet_celsius: float,
     read_process_name: Callable[[int], str | None],
 ) -> GpuReading:
-    """One GPU's sensors and counters, in the state that it is in."""
+    """Return a GPU's sensor and counter readings."""
     part = PARTS[gpu.part]
     operation = operate(gpu, inlet_celsius)
     busy_ratio = utilization_ratio(gpu)
@@ -164,7 +163,7 @@ def read_out(
 
 
 def _as_split(reading: GpuReading) -> GpuReading:
-    """Without what NVML does not tell of a device with MIG instances."""
+    """Remove the values that NVML omits in MIG mode."""
     return replace(
         reading,
         is_mig_enabled=True,

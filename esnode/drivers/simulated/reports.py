@@ -1,8 +1,4 @@
-"""What a simulated machine reports by itself: the differences between two looks at it.
-
-Its own file because a driver's event is no state: it is told once, to whoever listens. It must not
-know how the machine is read.
-"""
+"""Derives GPU events from changes in the simulated machine's state."""
 
 from collections.abc import Iterator
 
@@ -12,13 +8,13 @@ from esnode.readings.events import RECOVERY_ACTION, XID, GpuEvent
 
 
 class Reports:
-    """The machine as it was when somebody last listened; nothing is told of before."""
+    """Emits each event once, starting from the first poll."""
 
     def __init__(self) -> None:
         self._machine: Machine | None = None
 
     def take(self, machine: Machine) -> tuple[GpuEvent, ...]:
-        """What has happened since the last look."""
+        """Return the events since the previous call."""
         before, self._machine = self._machine, machine
         if before is None or machine is before:
             return ()

@@ -1,7 +1,6 @@
-"""How a simulated GPU can be split into MIG instances, and what each of them gets.
+"""MIG profiles of simulated GPUs.
 
-Its own file because it is arithmetic over profiles, which both the change and the reading need.
-Source: NVIDIA's MIG user guide: seven slices of the processors, eight of the memory.
+Source: NVIDIA's MIG user guide (seven compute slices, eight memory slices).
 """
 
 import hashlib
@@ -14,7 +13,7 @@ MEMORY_SLICES = 8
 COMPUTE_SLICES = 7
 
 _MEMORY_OF_COMPUTE = {1: 1, 2: 2, 3: 4, 4: 4, 7: 8}
-"""How many slices of memory come with those of the processors."""
+"""Memory slices by number of compute slices."""
 
 _MULTIPROCESSORS = {1: 16, 2: 32, 3: 60, 4: 64, 7: 132}
 """Of an H100's 132 (driver 590.48.01 capture); other parts in proportion."""
@@ -24,13 +23,13 @@ _GIBIBYTE = 1 << 30
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Slice:
-    """One instance of a split GPU."""
+    """One MIG instance."""
 
     gpu_instance: int
     uuid: str
     profile: str
     first: int
-    """The first of its memory's slices."""
+    """Index of the first memory slice."""
     memory_slices: int
     multiprocessor_count: int
 
@@ -41,7 +40,7 @@ class Slice:
 
 
 def profiles(part: Part) -> dict[str, int]:
-    """The profiles that a part can be split into, and the slices of its processors in each."""
+    """Map a model's MIG profiles to their compute slice counts."""
     if not part.is_mig_supported:
         return {}
     gigabytes = -(-part.memory_total_bytes // _GIBIBYTE)
@@ -52,11 +51,7 @@ def profiles(part: Part) -> dict[str, int]:
 
 
 def check_split(gpu: Gpu, wanted: tuple[str, ...]) -> None:
-    """Refuse what the device would refuse.
-
-    Raises:
-        ChangeRefused: one line with the reason.
-    """
+    """Raise `ChangeRefused` if the device would reject this MIG configuration."""
     if wanted == gpu.mig_profiles:
         return
     part = PARTS[gpu.part]
@@ -64,7 +59,7 @@ def check_split(gpu: Gpu, wanted: tuple[str, ...]) -> None:
     if not known:
         raise ChangeRefused(f"GPU {gpu.index} ({part.name}) cannot be split into MIG instances")
     if gpu.load.ratio > 0:
-        raise ChangeRefused(f"GPU {gpu.index} is busy: take its load away first")
+        raise ChangeRefused(f"GPU {gpu.index} is busy: remove its load first")
     for profile in wanted:
         if profile not in known:
             raise ChangeRefused(
@@ -74,13 +69,13 @@ def check_split(gpu: Gpu, wanted: tuple[str, ...]) -> None:
     memory = sum(_MEMORY_OF_COMPUTE[known[profile]] for profile in wanted)
     if compute > COMPUTE_SLICES or memory > MEMORY_SLICES:
         raise ChangeRefused(
-            f"{' '.join(wanted)} takes {compute} of {COMPUTE_SLICES} slices of the processors and"
-            f" {memory} of {MEMORY_SLICES} of the memory"
+            f"{' '.join(wanted)} takes {compute} of {COMPUTE_SLICES} compute slices and {memory} "
+            f"of {MEMORY_SLICES} memory slices"
         )
 
 
 def slices_of(gpu: Gpu) -> tuple[Slice, ...]:
-    """The instances of a split GPU, in the order of their places."""
+    """Return a GPU's MIG instances in placement order."""
     part = PARTS[gpu.part]
     known = profiles(part)
     found: list[Slice] = []

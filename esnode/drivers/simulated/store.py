@@ -1,17 +1,11 @@
-"""The simulated machine's two files: the state, and the history of every change to it.
+"""Persists the simulated machine as a state file and a write-ahead history.
 
-Their purpose is that the machine is as independent of the agent as a real one: a change is durable
-before its caller hears of it, and after a `kill -9` at any instant the files still say one
-thing. The rules:
+Changes are durable before they are acknowledged, and the files stay consistent after `kill -9`.
 
-1. One writer at a time, by a lock on ``PATH.lock``.
-2. A change is a line of ``PATH.history``, forced to disk; then ``PATH`` is replaced whole. The
-   history therefore leads: lines that the state has not seen are replayed by whoever reads next.
-3. A last line without its end, or a change without its last line, was never acknowledged: it is
-   cut, and the cut is itself recorded.
-4. A reader takes no lock. It reads the state whole, then whatever complete lines follow it.
-
-It knows no NVML and no agent. Times are handed in by `Clocks`.
+1. Writers lock ``PATH.lock``.
+2. A change is synced to ``PATH.history``, then ``PATH`` is replaced atomically.
+3. A partial line or transaction was never acknowledged. It is truncated and the repair recorded.
+4. Readers take no lock: they load the state and replay the complete history lines after it.
 """
 
 import contextlib
@@ -53,7 +47,7 @@ from esnode.drivers.simulated.parts import canonical_spec
 
 
 class StoreFailed(Exception):
-    """The machine's files cannot be used. The text is one line that says what to do."""
+    """The machine's files are unusable."""
 
 
 class NoMachine(StoreFailed):
@@ -61,21 +55,21 @@ class NoMachine(StoreFailed):
 
 
 Plan = Callable[[Machine], Sequence[Event]]
-"""Decides under the lock, from the machine as it is now, what shall happen to it."""
+"""Returns the events to apply to the current state. Runs under the lock."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Loaded:
-    """The newest machine that the files describe, and what was wrong with them."""
+    """The latest stored state and any damage found."""
 
     sequence: int
     machine: Machine
     history_bytes: int
     """Where the complete lines of the history end."""
     torn_bytes: int = 0
-    """How much of an unfinished line follows them."""
+    """Length of the incomplete tail."""
     is_rebuilt: bool = False
-    """The state file was damaged and the history stood in for it."""
+    """The state was rebuilt from the history."""
 
 
 class Store:
@@ -86,7 +80,7 @@ class Store:
         self.history_path = path.with_name(path.name + ".history")
         self.clocks = clocks or Clocks()
         self.repairs: tuple[str, ...] = ()
-        """What this object mended in the files, for the operator to hear of."""
+        """Descriptions of the repairs made by this instance."""
         self._lock_path = path.with_name(path.name + ".lock")
         self._cache: tuple[tuple[int, ...], Machine] | None = None
 
@@ -108,7 +102,7 @@ class Store:
         return machine
 
     def read_now(self) -> Machine:
-        """The machine at this instant: `read`, carried to now.
+        """Return the result of `read`, advanced to the current time.
 
         Raises:
             StoreFailed: as `read`.
@@ -122,7 +116,7 @@ class Store:
         inlet_celsius: float = INLET_DEFAULT_CELSIUS,
         make_seed: Callable[[], str] = lambda: secrets.token_hex(8),
     ) -> Machine:
-        """Open the machine, mending its files if need be, or build it where there is none.
+        """Open and repair the machine's files, or create them.
 
         Raises:
             UnknownSpec: there is no such machine.
@@ -149,7 +143,7 @@ class Store:
             return self._write(loaded, self._overdue(loaded), "opened")
 
     def change(self, plan: Plan, *, cause: str) -> Machine:
-        """Let the planned events happen to the machine now, all of them or none.
+        """Apply the planned events atomically.
 
         Raises:
             ChangeRefused: the machine cannot do that; nothing was changed.
@@ -157,7 +151,7 @@ class Store:
         """
         try:
             is_there = any(fingerprint(self.path)) or any(fingerprint(self.history_path))
-        except OSError as error:  # a folder that we may not look into
+        except OSError as error:  # inaccessible directory
             raise self._failed("use", error) from None
         if not is_there:
             raise self._no_machine()
@@ -185,7 +179,7 @@ class Store:
             raise self._failed("read", error) from None
 
     def _overdue(self, loaded: _Loaded) -> list[Event]:
-        """What happened to the files or to the host since the last change."""
+        """Return repair and host reboot events that are not recorded yet."""
         events: list[Event] = []
         if loaded.torn_bytes:
             events.append(Repaired(what=f"cut {loaded.torn_bytes} bytes of an unfinished line"))
@@ -216,8 +210,7 @@ class Store:
             return self._replay(state.machine, state.sequence, state.history_bytes)
         except FileNotFoundError:
             raise StoreFailed(
-                f"{self.history_path} is missing, and the machine's past with it: remove"
-                f" {self.path} for a new machine"
+                f"{self.history_path} is missing: remove {self.path} for a new machine"
             ) from None
 
     def _rebuild(self, what: str) -> _Loaded:
@@ -255,7 +248,7 @@ class Store:
         )
 
     def _read_history(self, offset: int, sequence: int) -> tuple[tuple[HistoryLine, ...], int, int]:
-        """The complete lines after an offset, where they end, and the length of a torn rest."""
+        """Return complete lines after `offset`, their end offset and the torn tail's length."""
         with open_to_read(self.history_path) as file:
             if os.fstat(file.fileno()).st_size < offset:
                 raise StoreFailed(
@@ -307,14 +300,14 @@ class Store:
                 remaining=remaining,
             )
             text += encode_line(line)
-        assert machine is not None, "a machine begins with its creation"
+        assert machine is not None, "the first event must create the machine"
         if not events:
             return machine
         try:
             append_durably(self.history_path, text, at=offset)
         except OSError as error:
             raise self._failed("write", error) from None
-        # The change has happened from here on: whoever reads replays what the state lacks.
+        # The change is committed: readers replay whatever the state file lacks.
         state = SavedState(sequence=sequence, history_bytes=offset + len(text), machine=machine)
         try:
             replace_whole(self.path, encode_state(state))
@@ -324,10 +317,9 @@ class Store:
         return machine
 
     def _instant_of(self, machine: Machine | None, event: Event) -> float:
-        """When an event happens: now, but never before the machine's last change.
+        """Return an event's timestamp: now, but never before the last change.
 
-        A host reboot happens at second 0 of the new boot's clock; what the files say of the boot
-        before it is dated at that boot's last change.
+        A host reboot is at second 0. Events for the previous boot use the time of its last change.
         """
         if isinstance(event, Rebooted) and event.is_host_reboot:
             return 0.0

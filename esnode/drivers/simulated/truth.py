@@ -1,9 +1,7 @@
-"""The physical truth of a simulated machine, for whoever checks the agent's claims.
+"""Ground truth of a simulated machine, for checking the agent independently.
 
-A checker must not ask the agent what its caps are; it asks the machine's file. Everything here is
-a pure function of the file's content and an instant, so it can be asked about the past, and about
-a machine whose agent is dead. Instants are seconds of the host's clock since boot, the same for
-all simulated machines of one host.
+Values depend only on the machine's files and a time (host CLOCK_BOOTTIME), so they are available
+for the past and while the agent is down.
 """
 
 import bisect
@@ -27,7 +25,7 @@ from esnode.drivers.simulated.physics import (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuTruth:
-    """What one GPU really does at an instant, whatever its sensors say."""
+    """A GPU's actual state, regardless of its sensors."""
 
     uuid: str
     index: int
@@ -44,14 +42,14 @@ class GpuTruth:
     throttle_reasons: tuple[str, ...]
     energy_joules: float
     performance_ratio: float | None
-    """Throughput relative to unhindered; ``None`` without work."""
+    """Throughput relative to unthrottled; None if idle."""
     faults: tuple[str, ...]
     is_lost: bool
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class MachineTruth:
-    """What the whole machine really does at an instant."""
+    """A machine's actual state at one time."""
 
     at_seconds: float
     boot_number: int
@@ -61,7 +59,7 @@ class MachineTruth:
 
 
 def truth_at(machine: Machine, now_seconds: float) -> MachineTruth:
-    """The truth at an instant not before the machine's last change (before it: at that change)."""
+    """Return the actual state at `now_seconds`, or at the last change if that is later."""
     machine = advance(machine, now_seconds)
     return MachineTruth(
         at_seconds=machine.at_seconds,
@@ -96,15 +94,14 @@ def _gpu_truth(gpu: Gpu, inlet_celsius: float) -> GpuTruth:
 
 
 def caps_in_force_watts(machine: Machine, now_seconds: float) -> dict[str, int]:
-    """The cap that each GPU obeys at an instant not before the machine's last change."""
+    """Return each GPU's enforced cap at a time no earlier than the last change."""
     return {gpu.uuid: gpu.limit_in_force_watts for gpu in advance(machine, now_seconds).gpus}
 
 
 class PhysicalTruth:
-    """The machine at every instant of one boot of its host, from its history.
+    """Reconstructs the machine at any time within one host boot, from `Store.history`.
 
-    `lines` is what `Store.history` gives. Instants before the first change of that boot, or before
-    the machine was built, have no answer.
+    Queries before that boot's first change, or before the machine existed, return None.
     """
 
     def __init__(self, lines: Sequence[HistoryLine], *, host_boot_id: str) -> None:
@@ -120,28 +117,28 @@ class PhysicalTruth:
 
     @property
     def begins_seconds(self) -> float | None:
-        """The first instant with an answer; ``None`` for an empty history."""
+        """The earliest time covered; None for an empty history."""
         return self._instants[0] if self._instants else None
 
     def machine_at(self, seconds: float) -> Machine | None:
-        """The machine at an instant, past or present; of two changes at one instant the later."""
+        """Return the machine at a time, after all changes made at that time."""
         place = bisect.bisect_right(self._instants, seconds) - 1
         return advance(self._machines[place], seconds) if place >= 0 else None
 
     def at(self, seconds: float) -> MachineTruth | None:
-        """The truth at an instant, past or present."""
+        """Return the actual state at a time."""
         machine = self.machine_at(seconds)
         return truth_at(machine, seconds) if machine is not None else None
 
     def caps_in_force_watts(self, seconds: float) -> dict[str, int] | None:
-        """The cap that each GPU obeyed at an instant."""
+        """Return each GPU's enforced cap at a time."""
         machine = self.machine_at(seconds)
         return caps_in_force_watts(machine, seconds) if machine is not None else None
 
     def cap_instants(self, until_seconds: float) -> tuple[float, ...]:
-        """Every instant up to the given one at which some cap in force may have changed.
+        """Return all times up to `until_seconds` at which an enforced cap may have changed.
 
-        Between two of them all caps are constant, so a checker that asks at each has seen all.
+        Caps are constant in between, so checking these times is exhaustive.
         """
         instants: set[float] = set(self._instants)
         for place, machine in enumerate(self._machines):

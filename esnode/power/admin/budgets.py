@@ -1,8 +1,4 @@
-"""Another budget for a rack: what each node's cap becomes, and whether it can be done at all.
-
-Its own file because a budget that is too low stops work, and that is to be seen before it is
-signed. It must not know how a budget is carried out.
-"""
+"""Validates a rack budget change and previews its effect on node caps."""
 
 from collections.abc import Mapping, Sequence
 
@@ -30,15 +26,15 @@ class CapChange:
     node_id: NodeId
     floor_watts: int
     before_watts: int | None
-    """What its shares are worth now, with its floor; None where it has not told."""
+    """Current allocation, including the floor; None if not reported."""
     after_watts: int | None
     minimum_watts: int | None
-    """Below this its work cannot run."""
+    """The lowest cap at which the node's jobs can run."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class BudgetPlan:
-    """A budget, and what it will do."""
+    """A budget change and its effect."""
 
     decree: BudgetSet
     old_watts: int
@@ -48,17 +44,17 @@ class BudgetPlan:
     new_shared_watts: int
     changes: tuple[CapChange, ...]
     parked: tuple[str, ...]
-    """Slots whose work has to stop, since the rest needs more than there is."""
+    """Slots whose jobs must stop because the budget cannot cover every minimum."""
     notes: tuple[str, ...]
 
 
 def find_charter(
     text: str, charters: Mapping[CurrencyId, Charter], racks: Sequence[str]
 ) -> Charter:
-    """The charter of a rack, or of a currency by its whole name.
+    """Look up a power domain by rack name or full domain name.
 
     Raises:
-        CannotOrder: there is none.
+        CannotOrder: the rack is unknown or has no budget.
     """
     currency = CurrencyId(text if ":" in text else f"rack:{text}")
     found = charters.get(currency)
@@ -67,7 +63,7 @@ def find_charter(
     rack = rack_of(currency)
     if rack not in racks:
         known = ", ".join(sorted(racks)) or "none"
-        raise CannotOrder(f"unknown rack {rack}; known are {known}", is_usage=True)
+        raise CannotOrder(f"unknown rack {rack}; known racks: {known}", is_usage=True)
     raise CannotOrder(
         f"{currency} has no budget yet. Create one with `esnode power budget set {rack} WATTS` "
         "or `esnode power genesis --propose`"
@@ -75,7 +71,7 @@ def find_charter(
 
 
 def lowest_budget_watts(charter: Charter) -> int:
-    """The lowest that still pays for every floor."""
+    """Return the lowest budget that covers all floors and the margin."""
     return charter.layout.lowest_budget_watts
 
 
@@ -107,18 +103,19 @@ def plan_budget(
     machines: Sequence[Machine],
     settles: tuple[bytes, ...],
 ) -> BudgetPlan:
-    """The record, and what follows from it.
+    """Build the budget command and preview its effect.
 
     Raises:
-        CannotOrder: it does not even pay for the floors.
+        CannotOrder: the budget is out of range, or an agent is too old to apply it.
     """
     lowest = lowest_budget_watts(charter)
     floors = charter.layout.charged_watts
     if watts < lowest:
         margin = percent_text(charter.layout.charged_margin_ppm / MILLION)
         raise CannotOrder(
-            f"{watts_text(watts)} are too few: floors and static loads of {charter.currency} are "
-            f"{watts_text(floors)}, with {margin} margin at least {watts_text(lowest)}"
+            f"a budget of {watts_text(watts)} is too low: floors and static loads of "
+            f"{charter.currency} total {watts_text(floors)}; with {margin} margin the minimum is "
+            f"{watts_text(lowest)}"
         )
     support = {} if known is None else known.layout_support or {}
     outdated = [
@@ -132,7 +129,7 @@ def plan_budget(
             "from the rack's original slots and margin"
         )
     if watts > WATTS_MAX:
-        raise CannotOrder(f"at most {watts_text(WATTS_MAX)} can be a budget", is_usage=True)
+        raise CannotOrder(f"the budget cannot exceed {watts_text(WATTS_MAX)}", is_usage=True)
     shared = charter.layout.shared_watts(watts)
     changes = cap_changes(charter, shared, known)
     return BudgetPlan(
@@ -151,7 +148,7 @@ def plan_budget(
 def cap_changes(
     charter: Charter, shared_watts: int, known: CurrencyKnown | None
 ) -> tuple[CapChange, ...]:
-    """The cap of each node now, and with another amount of shared watts."""
+    """Return each node's cap now and with a shared pool of `shared_watts`."""
     gone = {node_id for record in charter.retired for node_id in record.out}
     changes = []
     for slot in charter.slots:
@@ -173,7 +170,7 @@ def cap_changes(
 
 
 def _scaled(before: int | None, floor: int, old_shared: int, new_shared: int) -> int | None:
-    """What the same shares are worth in another budget."""
+    """Rescale a cap to a new shared pool, keeping the node's shares."""
     if before is None:
         return None
     if old_shared <= 0:
@@ -184,7 +181,7 @@ def _scaled(before: int | None, floor: int, old_shared: int, new_shared: int) ->
 def parked_slots(
     changes: Sequence[CapChange], shared_watts: int, known: CurrencyKnown | None
 ) -> tuple[str, ...]:
-    """By the rule of the nodes themselves: the lowest class first, then by id."""
+    """Predict which slots park, using the nodes' rule: lowest priority first, then by ID."""
     wants = {}
     for change in changes:
         told = None if known is None else known.slot_of(change.node_id)
@@ -211,22 +208,23 @@ def _notes(
     notes = oversized_notes(watts, charter.slots, machines)
     if not charter.version.is_unanimous and settles:
         notes.append(
-            f"the log of operators forks; until now the lowest of its budgets holds, "
-            f"{watts_text(charter.budget_watts)}, and this one settles it"
+            "the operator log has conflicting budgets; the lowest, "
+            f"{watts_text(charter.budget_watts)}, applies until this change resolves the conflict"
         )
     if watts == charter.budget_watts and not settles:
-        notes.append("this is the budget already; the record changes nothing")
+        notes.append("the budget already has this value; nothing changes")
     silent = [one for one in machines if _is_silent(one, changes)]
     if silent and watts < charter.budget_watts:
         names = ", ".join(one.name for one in silent)
         notes.append(
-            f"{names}: silent, and may still be at the old caps; the others lower further for them"
+            f"{names}: not reporting and may still use the old caps; the other nodes lower theirs "
+            "to compensate"
         )
     untold = [change.slot for change in changes if change.before_watts is None]
     if untold:
-        notes.append(f"not known here: what {', '.join(untold)} hold now")
+        notes.append(f"current allocation unknown for {', '.join(untold)}")
     if changes and all(change.minimum_watts is None for change in changes):
-        notes.append("not known here: below which caps the work of each node cannot run")
+        notes.append("the minimum cap that each node's jobs need is unknown")
     return notes
 
 

@@ -1,8 +1,4 @@
-"""Why a node's cap is what it is, in sentences, out of the power document.
-
-Its own file because the same facts are a table elsewhere, and here they are reasons. Only what the
-document says is said: of other nodes than the asked one less is known. It must not know terminals.
-"""
+"""Explains a node's power cap in sentences, using only the power status document."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -14,39 +10,41 @@ from esnode.power.admin.quantities import percent_text, watts_text
 PREFIX_DIGITS_MIN = 6
 CLASS_WORDS = ("first", "second", "third", "last")
 UNGOVERNED = (
-    "{rack} has no power budget: nothing caps {node}. `esnode power budget set {rack} WATTS` "
+    "{rack} has no power budget, so {node} is not capped. `esnode power budget set {rack} WATTS` "
     "creates one."
 )
 OUT_OF_SLOTS = (
-    "{node} stands in no slot of its rack's budget. Until it does, it is parked at its lowest cap "
-    "and may run no work: `esnode power join {node} --slot SLOT`."
+    "{node} is not included in its rack's power budget, so it is parked at its lowest cap and "
+    "cannot run jobs. Add it with `esnode power join {node} --slot SLOT`."
 )
 STATE_SENTENCES = {
-    "static": "It is charged at its maximum: nothing enforces a cap there, and it never trades.",
-    "off": "An operator has signed that its machine is off: it may draw nothing.",
-    "missing": "Nothing is known to hold it below a cap, so the rack counts as unprotected.",
+    "static": "Static load: the node is charged at its maximum, is not capped and does not "
+    "trade power.",
+    "off": "An operator declared the node powered off; it must not draw power.",
+    "missing": "The node is not known to enforce a cap, so the rack budget is NOT enforced.",
     "silent": (
-        "It is silent. Its hardware goes on holding the cap that it had, and its watts stay "
-        "reserved for it, until it answers or an operator retires it."
+        "The node is not reporting. Its hardware keeps the last cap, and its allocation stays "
+        "reserved until it reports or an operator retires it."
     ),
     "unread": (
-        "What cap its hardware holds cannot be read now. It goes on holding the one that it had, "
-        "and no work is started there until it answers."
+        "The node's cap cannot be read. Its hardware keeps the last cap, and no jobs start until "
+        "the devices respond."
     ),
-    "refusing": "Its hardware does not take a lower cap; the others plan around what it holds.",
+    "refusing": "The hardware rejects a lower cap; the other nodes allow for its current cap.",
     "quarantined": (
-        "Its ledger contradicts what others remember, so it holds no watts above its floor until "
-        "it is retired under this identity and joins under a new one."
+        "The node's ledger conflicts with its peers' records. It is limited to its floor until "
+        "it is retired and rejoins with a new identity."
     ),
-    "closing": "It has said its last word in this epoch: nothing moves until the next one begins.",
+    "closing": "The node has closed this epoch; its allocation is frozen until the next one "
+    "begins.",
 }
 
 
 def explain(document: Document, text: str) -> list[str]:
-    """One sentence or two for each constraint that holds the node, then its own hardware.
+    """Explain the node's cap per power domain, then its hardware state if it is local.
 
     Raises:
-        CannotOrder: nobody of this name is known there.
+        CannotOrder: the node is unknown.
     """
     own, rack = str(document["node"]), str(document["rack"])
     is_own = text == own
@@ -61,8 +59,8 @@ def explain(document: Document, text: str) -> list[str]:
             {str(slot["node"]) for one in document["currencies"] for slot in one["slots"]
              if slot.get("node")}
         )  # fmt: skip
-        hint = f"known are {', '.join(known)}" if known else "no node of this rack has a budget"
-        raise CannotOrder(f"no slot of rack {rack} is {text}'s; {hint}", is_usage=True)
+        hint = f"known nodes: {', '.join(known)}" if known else "no node of this rack has a budget"
+        raise CannotOrder(f"{text} has no slot in rack {rack}; {hint}", is_usage=True)
     if not sentences:
         words = OUT_OF_SLOTS if document["currencies"] else UNGOVERNED
         sentences.append(words.format(node=own, rack=rack))
@@ -79,7 +77,7 @@ def _find_slot(one: Mapping[str, Any], text: str) -> Mapping[str, Any] | None:
 
 
 def _in_currency(one: Mapping[str, Any], slot: Mapping[str, Any], name: str) -> list[str]:
-    """What one constraint gives to a node."""
+    """Explain the node's allocation in one power domain."""
     currency, state = one["currency"], str(slot["state"])
     floor, share = whole_of(slot, "floor_watts"), whole_of(slot, "share_watts")
     shared = whole_of(one, "shared_watts")
@@ -92,19 +90,19 @@ def _in_currency(one: Mapping[str, Any], slot: Mapping[str, Any], name: str) -> 
         sentences.append(_wish(share, demand, priority))
     if slot.get("is_behind") is True:
         sentences.append(
-            f"It still keeps an older budget than the one of record {one.get('version')}; until it "
-            "follows, the others hold themselves lower by its part of the difference."
+            f"The node has not applied budget version {one.get('version')} yet; until it does, "
+            "the other nodes lower their caps to compensate."
         )
     if one.get("closing"):
         absent = ", ".join(str(absent) for absent in find(one, "closing", "absent") or ())
         sentences.append(
-            f"Nothing is traded in {currency} now: a retirement is closing its epoch"
-            + (f", and waits for the word of {absent}." if absent else ".")
+            f"Power trading in {currency} is paused while a node is retired"
+            + (f"; waiting for acknowledgement from {absent}." if absent else ".")
         )
     if one.get("is_unanimous") is False:
         sentences.append(
-            "The operators' log forks, so the lowest of its budgets holds until `esnode power "
-            "budget set` settles it."
+            "The operator log has conflicting budgets. The lowest applies until you run `esnode "
+            "power budget set`."
         )
     return sentences
 
@@ -115,34 +113,33 @@ def _worth(
     if floor is None or share is None:
         charged = "an unknown floor" if floor is None else f"a floor of {watts_text(floor)}"
         return (
-            f"{name} stands in slot {slot} of {currency} with {charged}; what it holds above it "
-            "is not known here."
+            f"{name} is in slot {slot} of {currency} with {charged}; its allocation above the "
+            "floor is unknown."
         )
     above = max(0, share - floor)
-    part = "" if not shared else f", {percent_text(above / shared)} of what the nodes share out"
+    part = "" if not shared else f" ({percent_text(above / shared)} of the pool)"
     return (
-        f"{name} may draw {watts_text(share)} by {currency}: {watts_text(floor)} are the floor of "
-        f"slot {slot}, charged always, and {watts_text(above)} are its shares{part}."
+        f"{name} is allocated {watts_text(share)} in {currency}: the {watts_text(floor)} floor of "
+        f"slot {slot} plus {watts_text(above)} of shared power{part}."
     )
 
 
 def _wish(share: int, demand: int, priority: int | None) -> str:
-    """Whether it has enough."""
+    """Compare the node's demand with its allocation."""
     known = priority is not None and 0 <= priority < len(CLASS_WORDS)
-    words = f"in the {CLASS_WORDS[priority or 0]} of four classes" if known else "of unknown class"
+    words = f"Power priority {priority} (0 is highest)" if known else "Power priority unknown"
     if demand > share:
         return (
-            f"Its work would use {watts_text(demand)}, {watts_text(demand - share)} more than it "
-            f"holds; {words} it gets more when others need less."
+            f"Power-capped: demand {watts_text(demand)}, allocation {watts_text(share)} "
+            f"({watts_text(demand - share)} short). {words}."
         )
     return (
-        f"Its work would use {watts_text(demand)}, so it has enough; what it does not use goes to "
-        f"whoever is short ({words})."
+        f"Demand of {watts_text(demand)} is met; unused power is available to other nodes. {words}."
     )
 
 
 def _own(document: Document, name: str) -> list[str]:
-    """What the asked node knows of its own hardware."""
+    """Explain the queried node's hardware state."""
     cap, state = document.get("cap") or {}, str(document["state"])
     in_force, wanted = whole_of(cap, "in_force_watts"), whole_of(cap, "wanted_watts")
     sentences = []
@@ -152,37 +149,37 @@ def _own(document: Document, name: str) -> list[str]:
     if in_force is not None:
         settled = "has settled" if cap.get("is_settled") is True else "has not settled yet"
         if cap.get("bound_source") == "measured":
-            settled += ", and what its devices draw agrees"
+            settled += " (confirmed by measured draw)"
         elif cap.get("bound_source") == "modelled":
-            settled += ", by its settle time: no draw that was read since says so"
-        sentences.append(f"In its hardware {watts_text(in_force)} are in force; that {settled}.")
+            settled += " (based on the settle time, not on measured draw)"
+        sentences.append(f"The hardware enforces {watts_text(in_force)}; the cap {settled}.")
     if wanted is not None and cap.get("reason"):
-        sentences.append(f"What binds it is: {cap['reason']} ({watts_text(wanted)}).")
+        sentences.append(f"Limiting factor: {cap['reason']} ({watts_text(wanted)}).")
     draw = number_of(cap, "draw_watts")
     if draw is not None and in_force:
         source = cap.get("draw_source") or "unknown source"
         sentences.append(
-            f"It draws {watts_text(round(draw))}, {percent_text(draw / in_force)} of its cap "
-            f"(by {source})."
+            f"The node draws {watts_text(round(draw))}, {percent_text(draw / in_force)} of its "
+            f"cap (from {source})."
         )
     for key, words in (
-        ("cover_watts", "are given up while nodes have not confirmed a lower budget"),
-        ("throttle_watts", "are given up because the rack was measured to draw too much"),
+        ("cover_watts", "is withheld until all nodes confirm the lower budget"),
+        ("throttle_watts", "is withheld by the rack's emergency throttle"),
     ):
         if watts := whole_of(cap, key):
             sentences.append(f"{watts_text(watts)} {words}.")
     lowest = whole_of(cap, "lowest_watts")
     if lowest is not None and wanted is not None and wanted < lowest:
         sentences.append(
-            f"Its machine cannot be held below {watts_text(lowest)}: the floor of its slot is too "
-            "low, or it is parked."
+            f"The node cannot be capped below {watts_text(lowest)}: its slot's floor is too low, "
+            "or it is parked."
         )
     if cap.get("is_refusing") is True:
-        sentences.append("Its hardware does not take a lower cap; `esnode power status --gpus`.")
+        sentences.append("The hardware rejects a lower cap; see `esnode power status --gpus`.")
     if not document["gate"]["is_open"]:
-        sentences.append(f"No work may start on it: {document['gate']['reason']}.")
+        sentences.append(f"No jobs can start on the node: {document['gate']['reason']}.")
     return sentences
 
 
 def _of_others(asked: str) -> list[str]:
-    return [f"This is what {asked} knows; the node itself tells more: ask it with --agent URL."]
+    return [f"Reported by {asked}. For hardware details, query the node itself with --agent URL."]

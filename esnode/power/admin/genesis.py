@@ -1,8 +1,4 @@
-"""From a wish to a genesis: nodes looked up, shares counted out, everything checked.
-
-Its own file because this record is signed once and cannot be taken back. It must not know files or
-terminals.
-"""
+"""Validates a rack specification and builds its genesis record, which is irrevocable."""
 
 import math
 from collections.abc import Mapping, Sequence
@@ -33,7 +29,7 @@ from esnode.power.admin.quantities import percent_text, watts_text
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class FoundedSlot:
-    """One line of what a genesis will do."""
+    """Preview of one slot's initial allocation."""
 
     slot: str
     machine: Machine | None
@@ -46,26 +42,26 @@ class FoundedSlot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Founding:
-    """A genesis, and what it will do."""
+    """A genesis record and its effect."""
 
     founded: Founded
     slots: tuple[FoundedSlot, ...]
     notes: tuple[str, ...]
-    """What an operator should know before saying yes."""
+    """Warnings to show before confirmation."""
 
     @property
     def floors_watts(self) -> int:
-        """Charged always."""
+        """Sum of floors and static loads."""
         return sum(slot.floor_watts for slot in self.founded.slots)
 
     @property
     def shared_watts(self) -> int:
-        """What nodes hold and trade."""
+        """The pool that nodes trade."""
         return dynamic_watts(self.founded, self.founded.budget_watts)
 
     @property
     def margin_watts(self) -> int:
-        """Nobody's."""
+        """The unallocated safety margin."""
         return self.founded.budget_watts - self.floors_watts - self.shared_watts
 
     @property
@@ -80,10 +76,10 @@ class Founding:
 def plan_genesis(
     wish: Wish, machines: Sequence[Machine], charters: Mapping[CurrencyId, Charter]
 ) -> Founding:
-    """The record, and what follows from it.
+    """Build the genesis record and preview its effect.
 
     Raises:
-        CannotOrder: it does not add up, or the rack is founded already.
+        CannotOrder: the specification is invalid, or the rack already has a budget.
     """
     currency = CurrencyId(wish.currency)
     racks = tuple(dict.fromkeys(one.rack for one in machines))
@@ -119,11 +115,7 @@ def plan_genesis(
 def check_new(
     currency: CurrencyId, charters: Mapping[CurrencyId, Charter], racks: Sequence[str]
 ) -> None:
-    """Whether it can be founded at all.
-
-    Raises:
-        CannotOrder: it has been, or nobody knows its rack.
-    """
+    """Raise `CannotOrder` if the power domain already exists or its rack is unknown."""
     if currency in charters:
         budget = watts_text(charters[currency].budget_watts)
         raise CannotOrder(
@@ -132,13 +124,13 @@ def check_new(
         )
     if currency.startswith("rack:") and rack_of(currency) not in racks:
         known = ", ".join(sorted(racks)) or "none"
-        raise CannotOrder(f"unknown rack {rack_of(currency)}; known are {known}", is_usage=True)
+        raise CannotOrder(f"unknown rack {rack_of(currency)}; known racks: {known}", is_usage=True)
 
 
 def _look_up(
     wish: Wish, machines: Sequence[Machine], racks: Sequence[str], lines: list[str]
 ) -> dict[str, Machine]:
-    """Who stands in which slot."""
+    """Resolve each slot's node, appending errors to `lines`."""
     standing: dict[str, Machine] = {}
     slot_of: dict[NodeId, str] = {}
     for slot in wish.slots:
@@ -152,10 +144,13 @@ def _look_up(
         wrong_rack = check_rack(machine, CurrencyId(wish.currency), racks)
         lines += [f"slot {slot.name}: {line}" for line in wrong_rack]
         if machine.state not in RETURNING:
-            lines.append(f"slot {slot.name}: {machine.name} is {machine.state}, no member any more")
+            lines.append(
+                f"slot {slot.name}: {machine.name} is no longer a cluster member ({machine.state})"
+            )
         if machine.node_id in slot_of:
             lines.append(
-                f"{machine.name} stands in two slots: {slot_of[machine.node_id]} and {slot.name}"
+                f"{machine.name} is assigned to two slots: {slot_of[machine.node_id]} and "
+                f"{slot.name}"
             )
         slot_of[machine.node_id] = slot.name
         standing[slot.name] = machine
@@ -169,22 +164,22 @@ def _share_problems(slots: Sequence[WishedSlot]) -> list[str]:
             slot.is_static or slot.node is None
         ):
             what = "a static load" if slot.is_static else "an empty slot"
-            lines.append(f"slot {slot.name}: {what} holds no shares; leave weight and share out")
+            lines.append(f"slot {slot.name}: {what} holds no shares; remove weight and share")
     holders = [slot for slot in slots if slot.node is not None and not slot.is_static]
     if not holders:
-        lines.append("no node holds shares: name the node of at least one slot")
+        lines.append("no node holds shares: assign a node to at least one slot")
     with_share = [slot for slot in holders if slot.share_ratio is not None]
     if with_share and any(slot.weight is not None for slot in holders):
-        lines.append("shares are given by weight or as parts of the whole, not both")
+        lines.append("use either weight or share, not both")
     elif with_share and len(with_share) < len(holders):
         names = ", ".join(slot.name for slot in holders if slot.share_ratio is None)
-        lines.append(f"where one slot has a share, each node needs one: {names} has none")
+        lines.append(f"share must be set for every node or for none; missing in {names}")
     elif with_share:
         total = sum((slot.share_ratio or Fraction(0) for slot in holders), Fraction(0))
         if total != 1:
             lines.append(
-                f"shares add up to {float(total) * 100:.10g} %, not to 100 %; weights need not add "
-                "up"
+                f"shares add up to {float(total) * 100:.10g} %, not to 100 %; correct them or use "
+                "weights"
             )
     return lines
 
@@ -204,7 +199,7 @@ def _floor_problems(wish: Wish) -> list[str]:
 def _count_out(
     holders: Sequence[WishedSlot], standing: Mapping[str, Machine]
 ) -> tuple[tuple[NodeId, int], ...]:
-    """All shares, to the last one."""
+    """Divide exactly `SHARES_TOTAL` among the nodes."""
     if any(slot.share_ratio is not None for slot in holders):
         ratios = [slot.share_ratio or Fraction(0) for slot in holders]
         whole = math.lcm(*(ratio.denominator for ratio in ratios))
@@ -224,8 +219,8 @@ def _check_decree(founded: Founded) -> None:
         raise CannotOrder(str(error)) from None
     if len(body) > BODY_BYTES_MAX:
         raise CannotOrder(
-            f"a genesis has at most {BODY_BYTES_MAX} bytes, and this one has {len(body)}: shorter "
-            "names of slots, or fewer slots"
+            f"the genesis record has {len(body)} bytes, over the limit of {BODY_BYTES_MAX}; use "
+            "shorter slot names or fewer slots"
         )
 
 
@@ -256,12 +251,13 @@ def _notes(founded: Founded, slots: Sequence[FoundedSlot], of_rack: Sequence[Mac
     left_out = [one.name for one in of_rack if one.node_id not in named and one.state in RETURNING]
     if left_out:
         notes.append(
-            f"{', '.join(left_out)}: of this rack and in no slot; parked at the lowest cap until "
-            "`esnode power join`"
+            f"{', '.join(left_out)}: in this rack but assigned no slot; parked at the lowest cap "
+            "until `esnode power join`"
         )
     silent = [slot for slot in slots if slot.machine is not None and not slot.machine.is_heard]
     notes += [
-        f"{slot.machine.name} does not answer: the rack is unprotected until it enforces its cap"
+        f"{slot.machine.name} is not reporting: the rack is unprotected until the node enforces "
+        "its cap"
         for slot in silent
         if slot.machine is not None
     ]
@@ -271,15 +267,15 @@ def _notes(founded: Founded, slots: Sequence[FoundedSlot], of_rack: Sequence[Mac
             continue
         if slot.first_cap_watts is not None and draw > slot.first_cap_watts:
             notes.append(
-                f"{slot.machine.name} draws {watts_text(round(draw))} now and is lowered at once; "
-                "trading gives it what others do not use"
+                f"{slot.machine.name} draws {watts_text(round(draw))} now and will be capped "
+                "immediately; it can then obtain power that other nodes do not use"
             )
         elif slot.is_static and draw > slot.floor_watts:
             notes.append(
-                f"{slot.machine.name} draws {watts_text(round(draw))} now, more than the "
-                f"{watts_text(slot.floor_watts)} that are charged for it"
+                f"{slot.machine.name} draws {watts_text(round(draw))} now, more than its static "
+                f"load of {watts_text(slot.floor_watts)}"
             )
     empty = [slot.slot for slot in slots if slot.machine is None and not slot.is_static]
     if empty:
-        notes.append(f"empty, and charged all the same: {', '.join(empty)}")
+        notes.append(f"empty slots are still charged their floor: {', '.join(empty)}")
     return notes

@@ -1,9 +1,4 @@
-"""The file in which an operator writes down a rack: its budget, its slots, who stands where.
-
-Its own file because it is a contract with people: every mistake is named with the slot in which it
-stands, and a key that nobody knows is a mistake. The text is TOML or YAML by name; both become the
-same mapping before they come here. It must not know which nodes exist.
-"""
+"""Validates a rack specification loaded from TOML or YAML. Unknown keys are errors."""
 
 import difflib
 from collections.abc import Callable, Mapping
@@ -22,16 +17,16 @@ SLOT_KEYS = ("slot", "node", "floor", "static", "watts", "weight", "share")
 NAME_PATHS = ("rack", "currency", "slots.slot", "slots.node")
 """Fields that are text even if they look like a number or a boolean in YAML."""
 MARGIN_PPM_DEFAULT = 30_000
-"""Source: the error that node meters commonly have, 3 %."""
+"""3%, the typical error of node power meters."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WishedSlot:
-    """One position of the rack as the operator wrote it."""
+    """One slot of a rack specification."""
 
     name: str
     node: str | None = None
-    """A name or an id; None for an empty slot and for a load without an agent."""
+    """Node name or ID; None for an empty slot or a load without an agent."""
     floor_watts: int
     is_static: bool = False
     weight: int | None = None
@@ -40,7 +35,7 @@ class WishedSlot:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wish:
-    """A rack as the operator wants it to be founded."""
+    """A rack specification: budget, margin and slots."""
 
     currency: str
     budget_watts: int
@@ -49,10 +44,10 @@ class Wish:
 
 
 def read_wish(document: Mapping[str, object]) -> Wish:
-    """The wish that a file holds.
+    """Parse a rack specification.
 
     Raises:
-        CannotOrder: with one line for each mistake.
+        CannotOrder: with one line per error.
     """
     reading = _Reading()
     reading.check_keys("the file", document, RACK_KEYS)
@@ -65,17 +60,17 @@ def read_wish(document: Mapping[str, object]) -> Wish:
 
 
 class _Reading:
-    """One pass over a file: what it says, and all that is wrong with it."""
+    """Parses fields and collects all errors."""
 
     def __init__(self) -> None:
         self.lines: list[str] = []
 
     def check_keys(self, where: str, found: Mapping[str, object], known: tuple[str, ...]) -> None:
-        """A misspelt key would else be a missing one."""
+        """Report unknown keys, with spelling suggestions."""
         for key in found:
             if key not in known and len(self.lines) <= ERRORS_MAX:
                 near = difflib.get_close_matches(str(key).lower(), known, n=1)
-                hint = f"did you mean {near[0]}?" if near else f"known are {', '.join(known)}"
+                hint = f"did you mean {near[0]}?" if near else f"valid keys: {', '.join(known)}"
                 self.lines.append(f"{where}: unknown key {shortened(str(key))!r}; {hint}")
 
     def currency(self, document: Mapping[str, object]) -> str:
@@ -83,11 +78,11 @@ class _Reading:
         if isinstance(currency, str) and currency.partition(":")[2]:
             return fold_currency(currency)
         if currency is not None:
-            self.lines.append('currency: write what and where, e.g. "feed-a:r01"')
+            self.lines.append('currency: expected KIND:NAME, e.g. "feed-a:r01"')
         elif rack not in (None, ""):
             return f"rack:{self.name('rack', rack, parse_rack)}"
         else:
-            self.lines.append('rack: which one? e.g. rack = "r01"')
+            self.lines.append('rack: required, e.g. rack = "r01"')
         return ""
 
     def name(self, where: str, value: object, validate: Callable[[str], str]) -> str:
@@ -99,7 +94,7 @@ class _Reading:
 
     def watts(self, where: str, value: object) -> int:
         if value is None:
-            self.lines.append(f"{where}: how many watts?")
+            self.lines.append(f"{where}: a value in watts is required")
             return 0
         try:
             return read_watts(value)
@@ -116,19 +111,21 @@ class _Reading:
             self.lines.append(f"margin {bad}")
             return 0
         if part > Fraction(1, 2):
-            self.lines.append(f"margin is {value!r}; at most half of the budget")
+            self.lines.append(f"margin is {value!r}; the maximum is 50 %")
         return int(part * MILLION)
 
     def slots(self, value: object) -> tuple[WishedSlot, ...]:
         if not isinstance(value, list) or not value:
-            self.lines.append("slots: none is listed; each position of the rack is one [[slots]]")
+            self.lines.append("slots: required; add a [[slots]] table for each rack position")
             return ()
         read = []
         for number, one in enumerate(value, start=1):
             if isinstance(one, Mapping):
                 read.append(self.slot(number, one))
             else:
-                self.lines.append(f"slot {number}: not a table of {', '.join(SLOT_KEYS)}")
+                self.lines.append(
+                    f"slot {number}: expected a table with keys {', '.join(SLOT_KEYS)}"
+                )
         return tuple(read)
 
     def slot(self, number: int, one: Mapping[str, object]) -> WishedSlot:
@@ -139,12 +136,12 @@ class _Reading:
         where = f"slot {shortened(name)}" if is_named else f"slot number {number}"
         if not is_named or not 0 < len(name) <= NAME_CHARACTERS_MAX:
             wanted = f"of at most {NAME_CHARACTERS_MAX} characters"
-            self.lines.append(f'{where}: it needs a name {wanted}, e.g. slot = "u07"')
+            self.lines.append(f'{where}: needs a name {wanted}, e.g. slot = "u07"')
         self.check_keys(where, one, SLOT_KEYS)
         node = one.get("node")
         is_static = one.get("static", False)
         if not isinstance(is_static, bool):
-            self.lines.append(f"{where}: static is true or false")
+            self.lines.append(f"{where}: static must be true or false")
         return WishedSlot(
             name=name,
             node=None if node in (None, "") else self.name(f"{where}: node", node, parse_node_name),
@@ -155,26 +152,23 @@ class _Reading:
         )
 
     def charge(self, where: str, one: Mapping[str, object], *, is_static: bool) -> int:
-        """What is always charged for the slot."""
+        """Return the slot's floor or static load."""
         floor, watts = one.get("floor"), one.get("watts")
         if is_static:
             if watts is None:
                 self.lines.append(
-                    f"{where}: a static load needs watts: all that it can ever draw"
+                    f"{where}: a static load needs watts, its maximum draw"
                     + (" (not a floor)" if floor is not None else "")
                 )
                 return 0
             if floor is not None:
-                self.lines.append(f"{where}: a static load has watts and no floor")
+                self.lines.append(f"{where}: a static load cannot have a floor; set only watts")
             return self.watts(f"{where}: watts", watts)
         if watts is not None:
-            self.lines.append(
-                f"{where}: watts are those of a static load (static = true); a node has a floor"
-            )
+            self.lines.append(f"{where}: watts requires static = true; for a node, set floor")
         elif floor is None:
             self.lines.append(
-                f"{where}: it needs a floor: what its machine draws without work at its lowest "
-                "limits"
+                f"{where}: needs a floor, the node's idle draw at its lowest power limits"
             )
         return 0 if floor is None else self.watts(f"{where}: floor", floor)
 

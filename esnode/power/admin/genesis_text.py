@@ -1,8 +1,4 @@
-"""A proposed rack as a TOML file with the reason for each figure, for an operator to edit.
-
-Its own file because what it writes is read again by `genesis_file`, by people first. It must not
-know where the proposal came from.
-"""
+"""Renders a proposed rack specification as commented TOML for an operator to edit."""
 
 from fractions import Fraction
 
@@ -11,7 +7,7 @@ from esnode.power.admin.proposal import Proposal
 from esnode.power.admin.quantities import percent_text
 
 HEAD = """\
-# The power of one rack: edit this, then `esnode power genesis --file THIS_FILE`.
+# Rack power budget. Edit this file, then run `esnode power genesis --file THIS_FILE`.
 # Change the rack later with `esnode power budget set`, `slot`, `margin` and `join`.
 """
 TAIL = """\
@@ -21,7 +17,7 @@ TAIL = """\
 # static = true
 # watts = 400
 #
-# Shares are equal unless slots have a weight (weight = 2) or a part of the whole (share = "25 %").
+# Shares are equal unless slots have a weight (weight = 2) or a percentage (share = "25 %").
 """
 
 
@@ -34,7 +30,7 @@ SPARE = """\
 
 
 def write_proposal(proposal: Proposal) -> str:
-    """The file."""
+    """Return the TOML text."""
     wish = proposal.wish
     rack = wish.currency.partition(":")[2]
     margin = percent_text(Fraction(wish.margin_ppm, MILLION))
@@ -42,10 +38,10 @@ def write_proposal(proposal: Proposal) -> str:
         HEAD,
         f'rack = "{rack}"\n'
         f"budget = {wish.budget_watts}  # watts; {proposal.budget_reason}\n"
-        f'margin = "{margin}"  # nobody is given it: the error of the meters\n',
+        f'margin = "{margin}"  # unallocated reserve for meter error\n',
     ]
     for one in proposal.slots:
-        maximum = "" if one.maximum_watts is None else f"; at most it draws {one.maximum_watts} W"
+        maximum = "" if one.maximum_watts is None else f"; maximum draw {one.maximum_watts} W"
         blocks.append(
             "[[slots]]\n"
             f'slot = "{one.slot.name}"\n'

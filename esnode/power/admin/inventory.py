@@ -1,7 +1,6 @@
-"""What an agent knows of machines and slots, out of the documents that it serves.
+"""Parses nodes and slots from an agent's status documents.
 
-Its own file because orders are judged by it, and a document of another version may lack anything:
-what is not there is None, and whoever needs it says so. It must not know how documents are fetched.
+Optional fields that another agent version omits become None.
 """
 
 from collections.abc import Mapping, Sequence
@@ -14,14 +13,14 @@ from cluster.rack.units import CurrencyId, Epoch
 
 Document = Mapping[str, Any]
 HERE = ("alive", "degraded", "suspect")
-"""States of members that have been heard lately."""
+"""States of members that reported recently."""
 RETURNING = (*HERE, "failed")
 """States of members that belong to the cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Machine:
-    """One node of the cluster, as the agent that was asked knows it."""
+    """A cluster node as seen by the queried agent."""
 
     node_id: NodeId
     name: str
@@ -33,16 +32,16 @@ class Machine:
     is_draw_estimated: bool = False
     gpu_draw_watts: float | None = None
     gpu_limit_watts: float | None = None
-    """What the limits of its GPUs could be raised to."""
+    """Sum of the GPUs' maximum power limits."""
     gpu_count: int | None = None
     lowest_watts: float | None = None
-    """What its own agent says that it can be held to."""
+    """Lowest enforceable cap, as reported by the node."""
     highest_watts: float | None = None
-    """What its own agent says that it can draw at most."""
+    """Maximum draw, as reported by the node."""
 
     @property
     def is_heard(self) -> bool:
-        """Whether it says something."""
+        """Whether the node reported recently."""
         return self.state in HERE
 
 
@@ -57,7 +56,7 @@ class SlotKnown:
     share_watts: int | None = None
     cap_watts: int | None = None
     minimum_watts: int | None = None
-    """The lowest cap under which its work can run; with the floor."""
+    """Lowest cap at which the node's jobs can run, including the floor."""
     priority: int | None = None
     version: int | None = None
     epoch: Epoch | None = None
@@ -67,28 +66,28 @@ class SlotKnown:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CurrencyKnown:
-    """One currency of the power document."""
+    """One power domain of the power document."""
 
     currency: CurrencyId
     epoch: Epoch | None
     version: int | None
     slots: tuple[SlotKnown, ...]
     absent: tuple[str, ...] = ()
-    """Whose last word an open retirement waits for."""
+    """Nodes whose closing statement a pending retirement still needs."""
     layout_support: Mapping[NodeId, bool] | None = None
     """For each reporting node: whether its agent supports changes to slots and margin. None if
     the queried agent is itself too old."""
 
     def slot_of(self, node_id: NodeId) -> SlotKnown | None:
-        """Where a node stands."""
+        """Return the node's slot, if any."""
         return next((one for one in self.slots if one.node_id == node_id), None)
 
 
 def read_machines(cluster: Document) -> tuple[Machine, ...]:
-    """The nodes of a cluster document.
+    """Parse the nodes of a cluster document.
 
     Raises:
-        KeyError, TypeError, AttributeError, Malformed: it is of another version.
+        KeyError, TypeError, AttributeError, Malformed: the document is incompatible.
     """
     return tuple(
         Machine(
@@ -111,10 +110,10 @@ def read_machines(cluster: Document) -> tuple[Machine, ...]:
 
 
 def read_currencies(power: Document) -> tuple[CurrencyKnown, ...]:
-    """The currencies of a power document.
+    """Parse the power domains of a power document.
 
     Raises:
-        KeyError, TypeError, AttributeError: it is of another version.
+        KeyError, TypeError, AttributeError: the document is incompatible.
     """
     return tuple(
         CurrencyKnown(
@@ -130,12 +129,12 @@ def read_currencies(power: Document) -> tuple[CurrencyKnown, ...]:
 
 
 def currency_of(known: Sequence[CurrencyKnown], currency: CurrencyId) -> CurrencyKnown | None:
-    """The one of this name."""
+    """Return the power domain with this name, if any."""
     return next((one for one in known if one.currency == currency), None)
 
 
 def is_outside(power: Document) -> bool:
-    """Whether the asked node is held down for standing in no slot of its rack's budget."""
+    """Whether the queried node is parked because it has no slot."""
     return power["state"] == "parked" and not any(
         slot.get("node") == power["node"] for one in power["currencies"] for slot in one["slots"]
     )
@@ -163,7 +162,7 @@ def _slot(one: Document) -> SlotKnown:
 
 
 def find(document: object, *path: str) -> Any:
-    """A value deep in a document; None where it is not."""
+    """Return the nested value at `path`, or None."""
     for name in path:
         if not isinstance(document, Mapping):
             return None
@@ -172,7 +171,7 @@ def find(document: object, *path: str) -> Any:
 
 
 def number_of(document: object, *path: str) -> float | None:
-    """A number deep in a document; None where there is none."""
+    """Return the nested number at `path`, or None."""
     value = find(document, *path)
     if isinstance(value, bool) or not isinstance(value, int | float):
         return None
@@ -180,7 +179,7 @@ def number_of(document: object, *path: str) -> float | None:
 
 
 def whole_of(document: object, *path: str) -> int | None:
-    """A whole number deep in a document; None where there is none."""
+    """Return the nested integer at `path`, or None."""
     value = find(document, *path)
     return value if isinstance(value, int) and not isinstance(value, bool) else None
 

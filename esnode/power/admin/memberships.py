@@ -1,8 +1,7 @@
-"""A node comes into a rack's ledger, or goes: joins and retirements, and why they are refused.
+"""Validates adding nodes to a rack's power budget and retiring them.
 
-Its own file because a retirement gives a dead node's watts to the others: signed for a machine that
-still draws them, it breaks the promise. So what contradicts the operator's word is looked for here,
-and told. It must not know how the machines are heard.
+Retirement redistributes a node's allocation. The budget would be exceeded if that node still drew
+power, so retirement is rejected while the node is reporting.
 """
 
 from collections.abc import Sequence
@@ -20,12 +19,12 @@ from esnode.power.admin.layout_changes import check_no_pending_change, support_p
 from esnode.power.admin.node_lookup import check_rack
 
 FRESH_SECONDS = 10.0
-"""Rows come each second; an older one says nothing of now."""
+"""Ledger rows arrive every second; older rows are stale."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Newcomer:
-    """A machine that is to come into a slot."""
+    """A joining node and its slot."""
 
     machine: Machine
     slot: str
@@ -33,15 +32,15 @@ class Newcomer:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RetirePlan:
-    """A retirement, and what it will do."""
+    """A retirement record and its effect."""
 
     decree: Retired
     gone: tuple[str, ...]
-    """All that go by this record, by name."""
+    """Names of the retired nodes."""
     signers: tuple[str, ...]
-    """Whose last word it takes."""
+    """Nodes whose closing statement is required."""
     absent: tuple[str, ...]
-    """Those of them that were not heard lately, and since when."""
+    """Signers that are not reporting, with the time since their last report."""
     notes: tuple[str, ...]
 
 
@@ -53,10 +52,10 @@ def plan_join(
     machines: Sequence[Machine],
     creates_slot: bool = False,
 ) -> Joined:
-    """The record that lets one more node in.
+    """Build the record that adds a node to the budget.
 
     Raises:
-        CannotOrder: it would be ignored, or takes a place that somebody has.
+        CannotOrder: the record would be ignored, or the slot is occupied.
     """
     epoch = _epoch_of(charter, known)
     check_none(
@@ -66,10 +65,10 @@ def plan_join(
     )
     _check_layout(charter, newcomer, known)
     if charter.closings_of(epoch):
-        absent = ", ".join(known.absent) or "nobody that is known here"
+        absent = ", ".join(known.absent) or "unknown nodes"
         raise CannotOrder(
-            f"a retirement is under way in {charter.currency} (it waits for {absent}): join when "
-            "it is through, or bring the node in with `esnode power retire ... --replace-with`"
+            f"a retirement is in progress in {charter.currency} (waiting for {absent}); retry "
+            "when it completes, or add the node with `esnode power retire ... --replace-with`"
         )
     return Joined(
         currency=charter.currency,
@@ -89,16 +88,17 @@ def plan_retire(
     machines: Sequence[Machine],
     is_insisting: bool,
 ) -> RetirePlan:
-    """The record that ends an epoch; one of the next rank where a retirement is open.
+    """Build the record that ends the epoch, superseding any pending retirement.
 
     Raises:
-        CannotOrder: the machine is alive, or somebody whose word it takes is not there.
+        CannotOrder: the node is alive, or a required signer is not reporting.
     """
     epoch = _epoch_of(charter, known)
     _check_can_go(charter, machine, epoch)
     if len(evidence) > TEXT_CHARACTERS_MAX or not evidence.isprintable():
         raise CannotOrder(
-            f"--evidence is one line of at most {TEXT_CHARACTERS_MAX} characters", is_usage=True
+            f"--evidence must be one line of at most {TEXT_CHARACTERS_MAX} characters",
+            is_usage=True,
         )
     if newcomer is not None:
         problems = _newcomer_problems(
@@ -111,9 +111,9 @@ def plan_retire(
     absent = _absent(decree, known, machines)
     if absent and not is_insisting:
         raise CannotOrder(
-            f"a retirement needs the last word of each node that stays, and these were not heard "
-            f"within {SILENT_SECONDS:.0f} s: {', '.join(absent)}; trading stands still until they "
-            "are back (or retired too); --insist signs it all the same"
+            "retirement requires an acknowledgement from every remaining node, and these have "
+            f"not reported within {SILENT_SECONDS:.0f} s: {', '.join(absent)}. Pass --insist to "
+            "proceed; power trading then pauses until they return or are retired"
         )
     before = charter.closings_of(epoch)
     return RetirePlan(
@@ -122,15 +122,13 @@ def plan_retire(
         signers=tuple(names.get(one, one.short) for one in decree.signers),
         absent=absent,
         notes=tuple(
-            [f"takes the place of the retirement of rank {before[-1].rank}, which is not through"]
-            if before
-            else []
+            [f"supersedes the pending retirement of rank {before[-1].rank}"] if before else []
         ),
     )
 
 
 def is_member(charter: Charter, node_id: NodeId, known: CurrencyKnown | None) -> bool:
-    """Whether a node holds shares in the present epoch, as far as that is known here."""
+    """Whether the node is known to be a member of the current epoch."""
     epoch = known.epoch if known is not None else None
     return epoch is not None and node_id in charter.members_of(epoch)
 
@@ -144,11 +142,11 @@ def _check_layout(charter: Charter, newcomer: Newcomer, known: CurrencyKnown) ->
 
 
 def _epoch_of(charter: Charter, known: CurrencyKnown) -> Epoch:
-    """The present epoch, where nobody says otherwise."""
+    """Return the current epoch. Raises `CannotOrder` if it is unknown or disputed."""
     if known.epoch is None:
         raise CannotOrder(
-            f"the agent here is no member of {charter.currency} and does not know its epoch: give "
-            "the order at a member"
+            f"the local agent is not a member of {charter.currency} and does not know its epoch; "
+            "run the command on a member"
         )
     members = charter.members_of(known.epoch)
     others = {
@@ -158,19 +156,19 @@ def _epoch_of(charter: Charter, known: CurrencyKnown) -> Epoch:
         and one.epoch != known.epoch
         and one.node_id in members
         and one.age_seconds is not None
-        and one.age_seconds <= FRESH_SECONDS  # who is silent may have stayed behind
+        and one.age_seconds <= FRESH_SECONDS  # silent nodes may lag behind
     }
     later = [record for record in charter.retired if record.epoch > known.epoch]
     if others:
         told = ", ".join(f"{slot} is in {_epoch_text(one)}" for slot, one in others.items())
         raise CannotOrder(
-            f"epochs differ: the agent here is in {_epoch_text(known.epoch)}, and {told}; an epoch "
-            "is just ending, try again in some seconds"
+            f"epochs differ: the local agent is in {_epoch_text(known.epoch)}, and {told}; an "
+            "epoch change is in progress, retry in a few seconds"
         )
     if later:
         raise CannotOrder(
-            f"epochs differ: the agent here is in {_epoch_text(known.epoch)}, and operators have "
-            f"ended {_epoch_text(later[-1].epoch)} already; ask another member"
+            f"epochs differ: the local agent is in {_epoch_text(known.epoch)}, but an operator "
+            f"already ended {_epoch_text(later[-1].epoch)}; run the command on another member"
         )
     return known.epoch
 
@@ -183,22 +181,22 @@ def _check_can_go(charter: Charter, machine: Machine, epoch: Epoch) -> None:
     node_id = machine.node_id
     newcomers = {one for record in charter.closings_of(epoch) for one, _ in record.added}
     if any(node_id in record.out for record in charter.retired):
-        raise CannotOrder(f"{machine.name} ({node_id.short}) was retired already")
+        raise CannotOrder(f"{machine.name} ({node_id.short}) is already retired")
     if node_id not in charter.members_of(epoch) and node_id not in newcomers:
-        raise CannotOrder(f"{machine.name} is no member of {charter.currency}", is_usage=True)
+        raise CannotOrder(f"{machine.name} is not a member of {charter.currency}", is_usage=True)
     if machine.is_heard:
         heard = machine.heard_seconds
-        ago = "" if heard is None or machine.is_asked else f", heard {heard:.0f} s ago"
+        ago = "" if heard is None or machine.is_asked else f", last seen {heard:.0f} s ago"
         raise CannotOrder(
-            f"{machine.name} is {machine.state}{ago}: it may still draw power, and its watts "
-            "cannot be given away; switch the machine off first"
+            f"{machine.name} is {machine.state}{ago}: it may still draw power, so its allocation "
+            "cannot be redistributed; power the node off first"
         )
 
 
 def _next_retirement(
     charter: Charter, epoch: Epoch, gone: NodeId, newcomer: Newcomer | None, evidence: str
 ) -> Retired:
-    """All that the record before it says as well: a superset may replace it."""
+    """Build a retirement that includes any pending one: only a superset may replace it."""
     added = () if newcomer is None else ((newcomer.machine.node_id, newcomer.slot),)
     before = charter.closings_of(epoch)
     last = before[-1] if before else None
@@ -236,7 +234,7 @@ def _absent(decree: Retired, known: CurrencyKnown, machines: Sequence[Machine]) 
         ]
         heard = min((age for age in ages if age is not None), default=None)
         if heard is None:
-            absent.append(f"{name} (never heard)")
+            absent.append(f"{name} (never seen)")
         elif heard > SILENT_SECONDS or (machine is not None and not machine.is_heard):
             absent.append(f"{name} ({heard:.0f} s ago)")
     return tuple(absent)
@@ -250,40 +248,42 @@ def _newcomer_problems(
     leaving: tuple[NodeId, ...],
     creates_slot: bool = False,
 ) -> list[str]:
-    """Why a node may not come into a slot."""
+    """Return the reasons why the node cannot take the slot."""
     machine, node_id = newcomer.machine, newcomer.machine.node_id
     racks = tuple(dict.fromkeys(one.rack for one in machines))
     lines = check_rack(machine, charter.currency, racks)
     gone = {one for record in charter.retired for one in record.out}
     coming = {one for record in charter.closings_of(epoch) for one, _ in record.added}
     if node_id in charter.members_of(epoch) or node_id in coming:
-        lines.append(f"{machine.name} is a member of {charter.currency} already")
+        lines.append(f"{machine.name} is already a member of {charter.currency}")
     elif node_id in gone:
         lines.append(
-            f"{machine.name} was retired under this identity; it needs a new one: `esnode cluster "
-            "leave`, move its identity folder away, and join anew"
+            f"{machine.name} was retired under this identity and needs a new one: run `esnode "
+            "cluster leave`, move its identity directory aside and rejoin"
         )
     elif any(one.is_static and one.node_id == node_id for one in charter.slots):
         lines.append(f"{machine.name} is counted as a static load; remove that slot first")
     if not machine.is_heard:
-        lines.append(f"{machine.name} does not answer ({machine.state}); start its agent first")
+        lines.append(f"{machine.name} is not reporting ({machine.state}); start its agent first")
     slots = {slot.name: slot for slot in charter.slots}
     slot = slots.get(newcomer.slot)
     if slot is None and creates_slot:
         return lines
     if slot is None:
         free = [one.name for one in slots.values() if one.node_id is None and not one.is_static]
-        rest = f"free are {', '.join(free)}"
+        rest = f"free slots: {', '.join(free)}"
         if not free:
             rest = "add it with `esnode power slot add`"
         lines.append(f"{charter.currency} has no slot {newcomer.slot}; {rest}")
     elif slot.is_static:
-        lines.append(f"slot {slot.name} is a static load: whoever stands in it never trades")
+        lines.append(
+            f"slot {slot.name} is a static load and cannot trade power; choose another slot"
+        )
     elif slot.node_id not in (None, node_id, *leaving, *gone):
         holder = next((one.name for one in machines if one.node_id == slot.node_id), None)
         who = holder or (slot.node_id.short if slot.node_id is not None else "somebody")
         lines.append(
-            f"slot {slot.name} is {who}'s; retire it first, or `esnode power retire {who} "
-            f"--powered-off --replace-with {machine.name}`"
+            f"slot {slot.name} is occupied by {who}; retire that node first, or run `esnode power "
+            f"retire {who} --powered-off --replace-with {machine.name}`"
         )
     return lines

@@ -1,9 +1,6 @@
-"""A rack proposed from what its nodes tell: floors, a budget, and on what each figure rests.
+"""Proposes a rack's floors and budget from node reports, with a reason for each figure.
 
-Its own file because it guesses, and says so: what a machine draws at its lowest limits is measured
-by nobody, so each floor comes with the reason for it, and an operator changes what is wrong. Floors
-that are too high cost performance; floors that are too low cost the promise. So guesses are high.
-It must not know files or terminals.
+Estimates err high: a high floor costs performance, but a low floor can breach the budget.
 """
 
 import math
@@ -15,45 +12,44 @@ from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT, Wish, WishedSlot
 from esnode.power.admin.inventory import RETURNING, Document, Machine, find, whole_of
 
 REST_RATIO = 1.25
-"""What a machine draws beside its GPUs, over what it draws beside them now: fans, processors and
-memory at full load. A guess."""
+"""Assumed ratio of full-load to current non-GPU draw (fans, CPUs, memory)."""
 REST_WATTS_MIN = 300
-"""Two processors and the fans of a server under load. A guess."""
+"""Assumed draw of two CPUs and the fans under load."""
 LOWEST_LIMIT_RATIO = 0.3
-"""The lowest limit of a GPU beside its highest, where neither is known (H100: 200 of 700 W)."""
+"""Assumed ratio of a GPU's minimum to maximum limit (H100: 200 of 700 W)."""
 ALIKE_RATIO = 1.1
-"""Of two machines with the same GPUs: how much more one may draw beside them to count as alike."""
+"""Nodes with the same GPUs count as alike up to this ratio of non-GPU draw."""
 ROUND_WATTS = 10
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Own:
-    """What the agent that was asked knows of its own machine."""
+    """Power bounds of the queried node."""
 
     lowest_watts: int | None
-    """What it can be held to."""
+    """Lowest enforceable cap."""
     highest_watts: int | None
-    """What it can draw at most."""
+    """Maximum draw."""
     gpu_minimum_watts: int | None
-    """The lowest limits of its GPUs together."""
+    """Sum of the GPUs' minimum limits."""
     gpu_maximum_watts: int | None
     gpu_count: int
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ProposedSlot:
-    """One slot, and why it is proposed so."""
+    """A proposed slot and the reason for its floor."""
 
     slot: WishedSlot
     machine: Machine
     maximum_watts: int | None
-    """What the machine could draw with all its limits at their highest."""
+    """The node's draw with all limits at maximum."""
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Proposal:
-    """A rack as its nodes suggest it."""
+    """A proposed rack specification."""
 
     wish: Wish
     slots: tuple[ProposedSlot, ...]
@@ -61,7 +57,7 @@ class Proposal:
 
 
 def read_own(power: Document) -> Own:
-    """The machine of the agent that was asked, by its power document."""
+    """Parse the queried node's power bounds from its power document."""
     devices = [one for one in power.get("devices") or () if find(one, "kind") == "gpu"]
     lowest = [whole_of(one, "minimum_watts") for one in devices]
     highest = [whole_of(one, "maximum_watts") for one in devices]
@@ -77,7 +73,7 @@ def read_own(power: Document) -> Own:
 def propose(
     rack: str, machines: Sequence[Machine], own: Own, *, budget_watts: int | None = None
 ) -> Proposal:
-    """A slot for each node of the rack, in the order of their names.
+    """Propose one slot per node of the rack, in name order.
 
     Raises:
         CannotOrder: the rack has no node.
@@ -134,35 +130,39 @@ def _floor(
     is_alike: bool,
     highest: int | None,
 ) -> tuple[int, str]:
-    """What to charge always, and why so much."""
+    """Return a proposed floor and the reason for it."""
     said = own.lowest_watts if machine.is_asked else machine.lowest_watts
     if said is not None:
-        return _round_up(said), "by its own agent: lowest limits of its devices and rest"
+        return _round_up(said), "reported by the node: minimum device limits plus uncapped load"
     if is_alike and own.lowest_watts is not None and asked is not None:
         beside, of_asked = _beside_watts(machine), _beside_watts(asked)
         if beside is not None and of_asked is not None and beside <= of_asked * ALIKE_RATIO:
-            return _round_up(own.lowest_watts), f"as {asked.name}, which has the same GPUs"
+            return _round_up(own.lowest_watts), f"copied from {asked.name}, which has the same GPUs"
     lowest = own.gpu_minimum_watts if machine.is_asked or is_alike else None
-    more = f"{rest} W beside its GPUs (a guess)"
+    more = f"{rest} W non-GPU load (estimate)"
     if lowest is not None:
-        whose = "its own" if machine.is_asked else "the asked agent's, with the same GPUs"
+        whose = (
+            "reported by the node"
+            if machine.is_asked
+            else "from the queried node, which has the same GPUs"
+        )
         return _round_up(rest + lowest), f"GPUs at {lowest} W ({whose}), {more}"
     if highest is not None:
         guessed = math.ceil(highest * LOWEST_LIMIT_RATIO)
-        return _round_up(rest + guessed), f"GPUs at {guessed} W (a guess), {more}"
+        return _round_up(rest + guessed), f"GPUs at {guessed} W (estimate), {more}"
     if machine.draw_watts is not None:
-        return _round_up(rest), f"draws {machine.draw_watts:.0f} W now; no GPU is known (a guess)"
-    return REST_WATTS_MIN, "nothing is known of it: measure it"
+        return _round_up(rest), f"draws {machine.draw_watts:.0f} W now; no GPUs reported (estimate)"
+    return REST_WATTS_MIN, "no data; measure this node"
 
 
 def _rest_watts(machine: Machine) -> int:
-    """What it may draw beside its GPUs."""
+    """Estimate the maximum non-GPU draw."""
     beside = _beside_watts(machine)
     return REST_WATTS_MIN if beside is None else max(REST_WATTS_MIN, math.ceil(beside * REST_RATIO))
 
 
 def _beside_watts(machine: Machine) -> float | None:
-    """What it draws beside its GPUs now."""
+    """Return the current non-GPU draw."""
     if machine.draw_watts is None:
         return None
     return machine.draw_watts - (machine.gpu_draw_watts or 0.0)
@@ -175,8 +175,10 @@ def _budget(slots: Sequence[ProposedSlot], given: int | None) -> tuple[int, str]
     highest = [one.maximum_watts for one in slots]
     total = _sum(highest)
     if total is None:
-        return _round_up(floors * 2), "twice the floors, for want of better: what feeds the rack?"
-    return _round_up(total), "what all could draw at once: lower it to what feeds the rack"
+        return _round_up(
+            floors * 2
+        ), "placeholder (twice the floors); set it to the rack's feed capacity"
+    return _round_up(total), "combined maximum draw; lower it to the rack's feed capacity"
 
 
 def _sum(values: Sequence[int | None]) -> int | None:

@@ -59,11 +59,11 @@ def _reporting(value: object) -> Iterator[None]:
 
 
 def watts_text(watts: int) -> str:
-    """Watts in a sentence."""
+    """Format watts with thousands separators."""
     return f"{watts:,} W"
 
 
 def percent_text(part: Fraction | float) -> str:
-    """A part of the whole, with one decimal where it needs one."""
+    """Format a ratio as a percentage with at most one decimal."""
     hundred = float(part) * 100
     return f"{hundred:.0f} %" if abs(hundred - round(hundred)) < 0.05 else f"{hundred:.1f} %"

@@ -1,10 +1,6 @@
-"""The one arbiter of a device's power: of all that would hold its limit down, the lowest wins.
+"""Arbitrates claims on a device's power limit: the lowest wins.
 
-Pure. Its own file because nothing else may decide how high a limit may be. The rack's share is the
-cap of the whole machine and divided among its devices (`split`), each within what is left of its
-range here; so a claim can only lower what the division gives, never raise it. It must not know how
-watts are divided, nor why anybody claims.
-Source: the design's section on rack power (the least of all that bound a device).
+`split` divides the node cap within the narrowed ranges, so a claim can only lower a limit.
 """
 
 from collections.abc import Iterable
@@ -15,36 +11,35 @@ from esnode.readings.limits import LimitRange
 
 
 class Source(IntEnum):
-    """Who may hold a device down; of two at the same watts the first is named."""
+    """Origin of a claim. The lower value wins a tie."""
 
     THERMAL = 0
     OTHER = 1
-    """A writer that is not this agent, see `ForeignWriters`."""
+    """An external writer; see `ForeignWriters`."""
     DEVICE = 2
-    """The device itself, which takes no raise, see `RefusedRaises`."""
+    """The device rejects raises; see `RefusedRaises`."""
 
     @property
     def text(self) -> str:
-        """How journals and people call it."""
+        """Name used in logs and status."""
         return self.name.lower()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Claim:
-    """One that holds a device down. A source claims once for each device."""
+    """An upper bound on a device's limit, at most one per source and device."""
 
     source: Source
     watts: int
-    """The most that it allows."""
 
 
 def arbitrate(claims: Iterable[Claim]) -> Claim | None:
-    """The claim that binds: the lowest; None where nobody claims."""
+    """Return the lowest claim, or None if there are none."""
     return min(claims, key=lambda claim: (claim.watts, claim.source), default=None)
 
 
 def narrow(limits: LimitRange, claim: Claim | None) -> LimitRange:
-    """The range that is left under a claim. The hardware's own lowest limit stays one to set."""
+    """Clamp a limit range to a claim."""
     if claim is None or claim.watts >= limits.maximum_watts:
         return limits
     return LimitRange(

@@ -1,24 +1,16 @@
-"""Limits that somebody else set: nvidia-smi, a vendor's service, the baseboard controller.
+"""Handles power limits set by other programs: nvidia-smi, vendor services or the BMC.
 
-Pure; `now` is handed in. Apart from the arbiter, which is about our own claims. Rules:
-
-1. A lower limit than ours is respected: it becomes the device's ceiling and is told once. Set
-   in-band (the device says that somebody asked for it), it stays until `release`, an operator's
-   word: we would undo what a person did. Out-of-band, the hardware itself takes the lower of the
-   two, so the ceiling is forgotten after some minutes without it showing, and then tried again.
-2. A higher limit than ours is lowered again at once, at most three times; then the device is given
-   up: an alarm, once, and it counts at the highest value that was found there. It is still lowered
-   once a minute: whoever has stopped raising it must not leave it high for good.
-3. Ten minutes of peace (nothing found above ours) and the count starts anew.
-4. Nothing is judged while the device may still be on its way to what we wrote (`settle_seconds`),
-   nor while its limit is unknown. What we asked for is ours, whether or not we were told that it
-   was taken.
-5. A limit that was unknown and returns higher is nobody's: a driver that was loaded anew is back at
-   its default. Ours is written again as often as that happens. After `release`, an operator's
-   word, that holds for whatever is found, higher or lower.
-
-It must not know who the writer is: the hardware does not tell.
-Source: the power ledger's specification, 4.11, and the design's section on rack power.
+1. A lower limit becomes the device's ceiling and is reported once. An in-band ceiling lasts until
+  `release`, to avoid undoing a manual change. The hardware itself enforces an out-of-band ceiling,
+  so that expires after some minutes unobserved and is probed again.
+2. A higher limit is reverted immediately, up to three times. The device is then contested ("given
+  up"): it raises one alarm and counts at the highest limit seen. It is still lowered once a minute,
+  in case the writer has stopped.
+3. The count resets after ten minutes without a higher limit.
+4. Devices are not checked while a write settles or their limit is unknown. A limit that we
+  requested counts as ours even if the reply was lost.
+5. A limit that returns higher after being unknown indicates a driver reload and is always
+  rewritten. After `release`, this applies to lower limits too.
 """
 
 from collections.abc import Iterable
@@ -30,31 +22,34 @@ from esnode.readings.limits import EnforcedLimit, LimitRefused
 LOWERINGS_MAX = 3
 PEACE_SECONDS = 600.0
 LOWER_GIVEN_UP_SECONDS = 60.0
-"""Between two lowerings of a device that was given up: slow enough to be no fight."""
+"""Interval between reductions of a contested device; slow, to avoid thrashing."""
 SETTLE_SECONDS = 2.0
-"""Of a limit that was written; the default of `power_settle`."""
+"""Default of `power_settle`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LowerRespected:
-    """Somebody holds the device below what we set; it stays there."""
+    """Finding: an external writer set a lower limit, which stays in place."""
 
     device: str
     ours_watts: int
     found_watts: int
     is_out_of_band: bool
-    """The device still knows our request: the other limiter is not the driver's."""
+    """The driver still reports our request, so the limit comes from outside the driver."""
 
     @property
     def reason(self) -> str:
-        """One line for the journal."""
+        """Message for the audit log."""
         how = "out-of-band" if self.is_out_of_band else "by an unknown writer"
-        return f"held at {self.found_watts} W {how}, below our {self.ours_watts} W: respected"
+        return (
+            f"limited to {self.found_watts} W {how}, below the requested "
+            f"{self.ours_watts} W; keeping the lower limit"
+        )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LowerAgain:
-    """Somebody raised the device above what we set: write ours again."""
+    """Finding: an external writer raised the limit, so ours must be rewritten."""
 
     device: str
     watts: int
@@ -63,19 +58,19 @@ class LowerAgain:
 
     @property
     def reason(self) -> str:
-        """One line for the journal."""
+        """Message for the audit log."""
         of_how_many = f"{self.attempt_count} of {LOWERINGS_MAX}"
         if self.attempt_count > LOWERINGS_MAX:
             of_how_many = f"from now on every {LOWER_GIVEN_UP_SECONDS:g} s"
         return (
-            f"an unknown writer set {self.found_watts} W over our {self.watts} W:"
-            f" lowered again ({of_how_many})"
+            f"an unknown writer raised the limit from {self.watts} W to {self.found_watts} W: "
+            f"lowered again ({of_how_many})"
         )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class CameBack:
-    """The device was out of sight, and its limit is not ours any more: write ours again."""
+    """Finding: the device reappeared with a different limit, so ours must be rewritten."""
 
     device: str
     ours_watts: int
@@ -83,19 +78,19 @@ class CameBack:
 
     @property
     def reason(self) -> str:
-        """One line for the journal."""
+        """Message for the audit log."""
         return (
-            f"came back at {self.found_watts} W, not at our {self.ours_watts} W, as after its"
-            " driver was loaded anew: set again"
+            f"reappeared with a limit of {self.found_watts} W instead of {self.ours_watts} W, "
+            "probably after a driver reload; restoring the limit"
         )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GivenUp:
-    """Somebody goes on raising the device: it counts at what is found, and an operator must look.
+    """Finding: an external writer keeps raising the limit, and an operator must intervene.
 
-    For a split, such a device is a part that is not settable, with the found watts as its maximum.
-    It is lowered again all the same, see `ForeignWriters.is_to_lower`.
+    `split` counts the device as not settable, at the limit found. It is still lowered periodically;
+    see `ForeignWriters.is_to_lower`.
     """
 
     device: str
@@ -104,11 +99,11 @@ class GivenUp:
 
     @property
     def reason(self) -> str:
-        """One line for the alarm."""
+        """Alarm message."""
         return (
-            f"an unknown writer set {self.found_watts} W over our {self.ours_watts} W again after"
-            f" {LOWERINGS_MAX} lowerings: find and stop it; the device counts at"
-            f" {self.found_watts} W, and is lowered every {LOWER_GIVEN_UP_SECONDS:g} s"
+            f"an unknown writer raised the limit from {self.ours_watts} W to {self.found_watts} W "
+            f"again after {LOWERINGS_MAX} corrections: find and stop it; the device is counted at "
+            f"{self.found_watts} W and lowered every {LOWER_GIVEN_UP_SECONDS:g} s"
         )
 
 
@@ -117,38 +112,36 @@ Finding = LowerRespected | LowerAgain | CameBack | GivenUp
 
 @dataclass(slots=True, eq=False)
 class _Watch:
-    """What is known of one device."""
-
     ours_watts: int
     quiet_until_seconds: float
     attempt_count: int = 0
     disturbed_at_seconds: float | None = None
     is_given_up: bool = False
     raised_watts: int = 0
-    """The highest that was found above ours since the count began."""
+    """Highest external limit since the attempt count was reset."""
     lowered_seconds: float = 0.0
-    """When it was last to be lowered again."""
+    """When a correction was last requested."""
     is_to_lower: bool = False
     is_out_of_sight: bool = False
-    """Its limit was unknown, and none of ours was written since."""
+    """The limit was unreadable and has not been rewritten since."""
     is_released: bool = False
-    """By an operator's word, and none of ours was written since."""
+    """An operator released the device and its limit has not been rewritten since."""
     ceiling_watts: int | None = None
     is_ceiling_out_of_band: bool = False
     ceiling_seen_seconds: float = 0.0
     asked_watts: set[int] = field(default_factory=set)
-    """Of orders of which nobody said yet what became of them."""
+    """Requested limits whose outcome is unknown."""
 
 
 class ForeignWriters:
-    """Tells of each device whether what is in force is ours."""
+    """Detects power limits that this agent did not set."""
 
     def __init__(self, *, settle_seconds: float = SETTLE_SECONDS) -> None:
         self._settle_seconds = settle_seconds
         self._watches: dict[str, _Watch] = {}
 
     def wrote(self, device: str, watts: int, now: float) -> None:
-        """Remember that the device took a limit of ours."""
+        """Record that the device accepted our limit."""
         quiet_until = now + self._settle_seconds
         watch = self._watches.get(device)
         if watch is None:
@@ -160,24 +153,24 @@ class ForeignWriters:
             watch.asked_watts.clear()
 
     def ours_watts(self, device: str) -> int | None:
-        """The last limit of ours that the device took; None for none."""
+        """Return the last limit of ours that the device accepted, if any."""
         watch = self._watches.get(device)
         return None if watch is None else watch.ours_watts
 
     def asked(self, device: str, watts: int) -> None:
-        """A limit of ours is on its way: it may be in force although no answer ever comes."""
+        """Record a pending write, which may take effect even if no reply arrives."""
         if (watch := self._watches.get(device)) is not None:
             watch.asked_watts.add(watts)
 
     def refused(self, refusal: LimitRefused) -> None:
-        """A device did not take a limit of ours, or did not say whether it did."""
+        """Record a rejected or unconfirmed write."""
         watch, asked = self._watches.get(refusal.device), refusal.asked_watts
         is_certain = refusal.is_postponed or refusal.enforced_watts not in (None, asked)
         if watch is not None and is_certain:
             watch.asked_watts.discard(asked)
 
     def judge(self, limits: Iterable[EnforcedLimit], now: float) -> tuple[Finding, ...]:
-        """What is new about these devices; the caller acts on it and journals its `reason`."""
+        """Return new findings for the caller to act on and audit."""
         findings: list[Finding] = []
         for limit in limits:
             watch = self._watches.get(limit.device)
@@ -190,7 +183,7 @@ class ForeignWriters:
                 continue
             found = _last_asked(limit)
             if found != watch.ours_watts and found in watch.asked_watts:
-                self.wrote(limit.device, found, now)  # whose answer was lost, or came too late
+                self.wrote(limit.device, found, now)  # the reply was lost or late
                 continue
             watch.is_to_lower = False
             finding: Finding | None
@@ -207,32 +200,32 @@ class ForeignWriters:
         return tuple(findings)
 
     def ceiling_watts(self, device: str) -> int | None:
-        """The lower limit of somebody else's that is respected; ``None`` where there is none."""
+        """Return the lower external limit being respected, if any."""
         watch = self._watches.get(device)
         return None if watch is None else watch.ceiling_watts
 
     def is_ceiling_out_of_band(self, device: str) -> bool:
-        """Whether the hardware itself holds it there, and lets go without a word to us."""
+        """Whether the hardware enforces the ceiling and may lift it without notice."""
         watch = self._watches.get(device)
         return watch is not None and watch.is_ceiling_out_of_band
 
     def is_given_up(self, device: str) -> bool:
-        """Whether somebody keeps the device above what we set; we lower it now and then alone."""
+        """Whether the device is contested and only lowered periodically."""
         watch = self._watches.get(device)
         return watch is not None and watch.is_given_up
 
     def raised_watts(self, device: str) -> int:
-        """The highest that somebody has set a device to that is given up; 0 for any other."""
+        """Return a contested device's highest external limit; 0 for other devices."""
         watch = self._watches.get(device)
         return watch.raised_watts if watch is not None and watch.is_given_up else 0
 
     def is_to_lower(self, device: str) -> bool:
-        """Whether a device that is given up is to be lowered now all the same."""
+        """Whether a contested device is due for its periodic reduction."""
         watch = self._watches.get(device)
         return watch is not None and watch.is_given_up and watch.is_to_lower
 
     def release(self, device: str) -> None:
-        """An operator's word: what somebody else did to this device no longer counts."""
+        """Forget external writes because an operator released the device."""
         watch = self._watches.get(device)
         if watch is not None:
             watch.ceiling_watts = None
@@ -240,7 +233,7 @@ class ForeignWriters:
             _forget_attempts(watch)
 
     def _take_back(self, watch: _Watch, device: str, found_watts: int, now: float) -> Finding:
-        """The write that follows clears the marks; one that fails is asked for again."""
+        """Request a rewrite. The flags clear only on success, so failures are retried."""
         watch.quiet_until_seconds = now + self._settle_seconds
         watch.is_to_lower = True
         return CameBack(device=device, ours_watts=watch.ours_watts, found_watts=found_watts)
@@ -260,7 +253,7 @@ class ForeignWriters:
             watch.is_to_lower = True
         watch.lowered_seconds = now
         watch.attempt_count += 1
-        # Until the write that follows is made and has settled, the same sight is no new one.
+        # Do not count the same raise again while the correction settles.
         watch.quiet_until_seconds = now + self._settle_seconds
         return LowerAgain(
             device=device,
@@ -271,12 +264,12 @@ class ForeignWriters:
 
 
 def _last_asked(limit: EnforcedLimit) -> int | None:
-    """By whomever, as far as the device tells that apart from what it obeys."""
+    """Return the limit last requested by any writer, or else the enforced limit."""
     return limit.enforced_watts if limit.requested_watts is None else limit.requested_watts
 
 
 def _is_nobodys(watch: _Watch, found_watts: int) -> bool:
-    """Whether a limit that is not ours was set by nobody whom we would have to respect."""
+    """Whether a changed limit is due to a driver reload or release, not to another writer."""
     if watch.is_released:
         return found_watts != watch.ours_watts
     return watch.is_out_of_sight and found_watts > watch.ours_watts

@@ -1,24 +1,21 @@
-"""Devices that do not take a raise: for how long they count at what they have.
+"""Backoff for devices that repeatedly reject a higher power limit.
 
-Pure; `now` is handed in. Its own file because a refusal is a word about one write, and only its
-repetition is one about the device: the setter, too, turns raises down while something settles.
-Where the device was not even asked, it is tried again soon: what was in the way, a full disk, has
-no reason of its own to last.
-Watts that are kept free for a device that refuses them would be lost to all others, so such a
-device gets no more than it has, and is tried again now and then with one watt. It must not know how
-watts are divided, nor lowerings: a device that is not lowered still bounds what the node can draw.
+One rejection proves little, since the setter also postpones raises while reductions settle. After
+repeated rejections a device stays at its current limit, freeing power for the others, and is probed
+with one-watt raises. Writes that never reached the device (a full disk, say) are retried sooner.
+Reductions are not tracked: an unlowered device still counts at its limit.
 """
 
 from cluster.base.structs import dataclass
 
 REFUSALS_MIN = 3
 REFUSING_SECONDS = 5.0
-"""Longer than a device takes to settle, for which the setter turns raises down."""
+"""Longer than the settle time, during which the setter postpones raises."""
 TRY_SECONDS = 30.0
 TRY_SECONDS_MAX = 600.0
 TRY_POSTPONED_SECONDS = 3.0
 TRY_WATTS = 1
-"""So little is missed by nobody, and its success says as much as that of a whole raise."""
+"""Probe size: negligible cost, yet as informative as a full raise."""
 
 
 @dataclass(slots=True, eq=False)
@@ -27,18 +24,18 @@ class _Watch:
     refusals_count: int = 0
     is_refusing: bool = False
     try_seconds: float = 0.0
-    """When it is tried again."""
+    """Time of the next probe."""
     pause_seconds: float = TRY_SECONDS
 
 
 class RefusedRaises:
-    """What is known of the devices' refusals to be raised."""
+    """Tracks rejected raises per device."""
 
     def __init__(self) -> None:
         self._watches: dict[str, _Watch] = {}
 
     def refused(self, device: str, now: float, *, is_postponed: bool = False) -> None:
-        """It did not take a raise; `is_postponed` where it was not even asked."""
+        """Record a rejected raise. `is_postponed` means that it never reached the device."""
         watch = self._watches.setdefault(device, _Watch(first_seconds=now))
         watch.refusals_count += 1
         if watch.is_refusing and is_postponed:
@@ -52,19 +49,19 @@ class RefusedRaises:
             watch.try_seconds = now + pause_seconds
 
     def took(self, device: str) -> None:
-        """It took a raise."""
+        """Record an accepted raise."""
         self._watches.pop(device, None)
 
     def is_refusing(self, device: str) -> bool:
-        """Whether it is to count at what it has."""
+        """Whether the device is held at its current limit."""
         watch = self._watches.get(device)
         return watch is not None and watch.is_refusing
 
     def is_resting(self, device: str, now: float) -> bool:
-        """Whether it is not yet time to try again whether it takes a little more."""
+        """Whether the device is in backoff."""
         watch = self._watches.get(device)
         return watch is not None and watch.is_refusing and now < watch.try_seconds
 
     def is_to_try(self, device: str, now: float) -> bool:
-        """Whether it is time to ask it for `TRY_WATTS` more than it has."""
+        """Whether a probe of `TRY_WATTS` is due."""
         return self.is_refusing(device) and not self.is_resting(device, now)

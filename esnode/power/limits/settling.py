@@ -1,10 +1,8 @@
-"""How long draws take to fall after a limit was lowered, by what was seen on this machine.
+"""Measures how long draw takes to fall after a limit is lowered.
 
-Pure; `now` is handed in. Its own file because the configured settle time is a claim about hardware,
-and this is the evidence: whoever waits too short gives watts away that are still drawn. A draw is
-read now and then, so what is seen is a pair: it was still above for at least so long, and below
-after at most so long. A device that drew less than its new limit anyway proves nothing. It must not
-know what follows from the figures.
+This validates the configured settle time: if that is too short, power is reallocated while still
+being drawn. Sampling gives a lower and an upper bound. Devices already below the new limit are
+ignored.
 """
 
 from collections import deque
@@ -15,30 +13,29 @@ from cluster.base.structs import dataclass
 from esnode.readings.limits import EnforcedLimit
 
 SEEN_MAX = 256
-"""Lowerings that are remembered."""
+"""Number of reductions retained."""
 ERROR_RATIO = 0.05
-"""By so much a draw may be read above a limit that is kept. Source: NVIDIA gives +-5 % for the
-readings of its boards (nvmlDeviceGetPowerUsage)."""
+"""Measurement tolerance. NVIDIA specifies +-5% (nvmlDeviceGetPowerUsage)."""
 WATCH_SECONDS = 60.0
-"""Whoever draws above a limit for longer does not keep it, and that is not a matter of settling."""
+"""A longer excess is noncompliance rather than settling."""
 PERCENTILE = 0.99
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SettleSeen:
-    """What lowerings have shown; 99 of 100 were not slower."""
+    """Bounds on the 99th percentile of observed settle times."""
 
     at_least_seconds: float
-    """Draws were still above the new limit for so long."""
+    """Draw was still above the new limit after this long."""
     at_most_seconds: float
-    """They were below it after so long."""
+    """Draw was below the new limit after this long."""
     lowerings_count: int
 
 
 def has_come_down_unheard(before: EnforcedLimit | None, seen: EnforcedLimit) -> bool:
-    """Whether a device has a lower limit than was known, and had not said that it takes one.
+    """Whether the limit fell without a confirmed request: a late or external write.
 
-    It may have taken it just now: an order was answered late, or somebody else gave it.
+    Such a limit may have taken effect only just now.
     """
     shows = seen.shows_watts
     if before is None or shows is None:
@@ -52,25 +49,25 @@ class _Open:
     watts: int
     since_seconds: float
     above_seconds: float | None = None
-    """When the draw was last seen above, after that."""
+    """When the draw was last seen above the new limit."""
 
 
 class Settling:
-    """The lowerings of one machine."""
+    """Collects settle time samples for this node."""
 
     def __init__(self) -> None:
         self._open: dict[str, _Open] = {}
         self._seen: deque[tuple[float, float]] = deque(maxlen=SEEN_MAX)
 
     def limited(self, device: str, watts: int, *, is_lowering: bool, now: float) -> None:
-        """A device has taken a limit."""
+        """Record that a device accepted a limit."""
         if is_lowering:
             self._open[device] = _Open(watts=watts, since_seconds=now)
         else:
             self._open.pop(device, None)
 
     def drew(self, draws: Mapping[str, tuple[float, float]], now: float) -> None:
-        """What devices draw, each with the age of its reading."""
+        """Record (watts, reading age) per device."""
         for device, (watts, age_seconds) in draws.items():
             lowered, at = self._open.get(device), now - age_seconds
             if lowered is None or at <= lowered.since_seconds:
@@ -86,7 +83,7 @@ class Settling:
 
     @property
     def seen(self) -> SettleSeen | None:
-        """What is known by now; None before any lowering that showed."""
+        """Observed settle times; None before the first sample."""
         if not self._seen:
             return None
         place = ceil(PERCENTILE * len(self._seen)) - 1

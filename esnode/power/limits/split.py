@@ -1,15 +1,11 @@
-"""From a node's cap to the limits of its devices, and from the limits to what the node can draw.
+"""Converts between a node cap and device power limits.
 
-Pure. A cap is whole watts at the machine's inlet; what a machine can draw is the limits in force of
-all parts that obey one, the maximum of all that do not, and everything else (fans, network cards,
-memory, drives), through the power supply.
+A cap is in whole watts at the inlet. It covers the limits of settable devices, the maximum of other
+devices, uncapped load (fans, NICs, memory, drives) and power supply losses.
 
-A split is weighted max-min in whole watts: every part first gets the lowest limit that it can hold,
-then all rise together until each has what it needs, then together again to their maximum, as room
-for bursts. It never comes to more than the cap, as long as the cap is not below `floor_watts`; the
-last rule is that of the small change: a limit that would move by less than `DEADBAND_RATIO` of its
-range stays, unless the cap needs it lower.
-Source: the power ledger's specification, section 4.5 (water level) and 2.3 (node cap).
+The split is weighted max-min fair: every device gets its minimum, then all rise to their demand,
+then to their maximum as burst headroom. The total never exceeds a cap of at least `floor_watts`.
+Changes below `DEADBAND_RATIO` of the range are skipped unless the cap needs them.
 """
 
 from collections.abc import Sequence
@@ -19,42 +15,40 @@ from esnode.power.limits.supply import Efficiency, round_up
 from esnode.readings.limits import Limit, LimitRange
 
 DEADBAND_RATIO = 0.03
-"""Of a part's range: 15 W for a GPU of 200 to 700 W. Demand moves by a watt or two each second, and
-writing eight limits takes 160 ms in which nothing else can be asked of the driver."""
+"""Fraction of a device's range: 15 W for 200 to 700 W. Demand jitters every second, and writing
+eight limits blocks the driver for 160 ms.
+"""
 
 _LEVELS_PER_WATT = 1000
-"""How finely the common level is searched; what is left goes out watt by watt."""
+"""Resolution of the water-level search; the remainder is distributed watt by watt."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Chassis:
-    """What a machine has besides the parts whose limits are known."""
+    """A node's uncapped load and power supply efficiency."""
 
     rest_watts: int
-    """The most that everything else draws, see `esnode.power.limits.uncapped_load`."""
+    """Maximum uncapped load; see `esnode.power.limits.uncapped_load`."""
     efficiency: Efficiency
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodePart:
-    """One device as the split sees it."""
+    """One device, as input to `split`."""
 
     range: LimitRange
     demand_watts: float | None
-    """What it would draw unhindered; ``None`` for unknown, which is taken as its maximum."""
+    """Unthrottled draw. None (unknown) is treated as the maximum."""
     is_settable: bool
-    """Whether it takes limits from us. If not, it counts at its range's maximum."""
+    """If False, the device counts at the maximum of its range."""
     enforced_watts: int | None
-    """In force now; ``None`` for unknown."""
+    """None if unknown."""
     weight: int = 1
-    """Its share of what is short, relative to the others."""
+    """Relative share under contention."""
 
 
 def bound_watts(parts: Sequence[NodePart], chassis: Chassis) -> int | None:
-    """The most that the machine draws at its inlet with the limits now in force.
-
-    ``None`` when the limit of a settable part is unknown: there is no bound then.
-    """
+    """Return the maximum inlet draw under current limits; None if a settable one is unknown."""
     load = chassis.rest_watts
     for part in parts:
         if not part.is_settable:
@@ -67,22 +61,21 @@ def bound_watts(parts: Sequence[NodePart], chassis: Chassis) -> int | None:
 
 
 def floor_watts(parts: Sequence[NodePart], chassis: Chassis) -> int:
-    """The lowest cap that this machine can keep: every settable part at its minimum."""
+    """Return the lowest enforceable cap, with every settable device at its minimum."""
     load = chassis.rest_watts + sum(_lowest(part) for part in parts)
     return round_up(chassis.efficiency.wall_watts(load))
 
 
 def maximum_watts(parts: Sequence[NodePart], chassis: Chassis) -> int:
-    """The cap above which more watts are of no use to this machine."""
+    """Return the inlet draw with every device at its maximum."""
     load = chassis.rest_watts + sum(part.range.maximum_watts for part in parts)
     return round_up(chassis.efficiency.wall_watts(load))
 
 
 def split(cap_watts: int, parts: Sequence[NodePart], chassis: Chassis) -> tuple[Limit, ...]:
-    """A limit for every settable part, in the order of the parts, so that the cap holds.
+    """Divide the cap into one limit per settable device, in input order.
 
-    A cap below `floor_watts` cannot be held: then each part gets its minimum, and it is for the
-    caller to see that the cap is not kept.
+    Below `floor_watts`, every device gets its minimum; the caller must detect the unmet cap.
     """
     settable = [part for part in parts if part.is_settable]
     static = sum(part.range.maximum_watts for part in parts if not part.is_settable)
@@ -113,7 +106,7 @@ def _needed(part: NodePart) -> int:
 def _fill(
     available: int, lowest: Sequence[int], highest: Sequence[int], weights: Sequence[int]
 ) -> list[int]:
-    """Raise a common level until all are at their highest or nothing is available any more."""
+    """Water-fill until all devices reach `highest` or the available power runs out."""
 
     def at(level: int) -> list[int]:
         return [
@@ -138,7 +131,7 @@ def _fill(
 
 
 def _calm(available: int, parts: Sequence[NodePart], wanted: Sequence[int]) -> list[int]:
-    """Leave limits that would hardly move where they are, as far as the cap allows it."""
+    """Skip changes within the deadband where the cap allows."""
     watts = [
         target if (kept := _keepable(part, target)) is None else kept
         for part, target in zip(parts, wanted, strict=True)
@@ -154,7 +147,7 @@ def _calm(available: int, parts: Sequence[NodePart], wanted: Sequence[int]) -> l
 
 
 def _keepable(part: NodePart, target: int) -> int | None:
-    """The limit in force, if it is one that we could have set and is near the target."""
+    """Return the enforced limit if it is in range and within the deadband of the target."""
     enforced, limits = part.enforced_watts, part.range
     if enforced is None or not limits.minimum_watts <= enforced <= limits.maximum_watts:
         return None

@@ -1,9 +1,7 @@
-"""From the watts of a machine's parts to the watts at its inlet, and back, on the safe side.
+"""Conservative conversion between component load and inlet draw.
 
-Its own file because the power supply's curve is a subject of its own: between two points of it the
-efficiency is linear; below the first the machine is taken to draw what it draws there; beyond the
-last a falling efficiency goes on falling. So the inlet never draws more than is said here, and more
-load never means less draw. It must not know devices or limits.
+Efficiency is interpolated linearly. Below the first point the draw is constant, and beyond the last
+a falling efficiency is extrapolated. The result is an upper bound, monotonic in load.
 """
 
 import math
@@ -12,24 +10,23 @@ from bisect import bisect_right
 from cluster.base.structs import dataclass
 
 _LOAD_WATTS_MAX = 1 << 24
-"""Beyond any machine; keeps the search for a load finite."""
+"""Upper bound for the binary search."""
 
 
 class BadCurve(ValueError):
-    """An efficiency curve that no power supply has. The text is one line."""
+    """The efficiency curve is invalid."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Efficiency:
-    """Efficiency of a machine's power supplies against the load that its parts put on them."""
+    """Power supply efficiency as a function of load."""
 
     points: tuple[tuple[int, float], ...]
-    """(load in watts, ratio of load to draw at the inlet), by rising load; the worst that the
-    supplies have at that load, with whatever share of them may have failed."""
+    """(load in watts, worst-case efficiency allowing for failed supplies), by rising load."""
 
     def __post_init__(self) -> None:
         if not self.points:
-            raise BadCurve("an efficiency curve needs a point")
+            raise BadCurve("an efficiency curve needs at least one point")
         for load, ratio in self.points:
             if load < 0 or not 0.0 < ratio <= 1.0:
                 raise BadCurve(f"an efficiency of {ratio:g} at {load} W is impossible")
@@ -37,17 +34,19 @@ class Efficiency:
             self.points, self.points[1:], strict=False
         ):
             if next_load <= load:
-                raise BadCurve(f"{next_load} W does not come after {load} W")
+                raise BadCurve(f"loads must increase, but {next_load} W follows {load} W")
             if next_ratio * load > ratio * next_load:
-                raise BadCurve(f"by this curve {next_load} W draw less at the inlet than {load} W")
+                raise BadCurve(
+                    f"the curve implies less inlet draw at {next_load} W than at {load} W"
+                )
 
     def wall_watts(self, load_watts: float) -> float:
-        """The most that the machine draws at its inlet under this load."""
+        """Return the maximum inlet draw for this load."""
         load_watts = max(load_watts, float(self.points[0][0]))
         return load_watts / self._ratio(load_watts)
 
     def load_watts(self, wall_watts: float) -> int:
-        """The largest load, in whole watts, under which the inlet draws at most this; -1: none."""
+        """Return the largest whole-watt load within this inlet draw, or -1 if none fits."""
         if self.wall_watts(0) > wall_watts:
             return -1
         low, high = 0, _LOAD_WATTS_MAX
@@ -77,5 +76,5 @@ def _between(one: tuple[int, float], other: tuple[int, float], load_watts: float
 
 
 def round_up(watts: float) -> int:
-    """Whole watts that are not less."""
+    """Round up to whole watts."""
     return math.ceil(watts)

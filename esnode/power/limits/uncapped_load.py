@@ -1,14 +1,11 @@
-"""What a machine draws besides its limited parts: learned upward at once, downward slowly.
+"""Estimates uncapped load. The estimate rises immediately and decays slowly.
 
-Pure; `now` is handed in. Two terms make the estimate. The *learned* one is the worst seen of what
-the meter shows beyond the devices' own draw, with a margin; it comes down over minutes. The
-*surplus* answers a node that draws more than its cap, whatever the cause (a processor without a
-limit, fans, a device that draws over its limit or reports too little): it grows by the excess each
-second, so that a split gives the devices as much less, and goes back at a fiftieth of that pace.
-It must not know where watts are measured: it is handed the meter's and the devices' of the same
-moment, or of equally long averages. A meter that averages over a minute, beside devices that do
-not, would show a rest that is not there.
-Source: the power ledger's specification, 2.3 and the row "draw > cap" of 4.7.
+The *learned* term is the peak difference between meter and device draw, plus a margin; it decays
+over minutes. The *surplus* term integrates any excess over the cap, whatever its cause, which
+reduces the devices' split; it decays by 2% per second.
+
+Meter and device readings must be simultaneous or averaged over equal periods, or the difference
+shows load that does not exist.
 """
 
 import math
@@ -16,23 +13,23 @@ import math
 from esnode.power.limits.supply import Efficiency, round_up
 
 MARGIN_RATIO = 0.05
-"""Over the worst seen: fans and drives start between two looks at the meter."""
+"""Margin over the peak, for fans and drives that start between samples."""
 
 FALL_SECONDS = 600.0
-"""Time constant of the learned term on its way down: longer than a fan's or a job's cycle."""
+"""Decay time constant of the learned term; longer than a fan or job cycle."""
 
 SURPLUS_FALL_RATIO = 0.02
-"""Of the surplus, given back each second while the node keeps its cap."""
+"""Decay per second while the node is within its cap."""
 
 _STEP_SECONDS_MAX = 2.0
-"""Longer pauses of the meter count as this: an excess that nobody saw is not integrated."""
+"""Maximum integration step, so that gaps in metering add no unobserved excess."""
 
 
 class Rest:
-    """The estimate of one machine."""
+    """Estimator of one node's uncapped load."""
 
     def __init__(self, first_watts: int) -> None:
-        """Begin with the data sheet's figure."""
+        """Start from the data sheet value."""
         self._learned = float(first_watts)
         self._surplus = 0.0
         self._margin = 0.0
@@ -40,17 +37,17 @@ class Rest:
 
     @property
     def watts(self) -> int:
-        """What to count, in whole watts of load."""
+        """The total estimate, in watts of load."""
         return round_up(self._learned + self._margin) + round_up(self._surplus)
 
     @property
     def seen_watts(self) -> int:
-        """The learned part of it alone, without a margin."""
+        """The learned term, without its margin."""
         return round_up(self._learned)
 
     @property
     def surplus_watts(self) -> int:
-        """The part of it that answers an excess over the cap."""
+        """The term that corrects an excess over the cap."""
         return round_up(self._surplus)
 
     def observe(
@@ -62,9 +59,9 @@ class Rest:
         efficiency: Efficiency,
         now: float,
     ) -> None:
-        """Take in one look at the machine's own meter, at its inlet.
+        """Process an inlet meter sample.
 
-        `devices_watts` is what all limited parts draw; ``None`` when one of them does not say.
+        `devices_watts` is the total draw of limited devices, or None if any is unknown.
         """
         before = self._last_seconds
         elapsed = 0.0 if before is None else min(max(0.0, now - before), _STEP_SECONDS_MAX)

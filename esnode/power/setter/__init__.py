@@ -1,7 +1,6 @@
-"""The power setter: the one door through which limits reach the hardware.
+"""The power setter: the only path by which limits reach the hardware.
 
-A handful of verbs, so that the same setter serves a call in this process or, behind a pipe, a
-process of its own with the privilege that the agent then does not need.
+It can run in-process, or as a separate privileged process serving an unprivileged agent.
 """
 
 from esnode.drivers.calls import DeviceCalls

@@ -1,8 +1,4 @@
-"""What one order looks like in the setter's journal, before it is done and after.
-
-Its own file because people and tools read these lines long after: names are never changed, only
-added to. It must not know how lines reach the disk.
-"""
+"""Setter journal records. Fields may be added, but never renamed."""
 
 from collections.abc import Mapping, Sequence
 
@@ -17,7 +13,7 @@ def entry_before(
     limits: Sequence[Limit],
     befores: Mapping[str, EnforcedLimit],
 ) -> dict[str, object]:
-    """What will be written, and what is in force until then."""
+    """Build the record of requested and current limits, written before a change."""
     changes = [
         {
             "device": limit.device,
@@ -32,7 +28,7 @@ def entry_before(
 def entry_after(
     number: int, at_unix_seconds: float, order: SetLimits, outcomes: Sequence[LimitOutcome]
 ) -> dict[str, object]:
-    """What came of it."""
+    """Build the record of a change's outcomes."""
     lines: list[dict[str, object]] = []
     for outcome in outcomes:
         line: dict[str, object] = {

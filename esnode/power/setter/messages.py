@@ -1,10 +1,8 @@
-"""What one can say to the setter, what it answers, and the bytes of both.
+"""Setter requests, replies and their wire format.
 
-Its own file because these verbs are the whole of what a privileged process does for the agent:
-whoever reviews it reads this list. There is none that raises a default, restores or resets.
-A message is a document: version, tag, fields in order. Fields are only ever added at the end, and
-those that are not known here are ignored. Bytes that are no message raise `Malformed` and nothing
-else. It must not know what the verbs do.
+These requests are the entire privileged interface; none restores defaults or resets a device. A
+message holds a version, a tag and ordered fields. Fields may only be appended, and unknown ones are
+ignored. Invalid input raises only `Malformed`.
 """
 
 from collections.abc import Sequence
@@ -30,44 +28,42 @@ from esnode.readings.limits import (
 
 VERSION = 1
 DEVICES_MAX = 128
-"""More than any node has; a bound on what one message makes the setter do."""
+"""Bounds the work per message; more than any node has."""
 TEXT_MAX = 300
 NAME_MAX = 64
-"""Bytes of a reason and of a name. Longer ones are cut, so that the longest message still fits into
-what a document may have."""
+"""Reasons and names are truncated to these byte limits so that every message fits."""
 WATTS_MAX = 1 << 48
-"""More than any kernel file holds: what was read is passed on, however odd. What may be set is for
-the device's range to say."""
+"""Large enough to pass on any value read from the kernel. Device ranges restrict writes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ListRanges:
-    """Look for devices anew, and say between what their limits can be set."""
+    """Request: rediscover devices and list their limit ranges."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReadLimits:
-    """Say what is in force on every device."""
+    """Request: read every device's enforced limit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetLimits:
-    """Set these limits: first those that go down, then those that go up."""
+    """Request: set limits, reductions first."""
 
     limits: tuple[Limit, ...]
     reason: str
-    """One line for the journal: why."""
+    """Recorded in the journal."""
     source: str
     """Which claim binds: ``rack``, ``thermal``, ``profile``, ``operator`` ..."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RangesListed:
-    """The answer to `ListRanges`: within the setter's own hard limits."""
+    """Reply to `ListRanges`, clamped to the setter's hard limits."""
 
     ranges: tuple[LimitRange, ...]
     absent: tuple[Absence, ...] = ()
-    """Devices without a range, and why: they count at what is known of them otherwise."""
+    """Devices without a range, with the reason."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,12 +81,12 @@ class LimitsSet:
 
     outcomes: tuple[LimitOutcome, ...]
     journal_fault: str | None = None
-    """Why the journal does not hold this order, or not its outcome."""
+    """Why the request or its outcome could not be journaled."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Refused:
-    """The setter did nothing."""
+    """Reply: the request was rejected."""
 
     reason: str
 
@@ -104,7 +100,7 @@ _WRITTEN, _NOT_WRITTEN = 1, 2
 
 
 def encode_request(request: Request) -> bytes:
-    """The bytes of a request."""
+    """Encode a request."""
     match request:
         case ListRanges():
             return encode_document((VERSION, _LIST))
@@ -117,11 +113,7 @@ def encode_request(request: Request) -> bytes:
 
 
 def decode_request(data: bytes) -> Request:
-    """The request that these bytes are.
-
-    Raises:
-        Malformed: they are none of this version.
-    """
+    """Decode a request. Raises `Malformed` if it is invalid or of another version."""
     tag, fields = _open(data)
     if tag == _LIST:
         return ListRanges()
@@ -136,11 +128,11 @@ def decode_request(data: bytes) -> Request:
             reason=_text(fields, 1, TEXT_MAX),
             source=_text(fields, 2, NAME_MAX),
         )
-    raise Malformed(f"no request has the tag {tag}")
+    raise Malformed(f"unknown request tag {tag}")
 
 
 def encode_reply(reply: Reply) -> bytes:
-    """The bytes of a reply."""
+    """Encode a reply."""
     match reply:
         case RangesListed():
             ranges = tuple(
@@ -169,11 +161,7 @@ def encode_reply(reply: Reply) -> bytes:
 
 
 def decode_reply(data: bytes) -> Reply:
-    """The reply that these bytes are.
-
-    Raises:
-        Malformed: they are none of this version.
-    """
+    """Decode a reply. Raises `Malformed` if it is invalid or of another version."""
     tag, fields = _open(data)
     if tag == _LISTED:
         ranges = tuple(_read_range(item) for item in _items(fields, 0))
@@ -196,7 +184,7 @@ def decode_reply(data: bytes) -> Reply:
         return LimitsSet(outcomes=outcomes, journal_fault=fault)
     if tag == _REFUSED:
         return Refused(reason=_text(fields, 0, TEXT_MAX))
-    raise Malformed(f"no reply has the tag {tag}")
+    raise Malformed(f"unknown reply tag {tag}")
 
 
 def _absences(absent: Sequence[Absence]) -> Document:
@@ -241,14 +229,14 @@ def _read_outcome(item: Document) -> LimitOutcome:
             reason=_text(item, 4, TEXT_MAX),
             is_postponed=_optional_truth(item, 5) or False,
         )
-    raise Malformed("an outcome of no known kind")
+    raise Malformed("unknown outcome kind")
 
 
 def _read_range(item: Document) -> LimitRange:
     kinds: dict[str, Kind] = {"gpu": "gpu", "cpu": "cpu"}
     kind = kinds.get(_text(item, 1, NAME_MAX))
     if kind is None:
-        raise Malformed("a device of no known kind")
+        raise Malformed("unknown device kind")
     return LimitRange(
         device=_text(item, 0, NAME_MAX),
         kind=kind,
@@ -268,13 +256,13 @@ def _read_absences(fields: Document, place: int) -> tuple[Absence, ...]:
 def _open(data: bytes) -> tuple[int, Document]:
     document = decode_document(data)
     if read_number(_field(document, 0)) != VERSION:
-        raise Malformed("a message of another version of the setter")
+        raise Malformed("unsupported setter protocol version")
     return read_number(_field(document, 1)), document[2:]
 
 
 def _field(fields: Document, place: int) -> Value:
     if place >= len(fields):
-        raise Malformed("a message that ends too soon")
+        raise Malformed("truncated message")
     return fields[place]
 
 
@@ -295,12 +283,12 @@ def _optional_watts(fields: Document, place: int) -> int | None:
 
 
 def _optional_truth(fields: Document, place: int) -> bool | None:
-    """Whether something is so; None too where an older setter does not say."""
+    """Read a boolean field; None if unknown or omitted by an older setter."""
     value = fields[place] if place < len(fields) else None
     return value if isinstance(value, bool) else None
 
 
 def _cut(text: str, most: int = TEXT_MAX) -> str:
-    """The text, or as much of it as so many bytes of UTF-8 hold."""
+    """Truncate text to at most `most` bytes of UTF-8."""
     data = text.encode("utf-8", "replace")
     return (data if len(data) <= most else data[: most - 3] + b"...").decode("utf-8", "ignore")

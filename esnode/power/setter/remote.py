@@ -1,10 +1,8 @@
-"""The setter behind a stream of bytes: a loop on the privileged side, a client on the agent's.
+"""Server loop and client for a setter in a separate process.
 
-Its own file because the same verbs serve both: nothing here knows what they mean. A frame is a
-length of four bytes and that many bytes of a message. One request, one reply, in order. What is too
-long, or is no message, is refused in one line; what ends in the middle of a frame is the end. After
-a deadline the client's stream is out of step, so it is closed and stays so: whether the order was
-carried out is then unknown, and the setter has to be reached anew.
+A frame is a four-byte length and a message; each request gets one reply, in order. Oversized or
+malformed frames are rejected, and a partial frame ends the stream. A timeout desynchronizes the
+stream, so the client closes it permanently and the request's outcome is unknown.
 """
 
 import contextlib
@@ -28,30 +26,30 @@ from esnode.power.setter.messages import (
 from esnode.runtime.clock import monotonic_seconds
 
 DEADLINE_SECONDS = 15.0
-"""More than the setter's own deadlines of one order together, so that its words arrive."""
+"""Longer than the setter's combined deadlines, so that its own errors arrive first."""
 
 _LENGTH = struct.Struct(">I")
 
 Read = Callable[[int], bytes]
-"""At most so many bytes; empty at the end of the stream."""
+"""Reads up to N bytes; empty at end of stream."""
 Write = Callable[[bytes], object]
-"""All of these bytes."""
+"""Writes all bytes."""
 
 
 class SetterGone(Exception):
-    """The setter cannot be asked, or did not answer in time; one line."""
+    """The setter is unreachable or timed out."""
 
 
 class Setter(Protocol):
-    """Whoever carries out orders: the setter itself, or the client of one elsewhere."""
+    """Interface of a local or remote setter."""
 
     def ask(self, request: Request) -> Reply:
-        """Do what is asked, blocking."""
+        """Execute a request. Blocks."""
         ...
 
 
 def serve_setter(read: Read, write: Write, setter: Setter) -> None:
-    """Answer requests until the stream ends, in whatever way. Limits stay as they are then."""
+    """Serve requests until the stream closes or fails. Limits stay in place."""
     with contextlib.suppress(OSError):
         while True:
             try:
@@ -72,7 +70,7 @@ def _answer(data: bytes, setter: Setter) -> bytes:
     try:
         return encode_reply(setter.ask(request))
     except Misuse as error:
-        return encode_reply(Refused(reason=f"the reply has no encoding: {error}"))
+        return encode_reply(Refused(reason=f"cannot encode the reply: {error}"))
 
 
 class RemoteSetter:
@@ -87,11 +85,10 @@ class RemoteSetter:
         self._why_gone: str | None = None
 
     def ask(self, request: Request) -> Reply:
-        """Have it done over there.
+        """Send a request and wait for the reply.
 
         Raises:
-            SetterGone: no answer within the deadline, or no setter any more. Whether an order was
-                carried out is unknown.
+            SetterGone: timeout or lost connection; the request's outcome is unknown.
         """
         with self._turn:
             if self._why_gone is not None:
@@ -102,14 +99,14 @@ class RemoteSetter:
                 _write_frame(self._connection.sendall, encode_request(request))
                 data = _read_frame(lambda most: self._receive(most, end))
                 if data is None:
-                    raise SetterGone("the power setter has ended")
+                    raise SetterGone("the power setter closed the connection")
                 return decode_reply(data)
             except TimeoutError:
                 why = f"the power setter did not answer within {self._deadline_seconds:g} s"
             except OSError as error:
                 why = f"the power setter cannot be reached: {error.strerror or error}"
             except Malformed as error:
-                why = f"the power setter answers in no known words: {error}"
+                why = f"the power setter sent a malformed reply: {error}"
             except SetterGone as error:
                 why = str(error)
             self._why_gone = why
@@ -117,7 +114,7 @@ class RemoteSetter:
             raise SetterGone(why)
 
     def close(self) -> None:
-        """Hang up. The setter's limits stay as they are."""
+        """Close the connection. Limits stay in place."""
         with self._turn:
             self._why_gone = self._why_gone or "the connection to the power setter was closed"
             self._connection.close()
@@ -144,7 +141,7 @@ def _read_frame(read: Read) -> bytes | None:
         return None
     (length,) = _LENGTH.unpack(head)
     if length > DOCUMENT_BYTES_MAX:
-        raise Malformed(f"a message of {length} bytes; at most {DOCUMENT_BYTES_MAX} are read")
+        raise Malformed(f"message of {length} bytes exceeds the limit of {DOCUMENT_BYTES_MAX}")
     return _read_whole(read, length)
 
 

@@ -1,23 +1,16 @@
-"""The power setter itself: guards what is written to the hardware, and keeps a journal of it.
+"""Validates, journals and writes power limits. This is all that needs privilege.
 
-Its own file because it is the whole of what needs privilege. Rules:
-
-1. It acts on an order and on nothing else: it raises no limit by itself, restores none at its end,
-   and has no default to go back to.
-2. No limit is set outside a device's hardware range, nor outside the setter's own hard limits,
-   which the agent cannot change.
-3. In one order all that goes down is written before anything goes up, and nothing goes up while
-   one that was to come down is not yet in force: so the sum of limits never passes through a value
-   higher than both the old and the new. A device that comes down late makes the order's raises wait
-   for the next order.
-4. A write proves nothing: each is read back, and the reply holds what is enforced, not what was
-   asked. Waiting for the hardware to settle, and trying again, are the caller's.
-5. The journal is written before and after. Without it nothing is raised; a lowering goes ahead.
-6. A device whose limit is unknown counts at its maximum, so that writing to it is a lowering.
-7. A hung device delays an order by one deadline, once; the others are set meanwhile. What it was
-   asked may still happen when it wakes: until it answers again its limit is unknown.
-
-It must not know caps of a node, shares of a rack, or why an order is given.
+1. The setter acts only on request: it never raises or restores a limit itself, even on exit.
+2. Limits stay within the hardware range and the hard limits, which the agent cannot change.
+3. Reductions are written first, and raises only once all reductions are enforced, so the sum of
+  limits never exceeds both the old and the new total. A slow reduction postpones the raises to the
+  next request.
+4. Every write is read back, and the reply holds the enforced value. The caller handles settling and
+  retries.
+5. The journal is written before and after. If it fails, only reductions proceed.
+6. A device with an unknown limit counts at its maximum, so any write to it is a reduction.
+7. A hung device delays a request by one deadline, once, while the others are set. Its write may
+  still take effect, so its limit is unknown until it responds.
 """
 
 import threading
@@ -58,19 +51,18 @@ DEVICE_DEADLINE_SECONDS = 2.0
 """A hundred times what NVML takes for a call (10 to 20 ms, zeus issue 29)."""
 
 DISCOVERY_DEADLINE_SECONDS = 10.0
-"""Opening a driver that nobody keeps loaded takes seconds."""
+"""Opening a driver without persistence mode takes seconds."""
 
 JOURNAL_DEADLINE_SECONDS = 1.0
-"""A disk that takes longer is as good as full: lowerings do not wait for it."""
+"""A slower write counts as failed, so that reductions are not held up."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HardLimit:
-    """What one device is never set beyond, whatever is asked; ``None``: the hardware's range.
+    """Bounds that no request can override; None means the hardware's bound.
 
-    For a setter that is a process of its own and does not trust its agent. An agent gives its own
-    setter none: it takes the end of a range for the most that a device may draw while nothing is
-    set, which a hard limit does not change.
+    For a separate setter process that distrusts its agent. The in-process setter has none: the
+    agent treats a range's maximum as the uncapped draw, which a hard limit does not reduce.
     """
 
     device: str
@@ -80,14 +72,14 @@ class HardLimit:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Change:
-    """What came of one write."""
+    """Result of one write."""
 
     refusal: str | None
     enforced_watts: int | None
 
 
 class PowerSetter:
-    """All limited devices of one machine. Blocking; safe to use from several threads."""
+    """Sets the power limits of this node's devices. Blocking and thread-safe."""
 
     def __init__(
         self,
@@ -111,7 +103,7 @@ class PowerSetter:
         self._ranges: dict[str, LimitRange] = {}
 
     def ask(self, request: Request) -> Reply:
-        """Do what is asked. Nothing is raised: what fails is in the reply."""
+        """Execute a request. Failures are reported in the reply, not as exceptions."""
         match request:
             case ListRanges():
                 return self._list_ranges()
@@ -139,7 +131,7 @@ class PowerSetter:
             return RangesListed(ranges=tuple(self._ranges.values()), absent=tuple(absent))
 
     def _discover(self) -> list[Absence]:
-        """Look for devices; one that was found once stays known, answering or not."""
+        """Discover devices. Known devices are retained even if they stop responding."""
         answers = self._discovery_calls.run(
             {f"{backend.name} ({n})": backend.discover for n, backend in enumerate(self._backends)}
         )
@@ -154,7 +146,7 @@ class PowerSetter:
         return absent
 
     def _tighten(self, limits: LimitRange) -> LimitRange | Absence:
-        """The range that the hard limits leave."""
+        """Intersect a device's range with its hard limits."""
         hard = self._hard.get(limits.device)
         if hard is None:
             return limits
@@ -164,8 +156,8 @@ class PowerSetter:
             high = min(high, hard.maximum_watts)
         if low > high:
             reason = (
-                f"the setter's hard limits leave nothing of {limits.minimum_watts} to"
-                f" {limits.maximum_watts} W"
+                "the setter's hard limits exclude the device's whole range of "
+                f"{limits.minimum_watts} to {limits.maximum_watts} W"
             )
             return Absence(what=f"limit:{limits.device}", reason=reason)
         return replace(limits, minimum_watts=low, maximum_watts=high)
@@ -191,7 +183,9 @@ class PowerSetter:
     def _set_limits(self, order: SetLimits) -> Reply:
         devices = [limit.device for limit in order.limits]
         if len(devices) > DEVICES_MAX or len(set(devices)) < len(devices):
-            return Refused(reason=f"an order names each device once, and at most {DEVICES_MAX}")
+            return Refused(
+                reason=f"a request must list each device once, and at most {DEVICES_MAX} devices"
+            )
         if not self._ranges:
             self._list_ranges()
         with self._turn:
@@ -217,10 +211,10 @@ class PowerSetter:
         )
 
     def _is_allowed(self, limit: Limit, outcomes: dict[str, LimitOutcome]) -> bool:
-        """Whether a limit is within its device's range; the refusal of one that is not."""
+        """Whether the limit is in range. Records a rejection in `outcomes` if not."""
         limits = self._ranges.get(limit.device)
         if limits is None:
-            reason = f"no range is known of a device {limit.device!r}: it takes no limit here"
+            reason = f"cannot limit device {limit.device!r}: its range is unknown"
         elif not limits.minimum_watts <= limit.watts <= limits.maximum_watts:
             reason = (
                 f"{limit.watts} W is outside {limits.minimum_watts} to {limits.maximum_watts} W"
@@ -238,7 +232,7 @@ class PowerSetter:
         befores: Mapping[str, EnforcedLimit],
         outcomes: dict[str, LimitOutcome],
     ) -> str | None:
-        """Write what is to be written, lowest first; why the journal is not whole, if it is not."""
+        """Write reductions, then raises. Return the journal error, if any."""
         number = next(self._orders)
         fault = None
         if lowerings or raises:
@@ -249,7 +243,7 @@ class PowerSetter:
             return None
         self._write(lowerings, befores, outcomes)
         if fault is not None:
-            why_not: str | None = f"nothing is raised without a journal: {fault}"
+            why_not: str | None = f"raise postponed because the journal write failed: {fault}"
         else:
             why_not = _find_late(lowerings, outcomes)
         if why_not is None:
@@ -268,7 +262,7 @@ class PowerSetter:
         befores: Mapping[str, EnforcedLimit],
         outcomes: dict[str, LimitOutcome],
     ) -> None:
-        """Set limits side by side and read each back."""
+        """Set limits concurrently and read each back."""
         by_device = {limit.device: limit for limit in limits}
         answers = self._device_calls.run(
             {
@@ -286,7 +280,7 @@ class PowerSetter:
                 outcomes[device] = _written(limit, befores[device], answer.enforced_watts)
 
     def _note(self, entry: Mapping[str, object]) -> str | None:
-        """Write one line of the journal; why not, if it could not be."""
+        """Append a journal record. Return an error message, or None."""
         answer = self._journal_calls.run({"journal": partial(self._journal.append, entry)})
         error = answer["journal"]
         return None if error is None else _word(error)
@@ -299,7 +293,7 @@ def _set_and_read(home: LimitDevices, limit: Limit) -> _Change:
     except PowerLimitRefused as error:
         refusal = str(error)
     except DeviceFault as error:
-        refusal = f"whether it was set is unknown: {error.reason}"
+        refusal = f"write result unknown: {error.reason}"
     try:
         enforced = home.enforced(limit.device).enforced_watts
     except DeviceFault:
@@ -308,7 +302,7 @@ def _set_and_read(home: LimitDevices, limit: Limit) -> _Change:
 
 
 def _is_raise(limit: Limit, before: EnforcedLimit) -> bool:
-    """Whether this goes above what is in force, or above what the device is on its way down to."""
+    """Whether the limit exceeds the enforced limit or a pending lower one."""
     known = [
         watts for watts in (before.enforced_watts, before.requested_watts) if watts is not None
     ]
@@ -316,13 +310,13 @@ def _is_raise(limit: Limit, before: EnforcedLimit) -> bool:
 
 
 def _find_late(lowerings: Iterable[Limit], outcomes: Mapping[str, LimitOutcome]) -> str | None:
-    """Why raises must wait; ``None`` once all that was to come down has."""
+    """Return why raises must wait, or None once all reductions are enforced."""
     for limit in lowerings:
         enforced = outcomes[limit.device].enforced_watts
         if enforced is None:
-            return f"waits: what {limit.device} obeys is unknown"
+            return f"postponed: the limit of {limit.device} is unknown"
         if enforced > limit.watts:
-            return f"waits: {limit.device} still obeys {enforced} W, not {limit.watts} W"
+            return f"postponed: {limit.device} still enforces {enforced} W, not {limit.watts} W"
     return None
 
 
@@ -350,5 +344,5 @@ def _absence(what: str, answer: Absence | Exception) -> Absence:
 
 
 def _word(error: Exception) -> str:
-    """What a call raised, in one line."""
+    """Format an exception on one line."""
     return " ".join(str(error).split()) or type(error).__name__
