@@ -176,7 +176,7 @@ def _report(
         grades=grades,
         set_back=faults.quarantined,
         tracebacks=rack.log_lines("Traceback"),
-        waits_for_disk=rack.log_lines("the power ledger waits for the disk"),
+        waits_for_disk=rack.log_lines("retrying the power ledger write"),
         cuts=rack.log_lines("cut a damaged end"),
     )
 

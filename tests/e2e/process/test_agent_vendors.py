@@ -38,7 +38,7 @@ def test_cards_of_two_vendors_are_served_and_one_that_is_unbound_is_missed(tmp_p
         shown = run_esnode(
             agent.state_dir, f"--agent=http://{agent.address.split('//')[-1]}", "status"
         )
-        assert "has no driver any more" in shown.stdout
+        assert "no longer has a driver" in shown.stdout
         assert shown.returncode == 1
 
 

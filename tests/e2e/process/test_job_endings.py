@@ -162,9 +162,9 @@ def test_a_job_that_may_run_again_makes_room_for_a_more_important_one_and_comes_
         "before  act-1  preemption: have work",
         "after  act-1  preemption: done",
         "is queued",
-        "has its place",
+        "was scheduled",
         "priority of work 8",
-        "queued again, to be on within 2.0 h",
+        "requeued, to restart within 2.0 h",
         "by rule make-room",
     ):
         assert part in told

@@ -200,4 +200,4 @@ def test_a_machine_with_a_copy_of_anothers_disk_ends_the_racks_protection(
     told = rack.run("power", "status", code=1)
     copy.end(signal.SIGKILL)
 
-    assert "unprotected: nothing is known to hold u02" in told
+    assert "budget NOT enforced: no confirmed cap for u02" in told

@@ -92,8 +92,8 @@ def test_nothing_stays_open_until_it_is_told_to_come_back(agent: AgentProcess) -
     )
     assert open_files(agent) == set()
     wait_for_ups(agent, False, False)
-    assert "let go by an operator" in str(source(agent)["reason"])
-    assert "let go by an operator" in str(gpus(agent)["0"]["reason"])
+    assert "released by an operator" in str(source(agent)["reason"])
+    assert "released by an operator" in str(gpus(agent)["0"]["reason"])
     assert agent.value("esnode_memory_available_bytes")
     assert open_files(agent) == set()
 
@@ -122,7 +122,7 @@ def test_an_agent_that_is_restarted_meanwhile_keeps_its_hands_off(
 
     with agent_over(library, tmp_path) as agent:
         wait_until(lambda: source(agent)["state"] == "failed", seconds=10, why="it says why")
-        assert "let go by an operator" in str(source(agent)["reason"])
+        assert "released by an operator" in str(source(agent)["reason"])
         assert "libnvidia-ml" not in Path(f"/proc/{agent.pid}/maps").read_text()
 
         assert release(agent, "--resume").returncode == 0

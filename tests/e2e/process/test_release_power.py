@@ -45,7 +45,7 @@ def test_a_rack_is_unprotected_while_a_machine_has_let_go_of_its_gpus(rack: Powe
         why="nobody adds up caps without it",
     )
     seen = rack.power("gpu-02")
-    assert seen["currencies"][0]["grade_reason"] == "unprotected: nothing is known to hold u01"
+    assert seen["currencies"][0]["grade_reason"] == "budget NOT enforced: no confirmed cap for u01"
     assert seen["gate"]["is_open"]
 
     rack.run("release", "--resume")

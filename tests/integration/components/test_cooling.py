@@ -168,7 +168,7 @@ async def test_a_job_that_may_not_go_stays_and_people_are_told_once(hall, mock_c
 
         assert hall.on(job) == hot
 
-    told = [line for line in hall.told if "stays on it" in line]
+    told = [line for line in hall.told if "cannot be evicted" in line]
     assert len(told) == 1
     assert "not preemptible" in told[0]
 
@@ -197,7 +197,7 @@ async def test_where_no_limit_may_be_written_the_job_goes_all_the_same_and_why_i
         await hall.run_until(lambda: job in hall.jobs.running() and hall.on(job) != hot)
 
     assert watts_of(hall, hot) == [700]
-    assert any("cannot be limited: power_control = observe" in line for line in hall.told)
+    assert any("cannot set a power limit: power_control = observe" in line for line in hall.told)
 
 
 async def test_a_budget_that_is_spent_ends_in_observing_and_an_alarm(tmp_path, mock_clock):
@@ -212,7 +212,7 @@ async def test_a_budget_that_is_spent_ends_in_observing_and_an_alarm(tmp_path, m
         assert len(hall.jobs.starts) == 1
 
     assert len(hall.rules_done()) == 2
-    assert any("only observes from now on" in line for line in hall.told)
+    assert any("switched to observe mode" in line for line in hall.told)
 
 
 @pytest.mark.parametrize("content", ['{"schema": "esno', '{"schema": "esnode.heat/9"}', "[]"])

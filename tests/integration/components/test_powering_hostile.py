@@ -42,4 +42,4 @@ async def test_nothing_that_a_member_sends_ends_the_life_of_another(
         await until(lambda: counts["faults"] >= 1 and counts["malformed"] >= 1)
 
         assert first.powering.governed is governed
-        assert any("could not be worked out" in line for line in first.told)
+        assert any("dropped a power message" in line for line in first.told)

@@ -119,7 +119,7 @@ async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_ar
             nursery.start_soon(again.run)
             await until(lambda: second.state == "static")
             gate = again.means.gate
-            await until(lambda: "keeps no cap" in gate.reason)
+            await until(lambda: "enforces no cap" in gate.reason)
             await until(lambda: slot_of(first, "gpu-02")["state"] == "missing")
             during = (gate.is_open, slot_of(first, "gpu-02")["grade"])
 
@@ -134,7 +134,7 @@ async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_ar
     assert hardware is not again.hardware
     assert during == (False, "C")
     assert after == 400
-    assert any("keeps no cap" in line for line in second.told)
+    assert any("enforces no cap" in line for line in second.told)
 
 
 async def test_an_observer_with_an_account_keeps_its_gate_shut_and_says_so(rack: Rack) -> None:
@@ -143,7 +143,7 @@ async def test_an_observer_with_an_account_keeps_its_gate_shut_and_says_so(rack:
     terms = PowerTerms(settle_seconds=SETTLE_SECONDS, static_reason="observe", is_observing=True)
 
     async with node.running(terms):
-        await until(lambda: "keeps no cap: observe" in powering_of(node).means.gate.reason)
+        await until(lambda: "enforces no cap: observe" in powering_of(node).means.gate.reason)
         state = powering_of(node).dress(NodeState(agent_version="0"))
 
         assert state.is_power_unset
@@ -249,7 +249,7 @@ async def test_a_device_that_takes_a_lower_limit_and_draws_on_has_not_complied(r
         node.drawn_watts = 690.0
         rack.sign(BudgetSet(currency=RACK, budget_watts=FLOOR_WATTS + 100))
         await until(lambda: node.device.enforced_watts == 300)
-        await until(lambda: any("it counts at what it draws" in line for line in node.told))
+        await until(lambda: any("the measured draw is counted" in line for line in node.told))
         await trio.sleep(1.0)
         during = complied(node)
         node.drawn_watts = None

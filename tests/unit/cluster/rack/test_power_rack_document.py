@@ -64,8 +64,8 @@ def test_the_node_is_told_in_watts_of_the_whole_machine() -> None:
         pytest.param(1.9, [], id="soon enough"),
         pytest.param(
             2.4,
-            ["power_settle is 2 s, and draws took 2.4 s and more to fall after a lowering (99th of "
-             "100, by 40 seen): set it to 3s"],
+            ["power_settle is 2 s, but draw took at least 2.4 s to fall after a cap reduction "
+"(99th percentile of 40): set it to 3s"],
             id="too late",
         ),
     ],
@@ -207,7 +207,7 @@ def test_a_node_that_keeps_no_cap_by_its_own_word_holds_nothing() -> None:
 
     assert (described["grade"], described["missing_slots"]) == ("C", ["u02"])
     assert described["slots"][1]["state"] == "missing"
-    assert described["slots"][1]["why"] == "it says itself that nothing bounds its draw"
+    assert described["slots"][1]["why"] == "the node reports that its draw is not capped"
 
 
 @pytest.mark.parametrize(
@@ -250,7 +250,7 @@ def test_who_is_silent_keeps_its_watts_and_they_are_stranded() -> None:
     assert described["slots"][1]["cap_watts"] is None
     assert described["caps_watts"] is None
     assert described["stranded_watts"] == SHARED // 2
-    assert "not heard for long" in described["grade_reason"]
+    assert "not reporting, last known cap assumed" in described["grade_reason"]
     assert described["grade"] == "B"
 
 

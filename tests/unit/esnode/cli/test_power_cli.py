@@ -47,7 +47,7 @@ def test_a_genesis_is_shown_and_then_stands_in_the_log(
     assert "u40   (static load)          -    500       -          -" in result.stderr
     assert "budget  20,000 W" in result.stderr
     assert "shared  15,500 W  traded between nodes" in result.stderr
-    assert "gpu-04: of this rack and in no slot" in result.stderr
+    assert "gpu-04: in this rack but assigned no slot" in result.stderr
     records = [type(one.record.statement) for one in agent.log().records]
     assert records == [OperatorAdded, Other]
     assert charter(agent).founded == founded()
@@ -126,14 +126,14 @@ def test_a_file_that_cannot_be_read_is_wrong_usage(
     ("old", "new", "code", "says"),
     [
         pytest.param("20 kW", "3 kW", 1, "floors and static loads add up to 4,500 W", id="floors"),
-        pytest.param('"gpu-02"', '"gpu-01"', 1, "stands in two slots", id="two-slots"),
+        pytest.param('"gpu-02"', '"gpu-01"', 1, "is assigned to two slots", id="two-slots"),
         pytest.param('"r01"', '"r07"', 2, "unknown rack r07", id="rack"),
         pytest.param("watts = 500", "", 2, "a static load needs watts", id="static"),
         pytest.param(
             'node = "gpu-01"',
             'node = "gpu-01"\nshare = "1 %"',
             1,
-            "each node needs one",
+            "share must be set for every node",
             id="share",
         ),
     ],
@@ -166,7 +166,7 @@ def test_a_proposal_can_be_founded_as_it_is(machine: Machine, agent: PretendedAg
     result = machine.power("genesis", "--file", "proposed.toml", *UNDER_BUDGET)
 
     assert proposal.exit_code == 0, proposal.output
-    assert "floor = 2400  # by its own agent" in proposal.stdout
+    assert "floor = 2400  # reported by the node" in proposal.stdout
     assert result.exit_code == 0, result.output
     assert charter(agent).budget_watts == 25_000
 
@@ -206,7 +206,7 @@ def test_a_budget_is_shown_and_set(machine: Machine, agent: PretendedAgent) -> N
 @pytest.mark.parametrize(
     ("words", "code", "says"),
     [
-        pytest.param(("r01", "4kW"), 1, "4,000 W are too few: floors", id="below-the-floors"),
+        pytest.param(("r01", "4kW"), 1, "4,000 W is too low: floors", id="below-the-floors"),
         pytest.param(("r07", "9kW"), 2, "unknown rack r07; known are r01", id="unknown-rack"),
         pytest.param(("r01", "much"), 2, "'much' is not a power value", id="no-watts"),
     ],
@@ -248,7 +248,7 @@ def test_a_fork_is_settled_by_the_next_budget_and_stays_settled(
     result = machine.power("budget", "set", "r01", "14kW", *UNDER_BUDGET)
     machine.run("revoke", "gpu-04", "--yes")  # whatever is said next does not undo it
 
-    assert "the lowest of its budgets holds" in result.stderr
+    assert "conflicting budgets; the lowest" in result.stderr
     assert (charter(agent).budget_watts, charter(agent).version.is_unanimous) == (14_000, True)
 
 

@@ -82,7 +82,7 @@ RETIREMENTS = [
     pytest.param(("gpu-02", "--powered-off"), 1, "gpu-02 is alive, heard", id="alive"),
     pytest.param(("gpu-02", "--powered-off", "--insist"), 1, "is alive", id="alive-and-insisting"),
     pytest.param(("gpu-09", "--powered-off"), 2, "unknown node 'gpu-09'", id="unknown"),
-    pytest.param(("gpu-04", "--powered-off"), 2, "is no member of rack:r01", id="no-member"),
+    pytest.param(("gpu-04", "--powered-off"), 2, "is not a member of rack:r01", id="no-member"),
     pytest.param(
         ("gpu-03", "--powered-off", "--slot", "u03"),
         2,
@@ -119,7 +119,7 @@ def test_an_absent_signer_is_named_and_an_operator_may_insist(
     insisted = machine.power("retire", "gpu-03", "--powered-off", "--insist", *UNDER_BUDGET)
 
     assert refused.exit_code == 1
-    assert "not heard within 60 s: gpu-02 (0 s ago)" in refused.stderr
+    assert "not reported within 60 s: gpu-02 (0 s ago)" in refused.stderr
     assert insisted.exit_code == 0, insisted.output
 
 
@@ -301,7 +301,7 @@ def test_explain_says_it_in_sentences_and_as_json(machine: Machine, agent: Prete
     text = machine.power("explain", "gpu-01").stdout
     document = json.loads(machine.power("explain", "--json").stdout)
 
-    assert "gpu-01 may draw 6,166 W by rack:r01: 1,000 W are the floor of slot u01" in text
+    assert "gpu-01 is allocated 6,166 W in rack:r01: the 1,000 W floor of slot u01" in text
     assert document["schema"] == "esnode.power_explanation/1"
     assert machine.power("explain", "gpu-77").exit_code == 2
 

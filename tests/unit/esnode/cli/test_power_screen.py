@@ -174,21 +174,23 @@ def test_what_other_machines_say_does_not_steer_the_terminal() -> None:
 
 def test_the_own_cap_is_explained_from_shares_to_hardware() -> None:
     assert explain(document(), "gpu-01") == [
-        "gpu-01 may draw 6,166 W by rack:r01: 1,000 W are the floor of slot u01, charged always, "
-        "and 5,166 W are its shares, 33.3 % of what the nodes share out.",
-        "Its work would use 4,000 W, so it has enough; what it does not use goes to whoever is "
-        "short (in the second of four classes).",
-        "In its hardware 5,990 W are in force; that has settled.",
-        "What binds it is: shares of rack:r01 (6,000 W).",
-        "It draws 3,000 W, 50.1 % of its cap (by simulated).",
+        "gpu-01 is allocated 6,166 W in rack:r01: the 1,000 W floor of slot u01 plus 5,166 W of "
+        "shared power (33.3 % of the pool).",
+        "Demand of 4,000 W is met; unused power is available to other nodes. Power priority 1 (0 "
+        "is highest).",
+        "The hardware enforces 5,990 W; the cap has settled.",
+        "Limiting factor: shares of rack:r01 (6,000 W).",
+        "The node draws 3,000 W, 50.1 % of its cap (from simulated).",
     ]
 
 
 @pytest.mark.parametrize(
     ("source", "says"),
     [
-        pytest.param("measured", "that has settled, and what its devices draw agrees.", id="seen"),
-        pytest.param("modelled", "that has settled, by its settle time: no", id="not seen"),
+        pytest.param("measured", "the cap has settled (confirmed by measured draw).", id="seen"),
+        pytest.param(
+            "modelled", "the cap has settled (based on the settle time, not", id="not seen"
+        ),
         pytest.param(None, "that has settled.", id="an agent that does not tell"),
     ],
 )
@@ -205,17 +207,17 @@ def test_another_node_is_explained_as_far_as_it_is_known() -> None:
 
     said = explain(document(slots=slots), "a2a2a2")
 
-    assert said[1].startswith("It is silent. Its hardware goes on holding the cap")
-    assert "3,000 W more than it holds" in said[2]
-    assert said[3].startswith("It still keeps an older budget")
-    assert said[-1].endswith("ask it with --agent URL.")
+    assert said[1].startswith("The node is not reporting. Its hardware keeps the last cap")
+    assert "(3,000 W short)" in said[2]
+    assert said[3].startswith("The node has not applied budget version")
+    assert said[-1].endswith("query the node itself with --agent URL.")
 
 
 @pytest.mark.parametrize(
     ("more", "says"),
     [
-        pytest.param({"is_unanimous": False}, "the lowest of its budgets holds", id="fork"),
-        pytest.param({"closing": {"rank": 0, "absent": ["gpu-03"]}}, "waits for the word of gpu-03",
+        pytest.param({"is_unanimous": False}, "conflicting budgets. The lowest applies", id="fork"),
+        pytest.param({"closing": {"rank": 0, "absent": ["gpu-03"]}}, "waiting for acknowledgement from gpu-03",
                      id="closing"),
     ],
 )  # fmt: skip
@@ -228,9 +230,11 @@ def test_what_holds_the_whole_rack_up_is_part_of_the_reason(
 @pytest.mark.parametrize(
     ("cap", "says"),
     [
-        pytest.param({"cover_watts": 120}, "120 W are given up while nodes have not", id="cover"),
-        pytest.param({"throttle_watts": 90}, "measured to draw too much", id="emergency"),
-        pytest.param({"wanted_watts": 1900}, "cannot be held below 2,400 W", id="low-floor"),
+        pytest.param({"cover_watts": 120}, "120 W is withheld until all nodes confirm", id="cover"),
+        pytest.param(
+            {"throttle_watts": 90}, "withheld by the rack's emergency throttle", id="emergency"
+        ),
+        pytest.param({"wanted_watts": 1900}, "cannot be capped below 2,400 W", id="low-floor"),
         pytest.param({"is_refusing": True}, "does not take a lower cap", id="refusing"),
         pytest.param({"is_settled": False}, "that has not settled yet", id="unsettled"),
     ],
@@ -250,12 +254,12 @@ def test_a_node_without_a_slot_is_parked_and_says_what_helps() -> None:
 
     assert "parked at its lowest cap" in said[0]
     assert "`esnode power join gpu-01 --slot SLOT`" in said[0]
-    assert said[-1] == "No work may start on it: x."
+    assert said[-1] == "No jobs can start on the node: x."
 
 
 def test_without_a_budget_there_is_nothing_to_explain() -> None:
     assert explain(power_document(), "gpu-01")[0].startswith("r01 has no power budget")
-    with pytest.raises(CannotOrder, match="no slot of rack r01 is gpu-09's"):
+    with pytest.raises(CannotOrder, match="gpu-09 has no slot in rack r01"):
         explain(document(), "gpu-09")
 
 

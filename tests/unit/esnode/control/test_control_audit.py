@@ -70,7 +70,9 @@ def change_a_letter(lines: list[bytes]) -> list[bytes]:
         pytest.param(
             lambda lines: [lines[1], lines[0], *lines[2:]], ":1: does not follow", id="swapped"
         ),
-        pytest.param(lambda lines: [lines[0], b"{", *lines[1:]], ":2: is no line", id="no-line"),
+        pytest.param(
+            lambda lines: [lines[0], b"{", *lines[1:]], ":2: is not an audit record", id="no-line"
+        ),
         pytest.param(
             lambda lines: [lines[0] + b"\r", *lines[1:]], ":2: does not follow", id="an-end-of-line"
         ),
@@ -118,7 +120,7 @@ def test_a_torn_line_is_cut_told_and_chained_over(tmp_path: Path, kept: int) -> 
 
     note, after = list(read_entries(tmp_path))[-2:]
     assert before.broken == "audit-000001.jsonl:6: is torn"
-    assert note.text("line") == f"a torn line of {kept} bytes was cut off here"
+    assert note.text("line") == f"removed a partial line of {kept} bytes"
     assert note.text("cut") == whole.splitlines()[-1][:kept].decode()
     assert after.text("line") == "after"
     assert verify(tmp_path).broken == ""

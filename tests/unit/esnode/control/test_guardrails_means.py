@@ -94,7 +94,7 @@ async def test_a_silent_disk_stops_all_deeds_and_neither_the_rules_nor_the_agent
 
     answers.set()
     assert why(verdict) == "paused"
-    assert "the disk has not answered" in verdict.line
+    assert "disk I/O timed out" in verdict.line
 
 
 async def test_a_disk_that_is_silent_at_the_start_is_waited_for_and_nothing_lent_is_forgotten(

@@ -148,7 +148,7 @@ def test_a_spent_budget_makes_it_observe_with_one_alarm_until_somebody_looks() -
     assert [isinstance(word, Do) for word in words[:3]] == [True] * 3
     assert isinstance(words[3], Skip)
     assert words[3].reason == "budget"
-    assert "only observes" in words[3].alarm
+    assert "switched to observe mode" in words[3].alarm
     assert isinstance(after, Would)
     assert an_hour_later is Mode.OBSERVE
     assert held.mode("reaping") is Mode.ENFORCE

@@ -29,7 +29,7 @@ def test_while_it_is_only_observed_it_is_told_and_nothing_is_done():
     watch, told = watched("control_thermal is observe", margin=3.0)
 
     assert watch.refusals() == {}
-    assert any("nothing is done: control_thermal is observe" in line for line in told)
+    assert any("no action taken: control_thermal is observe" in line for line in told)
 
 
 def test_cool_gpus_are_not_talked_about():

@@ -265,7 +265,7 @@ def test_a_gpu_without_settable_power_is_drained_and_says_so() -> None:
 
     assert care.ceiling_watts is None
     assert care.must_drain
-    assert "its power cannot be limited" in care.lines
+    assert "power limits are not supported" in care.lines
 
 
 def test_a_restart_goes_on_where_it_was() -> None:
@@ -312,4 +312,4 @@ def test_why_a_gpu_takes_no_work_is_said_in_a_few_words() -> None:
 
     assert said[:3] == ["", "it is critical", "cooling down, was critical"]
     assert said[3].startswith("recently overheated, excluded for another ")
-    assert life.wait(20.0).away_line == "its temperature is not known"
+    assert life.wait(20.0).away_line == "temperature unknown"

@@ -123,7 +123,7 @@ def test_a_card_that_sleeps_has_not_lost_the_range_of_its_limit(tmp_path: Path) 
     (gpu,) = limits.discover().devices
     write_tree(device, {"power/runtime_status": "suspended\n"})
 
-    with pytest.raises(DeviceFault, match="the card sleeps"):
+    with pytest.raises(DeviceFault, match="the card is suspended"):
         limits.limit_range(gpu)
 
 
@@ -199,7 +199,7 @@ def test_a_limit_that_did_not_move_was_refused(tmp_path: Path) -> None:
     write_amd(tmp_path, 0)
     driver = driver_of(tmp_path, write=lambda path, text: None)
 
-    with pytest.raises(PowerLimitRefused, match="took 400 W and says 750 W"):
+    with pytest.raises(PowerLimitRefused, match="wrote 400 W but read back 750 W"):
         driver.set_power_limit(driver.discover().gpus[0], 400)
 
 

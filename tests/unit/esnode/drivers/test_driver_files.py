@@ -26,7 +26,7 @@ def test_a_value_that_the_driver_does_not_know_is_told_as_such() -> None:
     failure = write_text("/proc/self/oom_score_adj", "much\n")
 
     assert failure is not None
-    assert failure.reason == "/proc/self/oom_score_adj does not take this value"
+    assert failure.reason == "/proc/self/oom_score_adj rejected the value"
 
 
 def test_a_processor_whose_limit_is_locked_is_told_so(tmp_path: Path) -> None:
@@ -57,7 +57,7 @@ def test_a_gpu_that_takes_no_limit_now_is_not_said_to_be_locked_by_firmware(tmp_
     )
     driver = DrmDriver(vendor, sysfs=tmp_path / "sys")
 
-    said = re.escape(f"{cap} takes no limit now: the driver resets the card")
+    said = re.escape(f"{cap} cannot be set while the card is resetting")
     with pytest.raises(PowerLimitRefused, match=said):
         driver.set_power_limit(driver.discover().gpus[0], 400)
 

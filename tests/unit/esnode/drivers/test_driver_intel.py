@@ -48,7 +48,7 @@ def test_draw_and_business_take_two_readings(tmp_path: Path) -> None:
     second = bench.read(10.0)
 
     assert (first.power_watts, first.utilization_ratio) == (None, None)
-    assert reasons(first)["utilization_ratio"] == "it takes two readings"
+    assert reasons(first)["utilization_ratio"] == "requires two readings"
     assert second.power_watts == 90.0
     assert second.utilization_ratio == 0.75
     assert second.energy_joules_total == 1900.0
@@ -72,7 +72,7 @@ def test_who_may_not_see_the_others_does_not_say_that_the_card_is_idle(tmp_path:
 
     assert (reading.utilization_ratio, reading.memory_used_bytes) == (None, None)
     assert reading.processes is None
-    assert reasons(reading)["utilization_ratio"] == "who uses the card is told to root alone"
+    assert reasons(reading)["utilization_ratio"] == "listing GPU processes requires root"
 
 
 def _list(path: str, refusal: Unreadable) -> tuple[str, ...] | Unreadable:
@@ -97,7 +97,7 @@ def test_an_older_driver_keeps_its_clocks_with_the_card(tmp_path: Path) -> None:
     assert (reading.clock_graphics_hertz, reading.clock_graphics_max_hertz) == (900e6, 2050e6)
     assert reading.throttle_reasons == ("sw_power_cap",)
     assert reading.memory_total_bytes is None
-    assert "i915 has no file for it" in reasons(reading)["memory_total_bytes"]
+    assert "not exposed by i915" in reasons(reading)["memory_total_bytes"]
 
 
 def test_a_processors_own_graphics_are_no_gpu_for_work(tmp_path: Path) -> None:

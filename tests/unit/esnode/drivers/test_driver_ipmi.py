@@ -58,23 +58,25 @@ def test_a_minimum_of_zero_is_unknown() -> None:
             id="deactivated",
         ),
         pytest.param(
-            dcmi_text(now="0 Watts"), "the controller says 0 W: it is not measuring", id="zero"
+            dcmi_text(now="0 Watts"), "the BMC reports 0 W: it is not measuring", id="zero"
         ),
         pytest.param(
             dcmi_text(now="250000 Watts"),
-            "the controller says 250000 W: more than any machine draws",
+            "the BMC reports 250000 W: implausibly high",
             id="absurd",
         ),
         pytest.param(
             dcmi_text(now="215 Amps"),
-            "the answer has no line with the present draw",
+            "the output has no instantaneous power reading",
             id="another unit",
         ),
-        pytest.param("", "the answer has no line with the present draw", id="empty"),
+        pytest.param("", "the output has no instantaneous power reading", id="empty"),
         pytest.param(
             dcmi_text()[:120], "power measurement is not given: 215 W not used", id="truncated"
         ),
-        pytest.param("nan: inf\n|||\x00", "the answer has no line with the present draw", id="bad"),
+        pytest.param(
+            "nan: inf\n|||\x00", "the output has no instantaneous power reading", id="bad"
+        ),
     ],
 )
 def test_what_is_no_reading_says_why(text: str, reason: str) -> None:
@@ -111,9 +113,9 @@ def test_an_elist_gives_draws_temperatures_and_fans() -> None:
         BmcSensorReading(sensor="Fan1A", kind="fan", fan_speed_rpm=6120.0),
     )
     assert table.absent == (
-        Absence(what="ipmi:Fan2A", reason="the controller has no reading of it (ns)"),
-        Absence(what="ipmi:PS2 Input Power", reason="the controller says 0 W: it is not measuring"),
-        Absence(what="ipmi:GPU1 Temp", reason="the controller has no reading of it (ns)"),
+        Absence(what="ipmi:Fan2A", reason="the BMC has no reading for this sensor (ns)"),
+        Absence(what="ipmi:PS2 Input Power", reason="the BMC reports 0 W: it is not measuring"),
+        Absence(what="ipmi:GPU1 Temp", reason="the BMC has no reading for this sensor (ns)"),
     )
 
 
@@ -222,7 +224,7 @@ def test_a_line_cut_short_gives_no_number(line: str) -> None:
             "ipmitool ended with status 1: DCMI request failed because: Invalid command (c1)",
             id="its first line",
         ),
-        pytest.param("", "ipmitool ended with status 1: it says nothing", id="silence"),
+        pytest.param("", "ipmitool ended with status 1: no error output", id="silence"),
     ],
 )
 def test_a_failed_run_is_explained_in_one_line(errors: str, reason: str) -> None:
@@ -289,7 +291,7 @@ def test_a_closed_runner_kills_what_runs_and_starts_nothing(tmp_path: Path) -> N
 
     assert dies(int(pid.read_text()))
     assert [outcome.exit_status for outcome in outcomes] == [-signal.SIGKILL]
-    with pytest.raises(ProcessUnavailable, match="is not started: esnode is ending"):
+    with pytest.raises(ProcessUnavailable, match="was not started: esnode is shutting down"):
         run((hanging,), 1.0)
 
 

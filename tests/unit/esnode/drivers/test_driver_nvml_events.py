@@ -86,7 +86,7 @@ def test_a_library_without_events_says_so(library: StandInNvml, tmp_path: Path) 
     driver = NvmlDriver(procfs_path=tmp_path)
     driver.discover()
 
-    with pytest.raises(DriverUnavailable, match="kernel's log alone") as caught:
+    with pytest.raises(DriverUnavailable, match="only from the kernel log") as caught:
         driver.wait_events(0.0)
 
     assert caught.value.is_absent

@@ -23,11 +23,11 @@ def library() -> Iterator[StandInNvml]:
     [
         pytest.param(100, None, "100 W is outside 200 to 700 W", id="low"),
         pytest.param(701, None, "701 W is outside 200 to 700 W", id="high"),
-        pytest.param(0, None, "0 W is no power limit", id="zero"),
-        pytest.param(-5, None, "-5 W is no power limit", id="negative"),
-        pytest.param(5_000_000, None, "5000000 W is no power limit", id="wraps"),
+        pytest.param(0, None, "0 W is not a valid power limit", id="zero"),
+        pytest.param(-5, None, "-5 W is not a valid power limit", id="negative"),
+        pytest.param(5_000_000, None, "5000000 W is not a valid power limit", id="wraps"),
         pytest.param(400, pynvml.NVML_ERROR_NO_PERMISSION, "needs root", id="permission"),
-        pytest.param(400, NOT_SUPPORTED, "takes no power limit", id="unsupported"),
+        pytest.param(400, NOT_SUPPORTED, "does not support power limits", id="unsupported"),
     ],
 )
 def test_a_refused_power_limit_leaves_the_old_one(

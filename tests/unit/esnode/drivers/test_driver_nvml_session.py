@@ -255,7 +255,7 @@ def test_a_discovery_notices_a_void_session_by_itself(library: StandInNvml) -> N
 def test_a_library_that_closes_at_once_is_unavailable(library: StandInNvml) -> None:
     library.codes["nvmlDeviceGetCount_v2"] = pynvml.NVML_ERROR_UNINITIALIZED
 
-    with pytest.raises(DriverUnavailable, match="closes as soon as it opens"):
+    with pytest.raises(DriverUnavailable, match="failed immediately after initialization"):
         NvmlDriver().discover()
 
 

@@ -40,11 +40,11 @@ def test_letting_go_closes_every_driver_and_refuses_whatever_is_asked(library: S
 
     assert library.open_count == 0
     for driver in drivers:
-        with pytest.raises(DriverUnavailable, match="let go by an operator"):
+        with pytest.raises(DriverUnavailable, match="released by an operator"):
             driver.discover()
-        with pytest.raises(DriverUnavailable, match="let go by an operator"):
+        with pytest.raises(DriverUnavailable, match="released by an operator"):
             driver.read_power_limit(gpu)
-        with pytest.raises(PowerLimitRefused, match="let go by an operator"):
+        with pytest.raises(PowerLimitRefused, match="released by an operator"):
             driver.set_power_limit(gpu, 400)
     assert library.open_count == 0
 

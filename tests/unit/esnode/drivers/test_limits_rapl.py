@@ -69,7 +69,7 @@ def test_the_memory_mapped_zone_serves_where_it_is_the_only_one(tmp_path: Path) 
     ("tree", "reason"),
     [
         pytest.param({}, "does not exist; virtual machines have none", id="no-powercap"),
-        pytest.param({"class/powercap/dtpm/enabled": "1\n"}, "holds no package", id="no-zone"),
+        pytest.param({"class/powercap/dtpm/enabled": "1\n"}, "has no CPU package", id="no-zone"),
     ],
 )
 def test_a_machine_without_rapl_says_so(
@@ -104,7 +104,7 @@ def test_a_lowest_limit_of_the_kernels_own_counts(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("files", "reason"),
     [
-        pytest.param({"enabled": "0"}, "enabled is '0': the zone keeps no limit", id="disabled"),
+        pytest.param({"enabled": "0"}, "enabled is '0': the zone enforces no limit", id="disabled"),
         pytest.param({"enabled": None}, "enabled does not exist", id="no-enabled"),
         pytest.param(
             {"constraint_0_name": "short_term"}, "is 'short_term', not long_term", id="other-limit"
@@ -119,7 +119,9 @@ def test_a_lowest_limit_of_the_kernels_own_counts(tmp_path: Path) -> None:
             {"constraint_0_max_power_uw": None}, "max_power_uw does not exist", id="maximum-missing"
         ),
         pytest.param(
-            {"constraint_0_max_power_uw": "much"}, "holds 'much' where a number", id="no-number"
+            {"constraint_0_max_power_uw": "much"},
+            "contains 'much', expected a number",
+            id="no-number",
         ),
     ],
 )
@@ -200,7 +202,7 @@ def test_a_limit_that_is_in_force_already_can_be_written_again(tmp_path: Path) -
 def test_a_write_that_does_not_stick_is_refused(tmp_path: Path) -> None:
     write_tree(tmp_path, zone())
 
-    with pytest.raises(PowerLimitRefused, match="took 200 W and still says 350 W: locked"):
+    with pytest.raises(PowerLimitRefused, match="wrote 200 W but read back 350 W: locked"):
         limits_of(tmp_path, write=lambda path, text: None).set_limit(ZONE, 200)
 
 
@@ -218,7 +220,7 @@ def test_a_write_that_cannot_be_read_back_is_a_fault(tmp_path: Path) -> None:
 def test_a_disabled_zone_is_not_written(tmp_path: Path) -> None:
     write_tree(tmp_path, zone(enabled="0"))
 
-    with pytest.raises(PowerLimitRefused, match="the zone keeps no limit"):
+    with pytest.raises(PowerLimitRefused, match="the zone enforces no limit"):
         limits_of(tmp_path).set_limit(ZONE, 200)
 
     assert limit_file(tmp_path).read_text() == "350000000\n"

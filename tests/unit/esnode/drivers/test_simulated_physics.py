@@ -303,14 +303,18 @@ def test_clear_ends_standing_faults_and_keeps_counts() -> None:
         pytest.param(LoadSet(gpu=UUID, load=Load(ratio=1.5)), "not 1.5", id="load above 1"),
         pytest.param(LoadSet(gpu=UUID, load=Load(ratio=-0.1)), "not -0.1", id="load below 0"),
         pytest.param(LoadSet(gpu=UUID, load=Load(ratio=math.nan)), "not nan", id="load nan"),
-        pytest.param(LoadSet(gpu=UUID, load=Load(kind="game")), "no kind of load", id="load kind"),
+        pytest.param(
+            LoadSet(gpu=UUID, load=Load(kind="game")), "unknown load kind", id="load kind"
+        ),
         pytest.param(LoadSet(gpu=UUID, load=Load(owner_pid=0)), "process id", id="owner"),
         pytest.param(LoadSet(gpu=UUID, load=Load(memory_bytes=-1)), "negative", id="memory"),
         pytest.param(InletSet(inlet_celsius=math.nan), "outside", id="inlet nan"),
         pytest.param(InletSet(inlet_celsius=81.0), "outside", id="inlet too hot"),
         pytest.param(CoolingSet(gpu=UUID, cooling_ratio=0.0), "not 0", id="no cooling at all"),
         pytest.param(CoolingSet(gpu=UUID, cooling_ratio=1.1), "not 1.1", id="cooling above 1"),
-        pytest.param(FaultInjected(gpu=UUID, kind="fire"), "no fault 'fire'", id="unknown fault"),
+        pytest.param(
+            FaultInjected(gpu=UUID, kind="fire"), "unknown fault 'fire'", id="unknown fault"
+        ),
         pytest.param(FaultInjected(gpu=UUID, kind="xid"), "needs a number", id="xid without code"),
         pytest.param(FaultInjected(gpu=UUID, kind="xid", count=0), "needs a number", id="xid 0"),
         pytest.param(FaultInjected(gpu=UUID, kind="hang", count=1), "no number", id="hang with 1"),

@@ -135,7 +135,7 @@ def test_a_higher_limit_is_lowered_three_times_and_then_given_up() -> None:
         GivenUp(device="a", ours_watts=400, found_watts=700),
     ]
     assert foreign.is_given_up("a")
-    assert findings[-1].reason.endswith("the device counts at 700 W, and is lowered every 60 s")
+    assert findings[-1].reason.endswith("the device is counted at 700 W and lowered every 60 s")
 
 
 def test_one_sight_counts_once_until_the_write_that_follows_has_settled() -> None:

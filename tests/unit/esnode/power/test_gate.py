@@ -13,7 +13,7 @@ def test_a_gate_is_shut_until_somebody_knows_better() -> None:
     gate = Gate()
 
     assert not gate.is_open
-    assert gate.reason == "this agent has just begun"
+    assert gate.reason == "the agent is starting"
 
 
 async def test_whoever_waits_is_let_through_when_it_opens() -> None:
@@ -77,11 +77,11 @@ def governed(reason: str) -> Gate:
     ("reason", "boot_id", "expected"),
     [
         pytest.param("", "boot-1", None, id="open"),
-        pytest.param("not settled", "boot-1", "the gate is shut: not settled", id="shut"),
+        pytest.param("not settled", "boot-1", "the power gate is closed: not settled", id="shut"),
         pytest.param(
             "",
             "boot-2",
-            "the machine has started anew, and its power cap is not set yet",
+            "the node rebooted and its power cap is not set yet",
             id="open in another boot",
         ),
     ],

@@ -153,7 +153,7 @@ def test_a_device_that_does_not_obey_is_told_at_its_second_late_reading_and_once
     ]
 
     assert [len(lines) for lines in told] == [0, 0, 1, 0, 0, 0]
-    assert told[2][0].startswith("gpu0: draws 690 W, 3.0 s after it took a lower limit, now 450 W")
+    assert told[2][0].startswith("gpu0: draws 690 W, 3.0 s after its limit was lowered (now 450 W)")
     assert machine.devices.drawn_watts(20.0) is None
 
 
@@ -173,9 +173,11 @@ def test_a_bound_is_measured_once_every_device_was_seen_below_its_limit() -> Non
 @pytest.mark.parametrize(
     ("rest_watts", "says_none", "line"),
     [
-        pytest.param(None, False, "it has not said yet between what", id="it was silent"),
-        pytest.param(900, False, "it has not said yet between what", id="silent, with a figure"),
-        pytest.param(None, True, "set power_rest_watts, with its most in it", id="it takes none"),
+        pytest.param(None, False, "power limit range not reported yet", id="it was silent"),
+        pytest.param(900, False, "power limit range not reported yet", id="silent, with a figure"),
+        pytest.param(
+            None, True, "include this GPU's maximum draw in power_rest_watts", id="it takes none"
+        ),
         pytest.param(900, True, None, id="it takes none, and an operator counts it"),
     ],
 )

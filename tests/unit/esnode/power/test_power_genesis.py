@@ -124,16 +124,16 @@ def test_who_is_left_out_and_who_is_silent_is_told() -> None:
 
     notes = plan(FILE, machines).notes
 
-    assert any("gpu-03: of this rack and in no slot; parked" in note for note in notes)
-    assert any("gpu-02 does not answer: the rack is unprotected" in note for note in notes)
-    assert "empty, and charged all the same: u41" in notes
+    assert any("gpu-03: in this rack but assigned no slot; parked" in note for note in notes)
+    assert any("gpu-02 is not reporting: the rack is unprotected" in note for note in notes)
+    assert "empty slots are still charged their floor: u41" in notes
 
 
 def test_a_node_that_draws_more_than_its_first_cap_is_told() -> None:
     machines = (machine(1, draw_watts=9000.0), machine(2))
 
     assert any(
-        "gpu-01 draws 9,000 W now and is lowered" in one for one in plan(FILE, machines).notes
+        "gpu-01 draws 9,000 W now and will be capped" in one for one in plan(FILE, machines).notes
     )
 
 
@@ -164,11 +164,11 @@ def test_all_shares_are_given_out(one: str, two: str, shares: tuple[int, int]) -
 REFUSED = [
     pytest.param('"20 kW"', '"3 kW"', "floors and static loads add up to 3,700 W", id="floors"),
     pytest.param('"gpu-02"', '"gpu-09"', "slot u02: unknown node 'gpu-09'", id="unknown-node"),
-    pytest.param('"gpu-02"', '"gpu-01"', "gpu-01 stands in two slots: u01 and u02", id="two-slots"),
+    pytest.param('"gpu-02"', '"gpu-01"', "gpu-01 is assigned to two slots: u01 and u02", id="two-slots"),
     pytest.param('rack = "r01"', 'rack = "r07"', "unknown rack r07; known are r01", id="rack"),
     pytest.param('"u02"', '"u01"', "slot u01 is named twice", id="slot-twice"),
     pytest.param(
-        'node = "gpu-01"', 'node = "gpu-01"\nshare = "60 %"', "each node needs one: u02 has none",
+        'node = "gpu-01"', 'node = "gpu-01"\nshare = "60 %"', "for every node or for none; missing in u02",
         id="one-share",
     ),
     pytest.param(
@@ -176,14 +176,14 @@ REFUSED = [
     ),
     pytest.param("watts = 500", "", "slot u40: a static load needs watts", id="static-watts"),
     pytest.param("watts = 500", "floor = 500", "(not a floor)", id="static-floor"),
-    pytest.param("floor = 1000", "", "slot u01: it needs a floor", id="no-floor"),
-    pytest.param("floor = 1000", "watts = 9", "watts are those of a static load", id="watts"),
+    pytest.param("floor = 1000", "", "slot u01: needs a floor", id="no-floor"),
+    pytest.param("floor = 1000", "watts = 9", "watts requires static = true", id="watts"),
     pytest.param('margin = "5 %"', 'margin = "60 %"', "at most half of the budget", id="margin"),
     pytest.param('margin = "5 %"', "margin = 5", 'did you mean "5 %"?', id="margin-unit"),
     pytest.param('margin = "5 %"', 'margn = "5 %"', "did you mean margin?", id="misspelt"),
-    pytest.param('budget = "20 kW"', "", "budget: how many watts?", id="no-budget"),
-    pytest.param('rack = "r01"', "", "rack: which one?", id="no-rack"),
-    pytest.param('slot = "u02"', "", "slot number 2: it needs a name", id="no-name"),
+    pytest.param('budget = "20 kW"', "", "budget: a value in watts is required", id="no-budget"),
+    pytest.param('rack = "r01"', "", "rack: required", id="no-rack"),
+    pytest.param('slot = "u02"', "", "slot number 2: needs a name", id="no-name"),
 ]  # fmt: skip
 
 
@@ -267,12 +267,12 @@ def test_a_proposal_says_on_what_each_floor_rests() -> None:
     proposal = propose("r01", machines, OWN)
 
     assert [(one.slot.floor_watts, one.reason.partition(" (")[0]) for one in proposal.slots] == [
-        (2400, "by its own agent: lowest limits of its devices and rest"),
+        (2400, "reported by the node: minimum device limits plus uncapped load"),
         (2400, "as gpu-01, which has the same GPUs"),
         (900, "GPUs at 600 W"),
-        (1130, "draws 900 W now; no GPU is known"),
+        (1130, "draws 900 W now; no GPUs reported"),
         (2850, "GPUs at 1600 W"),
-        (1850, "by its own agent: lowest limits of its devices and rest"),
+        (1850, "reported by the node: minimum device limits plus uncapped load"),
     ]
     assert proposal.slots[-1].maximum_watts == 10_200
     assert proposal.wish.budget_watts == 2 * (2400 + 2400 + 900 + 1130 + 2850 + 1850)

@@ -13,7 +13,7 @@ from esnode.power.view import parked_reason
         pytest.param(0, 1000, "", id="its floor is the lowest that it keeps"),
         pytest.param(300, 800, "", id="its shares make up for a low floor"),
         pytest.param(
-            150, 800, "its cap of 950 W is below 1000 W, the lowest that its machine keeps",
+            150, 800, "the cap of 950 W is below 1000 W, the lowest that this node can enforce",
             id="it cannot be given its minimum",
         ),
         pytest.param(None, 800, "", id="nobody has said what it may draw"),

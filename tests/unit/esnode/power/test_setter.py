@@ -68,7 +68,7 @@ def test_nothing_goes_up_while_a_lowering_is_refused(tmp_path: Path) -> None:
 
     reply = bench.order(a=500, b=400)
 
-    assert refusal(reply, 0).reason.startswith("waits: b still obeys")
+    assert refusal(reply, 0).reason.startswith("postponed: b still enforces")
     assert refusal(reply, 1) == LimitRefused(
         device="b", asked_watts=400, enforced_watts=700, reason="b refuses"
     )
@@ -142,8 +142,8 @@ def test_hard_limits_that_leave_nothing_leave_the_device_alone(tmp_path: Path) -
     listed = bench.ranges()
 
     assert listed.ranges == ()
-    assert "hard limits leave nothing of 200 to 700 W" in listed.absent[0].reason
-    assert "no range is known" in refusal(bench.order(a=300)).reason
+    assert "hard limits exclude the device's whole range of 200 to 700 W" in listed.absent[0].reason
+    assert "its range is unknown" in refusal(bench.order(a=300)).reason
 
 
 def test_a_limit_found_above_a_hard_limit_is_not_touched_without_an_order(tmp_path: Path) -> None:
@@ -161,7 +161,7 @@ def test_an_unknown_device_is_refused_and_the_others_are_set(tmp_path: Path) -> 
     reply = bench.order(a=400, nowhere=300)
 
     assert isinstance(reply.outcomes[0], LimitWritten)
-    assert "no range is known of a device 'nowhere'" in refusal(reply, 1).reason
+    assert "cannot limit device 'nowhere': its range is unknown" in refusal(reply, 1).reason
 
 
 def test_a_device_twice_in_an_order_is_refused_whole(tmp_path: Path) -> None:

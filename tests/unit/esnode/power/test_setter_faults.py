@@ -20,7 +20,7 @@ def test_a_lost_device_is_unknown_and_never_nought(tmp_path: Path) -> None:
     assert read.limits[0] == EnforcedLimit(device="a", enforced_watts=None, requested_watts=None)
     assert [(entry.what, entry.reason) for entry in read.absent] == [("limit:a", "a is lost")]
     assert refusal(reply).enforced_watts is None
-    assert "whether it was set is unknown: a is lost" in refusal(reply).reason
+    assert "write result unknown: a is lost" in refusal(reply).reason
     assert isinstance(reply.outcomes[1], LimitWritten)
 
 
@@ -51,7 +51,7 @@ def test_a_hung_device_keeps_no_other_from_being_lowered(tmp_path: Path) -> None
     reply = bench.order(a=400, b=400)
     gate.set()
 
-    assert "an earlier call has not come back" in refusal(reply).reason
+    assert "an earlier call has not returned" in refusal(reply).reason
     assert refusal(reply).enforced_watts is None
     assert reply.outcomes[1].enforced_watts == 400
 
@@ -151,7 +151,7 @@ def test_without_a_journal_a_lowering_goes_ahead_and_a_raise_does_not(tmp_path: 
     assert reply.journal_fault is not None
     assert "Is a directory" in reply.journal_fault
     assert reply.outcomes[0].enforced_watts == 400
-    assert refusal(reply, 1).reason.startswith("nothing is raised without a journal: ")
+    assert refusal(reply, 1).reason.startswith("raise postponed because the journal write failed: ")
     assert refusal(reply, 1).enforced_watts == 300
     assert refusal(reply, 1).is_postponed
     assert bench.devices.writes == [("a", 400)]
@@ -177,5 +177,5 @@ def test_a_disk_that_hangs_delays_a_lowering_once_and_by_little(tmp_path: Path) 
     hold.set()
 
     assert devices.writes == [("a", 500), ("a", 400)]
-    assert first.journal_fault == "journal: an earlier call has not come back"
-    assert second.journal_fault == "journal: an earlier call has not come back"
+    assert first.journal_fault == "journal: an earlier call has not returned"
+    assert second.journal_fault == "journal: an earlier call has not returned"

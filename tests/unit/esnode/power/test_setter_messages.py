@@ -100,13 +100,13 @@ def test_a_reply_arrives_as_it_was_sent(reply: Reply) -> None:
 @pytest.mark.parametrize(
     ("document", "complaint"),
     [
-        pytest.param((), "ends too soon", id="empty"),
-        pytest.param((1,), "ends too soon", id="no-tag"),
+        pytest.param((), "truncated message", id="empty"),
+        pytest.param((1,), "truncated message", id="no-tag"),
         pytest.param((2, 1), "another version", id="later-version"),
         pytest.param((True, 1), "an integer from 0", id="truth-as-version"),
-        pytest.param((1, 9), "no request has the tag 9", id="unknown-tag"),
-        pytest.param((1, 101, (), ()), "no request has the tag 101", id="a-reply"),
-        pytest.param((1, 3, (), "why"), "ends too soon", id="no-source"),
+        pytest.param((1, 9), "unknown request tag 9", id="unknown-tag"),
+        pytest.param((1, 101, (), ()), "unknown request tag 101", id="a-reply"),
+        pytest.param((1, 3, (), "why"), "truncated message", id="no-source"),
         pytest.param((1, 3, "all", "why", "rack"), "array of at most 128", id="no-limits"),
         pytest.param((1, 3, ("a",), "why", "rack"), "an array", id="bare-device"),
         pytest.param((1, 3, (("a", -1),), "why", "rack"), "an integer from 0", id="negative"),

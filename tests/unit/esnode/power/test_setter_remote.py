@@ -141,7 +141,7 @@ def test_a_setter_that_dribbles_does_not_stretch_the_deadline() -> None:
         pytest.param(b"", "has ended", id="nothing"),
         pytest.param(struct.pack(">I", 9) + b"half", "has ended", id="half-a-frame"),
         pytest.param(struct.pack(">I", 1 << 30), "at most 65536 are read", id="endless"),
-        pytest.param(struct.pack(">I", 4) + b"oops", "in no known words", id="no-message"),
+        pytest.param(struct.pack(">I", 4) + b"oops", "sent a malformed reply", id="no-message"),
         pytest.param(struct.pack(">I", 3) + encode_document((1, 2)), "no reply", id="a-request"),
     ],
 )
@@ -190,7 +190,7 @@ def test_a_frame_that_is_too_long_is_refused_unread(tmp_path: Path) -> None:
         refused = read_reply(ours)
         end = ours.recv(1)
 
-    assert refused == Refused(reason="a message of 4294967295 bytes; at most 65536 are read")
+    assert refused == Refused(reason="message of 4294967295 bytes exceeds the limit of 65536")
     assert end == b""
 
 

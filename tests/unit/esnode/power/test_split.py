@@ -171,12 +171,12 @@ def test_a_draw_that_no_load_explains_leaves_nothing() -> None:
 @pytest.mark.parametrize(
     ("points", "complaint"),
     [
-        pytest.param((), "needs a point", id="empty"),
+        pytest.param((), "needs at least one point", id="empty"),
         pytest.param(((100, 0.0),), "impossible", id="nothing-arrives"),
         pytest.param(((100, 1.1),), "impossible", id="more-than-all"),
         pytest.param(((-1, 0.9),), "impossible", id="negative"),
-        pytest.param(((100, 0.9), (100, 0.95)), "does not come after", id="twice"),
-        pytest.param(((100, 0.4), (110, 0.9)), "draw less", id="more-load-less-draw"),
+        pytest.param(((100, 0.9), (100, 0.95)), "loads must increase", id="twice"),
+        pytest.param(((100, 0.4), (110, 0.9)), "less inlet draw", id="more-load-less-draw"),
     ],
 )
 def test_a_curve_that_no_supply_has_is_refused(

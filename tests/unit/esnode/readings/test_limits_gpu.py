@@ -130,7 +130,7 @@ def test_a_passing_error_keeps_no_limit_from_being_lowered(
     assert isinstance(before, RangesListed)
     assert isinstance(after, RangesListed)
     assert after.ranges == before.ranges != ()
-    assert "its power limit is unknown: nvmlDevice" in after.absent[0].reason
+    assert "the power limit range is unknown: nvmlDevice" in after.absent[0].reason
     assert isinstance(reply, LimitsSet)
     assert reply.outcomes[0].enforced_watts == 400
 
@@ -238,12 +238,12 @@ def test_a_device_that_names_no_lowest_limit_is_not_starved() -> None:
         ),
         pytest.param(
             GpuReading(identity=GPU, power_limit_min_watts=0.0, power_limit_max_watts=0.0),
-            "no usable range",
+            "no usable power limit range",
             id="nought",
         ),
         pytest.param(
             GpuReading(identity=GPU, power_limit_min_watts=500.0, power_limit_max_watts=400.0),
-            "no usable range",
+            "no usable power limit range",
             id="upside-down",
         ),
     ],

@@ -81,7 +81,7 @@ def test_an_answer_of_more_than_4_mib_is_taken(tmp_path: Path) -> None:
             "it refused: gRPC status 8 rate limited",
             id="refuses",
         ),
-        pytest.param(answering(b"\x0a\x7fshort"), "its answer is cut off", id="damaged"),
+        pytest.param(answering(b"\x0a\x7fshort"), "the response is truncated", id="damaged"),
     ],
 )
 def test_a_kubelet_without_an_answer_is_one_line(

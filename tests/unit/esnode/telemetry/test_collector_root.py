@@ -110,8 +110,8 @@ def test_no_descriptor_is_left_open(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("content", "reason"),
     [
-        pytest.param("", "holds nothing where a number belongs", id="empty"),
-        pytest.param("max\n", "holds 'max' where a number belongs", id="word"),
+        pytest.param("", "contains nothing, expected a number", id="empty"),
+        pytest.param("max\n", "contains 'max', expected a number", id="word"),
     ],
 )
 def test_a_file_without_a_number_says_what_it_holds(
