@@ -177,7 +177,7 @@ def _report(
         set_back=faults.quarantined,
         tracebacks=rack.log_lines("Traceback"),
         waits_for_disk=rack.log_lines("retrying the power ledger write"),
-        cuts=rack.log_lines("cut a damaged end"),
+        cuts=rack.log_lines("truncated a damaged tail"),
     )
 
 

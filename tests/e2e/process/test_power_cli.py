@@ -48,7 +48,7 @@ def test_an_operator_runs_a_rack_from_the_command_line(rack: PowerRack) -> None:
     rack.run("power", "budget", "set", "r07", str(cut), "--yes", code=2)
     assert currency(rack)["budget_watts"] == cut
     assert not any(slot["is_behind"] for slot in currency(rack)["slots"])
-    assert "may draw" in rack.run("power", "explain", "gpu-02")
+    assert "is allocated" in rack.run("power", "explain", "gpu-02")
 
     off = ("power", "retire", "gpu-03", "--powered-off", "--yes")
     rack.run(*off, code=1)  # it is alive

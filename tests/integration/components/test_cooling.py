@@ -224,7 +224,9 @@ async def test_a_torn_memory_is_one_line_and_no_gpu_gets_work_before_it_is_read(
     hall.blind = {0, 1}
     async with hall.life() as life:
         await hall.run(5)
-        assert len([line for line in hall.told if "cannot be read" in line]) == 1
+        assert (
+            len([line for line in hall.told if "cannot read the saved thermal state" in line]) == 1
+        )
         hall.blind = {1}
         await hall.run(5)
 

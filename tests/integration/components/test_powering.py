@@ -291,7 +291,7 @@ async def test_a_machine_that_holds_watts_keeps_its_cap_without_its_cluster(rack
         assert node.device.enforced_watts == 350
         known = known_of(powering)
         assert (known.state, known.node) == ("enforcing", "gpu-01")
-        assert "its part of the cluster does not run" in known.detail
+        assert "the cluster service is not running" in known.detail
 
         async with node.machine.running() as host:
             powering.begin(host)

@@ -217,7 +217,8 @@ def test_another_node_is_explained_as_far_as_it_is_known() -> None:
     ("more", "says"),
     [
         pytest.param({"is_unanimous": False}, "conflicting budgets. The lowest applies", id="fork"),
-        pytest.param({"closing": {"rank": 0, "absent": ["gpu-03"]}}, "waiting for acknowledgement from gpu-03",
+        pytest.param({"closing": {"rank": 0, "absent": ["gpu-03"]}},
+                     "waiting for acknowledgement from gpu-03",
                      id="closing"),
     ],
 )  # fmt: skip

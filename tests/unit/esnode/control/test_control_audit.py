@@ -61,20 +61,24 @@ def change_a_letter(lines: list[bytes]) -> list[bytes]:
 @pytest.mark.parametrize(
     ("tamper", "place"),
     [
-        pytest.param(change_a_letter, "audit-000001.jsonl:3: does not follow", id="changed"),
-        pytest.param(lambda lines: lines[:2] + lines[3:], ":3: does not follow", id="taken-out"),
-        pytest.param(lambda lines: lines[1:], ":1: does not follow", id="first-taken-out"),
+        pytest.param(change_a_letter, "audit-000001.jsonl:3: hash chain is broken", id="changed"),
         pytest.param(
-            lambda lines: [lines[0], lines[0], *lines[1:]], ":2: does not follow", id="put-in"
+            lambda lines: lines[:2] + lines[3:], ":3: hash chain is broken", id="taken-out"
+        ),
+        pytest.param(lambda lines: lines[1:], ":1: hash chain is broken", id="first-taken-out"),
+        pytest.param(
+            lambda lines: [lines[0], lines[0], *lines[1:]], ":2: hash chain is broken", id="put-in"
         ),
         pytest.param(
-            lambda lines: [lines[1], lines[0], *lines[2:]], ":1: does not follow", id="swapped"
+            lambda lines: [lines[1], lines[0], *lines[2:]], ":1: hash chain is broken", id="swapped"
         ),
         pytest.param(
             lambda lines: [lines[0], b"{", *lines[1:]], ":2: is not an audit record", id="no-line"
         ),
         pytest.param(
-            lambda lines: [lines[0] + b"\r", *lines[1:]], ":2: does not follow", id="an-end-of-line"
+            lambda lines: [lines[0] + b"\r", *lines[1:]],
+            ":2: hash chain is broken",
+            id="an-end-of-line",
         ),
     ],
 )
@@ -96,7 +100,7 @@ def test_a_wrong_number_shows_although_the_hash_fits(tmp_path: Path) -> None:
 
     path.write_bytes(lines + json.dumps(second).encode() + b"\n")
 
-    assert verify(tmp_path).broken == "audit-000001.jsonl:2: is number 7, and 2 is due"
+    assert verify(tmp_path).broken == "audit-000001.jsonl:2: sequence number is 7, expected 2"
 
 
 def test_lines_off_the_end_show_only_by_the_head_that_was_noted(tmp_path: Path) -> None:
@@ -119,7 +123,7 @@ def test_a_torn_line_is_cut_told_and_chained_over(tmp_path: Path, kept: int) -> 
     journal(tmp_path).add({"phase": "note", "line": "after"})
 
     note, after = list(read_entries(tmp_path))[-2:]
-    assert before.broken == "audit-000001.jsonl:6: is torn"
+    assert before.broken == "audit-000001.jsonl:6: is truncated"
     assert note.text("line") == f"removed a partial line of {kept} bytes"
     assert note.text("cut") == whole.splitlines()[-1][:kept].decode()
     assert after.text("line") == "after"
@@ -161,7 +165,7 @@ def test_a_change_before_a_file_ended_shows_in_the_next(tmp_path: Path) -> None:
 
     first.write_bytes(b"".join(lines[:-1]))
 
-    assert verify(tmp_path).broken.startswith(f"{second.name}:1: does not follow")
+    assert verify(tmp_path).broken.startswith(f"{second.name}:1: hash chain is broken")
 
 
 @pytest.fixture
@@ -184,7 +188,7 @@ def test_a_full_disk_refuses_the_line_whole_and_the_next_goes_on(
     size = file_of(tmp_path, 1).stat().st_size
 
     no_room(size + 50)
-    with pytest.raises(AuditFailed, match="cannot be written"):
+    with pytest.raises(AuditFailed, match="cannot write the audit log"):
         audit.add({"phase": "note", "line": "x" * 200})
     is_whole = file_of(tmp_path, 1).stat().st_size == size
     no_room(resource.RLIM_INFINITY)

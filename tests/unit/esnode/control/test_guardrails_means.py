@@ -269,4 +269,4 @@ async def test_a_lease_is_put_back_when_it_ends_and_tried_again_where_that_fails
     assert [one.id for one in held] == ["act-1"]
     assert tried == ["gpu GPU-a open"]
     assert left == ()
-    assert "put back" in bench.entries("note")[-1].text("line")
+    assert "reverted" in bench.entries("note")[-1].text("line")

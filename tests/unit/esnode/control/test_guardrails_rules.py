@@ -189,7 +189,7 @@ def test_an_action_without_effect_three_times_in_a_row_is_given_up_for_that_targ
     held.resume("cooling")
 
     assert alarms[:2] == ["", ""]
-    assert "given up" in alarms[2]
+    assert "disabled for this target" in alarms[2]
     assert reason(given_up) == "no-effect"
     assert isinstance(elsewhere, Do)
     assert isinstance(held.judge(proposal(), 104.0), Do)

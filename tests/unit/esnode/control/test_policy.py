@@ -234,7 +234,7 @@ def test_old_looks_hold_everything() -> None:
     assert care.word == "unknown"
     assert care.ceiling_watts == held.ceiling_watts
     assert not care.is_taking_work
-    assert "unknown for 3600 s" in care.lines[0]
+    assert "no temperature reading for 3600 s" in care.lines[0]
 
 
 def test_calm_that_nobody_saw_does_not_count() -> None:
@@ -310,6 +310,6 @@ def test_why_a_gpu_takes_no_work_is_said_in_a_few_words() -> None:
         for margin, seconds in ((20.0, 5.0), (0.0, 5.0), (20.0, 5.0), (20.0, 125.0))
     ]
 
-    assert said[:3] == ["", "it is critical", "cooling down, was critical"]
+    assert said[:3] == ["", "thermal state is critical", "cooling down, was critical"]
     assert said[3].startswith("recently overheated, excluded for another ")
     assert life.wait(20.0).away_line == "temperature unknown"

@@ -107,12 +107,12 @@ def test_a_temperature_has_label_and_limit(tmp_path: Path) -> None:
     ("attributes", "reason"),
     [
         pytest.param({"temp1_input": FOLDER}, "is a folder", id="unreadable"),
-        pytest.param({"temp1_input": ""}, "holds nothing", id="empty"),
-        pytest.param({"temp1_input": "hot\n"}, "holds 'hot'", id="garbage"),
+        pytest.param({"temp1_input": ""}, "contains nothing", id="empty"),
+        pytest.param({"temp1_input": "hot\n"}, "contains 'hot'", id="garbage"),
         pytest.param({"temp1_input": "-128000\n"}, "implausible value", id="no value, cold"),
         pytest.param({"temp1_input": "255000\n"}, "implausible value", id="no value, hot"),
         pytest.param({"temp1_input": "0\n", "temp1_enable": "0\n"}, "switched off", id="off"),
-        pytest.param({"temp1_input": "0\n", "temp1_fault": "1\n"}, "broken", id="fault"),
+        pytest.param({"temp1_input": "0\n", "temp1_fault": "1\n"}, "sensor fault", id="fault"),
     ],
 )
 def test_a_sensor_without_a_value_is_absent_and_its_neighbour_stays(
@@ -186,7 +186,7 @@ def test_the_average_steps_in_for_a_draw_that_fails(tmp_path: Path) -> None:
     [
         pytest.param({"power1_input": "0\n"}, "reports 0 W", id="zero"),
         pytest.param({"power1_input": "-5000000\n"}, "expected microwatts", id="negative"),
-        pytest.param({"power1_input": "100000000001\n"}, "more than any machine", id="absurd"),
+        pytest.param({"power1_input": "100000000001\n"}, "implausibly high", id="absurd"),
         pytest.param({"power1_input": "\n"}, "expected microwatts", id="empty"),
         pytest.param({"power1_input": FOLDER}, "is a folder", id="unreadable"),
         pytest.param({"power1_input": "5000000\n", "power1_enable": "0\n"}, "off", id="disabled"),

@@ -95,5 +95,5 @@ def test_a_drive_that_hangs_or_refuses_takes_no_other_along(tmp_path: Path) -> N
 
     assert [one.health is not None for one in reading.drives] == [False, False, True]
     why = reasons(reading)
-    assert "no answer within 0.2 s" in why["drive_wear:nvme0"]
+    assert "timed out after 0.2 s" in why["drive_wear:nvme0"]
     assert "NVMe status 0x4002" in why["drive_wear:nvme1"]

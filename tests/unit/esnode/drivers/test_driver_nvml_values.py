@@ -224,7 +224,7 @@ def test_more_memory_used_than_there_is_means_a_foreign_struct(gpu: StandInGpu) 
 
     assert reading.memory_total_bytes is None
     assert reading.memory_used_bytes is None
-    assert "cannot be" in reasons(reading)["memory_used_bytes"]
+    assert "is inconsistent" in reasons(reading)["memory_used_bytes"]
 
 
 @pytest.mark.parametrize(

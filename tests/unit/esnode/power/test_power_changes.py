@@ -57,7 +57,7 @@ def test_the_lowest_budget_pays_for_all_floors_and_the_margin() -> None:
 
     assert lowest == 4640  # 4500 / 0.97
     plan_budget(charter, lowest, known=known(), machines=MACHINES, settles=())
-    with pytest.raises(CannotOrder, match=r"4,639 W are too few.*at least 4,640 W"):
+    with pytest.raises(CannotOrder, match=r"4,639 W is too low.*the minimum is 4,640 W"):
         plan_budget(charter, lowest - 1, known=known(), machines=MACHINES, settles=())
 
 
@@ -80,7 +80,7 @@ def test_what_is_not_known_is_told_and_not_taken_for_zero() -> None:
     )
 
     assert plan.changes[1].after_watts is None
-    assert any("not known here: what u02 hold now" in note for note in plan.notes)
+    assert any("current allocation unknown for u02" in note for note in plan.notes)
 
 
 def test_a_cut_tells_who_is_silent() -> None:
@@ -89,7 +89,7 @@ def test_a_cut_tells_who_is_silent() -> None:
     cut = plan_budget(charter_of(founded()), 9000, known=known(), machines=machines, settles=())
     rise = plan_budget(charter_of(founded()), 29_000, known=known(), machines=machines, settles=())
 
-    assert any(note.startswith("gpu-02: silent") for note in cut.notes)
+    assert any(note.startswith("gpu-02: not reporting") for note in cut.notes)
     assert not any("silent" in note for note in rise.notes)
 
 
@@ -111,7 +111,7 @@ def test_a_fork_is_settled_by_naming_its_other_ends() -> None:
 @pytest.mark.parametrize(
     ("text", "says"),
     [
-        pytest.param("r07", "unknown rack r07; known are r01", id="unknown"),
+        pytest.param("r07", "unknown rack r07; known racks: r01", id="unknown"),
         pytest.param("r01", "rack:r01 has no budget yet", id="not-founded"),
         pytest.param("feed-a:r01", "feed-a:r01 has no budget yet", id="other-currency"),
     ],
@@ -157,23 +157,29 @@ OPEN = Retired(
 @pytest.mark.parametrize(
     ("decrees", "who", "where", "says"),
     [
-        pytest.param((founded(),), machine(2), "u41", "gpu-02 is a member .* already", id="member"),
+        pytest.param((founded(),), machine(2), "u41", "gpu-02 is already a member", id="member"),
         pytest.param(
-            (founded(),), machine(4), "u77", "has no slot u77; free are u41", id="no-slot"
+            (founded(),), machine(4), "u77", "has no slot u77; free slots: u41", id="no-slot"
         ),
         pytest.param((founded(),), machine(4), "u40", "u40 is a static load", id="static"),
         pytest.param(
-            (founded(),), machine(4), "u02", "slot u02 is gpu-02's; retire it", id="taken"
+            (founded(),),
+            machine(4),
+            "u02",
+            "slot u02 is occupied by gpu-02; retire that node",
+            id="taken",
         ),
         pytest.param(
             (founded(),), machine(4, rack="r02"), "u41", "gpu-04 is in rack r02", id="rack"
         ),
         pytest.param(
-            (founded(),), machine(4, state="failed"), "u41", "gpu-04 does not answer", id="silent"
+            (founded(),), machine(4, state="failed"), "u41", "gpu-04 is not reporting", id="silent"
         ),
-        pytest.param((founded(), OPEN), machine(4), "u41", "retirement is under way", id="closing"),
         pytest.param(
-            (founded(), OPEN), machine(3), "u41", "is a member of rack:r01 already", id="leaving"
+            (founded(), OPEN), machine(4), "u41", "retirement is in progress", id="closing"
+        ),
+        pytest.param(
+            (founded(), OPEN), machine(3), "u41", "is already a member of rack:r01", id="leaving"
         ),
     ],
 )
@@ -243,7 +249,7 @@ def test_a_second_death_makes_a_superset_of_the_next_rank() -> None:
     assert plan.decree.out == (node_id(3), node_id(2))
     assert plan.decree.added == ((node_id(4), "u03"),)
     assert plan.signers == ("gpu-01", "gpu-04")
-    assert any("rank 0, which is not through" in note for note in plan.notes)
+    assert any("pending retirement of rank 0" in note for note in plan.notes)
 
 
 def test_a_newcomer_that_dies_before_the_epoch_ends_is_left_out_of_the_next_rank() -> None:
@@ -258,9 +264,11 @@ def test_a_newcomer_that_dies_before_the_epoch_ends_is_left_out_of_the_next_rank
 @pytest.mark.parametrize(
     ("who", "says"),
     [
-        pytest.param(machine(3), "gpu-03 is alive, heard 0 s ago: it may still draw", id="alive"),
+        pytest.param(
+            machine(3), "gpu-03 is alive, last seen 0 s ago: it may still draw", id="alive"
+        ),
         pytest.param(machine(3, state="suspect"), "gpu-03 is suspect", id="suspect"),
-        pytest.param(machine(9, state="failed"), "gpu-09 is no member", id="stranger"),
+        pytest.param(machine(9, state="failed"), "gpu-09 is not a member", id="stranger"),
         pytest.param(machine(1), "gpu-01 is alive: it may still draw", id="the-asked-one"),
     ],
 )
@@ -284,7 +292,7 @@ def test_absent_signers_are_named_unless_an_operator_insists() -> None:
 def test_a_signer_that_was_never_heard_is_named_so() -> None:
     told = known(slot(1), slot(2, age_seconds=None), slot(3))
 
-    with pytest.raises(CannotOrder, match=f"{node_id(2).short} .never heard."):
+    with pytest.raises(CannotOrder, match=f"{node_id(2).short} .never seen."):
         retire(machines=(machine(1), OFF), known=told)
 
 
@@ -293,11 +301,11 @@ def test_a_signer_that_was_never_heard_is_named_so() -> None:
     [
         pytest.param(
             known(slot(1), slot(2, epoch=Epoch(2, 0)), slot(3)), (founded(),),
-            "here is in epoch 1.0, and u02 is in epoch 2.0", id="a-mate-is-ahead",
+            "local agent is in epoch 1.0, and u02 is in epoch 2.0", id="a-mate-is-ahead",
         ),
         pytest.param(
             known(), (founded(), OPEN, replace(OPEN, epoch=Epoch(2, 0))),
-            "operators have ended epoch 2.0 already", id="the-log-is-ahead",
+            "an operator already ended epoch 2.0", id="the-log-is-ahead",
         ),
         pytest.param(known(epoch=None), (founded(),), "does not know its epoch", id="no-member"),
     ],
@@ -321,7 +329,7 @@ def test_a_silent_member_that_stayed_in_the_old_epoch_can_be_retired_in_the_new_
 
 
 def test_the_same_machine_is_not_retired_twice() -> None:
-    with pytest.raises(CannotOrder, match=r"gpu-03 .* was retired already"):
+    with pytest.raises(CannotOrder, match=r"gpu-03 .* is already retired"):
         retire(founded(), OPEN)
 
 
@@ -334,7 +342,7 @@ def test_somebody_has_to_stay() -> None:
 
 
 def test_evidence_is_one_line() -> None:
-    with pytest.raises(CannotOrder, match="--evidence is one line"):
+    with pytest.raises(CannotOrder, match="--evidence must be one line"):
         retire(evidence="two\nlines")
 
 

@@ -164,11 +164,13 @@ def test_all_shares_are_given_out(one: str, two: str, shares: tuple[int, int]) -
 REFUSED = [
     pytest.param('"20 kW"', '"3 kW"', "floors and static loads add up to 3,700 W", id="floors"),
     pytest.param('"gpu-02"', '"gpu-09"', "slot u02: unknown node 'gpu-09'", id="unknown-node"),
-    pytest.param('"gpu-02"', '"gpu-01"', "gpu-01 is assigned to two slots: u01 and u02", id="two-slots"),
-    pytest.param('rack = "r01"', 'rack = "r07"', "unknown rack r07; known are r01", id="rack"),
+    pytest.param('"gpu-02"', '"gpu-01"', "gpu-01 is assigned to two slots: u01 and u02",
+                 id="two-slots"),
+    pytest.param('rack = "r01"', 'rack = "r07"', "unknown rack r07; known racks: r01", id="rack"),
     pytest.param('"u02"', '"u01"', "slot u01 is named twice", id="slot-twice"),
     pytest.param(
-        'node = "gpu-01"', 'node = "gpu-01"\nshare = "60 %"', "for every node or for none; missing in u02",
+        'node = "gpu-01"', 'node = "gpu-01"\nshare = "60 %"',
+        "for every node or for none; missing in u02",
         id="one-share",
     ),
     pytest.param(
@@ -178,7 +180,7 @@ REFUSED = [
     pytest.param("watts = 500", "floor = 500", "(not a floor)", id="static-floor"),
     pytest.param("floor = 1000", "", "slot u01: needs a floor", id="no-floor"),
     pytest.param("floor = 1000", "watts = 9", "watts requires static = true", id="watts"),
-    pytest.param('margin = "5 %"', 'margin = "60 %"', "at most half of the budget", id="margin"),
+    pytest.param('margin = "5 %"', 'margin = "60 %"', "the maximum is 50 %", id="margin"),
     pytest.param('margin = "5 %"', "margin = 5", 'did you mean "5 %"?', id="margin-unit"),
     pytest.param('margin = "5 %"', 'margn = "5 %"', "did you mean margin?", id="misspelt"),
     pytest.param('budget = "20 kW"', "", "budget: a value in watts is required", id="no-budget"),
@@ -268,7 +270,7 @@ def test_a_proposal_says_on_what_each_floor_rests() -> None:
 
     assert [(one.slot.floor_watts, one.reason.partition(" (")[0]) for one in proposal.slots] == [
         (2400, "reported by the node: minimum device limits plus uncapped load"),
-        (2400, "as gpu-01, which has the same GPUs"),
+        (2400, "copied from gpu-01, which has the same GPUs"),
         (900, "GPUs at 600 W"),
         (1130, "draws 900 W now; no GPUs reported"),
         (2850, "GPUs at 1600 W"),

@@ -178,7 +178,7 @@ def test_the_ledger_of_another_key_is_set_aside(disk: Disk) -> None:
 
     assert ledgers.is_lost  # the key bears the mark, and its own ledger is not there
     assert disk.path.with_name(f"{disk.path.name}.{OTHER.short}").exists()
-    assert "is that of another key" in ledgers.notes[0]
+    assert "belongs to another key" in ledgers.notes[0]
 
 
 async def test_a_torn_end_is_cut_and_told(disk: Disk) -> None:
@@ -190,7 +190,7 @@ async def test_a_torn_end_is_cut_and_told(disk: Disk) -> None:
     again = Disk(disk.folder).begin()
 
     assert again.books[RACK].own_shares == SHARES_TOTAL
-    assert "cut a damaged end of 8 bytes" in again.notes[0]
+    assert "truncated a damaged tail of 8 bytes" in again.notes[0]
 
 
 async def test_a_ledger_that_rots_within_is_left_alone_and_holds_nothing(disk: Disk) -> None:
@@ -200,7 +200,7 @@ async def test_a_ledger_that_rots_within_is_left_alone_and_holds_nothing(disk: D
     rotten[rotten.index(encode_entry(OPENED)) + 3] ^= 1
     disk.path.write_bytes(rotten)
 
-    with pytest.raises(LedgerUnusable, match="before intact records: this node holds nothing"):
+    with pytest.raises(LedgerUnusable, match="before intact records: this node holds no shares"):
         Disk(disk.folder).begin()
 
     assert Disk(disk.folder).logs.holds_any()
@@ -212,10 +212,10 @@ def test_a_ledger_of_zeros_comes_with_what_it_costs_to_move_it_away(disk: Disk) 
     disk.begin()
     disk.path.write_bytes(bytes(disk.path.stat().st_size))
 
-    with pytest.raises(LedgerUnusable, match="holds nothing; put back the file as it was") as told:
+    with pytest.raises(LedgerUnusable, match="holds no shares; restore the original file") as told:
         Disk(disk.folder).begin()
 
-    assert "quarantined if the file is moved away" in str(told.value)
+    assert "moving the file away quarantines the node" in str(told.value)
 
 
 async def test_a_torn_end_is_told_also_if_somebody_has_looked_into_the_log_before(
@@ -231,7 +231,7 @@ async def test_a_torn_end_is_told_also_if_somebody_has_looked_into_the_log_befor
     first, second = later.begin(), later.begin()
 
     assert holds_any
-    assert ["cut a damaged end of 8 bytes" in note for note in first.notes] == [True]
+    assert ["truncated a damaged tail of 8 bytes" in note for note in first.notes] == [True]
     assert second.notes == ()
 
 
@@ -239,11 +239,9 @@ async def test_a_torn_end_is_told_also_if_somebody_has_looked_into_the_log_befor
     ("records", "line"),
     [
         pytest.param(
-            [encode_entry(OPENED), encode_entry(OPENED)], "contradicts itself", id="twice opened"
+            [encode_entry(OPENED), encode_entry(OPENED)], "is inconsistent", id="twice opened"
         ),
-        pytest.param(
-            [b"\x93\x02\xa1x\x01"], "contradicts itself", id="an entry of a later version"
-        ),
+        pytest.param([b"\x93\x02\xa1x\x01"], "is inconsistent", id="an entry of a later version"),
     ],
 )
 def test_a_log_that_cannot_be_believed_is_left_alone(

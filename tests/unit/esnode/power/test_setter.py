@@ -55,7 +55,7 @@ def test_nothing_goes_up_while_something_has_not_come_down(tmp_path: Path) -> No
         device="a",
         asked_watts=500,
         enforced_watts=300,
-        reason="waits: b still obeys 700 W, not 400 W",
+        reason="postponed: b still enforces 700 W, not 400 W",
         is_postponed=True,
     )
     assert max(bench.devices.sums[:1]) == 1000
@@ -84,7 +84,7 @@ def test_a_device_on_its_way_down_is_raised_only_as_a_raise(tmp_path: Path) -> N
 
     reply = bench.order(a=500, b=400)
 
-    assert refusal(reply).reason.startswith("waits: b")
+    assert refusal(reply).reason.startswith("postponed: b")
 
 
 def test_what_is_in_force_already_is_not_written_again(tmp_path: Path) -> None:

@@ -102,7 +102,7 @@ def test_a_reply_arrives_as_it_was_sent(reply: Reply) -> None:
     [
         pytest.param((), "truncated message", id="empty"),
         pytest.param((1,), "truncated message", id="no-tag"),
-        pytest.param((2, 1), "another version", id="later-version"),
+        pytest.param((2, 1), "unsupported setter protocol version", id="later-version"),
         pytest.param((True, 1), "an integer from 0", id="truth-as-version"),
         pytest.param((1, 9), "unknown request tag 9", id="unknown-tag"),
         pytest.param((1, 101, (), ()), "unknown request tag 101", id="a-reply"),

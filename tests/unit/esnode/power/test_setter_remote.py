@@ -138,11 +138,13 @@ def test_a_setter_that_dribbles_does_not_stretch_the_deadline() -> None:
 @pytest.mark.parametrize(
     ("answer", "reason"),
     [
-        pytest.param(b"", "has ended", id="nothing"),
-        pytest.param(struct.pack(">I", 9) + b"half", "has ended", id="half-a-frame"),
-        pytest.param(struct.pack(">I", 1 << 30), "at most 65536 are read", id="endless"),
+        pytest.param(b"", "closed the connection", id="nothing"),
+        pytest.param(struct.pack(">I", 9) + b"half", "closed the connection", id="half-a-frame"),
+        pytest.param(struct.pack(">I", 1 << 30), "exceeds the limit of 65536", id="endless"),
         pytest.param(struct.pack(">I", 4) + b"oops", "sent a malformed reply", id="no-message"),
-        pytest.param(struct.pack(">I", 3) + encode_document((1, 2)), "no reply", id="a-request"),
+        pytest.param(
+            struct.pack(">I", 3) + encode_document((1, 2)), "unknown reply tag", id="a-request"
+        ),
     ],
 )
 def test_an_answer_that_cannot_be_right_ends_the_connection(answer: bytes, reason: str) -> None:

@@ -111,7 +111,7 @@ def test_a_raise_waits_for_the_lowering_in_the_hardware_itself(tmp_path: Path) -
     machine.pass_seconds(SETTLE_SECONDS)
 
     assert isinstance(replies[0].outcomes[0], LimitRefused)
-    assert "still obeys 700 W, not 400 W" in replies[0].outcomes[0].reason
+    assert "still enforces 700 W, not 400 W" in replies[0].outcomes[0].reason
     assert isinstance(replies[-1].outcomes[0], LimitWritten)
     assert machine.caps() == [600, 400]
     # 1400 W as the machine came up, 1000 W since the first order; never 1300 W on the way.
