@@ -125,7 +125,7 @@ def test_a_live_machine_of_the_rack_in_no_slot_is_named(
     assert described["missing_slots"] == []
     more_watts = described["draw_watts"] - currency(KNOWN)["draw_watts"]
     assert more_watts == (int(mates[C].draw_watts or 0) if outside else 0)
-    assert ("gpu-09 stands in no slot" in described["grade_reason"]) == bool(outside)
+    assert ("gpu-09 is not included" in described["grade_reason"]) == bool(outside)
 
 
 def test_a_retired_machine_that_is_heard_is_not_off() -> None:
@@ -230,7 +230,7 @@ def test_a_budget_below_the_floors_protects_nothing() -> None:
     described = currency(replace(KNOWN, charters={RACK: charter}))
 
     assert described["grade"] == "C"
-    assert "below the floors of the slots" in described["grade_reason"]
+    assert "below the sum of the slot floors" in described["grade_reason"]
 
 
 def test_draws_that_agree_with_the_limits_make_the_bound_a_measured_one() -> None:

@@ -207,7 +207,7 @@ def test_a_budget_is_shown_and_set(machine: Machine, agent: PretendedAgent) -> N
     ("words", "code", "says"),
     [
         pytest.param(("r01", "4kW"), 1, "4,000 W is too low: floors", id="below-the-floors"),
-        pytest.param(("r07", "9kW"), 2, "unknown rack r07; known are r01", id="unknown-rack"),
+        pytest.param(("r07", "9kW"), 2, "unknown rack r07; known racks: r01", id="unknown-rack"),
         pytest.param(("r01", "much"), 2, "'much' is not a power value", id="no-watts"),
     ],
 )

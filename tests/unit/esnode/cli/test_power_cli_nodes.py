@@ -79,7 +79,7 @@ def test_a_machine_that_is_off_is_retired_and_replaced(
 
 RETIREMENTS = [
     pytest.param(("gpu-03",), 2, "that it is off, then pass --powered-off", id="no-word"),
-    pytest.param(("gpu-02", "--powered-off"), 1, "gpu-02 is alive, heard", id="alive"),
+    pytest.param(("gpu-02", "--powered-off"), 1, "gpu-02 is alive, last seen", id="alive"),
     pytest.param(("gpu-02", "--powered-off", "--insist"), 1, "is alive", id="alive-and-insisting"),
     pytest.param(("gpu-09", "--powered-off"), 2, "unknown node 'gpu-09'", id="unknown"),
     pytest.param(("gpu-04", "--powered-off"), 2, "is not a member of rack:r01", id="no-member"),
@@ -90,7 +90,10 @@ RETIREMENTS = [
         id="slot-alone",
     ),
     pytest.param(
-        ("gpu-03", "--powered-off", "--replace-with", "gpu-02"), 1, "is a member", id="a-member"
+        ("gpu-03", "--powered-off", "--replace-with", "gpu-02"),
+        1,
+        "is already a member",
+        id="a-member",
     ),
 ]
 

@@ -191,7 +191,7 @@ def test_the_own_cap_is_explained_from_shares_to_hardware() -> None:
         pytest.param(
             "modelled", "the cap has settled (based on the settle time, not", id="not seen"
         ),
-        pytest.param(None, "that has settled.", id="an agent that does not tell"),
+        pytest.param(None, "the cap has settled.", id="an agent that does not tell"),
     ],
 )
 def test_it_is_said_whether_draws_agree_with_the_limits(source: str | None, says: str) -> None:
@@ -236,8 +236,8 @@ def test_what_holds_the_whole_rack_up_is_part_of_the_reason(
             {"throttle_watts": 90}, "withheld by the rack's emergency throttle", id="emergency"
         ),
         pytest.param({"wanted_watts": 1900}, "cannot be capped below 2,400 W", id="low-floor"),
-        pytest.param({"is_refusing": True}, "does not take a lower cap", id="refusing"),
-        pytest.param({"is_settled": False}, "that has not settled yet", id="unsettled"),
+        pytest.param({"is_refusing": True}, "rejects a lower cap", id="refusing"),
+        pytest.param({"is_settled": False}, "the cap has not settled yet", id="unsettled"),
     ],
 )
 def test_what_else_holds_the_own_cap_down_is_told(cap: dict[str, Any], says: str) -> None:

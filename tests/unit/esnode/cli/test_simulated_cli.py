@@ -84,7 +84,9 @@ def test_a_gpu_is_split_and_made_whole_again(path: Path) -> None:
     ("words", "message"),
     [
         pytest.param(("mig", "0", "5g.50gb"), "has no MIG profile '5g.50gb'", id="unknown"),
-        pytest.param(("mig", "0", "7g.80gb", "1g.10gb"), "takes 8 of 7 slices", id="too much"),
+        pytest.param(
+            ("mig", "0", "7g.80gb", "1g.10gb"), "takes 8 of 7 compute slices", id="too much"
+        ),
         pytest.param(("mig", "1", "1g.10gb"), "GPU 1 is busy", id="busy"),
     ],
 )

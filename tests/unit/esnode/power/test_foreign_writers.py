@@ -63,8 +63,8 @@ def test_a_lower_limit_is_respected_and_told_once() -> None:
         LowerRespected(device="a", ours_watts=400, found_watts=300, is_out_of_band=False),
     )
     assert (
-        first[0].reason
-        == "limited to 300 W by an unknown writer, below the requested 400 W; keeping the lower limit"
+        first[0].reason == "limited to 300 W by an unknown writer, below the requested 400 W; "
+        "keeping the lower limit"
     )
     assert second == ()
     assert foreign.ceiling_watts("a") == 300

@@ -104,7 +104,7 @@ def test_a_fork_is_settled_by_naming_its_other_ends() -> None:
     log.say(plan.decree, after=high)
 
     assert (forked.budget_watts, forked.version.is_unanimous) == (11_000, False)
-    assert any("settles it" in note for note in plan.notes)
+    assert any("resolves the conflict" in note for note in plan.notes)
     assert (log.charter().budget_watts, log.charter().version.is_unanimous) == (15_000, True)
 
 

@@ -107,7 +107,7 @@ def test_a_lost_device_is_a_fault(bench: GpuBench) -> None:
 
 
 def test_a_device_that_was_never_there_is_a_fault(bench: GpuBench) -> None:
-    with pytest.raises(DeviceFault, match="no GPU GPU-nowhere answers"):
+    with pytest.raises(DeviceFault, match="GPU GPU-nowhere is not responding"):
         GpuLimits(bench.driver).enforced("GPU-nowhere")
 
 

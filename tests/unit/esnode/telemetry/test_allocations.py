@@ -78,7 +78,7 @@ def test_an_answer_of_more_than_4_mib_is_taken(tmp_path: Path) -> None:
         pytest.param(silent, "no answer within 0.2 s", id="hangs"),
         pytest.param(
             answering(b"", status="8", told="rate%20limited\n"),
-            "it refused: gRPC status 8 rate limited",
+            "request refused: gRPC status 8 rate limited",
             id="refuses",
         ),
         pytest.param(answering(b"\x0a\x7fshort"), "the response is truncated", id="damaged"),
