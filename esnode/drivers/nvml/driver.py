@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 from cluster.base.structs import dataclass, replace
 from esnode.drivers.base import DeviceFault, DriverUnavailable, PowerLimitRefused
 from esnode.drivers.calls import DeviceCalls
-from esnode.drivers.nvml.faults import DeviceGone
+from esnode.drivers.nvml.errors import DeviceGone
 from esnode.drivers.pci import device_folder, read_errors, read_link
 from esnode.readings.events import GpuEvent
 from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading

@@ -10,7 +10,8 @@ from collections.abc import Mapping
 import pynvml
 
 from esnode.drivers.base import DeviceFault, DriverUnavailable
-from esnode.drivers.nvml.faults import UNSUPPORTED_CODES, DeviceGone, describe, raise_if_gone
+from esnode.drivers.nvml.errors import DeviceGone
+from esnode.drivers.nvml.faults import UNSUPPORTED_CODES, describe, raise_if_gone
 from esnode.readings.events import RECOVERY_ACTION, XID, GpuEvent
 
 AT_ONCE = 256

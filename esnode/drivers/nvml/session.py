@@ -23,10 +23,10 @@ from esnode.drivers.nvml.activity import (
     violation_fields,
 )
 from esnode.drivers.nvml.detail import DetailMemory, read_detail
+from esnode.drivers.nvml.errors import DeviceGone
 from esnode.drivers.nvml.events import EventSet
 from esnode.drivers.nvml.faults import (
     UNSUPPORTED_CODES,
-    DeviceGone,
     describe,
     explain_unavailable,
     raise_if_gone,
