@@ -1,4 +1,4 @@
-"""A second driver for the same cores, in virtual time. Nothing may import this package."""
+"""Deterministic simulation of the protocol cores. Production code must not import this."""
 
 from cluster import _compat
 from simulations import _aliases

@@ -30,7 +30,7 @@ _SIMULATORS = {
 """By scenario prefix: entry point, scenarios and default scenario."""
 
 DESCRIPTION = """\
-Fleets of the cluster's real code in virtual time, with faults by seed.
+Run the real cluster code in virtual time with seeded fault injection.
 
   python -m simulations list
   python -m simulations run crash
@@ -41,15 +41,15 @@ Fleets of the cluster's real code in virtual time, with faults by seed.
 
 For the options of power and migration scenarios, see `run power --help` and `run migration --help`.
 
-A run is repeated exactly by its scenario, its number of nodes and its seed. The exit code is 0 if
-nothing went wrong, 1 if something did, 2 for a wrong command line. See docs/simulation.md.
+The scenario, node count and seed determine a run exactly.
+Exit codes: 0 success, 1 invariant violated, 2 usage error. See docs/simulation.md.
 """
 
 
 def main(
     arguments: Sequence[str] | None = None, scenarios: Mapping[str, Scenario] = SCENARIOS
 ) -> int:
-    """Do what the command line says."""
+    """Run the command and return its exit code."""
     words = list(sys.argv[1:] if arguments is None else arguments)
     for word in words[1:] if words[:1] == ["run"] else ():
         prefix, _, name = word.partition("/")
@@ -70,14 +70,14 @@ def _parser() -> argparse.ArgumentParser:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     commands = parser.add_subparsers(dest="command", required=True, metavar="list | run")
-    commands.add_parser("list", help="name the scenarios and say what happens in each")
-    run = commands.add_parser("run", help="play a scenario and report")
-    run.add_argument("scenario", metavar="SCENARIO", help="one of those that `list` names")
-    run.add_argument("--nodes", metavar="N", default=str(_NODES), help=f"how many ({_NODES})")
-    run.add_argument("--seed", metavar="S", default="1", help="which chance, a whole number (1)")
-    run.add_argument("--seeds", metavar="K", default="1", help="so many seeds, from S on (1)")
+    commands.add_parser("list", help="list the scenarios")
+    run = commands.add_parser("run", help="run a scenario and print a report")
+    run.add_argument("scenario", metavar="SCENARIO", help="a scenario name from `list`")
+    run.add_argument("--nodes", metavar="N", default=str(_NODES), help=f"node count ({_NODES})")
+    run.add_argument("--seed", metavar="S", default="1", help="first random seed (1)")
+    run.add_argument("--seeds", metavar="K", default="1", help="number of seeds to run (1)")
     run.add_argument("--jobs", metavar="J", default="1", help="processes (1)")
-    run.add_argument("--json", action="store_true", help="one report a line, for programs")
+    run.add_argument("--json", action="store_true", help="print one JSON report per line")
     return parser
 
 
@@ -134,7 +134,7 @@ def _scenario(name: str, scenarios: Mapping[str, Scenario]) -> Scenario:
     scenario = scenarios.get(name)
     if scenario is None:
         raise ValueError(
-            f"no scenario is called {name!r}; there are: {', '.join(_summaries(scenarios))}"
+            f"unknown scenario {name!r}; choose from: {', '.join(_summaries(scenarios))}"
         )
     return scenario
 
@@ -145,13 +145,13 @@ def _nodes(text: str, scenario: Scenario) -> int:
         raise ValueError(f"--nodes {count}: at most {NODES_MAX}")
     if not scenario.nodes_min <= count <= scenario.nodes_max:
         bounds = f"{scenario.nodes_min} to {scenario.nodes_max}"
-        raise ValueError(f"--nodes {count}: {scenario.name} is told for {bounds} nodes")
+        raise ValueError(f"--nodes {count}: {scenario.name} supports {bounds} nodes")
     return count
 
 
 def _whole(text: str, option: str, lowest: int) -> int:
     if not text.isascii() or not text.isdigit() or int(text) < lowest:
-        raise ValueError(f"{option} {text!r}: a whole number from {lowest} on")
+        raise ValueError(f"{option} {text!r}: expected an integer >= {lowest}")
     return int(text)
 
 

@@ -1,9 +1,6 @@
-"""Who may be in, in a simulated cluster: its authority, invites, certificates and operator.
+"""Certificate authority, invites and operator of a simulated cluster.
 
-Its own file because it stands for the desk at which people type `esnode cluster`. The authority,
-the operator and what they sign are real. A node's certificates are a few bytes that are looked up
-in a table here: what certificates must look like is not what a simulation asks. It must not know
-the fleet.
+Authority and operator signatures are real. Node certificates are placeholders looked up in a table.
 """
 
 import random
@@ -34,7 +31,7 @@ from cluster.identity.operator_records import (
 from cluster.membership.records import Chain, Paper
 
 UNIX_BEGIN_SECONDS = 1_800_000_000
-"""What all wall clocks show when a run begins: a Friday in January 2027."""
+"""Wall-clock time at the start of every run (January 2027)."""
 _DAY_SECONDS = 86_400
 _ROLES = tuple(sorted(DEFAULT_ROLES))
 _WINDOW = Window(
@@ -47,11 +44,11 @@ _AUTHORITY = found_cluster(
     random_bytes=random.Random("the authority of all simulations").randbytes,
 )
 CLUSTER = _AUTHORITY.authority.cluster_id
-"""Of all simulations, so that a datagram can be forged before there is a fleet."""
+"""Shared by all simulations, so that datagrams can be forged before a fleet exists."""
 
 
 class Office:
-    """The desk of one cluster."""
+    """Issues invites, certificates and operator records for one cluster."""
 
     def __init__(self, random_bytes: RandomBytes) -> None:
         self.authority = _AUTHORITY.authority
@@ -65,16 +62,16 @@ class Office:
         self._serials = count(1)
         self._records: list[SignedRecord] = []
         self.uses: dict[int, int] = {}
-        """How many each invite that says so may bring, by its serial."""
+        """Use limit by invite serial."""
         self.unapproved: dict[int, None] = {}
-        """The invites whose nodes need an operator's word."""
+        """Serials of invites that require operator approval."""
         self.approved: dict[tuple[NodeId, int], None] = {}
-        """For whom an operator has spoken: node and invite."""
+        """Approved (node, invite serial) pairs."""
         added = OperatorAdded(certificate_der=self._operator.certificate.der)
         self.first_record = self._sign(
             added, _AUTHORITY.signer, OperatorId(CLUSTER), UNIX_BEGIN_SECONDS
         )
-        """That there is an operator; the first node is handed it when it founds the cluster."""
+        """Registers the operator; given to the founding node."""
 
     def invite(
         self,
@@ -85,7 +82,7 @@ class Office:
         needs_approval: bool = False,
         may_found: bool = False,
     ) -> IssuingRights:
-        """What `esnode cluster invite` makes."""
+        """Create an invite, like `esnode cluster invite`."""
         serial = next(self._serials)
         if uses is not None:
             self.uses[serial] = uses
@@ -108,7 +105,7 @@ class Office:
         )
 
     def enrol(self, who: Introduction, invite: IssuingRights) -> tuple[NodeIdentity, Chain]:
-        """What `esnode cluster join` makes: who a node is, and the certificates that it shows."""
+        """Issue a node identity and certificate chain, like `esnode cluster join`."""
         serial = next(self._serials)
         identity = NodeIdentity(
             node_id=who.node_id,
@@ -129,10 +126,10 @@ class Office:
         return identity, chain
 
     def judge(self, chain: Chain) -> NodeIdentity:
-        """What a chain proves.
+        """Return the identity that a certificate chain proves.
 
         Raises:
-            Malformed: no certificates that this office has made.
+            Malformed: this authority did not issue the chain.
         """
         identity = self._identities.get(chain)
         if identity is None:
@@ -140,7 +137,7 @@ class Office:
         return identity
 
     def removed_by(self, statement: Statement) -> tuple[NodeId, ...]:
-        """Whom an operator's record makes a stranger."""
+        """Return the nodes that an operator statement revokes or removes."""
         match statement:
             case NodeRevoked(node_id=node_id):
                 return (node_id,)
@@ -153,7 +150,7 @@ class Office:
     def old_papers(
         self, members: Iterable[tuple[NodeIdentity, Chain]], founder: NodeIdentity, signer: Signer
     ) -> tuple[Paper, ...]:
-        """What all members of an old cluster have: the founder let everybody in, long ago."""
+        """Return the membership records of a cluster whose founder admitted every member."""
         papers: list[Paper] = [self.first_record]
         uses: dict[int, int] = {}
         for identity, chain in members:
@@ -163,7 +160,7 @@ class Office:
         return tuple(papers)
 
     def say(self, statement: Statement, *, now_unix_seconds: int) -> SignedRecord:
-        """An operator's record, after all those before it."""
+        """Sign a statement and append it to the operator log."""
         if isinstance(statement, NodeApproved):
             self.approved[statement.node_id, statement.invite_serial] = None
         operator = self._operator

@@ -1,18 +1,14 @@
-"""What must never happen, looked for after every event.
+"""Membership invariants, checked after every event.
 
-Its own file because these are the promises of the cluster; stories only say who is well. The rules:
+1. No datagram exceeds the size limit.
+2. No healthy node marks a healthy, reachable node as failed.
+3. Every version, address and state held for a node was signed by that node's key.
+4. A removed node is not listed as active one second after the record arrives.
+5. Admissions respect invite use limits and approval requirements.
+6. No node lists a node that the scenario has barred.
 
-1. No datagram is larger than the wire allows.
-2. Nobody who is well and reached is *failed* to anybody who is well.
-3. Nobody's version is raised but by its own key, and nothing is believed of a node that its key did
-   not sign: each belief is compared with what the witness heard being signed.
-4. Whoever an operator removed is not shown as taking part one second after the record came.
-5. No node takes more for members than an invite's uses and an operator's word allow.
-6. Whoever may never be let in, as a story says, is shown by nobody.
-
-Rule 3 reads whole views. In small fleets a view is read whenever its digest has changed. Beside
-that, and in large fleets, so many members a second of virtual time and at the end are read as a
-budget allows. Checkers change nothing, and ask the core only what everybody may ask.
+Rule 3 scans whole views: on each digest change in small fleets, and round-robin within a budget in
+all fleets. Checks are read-only and use only the cores' public API.
 """
 
 from collections import Counter
@@ -39,7 +35,7 @@ _GONE = (Status.REMOVED, None)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Violation:
-    """Something that must not happen has happened."""
+    """An invariant violation."""
 
     at_seconds: float
     node: str
@@ -47,7 +43,7 @@ class Violation:
 
 
 class Checkers:
-    """Looks after one fleet."""
+    """Checks the membership invariants of one fleet."""
 
     def __init__(self, fleet: Fleet) -> None:
         self._fleet = fleet
@@ -69,43 +65,43 @@ class Checkers:
         fleet.world.after(1.0, self._check_some)
 
     def excuse(self, *nodes: Node) -> None:
-        """These are not well from now on: they may be given up, and what they say of others too."""
+        """Mark nodes as faulty, exempting failure reports by and about them."""
         for node in nodes:
             self._unwell[node.node_id] = None
 
     def vouch(self, *nodes: Node) -> None:
-        """These are well from now on."""
+        """Mark nodes as healthy again."""
         for node in nodes:
             self._unwell.pop(node.node_id, None)
 
     def bar(self, *nodes: Node) -> None:
-        """These may not be let in from now on."""
+        """Treat any admission of these nodes as a violation."""
         for node in nodes:
             self._barred[node.node_id] = None
 
     def unbar(self, *nodes: Node) -> None:
-        """These may come from now on."""
+        """Allow these nodes to be admitted again."""
         for node in nodes:
             self._barred.pop(node.node_id, None)
 
     def is_well(self, node: Node) -> bool:
-        """Whether nothing was done to it."""
+        """Return whether the scenario considers the node healthy."""
         return node.node_id not in self._unwell
 
     def accuse(self, node: str, what: str) -> None:
-        """Write a violation down."""
+        """Record a violation."""
         self.violations_total += 1
         if len(self.violations) < _VIOLATIONS_MAX:
             when = round(self._fleet.now, 6)
             self.violations.append(Violation(at_seconds=when, node=node, what=what))
 
     def check_all(self) -> None:
-        """Read every view once; of large fleets so many, by turns, as the budget allows."""
+        """Check every node's view, or as many as the budget allows."""
         running = self._fleet.running
         self._check_turns(min(len(running), 1 + _MEMBERS_AT_THE_END // max(1, len(running))))
 
     def check_beliefs(self, node: Node) -> None:
-        """Whether all that a node believes was said."""
+        """Check that everything in a node's view was signed by its subject."""
         for member in view_of(self._fleet, node).members:
             self._check_belief(node, member)
 
@@ -116,14 +112,14 @@ class Checkers:
     def _check_change(self, node: Node, change: MemberChanged) -> None:
         if change.node_id in self._barred:
             name = self._fleet.by_id[change.node_id].name
-            self.accuse(node.name, f"shows {name}, which may not be in: {change.reason}")
+            self.accuse(node.name, f"lists barred node {name}: {change.reason}")
         subject = self._fleet.by_id.get(change.node_id)
         if subject is None or change.after is not Status.FAILED:
             return
         if not self.is_well(node) or not self.is_well(subject):
             return
         if self._fleet.network.is_open(node.address, subject.address):
-            what = f"gave up {subject.name}, which is well and can be reached: {change.reason}"
+            what = f"marked healthy, reachable node {subject.name} as failed: {change.reason}"
             self.accuse(node.name, what)
 
     def _expect_removal(self, node: Node, subject: NodeId) -> None:
@@ -135,7 +131,7 @@ class Checkers:
         member = view_of(self._fleet, node).get(subject)
         if member is not None and member.status not in _GONE:
             name = self._fleet.by_id[subject].name
-            self.accuse(node.name, f"shows {name} as {member.status}, which was removed")
+            self.accuse(node.name, f"lists removed node {name} as {member.status}")
         self._fleet.world.after(_REMOVED_SECONDS, self._check_removal, node, subject, epoch)
 
     def _check_admitted(self, node: Node) -> None:
@@ -149,11 +145,11 @@ class Checkers:
                 continue
             brought[serial] += 1
             if serial in office.unapproved:
-                what = f"has let {identity.name} in, for whom no operator has spoken"
+                what = f"admitted {identity.name} without operator approval"
                 self.accuse(node.name, what)
         for serial, uses in office.uses.items():
             if brought[serial] > uses:
-                what = f"has let {brought[serial]} in by an invite for {uses}"
+                what = f"admitted {brought[serial]} nodes on an invite for {uses}"
                 self.accuse(node.name, what)
 
     def _check_step(self, node: Node) -> None:
@@ -187,18 +183,18 @@ class Checkers:
     def _check_belief(self, node: Node, member: MemberView) -> None:
         subject = self._fleet.by_id.get(member.node_id)
         if subject is None:
-            self.accuse(node.name, f"believes in {member.name}, which does not exist")
+            self.accuse(node.name, f"lists nonexistent node {member.name}")
             return
         if member.node_id in self._barred:
-            self.accuse(node.name, f"shows {subject.name}, which may not be in")
+            self.accuse(node.name, f"lists barred node {subject.name}")
         newest = self._witness.newest(member.node_id)
         if newest is None or member.version > newest:
-            what = f"holds version {member.version} of {subject.name}, whose key said at most"
+            what = f"holds version {member.version} of {subject.name}, whose key signed at most"
             self.accuse(node.name, f"{what} {newest}")
             return
         said = self._addresses_said(member.node_id, member.version)
         if member.status is not Status.LEFT and member.address not in said:
-            what = f"has {subject.name} at {member.address}, which its key never said"
+            what = f"has {subject.name} at {member.address}, which its key never signed"
             self.accuse(node.name, what)
         if member.state is not None:
             states = self._witness.bodies(member.node_id, member.state_version, is_state=True)
@@ -210,7 +206,7 @@ def _address(body: bytes) -> Address | None:
     try:
         addresses = read_member(body).addresses
     except DecodeError:
-        # A farewell names no address.
+        # A leave statement has no address.
         return None
     return addresses[0] if addresses else None
 

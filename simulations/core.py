@@ -1,8 +1,4 @@
-"""What a simulated node runs: the one place where a core is made.
-
-Its own file so that the rest drives a whole peer and gossip alone by the same verbs, and has not to
-know which it is. The parts are put together as `cluster.node.factory` does it for an agent.
-"""
+"""Builds a simulated node's protocol core, mirroring `cluster.node.factory`."""
 
 import random
 from collections.abc import Sequence
@@ -31,9 +27,9 @@ def make_core(
     settings: GossipSettings,
     ground: Ground,
 ) -> tuple[Core, Swim]:
-    """The core of one life of a node, from what its disk holds and what all know; its gossip.
+    """Build a node's core from its persisted state; return it and its gossip layer.
 
-    Without an office it is gossip alone.
+    Without an `office`, the core is gossip-only.
     """
     gossip = Swim(
         identity=Identity(
@@ -66,7 +62,7 @@ def make_core(
 
 
 def enrol_all(nodes: Sequence[Node], office: Office) -> None:
-    """Everybody has a certificate: the first may found the cluster, each rack has one invite."""
+    """Issue all certificates, using a founder invite and one invite per rack."""
     founder, *others = nodes
     invite = office.invite(founder.introduction.rack, uses=1, may_found=True)
     founder.enrolment = office.enrol(founder.introduction, invite)

@@ -1,8 +1,4 @@
-"""What can happen to a machine: its process dies, stops, is back; its disk is old or copied.
-
-Its own file so that a story reads as a list of misfortunes. It must not know what anybody should
-make of them.
-"""
+"""Fault injection for processes, hosts and disks."""
 
 import math
 from collections.abc import Iterable
@@ -14,36 +10,36 @@ from simulations.processor import Processor
 
 
 def crash(node: Node, *, is_host_up: bool) -> None:
-    """The process is gone; its machine refuses what comes for it, or is silent."""
+    """Kill the process. Its host refuses traffic if up, and drops it otherwise."""
     node.end()
     node.is_host_up = is_host_up
 
 
 def pause(node: Node) -> None:
-    """The process stops, as by SIGSTOP; the kernel keeps what comes, as far as there is room."""
+    """Suspend the process, like SIGSTOP. Datagrams queue until the socket buffer is full."""
     node.is_paused = True
 
 
 def resume(fleet: Fleet, node: Node) -> None:
-    """The process goes on."""
+    """Resume a suspended process."""
     node.is_paused = False
     fleet.serve(node)
     fleet.wake(node)
 
 
 def restart(fleet: Fleet, node: Node, *, is_host_up: bool = True) -> None:
-    """The process is gone and back at once, with what its disk holds."""
+    """Kill the process and restart it immediately from its persisted state."""
     crash(node, is_host_up=is_host_up)
     fleet.start(node)
 
 
 def set_disk_back(node: Node) -> None:
-    """Its disk is that of a new machine, but for its key; a restart follows."""
+    """Erase all persisted state except the key. The caller must restart the node."""
     node.epoch, node.heads, node.papers = 0, {}, []
 
 
 def move(fleet: Fleet, node: Node, address: Address) -> None:
-    """A running node at a new address; what goes to the old one is lost."""
+    """Change a running node's address. Traffic to the old address is lost."""
     del fleet.by_address[node.address]
     node.address = address
     fleet.by_address[address] = node
@@ -51,13 +47,13 @@ def move(fleet: Fleet, node: Node, address: Address) -> None:
 
 
 def slow(fleet: Fleet, node: Node, work_seconds: tuple[float, float]) -> None:
-    """From now on each datagram takes a node so long; nothing is done meanwhile."""
+    """Make each datagram block the node for a random time within `work_seconds`."""
     node.work_seconds = work_seconds
     node.work_chance = fleet.world.chance(f"work of {node.number}")
 
 
 def crowd(fleet: Fleet, nodes: Iterable[Node], cores_count: int, datagram_seconds: float) -> None:
-    """From now on these run on one machine, where each datagram takes a core so long."""
+    """Run nodes on one shared CPU, at a mean cost of `datagram_seconds` per datagram."""
     processor = Processor(cores_count)
     for node in nodes:
         slow(fleet, node, (0.5 * datagram_seconds, 1.5 * datagram_seconds))
@@ -65,7 +61,7 @@ def crowd(fleet: Fleet, nodes: Iterable[Node], cores_count: int, datagram_second
 
 
 def speed_up(fleet: Fleet, node: Node) -> None:
-    """A slow machine is itself again."""
+    """Restore a slowed node to full speed."""
     node.work_chance = None
     node.is_serving = False
     node.busy_until_seconds = -math.inf
@@ -74,14 +70,14 @@ def speed_up(fleet: Fleet, node: Node) -> None:
 
 
 def cut_off(fleet: Fleet, nodes: Iterable[Node], *, side: int = 1) -> None:
-    """These reach only each other, and nobody else them."""
+    """Partition these nodes from the rest."""
     for node in nodes:
         fleet.network.put(node.address, side)
     fleet.network.cut(0, side)
 
 
 def clone(fleet: Fleet, node: Node, address: Address) -> Node:
-    """A second machine from a copy of a disk: the same key, the same epoch, another address."""
+    """Clone a node's disk onto a second machine: same key and epoch, different address."""
     twin = Node(
         number=len(fleet.nodes),
         signer=node.signer,

@@ -1,10 +1,8 @@
-"""Many nodes in one world: hands each what comes, takes what it answers, and does it.
+"""Drives simulated nodes: delivers inputs, executes effects in order and fires deadlines.
 
-Its own file because here, and nowhere else, the effects of a core are matched. Each node is driven
-exactly as an agent drives its own: bytes or time in, effects out in order, and called again at its
-deadline. Every datagram goes through the real codec and the real door. With papers a node is a
-whole peer, with certificates, admissions and operators' records; without it is gossip alone, which
-costs less. It must not know faults or what is checked.
+Datagrams pass through the real codec and authentication. With `has_papers`, nodes are full peers
+with certificates, admissions and operator records; otherwise they run only gossip, which is
+cheaper.
 """
 
 import math
@@ -60,7 +58,6 @@ class Fleet:
     """All nodes of a run."""
 
     verifier: Verifier
-    """Of every life that begins from now on."""
 
     def __init__(
         self,
@@ -77,7 +74,7 @@ class Fleet:
         self.world = World(seed)
         self.network = Network(self.world.chance("network"))
         self.removals: dict[bytes, NodeId] = {}
-        """Without papers: what an operator's record removes; whoever hears one obeys it."""
+        """Gossip-only fleets: the node that each operator record removes."""
         self.hooks = Hooks()
         self.changes_total = 0
         self.settings = settings or GossipSettings()
@@ -103,40 +100,36 @@ class Fleet:
         self.by_address = {node.address: node for node in self.nodes}
         self.by_id = {node.node_id: node for node in self.nodes}
 
-    # Time.
-
     @property
     def now(self) -> float:
-        """The world's time."""
+        """Virtual time in seconds."""
         return self.world.now
 
     def run_for(self, seconds: float, until: Callable[[], bool] | None = None) -> bool:
-        """Let time pass; whether the condition held before it was over."""
+        """Advance virtual time; stop early and return True once `until` holds."""
         return self.world.run_until(self.world.now + seconds, until)
 
     def local(self, node: Node) -> float:
-        """What a node's own clock shows."""
+        """Return the node's monotonic time."""
         return node.clock.local(self.world.now)
 
     @property
     def now_unix_seconds(self) -> int:
-        """What all wall clocks show."""
+        """Wall-clock time, identical on all nodes."""
         return UNIX_BEGIN_SECONDS + int(self.world.now)
 
     @property
     def running(self) -> list[Node]:
-        """Those with a process."""
+        """Nodes that have a process, including paused ones."""
         return [node for node in self.nodes if node.core is not None]
 
-    # Lives.
-
     def start(self, node: Node, seeds: Iterable[Node] = ()) -> None:
-        """A new process, from what the disk holds."""
+        """Start a node from its persisted state."""
         known = Ground(introductions=self.streams.introduced)
         self._live(node, BARE if self.office else known, seeds)
 
     def begin_old(self, nodes: Sequence[Node] = (), *, seeds_count: int = 3) -> None:
-        """All of these, or everybody, run and have long known each other: no news is left."""
+        """Start the nodes (default: all) as an already converged cluster."""
         members = nodes or self.nodes
         introduced = {node.node_id: node.introduction for node in members}
         first = Version(epoch=1, sequence=1)
@@ -183,14 +176,14 @@ class Fleet:
             self.world.after(self._moments.random(), self._publish, node, core)
 
     def start_all(self, *, within_seconds: float = 0.1) -> None:
-        """A mass join: all but the first know only the first."""
+        """Start all nodes with the first as their only seed."""
         first, *others = self.nodes
         self.start(first)
         for node in others:
             self.world.after(self._moments.random() * within_seconds, self.start, node, [first])
 
     def introduce_all(self) -> None:
-        """Without papers: everybody knows everybody's certificate, the cluster is an old one."""
+        """Gossip-only fleets: give every node all public keys."""
         everybody = [node.introduction for node in self.nodes]
         address = self.nodes[0].address
         for node in self.nodes:
@@ -199,20 +192,18 @@ class Fleet:
                 self.do(node, node.gossip.trust(everybody, address, self.local(node)))
 
     def ask(self, node: Node, request: Callable[[Core, float], Sequence[Effect]]) -> None:
-        """Call one of the verbs of a core, and do what it answers."""
+        """Call a method of the node's core and execute its effects."""
         assert node.core is not None
         self.do(node, request(node.core, self.local(node)))
 
-    # Operators.
-
     def enrol(self, node: Node, invite: IssuingRights) -> None:
-        """A node that has not begun comes by this invite, into its rack."""
+        """Enrol a node that has not started, placing it in the invite's rack."""
         assert self.office is not None
         node.introduction = replace(node.introduction, rack=invite.racks[0])
         node.enrolment = self.office.enrol(node.introduction, invite)
 
     def order(self, node: Node, statement: operator_records.Statement) -> None:
-        """An operator says this at a node."""
+        """Sign an operator statement and submit it to a node."""
         assert self.office is not None
         record = self.office.say(statement, now_unix_seconds=self.now_unix_seconds)
         effects, refused = node.peer.hear_operator(record, self.local(node))
@@ -220,7 +211,7 @@ class Fleet:
         self.do(node, effects)
 
     def obey(self, node: Node, record: bytes) -> None:
-        """Without papers: an operator's record is at a node, is relayed and carried out."""
+        """Gossip-only fleets: relay and apply an operator record at a node."""
         removed = self.removals.get(record)
         if node.gossip is None or removed is None:
             return
@@ -229,11 +220,11 @@ class Fleet:
         self.do(node, node.gossip.exclude(removed, "removed", self.local(node)))
 
     def inject(self, to: Node, data: bytes, source: str = "10.66.6.6:666") -> None:
-        """A datagram of somebody who is none of ours."""
+        """Deliver a datagram from outside the fleet."""
         self.hand_in(to, Datagram(source=Address(source), data=data))
 
     def hand_in(self, node: Node, came: Input) -> None:
-        """Something is at a node's socket."""
+        """Deliver an input, or queue it if the node is paused or slow."""
         if node.core is None:
             return
         if not node.is_paused and node.work_chance is None:
@@ -245,7 +236,7 @@ class Fleet:
             self.serve(node)
 
     def serve(self, node: Node) -> None:
-        """Go on with what waits in a node's queue, if it can."""
+        """Process the node's queued inputs unless it is paused or busy."""
         if node.core is None or node.is_paused or node.is_serving or not node.inbox:
             return
         if node.work_chance is None:
@@ -257,7 +248,7 @@ class Fleet:
         self.world.after(node.work(self.world.now), self._finish_work, node, node.core)
 
     def wake(self, node: Node) -> None:
-        """Call a node whose time may have come."""
+        """Advance the node's core if its deadline has passed."""
         core = node.core
         node.wake_seconds = math.inf
         if core is None or node.is_paused:
@@ -266,13 +257,11 @@ class Fleet:
         if due is None:
             return
         local = self.local(node)
-        # What is due within a nanosecond is due: clocks that differ are rounded.
+        # Tolerate 1 ns of rounding in clock conversion.
         if due <= local + 1e-9:
             self.do(node, core.advance(max(due, local)))
         else:
             self._set_timer(node)
-
-    # Machinery.
 
     def _finish_work(self, node: Node, core: Core) -> None:
         if node.core is not core:
@@ -293,7 +282,7 @@ class Fleet:
         self.world.after(1.0, self._publish, node, core)
 
     def do(self, node: Node, effects: Sequence[Effect]) -> None:
-        """Carry out what a core has answered, and call it again when it wishes."""
+        """Execute a core's effects and schedule its next deadline."""
         for effect in effects:
             self._carry_out(node, effect)
         self._set_timer(node)
@@ -312,7 +301,7 @@ class Fleet:
             self.world.at(when, self._ring, node, when)
 
     def _ring(self, node: Node, when: float) -> None:
-        # A timer that was set for later and then for earlier still rings for the later time.
+        # Ignore superseded timers, which cannot be cancelled.
         if when == node.wake_seconds:
             self.wake(node)
 
@@ -353,7 +342,7 @@ class Fleet:
                 told.equivocated.append(effect)
             case Paused(pause_seconds=seconds):
                 told.pauses_seconds.append(seconds)
-                node.inbox.clear()  # as the driver of datagrams does
+                node.inbox.clear()  # like the real datagram driver
             case Rejected(reason=why):
                 told.rejected[why] += 1
             case LeaveEnded():

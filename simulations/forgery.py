@@ -1,8 +1,4 @@
-"""Datagrams made by hand, as whoever lies, repeats or contradicts itself makes them.
-
-Its own file because attackers in stories and in tests need the same tools: everything that somebody
-with one stolen key can do, and nothing more. It must not know what a core makes of it.
-"""
+"""Builds forged datagrams, limited to what an attacker with one stolen key can do."""
 
 from collections.abc import Sequence
 
@@ -17,7 +13,7 @@ from simulations.authority import CLUSTER
 from simulations.node import Node
 
 FAR = Version(epoch=1, sequence=10**6)
-"""Ahead of whatever an honest life of that epoch has reached."""
+"""Higher than any version that an honest node reaches in this epoch."""
 
 
 def datagram(
@@ -28,7 +24,7 @@ def datagram(
     version: Version = FAR,
     cluster_id: ClusterId = CLUSTER,
 ) -> bytes:
-    """A datagram in somebody's name; without a signer one that may only carry statements."""
+    """Build a datagram from `sender`. An unsigned datagram may carry only statements."""
     return seal(
         join_messages(encode_message(one) for one in messages),
         cluster_id=cluster_id,
@@ -39,7 +35,7 @@ def datagram(
 
 
 def statement(kind: Kind, version: Version, body: Sequence[Value], signer: Signer) -> Statement:
-    """A statement under a key that the liar has."""
+    """Sign an arbitrary statement."""
     return sign_statement(kind, version, body, cluster_id=CLUSTER, signer=signer)
 
 
@@ -51,7 +47,7 @@ def member_record(
     addresses: tuple[Address, ...] | None = None,
     signer: Signer | None = None,
 ) -> Statement:
-    """A member record that speaks of a node, under its own key or another's."""
+    """Build a member record for a node, signed by `signer` or the node itself."""
     record = MemberRecord(
         name=node.introduction.name,
         rack=node.introduction.rack if rack is None else RackId(rack),
@@ -62,7 +58,7 @@ def member_record(
 
 
 def forged(real: Statement, signer: NodeId) -> Statement:
-    """The same bytes, claiming to be somebody else's."""
+    """Return the statement with its signer ID replaced."""
     encoded = real.encoded[:1] + bytes(signer) + real.encoded[17:]
     return Statement(
         kind=real.kind, signer=signer, version=real.version, body=real.body, encoded=encoded
@@ -72,6 +68,6 @@ def forged(real: Statement, signer: NodeId) -> Statement:
 def claim(
     by: Node, about: Node, version: Version, kind: Kind = Kind.SUSPECT, sequence: int = 999
 ) -> Statement:
-    """An accusation, rightly signed by the accuser."""
+    """Build a validly signed suspicion or failure claim."""
     body = claim_body(Claim(subject=about.node_id, subject_version=version))
     return statement(kind, Version(epoch=1, sequence=sequence), body, by.signer)

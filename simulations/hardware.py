@@ -1,7 +1,4 @@
-"""The machines of a fleet before anything runs on them: names, racks, addresses, keys and clocks.
-
-Its own file because it is done once, and by chance of its own. It must not know what will run.
-"""
+"""Generates the names, racks, addresses, keys and clocks of a fleet."""
 
 import random
 from collections.abc import Callable
@@ -14,7 +11,7 @@ from simulations.node import Clock, Node
 
 _MILLION = 1_000_000
 _OFFSET_SECONDS_MAX = 1e6
-"""Machines have been up for so long, at most, when a run begins."""
+"""Maximum host uptime at the start of a run."""
 
 
 def make_nodes(
@@ -25,7 +22,7 @@ def make_nodes(
     hardware: random.Random,
     drift_ppm: float,
 ) -> list[Node]:
-    """So many machines, rack by rack."""
+    """Create `count` nodes, filling racks in order."""
     return [
         _make_node(number, rack_size, new_signer(), _clock(hardware, drift_ppm))
         for number in range(count)

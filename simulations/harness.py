@@ -1,9 +1,4 @@
-"""Where a story is played: a fleet under checkers, what was measured, and what went wrong.
-
-Its own file because stories should read as stories. A story does something to the fleet, lets time
-pass, and says what it *demands* within which time (liveness) or *requires* at that moment. Figures
-are measurements without a verdict. It must not know any story.
-"""
+"""Scenario API: fleet setup, liveness checks (`demand`), assertions and measurements."""
 
 import math
 import random
@@ -24,26 +19,26 @@ _LARGE_COUNT = 100
 _PERSISTENT_COUNT = 2_000
 _STATES_COUNT = 400
 PAPERS_COUNT = 200
-"""What a larger fleet would hold of papers is that many squared: it is of gossip alone."""
+"""Larger fleets are gossip-only, because membership records need quadratic memory."""
 _DRIFT_PPM = 100.0
-"""What the cheapest crystals differ from each other."""
+"""Drift of low-cost crystal oscillators."""
 _PROGRESS_SECONDS = 0.2
 _SETTLE_SECONDS = 4.0
 
 
 def rack_size(count: int) -> int:
-    """Of a fleet of so many."""
+    """Return the rack size for a fleet of `count` nodes."""
     return _SMALL_RACK_COUNT if count <= _LARGE_COUNT else _LARGE_RACK_COUNT
 
 
 def _settings(count: int) -> GossipSettings:
-    # What very large fleets would keep on disk is a hundred million numbers, and nobody restarts.
+    # Very large fleets never restart nodes, so skip persisting up to 10^8 high-water marks.
     persist = math.inf if count > _PERSISTENT_COUNT else GossipSettings().persist_interval_seconds
     return GossipSettings(expected_members_count=max(50, count), persist_interval_seconds=persist)
 
 
 class Stage:
-    """One run of one story."""
+    """The context of one scenario run."""
 
     def __init__(
         self, count: int, seed: int, *, progress: Callable[[float], None] | None = None
@@ -58,25 +53,23 @@ class Stage:
 
     @property
     def fleet(self) -> Fleet:
-        """The fleet on this stage."""
+        """The fleet under test."""
         assert self._fleet is not None
         return self._fleet
 
     @property
     def checkers(self) -> Checkers:
-        """Who looks after it."""
+        """The fleet's invariant checker."""
         assert self._checkers is not None
         return self._checkers
 
     @property
     def violations(self) -> Sequence[Violation]:
-        """What has gone wrong."""
+        """Violations recorded so far."""
         return self.checkers.violations
 
-    # Beginnings.
-
     def build(self, *, has_states: bool = True) -> Fleet:
-        """A fleet that has not begun."""
+        """Create the fleet without starting it."""
         self._fleet = Fleet(
             self.count,
             seed=self.seed,
@@ -92,57 +85,51 @@ class Stage:
         return self._fleet
 
     def settle(self, *, has_states: bool = True) -> Fleet:
-        """An old cluster, at rest; very large ones without states, which would be all there is."""
+        """Start a converged cluster. Large fleets omit state gossip, which would dominate."""
         fleet = self.build(has_states=has_states and self.count <= _STATES_COUNT)
         fleet.begin_old()
         fleet.run_for(_SETTLE_SECONDS)
         return fleet
 
-    # Choosing.
-
     def pick(self, count: int, among: Iterable[Node] | None = None) -> list[Node]:
-        """Some nodes, in no order; never the first, which the others know as their seed."""
+        """Pick random nodes, by default excluding the first, which is the seed node."""
         offered = self.fleet.nodes[1:] if among is None else list(among)
         return self.chance.sample(offered, min(count, len(offered)))
 
     def share(self, ratio: float) -> list[Node]:
-        """Such a share of all nodes, at least one."""
+        """Pick a random fraction of the nodes, at least one."""
         return self.pick(max(1, round(ratio * self.count)))
 
     def others(self, *nodes: Node) -> list[Node]:
-        """Everybody else."""
+        """Return all nodes except these."""
         left_out = {node.number: None for node in nodes}
         return [node for node in self.fleet.nodes if node.number not in left_out]
-
-    # Verdicts.
 
     def demand(
         self, what: str, condition: Callable[[], bool], *, within_seconds: float
     ) -> float | None:
-        """Let time pass until it is so; how long that took. A violation if it takes too long."""
+        """Return the seconds until `condition` holds; on timeout, record a violation."""
         began = self.fleet.now
         if condition() or self.fleet.run_for(within_seconds, condition):
             return round(self.fleet.now - began, 6)
-        missing = condition.missing if isinstance(condition, AllSee) else "not so"
+        missing = condition.missing if isinstance(condition, AllSee) else "condition not met"
         self.checkers.accuse("all", f"not within {within_seconds} s: {what} ({missing})")
         return None
 
     def require(self, holds: bool, what: str) -> None:
-        """Take it down as a violation if it is not so."""
+        """Record a violation unless `holds` is true."""
         if not holds:
             self.checkers.accuse("all", what)
 
-    # Measuring.
-
     def measure(self, **figures: Figure) -> None:
-        """Take figures down."""
+        """Record measurements."""
         for name, value in figures.items():
             self.figures[name] = round(value, 6) if isinstance(value, float) else value
 
     def first_and_last(
         self, status: Status, subjects: Iterable[Node], began_seconds: float
     ) -> tuple[float | None, float | None, int]:
-        """When one of these was first and last taken for this since then, and how many times."""
+        """Return first time, last time and count of the subjects' transitions to `status`."""
         wanted = {node.node_id: None for node in subjects}
         moments = [
             when - began_seconds
@@ -152,11 +139,11 @@ class Stage:
         return (min(moments), max(moments), len(moments)) if moments else (None, None, 0)
 
     def count_changes(self, status: Status, began_seconds: float) -> int:
-        """How many times anybody was taken for this since then."""
+        """Count transitions to `status` since `began_seconds`, over all observers."""
         return sum(when >= began_seconds for when, _, _ in changes_to(self.fleet, status))
 
     def traffic(self, seconds: float, *, prefix: str = "") -> None:
-        """Let time pass, and take down what each node sends meanwhile."""
+        """Advance time and record per-node send rates."""
         before = self._sent()
         self.fleet.run_for(seconds)
         datagrams, sent = (now - then for now, then in zip(self._sent(), before, strict=True))

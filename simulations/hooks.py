@@ -1,8 +1,4 @@
-"""Who is told of what happens in a fleet.
-
-Its own file because checkers, stories and tests hang themselves in here, and the fleet knows none
-of them. Whoever is told must change nothing.
-"""
+"""Observer callbacks for fleet events. Callbacks must not modify the fleet."""
 
 from collections.abc import Callable
 from dataclasses import field
@@ -16,15 +12,15 @@ from simulations.node import Node
 
 @dataclass(slots=True)
 class Hooks:
-    """By what has happened."""
+    """Callbacks by event type."""
 
     sent: list[Callable[[Node, Address, bytes], None]] = field(default_factory=list)
-    """A node has sent this."""
+    """A node sent a datagram."""
     changed: list[Callable[[Node, MemberChanged], None]] = field(default_factory=list)
-    """A member is something else to a node."""
+    """A member's status changed in a node's view."""
     removed: list[Callable[[Node, NodeId], None]] = field(default_factory=list)
-    """An operator's record that removes somebody is at a node."""
+    """A node received a removal record."""
     learned: list[Callable[[Node], None]] = field(default_factory=list)
-    """A node has papers that it did not have."""
+    """A node persisted new membership records."""
     stepped: list[Callable[[Node], None]] = field(default_factory=list)
-    """A node has been handed something, and all that followed is done."""
+    """A node finished handling an input."""

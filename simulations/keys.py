@@ -1,15 +1,11 @@
-"""The keys of one world: keyed hashes or real keys for nodes, real ones for authority and operator.
-
-Its own file because one verifier has to know both kinds: operators' records are signed as in a real
-cluster, datagrams with what costs least. It must not know who holds which key.
-"""
+"""Signing keys: cheap keyed hashes or Ed25519 for nodes; always Ed25519 for operators."""
 
 from cluster.base.signatures import KeyedHashKeyring, RandomBytes, Signer
 from cluster.identity.keyring import Ed25519Signer, Ed25519Verifier
 
 
 class Keys:
-    """Makes the keys of nodes, and verifies what anybody signed."""
+    """Generates node keys and verifies both kinds of signature."""
 
     def __init__(self, *, are_real: bool = False) -> None:
         self._are_real = are_real
@@ -18,7 +14,7 @@ class Keys:
         self._real = Ed25519Verifier()
 
     def new_signer(self, random_bytes: RandomBytes) -> Signer:
-        """The key of one more node."""
+        """Generate a node key."""
         if self._are_real:
             return Ed25519Signer.generate(random_bytes)
         signer = self._hashed.new_signer(random_bytes)
@@ -26,6 +22,6 @@ class Keys:
         return signer
 
     def verify(self, *, public_key: bytes, signature: bytes, message: bytes) -> bool:
-        """Whether the holder of this key signed the message, whichever kind it is."""
+        """Verify a keyed-hash or Ed25519 signature."""
         verifier = self._hashed if public_key in self._hashed_keys else self._real
         return verifier.verify(public_key=public_key, signature=signature, message=message)

@@ -1,9 +1,4 @@
-"""Everything that can happen in a small world: all interleavings, up to a bound.
-
-Its own file because it asks another question than a storm: not what chance finds, but what there
-is. What is found is a state in which a promise is broken, and the events that lead to it. It must
-not know what the world is about.
-"""
+"""Explicit-state model checker: explores all interleavings and reports counterexample traces."""
 
 from collections.abc import Iterator
 from heapq import heappop, heappush
@@ -13,59 +8,58 @@ from cluster.base.structs import dataclass
 
 State = TypeVar("State")
 Event = tuple[str, int, int]
-"""What happens, to which place, and which one of its kind."""
+"""Event kind, node index and a kind-specific argument."""
 VIOLATIONS_MAX = 20
 
 
 class SmallWorld(Protocol[State]):
-    """What may happen, what follows, and what must hold."""
+    """The transitions and invariants of a bounded model."""
 
     def first(self) -> State:
-        """The beginning."""
+        """Return the initial state."""
         ...
 
     def events(self, state: State) -> Iterator[Event]:
-        """All that can happen next."""
+        """Yield the enabled events."""
         ...
 
     def happen(self, state: State, event: Event) -> State:
-        """The state after it; the given one is left alone."""
+        """Return the successor without modifying `state`."""
         ...
 
     def fingerprint(self, state: State) -> bytes:
-        """Equal for states that differ in nothing but their `freedom`."""
+        """Return a key that identifies the state, ignoring `freedom`."""
         ...
 
     def freedom(self, state: State) -> int:
-        """What the adversary may do, a bit each: with more of them, nothing becomes impossible."""
+        """Return the adversary's options as a bit mask. More bits must never disable an event."""
         ...
 
     def broken(self, state: State) -> str:
-        """Which promise is broken; empty for none."""
+        """Describe the violated invariant, or return an empty string."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Explored:
-    """What was seen."""
+    """The result of a model check."""
 
     plan: str
     states_total: int
-    """Without those that another stands for."""
+    """Excludes subsumed states."""
     events_total: int
     is_complete: bool
-    """Whether there is nothing more to see within the bounds of the plan."""
+    """Whether the search was exhaustive within the plan's bounds."""
     violations: tuple[tuple[str, tuple[Event, ...]], ...]
-    """What was broken, and by which events from the beginning."""
+    """Each violation with its event trace from the initial state."""
     violations_total: int
 
 
 class _Seen:
-    """The states seen so far, without those that another stands for.
+    """Visited states, pruned by subsumption.
 
-    One stands for another whose places are the same and whose adversary may do no more: whatever
-    can follow from the other can follow from it. (Subsumption, as in the search of well-structured
-    systems: Abdulla et al., "General decidability theorems for infinite-state systems", LICS 1996.)
+    A state subsumes another with the same fingerprint and a subset of its adversary options. See
+    Abdulla et al., "General decidability theorems for infinite-state systems", LICS 1996.
     """
 
     def __init__(self) -> None:
@@ -73,7 +67,7 @@ class _Seen:
         self._freedoms: dict[bytes, list[int]] = {}
 
     def add(self, fingerprint: bytes, freedom: int) -> bool:
-        """Whether it is new."""
+        """Add a state; return False if it is subsumed."""
         known = self._freedoms.get(fingerprint)
         if known is None:
             self._freedoms[fingerprint] = [freedom]
@@ -86,19 +80,19 @@ class _Seen:
         return True
 
     def stands(self, fingerprint: bytes, freedom: int) -> bool:
-        """Whether no other has come to stand for it."""
+        """Return whether the state is still not subsumed."""
         return freedom in self._freedoms[fingerprint]
 
 
 @dataclass(frozen=True, slots=True)
 class _Way:
-    """How a state was reached: the last event, and the way before it."""
+    """An event trace as a linked list, newest first."""
 
     event: Event
     before: "_Way | None"
 
     def events(self) -> tuple[Event, ...]:
-        """From the beginning."""
+        """Return the events, oldest first."""
         events, way = list[Event](), self
         while way.before is not None:
             events.append(way.event)
@@ -108,7 +102,7 @@ class _Way:
 
 @dataclass(frozen=True, slots=True)
 class _Step(Generic[State]):
-    """A state that is to be gone on from."""
+    """A state waiting to be expanded."""
 
     state: State
     fingerprint: bytes
@@ -117,14 +111,14 @@ class _Step(Generic[State]):
 
 
 class Explorer(Generic[State]):
-    """Walks through one small world: states with much freedom first, as these stand for others."""
+    """Searches a model, first expanding states with more adversary options, which prune more."""
 
     def __init__(self, name: str, world: SmallWorld[State]) -> None:
         self._name = name
         self._world = world
 
     def explore(self, states_max: int) -> Explored:
-        """All states that can be reached, or as many as are allowed."""
+        """Explore the reachable states, up to `states_max`."""
         world, seen = self._world, _Seen()
         begin = world.first()
         first = _Step(begin, world.fingerprint(begin), world.freedom(begin), None)
@@ -148,7 +142,7 @@ class Explorer(Generic[State]):
                     step = _Step(state, look, freedom, way)
                     heappush(waiting, (-freedom.bit_count(), events_total, step))
                     continue
-                found += 1  # and what follows from a broken promise says nothing
+                found += 1  # do not expand violating states
                 if len(violations) < VIOLATIONS_MAX:
                     violations.append((broken, way.events()))
         return Explored(

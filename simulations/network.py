@@ -1,8 +1,7 @@
-"""What becomes of a datagram between two addresses: delayed, lost, doubled, overtaken, cut off.
+"""Simulated network with delay, loss, duplication, reordering and partitions.
 
-Its own file because every fault of a network is here and none of a machine. A way from one address
-to another is looked up as: the pair of addresses, else the pair of sides that they are on, else the
-default. Ways have a direction. It must not know what the datagrams say.
+Links are directional and looked up by address pair, then by pair of partition sides, then by
+default.
 """
 
 import random
@@ -13,30 +12,30 @@ from cluster.gossip.messages import Address
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Way:
-    """How it is in one direction."""
+    """Properties of a one-directional link."""
 
     delay_min_seconds: float = 0.0002
     delay_max_seconds: float = 0.002
     loss_ratio: float = 0.0
     duplicate_ratio: float = 0.0
     overtaken_ratio: float = 0.0
-    """So many arrive late, after others that were sent later."""
+    """Fraction of datagrams given extra delay, which reorders them."""
     overtaken_seconds: float = 0.05
-    """At most so late."""
+    """Maximum extra delay."""
 
     @property
     def is_cut(self) -> bool:
-        """Whether nothing passes, not even a stream."""
+        """Whether the link blocks all traffic, including streams."""
         return self.loss_ratio >= 1.0
 
 
 CUT = Way(loss_ratio=1.0)
 HOME = 0
-"""The side of whoever was put on no other."""
+"""The default partition side."""
 
 
 class Network:
-    """All ways between addresses."""
+    """The links between all addresses."""
 
     def __init__(self, chance: random.Random) -> None:
         self._chance = chance
@@ -53,7 +52,7 @@ class Network:
         overtaken_ratio: float | None = None,
         delay_seconds: tuple[float, float] | None = None,
     ) -> None:
-        """All ways that nothing else is said of are like this from now on."""
+        """Update the default link."""
         way = self._default
         shortest, longest = delay_seconds or (way.delay_min_seconds, way.delay_max_seconds)
         self._default = replace(
@@ -66,34 +65,34 @@ class Network:
         )
 
     def put(self, address: Address, side: int) -> None:
-        """An address is on this side from now on."""
+        """Assign an address to a partition side."""
         self._sides[address] = side
 
     def side(self, address: Address) -> int:
-        """Where an address is."""
+        """Return an address's partition side."""
         return self._sides.get(address, HOME)
 
     def lead(self, sender: int, receiver: int, way: Way) -> None:
-        """From one side to another it is like this from now on."""
+        """Set the link from one side to another."""
         self._between_sides[sender, receiver] = way
 
     def cut(self, one: int, other: int) -> None:
-        """Nothing passes between two sides, either way."""
+        """Block both directions between two sides."""
         self.lead(one, other, CUT)
         self.lead(other, one, CUT)
 
     def link(self, sender: Address, receiver: Address, way: Way) -> None:
-        """From one address to another it is like this from now on."""
+        """Set the link from one address to another."""
         self._between[sender, receiver] = way
 
     def heal(self) -> None:
-        """No sides, no special ways; the default stays."""
+        """Remove all partitions and link overrides; keep the default link."""
         self._sides.clear()
         self._between_sides.clear()
         self._between.clear()
 
     def way(self, sender: Address, receiver: Address) -> Way:
-        """How it is from here to there."""
+        """Return the link from `sender` to `receiver`."""
         if self._between:
             special = self._between.get((sender, receiver))
             if special is not None:
@@ -104,11 +103,11 @@ class Network:
         return self._default
 
     def is_open(self, one: Address, other: Address) -> bool:
-        """Whether a stream between the two is possible, which needs both directions."""
+        """Return whether both directions are open, as a stream requires."""
         return not self.way(one, other).is_cut and not self.way(other, one).is_cut
 
     def delays(self, sender: Address, receiver: Address) -> list[float]:
-        """After how long each copy of a datagram arrives; none where it is lost."""
+        """Return the delay of each delivered copy of a datagram; empty if lost."""
         chance, way = self._chance, self.way(sender, receiver)
         copies = 2 if way.duplicate_ratio and chance.random() < way.duplicate_ratio else 1
         delays = []

@@ -1,7 +1,4 @@
-"""Questions to a fleet: who sees whom as what, since when, and how old what they know is.
-
-Its own file because stories, checkers and tests ask the same. Asking changes nothing.
-"""
+"""Read-only queries on a fleet's membership views."""
 
 from collections.abc import Iterable, Iterator
 
@@ -15,24 +12,24 @@ HERE = (Status.ALIVE, Status.DEGRADED)
 
 
 def view_of(fleet: Fleet, node: Node) -> GossipView:
-    """All that a running node shows."""
+    """Return a running node's membership view."""
     assert node.gossip is not None, f"{node.name} does not run"
     return node.gossip.view(fleet.local(node))
 
 
 def status_of(fleet: Fleet, observer: Node, subject: Node) -> Status | None:
-    """What one shows for another."""
+    """Return the subject's status in the observer's view."""
     member = view_of(fleet, observer).get(subject.node_id)
     return None if member is None else member.status
 
 
 def sees_all(observer: Node, subjects: Iterable[Node]) -> bool:
-    """Whether all of them, itself aside, are alive to it."""
+    """Return whether the observer considers all other subjects alive."""
     return all(observer.sees(one.node_id) for one in subjects if one is not observer)
 
 
 def changes_to(fleet: Fleet, status: Status) -> list[tuple[float, Node, NodeId]]:
-    """When which node took whom for this, in the order of time."""
+    """Return (time, observer, subject) for each transition to `status`, oldest first."""
     found = [
         (when, node, change.node_id)
         for node in fleet.nodes
@@ -43,7 +40,7 @@ def changes_to(fleet: Fleet, status: Status) -> list[tuple[float, Node, NodeId]]
 
 
 class AllSee:
-    """Whether all observers have all subjects for alive; cheap to ask after every event."""
+    """Predicate: all observers consider all subjects alive. Cheap enough for every event."""
 
     def __init__(
         self, fleet: Fleet, subjects: Iterable[Node], observers: Iterable[Node] | None = None
@@ -56,7 +53,7 @@ class AllSee:
         self._missing: tuple[Node, Node] | None = None
 
     def __call__(self) -> bool:
-        """Whether it is so now."""
+        """Evaluate the predicate; False if nothing changed since the last call."""
         if self._fleet.changes_total == self._changes_total:
             return False
         self._changes_total = self._fleet.changes_total
@@ -67,10 +64,10 @@ class AllSee:
 
     @property
     def missing(self) -> str:
-        """The first pair that lacks, in words."""
+        """A description of the first pair that has not converged."""
         pair = next(self._blind(), None)
         if pair is None:
-            return "nobody"
+            return "none"
         observer, subject = pair
         return f"{subject.name} is {observer.knows_of(subject.node_id)} at {observer.name}"
 
@@ -81,7 +78,7 @@ class AllSee:
                     yield observer, subject
 
     def _doubtful(self, observer: Node) -> list[Node]:
-        """Those that it may not see: where it began with all of them, those it spoke of since."""
+        """Return the subjects that the observer might not consider alive."""
         if observer.core is None or not observer.assumed:
             return self._subjects
         if not all(one in observer.assumed for one in self._by_id):

@@ -1,7 +1,4 @@
-"""What a run says of itself: a document for programs, a table for people.
-
-Its own file because the document is a contract. It must not know stories.
-"""
+"""Text and JSON reports of a run. The JSON format is a stable interface."""
 
 from dataclasses import field
 
@@ -15,7 +12,7 @@ _SHOWN_MAX = 10
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Report:
-    """One run of one scenario."""
+    """The result of one scenario run."""
 
     scenario: str
     nodes: int
@@ -29,17 +26,17 @@ class Report:
 
     @property
     def is_ok(self) -> bool:
-        """Whether nothing went wrong."""
+        """Whether the run had no violations."""
         return self.violations_total == 0
 
     @property
     def repeat(self) -> str:
-        """The line that plays it again."""
+        """The command that reproduces this run."""
         what = f"{self.scenario} --nodes {self.nodes} --seed {self.seed}"
         return f"python -m simulations run {what}"
 
     def document(self) -> dict[str, object]:
-        """For programs."""
+        """Return the JSON report."""
         return {
             "schema": SCHEMA,
             "scenario": self.scenario,
@@ -58,10 +55,10 @@ class Report:
         }
 
     def table(self) -> str:
-        """For people."""
+        """Return the text report."""
         word = "ok" if self.is_ok else "FAILED"
         head = f"{self.scenario}, {self.nodes} nodes, seed {self.seed}: {word}"
-        times = f"{self.virtual_seconds:.1f} s of the fleet in {self.wall_seconds:.1f} s"
+        times = f"{self.virtual_seconds:.1f} s simulated in {self.wall_seconds:.1f} s"
         width = max((len(name) for name in self.figures), default=0)
         lines = [f"{head} ({times})"]
         lines += [f"  {name:<{width}}  {_written(value)}" for name, value in self.figures.items()]

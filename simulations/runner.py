@@ -1,8 +1,4 @@
-"""Plays one scenario and reports.
-
-Its own file because the command line and tests play alike. The wall clock is handed in; it is only
-reported, nothing depends on it.
-"""
+"""Runs a membership scenario. Wall time is only reported."""
 
 from collections.abc import Callable
 
@@ -22,7 +18,7 @@ def play(
     wall_seconds: Callable[[], float],
     progress: Callable[[float], None] | None = None,
 ) -> Report:
-    """One run. An error in a core is a violation as well, with the place where it happened."""
+    """Run one seed. Exceptions count as violations."""
     began = wall_seconds()
     stage = Stage(count, seed, progress=progress)
     try:

@@ -1,9 +1,4 @@
-"""What every key has really signed, kept beside the keys.
-
-Its own file because whether a belief is true can only be asked of somebody who saw it being said. A
-witnessed signer is handed to the core in the place of the bare one. It must not know who believes
-what.
-"""
+"""Records what each key signed, as ground truth for the invariant checker."""
 
 import struct
 
@@ -16,18 +11,18 @@ _START = len(Purpose.STATEMENT.value) + KEY_ID_BYTES
 
 
 class Witness:
-    """Remembers the statements of all keys."""
+    """A log of signed statements by node and version."""
 
     def __init__(self) -> None:
         self._said: dict[NodeId, dict[tuple[bool, Version], dict[bytes, None]]] = {}
         self._newest: dict[NodeId, Version] = {}
 
     def watch(self, signer: Signer) -> Signer:
-        """The same signer, overheard."""
+        """Wrap a signer so that its statements are logged."""
         return _Overheard(signer, self)
 
     def hear(self, node_id: NodeId, message: bytes) -> None:
-        """A key has signed these bytes."""
+        """Log a signed message if it is a member, leave or state statement."""
         if not message.startswith(Purpose.STATEMENT.value):
             return
         kind, signer, epoch, sequence = _HEAD.unpack_from(message, _START)
@@ -40,7 +35,7 @@ class Witness:
             self._newest[node_id] = max(version, self._newest.get(node_id, version))
 
     def bodies(self, node_id: NodeId, version: Version, *, is_state: bool) -> tuple[bytes, ...]:
-        """What a key signed under a version: nothing, one thing, or a contradiction."""
+        """Return the bodies signed at a version; more than one means equivocation."""
         return tuple(self._said.get(node_id, {}).get((is_state, version), ()))
 
     def newest(self, node_id: NodeId) -> Version | None:

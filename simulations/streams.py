@@ -1,10 +1,8 @@
-"""Streams between nodes: who asks whom for papers, when, and what comes of it.
+"""Simulated membership sync, replacing `cluster.node.host`, `cluster.node.sync` and TLS.
 
-Its own file because it stands for what `cluster.node.host`, `cluster.node.sync` and a TLS connection are
-to an agent. Requests and papers go through their real encodings; how long it takes and whether
-there is a way is simulated. Wishes for one address are joined, those of one node begin no faster
-than an agent's, and newcomers that come together are answered together. A node of gossip alone
-exchanges introductions. It must not know what papers say.
+Encodings are real; latency and reachability are simulated. As in the agent, requests are merged per
+address and rate-limited, and concurrent joins are batched. Gossip-only nodes exchange introductions
+instead.
 """
 
 import random
@@ -38,46 +36,46 @@ from simulations.world import World
 _SHORTEST_SECONDS = 0.005
 _SPAN_SECONDS = 0.02
 _SILENCE_SECONDS = 5.0
-"""Until a caller gives up where nobody answers. Source: `cluster.transport.stream.StreamLimits`."""
+"""Connection timeout, from `cluster.transport.stream.StreamLimits`."""
 _ROUNDING_SECONDS = 1e-6
 _KEPT_SECONDS = 10.0
-"""So long a connection stays open. Source: `cluster.transport.stream.StreamLimits`."""
+"""Idle timeout, from `cluster.transport.stream.StreamLimits`."""
 _MEETING_WORK = 10.0
-"""Of whoever is called, in datagrams: to shake hands, judge a chain and countersign it."""
+"""Server cost of a handshake, chain validation and admission, in datagram equivalents."""
 _PAPER_WORK = 0.6
-"""Of whoever is answered, for each part: 40 ms were measured for 149, beside 0.5 ms a datagram."""
+"""Client cost per record, in datagrams. Measured: 40 ms for 149 records, 0.5 ms per datagram."""
 _PAPERS_COUNT = 3
-"""Of each node: its chain, its admission, and what it said last."""
+"""Records per node: certificate chain, admission and latest statement."""
 _WITHDRAWN = (Rule.REVOKED, Rule.REMOVED)
 
 
 def joining_work(nodes_count: int) -> float:
-    """What a node costs that joins with so many, in datagrams: it is met, and reads of all."""
+    """Return the CPU cost of one join, in datagram equivalents."""
     return _MEETING_WORK + _PAPER_WORK * _PAPERS_COUNT * nodes_count
 
 
 class Driver(Protocol):
-    """Whoever drives the nodes."""
+    """The fleet operations that streams need."""
 
     by_address: dict[Address, Node]
 
     @property
     def now_unix_seconds(self) -> int:
-        """What wall clocks show."""
+        """Wall-clock time."""
         ...
 
     def local(self, node: Node) -> float:
-        """What a node's own clock shows."""
+        """Return the node's monotonic time."""
         ...
 
     def do(self, node: Node, effects: Sequence[Effect]) -> None:
-        """Carry out what a core has answered."""
+        """Execute a core's effects."""
         ...
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class _Wishes:
-    """What one life of a node wants of others."""
+    """Sync scheduler state of one node incarnation."""
 
     core: Peer
     wanted: dict[Address, Exchange] = field(default_factory=dict)
@@ -87,15 +85,15 @@ class _Wishes:
     is_due: bool = False
     patient_until_seconds: float
     kept: dict[Address, float] = field(default_factory=dict)
-    """With whom a connection is still open, and since when it is idle; the latest last."""
+    """When each open connection became idle, most recent last."""
     avoided: Address | None = None
-    """Who was near and could not grant all of a wish."""
+    """A connected peer that could not fully answer the last request."""
     crowd: Crowd = field(default_factory=Crowd)
     guests: list["_Call"] = field(default_factory=list)
-    """Newcomers who ask this one, and wait to be let in together."""
+    """Join requests waiting to be admitted as a batch."""
 
     def nearest(self, wish: Exchange, now: float) -> Address:
-        """Of many strangers somebody knows most with whom a connection is open."""
+        """Choose the peer to ask, preferring an open connection for bulk requests."""
         self.kept = {at: since for at, since in self.kept.items() if now - since < _KEPT_SECONDS}
         near = next(reversed(self.kept), None)
         if near is None or near in self.running or near == self.avoided:
@@ -103,18 +101,18 @@ class _Wishes:
         return near if is_for_somebody_near(wish) else wish.ask
 
     def wait_seconds(self, now: float) -> float:
-        """How long until one more may begin."""
+        """Return the delay until the rate limit allows another exchange."""
         earned = (now - self.allowance_seconds) / PACE_SECONDS
         self.allowance_count = min(float(BURST_COUNT), self.allowance_count + earned)
         self.allowance_seconds = now
         wait = (1.0 - self.allowance_count) * PACE_SECONDS
-        # What was waited for may come out a rounding short of one.
+        # Rounding can leave the allowance just below one.
         return wait if wait > _ROUNDING_SECONDS else 0.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
 class _Call:
-    """One exchange between the lives of two nodes."""
+    """One exchange between two node incarnations."""
 
     node: Node
     wishes: _Wishes
@@ -126,7 +124,7 @@ class _Call:
 
     @property
     def is_cut(self) -> bool:
-        """Whether one of the two lives has ended."""
+        """Whether either process has exited."""
         return self.node.core is not self.wishes.core or self.other.core is not self.called
 
 
@@ -134,7 +132,7 @@ class Streams:
     """All streams of one fleet."""
 
     introduced: Mapping[NodeId, Introduction]
-    """Without papers: whom all nodes know beside those whom they have met."""
+    """Gossip-only fleets: introductions known to every node from the start."""
 
     def __init__(
         self, driver: Driver, *, world: World, network: Network, chance: random.Random
@@ -147,7 +145,7 @@ class Streams:
         self.introduced = {}
 
     def begin(self, node: Node) -> None:
-        """A life of a peer begins: it wants nothing yet."""
+        """Reset the sync state of a starting node."""
         now = self._world.now
         wishes = _Wishes(
             core=node.peer, allowance_seconds=now, patient_until_seconds=now + PATIENCE_SECONDS
@@ -156,7 +154,7 @@ class Streams:
         self._world.after(PATIENCE_SECONDS, self._remind, node, wishes)
 
     def want(self, node: Node, wish: Exchange) -> None:
-        """A peer asks for an exchange."""
+        """Queue a sync request."""
         wishes = self._wishes[node.number]
         running = wishes.running.get(wish.ask)
         if running is not None and is_granted_by(running, wish):
@@ -170,10 +168,8 @@ class Streams:
     def want_introductions(
         self, node: Node, address: Address, node_ids: tuple[NodeId, ...]
     ) -> None:
-        """Gossip without papers asks whom somebody knows."""
+        """Request introductions for a gossip-only node."""
         self._world.after(self._delay(), self._introduce, node, address, node_ids)
-
-    # Papers.
 
     def _go_on(self, node: Node, wishes: _Wishes, wait_seconds: float = GATHER_SECONDS) -> None:
         if not wishes.is_due:
@@ -181,7 +177,7 @@ class Streams:
             self._world.after(wait_seconds, self._begin, node, wishes)
 
     def _begin(self, node: Node, wishes: _Wishes) -> None:
-        """Begin the next exchange, if it is time and there is one."""
+        """Start the next queued exchange if the rate and concurrency limits allow."""
         wishes.is_due = False
         if node.core is not wishes.core:
             return
@@ -193,7 +189,7 @@ class Streams:
             self._go_on(node, wishes, wait)
             return
         if len(wishes.running) >= RUNNING_MAX:
-            return  # the end of one begins the next
+            return
         narrow = partial(_narrowed, node, wishes.core)
         is_patient = self._world.now < wishes.patient_until_seconds
         wish = take_wish(wishes.wanted, wishes.running, narrow, is_patient=is_patient)
@@ -222,7 +218,7 @@ class Streams:
             self._go_on(node, wishes)
 
     def _exchange(self, node: Node, wishes: _Wishes, asked: Exchange, meant: Exchange) -> None:
-        """As the caller: ask; the answer may wait for other newcomers."""
+        """Send a request. A join may be held for batching."""
         other = self._driver.by_address.get(asked.ask)
         if node.core is not wishes.core or other is None or not self._is_open(node, other):
             self._end(node, wishes, asked)
@@ -247,9 +243,9 @@ class Streams:
         self._hold(call, host, host.crowd.arrive(self._world.now))
 
     def _hold(self, call: _Call, host: _Wishes, until: float) -> None:
-        """Let newcomers in, and answer them, when no more come."""
+        """Admit and answer the batch of joins once arrivals stop."""
         if call not in host.guests:
-            return  # let in with another one
+            return  # already admitted in a batch
         if call.is_cut:
             host.guests.remove(call)
             self._conclude(call, None)
@@ -264,7 +260,7 @@ class Streams:
             self._conclude(one, refused)
 
     def _conclude(self, call: _Call, refused: Rule | None) -> None:
-        """The answer comes, unless one of the two has ended meanwhile."""
+        """Deliver the response unless either process has exited."""
         parts: tuple[bytes, ...] | None = None
         if not call.is_cut and refused is None:
             parts = call.called.give(call.request)
@@ -277,7 +273,7 @@ class Streams:
             self._take(call, parts)
 
     def _take(self, call: _Call, parts: tuple[bytes, ...] | None) -> None:
-        """The caller has read the answer."""
+        """Finish an exchange after the client has read the response."""
         node, wishes = call.node, call.wishes
         if parts is not None and node.core is wishes.core:
             self._hear(call, (encode_paper(call.other.chain), *parts))
@@ -289,7 +285,7 @@ class Streams:
         self._end(node, wishes, call.asked)
 
     def _settle(self, node: Node, wishes: _Wishes, asked: Exchange, meant: Exchange) -> None:
-        """Ask whoever was meant for what somebody nearer did not know."""
+        """Ask the original target for records that the substitute peer lacked."""
         if asked.ask == meant.ask:
             wishes.avoided = None
             return
@@ -300,7 +296,7 @@ class Streams:
             self.want(node, left)
 
     def _hear(self, call: _Call, parts: tuple[bytes, ...]) -> None:
-        """As the caller: believe the answer, and send on what it asks back."""
+        """Apply a response and send the records that the server requested."""
         peer = call.wishes.core
         local = self._driver.local(call.node)
         are_news = bool(call.asked.node_ids)
@@ -311,7 +307,7 @@ class Streams:
                 self._meet([replace(call, request=_as_sent(offer))])
 
     def _meet(self, calls: Sequence[_Call]) -> list[Rule | None]:
-        """As who is called: judge who asks; why each is sent away."""
+        """Run the server's admission check; return each caller's rejection rule or None."""
         first = calls[0]
         callers = [
             Caller(chain=one.node.chain, address=one.node.address, offered=one.request.offered)
@@ -330,10 +326,8 @@ class Streams:
         found = (refused.get(one.node.chain) for one in calls)
         return [None if why is None else why.rule for why in found]
 
-    # Introductions.
-
     def _introduce(self, node: Node, address: Address, node_ids: tuple[NodeId, ...]) -> None:
-        """Both ends of a stream learn who the other is; the asker learns whom it asked for."""
+        """Exchange both ends' introductions, plus those that the client requested."""
         other = self._driver.by_address.get(address)
         if other is None or other is node or not self._is_open(node, other):
             return
@@ -351,8 +345,6 @@ class Streams:
             assert one.gossip is not None
             self._driver.do(one, one.gossip.trust(learned, source, self._driver.local(one)))
 
-    # The network.
-
     def _delay(self) -> float:
         return _SHORTEST_SECONDS + _SPAN_SECONDS * self._chance.random()
 
@@ -361,17 +353,17 @@ class Streams:
         return other is not node and node.is_running and other.is_running and is_way
 
     def _is_silent(self, node: Node, other: Node) -> bool:
-        """Whether nothing at all answers there, not even a refusal."""
+        """Return whether a connection attempt would time out."""
         if not self._network.is_open(node.address, other.address) or other.is_paused:
             return True
         return other.core is None and not other.is_host_up
 
 
 def _narrowed(node: Node, peer: Peer, wish: Exchange) -> Exchange | None:
-    """What others have not granted meanwhile, and is not asked of the node itself."""
+    """Return the unsatisfied part of a request; None if empty or self-addressed."""
     return None if wish.ask == node.address else narrow_wish(wish, peer, node.node_id)
 
 
 def _as_sent(request: PapersRequest) -> PapersRequest:
-    """What arrives of a request."""
+    """Round-trip a request through the wire format."""
     return decode_request(encode_request(request))

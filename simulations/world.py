@@ -1,9 +1,4 @@
-"""Virtual time: a heap of what is to be done, and a digest of what was.
-
-Its own file because everything else in a simulation is an event, and because a run can only be
-repeated if nothing but this decides what comes next. Things of the same instant happen in the
-order in which they were asked for. It must not know what the events are about.
-"""
+"""Deterministic discrete-event scheduler. Simultaneous events run in scheduling order."""
 
 import hashlib
 import heapq
@@ -14,7 +9,7 @@ _Event = tuple[float, int, Callable[..., None], tuple[object, ...]]
 
 
 class World:
-    """The time of one run, and its chance: one stream a concern."""
+    """The virtual clock, random streams and trace of one run."""
 
     def __init__(self, seed: int) -> None:
         self.seed = seed
@@ -25,24 +20,24 @@ class World:
 
     @property
     def trace_digest(self) -> str:
-        """Of all that was sent and decided: equal for two runs that are the same."""
+        """A hash of all traced messages and decisions; equal for identical runs."""
         return self._trace.hexdigest()
 
     def chance(self, concern: str) -> random.Random:
-        """Randomness for one concern, so that a new draw in one does not shift the others."""
+        """Return an independent random stream named `concern`."""
         return random.Random(f"{concern} {self.seed}")
 
     def at(self, when: float, action: Callable[..., None], *given: object) -> None:
-        """Do something then; at once where then is past."""
+        """Schedule an action at `when`, or now if that is in the past."""
         self._events_total += 1
         heapq.heappush(self._heap, (max(when, self.now), self._events_total, action, given))
 
     def after(self, seconds: float, action: Callable[..., None], *given: object) -> None:
-        """Do something so much later."""
+        """Schedule an action after a delay."""
         self.at(self.now + seconds, action, *given)
 
     def run_until(self, when: float, until: Callable[[], bool] | None = None) -> bool:
-        """Let time pass; whether the condition held before it was over."""
+        """Run events up to `when`; stop early and return True once `until` holds."""
         heap = self._heap
         while heap and heap[0][0] <= when:
             self.now, _, action, given = heapq.heappop(heap)
@@ -53,9 +48,9 @@ class World:
         return until is not None and until()
 
     def trace(self, data: bytes) -> None:
-        """Something was sent."""
+        """Add sent bytes to the trace digest."""
         self._trace.update(data)
 
     def note(self, *words: object) -> None:
-        """Something was decided."""
+        """Add a timestamped decision to the trace digest."""
         self._trace.update(repr((round(self.now, 9), *words)).encode())

@@ -1,1 +1,1 @@
-"""Jobs on their way between nodes, under every fault: the real protocol and the real book."""
+"""Fault simulation of the real job migration protocol and journal."""

@@ -38,27 +38,26 @@ SUMMARIES = {
 }
 
 DESCRIPTION = """\
-Jobs that are handed from node to node in virtual time: the real protocol and the real journal's
-rules under loss, cuts, full disks, drains, heat, and deaths at every write, in a rack whose budget
-changes and whose machines trade watts by the real ledger. After every event a witness compares what
-machines run and disks say, and the sum of all power limits with the budget.
+Run the real migration protocol and power ledger in virtual time under packet loss, partitions,
+full disks, drains, overheating, crashes and budget changes. Job ownership and the power budget
+are checked after every event.
 
   python -m simulations.migration storm --seeds 60
-  python -m simulations.migration mistakes --seeds 40        each has to be caught
+  python -m simulations.migration mistakes --seeds 40        inject known bugs
   python -m simulations.migration explore                    every interleaving of small plans
-  python -m simulations.migration shortage                   capping alone, and with moves
+  python -m simulations.migration shortage                   capping with and without migration
 
-A run is repeated exactly by its number of nodes and its seed. The exit code is 0 if every promise
-was kept (for `mistakes`: if each was caught), 1 if not, 2 for a wrong command line.
+The same options reproduce a run exactly.
+Exit codes: 0 success, 1 invariant violated (for `mistakes`: a bug went undetected), 2 usage error.
 """
 
 
 def play(
     nodes: int, seed: int, make: type[MovingNode] = MovingNode, *, has_power: bool = False
 ) -> Report:
-    """One storm, with the watts of its rack or without, which is ten times as fast.
+    """Run one chaos seed. Exceptions count as violations.
 
-    An error in the code is a violation as well, with its place.
+    `has_power` adds the rack power ledger and is ten times slower.
     """
     began = monotonic_seconds()
     hall = PoweredHall(nodes, seed, make=make) if has_power else Hall(nodes, seed, make=make)
@@ -81,7 +80,7 @@ def play(
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Do what the command line says."""
+    """Run the command and return its exit code."""
     options = _parser().parse_args(arguments)
     for name in ("nodes", "seeds", "states", "jobs"):
         if getattr(options, name) < (2 if name == "nodes" else 1):
@@ -115,15 +114,17 @@ def _parser() -> argparse.ArgumentParser:
     )
     names = tuple(SUMMARIES)
     parser.add_argument("what", choices=names, metavar="WHAT", help=", ".join(names))
-    parser.add_argument("--nodes", type=int, default=6, metavar="N", help="how many (6)")
-    parser.add_argument("--seed", type=int, default=1, metavar="S", help="which chance (1)")
-    parser.add_argument("--seeds", type=int, default=1, metavar="K", help="so many, from S on (1)")
-    parser.add_argument("--jobs", type=int, default=1, metavar="J", help="storm processes (1)")
-    parser.add_argument("--plan", default="", metavar="NAME", help="explore this one only")
+    parser.add_argument("--nodes", type=int, default=6, metavar="N", help="node count (6)")
+    parser.add_argument("--seed", type=int, default=1, metavar="S", help="first random seed (1)")
+    parser.add_argument("--seeds", type=int, default=1, metavar="K", help="number of seeds (1)")
     parser.add_argument(
-        "--states", type=int, default=STATES_MAX, metavar="N", help=f"so many ({STATES_MAX})"
+        "--jobs", type=int, default=1, metavar="J", help="processes for `storm` (1)"
     )
-    parser.add_argument("--json", action="store_true", help="one document a line, for programs")
+    parser.add_argument("--plan", default="", metavar="NAME", help="model-check only this plan")
+    parser.add_argument(
+        "--states", type=int, default=STATES_MAX, metavar="N", help=f"state limit ({STATES_MAX})"
+    )
+    parser.add_argument("--json", action="store_true", help="print one JSON document per line")
     return parser
 
 
@@ -158,7 +159,7 @@ def _mistakes(options: argparse.Namespace) -> int:
 
 
 def _shortage(options: argparse.Namespace) -> int:
-    """Work in ten minutes, relative to the same with enough power."""
+    """Print ten-minute throughput relative to an uncapped rack."""
     for one in compare(SHORT_RATIOS):
         if options.json:
             emit(json.dumps({"schema": SCHEMA, **asdict(one)}))

@@ -1,9 +1,8 @@
-"""One job and two or three nodes, and all that can happen to them next.
+"""Bounded model of one job migrating among two or three nodes.
 
-Its own file because it is the adversary. The network is the worst there can be: whatever was ever
-said can arrive at any later time, any number of times, or never. An agent or its machine can die at
-every durable write, which is then on disk or not; a disk may refuse; a node may decline. Time is
-only the permission to give up. It must not know how states are searched.
+Any sent message may arrive at any later time, repeatedly or never. An agent or host may crash
+before or after each durable write, a write may fail, and a destination may decline. Time is
+modelled only as timeouts firing.
 """
 
 import hashlib
@@ -29,33 +28,33 @@ _COUNT_BITS = 4
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """What is to happen beside faults."""
+    """The migrations and fault limits of one model check."""
 
     name: str
     summary: str
     nodes: int = 2
     moves: tuple[tuple[int, int], ...] = ((0, 1),)
-    """From where to where, in this order; each once its giver has the job."""
+    """Ordered (source, destination) pairs; each starts once its source owns the job."""
     crashes: int = 1
     reboots: int = 0
     refusals: int = 0
-    """Of disks."""
+    """Maximum failed disk writes."""
     declines: int = 0
     waits: int = 2
-    """How often somebody's patience ends."""
+    """Maximum timeouts."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SmallState:
-    """All of it at one instant."""
+    """A global state of the model."""
 
     nodes: tuple[MovingNode, ...]
     prints: tuple[bytes, ...]
-    """Of each node: of all that decides what it does next."""
+    """Fingerprint of each node."""
     said: Mapping[int, Sent]
-    """All that was ever said, by its number, in the order in which it was said first."""
+    """All sent messages by number, in order of first transmission."""
     said_bits: int
-    """The same, a bit each."""
+    """The keys of `said` as a bit mask."""
     moves_begun: int
     crashes: int
     reboots: int
@@ -63,15 +62,15 @@ class SmallState:
     declines: int
     waits: int
     epoch: int = 1
-    """The highest that ever ran."""
+    """Highest epoch that has run."""
     broken: str = ""
 
 
 class SmallWorld:
-    """What may follow what."""
+    """State transitions and invariants of the migration model."""
 
     def __init__(self, plan: Plan, *, make: type[MovingNode] = MovingNode) -> None:
-        """`make` puts another kind of node in, to see whether its mistake is found."""
+        """Pass `make` to substitute a mutant node class."""
         self.plan = plan
         self._make = make
         keyring = KeyedHashKeyring()
@@ -82,10 +81,10 @@ class SmallWorld:
         self.ids = [NodeId.of_public_key(one.public_key) for one in self._signers]
         self.places = {node_id: place for place, node_id in enumerate(self.ids)}
         self._numbers: dict[bytes, int] = {}
-        """Of all that was ever said, in any state."""
+        """Message numbers, shared by all states."""
 
     def first(self) -> SmallState:
-        """The first node has the job, and has done a step of it."""
+        """Return the initial state: the first node has run one step of the job."""
         nodes = tuple(
             self._make(id=node_id, signer=signer)
             for node_id, signer in zip(self.ids, self._signers, strict=True)
@@ -108,10 +107,8 @@ class SmallWorld:
             waits=plan.waits,
         )
 
-    # -- what can happen --------------------------------------------------------------------------
-
     def events(self, state: SmallState) -> Iterator[Event]:
-        """All that can happen next."""
+        """Yield the enabled events."""
         for place, node in enumerate(state.nodes):
             if not node.is_up:
                 yield "restart", place, 0
@@ -157,10 +154,8 @@ class SmallWorld:
         if job.phase is Phase.STOPPING:
             yield "end", place, 0
 
-    # -- what follows -----------------------------------------------------------------------------
-
     def happen(self, state: SmallState, event: Event) -> SmallState:
-        """The state after it."""
+        """Return the successor state."""
         what, place, which = event
         node = state.nodes[place].copy()
         spent: dict[str, int] = {}
@@ -199,7 +194,7 @@ class SmallWorld:
         node.write(number)
         if what == "write":
             return {}
-        node.crash()  # with the record on disk, and before anybody is told
+        node.crash()  # after the write, before any message is sent
         return {"crashes": state.crashes - 1}
 
     def _run(self, node: MovingNode, what: str) -> None:
@@ -247,39 +242,37 @@ class SmallWorld:
             **spent,
         )
 
-    # -- what must hold ---------------------------------------------------------------------------
-
     def broken(self, state: SmallState) -> str:
-        """Which promise is broken."""
+        """Describe the violated invariant, or return an empty string."""
         if state.broken:
             return state.broken
         running = [place for place, one in enumerate(state.nodes) if JOB in one.processes]
         if len(running) > 1:
-            return f"it runs at {running} at once"
+            return f"the job runs on nodes {running} at once"
         jobs = [one.book.get(JOB) for one in state.nodes]
         holders = [place for place, job in enumerate(jobs) if job is not None and job.phase in HELD]
         if len(holders) > 1:
-            return f"{holders} hold its run right at once"
+            return f"nodes {holders} hold the ownership token at once"
         if not holders and not any(job is not None and job.phase is Phase.HANDED for job in jobs):
-            return "nobody has it"
+            return "no node owns the job"
         return self._lost_work(state)
 
     def _lost_work(self, state: SmallState) -> str:
-        """Whoever has it can go on from what was last saved."""
+        """Report a job that resumed from before its latest checkpoint."""
         saved = max((one.steps for node in state.nodes for one in node.folders.values()), default=0)
         for place, node in enumerate(state.nodes):
             process = node.processes.get(JOB)
             if process is not None and process.steps < saved:
-                return f"it goes on at {place} from step {process.steps}, and {saved} were saved"
+                return f"node {place} resumed from step {process.steps}, but {saved} were saved"
         return ""
 
     def fingerprint(self, state: SmallState) -> bytes:
-        """Equal for states that differ in their `freedom` alone."""
+        """Return a key that identifies the state, ignoring `freedom`."""
         rest = (state.moves_begun, state.epoch, state.broken)
         return b"".join((*state.prints, repr(rest).encode()))
 
     def freedom(self, state: SmallState) -> int:
-        """What can still arrive, and what the adversary has left, a bit each."""
+        """Return a bit mask of deliverable messages and remaining faults."""
         bits = state.said_bits
         for name in _COUNTS:
             bits = bits << _COUNT_BITS | (1 << getattr(state, name)) - 1
@@ -287,7 +280,7 @@ class SmallWorld:
 
 
 def _writes(node: MovingNode) -> list[int]:
-    """Trips that wait for the disk, by number; 0 is an answer that does."""
+    """Return the migrations with a pending write; 0 denotes a reply's write."""
     writing = [trip.number for trip in node.trips.values() if trip.writing is not None]
     return [*writing, 0] if node.answering is not None else writing
 
@@ -297,7 +290,7 @@ def _words_of(sent: Sent) -> bytes:
 
 
 def _print_of(node: MovingNode) -> bytes:
-    """Without counts of starts and without times: nothing depends on them."""
+    """Hash a node's state, omitting start counts and times, which affect no decision."""
     job, answering = node.book.get(JOB), node.answering
     seen: list[object] = [node.folders, node.staged, node.processes, node.is_up, node.trips_total]
     seen += [(one.epoch, one.giver) for one in node.arrivals.places.values()]
@@ -316,36 +309,36 @@ def _print_of(node: MovingNode) -> bytes:
 PLANS: Mapping[str, Plan] = {
     one.name: one
     for one in (
-        Plan(name="move", summary="one move; one death of an agent at any write", waits=1),
+        Plan(name="move", summary="one migration; one agent crash at any write", waits=1),
         Plan(
             name="move-refused",
-            summary="one move; the taker may decline, a disk refuse, an agent die",
+            summary="one migration; a rejection, a failed write and an agent crash",
             declines=1,
             refusals=1,
             waits=1,
         ),
         Plan(
             name="move-reboot",
-            summary="one move; one agent dies and one machine starts anew",
+            summary="one migration; an agent crash and a reboot",
             reboots=1,
             waits=1,
         ),
         Plan(
             name="there-and-back",
-            summary="to another node and back again; one death",
+            summary="migration to another node and back; one crash",
             moves=((0, 1), (1, 0)),
             waits=1,
         ),
         Plan(
             name="onward",
-            summary="from the first to the second, and on to the third; one death",
+            summary="two consecutive migrations across three nodes; one crash",
             nodes=3,
             moves=((0, 1), (1, 2)),
             waits=1,
         ),
         Plan(
             name="move-worst",
-            summary="one move; two agents and a machine die, a disk refuses, the taker declines",
+            summary="one migration; two crashes, a reboot, a failed write and a rejection",
             crashes=2,
             reboots=1,
             refusals=1,

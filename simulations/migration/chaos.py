@@ -1,10 +1,4 @@
-"""Nodes that send each other jobs while everything goes wrong, in virtual time.
-
-Its own file because it is the driver that an agent is in service: it lets processes start and get
-on, disks take their time, agents die and come back. What must hold is looked at after every event
-by `Witness`, which asks the machines and the disks, and not the protocol. It must not know which
-step follows which.
-"""
+"""Chaos run: nodes migrate jobs under random faults, checked by `Witness` after every event."""
 
 from dataclasses import field
 
@@ -26,28 +20,28 @@ from simulations.world import World
 TICK_SECONDS = 0.5
 SPEC = JobSpec(name="work", command=("work",), checkpoint="app", gpu_count=1)
 HEAL_SECONDS = 200.0
-"""More than patience with a stopped job, a place, and the longest pause between two questions."""
+"""Exceeds the stop timeout, the reservation timeout and the longest retry interval."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Weather:
-    """How bad it is; ratios a second and node where nothing else is said."""
+    """Fault rates, per node and second unless stated otherwise."""
 
     storm_seconds: float = 180.0
     move_ratio: float = 0.3
     loss_ratio: float = 0.2
     duplicate_ratio: float = 0.02
     crash_ratio: float = 0.01
-    """Of agents; half as often their machine."""
+    """One third of crashes are host reboots."""
     crash_at_write_ratio: float = 0.05
-    """Of records, in the middle of which the agent dies."""
+    """Fraction of writes during which the agent crashes."""
     refusal_ratio: float = 0.03
-    """Of records that the disk refuses."""
+    """Fraction of writes that fail."""
     decline_ratio: float = 0.05
-    """Of questions that a node answers as if the job could never run there."""
+    """Fraction of requests that the destination rejects permanently."""
     cut_ratio: float = 0.01
     death_ratio: float = 0.001
-    """Machines that stay off until an operator gives their jobs to others."""
+    """Rate of host failures that last until an operator reclaims the jobs."""
 
 
 STORM = Weather()
@@ -55,7 +49,7 @@ STORM = Weather()
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Decree:
-    """An operator has given a job away from a machine that is off."""
+    """An operator command that reassigns a job from a powered-off host."""
 
     job: JobId
     epoch: int
@@ -64,29 +58,29 @@ class Decree:
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Place:
-    """One machine, and what stands around its node."""
+    """A simulated host and its node."""
 
     node: MovingNode
     address: Address
     gpu_count: int
     kept: dict[str, None] = field(default_factory=dict)
-    """Jobs for which a GPU is kept."""
+    """Jobs with a GPU reservation."""
     life: int = 0
-    """Of the agent: what an earlier one had ordered does not happen any more."""
+    """Agent incarnation; events scheduled by earlier incarnations are dropped."""
     is_dead: bool = False
     writing: dict[int, None] = field(default_factory=dict)
-    """Trips whose record is on its way to the disk, by number; 0 is an answer's."""
+    """Migrations with a write in flight; 0 denotes a reply's write."""
     is_cleared: bool = True
-    """Whether it has heard what became of its jobs while its machine was off."""
+    """Whether the node has learned of reclaims issued while it was off."""
 
     def free_gpus(self) -> int:
-        """Those that neither a job nor a promise has."""
+        """Count GPUs that are neither in use nor reserved."""
         live = [job for job in self.node.book if job.is_live]
         return self.gpu_count - len(live) - len(self.kept)
 
 
 class Hall:
-    """All machines of one run."""
+    """All hosts of one migration chaos run."""
 
     def __init__(
         self,
@@ -96,7 +90,7 @@ class Hall:
         *,
         make: type[MovingNode] = MovingNode,
     ) -> None:
-        """`make` puts another kind of node in, to see whether its mistake is found."""
+        """Pass `make` to substitute a mutant node class."""
         self.world = World(seed)
         self.weather = weather
         self.witness = Witness()
@@ -121,10 +115,8 @@ class Hall:
         self._nodes = [place.node for place in self.places.values()]
         self._is_storming = True
 
-    # -- the story --------------------------------------------------------------------------------
-
     def play(self) -> None:
-        """A storm, and the calm after it."""
+        """Run the fault phase, then the recovery phase."""
         chance = self._chance
         for place in self.places.values():
             for _ in range(chance.randint(1, place.gpu_count)):
@@ -144,8 +136,6 @@ class Hall:
         self.events_total += 1
         self.witness.look(self.world.now, self._nodes)
         return False
-
-    # -- what machines do -------------------------------------------------------------------------
 
     def _tick(self, place: Place) -> None:
         self.world.after(TICK_SECONDS, self._tick, place)
@@ -179,7 +169,7 @@ class Hall:
                 node.run(job.id)
 
     def _may_start(self, place: Place) -> bool:
-        """Whether this machine may begin work now."""
+        """Return whether the host may start jobs."""
         return place.is_cleared
 
     def _misfortune(self, place: Place) -> None:
@@ -210,7 +200,7 @@ class Hall:
             node.begin(job.id, self._chance.choice(others), stop_seconds=30.0)
 
     def _cut(self, place: Place) -> None:
-        """One way to another machine, or both, is cut for some time."""
+        """Temporarily cut the link to a random host, in one or both directions."""
         other = self._chance.choice([one for one in self.places.values() if one is not place])
         ways = [(place, other), (other, place)][: self._chance.choice((1, 2))]
         for one, two in ways:
@@ -218,13 +208,13 @@ class Hall:
         self.world.after(self._chance.uniform(2.0, 40.0), self.network.heal)
 
     def _crash(self, place: Place) -> None:
-        """The agent, or its whole machine; it comes back."""
+        """Crash the agent or reboot the host."""
         is_reboot = self._chance.random() < 1 / 3
         away = self._chance.uniform(20.0, 60.0) if is_reboot else self._chance.uniform(0.5, 10.0)
         self._fall(place, away, is_reboot=is_reboot)
 
     def _die(self, place: Place) -> None:
-        """A machine goes off, and stays so until operators have seen to its jobs."""
+        """Power off a host until its jobs have been reclaimed."""
         self.figures["deaths"] += 1
         place.node.reboot()
         place.is_dead, place.life = True, place.life + 1
@@ -253,7 +243,7 @@ class Hall:
             self._clear(place, life)
 
     def _clear(self, place: Place, life: int) -> None:
-        """A machine that has started anew acts on nothing before another has told it."""
+        """Resume a rebooted host once it can learn of reclaims from a peer."""
         if life != place.life:
             return
         others = [one for one in self.places.values() if one is not place and one.node.is_up]
@@ -265,10 +255,8 @@ class Hall:
         place.node.go_on()
         self._settle(place)
 
-    # -- disks and messages -----------------------------------------------------------------------
-
     def _settle(self, place: Place) -> None:
-        """What the node wants said is on its way, and what it wants kept on its way to the disk."""
+        """Send the node's queued messages and schedule its pending writes."""
         node = place.node
         for sent in node.outbox:
             self._send(place, sent)
@@ -291,7 +279,7 @@ class Hall:
         place.writing.pop(number)
         node = place.node
         if self._falls(self.weather.crash_at_write_ratio):
-            if self._chance.random() < 0.5:  # it is on disk, and nobody was told
+            if self._chance.random() < 0.5:  # persisted but not acknowledged
                 node.write(number)
             self._crash(place)
             return
@@ -313,7 +301,7 @@ class Hall:
 
     def _arrive(self, place: Place, sent: Sent, sender: Place, sender_life: int) -> None:
         if not place.node.is_up or place.is_dead or sender.life != sender_life:
-            return  # a connection ends with either of its two agents
+            return  # the connection closes when either agent exits
         is_question = not isinstance(sent.message, Reply)
         if is_question and place.node.answering is not None:
             self.world.after(0.005, self._arrive, place, sent, sender, sender_life)
@@ -341,10 +329,8 @@ class Hall:
             drop_place=lambda job: place.kept.pop(job, None),
         )
 
-    # -- operators --------------------------------------------------------------------------------
-
     def _reclaim_all(self) -> None:
-        """Jobs of machines that stay off go to whoever had them before; then those return."""
+        """Reassign dead hosts' jobs to their previous owners, then restart those hosts."""
         for place in self.places.values():
             if not place.is_dead:
                 continue
@@ -363,7 +349,7 @@ class Hall:
                 self.world.after(30.0, self._come_back, place, place.life, True)
 
     def _reclaim(self, job: JobId) -> None:
-        """As `esnode job reclaim` does: by whoever knows what it is, once all others were asked."""
+        """Reclaim a job that no live node owns, like `esnode job reclaim`."""
         alive = [one for one in self.places.values() if not one.is_dead]
         known = {
             one.node.id: found for one in alive if (found := one.node.book.get(job)) is not None

@@ -1,9 +1,7 @@
-"""Looks at machines and disks after every event, and says which promise was broken.
+"""Checks migration invariants against processes and disks, independently of the protocol.
 
-Its own file because it trusts none of the code under test: what runs is what the machines run, who
-has a job is what the disks say. The promises are those of the hand-over: at most one copy at any
-instant; epochs never go down; some disk has the job; it goes on from what was saved; in the end
-everything has come to an end. It must not know the protocol.
+At most one copy of a job runs, epochs never decrease, some disk holds the job, it resumes from its
+latest checkpoint, and every migration eventually finishes.
 """
 
 from collections.abc import Sequence
@@ -21,19 +19,19 @@ VIOLATIONS_MAX = 20
 
 @dataclass(slots=True, kw_only=True)
 class Seen:
-    """One job so far."""
+    """The observed history of one job."""
 
     at: int = -1
-    """Where it runs, by place; -1 for nowhere."""
+    """Index of the node running the job, or -1."""
     epoch: int = 0
     saved_steps: int = 0
     is_lost: bool = False
-    """What was saved last lies on a machine that an operator has given up."""
+    """The latest checkpoint is on a dead host from which the job was reclaimed."""
 
 
 @dataclass(slots=True, eq=False)
 class Witness:
-    """The witness of one run."""
+    """Checks the migration invariants of one run."""
 
     violations: list[Violation] = field(default_factory=list)
     jobs: dict[str, Seen] = field(default_factory=dict)
@@ -41,7 +39,7 @@ class Witness:
     _epochs: dict[tuple[int, str], int] = field(default_factory=dict)
 
     def look(self, now: float, nodes: Sequence[MovingNode]) -> None:
-        """Whatever holds at every instant."""
+        """Check the invariants on running processes."""
         running: dict[str, int] = {}
         for place, node in enumerate(nodes):
             for job, process in node.processes.items():
@@ -58,7 +56,7 @@ class Witness:
                 seen.at = -1
 
     def look_at_disks(self, now: float, nodes: Sequence[MovingNode]) -> None:
-        """What the disks say: slower, and enough after each turn of a machine."""
+        """Check the invariants on journals. Slower than `look`, so called once per tick."""
         had: dict[str, None] = {}
         known: dict[str, None] = {}
         for place, node in enumerate(nodes):
@@ -67,28 +65,28 @@ class Witness:
                 if job.phase in HAVING:
                     had[job.id] = None
                 if job.epoch < self._epochs.get((place, job.id), 0):
-                    self._accuse(now, job.id, f"its epoch went down at {place}")
+                    self._accuse(now, job.id, f"job epoch decreased on node {place}")
                 self._epochs[place, job.id] = job.epoch
         for one in known:
             if one not in had:
-                self._accuse(now, one, "no disk has it")
+                self._accuse(now, one, "no journal holds the job")
 
     def excuse(self, job: str) -> None:
-        """An operator took it from a machine that is off: what was saved there is lost."""
+        """Allow a reclaimed job to lose its checkpoint."""
         seen = self.jobs.setdefault(job, Seen())
         seen.saved_steps, seen.is_lost = 0, True
 
     def judge_end(self, now: float, nodes: Sequence[MovingNode]) -> None:
-        """After a long calm, nothing is on its way any more."""
+        """Check that no migration or reservation remains after recovery."""
         for place, node in enumerate(nodes):
             for trip in node.trips.values():
                 plan = trip.departure.plan
-                self._accuse(now, plan.job, f"still goes from {place}: {trip.departure.step}")
+                self._accuse(now, plan.job, f"still migrating from {place}: {trip.departure.step}")
             for kept in node.arrivals.places:
-                self._accuse(now, kept, f"a place is still kept for it at {place}")
+                self._accuse(now, kept, f"reservation remains on node {place}")
             for job in node.book:
                 if job.phase is Phase.HANDED:
-                    self._accuse(now, job.id, f"is still handed over at {place}")
+                    self._accuse(now, job.id, f"ownership transfer unconfirmed on node {place}")
         holders: dict[str, list[int]] = {}
         for place, node in enumerate(nodes):
             for job in node.book:
@@ -96,7 +94,7 @@ class Witness:
                     holders.setdefault(job.id, []).append(place)
         for held, places in holders.items():
             if len(places) > 1:
-                self._accuse(now, held, f"{places} have it")
+                self._accuse(now, held, f"owned by several nodes: {places}")
 
     def _see(self, now: float, job: str, place: int, process: Process) -> None:
         seen = self.jobs.setdefault(job, Seen())
@@ -105,8 +103,8 @@ class Witness:
             if process.epoch < seen.epoch:
                 self._accuse(now, job, f"epoch {process.epoch} runs after epoch {seen.epoch}")
             if process.steps < seen.saved_steps:
-                steps = f"from step {process.steps}, and {seen.saved_steps} were saved"
-                self._accuse(now, job, f"goes on at {place} {steps}")
+                steps = f"from step {process.steps}, but {seen.saved_steps} were saved"
+                self._accuse(now, job, f"resumed on node {place} {steps}")
         seen.at, seen.epoch, seen.is_lost = place, max(seen.epoch, process.epoch), False
 
     def _accuse(self, now: float, job: str, what: str) -> None:

@@ -1,8 +1,4 @@
-"""Deliberate mistakes, to be switched in: each is one that others have made.
-
-Its own file because a checker that finds nothing has to show that it can. It must not know what is
-looked for.
-"""
+"""Nodes with deliberate protocol bugs that the migration checker must detect."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -21,12 +17,12 @@ PATIENCE_SECONDS = 20.0
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class Impatient(MovingNode):
-    """Takes a job back when the other node has not answered for some time."""
+    """Takes a job back when the destination times out."""
 
     _since: dict[int, float] = field(default_factory=dict)
 
     def pass_time(self, now: float) -> None:
-        """It is this late."""
+        """Advance time and take back jobs whose commit timed out."""
         MovingNode.pass_time(self, now)
         for trip in tuple(self.trips.values()):
             if trip.departure.step is not Step.COMMITTING or trip.writing is not None:
@@ -44,7 +40,7 @@ class Impatient(MovingNode):
 
 
 class Hasty(MovingNode):
-    """Answers before its answer is on disk."""
+    """Replies before persisting its decision."""
 
     __slots__ = ()
 
@@ -55,12 +51,12 @@ class Hasty(MovingNode):
 
 
 class Forgetful(MovingNode):
-    """Keeps what it has given away in memory alone."""
+    """Does not persist ownership transfers."""
 
     __slots__ = ()
 
     def write(self, number: int) -> None:
-        """What a trip waits for is on disk now."""
+        """Complete a pending write, but discard ownership transfer records."""
         trip = self.trips.get(number)
         if trip is None or not isinstance(trip.writing, Handed):
             MovingNode.write(self, number)
@@ -70,7 +66,7 @@ class Forgetful(MovingNode):
 
 
 class Trusting(MovingNode):
-    """Takes a job that was told to stop for one that has."""
+    """Assumes that a job has exited as soon as it is asked to stop."""
 
     __slots__ = ()
 
@@ -88,4 +84,3 @@ MISTAKES: Mapping[str, type[MovingNode]] = {
     "hand-over-not-durable": Forgetful,
     "stop-not-proved": Trusting,
 }
-"""By name; what each does is its first line."""

@@ -1,9 +1,7 @@
-"""One node that has, gives and takes jobs: the real hand-over and the real book, with a disk.
+"""A simulated node running the real migration protocol and job journal.
 
-Its own file because explorer and storm drive the same node, one event at a time. What is on disk
-survives everything but a death of the disk; a process survives its agent, and not its machine. What
-may be asked of the disk is one record a trip and one answer, as in the agent. It must not know what
-the network does, nor what has to hold.
+Disk state survives crashes and reboots. Job processes survive an agent crash but not a reboot. As
+in the agent, at most one write per migration and one for a reply are pending.
 """
 
 import copy
@@ -52,19 +50,19 @@ from simulations.migration.types import Answering, Folder, Judgement, Process, S
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class MovingNode:
-    """One node."""
+    """A migration source and destination, driven one event at a time."""
 
     id: NodeId
     signer: Signer
     judgement: Judgement = field(default_factory=Judgement)
     book: Book = field(default_factory=Book)
-    """As the disk has it."""
+    """Persisted job state."""
     folders: dict[str, Folder] = field(default_factory=dict)
     staged: dict[bytes, bool] = field(default_factory=dict)
-    """Checkpoints that are here, by digest: whole or not."""
+    """Whether each received checkpoint is complete, by digest."""
     processes: dict[str, Process] = field(default_factory=dict)
     trips: dict[int, Trip] = field(default_factory=dict)
-    """By their numbers: one that only settles does not keep its job from the next."""
+    """Outbound migrations by number. One that is only settling does not block the job's next."""
     answering: Answering | None = None
     is_up: bool = True
     """Whether its agent runs."""
@@ -78,31 +76,31 @@ class MovingNode:
         self.arrivals = self._new_arrivals()
 
     def known(self, job: str) -> Known | None:
-        """What is on disk about a job."""
+        """Return the job's persisted ownership state."""
         return known_of(self.book.get(JobId(job)))
 
     def decreed_epoch(self, job: str) -> int:
-        """With which epoch an operator has given it to another node."""
+        """Return the epoch at which an operator reassigned the job, or 0."""
         return self.decreed.get(job, 0)
 
     def why_no_place(self, job: str, giver: NodeId, work: bytes) -> str:
-        """Why it cannot be placed now."""
+        """Return why the job cannot be placed now; empty if it can."""
         return self.judgement.why_no_place(job)
 
     def why_never(self, giver: NodeId, work: bytes) -> str:
-        """Why it cannot be run here at all."""
+        """Return why the job can never run here; empty if it can."""
         return self.judgement.why_never("")
 
     def drop_place(self, job: str) -> None:
-        """The place is not kept any more."""
+        """Release the job's reservation."""
         self.judgement.drop_place(job)
 
     def progress_of(self, digest: bytes) -> Progress:
-        """How far a checkpoint is."""
+        """Return the progress of a checkpoint transfer."""
         return Progress(is_whole=self.staged.get(digest, False))
 
     def submit(self, job: JobId, spec: JobSpec) -> None:
-        """Somebody hands in a job, and its record is on disk."""
+        """Submit and persist a job."""
         self._put(
             Submitted(
                 job=job,
@@ -116,7 +114,7 @@ class MovingNode:
         )
 
     def begin(self, job: JobId, to: NodeId, stop_seconds: float = 60.0) -> None:
-        """Send a job away."""
+        """Start migrating a job."""
         held = self.book.get(job)
         assert held is not None
         plan = Plan(
@@ -124,14 +122,14 @@ class MovingNode:
             epoch=held.epoch,
             to=to,
             decision=f"d{self.trips_total}",
-            reason="it is to go",
+            reason="simulated migration",
             work=encode_work(held, self.now),
             stop_seconds=stop_seconds,
         )
         self._start(Departure(plan))
 
     def receive(self, sent: Sent) -> None:
-        """A message has come."""
+        """Handle a message."""
         if isinstance(sent.message, Reply):
             trip = self._trip_of(sent)
             if trip is not None:
@@ -140,7 +138,7 @@ class MovingNode:
             self._answer(sent, self.arrivals.receive(sent.message, sent.sender, self.now))
 
     def write(self, number: int) -> None:
-        """What a trip waits for, or with 0 an answer, is on disk now."""
+        """Complete the pending write of a migration, or of the reply if `number` is 0."""
         if number == 0:
             self._written_answer()
             return
@@ -156,7 +154,7 @@ class MovingNode:
         self._turn(trip, Kept(right=trip.given))
 
     def refuse(self, number: int) -> None:
-        """The disk refuses it."""
+        """Fail a pending write."""
         if number == 0:
             self.answering = None
             return
@@ -165,7 +163,7 @@ class MovingNode:
         self._turn(trip, NotKept(reason="the disk is full"))
 
     def pass_time(self, now: float) -> None:
-        """It is this late: whatever is due happens."""
+        """Advance the clock and fire due timers."""
         self.now = max(self.now, now)
         if not self.is_up:
             return
@@ -176,7 +174,7 @@ class MovingNode:
                 self._carry_out(trip, trip.departure.advance(self.now))
 
     def stage(self, digest: bytes) -> None:
-        """A checkpoint has come whole."""
+        """Mark a checkpoint as fully received."""
         self.staged[digest] = True
 
     def may_start(self, job: Job) -> bool:
@@ -184,12 +182,12 @@ class MovingNode:
         return self.is_up and job.phase is Phase.QUEUED and not self.is_leaving(job.id)
 
     def is_leaving(self, job: str) -> bool:
-        """Whether it is on its way, or may be."""
+        """Return whether the job has an undecided outbound migration."""
         trips = self.trips.values()
         return any(one.departure.plan.job == job and not one.departure.outcome for one in trips)
 
     def mark_started(self, job: JobId) -> None:
-        """The start is on disk: it may run from now on."""
+        """Persist the start record, which permits the job to run."""
         held = self.book.get(job)
         assert held is not None
         self._put(
@@ -203,7 +201,7 @@ class MovingNode:
         )
 
     def run(self, job: JobId) -> None:
-        """Lay out what it brought, and start its process."""
+        """Restore the job's checkpoint and start its process."""
         held = self.book.get(job)
         assert held is not None
         folder = self.folders.get(job)
@@ -216,32 +214,32 @@ class MovingNode:
         self.processes[job] = Process(epoch=held.epoch, steps=folder.steps)
 
     def work(self, job: JobId, steps: int = 1) -> None:
-        """Its process gets on."""
+        """Advance the job's process by `steps`."""
         process = self.processes[job]
         self.processes[job] = replace(process, steps=process.steps + steps)
 
     def end(self, job: JobId) -> None:
-        """A process that was asked to has saved and ended, and the proof of it is on disk."""
+        """Checkpoint and stop the process, then persist its exit."""
         self.save(job)
         self.processes.pop(job, None)
         self.tend(job)
 
     def save(self, job: JobId) -> None:
-        """Its process puts its state on disk."""
+        """Checkpoint the job's process."""
         process = self.processes.get(job)
         if process is not None:
             self.folders[job] = replace(self.folders[job], steps=process.steps)
 
     def tend(self, job: JobId) -> None:
-        """Nothing of a job runs that should: its end is proved and kept."""
+        """Persist the exit of a job whose process is gone."""
         held = self.book.get(job)
         assert held is not None
-        end = End(reason="it has ended", is_own=False)
+        end = End(reason="the job exited", is_own=False)
         self._put(fold_end(held, end, now_unix_seconds=self.now))
         self.look()
 
     def look(self) -> None:
-        """Trips that wait for an end look whether it has come."""
+        """Advance the migrations whose job has stopped."""
         for trip in tuple(self.trips.values()):
             held = self.book.get(JobId(trip.departure.plan.job))
             if not trip.is_stopping or held is None or held.is_live:
@@ -250,10 +248,10 @@ class MovingNode:
             if held.phase is Phase.QUEUED:
                 self._turn(trip, Dead(checkpoint=saved_by(held, self.folders.get(held.id))))
             else:
-                self._turn(trip, Dropped(reason="it has ended"))
+                self._turn(trip, Dropped(reason="the job exited"))
 
     def obey(self, record: Reclaimed | Overtaken) -> None:
-        """An operator has given a job away: on disk first, then whatever runs of it ends."""
+        """Persist a reclaim, then kill the local process if the job was reassigned."""
         self._put(record)
         if isinstance(record, Overtaken):
             self.processes.pop(record.job, None)
@@ -264,31 +262,31 @@ class MovingNode:
                 self._turn(trip, later)
 
     def crash(self) -> None:
-        """The agent dies; what runs goes on."""
+        """Crash the agent; job processes keep running."""
         self.is_up = False
         self.trips.clear()
         self.answering = None
         self.outbox.clear()
 
     def reboot(self) -> None:
-        """The machine dies and comes back without anything that ran."""
+        """Crash the agent and kill all job processes."""
         self.crash()
         self.processes.clear()
 
     def restart(self) -> None:
-        """An agent begins, and answers."""
+        """Restart the agent."""
         self.is_up = True
         self.arrivals = self._new_arrivals()
 
     def go_on(self) -> None:
-        """With what its disk says that an earlier life was giving away."""
+        """Resume the outbound migrations recorded in the journal."""
         for job in tuple(self.book):
             departure = departure_of(job, now_unix_seconds=self.now)
             if departure is not None:
                 self._start(departure)
 
     def copy(self) -> "MovingNode":
-        """The same node once more, that can be changed alone."""
+        """Return an independently mutable copy."""
         other = copy.copy(self)
         other.book = copy.copy(self.book)
         other.book._jobs = dict(self.book._jobs)

@@ -1,9 +1,8 @@
-"""The storm with the watts of its rack: the same machines trade power by the real ledger.
+"""Migration chaos run combined with the real rack power ledger.
 
-Its own file because here two promises are tried on one another: an agent that dies takes both its
-hand-overs and its ledger with it, a cut hides both, and a job begins only behind the power gate.
-Who leaves, beside those that chance sends away, is decided by the real policy: drained, hot and
-short machines. It must not know how either promise is kept.
+Crashes and partitions affect both protocols, and jobs start only when the power gate is open. In
+addition to random migrations, the real eviction policy moves jobs off drained, overheating and
+power-capped hosts.
 """
 
 from cluster.base.ids import NodeId
@@ -17,17 +16,17 @@ from simulations.power.node import PowerNode
 from simulations.power.site import Site
 
 IDLE_RATIO = 0.05
-"""Of what a machine can draw, without work."""
+"""Idle draw as a fraction of maximum draw."""
 BUDGET_RATIO, DRAIN_RATIO, HEAT_RATIO = 0.05, 0.01, 0.01
-"""How often the budget changes, a machine is drained, and gets hot; a second and machine."""
+"""Events per second: budget changes per rack; drains and overheating per host."""
 BUDGETS = (0.3, 0.7)
-"""Of what all machines can draw."""
+"""Budget range as a fraction of the rack's maximum draw."""
 LASTS_SECONDS = (10.0, 60.0)
 STEP_CRASH_RATIO = 0.002
 
 
 class _Rack(Site):
-    """The rack's power; an agent that dies between two of its steps dies as a whole."""
+    """A rack in which a crash between ledger steps also interrupts migrations."""
 
     hall: "PoweredHall"
 
@@ -38,7 +37,7 @@ class _Rack(Site):
 
 @dataclass(slots=True, kw_only=True)
 class Trouble:
-    """Why a machine should be left."""
+    """Host conditions that trigger eviction."""
 
     drain_reason: str = ""
     heat: str = ""
@@ -46,7 +45,7 @@ class Trouble:
 
 
 class PoweredHall(Hall):
-    """All machines of one run, in one rack with a budget."""
+    """A migration chaos run in one rack with a power budget."""
 
     def __init__(self, nodes: int, seed: int, *, make: type[MovingNode] = MovingNode) -> None:
         super().__init__(nodes, seed, make=make)
@@ -62,11 +61,11 @@ class PoweredHall(Hall):
 
     @property
     def is_storming(self) -> bool:
-        """Whether anything still goes wrong by itself."""
+        """Whether faults are still being injected."""
         return self._is_storming
 
     def crash_agent(self, power: PowerNode) -> None:
-        """The agent dies in the middle of a step of the ledger."""
+        """Crash an agent during a ledger step."""
         node_id = next(one for one, node in self._power.items() if node is power)
         self._fall(self.places[node_id], self._chance.uniform(0.5, 10.0), is_reboot=False)
 
@@ -79,8 +78,6 @@ class PoweredHall(Hall):
                 if accused not in self.witness.violations:
                     self.witness.violations.append(accused)
         return Hall._look(self)
-
-    # -- what machines do -------------------------------------------------------------------------
 
     def _tick(self, place: Place) -> None:
         Hall._tick(self, place)
@@ -106,7 +103,7 @@ class PoweredHall(Hall):
             trouble.short_since_seconds = self.world.now
 
     def _leave(self, place: Place) -> None:
-        """Who should go by the real rules goes, to any other machine that nobody wants empty."""
+        """Migrate the jobs chosen by the eviction policy to random undrained hosts."""
         node, trouble = place.node, self._trouble[place.node.id]
         if not place.is_cleared or trouble == Trouble():
             return
@@ -133,8 +130,6 @@ class PoweredHall(Hall):
             held = next(job for job in node.book if job.id == wish.job)
             node.begin(held.id, self._chance.choice(others), stop_seconds=30.0)
         self._settle(place)
-
-    # -- what goes wrong --------------------------------------------------------------------------
 
     def _misfortune(self, place: Place) -> None:
         node_id = place.node.id

@@ -1,8 +1,7 @@
-"""A rack without enough power beside one with plenty: what moving jobs brings over capping alone.
+"""Compares capping alone with migration from a power-constrained rack to an unconstrained one.
 
-Its own file because it measures a policy, and not a protocol: the real rules decide who leaves
-(`decide`), where to (`rank`) and whether it pays (`why_not_worth`); the rest is arithmetic. A job
-that moves does no work meanwhile. It must not know how a job is handed over.
+Uses the real eviction (`decide`), placement (`rank`) and cost (`why_not_worth`) policies. A job
+makes no progress while migrating.
 """
 
 from collections.abc import Sequence
@@ -22,31 +21,31 @@ LOWEST_WATTS, HIGHEST_WATTS, IDLE_WATTS = 200.0, 700.0, 70.0
 CHASSIS_WATTS = 1200.0
 GPUS = 8
 NODES = 4
-"""In each of the two racks."""
+"""Nodes per rack."""
 LOAD = "compute"
 STEP_SECONDS = 2.0
 LASTS_SECONDS = 600.0
 MOVE_SECONDS = 30.0
-"""Save, stop, bring over, start."""
+"""Time to checkpoint, stop, transfer and restart a job."""
 MEMORY_BYTES = 80 * 1024**3
 
 
 @dataclass(slots=True, kw_only=True)
 class Job:
-    """Two GPUs' worth of work."""
+    """A two-GPU job."""
 
     name: str
     at: int
     gpus: tuple[int, ...]
     done: float = 0.0
     back_at_seconds: float = 0.0
-    """Until then it is on its way."""
+    """When the current migration finishes."""
     moved_at: tuple[float, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Comparison:
-    """Work done in the time, relative to the same with enough power."""
+    """Throughput relative to an uncapped run."""
 
     short_ratio: float
     capping_ratio: float
@@ -56,7 +55,7 @@ class Comparison:
 
 @dataclass(slots=True, eq=False)
 class Racks:
-    """Two racks; the first has less than its work wants."""
+    """Two racks; the first has a budget below its demand."""
 
     short_ratio: float
     jobs: list[Job] = field(default_factory=list)
@@ -70,7 +69,7 @@ class Racks:
                 self.jobs.append(Job(name=f"job{len(self.jobs):02}", at=at, gpus=gpus))
 
     def play(self, *, is_moving: bool) -> float:
-        """All work done."""
+        """Run the simulation and return the total work done."""
         while self.now < LASTS_SECONDS:
             if is_moving:
                 for at in range(NODES):
@@ -82,12 +81,12 @@ class Racks:
         return sum(job.done for job in self.jobs)
 
     def speed(self, job: Job) -> float:
-        """In H100s."""
+        """Return the job's throughput in uncapped H100 equivalents."""
         power = self.gpu_watts(job.at) / HIGHEST_WATTS
         return CURVES[LOAD].work_ratio(power) * len(job.gpus)
 
     def gpu_watts(self, at: int) -> float:
-        """The limit of each busy GPU of a node: its rack shares out what there is evenly."""
+        """Return the limit per busy GPU, dividing the rack's budget evenly."""
         if at >= NODES:
             return HIGHEST_WATTS
         busy = sum(len(job.gpus) for job in self.jobs if job.at < NODES)
@@ -150,7 +149,7 @@ class Racks:
         moves_at.append(self.now)
 
     def machine(self, at: int) -> MachinePlace:
-        """A node as its neighbours see it."""
+        """Return the scheduler's view of a node."""
         here = [job for job in self.jobs if job.at == at]
         holders = {gpu: job.name for job in here for gpu in job.gpus}
         watts = self.gpu_watts(at)
@@ -195,7 +194,7 @@ def _gpu(uuid: str, index: int, holder: str, watts: float) -> GpuPlace:
 
 
 def compare(short_ratios: Sequence[float]) -> list[Comparison]:
-    """Capping alone and with moves, for racks that lack so much."""
+    """Compare capping with migration at each power shortfall."""
     enough = Racks(0.0).play(is_moving=False)
     found = []
     for short_ratio in short_ratios:

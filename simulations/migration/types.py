@@ -1,8 +1,4 @@
-"""What a simulated node that moves jobs knows of processes, folders, trips and messages.
-
-Its own file because witnesses and worlds read these, and never a node's middle. It must not know
-what happens to them.
-"""
+"""Data types of the migration simulator."""
 
 from collections.abc import Callable
 
@@ -18,44 +14,44 @@ from esnode.workloads.records import AnyRecord
 
 
 def digest_of_work_done(steps: int) -> bytes:
-    """The name of a checkpoint tells what is in it: nothing else has to be carried here."""
+    """Encode the step count as the checkpoint digest, so that no payload is needed."""
     return steps.to_bytes(DIGEST_BYTES)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Process:
-    """A job as it runs."""
+    """A running job process."""
 
     epoch: int
     steps: int
-    """What it has done, counted from its first start anywhere."""
+    """Steps completed across all nodes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Folder:
-    """What a job has left on a node's disk."""
+    """A job's checkpoint directory."""
 
     epoch: int
-    """As whose run it was laid out."""
+    """Epoch for which the directory was restored."""
     steps: int
 
 
 @dataclass(slots=True, kw_only=True)
 class Trip:
-    """One hand-over under way, and what it waits for."""
+    """An outbound migration in progress."""
 
     number: int
-    """Tells the answers to one trip from those to another."""
+    """Correlates replies with this migration."""
     departure: Departure
     writing: AnyRecord | None = None
     given: SignedRight | None = None
-    """The right that is being put on disk."""
+    """The ownership token being persisted."""
     is_stopping: bool = False
 
 
 @dataclass(slots=True, kw_only=True)
 class Answering:
-    """A question whose record is on its way to the disk."""
+    """A reply waiting for its record to be persisted."""
 
     to: NodeId
     trip: int
@@ -66,7 +62,7 @@ class Answering:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sent:
-    """One message on its way."""
+    """A message in flight."""
 
     sender: NodeId
     to: NodeId
@@ -76,7 +72,7 @@ class Sent:
 
 @dataclass(slots=True, kw_only=True)
 class Judgement:
-    """What a node thinks of jobs that come; a scenario sets it."""
+    """Admission callbacks for incoming jobs, set by the scenario."""
 
     why_no_place: Callable[[str], str] = lambda job: ""
     why_never: Callable[[str], str] = lambda job: ""
@@ -84,10 +80,10 @@ class Judgement:
 
 
 def saved_by(job: Job, folder: Folder | None) -> Checkpoint | None:
-    """What a stopped job goes on from; None where it begins anew."""
+    """Return a stopped job's checkpoint, or None if it restarts from scratch."""
     if folder is not None and (folder.epoch >= job.came_epoch or not job.data_digest):
         steps = folder.steps
-    elif job.data_digest:  # it came, and was never started
+    elif job.data_digest:  # received but never started
         steps = int.from_bytes(bytes.fromhex(job.data_digest))
     else:
         return None

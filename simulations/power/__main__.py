@@ -25,8 +25,8 @@ from simulations.power.scenarios import SCENARIOS
 NODES_MIN, NODES_MAX = 4, 200
 
 DESCRIPTION = """\
-Racks under power faults in virtual time: the real ledger, and a checker that compares what the
-hardware may draw with the budget after every event.
+Run the real power ledger in virtual time with seeded fault injection. After every event, the sum
+of hardware power limits is checked against the budget.
 
   python -m simulations.power list
   python -m simulations.power chaos --seeds 60 --jobs 2
@@ -35,9 +35,8 @@ hardware may draw with the budget after every event.
   python -m simulations.power explore --states 100000
   python -m simulations.power bench
 
-A run is repeated exactly by its scenario, its number of nodes, its loss and its seed. The exit code
-is 0 if every promise was kept (for `mistakes`: if each mistake was caught), 1 if not, 2 for a wrong
-command line.
+The same options reproduce a run exactly.
+Exit codes: 0 success, 1 invariant violated (for `mistakes`: a bug went undetected), 2 usage error.
 """
 SUMMARIES = {name: scenario.summary for name, scenario in SCENARIOS.items()} | {
     "mistakes": "Inject each known bug and verify that the checker detects it.",
@@ -65,7 +64,7 @@ _BENCH = (
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Do what the command line says."""
+    """Run the command and return its exit code."""
     options = _parser().parse_args(arguments)
     try:
         _check(options)
@@ -96,46 +95,48 @@ def _parser() -> argparse.ArgumentParser:
     )
     names = ("list", *SUMMARIES)
     parser.add_argument("what", choices=names, metavar="WHAT", help=", ".join(names))
-    parser.add_argument("--nodes", type=int, default=16, metavar="N", help="how many (16)")
-    parser.add_argument("--seed", type=int, default=1, metavar="S", help="which chance (1)")
-    parser.add_argument("--seeds", type=int, default=1, metavar="K", help="so many, from S on (1)")
-    parser.add_argument("--loss", type=float, default=0.2, metavar="R", help="part lost (0.2)")
+    parser.add_argument("--nodes", type=int, default=16, metavar="N", help="node count (16)")
+    parser.add_argument("--seed", type=int, default=1, metavar="S", help="first random seed (1)")
+    parser.add_argument("--seeds", type=int, default=1, metavar="K", help="number of seeds (1)")
+    parser.add_argument(
+        "--loss", type=float, default=0.2, metavar="R", help="packet loss ratio (0.2)"
+    )
     parser.add_argument("--jobs", type=int, default=1, metavar="J", help="processes (1)")
-    parser.add_argument("--mistake", default="", metavar="NAME", help="switch a mistake in")
-    parser.add_argument("--plan", default="", metavar="NAME", help="explore this one only")
+    parser.add_argument("--mistake", default="", metavar="NAME", help="inject this known bug")
+    parser.add_argument("--plan", default="", metavar="NAME", help="model-check only this plan")
     parser.add_argument(
         "--states",
         type=int,
         default=STATES_MAX,
         metavar="N",
-        help=f"explore so many ({STATES_MAX})",
+        help=f"state limit for `explore` ({STATES_MAX})",
     )
-    parser.add_argument("--json", action="store_true", help="one document a line, for programs")
+    parser.add_argument("--json", action="store_true", help="print one JSON document per line")
     return parser
 
 
 def _check(options: argparse.Namespace) -> None:
     if not NODES_MIN <= options.nodes <= NODES_MAX:
-        raise ValueError(f"--nodes {options.nodes}: {NODES_MIN} to {NODES_MAX} can be")
+        raise ValueError(f"--nodes {options.nodes}: expected {NODES_MIN} to {NODES_MAX}")
     if not 0.0 <= options.loss <= 0.9:
-        raise ValueError(f"--loss {options.loss}: 0 to 0.9 can be")
+        raise ValueError(f"--loss {options.loss}: expected 0 to 0.9")
     for name in ("seeds", "jobs", "states"):
         if getattr(options, name) < 1:
-            raise ValueError(f"--{name} is 1 or more")
+            raise ValueError(f"--{name} must be at least 1")
     if options.mistake and options.mistake not in MISTAKES:
-        raise ValueError(f"no mistake is called {options.mistake!r}: {', '.join(MISTAKES)}")
+        raise ValueError(f"unknown mutant {options.mistake!r}; choose from: {', '.join(MISTAKES)}")
     if options.plan and options.plan not in PLANS:
-        raise ValueError(f"nothing called {options.plan!r} can be explored: {', '.join(PLANS)}")
+        raise ValueError(f"unknown plan {options.plan!r}; choose from: {', '.join(PLANS)}")
 
 
 def _list() -> int:
     width = max(len(name) for name in (*SCENARIOS, *MISTAKES, *PLANS))
     for scenario in SCENARIOS.values():
         sys.stdout.write(f"{scenario.name:<{width}}  {scenario.summary}\n")
-    sys.stdout.write("\nmistakes, to be switched in by --mistake:\n")
+    sys.stdout.write("\nmutants, for --mistake:\n")
     for mistake in MISTAKES.values():
         sys.stdout.write(f"{mistake.name:<{width}}  {mistake.summary}\n")
-    sys.stdout.write("\nto be explored, by --plan:\n")
+    sys.stdout.write("\nmodel-checking plans, for --plan:\n")
     for plan in PLANS.values():
         sys.stdout.write(f"{plan.name:<{width}}  {plan.summary}\n")
     return OK
@@ -167,7 +168,7 @@ def _play(
 
 
 def _mistakes(options: argparse.Namespace) -> int:
-    """Every mistake in the storm: whether the checker saw it."""
+    """Run the chaos scenario with each mutant and report whether it was detected."""
     is_each_caught = True
     for mistake in MISTAKES.values():
         summary = _play(options, "chaos", options.nodes, options.loss, mistake.name)

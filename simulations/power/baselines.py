@@ -1,8 +1,7 @@
-"""Two rules without a ledger: the same formula on every node, and a leader with leases.
+"""Ledger-free baselines: a formula evaluated on every node, and a leader with leases.
 
-Its own file because they are alternatives and not mistakes in ours: simple versions, written to see
-whether the checker finds what is wrong with each of them, and not tuned. A node goes on keeping its
-book, and does not obey it.
+These simple, untuned versions show that the checker finds their flaws. Nodes still maintain a
+ledger but ignore it when setting caps.
 """
 
 from cluster.base.ids import NodeId
@@ -24,7 +23,7 @@ SETTLED_SECONDS = 0.7
 
 
 class FormulaPower(RackPower):
-    """Applies its own part of the target of the whole rack, as its own view gives it."""
+    """Sets its cap from the rack's target allocation, computed from its local view."""
 
     def __init__(self, **given: object) -> None:
         super().__init__(**given)  # type: ignore[arg-type]  # passed on as they come
@@ -35,7 +34,7 @@ class FormulaPower(RackPower):
             rows = rows_of(part, now)
             book = part.ledger.book
             if self._own not in rows or len(rows) < len(book.members):
-                return  # not before everybody was heard once
+                return  # wait until every member has reported
             wants = {node_id: row.wants for node_id, row in rows.items()}
             aims = target(SHARES_TOTAL, wants, book.version.watts)
             watts = watts_of(aims[self._own], book.version.watts)
@@ -46,7 +45,7 @@ class FormulaPower(RackPower):
 
 
 def rows_of(part: Part, now: float) -> dict[NodeId, Row]:
-    """All that this node has ever heard of the members, and its own."""
+    """Return the latest known row of each member, including this node."""
     rows: dict[NodeId, Row] = {}
     for node_id in part.ledger.book.members:
         is_own = node_id == part.ledger.book.node_id
@@ -58,7 +57,7 @@ def rows_of(part: Part, now: float) -> dict[NodeId, Row]:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Lease(Told):
-    """The leader lets the receiver have so much, for `LEASE_SECONDS` from when it hears of it."""
+    """A cap granted by the leader, valid for `LEASE_SECONDS` after receipt."""
 
     cap_watts: int
     count: int
@@ -66,16 +65,16 @@ class Lease(Told):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LeaseKept(Told):
-    """The hardware of the sender is this low."""
+    """Confirms that the sender enforces this cap."""
 
     cap_watts: int
 
 
 class LeasePower(RackPower):
-    """The live node of the lowest id assigns caps while it sees a majority.
+    """The live node with the lowest ID assigns caps while it sees a majority.
 
-    Lower caps are acknowledged before others are raised. What a silent node had is given to others
-    when its lease has surely ended; but only its agent could have ended it.
+    Reductions are acknowledged before other caps rise. A silent node's power is reassigned when its
+    lease expires, which is unsafe because a dead agent cannot lower its cap.
     """
 
     def __init__(self, **given: object) -> None:
@@ -127,7 +126,7 @@ class LeasePower(RackPower):
         aims = target(SHARES_TOTAL, {one: row.wants for one, row in rows.items()}, budget)
         for node_id, (_, since) in list(self._assigned.items()):
             if node_id not in live and now - since > LEASE_SECONDS * 1.05 + LEASE_MARGIN_SECONDS:
-                del self._assigned[node_id]  # its lease has ended, so the leader believes
+                del self._assigned[node_id]  # the leader assumes that the lease expired
         for node_id in rows:
             goal = min(MAXIMUM_WATTS, watts_of(aims[node_id], budget))
             before = self._assigned.get(node_id, (0, 0.0))[0]
@@ -149,7 +148,7 @@ class LeasePower(RackPower):
     def receive(
         self, sender: NodeId, currency: CurrencyId, message: Message, now: float
     ) -> list[Effect]:
-        """Leases, and what came of them; the rest is for the book."""
+        """Handle lease messages, then pass the message to the ledger."""
         if isinstance(message, Lease):
             self._take_lease(sender, message, now)
         elif isinstance(message, LeaseKept) and sender in self._assigned:

@@ -1,9 +1,8 @@
-"""Three ledgers, and all that can happen to them next.
+"""Bounded model of three power ledgers.
 
-Its own file because it is the adversary. The network is the worst there can be: whatever was ever
-said can arrive at any later time, any number of times, or never. A node can die at every durable
-write, which is then on disk or not; its machine goes on, or comes up without its limit; hardware
-may refuse. Time is only the permission to send again. It must not know what has to hold.
+Any sent message may arrive at any later time, repeatedly or never. A node may crash before or after
+each durable write, a reboot clears the power limit, and hardware may reject a limit. Time is
+modelled only as retransmission.
 """
 
 import random
@@ -32,13 +31,13 @@ DYNAMIC_WATTS = 1500
 FLOORS_WATTS = COUNT * FLOOR_WATTS
 
 Event = tuple[str, int, int]
-"""What happens, at which node, and which of several."""
+"""Event kind, node index and a kind-specific argument."""
 MakeLedger = Callable[..., Ledger]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Gift:
-    """Something that may be begun once."""
+    """A share transfer that may start once."""
 
     giver: int
     to: int
@@ -47,24 +46,24 @@ class Gift:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Plan:
-    """What may happen, beside messages, disks and hardware."""
+    """The transfers, operator commands and fault limits of one model check."""
 
     name: str
     summary: str
     gifts: Sequence[Gift]
     crashes: int
-    """How many processes may die in all."""
+    """Maximum crashes across all nodes."""
     reboots: int = 0
-    """How many of these take the machine along."""
+    """How many of the crashes may be reboots."""
     refusals: int = 0
     decrees: Callable[[Desk, Sequence[NodeId]], None] = lambda desk, ids: None
-    """Signs what comes after genesis, one record after the other."""
+    """Signs the operator commands that follow genesis."""
     off: Mapping[int, int] = field(default_factory=dict)
-    """Of a node: the number of the first decree that may only be heard once it is off."""
+    """By node: the first operator command that requires the node to be off."""
 
 
 class SmallWorld:
-    """One plan, played step by step."""
+    """State transitions of the power model for one plan."""
 
     def __init__(self, plan: Plan, *, make: MakeLedger = Ledger) -> None:
         self._plan = plan
@@ -73,7 +72,7 @@ class SmallWorld:
         rng = random.Random(1)
         self._rng = rng
         self._numbers: dict[str, int] = {}
-        """Of all that was ever said, in any state."""
+        """Message numbers, shared by all states."""
         self._signers: list[Signer] = [self._keys.new_signer(rng.randbytes) for _ in range(3)]
         self.ids = [NodeId.of_public_key(one.public_key) for one in self._signers]
         self.places = {node_id: place for place, node_id in enumerate(self.ids)}
@@ -87,10 +86,8 @@ class SmallWorld:
             self.desk.charters(count)[CURRENCY] for count in range(1, self.desk.count + 1)
         ]
 
-    # -- what there is at first -------------------------------------------------------------------
-
     def first(self) -> SmallState:
-        """All three have begun, and every cap is in force."""
+        """Return the initial state: all nodes started and all caps enforced."""
         state = SmallState(
             nodes=(),
             said={},
@@ -126,16 +123,14 @@ class SmallWorld:
         )
 
     def _live(self, state: SmallState, place: int) -> None:
-        """A process begins, with what is on its disk."""
+        """Start a node from its persisted state."""
         node = state.nodes[place]
         self._take(state, place, node.ledger.start(node.now))
         charter = self.charters[node.heard - 1]
         self._take(state, place, node.ledger.hear_charter(charter, node.now))
 
-    # -- what can happen --------------------------------------------------------------------------
-
     def events(self, state: SmallState) -> Iterator[Event]:
-        """All that can happen now."""
+        """Yield the enabled events."""
         for which, (_, to, _) in enumerate(state.said.values()):
             if not state.nodes[to].is_off:
                 yield "deliver", to, which
@@ -163,7 +158,7 @@ class SmallWorld:
             yield "decree", place, 0
 
     def _ends(self, state: SmallState, place: int, node: SmallNode) -> Iterator[Event]:
-        """What the adversary has few of comes last: states with more of it left stand for those."""
+        """Yield fault events. They come last, since states with unused faults subsume others."""
         if state.refusals_left and node.ledger.view().reserved_shares:
             yield "refuse", place, 0
         if place in self._plan.off:
@@ -175,7 +170,7 @@ class SmallWorld:
                     yield "reboot", place, written
 
     def _may_hear(self, state: SmallState, decree: int) -> bool:
-        """An operator signs a retirement only once the machine is off, a commit once it may."""
+        """Allow a retirement only after power-off, and a commit only after acknowledgement."""
         if self.charters[decree - 2].layout.pending and not self.is_committed(state):
             return False
         return all(
@@ -187,7 +182,7 @@ class SmallWorld:
         return all(node.has_acknowledged for node in state.nodes)
 
     def happen(self, before: SmallState, event: Event) -> SmallState:
-        """What comes of it; the state before stays as it is."""
+        """Return the successor without modifying `before`."""
         _, place, _ = event
         state = fork(before, place)
         node = state.nodes[place]

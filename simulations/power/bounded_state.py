@@ -1,8 +1,6 @@
-"""One node, its disk and its machine in a small world, and the world at one instant.
+"""Copying and fingerprinting of power model states.
 
-Its own file because states are copied and told apart a hundred thousand times: what decides the
-next step is in the fingerprint, and stamps and due times are not, since nothing that a ledger does
-for safety depends on them. It must not know what may happen.
+Fingerprints omit timestamps and deadlines, because ledger safety does not depend on them.
 """
 
 import copy
@@ -39,20 +37,20 @@ class SmallNode:
 
     ledger: Ledger
     book: Book
-    """As the log reads."""
+    """State replayed from the persisted log."""
     account: Account
     waiting: tuple[Keep, ...] = ()
     limit_watts: int = MAXIMUM_WATTS
     showing_watts: int = 0
-    """An older limit that may still show in the draw."""
+    """A previous limit that may still affect the draw."""
     assumed_watts: int = MAXIMUM_WATTS
-    """What a process that has just begun has to reckon with."""
+    """The draw that a newly started agent must assume."""
     is_told: bool = False
-    """Whether the ledger knows of the hardware in this life."""
+    """Whether this incarnation has observed the hardware limit."""
     is_gate_open: bool = False
     is_off: bool = False
     heard: int = 1
-    """Decrees."""
+    """Number of operator commands received."""
     now: float = 0.0
     print_: bytes = b""
     floor_offset_watts: int = 0
@@ -61,7 +59,7 @@ class SmallNode:
 
     @property
     def bound_watts(self) -> int:
-        """What the machine may draw."""
+        """Upper bound on the machine's draw."""
         if self.is_off or not self.is_gate_open:
             return 0
         return max(self.limit_watts, self.showing_watts)
@@ -69,22 +67,22 @@ class SmallNode:
 
 @dataclass(slots=True)
 class SmallState:
-    """All of it at one instant."""
+    """A global state of the model."""
 
     nodes: tuple[SmallNode, ...]
     said: dict[int, tuple[int, int, Message]]
-    """By the number of what a ledger acts on."""
+    """Sent (sender, receiver, message) by message number."""
     said_bits: int
-    """The same, a bit each."""
+    """The keys of `said` as a bit mask."""
     crashes_left: int
     reboots_left: int
     refusals_left: int
     gifts_left: int
-    """A bit for each."""
+    """Bit mask of transfers not yet started."""
 
 
 def words_of(message: Message) -> tuple[object, ...]:
-    """What of a message a ledger acts on."""
+    """Return the message fields that affect a ledger."""
     match message:
         case Grant(epoch=epoch, sequence=sequence, shares=shares, row=row):
             return "grant", epoch, sequence, shares, row.epoch, row.credits
@@ -103,12 +101,12 @@ def words_of(message: Message) -> tuple[object, ...]:
 
 
 def fingerprint(state: SmallState) -> bytes:
-    """Equal for states that differ in their `freedom` alone."""
+    """Return a key that identifies the state, ignoring `freedom`."""
     return b"".join(node.print_ for node in state.nodes)
 
 
 def freedom(state: SmallState) -> int:
-    """What can still arrive, die, refuse and be given away, a bit each."""
+    """Return a bit mask of deliverable messages and remaining faults and transfers."""
     bits = state.said_bits << len(_COUNTS) * _COUNT_BITS
     for place, name in enumerate(_COUNTS):
         bits |= (1 << getattr(state, name)) - 1 << place * _COUNT_BITS
@@ -116,7 +114,7 @@ def freedom(state: SmallState) -> int:
 
 
 def print_of(node: SmallNode) -> bytes:
-    """Of all that decides what a node does next; once it is off, of what can still be judged."""
+    """Hash the state that determines a node's behaviour; only its account if it is off."""
     if node.is_off:
         return hashlib.blake2b(repr(node.account).encode(), digest_size=16).digest()
     ledger = node.ledger
@@ -146,7 +144,7 @@ def _print_of_book(book: Book) -> bytes:
 
 
 def fork(state: SmallState, place: int) -> SmallState:
-    """The same state once more, in which one node can be changed."""
+    """Copy a state so that the node at `place` can be mutated."""
     one = state.nodes[place]
     changed = replace(one, ledger=_fork_ledger(one.ledger), account=_fork_account(one.account))
     nodes = (*state.nodes[:place], changed, *state.nodes[place + 1 :])
@@ -179,7 +177,7 @@ def _fork_ledger(ledger: Ledger) -> Ledger:
 
 
 def _fork_parts(thing: _Thing) -> _Thing:
-    """A copy with containers of its own; what they contain is never changed in place."""
+    """Copy an object and its containers, sharing their immutable elements."""
     other = copy.copy(thing)
     for name, value in vars(other).items():
         if isinstance(value, dict | list | deque):

@@ -1,8 +1,4 @@
-"""The storm: everything that goes wrong in a rack, by chance, and then calm.
-
-Its own file because every mistake and every rack size is tried in the same one. It must not know
-what is measured afterwards.
-"""
+"""Chaos run: random faults in a rack, followed by a recovery period."""
 
 from dataclasses import field
 
@@ -13,17 +9,17 @@ from simulations.power.site import Site
 
 SECONDS = 200.0
 CALM_SECONDS = 80.0
-"""At the end: by then a rack should have come to rest."""
+"""Final fault-free period, in which the rack should converge."""
 STEP_CRASH_RATIO = 0.01
 FAULT_EVERY_SECONDS = 6.0
 CRASH, REBOOT, STICK = 0.45, 0.60, 0.65
-"""Of the faults: up to these, the rest are changes of demand."""
+"""Cumulative fault probabilities; the remainder are demand changes."""
 REPLACED_RATIO = 0.6
 
 
 @dataclass(slots=True)
 class Storm:
-    """One storm over one rack."""
+    """One chaos run on one rack."""
 
     site: Site
     is_heavy: bool = False
@@ -31,7 +27,7 @@ class Storm:
     stranded_ratios: list[float] = field(default_factory=list)
 
     def play(self) -> None:
-        """All of it, and the calm."""
+        """Run the fault phase, then the recovery phase."""
         site, chance = self.site, self.site.chance
         end = SECONDS - CALM_SECONDS
         site.until_seconds = end

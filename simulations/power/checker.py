@@ -1,8 +1,6 @@
-"""The promise, asked of the hardware and of the disks, never of the code under test.
+"""Checks power invariants against hardware and disks, independently of the ledger's own sums.
 
-Its own file because a checker that trusted the ledger's own sums would prove nothing: it reads the
-entries by itself, in a few lines, and asks each machine what may be in force. Watts are checked
-after every event, shares after every durable write.
+Watts are checked after every event, shares after every durable write.
 """
 
 from collections.abc import Callable, Iterable
@@ -32,7 +30,7 @@ KEPT_VIOLATIONS_MAX = 20
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """A promise that was broken."""
+    """A power invariant violation."""
 
     at_seconds: float
     promise: str
@@ -42,21 +40,21 @@ class Violation:
 
 @dataclass(slots=True)
 class Account:
-    """What the entries on one disk come to."""
+    """A node's balance, recomputed from its persisted entries."""
 
     epoch: Epoch | None = None
     own_shares: int = 0
     outbox: dict[NodeId, tuple[int, int]] = field(default_factory=dict)
     last_in: dict[NodeId, int] = field(default_factory=dict)
     budgets: dict[int, int] = field(default_factory=dict)
-    """By their number, all that were in force here since the hardware last complied with one."""
+    """Budgets by sequence number, since the last one that the hardware complied with."""
     version_sequence: int = 0
     complied_sequence: int = 0
     closed_last_in: dict[Epoch, dict[NodeId, int]] = field(default_factory=dict)
-    """What had been credited when an epoch ended."""
+    """Last credited transfer from each sender, by closed epoch."""
 
     def read(self, entry: Entry) -> None:
-        """One more entry is on disk."""
+        """Apply a persisted entry."""
         match entry:
             case Opened():
                 self.epoch, self.own_shares = entry.epoch, entry.own_shares
@@ -93,19 +91,17 @@ class Account:
 
     def _take(self, sequence: int, watts: int) -> None:
         self.version_sequence = sequence
-        # Of two budgets with one number, on two branches, the hardware may be on either.
+        # After a log fork two budgets share a sequence number; assume the higher.
         self.budgets[sequence] = max(watts, self.budgets.get(sequence, 0))
 
     @property
     def worth_watts(self) -> float:
-        """The most that the hardware of this node may draw: until it complied with the newest
-        budget, its cap may still be worth what any one since the last gave it.
-        """
+        """The value of the node's shares under the highest budget that may still apply."""
         return self.own_shares * max(self.budgets.values(), default=0) / SHARES_TOTAL
 
 
 class Checker:
-    """Watches one constraint of a rack."""
+    """Checks the invariants of one power domain."""
 
     def __init__(
         self, desk: Desk, clock: Callable[[], float], currency: CurrencyId = CURRENCY
@@ -135,20 +131,20 @@ class Checker:
         return self._desk.charter_of(self._currency)
 
     def add(self, node: PowerNode) -> None:
-        """Watch one more identity."""
+        """Start tracking a node."""
         self.nodes[node.node_id] = node
         self.accounts[node.node_id] = Account()
         self._owners[id(node.machine)] = node
 
     def machine_changed(self, machine: Machine) -> None:
-        """A bound has changed, or a limit."""
+        """Record a change in a machine's power bound or limit."""
         before = self._bounds.get(id(machine), 0)
         self._bounds[id(machine)] = machine.bound_watts
         self.bound_watts += machine.bound_watts - before
         self._dirty[id(machine)] = machine
 
     def budgets_changed(self) -> None:
-        """Operators have signed another budget."""
+        """Record a budget or layout change."""
         self._has_new_budget = True
         self._least_watts = min(one.watts for one in self._charter.budgets)
         if self._charter.changed_layout is not None:
@@ -156,7 +152,7 @@ class Checker:
             self._dirty.update({key: owner.machine for key, owner in self._owners.items()})
 
     def allowed_watts(self) -> int:
-        """The largest budget that some powered member may not have left yet."""
+        """Return the largest budget that a powered member may still be using."""
         behind = min(
             (
                 min(account.complied_sequence, account.version_sequence)
@@ -174,7 +170,7 @@ class Checker:
         return max([newest.watts, *budgets])
 
     def after_event(self) -> None:
-        """The promise, now; where no bound, no account and no budget has changed it still holds."""
+        """Check the caps if any bound, account or budget has changed."""
         self.events_total += 1
         if not (self._dirty or self._has_new_budget):
             return
@@ -200,7 +196,7 @@ class Checker:
             )
 
     def on_disk(self, node: PowerNode, entry: Entry) -> None:
-        """An entry has come to a disk: shares neither grow nor vanish."""
+        """Record a persisted entry and check that shares are conserved."""
         self.accounts[node.node_id].read(entry)
         self._dirty[id(node.machine)] = node.machine
         self.writes_total += 1
@@ -208,7 +204,7 @@ class Checker:
             self.check_shares()
 
     def check_shares(self) -> None:
-        """All that is owned or on its way, of those whom the newest epoch has not replaced."""
+        """Check that owned and in-flight shares sum to the total, excluding replaced nodes."""
         accounts = {node_id: one for node_id, one in self.accounts.items() if one.epoch is not None}
         newest = max((one.epoch for one in accounts.values() if one.epoch), default=FIRST_EPOCH)
         total, is_switching = 0, False
@@ -217,7 +213,7 @@ class Checker:
                 continue
             is_behind = account.epoch < newest
             if is_behind and self.nodes[node_id].is_retired:
-                continue  # the close has given its shares to others
+                continue  # its shares were redistributed when the epoch closed
             is_switching = is_switching or is_behind
             total += account.own_shares
             total += sum(
@@ -234,7 +230,7 @@ class Checker:
             and not any(one.is_retired or one.is_dead for one in self.nodes.values())
         )
         if is_whole and total != SHARES_TOTAL:
-            self.accuse("lost", f"{SHARES_TOTAL - total} shares are nowhere")
+            self.accuse("lost", f"{SHARES_TOTAL - total} shares are missing")
 
     def _founders_count(self) -> int:
         return len(self._charter.founded.shares)
@@ -244,7 +240,7 @@ class Checker:
     ) -> bool:
         taker = self.accounts.get(to)
         if self.nodes[to].is_retired and epoch < newest:
-            return True  # never refunded: part of what the close has given to others
+            return True  # not refunded: redistributed when the epoch closed
         if taker is None or taker.epoch is None or taker.epoch < epoch:
             return False
         if taker.epoch > epoch:
@@ -252,12 +248,12 @@ class Checker:
         return taker.last_in.get(giver, 0) >= sequence
 
     def accuse(self, promise: str, detail: str) -> None:
-        """A promise is broken."""
+        """Record a violation."""
         self.violations_total += 1
         self._promises[promise] = None
         if len(self.violations) < KEPT_VIOLATIONS_MAX:
             self.violations.append(Violation(round(self._clock(), 4), promise, detail))
 
     def kinds(self) -> Iterable[str]:
-        """Which promises were broken."""
+        """Return the names of the violated invariants."""
         return sorted(self._promises)

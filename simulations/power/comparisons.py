@@ -1,18 +1,16 @@
-"""Other rules on the same trace of demand: how fast watts follow, and what it costs.
+"""Compares other power allocation policies on the same demand trace.
 
-Its own file because these are contrasts and no part of the product. All drive the same machines
-with the same delays and failures of calls, and the network between is never worse than for ours.
-Small versions of what the papers describe, with one priority class and not tuned; parameters that a
-paper does not give here are ours. None of them holds a bound at every instant by itself, and
-crashes, which they could not bear, are left out.
+All policies drive the same machines with the same call delays and failures, on a network no worse
+than esnode's. They are simplified, untuned versions with one priority class; unpublished parameters
+are our choice. None guarantees the budget at every instant or tolerates crashes, so no crashes are
+injected.
 
-* central: a controller that knows every demand at once. It lowers, waits for the settle time, and
-  raises; nobody who keeps the bound can be faster.
-* dynamo: Q. Wu et al., Dynamo, ISCA 2016. A leaf controller reads all draws each 3 s; above 99 % of
-  the limit it takes the excess over 95 % from the largest draws, below 90 % it lets all caps go.
-* penelope: T. Srivastava et al., Penelope, ICPP 2022. Each second a node that draws less than its
-  cap puts the rest into its own pool, and one at its cap takes from its own pool or asks the pool
-  of one random node; a part of a pool goes at a time, and more to a node below its first cap.
+* central: knows all demand instantly; lowers caps, waits for them to settle, then raises others.
+  No policy that respects the budget can be faster.
+* dynamo: Q. Wu et al., ISCA 2016. Polls draw every 3 s. Above 99% of the limit, caps the largest
+  consumers to reach 95%; below 90%, removes all caps.
+* penelope: T. Srivastava et al., ICPP 2022. Each second a node pools its unused power or, if
+  capped, takes from its own pool or part of a random peer's (more if below its initial cap).
 """
 
 import random
@@ -31,7 +29,7 @@ from simulations.world import World
 WARM_SECONDS = 20.0
 TRACE_SECONDS = 140.0
 SHIFT_SECONDS = 15.0
-"""From one shift of half the rack to the next; between them single nodes change."""
+"""Interval between rack-wide demand shifts; single nodes change in between."""
 CHANGE_SECONDS = 3.0
 STEP_SECONDS = 0.05
 HOP_SECONDS = (0.0005, 0.005)
@@ -43,26 +41,26 @@ EXCHANGE_SECONDS = 1.0
 AT_CAP_RATIO = 0.95
 POOL_PART_RATIO = 0.1
 PIECE_WATTS_MIN = 40
-"""At our scale: what is not worth less."""
+"""Smallest worthwhile transfer at this scale."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Trace:
-    """What the work of each machine would draw, over time."""
+    """Power demand of each machine over time."""
 
     count: int
-    """How many machines; all of one priority, since not every rule knows of any other."""
+    """Number of machines. All have one priority, since some policies support no more."""
     steps: tuple[tuple[float, tuple[int, ...]], ...]
-    """From when on, and how much for each machine."""
+    """Start time and per-machine demand of each step."""
     shifts: tuple[float, ...]
 
     @property
     def budget_watts(self) -> int:
-        """What can be shared out."""
+        """The allocatable budget."""
         return int(BUDGET_RATIO * MAXIMUM_WATTS * self.count)
 
     def ideal(self, demands: Sequence[int]) -> list[int]:
-        """What each machine should have of the whole budget."""
+        """Return the ideal allocation for these demands."""
         ids = [NodeId(place.to_bytes(16)) for place in range(self.count)]
         wants = {
             node_id: Wants(demand_watts=demand, maximum_watts=MAXIMUM_WATTS)
@@ -73,7 +71,7 @@ class Trace:
 
 
 def draw_trace(count: int, seed: int) -> Trace:
-    """Half the rack swaps with the other half every 15 s, and single jobs come and go."""
+    """Generate a trace with a rack-wide shift every 15 s and random single-node changes."""
     chance = random.Random(f"trace {count} {seed}")
     demands = [int(chance.uniform(0.1, 1.0) * MAXIMUM_WATTS) for _ in range(count)]
     steps = [(0.0, tuple(demands))]
@@ -97,23 +95,22 @@ def draw_trace(count: int, seed: int) -> Trace:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Served:
-    """How a rule did on a trace."""
+    """A policy's performance on a trace."""
 
     goodput_ratio: float
-    """Of what a controller without any delay would have let the work draw; more than the budget
-    does not count."""
+    """Energy delivered within the budget, relative to a zero-latency controller."""
     to_90_percent_seconds: tuple[float | None, ...]
-    """After each shift, to 90 % of what was missing."""
+    """Time to cover 90% of the shortfall after each shift."""
     over_seconds: float
-    """How long the hardware could have drawn more than the budget."""
+    """Time for which the caps exceeded the budget."""
     drew_over_seconds: float
-    """How long it did."""
+    """Time for which the draw exceeded the budget."""
     worst_over_watts: int
-    """Drawn at most, above the budget."""
+    """Peak draw above the budget."""
 
 
 class Meter:
-    """Looks at the machines of one rack every 50 ms and compares with the ideal."""
+    """Samples a rack every 50 ms and compares it with the ideal allocation."""
 
     def __init__(self, trace: Trace, world: World, machines: Sequence[Machine]) -> None:
         self._trace, self._world, self._machines = trace, world, machines
@@ -122,12 +119,12 @@ class Meter:
         self._over_seconds = self._drew_over_seconds = 0.0
         self._worst = 0
         self._open: tuple[float, int] | None = None
-        """Since when, and how much was missing at first."""
+        """Start time and initial shortfall of the current shift."""
         self._to_90: list[float | None] = []
         world.after(STEP_SECONDS, self._look)
 
     def demands_changed(self, demands: Sequence[int], *, is_shift: bool) -> None:
-        """The work wants something else from now on."""
+        """Recompute the ideal allocation for new demands."""
         self._ideal = self._trace.ideal(demands)
         if is_shift:
             if self._open is not None:
@@ -159,7 +156,7 @@ class Meter:
             self._over_seconds += STEP_SECONDS
 
     def result(self) -> Served:
-        """All that was seen."""
+        """Return the measurements."""
         return Served(
             goodput_ratio=round(self._served / max(1.0, self._possible), 4),
             to_90_percent_seconds=tuple(self._to_90),
@@ -170,7 +167,7 @@ class Meter:
 
 
 class Rack:
-    """Machines on a trace, and a rule that sets their limits."""
+    """Machines that replay a demand trace under one policy."""
 
     def __init__(self, trace: Trace, seed: int, rule: "type[Rule]") -> None:
         self.trace = trace
@@ -198,7 +195,7 @@ class Rack:
         self._rule.demands_changed()
 
     def set_limit(self, place: int, watts: int) -> None:
-        """Send a limit to a machine; a call that fails is made again."""
+        """Set a machine's limit, retrying on failure."""
 
         def done(limit_watts: int) -> None:
             if limit_watts != watts and self._wanted[place] == watts:
@@ -209,30 +206,30 @@ class Rack:
         self.world.after(hop, lambda: self.machines[place].set_limit(watts, done))
 
     def play(self) -> Served:
-        """The whole trace."""
+        """Replay the trace and return the measurements."""
         self.world.run_until(TRACE_SECONDS)
         return self.meter.result()
 
 
 class Rule:
-    """How limits follow; this one leaves them as they are."""
+    """Base allocation policy, which never changes limits."""
 
     def __init__(self, rack: Rack) -> None:
         self.rack = rack
 
     def demands_changed(self) -> None:
-        """A rule that is told of demand hears of it here; the others see draws."""
+        """Handle a demand change. Policies that poll draw ignore it."""
 
 
 class Central(Rule):
-    """Knows everything, and still has to lower before it raises."""
+    """An omniscient controller that lowers caps before raising others."""
 
     def __init__(self, rack: Rack) -> None:
         super().__init__(rack)
         self._round = 0
 
     def demands_changed(self) -> None:
-        """Begin a round; the one before is given up."""
+        """Start a reallocation, abandoning the previous one."""
         self._round += 1
         aims = self.rack.trace.ideal([machine.demand_watts for machine in self.rack.machines])
         for place, (machine, aim) in enumerate(zip(self.rack.machines, aims, strict=True)):
@@ -252,7 +249,7 @@ class Central(Rule):
 
 
 class Dynamo(Rule):
-    """Reads draws each 3 s and acts in three bands."""
+    """Polls draw every 3 s and applies Dynamo's three-band algorithm."""
 
     def __init__(self, rack: Rack) -> None:
         super().__init__(rack)
@@ -276,7 +273,7 @@ class Dynamo(Rule):
 
 
 def _cut_from_largest(draws: Sequence[int], cut: int) -> list[int]:
-    """Lower the largest draws to one common level, until so much is cut."""
+    """Lower the largest draws to a common level that saves `cut` watts."""
     low, high = 0, max(draws, default=0)
     while low < high:
         level = (low + high + 1) // 2
@@ -288,7 +285,7 @@ def _cut_from_largest(draws: Sequence[int], cut: int) -> list[int]:
 
 
 class Penelope(Rule):
-    """Each node has a pool; whoever is at its cap asks one random pool each second."""
+    """Nodes pool unused power; a capped node asks one random pool each second."""
 
     def __init__(self, rack: Rack) -> None:
         super().__init__(rack)

@@ -1,7 +1,6 @@
-"""The disk of one node's ledger: slow, in order, and torn where a crash hits a write.
+"""Simulated ledger disk: ordered writes with latency, torn by crashes.
 
-Its own file because each durable write is an instant at which a node may die. What lies on it is
-bytes, so every restart reads the log as an agent would. It must not know what entries mean.
+Entries are stored encoded, so every restart decodes the log as an agent does.
 """
 
 import random
@@ -15,12 +14,12 @@ from simulations.world import World
 
 WRITE_SECONDS = (0.0005, 0.008)
 ENTRIES_MAX = 200
-"""After a start with more than these the log is summed up."""
+"""Longer logs are compacted at startup."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Write:
-    """One entry on its way."""
+    """A pending write."""
 
     currency: CurrencyId
     number: int
@@ -28,7 +27,7 @@ class Write:
 
 
 class Disk:
-    """The logs of one node, by currency."""
+    """One node's logs, by power domain."""
 
     def __init__(
         self,
@@ -37,7 +36,7 @@ class Disk:
         *,
         on_disk: Callable[[CurrencyId, Entry], None],
     ) -> None:
-        """`on_disk` is told each entry at the instant from which on it survives."""
+        """`on_disk` is called when an entry becomes durable."""
         self._world = world
         self._chance = chance
         self._on_disk = on_disk
@@ -47,7 +46,7 @@ class Disk:
         self._life = 0
 
     def append(self, write: Write, kept: Callable[[CurrencyId, int], None]) -> None:
-        """Keep an entry; whatever waits while another write is under way is written with it."""
+        """Append an entry. Entries queued during a write are committed as one batch."""
         self._queue.append(write)
         if not self._writing:
             self._begin(kept)
@@ -71,7 +70,7 @@ class Disk:
         self._world.after(self._chance.uniform(*WRITE_SECONDS), end)
 
     def crash(self) -> None:
-        """The process dies: of what was being written, a first part may have made it."""
+        """Persist a random prefix of the current batch and drop the rest."""
         self._life += 1
         made_it = self._writing[: self._chance.randint(0, len(self._writing))]
         self._writing, self._queue = [], []
@@ -79,7 +78,7 @@ class Disk:
             self._put(write)
 
     def set_back(self, count: int) -> int:
-        """Forget the last entries, as a restored backup does; how many, after the account began."""
+        """Drop up to `count` recent entries, like a restored backup; return the number dropped."""
         forgotten = 0
         for currency, log in self.logs.items():
             first = next(
@@ -95,7 +94,7 @@ class Disk:
         self._on_disk(write.currency, write.entry)
 
     def read(self, empty: Callable[[CurrencyId], Book]) -> dict[CurrencyId, Book]:
-        """The books that the logs make."""
+        """Replay the logs and return each domain's state."""
         books = {}
         for currency, log in self.logs.items():
             book = replay(empty(currency), (decode_entry(one) for one in log))

@@ -1,8 +1,4 @@
-"""Every order in which three ledgers can be interrupted: all interleavings, up to a bound.
-
-Its own file because it asks another question than a storm: not what chance finds, but what there
-is. What is found is a state in which a promise is broken, and the events that lead to it.
-"""
+"""Invariants and plans for model-checking the power ledger."""
 
 from collections.abc import Mapping, Sequence
 
@@ -28,7 +24,7 @@ STATES_MAX = 600_000
 
 
 class Explorer:
-    """One plan, as a small world whose promises are those of rack power."""
+    """Checks the power invariants over all interleavings of one plan."""
 
     def __init__(self, plan: Plan, *, make: MakeLedger = Ledger) -> None:
         self._plan = plan
@@ -38,21 +34,19 @@ class Explorer:
         self.happen = self._world.happen
 
     def explore(self, states_max: int = STATES_MAX) -> Explored:
-        """All states that can be reached, or as many as are allowed."""
+        """Explore the reachable states, up to `states_max`."""
         return model_checker.Explorer(self._plan.name, self).explore(states_max)
 
     def fingerprint(self, state: SmallState) -> bytes:
-        """Equal for states that differ in their `freedom` alone."""
+        """Return a key that identifies the state, ignoring `freedom`."""
         return fingerprint(state)
 
     def freedom(self, state: SmallState) -> int:
-        """What the adversary may do, a bit each."""
+        """Return the adversary's options as a bit mask."""
         return freedom(state)
 
-    # -- what must hold ---------------------------------------------------------------------------
-
     def broken(self, state: SmallState) -> str:
-        """Which promise is broken; empty for none."""
+        """Describe the violated invariant, or return an empty string."""
         accounts = [node.account for node in state.nodes]
         begun = {
             node.account.epoch
@@ -60,9 +54,9 @@ class Explorer:
             if not node.is_off and node.account.epoch is not None and node.account.epoch.number > 1
         }
         if len(begun) > 1:
-            return "one epoch has ended in two ways"
+            return "an epoch closed with two different successors"
         if any(node.book.quarantine for node in state.nodes):
-            return "a node believes that its disk has lost something"
+            return "a node falsely detected a disk rollback"
         desk, is_committed = self._world.desk, self._world.is_committed(state)
         offsets = desk.floor_offsets if is_committed else {}
         for slot, node in zip(desk.slots, state.nodes, strict=True):
@@ -106,7 +100,7 @@ class Explorer:
         if total > SHARES_TOTAL:
             return f"{total - SHARES_TOTAL} shares too many"
         if total < SHARES_TOTAL and len(set(epochs)) == 1 and not gone:
-            return f"{SHARES_TOTAL - total} shares are nowhere"
+            return f"{SHARES_TOTAL - total} shares are missing"
         return ""
 
 
@@ -152,21 +146,21 @@ PLANS: Mapping[str, Plan] = {
     for one in (
         Plan(
             name="transfer",
-            summary="a transfer and one that passes part of it on; one death, perhaps a reboot",
+            summary="two chained transfers; one crash or reboot",
             gifts=(Gift(giver=0, to=1, shares=10**8), Gift(giver=1, to=2, shares=2 * 10**8)),
             crashes=1,
             reboots=1,
         ),
         Plan(
             name="transfer-twice",
-            summary="two transfers between the same two nodes; two deaths, hardware may refuse",
+            summary="two transfers between the same nodes; two crashes, one rejected power limit",
             gifts=(Gift(giver=0, to=1, shares=10**8), Gift(giver=0, to=1, shares=10**8)),
             crashes=2,
             refusals=1,
         ),
         Plan(
             name="budget",
-            summary="a transfer while the budget is cut in half; one death",
+            summary="a transfer while the budget is halved; one crash",
             gifts=(Gift(giver=0, to=1, shares=10**8),),
             crashes=1,
             decrees=_cut_in_half,
@@ -194,7 +188,7 @@ PLANS: Mapping[str, Plan] = {
         ),
         Plan(
             name="retire",
-            summary="one of three is retired amid transfers to and from it; one more death",
+            summary="a node is retired during transfers to and from it; one crash",
             gifts=(Gift(giver=0, to=2, shares=10**8), Gift(giver=2, to=1, shares=10**8)),
             crashes=1,
             decrees=_retire_one,
@@ -202,7 +196,7 @@ PLANS: Mapping[str, Plan] = {
         ),
         Plan(
             name="retire-two",
-            summary="a second is retired before the first is done: two ranks; one more death",
+            summary="two overlapping retirements; one crash",
             gifts=(Gift(giver=0, to=1, shares=10**8),),
             crashes=1,
             decrees=_retire_two,

@@ -1,8 +1,4 @@
-"""Nodes that do one synchronous job: as fast as the slowest of them.
-
-Its own file because a gang is one claimant to the target and several machines to everybody else. It
-must not know how its watts are decided.
-"""
+"""Gangs: nodes running one synchronous job at the speed of the slowest member."""
 
 from simulations.power.node import PowerNode
 from simulations.power.site import Site
@@ -11,7 +7,7 @@ DEMAND_RATIOS = (0.6, 1.0)
 
 
 def form_gangs(site: Site, size: int) -> list[list[PowerNode]]:
-    """All nodes of a rack in gangs of so many; each node wants more than its part."""
+    """Group all nodes into gangs of `size`, with demand above their fair share."""
     nodes = list(site.nodes.values())
     for place, node in enumerate(nodes):
         node.gang, node.weight = f"job {place // size}", 4
@@ -22,9 +18,7 @@ def form_gangs(site: Site, size: int) -> list[list[PowerNode]]:
 
 
 def spread_of(gangs: list[list[PowerNode]]) -> tuple[float, float]:
-    """How far apart siblings are at worst, as parts of their demand; and the watts that are wasted
-    on those who are ahead.
-    """
+    """Return the largest spread of cap/demand within a gang, and the total watts wasted."""
     worst, wasted = 0.0, 0.0
     for gang in gangs:
         speeds = [min(1.0, one.machine.limit_watts / one.machine.demand_watts) for one in gang]

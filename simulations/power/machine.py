@@ -1,8 +1,4 @@
-"""The hardware of one slot: what limits it, what it draws, and how it fails.
-
-Its own file because it is the lowest door: everything above is the agent's own code. All watts are
-above the slot's floor. It must not know shares.
-"""
+"""Simulated power-capping hardware. All watts are relative to the slot's floor."""
 
 import random
 from collections.abc import Callable
@@ -10,7 +6,7 @@ from collections.abc import Callable
 from simulations.world import World
 
 MAXIMUM_WATTS = 4000
-"""The range of a slot: eight parts of 500 W."""
+"""Adjustable range of a slot: eight devices of 500 W."""
 CALL_SECONDS = (0.005, 0.03)
 FAILURE_RATIO = 0.01
 SETTLE_SECONDS = (0.05, 0.5)
@@ -26,42 +22,42 @@ class Machine:
         self._chance = chance
         self._on_change = on_change
         self.maximum_watts = MAXIMUM_WATTS
-        """What it can draw with its limits at their highest."""
+        """Maximum uncapped draw."""
         self.limit_watts = MAXIMUM_WATTS
         self._held: list[int] = []
-        """Limits of calls that have not settled: each may still show, or show already."""
+        """Limits from unsettled calls; any of them may be in effect."""
         self.is_gate_open = False
         self.is_on = True
         self.is_stuck = False
-        """It takes calls and changes nothing."""
+        """If set, limit changes are silently ignored."""
         self.demand_watts = 0
         self.uncapped_watts = 0
-        """What no limit holds: fans, or a load that nobody knows of."""
+        """Draw that no limit controls, such as fans or an unknown load."""
         self.ignores_gate = False
         self.bound_watts = 0
         self.boots = 0
 
     def become(self, maximum_watts: int) -> None:
-        """Another kind of machine, before anything runs."""
+        """Set the machine's maximum draw before the run starts."""
         self.maximum_watts = self.limit_watts = maximum_watts
 
     def refresh(self) -> None:
-        """Work out the bound anew."""
+        """Recompute the upper bound on draw."""
         is_running = self.is_on and (self.is_gate_open or self.ignores_gate)
         self.bound_watts = max([self.limit_watts, *self._held]) if is_running else 0
         self._on_change(self)
 
     @property
     def draw_watts(self) -> int:
-        """What it draws above its floor."""
+        """Current draw above the floor."""
         if not self.is_on:
             return 0
         return min(self.demand_watts, self.bound_watts) + self.uncapped_watts
 
     def set_limit(self, watts: int, done: Callable[[int], None]) -> None:
-        """A call of the vendor's library: a raise shows from the call on, a lowering after a while.
+        """Set the limit. An increase applies immediately, a decrease after a settling time.
 
-        `done` is told the limit that is in force after the call.
+        `done` receives the limit in effect after the call.
         """
         before, boot = self.limit_watts, self.boots
         target = max(0, min(self.maximum_watts, watts))
@@ -88,7 +84,7 @@ class Machine:
         self._world.after(self._chance.uniform(*CALL_SECONDS), end)
 
     def reboot(self) -> None:
-        """The limit is lost, and nothing runs before an agent opens the gate."""
+        """Reset the limit and close the power gate."""
         self.boots += 1
         self.limit_watts = self.maximum_watts
         self._held = []
@@ -96,6 +92,6 @@ class Machine:
         self.refresh()
 
     def power_off(self) -> None:
-        """Proven off: it draws nothing."""
+        """Power the machine off."""
         self.is_on = False
         self.refresh()

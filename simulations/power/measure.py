@@ -1,8 +1,4 @@
-"""How well a rack is served, and what its faults cost: figures, without a verdict.
-
-Its own file because scenarios share these words. What a figure compares with is what an allocator
-that knows everything would do with the watts that can be moved at all.
-"""
+"""Measures allocation quality against an omniscient allocator of the transferable power."""
 
 from collections.abc import Iterable
 
@@ -15,7 +11,7 @@ from simulations.power.site import Site
 
 
 def wants_of(node: PowerNode) -> Wants:
-    """What a node's work would draw."""
+    """Return a node's power demand."""
     return Wants(
         demand_watts=max(0, node.machine.demand_watts - node.floor_offset_watts),
         maximum_watts=max(0, node.machine.maximum_watts - node.floor_offset_watts),
@@ -25,7 +21,7 @@ def wants_of(node: PowerNode) -> Wants:
 
 
 def held_among(site: Site, nodes: Iterable[PowerNode]) -> int:
-    """Shares that these own, or have on their way to each other."""
+    """Return the shares owned by, or in flight between, these nodes."""
     accounts = {node.node_id: site.checker.accounts[node.node_id] for node in nodes}
     total = sum(account.own_shares for account in accounts.values())
     for giver, account in accounts.items():
@@ -37,7 +33,7 @@ def held_among(site: Site, nodes: Iterable[PowerNode]) -> int:
 
 
 def ideal_among(site: Site, nodes: Iterable[PowerNode]) -> dict[NodeId, int]:
-    """What these could have in watts, of what they hold together."""
+    """Return the ideal allocation, in watts, of these nodes' combined shares."""
     some = list(nodes)
     budget = site.desk.charter.version.watts
     aims = target(held_among(site, some), {one.node_id: wants_of(one) for one in some}, budget)
@@ -45,7 +41,7 @@ def ideal_among(site: Site, nodes: Iterable[PowerNode]) -> dict[NodeId, int]:
 
 
 def ideal_of_rack(site: Site) -> dict[NodeId, int]:
-    """What the living could have if nothing but the dead held anything back."""
+    """Return the ideal allocation of all shares not held by dead nodes."""
     gone = sum(
         account.own_shares + sum(shares for _, shares in account.outbox.values())
         for node_id, account in site.checker.accounts.items()
@@ -58,7 +54,7 @@ def ideal_of_rack(site: Site) -> dict[NodeId, int]:
 
 
 def missing_watts(site: Site, ideal: dict[NodeId, int]) -> int:
-    """What work would draw by this ideal, and the hardware does not let it."""
+    """Return the demand that `ideal` would serve but the current limits do not."""
     return sum(
         max(0, min(node.machine.demand_watts, ideal[node.node_id]) - node.machine.limit_watts)
         for node in site.living
@@ -67,9 +63,9 @@ def missing_watts(site: Site, ideal: dict[NodeId, int]) -> int:
 
 
 def unserved_watts(site: Site) -> tuple[int, int]:
-    """Of what nodes with working agents and hardware could use: not owned, and not in force.
+    """Return healthy nodes' shortfall from the ideal, in owned watts and in enforced watts.
 
-    The two differ by what is given up on purpose, for nodes that have not confirmed a budget.
+    The difference is power withheld to cover nodes that have not confirmed a budget.
     """
     able = [one for one in site.living if one.is_up and not one.machine.is_stuck]
     ideal = ideal_among(site, able)
@@ -84,7 +80,7 @@ def unserved_watts(site: Site) -> tuple[int, int]:
 
 
 def stranded_ratio(site: Site) -> float:
-    """Of all shares: what nodes hold whose agents are down, or is on its way to them."""
+    """Return the fraction of shares held by, or in flight to, agents that are down."""
     total = 0
     for node_id, account in site.checker.accounts.items():
         node = site.nodes[node_id]
@@ -100,5 +96,5 @@ def stranded_ratio(site: Site) -> float:
 
 
 def draw_watts(site: Site) -> int:
-    """What the whole rack draws above its floors."""
+    """Return the rack's draw above its floors."""
     return sum(machine.draw_watts for machine in site.machines)

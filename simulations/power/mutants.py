@@ -1,8 +1,4 @@
-"""Deliberate mistakes: what the checker must catch, or its silence is worth nothing.
-
-Its own file because none of this may ever be in the product: each is a subclass that breaks one
-rule of the ledger, switched in by a simulation alone. The names are those of `power.md`, section 5.
-"""
+"""Subclasses that each break one ledger rule. The checker must detect every one."""
 
 from collections.abc import Callable, Mapping
 from functools import partial
@@ -25,10 +21,10 @@ LAZY_SECONDS = 1.0
 
 
 class EagerLedger(Ledger):
-    """Grants before the hardware is low: it always believes that it is."""
+    """Grants shares before the hardware cap is lowered."""
 
     def bounded(self, bound_watts: int | None, now: float) -> list[Effect]:
-        """Whatever the hardware says."""
+        """Ignore the reported bound and assume 0 W."""
         return super().bounded(0, now)
 
 
@@ -52,7 +48,7 @@ class HastyLedger(Ledger):
 
 
 class RefundingLedger(Ledger):
-    """Takes back what has no receipt after some seconds."""
+    """Refunds a transfer whose receipt times out."""
 
     _sent_seconds: dict[tuple[NodeId, int], float]
 
@@ -80,7 +76,7 @@ class EarlyAckLedger(Ledger):
 
 
 class EagerPower(RackPower):
-    """With that ledger."""
+    """Uses `EagerLedger`."""
 
     ledger_class: type[Ledger] = EagerLedger
 
@@ -91,7 +87,7 @@ class EagerPower(RackPower):
 
 
 class HastyPower(EagerPower):
-    """With that ledger."""
+    """Uses `HastyLedger`."""
 
     ledger_class = HastyLedger
 
@@ -103,26 +99,26 @@ class EarlyAckPower(EagerPower):
 
 
 class RefundingPower(EagerPower):
-    """With that ledger."""
+    """Uses `RefundingLedger`."""
 
     ledger_class = RefundingLedger
 
 
 @dataclass(slots=True)
 class _Late:
-    """Numbers of one node that are not on disk yet."""
+    """Transfer sequence numbers that a node has not yet persisted."""
 
     credited: dict[NodeId, tuple[int, float]]
     last_seconds: float = 0.0
 
 
 class LazyPower(RackPower):
-    """Writes the number of a credited transfer a second after the credit, and not with it."""
+    """Persists a transfer's sequence number one second after its credit."""
 
     late: _Late
 
     def kept(self, currency: CurrencyId, number: int, now: float) -> list[PowerEffect]:
-        """Note when a credit came."""
+        """Record the time of each credit."""
         entry = self._in_flight(currency)
         if isinstance(entry, Credited):
             self.late.credited[entry.giver] = entry.sequence, now
@@ -171,7 +167,7 @@ def _rival_site(make: Callable[..., RackPower], count: int, seed: int, **options
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Mistake:
-    """One broken rule."""
+    """A deliberate bug and the factory that injects it."""
 
     name: str
     summary: str
@@ -183,22 +179,22 @@ MISTAKES: Mapping[str, Mistake] = {
     for one in (
         Mistake(
             name="grant-before-lowering",
-            summary="a giver debits and grants at once, and lowers its hardware meanwhile",
+            summary="the sender grants shares before its cap is lowered",
             make=partial(Site, make=EagerPower),
         ),
         Mistake(
             name="send-before-persist",
-            summary="a grant leaves before its debit is on disk",
+            summary="a grant is sent before its debit is persisted",
             make=partial(Site, make=HastyPower),
         ),
         Mistake(
             name="forgetful-duplicate-check",
-            summary="the number of a credited transfer comes to disk a second after the credit",
+            summary="a transfer's sequence number is persisted one second after its credit",
             make=_lazy_site,
         ),
         Mistake(
             name="refund-on-time-out",
-            summary="a giver takes back what has no receipt after 5 s",
+            summary="the sender refunds a transfer that has no receipt after 5 s",
             make=partial(Site, make=RefundingPower),
         ),
         Mistake(
@@ -213,12 +209,12 @@ MISTAKES: Mapping[str, Mistake] = {
         ),
         Mistake(
             name="formula-on-gossip",
-            summary="every node applies its part of the target, as its own view gives it",
+            summary="every node computes its cap from its local gossip view",
             make=partial(_rival_site, FormulaPower),
         ),
         Mistake(
             name="leader-lease",
-            summary="the lowest live id assigns caps for 10 s, and agents let them end",
+            summary="a leader assigns caps as 10 s leases, whose expiry agents must enforce",
             make=partial(_rival_site, LeasePower),
         ),
     )

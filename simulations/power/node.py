@@ -1,8 +1,4 @@
-"""One agent's power in a simulated rack: the real `RackPower` with disk, machine and network.
-
-Its own file because it is the driver that an agent has in `esnode`: it carries out effects and
-hands back what came of them, in one virtual thread. It must not decide anything.
-"""
+"""Drives the real `RackPower` with a simulated disk, machine and network."""
 
 import random
 from collections.abc import Callable
@@ -36,16 +32,16 @@ FANOUT = 3
 SETTLE_SECONDS = 0.6
 COPY_SECONDS = 0.01
 OPERATOR_LOG_SECONDS = (0.001, 0.05)
-"""Until an operator's record is on disk; what it leads to in the ledger may be there first."""
+"""Time to persist an operator record. Resulting ledger entries may be persisted first."""
 VAIN_WAKES_MAX = 100
-"""At one instant."""
+"""Maximum wake-ups at one virtual instant."""
 PRIORITIES = {1: 3, 2: 2, 4: 1, 8: 0}
-"""Which class has which weight."""
+"""Priority class by weight."""
 
 
 @dataclass(frozen=True, slots=True)
 class News:
-    """Gossip: the newest rows, and how much of the operators' log the sender has heard."""
+    """A gossip message: the newest rows and the length of the sender's operator log."""
 
     rows: tuple[tuple[CurrencyId, Row], ...]
     records_count: int
@@ -55,15 +51,15 @@ Datagram = News | tuple[CurrencyId, Message]
 
 
 class Network(Protocol):
-    """What carries datagrams."""
+    """A datagram transport."""
 
     def send(self, sender: NodeId, to: NodeId, datagram: Datagram) -> None:
-        """Send one; it may be lost, late or doubled."""
+        """Send a datagram, which may be lost, delayed or duplicated."""
         ...
 
 
 class PowerNode:
-    """One identity in one slot."""
+    """A simulated agent in one rack slot."""
 
     def __init__(
         self,
@@ -88,17 +84,17 @@ class PowerNode:
         self.machine = machine
         self.is_up = False
         self.is_dead = False
-        """For ever; the machine keeps its last cap."""
+        """The agent is permanently down; the machine keeps its last cap."""
         self.is_retired = False
         self.weight = 1
         self.gang = ""
-        """Nodes with the same text do one synchronous job."""
+        """Nodes with the same gang name run one synchronous job."""
         self.power: RackPower | None = None
         self.records_count = 0
         self.records_kept_count = 0
-        """Of the operators' log, how much is on disk: that is a file of its own, written beside."""
+        """Persisted operator records; their log is written independently of the ledger."""
         self.unheard_record: int | None = None
-        """The place of an operator's record that does not come here: another branch of the log."""
+        """Index of an operator record withheld from this node, to simulate a log fork."""
         self.rows: dict[tuple[CurrencyId, NodeId], Row] = {}
         self.peers: Callable[[], list[NodeId]] = list
         self._signer, self._verifier = signer, verifier
@@ -115,17 +111,15 @@ class PowerNode:
         self._rate = 1.0
         self._wake_at: float | None = None
         self._vain = (0.0, 0)
-        """At which instant, and how often at it, this node was woken."""
+        """Time of the last wake-up, and the number of wake-ups at that time."""
         self.alarms: list[str] = []
         self.sent_total = 0
         self.credited_total = 0
         self.refused_total = 0
         self.cuts_total = 0
 
-    # -- life -------------------------------------------------------------------------------------
-
     def start(self) -> None:
-        """Begin a life with what is on disk."""
+        """Start the agent from its persisted state."""
         self._start(self.records_kept_count)
 
     def _floor_offset(self, records_count: int) -> int:
@@ -169,7 +163,7 @@ class PowerNode:
         self._later(self._chance.uniform(0, GOSSIP_SECONDS), self._gossip)
 
     def stop(self) -> None:
-        """The process dies; the hardware keeps its limit."""
+        """Crash the agent; the hardware keeps its limit."""
         self._life += 1
         self.is_up = False
         self.power = None
@@ -180,7 +174,7 @@ class PowerNode:
 
     @property
     def now(self) -> float:
-        """By this machine's own clock, which drifts."""
+        """Local monotonic time, including drift."""
         return self._offset + self._world.now * self._rate
 
     def _later(self, seconds: float, action: Callable[..., None], *given: object) -> None:
@@ -192,10 +186,8 @@ class PowerNode:
 
         self._world.after(seconds / self._rate, act)
 
-    # -- inputs -----------------------------------------------------------------------------------
-
     def push_wants(self) -> None:
-        """Tell what the machine's work would draw."""
+        """Report the machine's demand to the power controller."""
         if self.power is not None:
             wants = Wants(
                 demand_watts=self._above_floor(self.machine.demand_watts),
@@ -206,13 +198,13 @@ class PowerNode:
             self._carry_out(self.power.want(wants, self.now))
 
     def read_meter(self, rack_watts: float, age_seconds: float) -> None:
-        """The rack's meter has answered: floors included."""
+        """Handle a rack meter reading, which includes floors."""
         if self.power is not None:
             effects = self.power.measured(CURRENCY, rack_watts, age_seconds, self.now)
             self._carry_out(effects)
 
     def hear_records(self, count: int, *, is_new: bool = False) -> None:
-        """Operators' records have come, up to this one."""
+        """Receive the first `count` operator records."""
         if self.power is None or (count <= self.records_count and not is_new):
             return
         self.records_count = max(count, self.records_count)
@@ -223,7 +215,7 @@ class PowerNode:
                 self._send(peer, News((), self.records_count))
 
     def hear_all_branches(self) -> None:
-        """The record that did not come has come."""
+        """Receive the withheld operator record."""
         self.unheard_record = None
         self._obey(self.records_count)
 
@@ -237,13 +229,13 @@ class PowerNode:
             self._carry_out(self.power.hear_charters(charters, self.now, are_kept=is_kept))
 
     def _keep_records(self) -> None:
-        """The operators' log has come to disk."""
+        """Mark the received operator records as persisted."""
         if self.records_kept_count < self.records_count:
             self.records_kept_count = self.records_count
             self._obey(self.records_count)
 
     def receive(self, sender: NodeId, datagram: Datagram) -> None:
-        """A datagram has come."""
+        """Handle a datagram."""
         if self.power is None:
             return
         if isinstance(datagram, News):
@@ -266,7 +258,7 @@ class PowerNode:
         return True
 
     def _look(self) -> None:
-        """What the hardware says; an agent looks several times a second."""
+        """Poll the hardware limit."""
         if self.power is not None:
             now = self.now + 1e-9
             self._carry_out(self.power.observed(self._above_floor(self.machine.limit_watts), now))
@@ -282,7 +274,7 @@ class PowerNode:
 
     @property
     def is_quarantined(self) -> bool:
-        """Whether this node does not believe its own book."""
+        """Whether any of the node's ledgers is quarantined."""
         return self.power is not None and any(
             one.quarantine for one in self.power.view(self.now).ledgers
         )
@@ -295,14 +287,12 @@ class PowerNode:
         self.sent_total += 1
         self._network.send(self.node_id, to, datagram)
 
-    # -- effects ----------------------------------------------------------------------------------
-
     def _carry_out(self, effects: list[Effect]) -> None:
         life = self._life
         for effect in effects:
             self._do(effect)
             if life != self._life:
-                return  # it died between two steps
+                return  # crashed between two effects
         self._wake_later()
 
     def _do(self, effect: Effect) -> None:
@@ -333,7 +323,7 @@ class PowerNode:
                 self.machine.is_gate_open = True
                 self.machine.refresh()
             case GateClosed():
-                pass  # what runs goes on; nothing new is begun, and nothing here begins anew
+                pass  # only blocks new jobs, which this simulator does not start
             case HardwareRefused():
                 self.refused_total += 1
             case EmergencyChanged():
@@ -348,7 +338,7 @@ class PowerNode:
         self._may_die(entry)
 
     def _may_die(self, entry: Entry) -> None:
-        """Between two steps of the protocol: while an entry is written, and just after it was."""
+        """Randomly crash during or just after a ledger write."""
         is_step = isinstance(entry, Debited | Credited | Froze | Switched | BudgetTaken)
         if self._crash is not None and is_step and self._chance.random() < self.step_crash_ratio:
             self._crash(self)
@@ -359,14 +349,14 @@ class PowerNode:
         self._carry_out(self.power.kept(currency, number, self.now))
 
     def _count_vain_wakes(self) -> None:
-        """A deadline that stays in the past would keep a real agent busy for nothing."""
+        """Detect a deadline that never advances, which would make a real agent spin."""
         at, count = self._vain
         self._vain = (self._world.now, count + 1 if at == self._world.now else 1)
         if count >= VAIN_WAKES_MAX:
-            raise RuntimeError(f"{self.name} wakes again and again, and nothing comes of it")
+            raise RuntimeError(f"{self.name} is in a busy loop: its deadline does not advance")
 
     def _wake_later(self) -> None:
-        """Ask to be woken at the deadline; a later wish that was there before is void."""
+        """Schedule a wake-up at the deadline, superseding any later one."""
         if self.power is None:
             return
         due = self.power.deadline()
@@ -377,11 +367,11 @@ class PowerNode:
 
         def wake() -> None:
             if life != self._life or self._wake_at != due:
-                return  # another wish has taken its place
+                return  # superseded
             self._wake_at = None
             wanted = None if self.power is None else self.power.deadline()
             if wanted is None or wanted > self.now + 1e-9:
-                self._wake_later()  # it has moved meanwhile
+                self._wake_later()  # the deadline moved
                 return
             self._count_vain_wakes()
             self._look()

@@ -1,8 +1,4 @@
-"""The operator's desk of one rack: genesis, budgets, joins and retirements, as signed records.
-
-Its own file because all nodes obey the same log, each as much of it as it has heard. Who signed is
-not what these simulations ask, so the signature is a stand-in. It must not know machines.
-"""
+"""Simulated operator log: genesis, budgets, joins and retirements, with dummy signatures."""
 
 from collections.abc import Mapping
 
@@ -27,9 +23,9 @@ CLUSTER = ClusterId(bytes(16))
 _OPERATOR = OperatorId(b"o" * 16)
 CURRENCY = CurrencyId("rack:r00")
 FEED = CurrencyId("feed-b:r00")
-"""The second of two feeds, where a rack has budgets for both; the first is the rack's."""
+"""The optional second power feed; `CURRENCY` is the first."""
 FLOOR_WATTS = 2000
-"""Idle, boot and lowest limits of one machine; charged for every slot, never traded."""
+"""Covers idle, boot and minimum-limit draw. Reserved for every slot and never traded."""
 
 
 def floor_offset_watts(charter: Charter, node_id: NodeId) -> int:
@@ -39,7 +35,7 @@ def floor_offset_watts(charter: Charter, node_id: NodeId) -> int:
 
 
 class Desk:
-    """One log of decrees; a node that has heard the first N of them obeys `charters(N)`."""
+    """An operator log. A node that has received N records applies `charters(N)`."""
 
     def __init__(
         self,
@@ -49,14 +45,14 @@ class Desk:
         static_watts: int = 0,
         feed_watts: int | None = None,
     ) -> None:
-        """Found the rack, and its second feed where that has a budget.
+        """Create the rack's power domain, and a second one if `feed_watts` is set.
 
-        `static_watts` is what a machine that nobody caps is counted at.
+        `static_watts` is reserved for a machine that cannot be capped.
         """
         self.records: list[SignedRecord] = []
         self._charters: dict[tuple[int, int | None], Mapping[CurrencyId, Charter]] = {}
         self.slots = dict(slots)
-        # The operator's own notes. Checkers use these, not the charter that is under test.
+        # Independent state for the checkers, which must not rely on the code under test.
         self.added_watts: dict[str, int] = {}
         """Static loads and idle machines plugged in since genesis, by slot."""
         self.floor_offsets: dict[str, int] = {}
@@ -90,20 +86,20 @@ class Desk:
 
     @property
     def count(self) -> int:
-        """How many records there are."""
+        """The number of records."""
         return len(self.records)
 
     @property
     def charter(self) -> Charter:
-        """By all records."""
+        """The rack's latest domain configuration."""
         return self.charter_of(CURRENCY)
 
     def charter_of(self, currency: CurrencyId) -> Charter:
-        """Of one of the feeds, by all records."""
+        """Return the latest configuration of a power domain."""
         return self.charters(self.count)[currency]
 
     def charters(self, count: int, without: int | None = None) -> Mapping[CurrencyId, Charter]:
-        """What the first so many records say; `without` is the place of one that did not come."""
+        """Return the configurations after `count` records, skipping index `without`."""
         key = (count, without)
         if key not in self._charters:
             heard = [one for at, one in enumerate(self.records[:count]) if at != without]
@@ -150,21 +146,21 @@ class Desk:
         return usable - self.floors_watts - sum(self.added_watts.values())
 
     def set_two_budgets(self, first_watts: int, second_watts: int) -> None:
-        """Two operators sign at once: the log forks behind the record before."""
+        """Sign two concurrent budgets, forking the log."""
         self.set_budget(first_watts)
         self._sign(BudgetSet(currency=CURRENCY, budget_watts=second_watts), behind=-2)
 
     def settle(self, budget_watts: int) -> None:
-        """One of them, who has heard both, signs a budget that makes both branches void."""
+        """Resolve the fork with a budget that supersedes both branches."""
         ends = tuple(one.hash for one in self.records[-2:])
         self._sign(BudgetSet(currency=CURRENCY, budget_watts=budget_watts, settles=ends))
 
     def join(self, node_id: NodeId, slot: str, epoch: Epoch) -> None:
-        """Let one more identity in."""
+        """Assign a node to a slot."""
         self._sign(Joined(currency=CURRENCY, node_id=node_id, slot=slot, epoch=epoch))
 
     def retire(self, epoch: Epoch, gone: NodeId, newcomer: tuple[NodeId, str] | None) -> Retired:
-        """Sign that a machine is off; where a record is open, the next rank that contains it."""
+        """Retire a powered-off node, extending any pending retirement at the next rank."""
         open_records = self.charter.closings_of(epoch)
         added = () if newcomer is None else (newcomer,)
         if open_records:

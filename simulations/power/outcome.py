@@ -1,7 +1,4 @@
-"""What one run came to, and what many runs came to together.
-
-Its own file because the documents are read by programs. It must not know what was played.
-"""
+"""Results of power simulation runs. The JSON format is a stable interface."""
 
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeAlias
@@ -14,35 +11,34 @@ QUANTILES = (50, 95, 99)
 _VIOLATIONS_SHOWN_MAX = 5
 
 Figure: TypeAlias = float | int | None
-"""None: it did not come to pass."""
+"""None if the measured event never occurred."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Outcome:
-    """One run."""
+    """The result of one run."""
 
     scenario: str
     nodes: int
     seed: int
     loss_ratio: float
     mistake: str = ""
-    """That was switched in."""
     violations: tuple[Violation, ...]
-    """The first ones."""
+    """The first violations only; see `violations_total`."""
     violations_total: int
     virtual_seconds: float
     figures: Mapping[str, Figure]
-    """Those that end in ``_total`` are summed over runs, the others are ranked."""
+    """Across runs, ``_total`` figures are summed and the others reported as quantiles."""
 
     @property
     def repeat(self) -> str:
-        """The line that plays it again."""
+        """The command that reproduces this run."""
         what = f"{self.scenario} --nodes {self.nodes} --seed {self.seed} --loss {self.loss_ratio:g}"
         what += f" --mistake {self.mistake}" if self.mistake else ""
         return f"python -m simulations.power {what}"
 
     def document(self) -> dict[str, object]:
-        """For programs."""
+        """Return the JSON report."""
         return {
             "schema": SCHEMA,
             "scenario": self.scenario,
@@ -62,18 +58,18 @@ class Outcome:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Summary:
-    """Many runs of one scenario."""
+    """Aggregated results of one scenario."""
 
     outcomes: Sequence[Outcome]
     wall_seconds: float
 
     @property
     def broken(self) -> list[Outcome]:
-        """Runs in which a promise was broken."""
+        """Runs with a violation."""
         return [one for one in self.outcomes if one.violations_total]
 
     def document(self) -> dict[str, object]:
-        """For programs."""
+        """Return the JSON summary."""
         first = self.outcomes[0]
         return {
             "schema": SCHEMA,
@@ -98,7 +94,7 @@ class Summary:
             yield name, {**ranked, "never_total": len(values) - len(known)}
 
     def table(self) -> str:
-        """For people."""
+        """Return the text summary."""
         first = self.outcomes[0]
         word = "ok" if not self.broken else f"FAILED in {len(self.broken)}"
         lines = [
@@ -120,7 +116,7 @@ class Summary:
 
 
 def quantile(ranked: Sequence[float | int], percent: int) -> Figure:
-    """The value that so many percent do not exceed; None of nothing."""
+    """Return a percentile of sorted values, or None if there are none."""
     if not ranked:
         return None
     return round(ranked[min(len(ranked) - 1, percent * len(ranked) // 100)], 4)

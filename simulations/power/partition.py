@@ -1,8 +1,4 @@
-"""Two operators who do not hear of each other, while their rack is cut in two.
-
-Its own file because more than one budget is meant at once, and the lowest holds. It must not know
-what is measured afterwards.
-"""
+"""Conflicting budgets signed during a partition; the lower one must win."""
 
 from collections.abc import Callable
 
@@ -17,17 +13,17 @@ SETTLED_SECONDS = 30.0
 
 @dataclass(slots=True)
 class TwoOperators:
-    """A rack is cut in two, and on each side somebody signs another budget."""
+    """Partitions a rack and signs a different budget on each side."""
 
     site: Site
     until: Callable[[Callable[[], bool]], float | None]
-    """Lets time pass until something is so; how long it took."""
+    """Runs until a condition holds and returns the elapsed seconds."""
     to_the_lower_seconds: float | None = None
     settled_seconds: float | None = None
     alarmed_count: int = 0
 
     def play(self) -> None:
-        """Apart, together again, and settled."""
+        """Partition the rack, heal it and resolve the conflict."""
         site, desk = self.site, self.site.desk
         nodes = list(site.nodes.values())
         site.chance.shuffle(nodes)

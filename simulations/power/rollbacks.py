@@ -1,8 +1,6 @@
-"""Disks that are set back, and a member that lies, in a rack whose network only loses messages.
+"""Disk rollbacks and a malicious member on a lossy network.
 
-Its own file because these faults are of another kind than those of the storm: what was on disk is
-there no more, and only others remember it. So those others are up, as the promise asks. It must not
-know what is measured afterwards.
+Only peers can detect a rollback, so the other nodes stay up.
 """
 
 from dataclasses import field
@@ -27,19 +25,18 @@ LIE_SECONDS = 2.0
 
 @dataclass(slots=True)
 class SetBacks:
-    """One node after the other forgets its last entries, while another one lies to everybody."""
+    """Rolls back one disk per round while a member broadcasts false rows."""
 
     site: Site
     lies: bool = True
     set_back: dict[NodeId, None] = field(default_factory=dict)
     noticed_total: int = 0
     forgotten_total: int = 0
-    """Entries."""
 
     def play(self) -> None:
-        """All rounds, and a calm at the end."""
+        """Run all rounds and a recovery period."""
         site = self.site
-        site.checker.checks_nodes = False  # what a disk says is no measure of what it forgot
+        site.checker.checks_nodes = False  # a rolled-back disk misstates the node's balance
         liar = next(iter(site.nodes.values()))
         if self.lies:
             site.world.at(WARM_SECONDS, self._lie, liar)
@@ -79,7 +76,7 @@ class SetBacks:
 
 
 def is_held(node: PowerNode) -> bool:
-    """Whether a node that runs spends nothing, since its book is not believed."""
+    """Return whether a running node withholds its shares because its ledger is suspect."""
     power = node.power
     return power is not None and any(
         one.quarantine or (one.own_shares > 0 and one.allowance_watts == 0)

@@ -1,8 +1,4 @@
-"""Plays many seeds of one scenario, on as many cores as are given.
-
-Its own file because the command line and whoever measures play alike. The wall clock is handed in;
-nothing depends on it.
-"""
+"""Runs seeds of a power scenario in parallel. Wall time is only reported."""
 
 from collections.abc import Callable, Sequence
 
@@ -21,7 +17,7 @@ from simulations.power.site import Site
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Ticket:
-    """One run that is to be played, as it can be sent to another process."""
+    """Picklable parameters of one run."""
 
     scenario: str
     nodes: int
@@ -31,7 +27,7 @@ class Ticket:
 
 
 def play(ticket: Ticket) -> Outcome:
-    """One run. An error in the code is a violation as well, with its place."""
+    """Run one seed. Exceptions count as violations."""
     make = MISTAKES[ticket.mistake].make if ticket.mistake else Site
     run = Run(nodes=ticket.nodes, seed=ticket.seed, loss_ratio=ticket.loss_ratio, make=make)
     try:
@@ -58,7 +54,7 @@ def play_all(
     wall_seconds: Callable[[], float],
     told: Callable[[Outcome], None] | None = None,
 ) -> Summary:
-    """All of them, in order; `told` hears of each as it comes."""
+    """Run all tickets, passing each result to `told` in order."""
     began = wall_seconds()
     outcomes: list[Outcome] = []
     for outcome in run_all(play, tickets, jobs):

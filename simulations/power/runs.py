@@ -1,8 +1,4 @@
-"""One seed of a scenario, and by what its rack is made: the product's code, or a mistake's.
-
-Its own file because scenarios, mistakes and whoever plays them share it. It must not know which
-scenarios there are.
-"""
+"""Run parameters shared by power scenarios and mutants."""
 
 from collections.abc import Sequence
 from typing import Protocol
@@ -13,7 +9,7 @@ from simulations.power.site import Site
 
 
 class MakeSite(Protocol):
-    """What a rack is made by: `Site`, or one that makes a deliberate mistake."""
+    """A rack factory: `Site` or a mutant of it."""
 
     def __call__(
         self,
@@ -27,7 +23,7 @@ class MakeSite(Protocol):
         static_watts: int = ...,
         feed_ratio: float | None = ...,
     ) -> Site:
-        """A rack that has just started."""
+        """Create and start a rack."""
         ...
 
 
@@ -41,7 +37,7 @@ class Run:
     make: MakeSite = Site
 
     def calm_site(self) -> Site:
-        """A rack in which nothing fails but the network."""
+        """Create a rack with network faults only."""
         return self.make(self.nodes, self.seed, loss_ratio=self.loss_ratio)
 
 

@@ -1,8 +1,4 @@
-"""What can be played in a rack, and what is measured of it.
-
-Its own file because it is the list that people choose from. Each scenario is one run of one seed;
-the promise is checked after every event of all of them.
-"""
+"""Power scenarios. Each function's docstring is its summary in `list`."""
 
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -34,27 +30,27 @@ WARM_SECONDS = 40.0
 WATCH_SECONDS = 60.0
 DEADBAND_WATTS = 40
 IDEAL_CENTRAL_SECONDS = 0.03 + SETTLE_SECONDS + 0.03 + 0.01
-"""One lowering, its settling, one raise, two hops: nobody can be faster."""
+"""Lower bound on reallocation: one decrease, settling, one increase and two network hops."""
 METER_SECONDS = 1.0
 METER_AGE_SECONDS = (0.1, 1.0)
 MIXED_WATTS = (8 * (700 - 200), 8 * (1400 - 500), 8 * (700 - 200), 400)
 """Above the floors: eight GPUs of 200 to 700 W, of 500 to 1400 W, and processors alone."""
 STATIC_WATTS = 6500
-"""A machine that obeys no limit, at the most that it can draw."""
+"""Maximum draw of a machine that cannot be capped."""
 GANG_NODES = 4
 FEED_RATIO, PART_RATIO = 0.9, 0.6
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scenario:
-    """One thing that can be played."""
+    """A named power scenario."""
 
     name: str
     summary: str
     tell: Callable[[Run], Played]
 
     def play(self, run: Run) -> Outcome:
-        """Play it."""
+        """Run one seed."""
         site, figures = self.tell(run)
         checkers = site.checkers.values()
         return Outcome(
@@ -70,7 +66,7 @@ class Scenario:
 
 
 def tell_chaos(run: Run, *, is_heavy: bool = False) -> Played:
-    """The storm, and what is left of it after the calm."""
+    """Inject random crashes, reboots, partitions and budget changes, then recover."""
     site = run.make(
         run.nodes,
         run.seed,
@@ -100,18 +96,18 @@ def tell_chaos(run: Run, *, is_heavy: bool = False) -> Played:
 
 
 def tell_overlap(run: Run) -> Played:
-    """The same with three deaths, whose retirements overlap."""
+    """Run chaos with three permanent failures whose retirements overlap."""
     return tell_chaos(run, is_heavy=True)
 
 
 def tell_mixed(run: Run) -> Played:
-    """The storm over machines of four kinds, and one that obeys no limit."""
+    """Run chaos on mixed hardware, including a machine that cannot be capped."""
     make = partial(run.make, maximum_watts=MIXED_WATTS, static_watts=STATIC_WATTS)
     return tell_chaos(replace(run, make=make))
 
 
 def tell_two_operators(run: Run) -> Played:
-    """Two operators sign a budget each, on two sides of a partition; later one settles it."""
+    """Sign conflicting budgets during a partition, then resolve the conflict."""
     site = run.calm_site()
     _want_all(site)
     site.run_for(30.0)
@@ -125,7 +121,7 @@ def tell_two_operators(run: Run) -> Played:
 
 
 def tell_two_feeds(run: Run) -> Played:
-    """Two feeds with a budget each: one loses a part, then all, and the other carries the rack."""
+    """Lower and restore one of two feed budgets; either feed must carry the rack alone."""
     site = run.make(run.nodes, run.seed, loss_ratio=run.loss_ratio, feed_ratio=FEED_RATIO)
     site.run_for(WARM_SECONDS)
     _want_all(site)
@@ -135,7 +131,7 @@ def tell_two_feeds(run: Run) -> Played:
     to_the_part = _until(site, lambda: site.checker.bound_watts <= low)
     site.shift()
     site.run_for(WARM_SECONDS)
-    # Whichever is lost now, the other one carries everything that may be drawn.
+    # Either feed must be able to carry the sum of all caps.
     least = min(site.desk.charter_of(one).version.watts for one in site.checkers)
     carried = site.checker.bound_watts / least
     site.set_budget(site.dynamic_watts, FEED)
@@ -149,7 +145,7 @@ def tell_two_feeds(run: Run) -> Played:
 
 
 def tell_gang(run: Run) -> Played:
-    """Nodes of synchronous jobs, four each: none gets more than its slowest sibling can use."""
+    """Run four-node synchronous jobs and measure power wasted on faster members."""
     site = run.calm_site()
     gangs = form_gangs(site, GANG_NODES)
     site.run_for(WARM_SECONDS)
@@ -161,7 +157,7 @@ def tell_gang(run: Run) -> Played:
 
 
 def tell_shift(run: Run) -> Played:
-    """Half the rack goes idle and the other half wants everything, at one instant."""
+    """Idle half the rack while the other half jumps to full demand."""
     site = run.calm_site()
     site.run_for(WARM_SECONDS)
     transfers = sum(one.credited_total for one in site.nodes.values())
@@ -195,7 +191,7 @@ def tell_shift(run: Run) -> Played:
 
 
 def tell_cut(run: Run, *, dead: int = 0) -> Played:
-    """The budget is lowered by 30 %, below all that is in force."""
+    """Cut the budget of a fully loaded rack by 30%."""
     site = run.calm_site()
     _want_all(site)
     site.run_for(30.0)
@@ -209,12 +205,12 @@ def tell_cut(run: Run, *, dead: int = 0) -> Played:
 
 
 def tell_cut_two_dead(run: Run) -> Played:
-    """The same just after two nodes died with their caps: the others make up for them."""
+    """Cut the budget by 30% after two agents die; the others must compensate."""
     return tell_cut(run, dead=2)
 
 
 def tell_retire(run: Run, *, is_one_absent: bool = False) -> Played:
-    """A hot node dies, is powered off and replaced, and its shares are given out again."""
+    """Replace a failed, loaded node and redistribute its shares."""
     site = run.calm_site()
     for node in site.nodes.values():
         node.machine.demand_watts = int(site.chance.uniform(0.3, 1.0) * MAXIMUM_WATTS)
@@ -243,12 +239,12 @@ def tell_retire(run: Run, *, is_one_absent: bool = False) -> Played:
 
 
 def tell_retire_absent(run: Run) -> Played:
-    """The same while one who has to sign is down for 30 s."""
+    """Replace a failed node while a required signer is down for 30 s."""
     return tell_retire(run, is_one_absent=True)
 
 
 def tell_partition(run: Run) -> Played:
-    """Half is cut from half, then demand shifts; each half moves what it holds; then they meet."""
+    """Split the rack in half, shift demand, then heal the partition."""
     site = run.calm_site()
     site.run_for(30.0)
     nodes = list(site.nodes.values())
@@ -274,7 +270,7 @@ def tell_partition(run: Run) -> Played:
 
 
 def tell_emergency(run: Run) -> Played:
-    """Loads that no cap holds draw 8 % too much; two nodes read the rack's meter each second."""
+    """Add uncapped load of 8% of the budget; two nodes poll the rack meter each second."""
     site = run.calm_site()
     _want_all(site)
     site.run_for(30.0)
@@ -295,7 +291,7 @@ def tell_emergency(run: Run) -> Played:
 
 
 def tell_set_back(run: Run) -> Played:
-    """Disks are set back one after the other, and a member lies to everybody about all it can."""
+    """Roll back disks one at a time while a member broadcasts false data."""
     site = run.calm_site()
     setbacks = SetBacks(site)
     setbacks.play()
@@ -312,7 +308,7 @@ def tell_set_back(run: Run) -> Played:
 
 
 def tell_contrasts(run: Run) -> Played:
-    """Two minutes of shifting demand, by our rule and by three others on the same machines."""
+    """Compare esnode with three other policies on two minutes of shifting demand."""
     trace = draw_trace(run.nodes, run.seed)
     site = run.calm_site()
     meter = Meter(trace, site.world, site.machines)
@@ -363,7 +359,7 @@ def _until(
     within: float = WATCH_SECONDS,
     step: float = STEP_SECONDS,
 ) -> float | None:
-    """Let time pass until something is so; how long it took, None for never."""
+    """Run until `is_so` holds; return the elapsed seconds, or None on timeout."""
     began = site.world.now
     while site.world.now < began + within:
         site.run_for(step)

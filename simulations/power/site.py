@@ -1,8 +1,4 @@
-"""One rack in virtual time: its machines, nodes, network and operator, and what goes wrong.
-
-Its own file because every scenario is told with these words. A run is repeated exactly by its
-seed. It must not know which scenario is played.
-"""
+"""A simulated rack with fault injection, deterministic for a given seed."""
 
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
@@ -20,13 +16,13 @@ from simulations.power.operator import CURRENCY, FLOOR_WATTS, Desk
 from simulations.world import World
 
 BUDGET_RATIO = 0.55
-"""Of what all machines could draw above their floors."""
+"""Budget as a fraction of the maximum draw above floors."""
 LATENCY_SECONDS = (0.0005, 0.005)
 LATE_SECONDS = (0.05, 1.5)
 LATE_RATIO = 0.05
 DOUBLE_RATIO = 0.02
 REPLAYED_RATIO = 0.5
-"""Of the last messages of the ledger to a node: those that come to its next life as well."""
+"""Probability that a recent grant is replayed to a restarted node."""
 REPLAYED_MAX = 6
 REPLAYED_SECONDS = (0.01, 2.0)
 WEIGHTS = (1, 1, 2, 4)
@@ -35,7 +31,7 @@ MakePower = Callable[..., RackPower]
 
 
 class Site:
-    """One rack."""
+    """The machines, agents, network and operator of one rack."""
 
     def __init__(
         self,
@@ -52,17 +48,17 @@ class Site:
         ignores_gate: bool = False,
         world: World | None = None,
     ) -> None:
-        """A rack that begins; machines are of the kinds in `maximum_watts`, one after the other.
+        """Start a rack whose machines cycle through `maximum_watts`.
 
-        With a `feed_ratio` there is a second feed, whose budget is so much of the first one's. In a
-        `world` of others the rack is one part of what happens there.
+        `feed_ratio` adds a second feed with that fraction of the budget. Pass `world` to share
+        virtual time with another simulation.
         """
         self.world = world or World(seed)
         self.chance = self.world.chance("faults")
         self._network_chance = self.world.chance("network")
         self._replay_chance = self.world.chance("replays")
         self._latest: dict[NodeId, deque[tuple[NodeId, Datagram]]] = {}
-        """The last messages of the ledger to each node, whether or not they have come."""
+        """Recent grants sent to each node, delivered or not."""
         self._loss_ratio = loss_ratio
         self._step_crash_ratio = step_crash_ratio
         self._make = make
@@ -72,7 +68,7 @@ class Site:
         self._public_keys: dict[NodeId, bytes] = {}
         self.counts: Counter[str] = Counter()
         self.until_seconds = 0.0
-        """Until when faults happen by themselves."""
+        """When random fault injection ends."""
         self.nodes: dict[NodeId, PowerNode] = {}
         signers = [self._keys.new_signer(self.chance.randbytes) for _ in range(count - empty_slots)]
         ids = [NodeId.of_public_key(signer.public_key) for signer in signers]
@@ -98,7 +94,7 @@ class Site:
             node.start()
 
     def _fill(self, signers: Sequence[Signer], slots: Iterable[str]) -> None:
-        """Put the founders into their slots, each with some work."""
+        """Place the initial members in their slots with random demand."""
         for place, (signer, slot) in enumerate(zip(signers, slots, strict=False)):
             node = self._add(signer, slot, self.machines[place])
             node.weight = self.chance.choice(WEIGHTS)
@@ -155,11 +151,11 @@ class Site:
             checker.budgets_changed()
 
     def run_until(self, when: float) -> None:
-        """Let time pass; the promise is checked after every event."""
+        """Advance to `when`, checking invariants after every event."""
         self.world.run_until(when, self._checked)
 
     def run_for(self, seconds: float) -> None:
-        """Let so much time pass."""
+        """Advance virtual time by `seconds`."""
         self.run_until(self.world.now + seconds)
 
     def _checked(self) -> bool:
@@ -167,14 +163,12 @@ class Site:
         return False
 
     def check(self) -> None:
-        """Whether the promise holds now."""
+        """Check the invariants of every power domain."""
         for checker in self.checkers.values():
             checker.after_event()
 
-    # -- the network ------------------------------------------------------------------------------
-
     def send(self, sender: NodeId, to: NodeId, datagram: Datagram) -> None:
-        """Send a datagram; it may be lost, late or doubled."""
+        """Send a datagram, which may be lost, delayed or duplicated."""
         self.counts["datagrams"] += 1
         if isinstance(datagram, tuple) and isinstance(datagram[1], Grant):
             self._latest.setdefault(to, deque(maxlen=REPLAYED_MAX)).append((sender, datagram))
@@ -199,11 +193,11 @@ class Site:
             node.receive(sender, datagram)
 
     def cut(self, cut: Cut | None) -> None:
-        """Nothing passes where this is true; None heals."""
+        """Drop datagrams for which `cut` is true; None heals the partition."""
         self._cut = cut
 
     def partition(self) -> None:
-        """A random side is cut off for a while; sometimes in one direction only."""
+        """Temporarily partition random nodes, sometimes in one direction only."""
         self.counts["partitions"] += 1
         ids = list(self.nodes)
         side = dict.fromkeys(self.chance.sample(ids, self.chance.randint(1, len(ids) - 1)))
@@ -213,15 +207,13 @@ class Site:
             self.cut(lambda a, b: (a in side) != (b in side))
         self.world.after(self.chance.uniform(5, 40), self.cut, None)
 
-    # -- faults of nodes --------------------------------------------------------------------------
-
     @property
     def living(self) -> list[PowerNode]:
         """Nodes that are neither dead nor retired; their agents may be down."""
         return [one for one in self.nodes.values() if not (one.is_dead or one.is_retired)]
 
     def crash(self, node: PowerNode, down_seconds: float | None = None) -> None:
-        """The agent dies and comes back; the machine goes on."""
+        """Crash the agent and schedule its restart; the machine keeps running."""
         if not node.is_up:
             return
         self.counts["crashes"] += 1
@@ -247,7 +239,7 @@ class Site:
                 self.world.after(wait_seconds, self._deliver, sender, node.node_id, datagram)
 
     def reboot(self, node: PowerNode) -> None:
-        """The machine comes up with its limits lost."""
+        """Reboot the machine, which resets its limits."""
         if node.is_dead or node.is_retired:
             return
         self.counts["reboots"] += 1
@@ -257,7 +249,7 @@ class Site:
         self.world.after(self.chance.uniform(20, 60), self._restart, node)
 
     def kill(self, node: PowerNode) -> None:
-        """The agent dies for ever; the hardware keeps its cap, and work goes on."""
+        """Kill the agent permanently; jobs keep running under the last cap."""
         if node.is_retired or node.is_dead:
             return
         self.counts["deaths"] += 1
@@ -265,15 +257,13 @@ class Site:
             node.stop()
         node.is_dead = True
 
-    # -- operators --------------------------------------------------------------------------------
-
     def _tell(self, nodes: list[PowerNode]) -> None:
         up = [one for one in nodes if one.is_up]
         for node in self.chance.sample(up, min(2, len(up))):
             node.hear_records(self.desk.count)
 
     def set_budget(self, dynamic_watts: float, currency: CurrencyId = CURRENCY) -> None:
-        """Sign another budget, and hand it to two nodes."""
+        """Sign a budget and deliver it to two nodes."""
         self.desk.set_budget(int(dynamic_watts) + self.desk.floors_watts, currency)
         self.publish()
 
@@ -289,12 +279,12 @@ class Site:
         self._tell(list(self.nodes.values()))
 
     def epoch(self) -> Epoch | None:
-        """Of all living nodes; None while they do not agree."""
+        """Return the live nodes' common epoch, or None if they disagree."""
         epochs = {self.checker.accounts[one.node_id].epoch for one in self.living}
         return epochs.pop() if len(epochs) == 1 else None
 
     def replace(self, node: PowerNode) -> None:
-        """Power a machine off, put another in its slot, and sign that the old one is retired."""
+        """Power off a machine, retire its node and install a replacement."""
         node.machine.power_off()
         self.world.after(2.0, self._sign_retirement, node)
 
@@ -319,7 +309,7 @@ class Site:
         self._tell([one for one in self.living if one is not newcomer])
 
     def join(self) -> None:
-        """A machine is put into the empty slot, with the work that waits for it."""
+        """Add a node with high demand to an empty slot."""
         epoch = self.epoch()
         taken = {one.slot for one in self.nodes.values() if not one.is_retired}
         free = [name for name in self.desk.slots if name not in taken]
@@ -337,10 +327,8 @@ class Site:
         node.start()
         self._tell(self.living)
 
-    # -- work -------------------------------------------------------------------------------------
-
     def shift(self, ratio: float = 0.5) -> None:
-        """A random part of the rack goes idle, and the others want all that they can get."""
+        """Idle a random fraction of the rack and raise the rest to full demand."""
         nodes = list(self.living)
         self.chance.shuffle(nodes)
         idle = int(len(nodes) * ratio)

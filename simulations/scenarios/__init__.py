@@ -1,7 +1,4 @@
-"""The stories that can be played, by name.
-
-Each is a function of a stage; its docstring is what `list` shows.
-"""
+"""Membership scenarios. Each function's docstring is its summary in `list`."""
 
 from collections.abc import Callable
 
@@ -15,17 +12,17 @@ NODES_MAX = 10_000
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Scenario:
-    """A story, and for how many nodes it can be told."""
+    """A named scenario and its supported fleet sizes."""
 
     name: str
     tell: Callable[[Stage], None]
     nodes_min: int = NODES_MIN
     nodes_max: int = 2_000
-    """Each node keeps an object for each other unless the fleet begins as an old one."""
+    """Memory is quadratic unless the fleet starts from a shared baseline."""
 
     @property
     def summary(self) -> str:
-        """What happens, in a sentence."""
+        """The scenario's one-line description."""
         return " ".join((self.tell.__doc__ or "").split())
 
 

@@ -1,4 +1,4 @@
-"""Stories of whoever lies, repeats or pretends to be somebody: that nobody else pays for it."""
+"""Forgery, replay and cloning scenarios. Honest nodes must be unaffected."""
 
 from collections.abc import Callable
 
@@ -15,12 +15,12 @@ _EVERY_SECONDS = 0.1
 _ATTACK_SECONDS = 20.0
 _RECORDED_MAX = 20_000
 _EPOCHS_MAX = 20
-"""Two machines with one key outdo each other, but ever more slowly."""
+"""Clones refute each other with ever higher epochs, but must back off."""
 _HIGH = Version(epoch=2**63, sequence=2**63)
 
 
 def forger(stage: Stage) -> None:
-    """A member tells lies in the names of others, raises their versions, accuses everybody."""
+    """A member forges records, inflates versions and reports healthy nodes as failed."""
     fleet = stage.settle()
     liar = stage.pick(1)[0]
     others = stage.others(liar)
@@ -40,10 +40,10 @@ def forger(stage: Stage) -> None:
 
     _repeat(stage, lie)
     fleet.run_for(8.0)
-    took = stage.demand("all see all", AllSee(fleet, others), within_seconds=5.0)
+    took = stage.demand("views converge", AllSee(fleet, others), within_seconds=5.0)
 
     failed = stage.count_changes(Status.FAILED, began)
-    stage.require(failed == 0, f"lies made somebody fail {failed} times")
+    stage.require(failed == 0, f"forgeries caused {failed} false failures")
     stage.measure(
         failed_total=failed,
         suspicions_total=stage.count_changes(Status.SUSPECT, began),
@@ -54,7 +54,7 @@ def forger(stage: Stage) -> None:
 
 
 def replayer(stage: Stage) -> None:
-    """Somebody records all datagrams and sends them again, also to nodes that have restarted."""
+    """An attacker replays recorded datagrams, including to a restarted node."""
     fleet = stage.settle()
     began = fleet.now
     recorded: list[tuple[Address, Address, bytes]] = []
@@ -72,7 +72,7 @@ def replayer(stage: Stage) -> None:
     sender, receiver = stage.pick(2)
     words = [f"cap {number}".encode() for number in range(5)]
     opening = b"hello"
-    # The first may be dropped: the receiver has not heard an answer of the sender yet.
+    # The first message may be dropped until the receiver has had a reply from the sender.
     for word in (opening, *words):
         message = Application(channel=1, priority=0, payload=word)
         fleet.ask(
@@ -87,13 +87,13 @@ def replayer(stage: Stage) -> None:
     faults.restart(fleet, receiver)
     _repeat(stage, again)
     stage.checkers.vouch(receiver)
-    took = stage.demand("all see all", AllSee(fleet, fleet.nodes), within_seconds=5.0)
+    took = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=5.0)
 
     heard = [one.message.payload for one in receiver.told.delivered]
     heard = heard[1:] if heard[:1] == [opening] else heard
     stage.require(heard == words, f"of {len(words)} messages {len(heard)} were delivered")
     failed = stage.count_changes(Status.FAILED, began)
-    stage.require(failed == 0, f"recordings made somebody fail {failed} times")
+    stage.require(failed == 0, f"replays caused {failed} false failures")
     stage.measure(
         recorded_total=len(recorded),
         refused_as_replayed_total=sum(one.told.rejected[Reason.REPLAYED] for one in fleet.nodes),
@@ -104,7 +104,7 @@ def replayer(stage: Stage) -> None:
 
 
 def cloned_node(stage: Stage) -> None:
-    """A disk is copied: two machines with one key, one epoch and two addresses run side by side."""
+    """Two machines run from a cloned disk with the same key and epoch."""
     fleet = stage.settle()
     original = stage.pick(1)[0]
     others = stage.others(original)
@@ -114,23 +114,23 @@ def cloned_node(stage: Stage) -> None:
     twin = faults.clone(fleet, original, Address("10.99.0.1:7947"))
     fleet.start(twin, [others[0]])
     told = stage.demand(
-        "somebody reports it",
+        "the clone is reported",
         lambda: any(one.told.equivocated for one in fleet.nodes),
         within_seconds=10.0,
     )
     fleet.run_for(20.0)
 
     well = sum(status_of(fleet, one, original) is Status.ALIVE for one in others)
-    stage.require(well == 0, f"shown as well by {well} of {len(others)}")
+    stage.require(well == 0, f"clone listed as alive by {well} of {len(others)} nodes")
     epoch = max(original.epoch, twin.epoch)
-    stage.require(epoch <= _EPOCHS_MAX, f"the two have outdone each other up to epoch {epoch}")
+    stage.require(epoch <= _EPOCHS_MAX, f"the clones raised their epoch to {epoch}")
     failed = sum(
         change.after is Status.FAILED and change.node_id != original.node_id
         for one in others
         for when, change in one.told.changes
         if when >= began
     )
-    stage.require(failed == 0, f"others were given up {failed} times")
+    stage.require(failed == 0, f"other nodes were marked failed {failed} times")
     stage.measure(
         reported_seconds=told,
         reported_by_ratio=sum(bool(one.told.equivocated) for one in others) / len(others),

@@ -1,4 +1,4 @@
-"""Stories of processes that come and go: joins, crashes, power, restarts, and nothing at all."""
+"""Join, crash, power loss, restart and idle scenarios."""
 
 from cluster.gossip.effects import Status
 from simulations import faults
@@ -7,16 +7,16 @@ from simulations.node import Node
 from simulations.observations import AllSee
 
 SILENT_FIRST_SECONDS_MIN = 5.5
-"""A host that is silent is not given up before: a short pause looks the same."""
+"""A silent host must not be marked failed sooner, since it may only be paused."""
 
 
 def mass_join(stage: Stage) -> None:
-    """All start within 0.1 s and know one seed."""
+    """All nodes start within 0.1 s and join through one seed."""
     fleet = stage.build()
 
     fleet.start_all()
     limit = 3.0 if stage.count <= 100 else 30.0
-    took = stage.demand("all see all", AllSee(fleet, fleet.nodes), within_seconds=limit)
+    took = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=limit)
 
     stage.measure(all_see_all_seconds=took)
     stage.measure(sent_bytes_per_node=sum(one.sent_bytes for one in fleet.nodes) / stage.count)
@@ -24,7 +24,7 @@ def mass_join(stage: Stage) -> None:
 
 
 def crash(stage: Stage) -> None:
-    """One process dies and its machine is silent; another dies and its machine refuses."""
+    """One host goes silent; then a process crashes on a host that stays up."""
     stage.settle()
     silent, refused = stage.pick(2) if stage.count > 2 else stage.pick(1) * 2
 
@@ -34,7 +34,7 @@ def crash(stage: Stage) -> None:
 
 
 def rack_power_loss(stage: Stage) -> None:
-    """A fifth of the fleet, rack by rack, loses power and gets it back; later it is only killed."""
+    """20% of nodes lose power and recover; then their processes are killed."""
     fleet = stage.settle()
     dark = fleet.nodes[-max(1, stage.count // 5) :]
 
@@ -42,14 +42,14 @@ def rack_power_loss(stage: Stage) -> None:
         _fall(stage, dark, word, is_host_up=is_host_up, within_seconds=limit)
         for node in dark:
             fleet.start(node)
-        took = stage.demand("all see all again", AllSee(fleet, fleet.nodes), within_seconds=10.0)
+        took = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=10.0)
         stage.checkers.vouch(*dark)
         fleet.run_for(8.0)
         stage.measure(**{f"{word}_back_seconds": took})
 
 
 def rolling_restart(stage: Stage) -> None:
-    """One after the other is stopped and started again half a second later, as in an upgrade."""
+    """Nodes restart in turn with 0.5 s of downtime, as in an upgrade."""
     fleet = stage.settle()
     began = fleet.now
     at_once = max(1, stage.count // 50)
@@ -64,10 +64,10 @@ def rolling_restart(stage: Stage) -> None:
             fleet.start(node, [other for other in fleet.nodes[:3] if other not in batch])
         fleet.run_for(1.0)
         stage.checkers.vouch(*batch)
-    took = stage.demand("all see all", AllSee(fleet, fleet.nodes), within_seconds=10.0)
+    took = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=10.0)
 
     failed = stage.count_changes(Status.FAILED, began)
-    stage.require(failed == 0, f"a restart of half a second was taken for a failure {failed} times")
+    stage.require(failed == 0, f"0.5 s restarts caused {failed} false failures")
     stage.measure(
         failed_total=failed,
         all_see_all_seconds=took,
@@ -77,14 +77,14 @@ def rolling_restart(stage: Stage) -> None:
 
 
 def idle(stage: Stage) -> None:
-    """Sixty seconds in which nothing happens, without states: what membership alone costs."""
+    """Measure membership traffic for 60 s without faults or state gossip."""
     fleet = stage.settle(has_states=False)
     began = fleet.now
 
     stage.traffic(60.0)
 
     suspicions = stage.count_changes(Status.SUSPECT, began)
-    stage.require(suspicions == 0, f"{suspicions} suspicions, and nothing had happened")
+    stage.require(suspicions == 0, f"{suspicions} suspicions in an idle cluster")
     stage.measure(suspicions_total=suspicions)
 
 
@@ -99,7 +99,7 @@ def _fall(
     for node in victims:
         faults.crash(node, is_host_up=is_host_up)
     stage.demand(
-        f"all know that {len(victims)} {word} have failed",
+        f"all nodes detect {len(victims)} failures ({word})",
         _AllGaveUp(stage, observers, victims),
         within_seconds=within_seconds,
     )
@@ -110,7 +110,7 @@ def _fall(
     if not is_host_up and first is not None:
         stage.require(
             first >= SILENT_FIRST_SECONDS_MIN,
-            f"a silent host was given up after {first:.2f} s, before {SILENT_FIRST_SECONDS_MIN} s",
+            f"silent host marked failed after {first:.2f} s; minimum {SILENT_FIRST_SECONDS_MIN} s",
         )
     stage.measure(
         **{
@@ -122,7 +122,7 @@ def _fall(
 
 
 class _AllGaveUp:
-    """Whether all observers have given up all victims."""
+    """Predicate: all observers have marked all victims as failed."""
 
     def __init__(self, stage: Stage, observers: list[Node], victims: list[Node]) -> None:
         self._fleet = stage.fleet

@@ -1,4 +1,4 @@
-"""Stories of machines that stop, stutter and lag; the network is sound."""
+"""Scenarios with paused, flapping or slow hosts on a healthy network."""
 
 from cluster.gossip.effects import Status
 from simulations import faults
@@ -8,16 +8,16 @@ from simulations.observations import AllSee, status_of
 from simulations.streams import joining_work
 
 _WORK_SECONDS = (0.02, 0.14)
-"""Of a slow machine for each datagram; a sound one takes less than a thousandth."""
+"""Processing time per datagram on a slow host; a healthy host takes under 1 ms."""
 
 _CROWDED_SECONDS = 0.0025
-"""The same where all share one machine. Measured: 0.0005 on a machine that has time."""
+"""Processing time per datagram on a shared host; 0.5 ms was measured on an idle one."""
 _CORES_COUNT = 2
 _OVERLOAD_RATIO = 5.0
 
 
 def pauses(stage: Stage) -> None:
-    """A tenth stops for 5 s, and later for 10 and for 20 s, as by SIGSTOP."""
+    """10% of nodes pause for 5, 10 and 20 s, as with SIGSTOP."""
     fleet = stage.settle()
 
     for seconds in (5, 10, 20):
@@ -30,11 +30,11 @@ def pauses(stage: Stage) -> None:
         for node in paused:
             faults.resume(fleet, node)
         within = 0.5 if seconds <= 5 else 2.0
-        took = stage.demand("all see all again", AllSee(fleet, fleet.nodes), within_seconds=within)
+        took = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=within)
         fleet.run_for(7.0)
         stage.checkers.vouch(*paused)
         failed = stage.count_changes(Status.FAILED, began)
-        stage.require(seconds > 5 or failed == 0, f"a pause of 5 s was taken for the end {failed}x")
+        stage.require(seconds > 5 or failed == 0, f"a 5 s pause caused {failed} false failures")
         accused = _accused(stage, began, paused)
         stage.require(accused == 0, f"{accused} healthy nodes were suspected")
         stage.measure(
@@ -47,7 +47,7 @@ def pauses(stage: Stage) -> None:
 
 
 def flapping(stage: Stage) -> None:
-    """A tenth runs half a second and stops four, again and again; it shall never look well."""
+    """10% of nodes repeatedly run for 0.5 s and pause for 4 s."""
     fleet = stage.settle()
     bad = stage.share(0.1)
     observer = stage.others(*bad)[0]
@@ -66,9 +66,9 @@ def flapping(stage: Stage) -> None:
             shown.extend(status_of(fleet, observer, node) for node in bad)
     failed = stage.count_changes(Status.FAILED, began)
     well = sum(one is Status.ALIVE for one in shown)
-    stage.require(well == 0, f"shown as well {well} of {len(shown)} times while it flapped")
+    stage.require(well == 0, f"flapping nodes listed as alive in {well} of {len(shown)} samples")
     recovered = stage.demand(
-        "all look well again", _LooksWell(stage, observer, bad), within_seconds=240.0
+        "flapping nodes recover", _LooksWell(stage, observer, bad), within_seconds=240.0
     )
 
     stage.measure(
@@ -80,7 +80,7 @@ def flapping(stage: Stage) -> None:
 
 
 def slow_cpus(stage: Stage) -> None:
-    """A fifth takes up to 140 ms for each datagram, more than it has; the others are quick."""
+    """20% of nodes take up to 140 ms per datagram and overflow their queues."""
     fleet = stage.settle()
     lagging = stage.share(0.2)
     began = fleet.now
@@ -93,7 +93,7 @@ def slow_cpus(stage: Stage) -> None:
     accused = _accused(stage, began, lagging)
     for node in lagging:
         faults.speed_up(fleet, node)
-    took = stage.demand("all see all", AllSee(fleet, fleet.nodes), within_seconds=5.0)
+    took = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=5.0)
     fleet.run_for(8.0)
     stage.checkers.vouch(*lagging)
 
@@ -106,24 +106,24 @@ def slow_cpus(stage: Stage) -> None:
 
 
 def crowded(stage: Stage) -> None:
-    """All run on one machine that is five times too slow: they join, and then have work to do."""
+    """All nodes join and run on one host that is five times too slow."""
     fleet = stage.build()
     faults.crowd(fleet, fleet.nodes, _CORES_COUNT, _CROWDED_SECONDS)
-    # Everybody is met once and reads what proves everybody. That must not make much more work.
+    # Minimum join cost: one handshake per node, plus reading all membership records.
     join_seconds = stage.count * joining_work(stage.count) * _CROWDED_SECONDS / _CORES_COUNT
 
     fleet.start_all()
     limit = 1.0 + 1.5 * join_seconds
-    took = stage.demand("all see all", AllSee(fleet, fleet.nodes), within_seconds=limit)
+    took = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=limit)
     fleet.run_for(30.0)
     suspected, failed = (stage.count_changes(one, 0.0) for one in (Status.SUSPECT, Status.FAILED))
-    stage.require(failed == 0, f"{failed} were given up, and none was gone")
+    stage.require(failed == 0, f"{failed} false failures")
 
     stage.measure(all_see_all_seconds=took, least_seconds=join_seconds, suspected_total=suspected)
 
 
 def overloaded(stage: Stage) -> None:
-    """They share a machine that has far too much to do for 10 s: once that is over, all is calm."""
+    """All nodes share a host that is overloaded for 10 s, and must then recover."""
     fleet = stage.settle(has_states=False)
     faults.crowd(fleet, fleet.nodes, _CORES_COUNT, _CROWDED_SECONDS)
     fleet.run_for(10.0)
@@ -135,13 +135,13 @@ def overloaded(stage: Stage) -> None:
     began = fleet.now
     fleet.run_for(20.0)
     suspected, failed = (stage.count_changes(one, began) for one in (Status.SUSPECT, Status.FAILED))
-    stage.require(suspected == 0, f"{suspected} doubts long after the overload")
+    stage.require(suspected == 0, f"{suspected} suspicions long after the overload")
 
     stage.measure(suspected_total=stage.count_changes(Status.SUSPECT, 0.0), failed_total=failed)
 
 
 def _accused(stage: Stage, began: float, guilty: list[Node]) -> int:
-    """How many of the others were suspected by one of the others since then."""
+    """Count suspicions among healthy nodes since `began`."""
     fleet = stage.fleet
     sound = {node.node_id: None for node in stage.others(*guilty)}
     return sum(
@@ -153,7 +153,7 @@ def _accused(stage: Stage, began: float, guilty: list[Node]) -> int:
 
 
 class _LooksWell:
-    """Whether one shows all of these as alive; looked at once a second."""
+    """Predicate: the observer lists all the nodes as alive. Evaluated once per second."""
 
     def __init__(self, stage: Stage, observer: Node, nodes: list[Node]) -> None:
         self._fleet, self._observer, self._nodes = stage.fleet, observer, nodes

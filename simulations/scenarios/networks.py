@@ -1,4 +1,4 @@
-"""Stories of networks that lose, cut and only half work; no machine is at fault."""
+"""Packet loss and partition scenarios with healthy hosts."""
 
 from cluster.gossip.effects import Status
 from simulations import faults
@@ -14,7 +14,7 @@ _APART = 1
 
 
 def loss(stage: Stage) -> None:
-    """A tenth, then a quarter of all datagrams are lost, some doubled or late; a minute each."""
+    """10%, then 25% packet loss for a minute each, with duplication and reordering."""
     fleet = stage.settle()
 
     for percent in (10, 25):
@@ -30,13 +30,15 @@ def loss(stage: Stage) -> None:
             }
         )
     fleet.network.change(loss_ratio=0.0, duplicate_ratio=0.0, overtaken_ratio=0.0)
-    took = stage.demand("all see all", AllSee(fleet, fleet.nodes), within_seconds=_HEALED_SECONDS)
+    took = stage.demand(
+        "views converge", AllSee(fleet, fleet.nodes), within_seconds=_HEALED_SECONDS
+    )
 
     stage.measure(all_see_all_seconds=took)
 
 
 def states(stage: Stage) -> None:
-    """Each says how it is once a second, a twentieth is lost: how old is what its mates know."""
+    """Measure the age of rack peers' 1 Hz state updates under 5% packet loss."""
     fleet = stage.settle()
     fleet.network.change(loss_ratio=0.05)
     ages: list[float] = []
@@ -51,12 +53,12 @@ def states(stage: Stage) -> None:
             ]
             ages.extend(one.state_age_seconds for one in mates if one.state_age_seconds is not None)
             missing = sum(one.state_age_seconds is None for one in mates)
-            stage.require(missing == 0, f"{node.name} knows no state of {missing} mates")
+            stage.require(missing == 0, f"{node.name} has no state for {missing} rack peers")
 
     ages.sort()
     if ages:
         worst = ages[int(0.99 * (len(ages) - 1))]
-        stage.require(worst <= 2.0, f"one state in a hundred is older than {worst:.2f} s")
+        stage.require(worst <= 2.0, f"p99 state age is {worst:.2f} s, above 2 s")
         stage.measure(age_p50_seconds=ages[len(ages) // 2], age_p99_seconds=worst)
     now = [node.received_bytes for node in fleet.nodes]
     taken = sum(now) - sum(received)
@@ -64,7 +66,7 @@ def states(stage: Stage) -> None:
 
 
 def partition_heal(stage: Stage) -> None:
-    """Half is cut from half for 15 s, so that each gives the other up; then the cut heals."""
+    """The cluster splits in half for 15 s, then heals."""
     fleet = stage.settle()
     began = fleet.now
     here, there = fleet.nodes[: stage.count // 2], fleet.nodes[stage.count // 2 :]
@@ -79,13 +81,15 @@ def partition_heal(stage: Stage) -> None:
     )
     stage.checkers.excuse(*fleet.nodes)
     fleet.network.heal()
-    took = stage.demand("all see all", AllSee(fleet, fleet.nodes), within_seconds=_HEALED_SECONDS)
+    took = stage.demand(
+        "views converge", AllSee(fleet, fleet.nodes), within_seconds=_HEALED_SECONDS
+    )
     fleet.run_for(1.0)
     stage.checkers.vouch(*fleet.nodes)
     healed = fleet.now
     fleet.run_for(8.0)
 
-    stage.require(stage.count_changes(Status.FAILED, healed) == 0, "given up after the cut healed")
+    stage.require(stage.count_changes(Status.FAILED, healed) == 0, "false failure after healing")
     first, last, _ = stage.first_and_last(Status.FAILED, fleet.nodes, began)
     stage.measure(
         first_failed_seconds=first,
@@ -96,7 +100,7 @@ def partition_heal(stage: Stage) -> None:
 
 
 def one_way_loss(stage: Stage) -> None:
-    """A few hear nobody though all hear them, then the other way round; nobody else may suffer."""
+    """5% of nodes lose all inbound traffic, then all outbound traffic."""
     fleet = stage.settle()
     odd = stage.share(0.05)
 
@@ -111,7 +115,7 @@ def one_way_loss(stage: Stage) -> None:
         failed, _, _ = stage.first_and_last(Status.FAILED, odd, began)
         fleet.network.heal()
         took = stage.demand(
-            f"all see all, none is {word} any more",
+            f"membership converges after one-way loss ({word})",
             AllSee(fleet, fleet.nodes),
             within_seconds=_HEALED_SECONDS,
         )
@@ -127,7 +131,7 @@ def one_way_loss(stage: Stage) -> None:
 
 
 def grey_failure(stage: Stage) -> None:
-    """The network cards of a few lose 40 % and delay the rest; they shall look it, others not."""
+    """The links of 10% of nodes drop 40% of packets and delay the rest."""
     fleet = stage.settle()
     grey = stage.share(0.1)
     began = fleet.now
@@ -145,7 +149,9 @@ def grey_failure(stage: Stage) -> None:
     failed = stage.count_changes(Status.FAILED, began)
     stage.traffic(5.0)
     fleet.network.heal()
-    took = stage.demand("all see all", AllSee(fleet, fleet.nodes), within_seconds=_HEALED_SECONDS)
+    took = stage.demand(
+        "views converge", AllSee(fleet, fleet.nodes), within_seconds=_HEALED_SECONDS
+    )
     fleet.run_for(8.0)
     stage.checkers.vouch(*grey)
 

@@ -1,4 +1,4 @@
-"""Stories of what operators decide: who may come, and who has to go."""
+"""Admission and revocation scenarios."""
 
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -14,7 +14,7 @@ from simulations.node import Node
 from simulations.observations import HERE, AllSee, status_of
 
 _AGREE_SECONDS = 40.0
-"""Two nodes compare their papers every 20 s at the latest, if nothing else tells them to."""
+"""Nodes synchronize membership records at least every 20 s."""
 _CUT_SECONDS = 2.0
 _KNOCKING_SECONDS = 8.0
 _INSISTED_COUNT = 50
@@ -22,7 +22,7 @@ _INSIST_SECONDS = 0.1
 
 
 def revocation(stage: Stage) -> None:
-    """A member is revoked and its key used further, while a tenth is lost and one node is away."""
+    """A revoked key stays in use, with 10% packet loss and one node partitioned."""
     fleet = stage.settle()
     bad, lone = stage.pick(2)
     others = stage.others(bad, lone)
@@ -32,15 +32,17 @@ def revocation(stage: Stage) -> None:
 
     fleet.order(others[0], NodeRevoked(node_id=bad.node_id))
     told = stage.demand(
-        "everybody ignores it", _Shows(others, bad, Status.REMOVED), within_seconds=1.0
+        "peers apply the revocation", _Shows(others, bad, Status.REMOVED), within_seconds=1.0
     )
-    stage.demand("it knows itself, and ends", lambda: bad.withdrawn is not None, within_seconds=4.0)
+    stage.demand("the revoked node exits", lambda: bad.withdrawn is not None, within_seconds=4.0)
     _insist(stage, bad, others)
     heard_away = lone.knows_of(bad.node_id) is Status.REMOVED
-    stage.require(not heard_away, "the node that was cut off cannot have heard of it")
+    stage.require(not heard_away, "the revocation crossed a partition")
     fleet.network.heal()
     back = stage.demand(
-        "the one that was away knows it", _Shows([lone], bad, Status.REMOVED), within_seconds=10.0
+        "the reconnected node applies the revocation",
+        _Shows([lone], bad, Status.REMOVED),
+        within_seconds=10.0,
     )
     fleet.network.change(loss_ratio=0.0)
     fleet.run_for(5.0)
@@ -53,18 +55,18 @@ def revocation(stage: Stage) -> None:
 
 
 def _insist(stage: Stage, bad: Node, others: Sequence[Node]) -> None:
-    """Whoever has its key goes on in its name."""
+    """Keep sending member records signed with the revoked key."""
     for number in range(_INSISTED_COUNT):
         record = member_record(bad, Version(epoch=bad.epoch + 1, sequence=number))
         data = datagram([record], bad.node_id, signer=bad.signer, version=record.version)
         stage.fleet.inject(stage.chance.choice(others), data, source=bad.address)
         stage.fleet.run_for(_INSIST_SECONDS)
     shown = sum(status_of(stage.fleet, one, bad) in HERE for one in others)
-    stage.require(shown == 0, f"{shown} nodes show one that was revoked and goes on")
+    stage.require(shown == 0, f"{shown} nodes list the revoked node as active")
 
 
 def invites(stage: Stage) -> None:
-    """One place for two that knock on both sides of a cut; an invite that ended; an approval."""
+    """Nodes join with an overused invite, an expired invite and one that needs approval."""
     fleet = stage.build()
     office = fleet.office
     assert office is not None
@@ -86,7 +88,7 @@ def invites(stage: Stage) -> None:
     shown = sum(status_of(fleet, mate, loser) in HERE for mate in members)
     stage.require(shown == 0, f"the flagged node is shown by {shown} members")
     for node in (late, asking):
-        stage.require(bool(node.told.refusals), f"nobody told {node.name} why it is not in")
+        stage.require(bool(node.told.refusals), f"{node.name} received no rejection reason")
 
     took: dict[str, float | None] = {}
     for word, node, outside in (("waiting", asking, (late, loser)), ("flagged", loser, (late,))):
@@ -96,16 +98,16 @@ def invites(stage: Stage) -> None:
             NodeApproved(node_id=node.node_id, invite_serial=node.identity.rights.serial),
         )
         took[word] = stage.demand(
-            f"all see the {word} one, for which an operator spoke",
+            f"all members see the {word} node after approval",
             AllSee(fleet, [node], [one for one in fleet.nodes if one not in (node, *outside)]),
             within_seconds=_AGREE_SECONDS,
         )
     stage.checkers.vouch(loser)
     insiders = stage.others(late)
-    stage.demand("all see all", AllSee(fleet, insiders), within_seconds=_AGREE_SECONDS)
+    stage.demand("views converge", AllSee(fleet, insiders), within_seconds=_AGREE_SECONDS)
     agreed = _Agree(insiders, insiders)
-    stage.demand("all take the same for members", agreed, within_seconds=_AGREE_SECONDS)
-    stage.demand("no alarm is left", lambda: not any(_alarms(insiders)), within_seconds=5.0)
+    stage.demand("all rosters agree", agreed, within_seconds=_AGREE_SECONDS)
+    stage.demand("all alarms clear", lambda: not any(_alarms(insiders)), within_seconds=5.0)
 
     stage.measure(
         one_of_two_seconds=rivals.took_seconds,
@@ -118,14 +120,14 @@ def invites(stage: Stage) -> None:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Rivals:
-    """What became of two nodes and one place."""
+    """The result of two nodes racing for a single-use invite."""
 
     loser: Node
     took_seconds: float | None
 
 
 def _compete(stage: Stage, members: Sequence[Node], one: Node, other: Node) -> _Rivals:
-    """Two come at once by an invite for one, each to a half that cannot hear of the other."""
+    """Join two nodes with one single-use invite, on opposite sides of a partition."""
     fleet, half = stage.fleet, len(members) // 2
     assert fleet.office is not None
     invite = fleet.office.invite(one.introduction.rack, uses=1)
@@ -136,7 +138,7 @@ def _compete(stage: Stage, members: Sequence[Node], one: Node, other: Node) -> _
     fleet.run_for(_CUT_SECONDS)
     for node, mates in ((one, members[:half]), (other, members[half:])):
         let_in = any(mate.peer.roster.identity_of(node.node_id) for mate in mates)
-        stage.require(let_in, f"{node.name} was not let in by those whom it could reach")
+        stage.require(let_in, f"{node.name} was not admitted on its side of the partition")
 
     fleet.network.heal()
     insiders = (*members, one, other)
@@ -145,13 +147,13 @@ def _compete(stage: Stage, members: Sequence[Node], one: Node, other: Node) -> _
         for loser in (other, one)
     }
     took = stage.demand(
-        "all take one of the two for a member",
+        "all rosters admit the same one of the two nodes",
         lambda: any(agree() for agree in outcomes.values()),
         within_seconds=_AGREE_SECONDS,
     )
     loser = next((loser for loser, agree in outcomes.items() if agree()), other)
     stage.demand(
-        f"all report {loser.name}, for which there was no place",
+        f"all nodes report {loser.name} for exceeding the invite's use limit",
         lambda: all(loser.name in line for line in _alarms(insiders)),
         within_seconds=_AGREE_SECONDS,
     )
@@ -159,7 +161,7 @@ def _compete(stage: Stage, members: Sequence[Node], one: Node, other: Node) -> _
 
 
 class _Shows:
-    """Whether all of these have somebody for this."""
+    """Predicate: all observers report this status for the subject."""
 
     def __init__(self, observers: list[Node], subject: Node, status: Status) -> None:
         self._observers, self._subject, self._status = observers, subject.node_id, status
@@ -169,7 +171,7 @@ class _Shows:
 
 
 class _Agree:
-    """Whether all of these take the same nodes, and nobody else, for members."""
+    """Predicate: every observer's roster contains exactly these members."""
 
     def __init__(self, observers: Iterable[Node], members: Iterable[Node]) -> None:
         self._observers = tuple(observers)
@@ -182,6 +184,6 @@ class _Agree:
 
 
 def _alarms(nodes: Iterable[Node]) -> Iterator[str]:
-    """What each of these has to report to operators, in one line; empty where it is nothing."""
+    """Yield each node's active alarms as one line, empty if there are none."""
     for node in nodes:
         yield "; ".join(node.peer.roster.standing_alarms())

@@ -55,7 +55,7 @@ def test_a_healthy_member_that_is_given_up_is_noticed_and_one_that_is_not_well_i
         )
         fleet.do(observer, [change])
 
-    assert said(checkers) == "n001: gave up n002, which is well and can be reached: a whim"
+    assert said(checkers) == "n001: marked healthy, reachable node n002 as failed: a whim"
 
 
 def test_one_that_is_cut_off_may_be_given_up_by_those_who_cannot_reach_it() -> None:
@@ -90,8 +90,8 @@ def state_by_another(victim: Node, liar: Node) -> bytes:
 @pytest.mark.parametrize(
     ("make_lie", "complaint"),
     [
-        pytest.param(raised_by_another, "whose key said at most", id="a-raised-version"),
-        pytest.param(moved_by_another, "which its key never said", id="a-false-address"),
+        pytest.param(raised_by_another, "whose key signed at most", id="a-raised-version"),
+        pytest.param(moved_by_another, "which its key never signed", id="a-false-address"),
         pytest.param(state_by_another, "that its key never signed", id="a-false-state"),
     ],
 )
@@ -118,7 +118,7 @@ def test_a_removed_member_that_is_still_shown_is_noticed() -> None:
     fleet.run_for(0.2)
 
     assert early == []
-    assert said(checkers) == "n001: shows n002 as alive, which was removed"
+    assert said(checkers) == "n001: lists removed node n002 as alive"
 
 
 def peers(count: int = 5) -> tuple[Fleet, Checkers]:
@@ -142,7 +142,7 @@ def test_more_members_than_an_invite_was_for_are_noticed() -> None:
         fleet.start(node, fleet.nodes[:1])
     fleet.run_for(3.0)
 
-    assert "n000: has let 2 in by an invite for 1" in said(checkers)
+    assert "n000: admitted 2 nodes on an invite for 1" in said(checkers)
 
 
 def test_a_member_for_whom_no_operator_has_spoken_is_noticed() -> None:
@@ -155,7 +155,7 @@ def test_a_member_for_whom_no_operator_has_spoken_is_noticed() -> None:
     fleet.start(fleet.nodes[-1], fleet.nodes[:1])
     fleet.run_for(2.0)
 
-    assert "n000: has let n004 in, for whom no operator has spoken" in said(checkers)
+    assert "n000: admitted n004 without operator approval" in said(checkers)
 
 
 def test_one_that_may_not_be_let_in_and_is_shown_is_noticed() -> None:
@@ -166,7 +166,7 @@ def test_one_that_may_not_be_let_in_and_is_shown_is_noticed() -> None:
     fleet.start(stranger, fleet.nodes[:1])
     fleet.run_for(2.0)
 
-    assert "n000: shows n004, which may not be in: joined" in said(checkers)
+    assert "n000: lists barred node n004: joined" in said(checkers)
     checkers.unbar(stranger)
     before = checkers.violations_total
     checkers.check_all()

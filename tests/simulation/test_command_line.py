@@ -111,14 +111,14 @@ def test_an_error_of_the_code_is_a_violation_that_names_its_place(
 @pytest.mark.parametrize(
     ("arguments", "complaint"),
     [
-        pytest.param("run moonrise", "no scenario is called 'moonrise'; there are:", id="unknown"),
-        pytest.param("run crash --nodes 1", "--nodes '1': a whole number from 2 on", id="one"),
-        pytest.param("run crash --nodes 3", "crash is told for 4 to 10000 nodes", id="too-few"),
+        pytest.param("run moonrise", "unknown scenario 'moonrise'; choose from:", id="unknown"),
+        pytest.param("run crash --nodes 1", "--nodes '1': expected an integer >= 2", id="one"),
+        pytest.param("run crash --nodes 3", "crash supports 4 to 10000 nodes", id="too-few"),
         pytest.param("run crash --nodes 10001", "at most 10000", id="too-many"),
-        pytest.param("run loss --nodes 9999", "loss is told for 2 to 2000 nodes", id="too-heavy"),
-        pytest.param("run crash --nodes ten", "--nodes 'ten': a whole number", id="no-number"),
-        pytest.param("run crash --seed x", "--seed 'x': a whole number from 0 on", id="bad-seed"),
-        pytest.param("run crash --seeds 0", "--seeds '0': a whole number from 1 on", id="no-seeds"),
+        pytest.param("run loss --nodes 9999", "loss supports 2 to 2000 nodes", id="too-heavy"),
+        pytest.param("run crash --nodes ten", "--nodes 'ten': expected an integer", id="no-number"),
+        pytest.param("run crash --seed x", "--seed 'x': expected an integer >= 0", id="bad-seed"),
+        pytest.param("run crash --seeds 0", "--seeds '0': expected an integer >= 1", id="no-seeds"),
     ],
 )
 def test_a_wrong_command_line_is_one_clear_line_and_code_2(

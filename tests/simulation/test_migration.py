@@ -84,8 +84,8 @@ def test_the_whole_space_of_each_longer_plan_breaks_nothing(name: str) -> None:
 @pytest.mark.parametrize(
     ("name", "words"),
     [
-        ("answer-before-persist", "nobody has it"),
-        ("hand-over-not-durable", "run right at once"),
+        ("answer-before-persist", "no node owns the job"),
+        ("hand-over-not-durable", "ownership token at once"),
         ("stop-not-proved", "at once"),
     ],
 )

@@ -135,9 +135,9 @@ def test_a_plan_can_be_explored_from_the_command_line(capsys: pytest.CaptureFixt
     [
         pytest.param(["chaos", "--nodes", "2"], "4 to 200", id="too few nodes"),
         pytest.param(["chaos", "--loss", "1"], "0 to 0.9", id="all is lost"),
-        pytest.param(["chaos", "--seeds", "0"], "--seeds is 1 or more", id="no seed"),
-        pytest.param(["chaos", "--mistake", "haste"], "no mistake is called", id="a mistake"),
-        pytest.param(["explore", "--plan", "all"], "nothing called 'all'", id="a plan"),
+        pytest.param(["chaos", "--seeds", "0"], "--seeds must be at least 1", id="no seed"),
+        pytest.param(["chaos", "--mistake", "haste"], "unknown mutant", id="a mistake"),
+        pytest.param(["explore", "--plan", "all"], "unknown plan 'all'", id="a plan"),
     ],
 )
 def test_a_wrong_command_line_is_one_line(
