@@ -152,4 +152,4 @@ def _refused(rule: Rule, line: str, certificate: CertificateFacts | None = None)
 
 def shown_subject(certificate: CertificateFacts) -> str:
     """Return the truncated, quoted common name for error messages."""
-    return repr(certificate.common_name[:64]) if certificate.common_name else "nobody"
+    return repr(certificate.common_name[:64]) if certificate.common_name else "(unnamed)"

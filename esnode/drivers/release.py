@@ -62,7 +62,7 @@ class Releasing:
         trouble = await self._write(partial(self._keep, seconds))
         with trio.move_on_after(CLOSE_SECONDS):
             await trio.to_thread.run_sync(self._access.close, abandon_on_cancel=True)
-            while own_device_files():  # noqa: ASYNC110  # the kernel tells nobody
+            while own_device_files():  # noqa: ASYNC110  # no event to wait on
                 await trio.sleep(LOOK_SECONDS)
         held = self.held(trouble)
         log.info("gpus_let_go", still_open=held.files)

@@ -1,7 +1,7 @@
 """Names as users type them.
 
-`cluster.base.ids` defines the canonical, lower-case form that certificates and gossip must use. User
-input is folded to that form first.
+`cluster.base.ids` defines the canonical, lower-case form that certificates and gossip must use.
+User input is folded to that form first.
 """
 
 from collections.abc import Callable

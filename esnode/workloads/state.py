@@ -214,7 +214,7 @@ def _passed(job: Job, record: Handed | Reowned) -> Job:
     if record.epoch <= job.epoch:
         raise Contradicted(f"job {job.id} is already at epoch {job.epoch}")
     if isinstance(record, Handed):
-        _check_phase(job, "be handed over", Phase.QUEUED)
+        _check_phase(job, "be migrated", Phase.QUEUED)
         return replace(
             job,
             epoch=record.epoch,

@@ -141,7 +141,7 @@ class Desk:
         return max(watts for at, watts in self._budgets.items() if at >= first)
 
     def room_watts(self, sequence: int) -> int:
-        """What that budget leaves for the machines, given the committed margin and loads."""
+        """Return the budget left for machines after the committed margin and loads."""
         usable = self.largest_budget_watts(sequence) * (MILLION - self._margin_ppm) // MILLION
         return usable - self.floors_watts - sum(self.added_watts.values())
 

@@ -39,7 +39,7 @@ def render_node(node: Mapping[str, Any], *, units: Units, paint: Painter) -> str
         ("jobs", count(find(node, "jobs", "running"))),
         ("score", _plain_number(node.get("score"))),
         ("flags", ", ".join(map(printable, node.get("flags") or [])) or UNKNOWN),
-        ("accused by", ", ".join(map(printable, node.get("accusers") or [])) or "none"),
+        ("reported by", ", ".join(map(printable, node.get("accusers") or [])) or "none"),
         ("flaps", _plain_number(node.get("flaps_ratio"))),
         ("certificate", _certificate(node)),
     ]

@@ -29,7 +29,9 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.argument("node")
-@click.option("--slot", required=True, metavar="SLOT", help="Its position in the rack, e.g. u07.")
+@click.option(
+    "--slot", required=True, metavar="SLOT", help="The node's position in the rack, e.g. u07."
+)
 @click.option("--floor", metavar="WATTS", help="Floor of the slot [new slot: the lowest cap].")
 @with_change_options
 @click.option("--currency", metavar="NAME", help="Power domain; default: the node's rack.")

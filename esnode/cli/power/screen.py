@@ -182,7 +182,7 @@ def _who(row: Row) -> str:
     known = row.get("node")
     if known is None and row.get("node_id"):
         return str(row["node_id"])[:8]
-    return name_or(known, EMPTY_WORDS.get(str(row.get("state")), "nobody"))
+    return name_or(known, EMPTY_WORDS.get(str(row.get("state")), "none"))
 
 
 def _share(row: Row) -> float | None:

@@ -36,7 +36,7 @@ PCIE_TRANSMIT_BYTES = 0.2e9
 PCIE_RECEIVE_BYTES = 1e9
 """Bytes per second at full load; fitted values."""
 BANKS = 2560
-"""Of an H100 (driver 590.48.01 capture)."""
+"""Captured from an H100 with driver 590.48.01."""
 
 NO_ACTIVITY = Absence(
     what="activity", reason="this model has no GPM counters, which require Hopper or later"

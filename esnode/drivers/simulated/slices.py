@@ -35,7 +35,7 @@ class Slice:
 
     @property
     def memory_ratio(self) -> float:
-        """Its share of the GPU's memory."""
+        """The instance's share of the GPU's memory."""
         return self.memory_slices / MEMORY_SLICES
 
 

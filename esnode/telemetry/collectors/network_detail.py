@@ -70,7 +70,7 @@ def parse_nfs(text: str) -> NfsReading | None:
     requests = tuple(
         (version, operation, count)
         for version, operations in NFS_OPERATIONS.items()
-        # The first number says how many follow: newer kernels know more operations.
+        # The first number is the field count; newer kernels report more operations.
         for operation, count in zip(operations, lines.get(f"proc{version}", [])[1:], strict=False)
     )
     return NfsReading(

@@ -347,7 +347,7 @@ def signal_each(found: Found, number: int) -> None:
             if start_ticks(pid) == ticks:
                 signal.pidfd_send_signal(descriptor, number)
         except OSError:
-            continue  # gone, or not ours any more
+            continue  # the process exited or no longer belongs to the job
         finally:
             os.close(descriptor)
 

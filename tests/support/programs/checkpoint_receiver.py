@@ -1,9 +1,9 @@
-"""Run by a test as a process that may be killed: describes a tree and takes it.
+"""Transfers a checkpoint within one process, which a test may kill.
 
-The way between giver and taker is a function call. Usage:
+Usage: `python -m tests.support.programs.checkpoint_receiver SOURCE STATE RATE FREE`
 
-`python -m tests.support.programs.checkpoint_receiver SOURCE STATE RATE FREE`: at RATE bytes a second, where the disk is
-believed to have FREE bytes (0: asked). Prints `begun`, and how it ended.
+RATE is in bytes per second. FREE overrides the free disk space in bytes (0: query the disk).
+Prints `begun`, then the result.
 """
 
 import sys

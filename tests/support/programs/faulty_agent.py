@@ -1,8 +1,9 @@
-"""An agent that dies at a record of its journal of jobs, when a file beside the journal says so.
+"""Runs an agent that is killed at a chosen job journal record.
 
-`python -m tests.support.programs.faulty_agent PYTHON -m esnode ARGUMENTS...` is `esnode ARGUMENTS...`. The file
-`fault` in its folder of jobs holds a kind of record and `before` or `after`: whether that record is
-on disk when the agent is killed. It is used up by that.
+Usage: `python -m tests.support.programs.faulty_agent PYTHON -m esnode ARGUMENTS...`
+
+The file `fault` in the jobs directory names a record kind and `before` or `after`: whether the
+agent is killed before or after persisting that record. The fault fires once.
 """
 
 import os

@@ -303,7 +303,7 @@ def test_one_node_is_told_in_full() -> None:
     assert "state        suspect for 60m\n" in known
     assert "announced, 10.9.0.1:7947 observed\n" in known
     assert "draw         3.21 kW?  (nvml, 1s old)\n" in known
-    assert "accused by   n01\n" in known
+    assert "reported by  n01\n" in known
     assert "draw         -\n" in unknown
     assert "gpus         -\n" in unknown
     assert " 0\n" not in unknown.replace("flaps        0\n", "")
