@@ -55,7 +55,7 @@ class AgentForbids(AgentRefused):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Door:
+class AgentEndpoint:
     """The URL or Unix socket of an agent."""
 
     base_url: str
@@ -72,18 +72,20 @@ class Door:
         return str(self.socket_path or without_credentials(self.base_url))
 
 
-def url_door(base_url: str) -> Door:
+def url_endpoint(base_url: str) -> AgentEndpoint:
     """Return the endpoint for an agent's listen address."""
-    return Door(base_url=base_url)
+    return AgentEndpoint(base_url=base_url)
 
 
-def socket_door(path: Path, *, options: str = "") -> Door:
+def socket_endpoint(path: Path, *, options: str = "") -> AgentEndpoint:
     """Return the endpoint for a control socket; `options` go into the suggested start command."""
-    return Door(base_url="http://localhost", socket_path=path, start=f"esnode agent{options}")
+    return AgentEndpoint(
+        base_url="http://localhost", socket_path=path, start=f"esnode agent{options}"
+    )
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ServedEvent:
+class ServerSentEvent:
     """A server-sent event."""
 
     event_id: str
@@ -98,10 +100,10 @@ def fetch(base_url: str, path: str, **headers: str) -> httpx.Response:
         AgentUnreachable: the connection failed or timed out.
         AgentRefused: the status is not 200.
     """
-    door = url_door(base_url)
+    door = url_endpoint(base_url)
     with _one_line_errors(door, TIMEOUT_SECONDS):
         response = _send(door, "GET", path, headers=headers, timeout_seconds=TIMEOUT_SECONDS)
-    _check_answer(door, path, response)
+    _check_response(door, path, response)
     return response
 
 
@@ -111,11 +113,11 @@ def fetch_status(base_url: str) -> dict[str, Any]:
     Raises:
         AgentUnreachable, AgentRefused: as `fetch`, or the server is not an agent.
     """
-    return _read_document(url_door(base_url), fetch(base_url, "/status"), "esnode.status/")
+    return _read_document(url_endpoint(base_url), fetch(base_url, "/status"), "esnode.status/")
 
 
-def ask(
-    door: Door,
+def request_document(
+    door: AgentEndpoint,
     path: str,
     *,
     schema: str,
@@ -138,11 +140,11 @@ def ask(
             door, "GET" if order is None else "POST", path,
             order=order, timeout_seconds=timeout_seconds,
         )  # fmt: skip
-    _check_answer(door, path, response)
+    _check_response(door, path, response)
     return _read_document(door, response, schema)
 
 
-def follow(door: Door, path: str, *, last_event_id: str = "") -> Iterator[ServedEvent]:
+def follow(door: AgentEndpoint, path: str, *, last_event_id: str = "") -> Iterator[ServerSentEvent]:
     """Yield server-sent events until the stream ends.
 
     Raises:
@@ -159,7 +161,7 @@ def follow(door: Door, path: str, *, last_event_id: str = "") -> Iterator[Served
     ):
         if response.status_code != 200:
             response.read()
-            _check_answer(door, path, response)
+            _check_response(door, path, response)
         event_id, data = "", []
         for line in response.iter_lines():
             ends_at = monotonic_seconds() + STREAM_SILENT_SECONDS
@@ -170,12 +172,12 @@ def follow(door: Door, path: str, *, last_event_id: str = "") -> Iterator[Served
             elif name == "data":
                 data.append(value)
             elif not line and data:
-                yield ServedEvent(event_id=event_id, data="\n".join(data))
+                yield ServerSentEvent(event_id=event_id, data="\n".join(data))
                 data = []
 
 
 def _send(
-    door: Door,
+    door: AgentEndpoint,
     method: str,
     path: str,
     *,
@@ -193,19 +195,23 @@ def _send(
         return client.request(method, door.base_url + path, headers=headers, content=content)
 
 
-def _client(door: Door, remaining_seconds: Callable[[], float]) -> httpx.Client:
+def _client(door: AgentEndpoint, remaining_seconds: Callable[[], float]) -> httpx.Client:
     try:
         parse_url(door.base_url)  # an out-of-range port would pass httpx and wrap around
     except BadValue:
         raise httpx.UnsupportedProtocol(door.base_url) from None
-    path = None if door.socket_path is None else _knock(door, door.socket_path, remaining_seconds())
-    tls = _authorities() if door.base_url.startswith("https:") else None
+    path = (
+        None
+        if door.socket_path is None
+        else _probe_socket(door, door.socket_path, remaining_seconds())
+    )
+    tls = _tls_context() if door.base_url.startswith("https:") else None
     transport = DeadlineTransport(remaining_seconds, tls, path)
     # Ignore proxy environment variables.
     return httpx.Client(transport=transport, trust_env=False)
 
 
-def _knock(door: Door, path: Path, timeout_seconds: float) -> str:
+def _probe_socket(door: AgentEndpoint, path: Path, timeout_seconds: float) -> str:
     """Probe the Unix socket first, because httpcore leaks its socket if the connect fails."""
     if len(os.fsencode(path)) > _SOCKET_PATH_BYTES_MAX:
         raise AgentUnreachable(
@@ -232,7 +238,7 @@ def _knock(door: Door, path: Path, timeout_seconds: float) -> str:
     return str(path)
 
 
-def _authorities() -> ssl.SSLContext:
+def _tls_context() -> ssl.SSLContext:
     """Use the system trust store, `SSL_CERT_FILE` and `SSL_CERT_DIR`.
 
     httpx ignores all of them with ``trust_env=False``.
@@ -242,7 +248,7 @@ def _authorities() -> ssl.SSLContext:
 
 @contextmanager
 def _one_line_errors(
-    door: Door, timeout_seconds: float, *, is_order: bool = False
+    door: AgentEndpoint, timeout_seconds: float, *, is_order: bool = False
 ) -> Iterator[None]:
     later = "; the request may still take effect" if is_order else ""
     try:
@@ -256,10 +262,10 @@ def _one_line_errors(
             f"{door.shown!r} is not the URL of an agent; write e.g. http://127.0.0.1:9100"
         ) from None
     except httpx.HTTPError as error:
-        raise _what_happened(door, error, later) from None
+        raise _translate_error(door, error, later) from None
 
 
-def _what_happened(door: Door, error: httpx.HTTPError, later: str) -> AgentUnreachable:
+def _translate_error(door: AgentEndpoint, error: httpx.HTTPError, later: str) -> AgentUnreachable:
     is_connected = not isinstance(error, httpx.ConnectError)
     if door.socket_path is not None or (is_connected and later):
         said = later if is_connected else ""
@@ -283,7 +289,7 @@ def _system_error(error: BaseException) -> OSError | None:
     return None
 
 
-def _check_answer(door: Door, path: str, response: httpx.Response) -> None:
+def _check_response(door: AgentEndpoint, path: str, response: httpx.Response) -> None:
     status = response.status_code
     if status == 200:
         return
@@ -307,7 +313,7 @@ def _check_answer(door: Door, path: str, response: httpx.Response) -> None:
     raise kind(line, status=status, code=code)
 
 
-def _read_document(door: Door, response: httpx.Response, schema: str) -> dict[str, Any]:
+def _read_document(door: AgentEndpoint, response: httpx.Response, schema: str) -> dict[str, Any]:
     try:
         document = json.loads(response.content)
         found = document["schema"]
@@ -318,5 +324,5 @@ def _read_document(door: Door, response: httpx.Response, schema: str) -> dict[st
     return dict(document)
 
 
-def _another_program(door: Door) -> str:
+def _another_program(door: AgentEndpoint) -> str:
     return f"the server at {door.shown} is not an esnode agent; select one with --agent URL"

@@ -10,35 +10,35 @@ from itertools import count
 from cluster.base.errors import Malformed
 from cluster.base.ids import ClusterName, KeyId, NodeId, NodeName, OperatorId, RackId
 from cluster.base.signatures import RandomBytes, Signer
-from cluster.gossip.member_identity import Introduction
+from cluster.gossip.member_identity import MemberIdentity
 from cluster.identity.admission import SignedAdmission, encode_serial, sign_admission
 from cluster.identity.batch_admission import record_admission
-from cluster.identity.certificates import Window
+from cluster.identity.certificates import ValidityPeriod
 from cluster.identity.chains import IssuingRights, NodeIdentity
-from cluster.identity.enrolment import DEFAULT_ROLES, add_operator, found_cluster
-from cluster.identity.extensions import Kind, Terms
+from cluster.identity.enrolment import DEFAULT_ROLES, add_operator, create_authority
+from cluster.identity.extensions import CertificateKind, CertificateTerms
 from cluster.identity.operator_records import (
     NodeApproved,
     NodeRemoved,
     NodeRevoked,
     OperatorAdded,
     OperatorRecord,
+    OperatorStatement,
     SignedRecord,
-    Statement,
     log_root,
     sign_record,
 )
-from cluster.membership.records import Chain, Paper
+from cluster.membership.records import Chain, MembershipRecord
 
 UNIX_BEGIN_SECONDS = 1_800_000_000
 """Wall-clock time at the start of every run (January 2027)."""
 _DAY_SECONDS = 86_400
 _ROLES = tuple(sorted(DEFAULT_ROLES))
-_WINDOW = Window(
+_WINDOW = ValidityPeriod(
     begin_unix_seconds=UNIX_BEGIN_SECONDS,
     end_unix_seconds=UNIX_BEGIN_SECONDS + 730 * _DAY_SECONDS,
 )
-_AUTHORITY = found_cluster(
+_AUTHORITY = create_authority(
     ClusterName("simulated"),
     now_unix_seconds=UNIX_BEGIN_SECONDS,
     random_bytes=random.Random("the authority of all simulations").randbytes,
@@ -47,7 +47,7 @@ CLUSTER = _AUTHORITY.authority.cluster_id
 """Shared by all simulations, so that datagrams can be forged before a fleet exists."""
 
 
-class Office:
+class SimulatedAuthority:
     """Issues invites, certificates and operator records for one cluster."""
 
     def __init__(self, random_bytes: RandomBytes) -> None:
@@ -89,12 +89,12 @@ class Office:
         if needs_approval:
             self.unapproved[serial] = None
         return IssuingRights(
-            kind=Kind.INVITE,
+            kind=CertificateKind.INVITE,
             key_id=KeyId(serial.to_bytes(16, "big")),
             serial=serial,
             racks=(rack,),
-            terms=Terms(
-                kind=Kind.INVITE,
+            terms=CertificateTerms(
+                kind=CertificateKind.INVITE,
                 roles=_ROLES,
                 admit_until_unix_seconds=until_unix_seconds,
                 uses=uses,
@@ -104,7 +104,7 @@ class Office:
             window=_WINDOW,
         )
 
-    def enrol(self, who: Introduction, invite: IssuingRights) -> tuple[NodeIdentity, Chain]:
+    def enrol(self, who: MemberIdentity, invite: IssuingRights) -> tuple[NodeIdentity, Chain]:
         """Issue a node identity and certificate chain, like `esnode cluster join`."""
         serial = next(self._serials)
         identity = NodeIdentity(
@@ -136,7 +136,7 @@ class Office:
             raise Malformed("not certificates of this cluster")
         return identity
 
-    def removed_by(self, statement: Statement) -> tuple[NodeId, ...]:
+    def removed_by(self, statement: OperatorStatement) -> tuple[NodeId, ...]:
         """Return the nodes that an operator statement revokes or removes."""
         match statement:
             case NodeRevoked(node_id=node_id):
@@ -149,9 +149,9 @@ class Office:
 
     def old_papers(
         self, members: Iterable[tuple[NodeIdentity, Chain]], founder: NodeIdentity, signer: Signer
-    ) -> tuple[Paper, ...]:
+    ) -> tuple[MembershipRecord, ...]:
         """Return the membership records of a cluster whose founder admitted every member."""
-        papers: list[Paper] = [self.first_record]
+        papers: list[MembershipRecord] = [self.first_record]
         uses: dict[int, int] = {}
         for identity, chain in members:
             serial = identity.rights.serial
@@ -159,7 +159,7 @@ class Office:
             papers += [chain, _admission(identity, uses[serial], founder, signer)]
         return tuple(papers)
 
-    def say(self, statement: Statement, *, now_unix_seconds: int) -> SignedRecord:
+    def say(self, statement: OperatorStatement, *, now_unix_seconds: int) -> SignedRecord:
         """Sign a statement and append it to the operator log."""
         if isinstance(statement, NodeApproved):
             self.approved[statement.node_id, statement.invite_serial] = None
@@ -169,7 +169,7 @@ class Office:
         )
 
     def _sign(
-        self, statement: Statement, signer: Signer, by: OperatorId, at_unix_seconds: int
+        self, statement: OperatorStatement, signer: Signer, by: OperatorId, at_unix_seconds: int
     ) -> SignedRecord:
         record = OperatorRecord(
             cluster_id=CLUSTER,

@@ -16,7 +16,7 @@ from collections import Counter
 from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.gossip.effects import MemberChanged, Status
+from cluster.gossip.effects import MemberChanged, MemberStatus
 from cluster.gossip.messages import Address, Version
 from cluster.gossip.settings import DATAGRAM_BYTES_MAX
 from cluster.gossip.statements import read_member, read_state
@@ -30,7 +30,7 @@ _MEMBERS_PER_SECOND = 5_000
 _MEMBERS_AT_THE_END = 250_000
 _REMOVED_SECONDS = 1.0
 _VIOLATIONS_MAX = 100
-_GONE = (Status.REMOVED, None)
+_GONE = (MemberStatus.REMOVED, None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,7 +42,7 @@ class Violation:
     what: str
 
 
-class Checkers:
+class MembershipChecker:
     """Checks the membership invariants of one fleet."""
 
     def __init__(self, fleet: Fleet) -> None:
@@ -114,7 +114,7 @@ class Checkers:
             name = self._fleet.by_id[change.node_id].name
             self.accuse(node.name, f"lists barred node {name}: {change.reason}")
         subject = self._fleet.by_id.get(change.node_id)
-        if subject is None or change.after is not Status.FAILED:
+        if subject is None or change.after is not MemberStatus.FAILED:
             return
         if not self.is_well(node) or not self.is_well(subject):
             return
@@ -193,7 +193,7 @@ class Checkers:
             self.accuse(node.name, f"{what} {newest}")
             return
         said = self._addresses_said(member.node_id, member.version)
-        if member.status is not Status.LEFT and member.address not in said:
+        if member.status is not MemberStatus.LEFT and member.address not in said:
             what = f"has {subject.name} at {member.address}, which its key never signed"
             self.accuse(node.name, what)
         if member.state is not None:

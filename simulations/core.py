@@ -5,14 +5,14 @@ from collections.abc import Sequence
 from typing import TypeAlias
 
 from cluster.base.signatures import Verifier
-from cluster.gossip.local_node import Identity
+from cluster.gossip.local_node import LocalIdentity
 from cluster.gossip.settings import GossipSettings
-from cluster.gossip.shared_baseline import Ground
+from cluster.gossip.shared_baseline import SharedBaseline
 from cluster.gossip.swim import Swim
 from cluster.identity.keyring import read_certificate
 from cluster.membership.peer import Peer
 from cluster.membership.roster import Roster
-from simulations.authority import CLUSTER, Office
+from simulations.authority import CLUSTER, SimulatedAuthority
 from simulations.node import Node
 
 Core: TypeAlias = Swim | Peer
@@ -21,18 +21,18 @@ Core: TypeAlias = Swim | Peer
 def make_core(
     node: Node,
     *,
-    office: Office | None,
+    office: SimulatedAuthority | None,
     verifier: Verifier,
     rng: random.Random,
     settings: GossipSettings,
-    ground: Ground,
+    ground: SharedBaseline,
 ) -> tuple[Core, Swim]:
     """Build a node's core from its persisted state; return it and its gossip layer.
 
     Without an `office`, the core is gossip-only.
     """
     gossip = Swim(
-        identity=Identity(
+        identity=LocalIdentity(
             cluster_id=CLUSTER,
             introduction=node.introduction,
             addresses=(node.address,),
@@ -61,7 +61,7 @@ def make_core(
     return Peer(swim=gossip, roster=roster, own=node.identity, rng=rng), gossip
 
 
-def enrol_all(nodes: Sequence[Node], office: Office) -> None:
+def enrol_all(nodes: Sequence[Node], office: SimulatedAuthority) -> None:
     """Issue all certificates, using a founder invite and one invite per rack."""
     founder, *others = nodes
     invite = office.invite(founder.introduction.rack, uses=1, may_found=True)

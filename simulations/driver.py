@@ -10,7 +10,7 @@ from dataclasses import asdict
 from typing import NoReturn, TypeVar
 
 from esnode.runtime.clock import monotonic_seconds
-from simulations.model_checker import Explored
+from simulations.model_checker import ModelCheckResult
 
 OK, VIOLATED, USAGE = 0, 1, 2
 _Input = TypeVar("_Input")
@@ -73,7 +73,7 @@ def describe_exception(error: Exception) -> str:
 
 
 def explore_plans(
-    explore: Callable[[str], Explored],
+    explore: Callable[[str], ModelCheckResult],
     plans: Iterable[str],
     options: argparse.Namespace,
     schema: str,

@@ -33,7 +33,7 @@ def restart(fleet: Fleet, node: Node, *, is_host_up: bool = True) -> None:
     fleet.start(node)
 
 
-def set_disk_back(node: Node) -> None:
+def reset_disk(node: Node) -> None:
     """Erase all persisted state except the key. The caller must restart the node."""
     node.epoch, node.heads, node.papers = 0, {}, []
 
@@ -52,7 +52,9 @@ def slow(fleet: Fleet, node: Node, work_seconds: tuple[float, float]) -> None:
     node.work_chance = fleet.world.chance(f"work of {node.number}")
 
 
-def crowd(fleet: Fleet, nodes: Iterable[Node], cores_count: int, datagram_seconds: float) -> None:
+def share_cpu(
+    fleet: Fleet, nodes: Iterable[Node], cores_count: int, datagram_seconds: float
+) -> None:
     """Run nodes on one shared CPU, at a mean cost of `datagram_seconds` per datagram."""
     processor = Processor(cores_count)
     for node in nodes:

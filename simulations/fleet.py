@@ -13,35 +13,35 @@ from cluster.base.ids import NodeId
 from cluster.base.signatures import Verifier
 from cluster.base.structs import replace
 from cluster.gossip.effects import (
-    ChainsWanted,
     Deliver,
     Equivocated,
+    FetchCertificates,
     LeaveEnded,
     MemberChanged,
-    OperatorRecordHeard,
+    OperatorRecordReceived,
     Paused,
     PersistEpoch,
-    PersistHeads,
+    PersistHighWaterMarks,
     Rejected,
     Send,
 )
-from cluster.gossip.inputs import Datagram, Input, Refused
+from cluster.gossip.inputs import Datagram, Input, PortUnreachable
 from cluster.gossip.messages import Address, Version
 from cluster.gossip.settings import GossipSettings
-from cluster.gossip.shared_baseline import BARE, Ground, lay_ground
+from cluster.gossip.shared_baseline import EMPTY_BASELINE, SharedBaseline, build_baseline
 from cluster.identity import operator_records
 from cluster.identity.chains import IssuingRights
 from cluster.membership.peer import (
     Alarm,
     Effect,
-    Exchange,
-    OperatorSpoke,
+    LocalNodeExcluded,
+    OperatorRecordAccepted,
     Peer,
-    PersistPapers,
-    Withdrawn,
+    PersistRecords,
+    StartSync,
 )
-from cluster.membership.records import encode_paper
-from simulations.authority import UNIX_BEGIN_SECONDS, Office
+from cluster.membership.records import encode_membership_record
+from simulations.authority import UNIX_BEGIN_SECONDS, SimulatedAuthority
 from simulations.core import Core, enrol_all, make_core
 from simulations.forgery import member_record
 from simulations.hardware import make_nodes
@@ -49,7 +49,7 @@ from simulations.hooks import Hooks
 from simulations.keys import Keys
 from simulations.network import Network
 from simulations.node import SOCKET_BUFFER_COUNT, Node
-from simulations.signature_log import Witness
+from simulations.signature_log import SignatureLog
 from simulations.streams import Streams
 from simulations.world import World
 
@@ -85,7 +85,7 @@ class Fleet:
         )
         keys = Keys(are_real=has_real_keys)
         self.verifier = keys
-        self.witness = Witness()
+        self.witness = SignatureLog()
         chance = self.world.chance("keys")
         self.nodes = make_nodes(
             count,
@@ -94,7 +94,9 @@ class Fleet:
             hardware=self.world.chance("hardware"),
             drift_ppm=drift_ppm,
         )
-        self.office = Office(self.world.chance("office").randbytes) if has_papers else None
+        self.office = (
+            SimulatedAuthority(self.world.chance("office").randbytes) if has_papers else None
+        )
         if self.office is not None:
             enrol_all(self.nodes, self.office)
         self.by_address = {node.address: node for node in self.nodes}
@@ -125,15 +127,15 @@ class Fleet:
 
     def start(self, node: Node, seeds: Iterable[Node] = ()) -> None:
         """Start a node from its persisted state."""
-        known = Ground(introductions=self.streams.introduced)
-        self._live(node, BARE if self.office else known, seeds)
+        known = SharedBaseline(introductions=self.streams.introduced)
+        self._live(node, EMPTY_BASELINE if self.office else known, seeds)
 
     def begin_old(self, nodes: Sequence[Node] = (), *, seeds_count: int = 3) -> None:
         """Start the nodes (default: all) as an already converged cluster."""
         members = nodes or self.nodes
         introduced = {node.node_id: node.introduction for node in members}
         first = Version(epoch=1, sequence=1)
-        ground = lay_ground(introduced, [member_record(node, first) for node in members])
+        ground = build_baseline(introduced, [member_record(node, first) for node in members])
         if self.office is None:
             self.streams.introduced = introduced
         else:
@@ -145,7 +147,7 @@ class Fleet:
         for node in members:
             self._live(node, ground, members[:seeds_count])
 
-    def _live(self, node: Node, ground: Ground, seeds: Iterable[Node]) -> None:
+    def _live(self, node: Node, ground: SharedBaseline, seeds: Iterable[Node]) -> None:
         node.epoch += 1
         node.seeds = tuple(seed.address for seed in seeds) or node.seeds
         node.is_paused, node.is_host_up = False, True
@@ -202,7 +204,7 @@ class Fleet:
         node.introduction = replace(node.introduction, rack=invite.racks[0])
         node.enrolment = self.office.enrol(node.introduction, invite)
 
-    def order(self, node: Node, statement: operator_records.Statement) -> None:
+    def order(self, node: Node, statement: operator_records.OperatorStatement) -> None:
         """Sign an operator statement and submit it to a node."""
         assert self.office is not None
         record = self.office.say(statement, now_unix_seconds=self.now_unix_seconds)
@@ -312,30 +314,30 @@ class Fleet:
                 self._send(node, to, datagram)
             case MemberChanged():
                 self._change(node, effect)
-            case PersistHeads(heads=heads):
+            case PersistHighWaterMarks(heads=heads):
                 node.heads = {head.node_id: head for head in heads}
             case PersistEpoch(epoch=epoch):
                 node.epoch = epoch
-            case Exchange():
+            case StartSync():
                 self.streams.want(node, effect)
-            case PersistPapers(papers=papers):
+            case PersistRecords(papers=papers):
                 node.papers.extend(papers)
                 for tell in self.hooks.learned:
                     tell(node)
-            case OperatorSpoke(record=record):
-                told.records.append(encode_paper(record))
+            case OperatorRecordAccepted(record=record):
+                told.records.append(encode_membership_record(record))
                 if self.office is not None:
                     self._tell_removed(node, self.office.removed_by(record.record.statement))
-            case Withdrawn(reason=reason):
+            case LocalNodeExcluded(reason=reason):
                 node.withdrawn = reason
                 node.end()
             case Alarm(line=line):
                 told.alarms.append(line)
-            case ChainsWanted(ask=address, node_ids=node_ids):
+            case FetchCertificates(ask=address, node_ids=node_ids):
                 self.streams.want_introductions(node, address, node_ids)
             case Deliver():
                 told.delivered.append(effect)
-            case OperatorRecordHeard(record=heard):
+            case OperatorRecordReceived(record=heard):
                 told.records.append(heard)
                 self.obey(node, heard)
             case Equivocated():
@@ -377,7 +379,7 @@ class Fleet:
         if receiver.core is None:
             if receiver.is_host_up:
                 for delay in self.network.delays(to, sender.address):
-                    self.world.after(delay, self.hand_in, sender, Refused(address=to))
+                    self.world.after(delay, self.hand_in, sender, PortUnreachable(address=to))
             return
         receiver.received_total += 1
         receiver.received_bytes += len(datagram)

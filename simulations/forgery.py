@@ -6,7 +6,15 @@ from cluster.base.codec import Value
 from cluster.base.ids import ClusterId, NodeId, RackId
 from cluster.base.signatures import Signer
 from cluster.gossip.envelope import seal
-from cluster.gossip.messages import Address, Claim, Kind, MemberRecord, Message, Statement, Version
+from cluster.gossip.messages import (
+    Address,
+    Claim,
+    MemberRecord,
+    Message,
+    Statement,
+    StatementKind,
+    Version,
+)
 from cluster.gossip.statements import claim_body, member_body, sign_statement
 from cluster.gossip.wire import encode_message, join_messages
 from simulations.authority import CLUSTER
@@ -34,7 +42,9 @@ def datagram(
     )
 
 
-def statement(kind: Kind, version: Version, body: Sequence[Value], signer: Signer) -> Statement:
+def statement(
+    kind: StatementKind, version: Version, body: Sequence[Value], signer: Signer
+) -> Statement:
     """Sign an arbitrary statement."""
     return sign_statement(kind, version, body, cluster_id=CLUSTER, signer=signer)
 
@@ -54,7 +64,7 @@ def member_record(
         addresses=(node.address,) if addresses is None else addresses,
         chain_hash=node.enrolment[1].hash if node.enrolment else b"",
     )
-    return statement(Kind.MEMBER, version, member_body(record), signer or node.signer)
+    return statement(StatementKind.MEMBER, version, member_body(record), signer or node.signer)
 
 
 def forged(real: Statement, signer: NodeId) -> Statement:
@@ -66,7 +76,11 @@ def forged(real: Statement, signer: NodeId) -> Statement:
 
 
 def claim(
-    by: Node, about: Node, version: Version, kind: Kind = Kind.SUSPECT, sequence: int = 999
+    by: Node,
+    about: Node,
+    version: Version,
+    kind: StatementKind = StatementKind.SUSPECT,
+    sequence: int = 999,
 ) -> Statement:
     """Build a validly signed suspicion or failure claim."""
     body = claim_body(Claim(subject=about.node_id, subject_version=version))

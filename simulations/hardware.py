@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from cluster.base.ids import NodeId, NodeName, RackId
 from cluster.base.signatures import Signer
-from cluster.gossip.member_identity import Introduction
+from cluster.gossip.member_identity import MemberIdentity
 from cluster.gossip.messages import Address
 from simulations.node import Clock, Node
 
@@ -30,7 +30,7 @@ def make_nodes(
 
 
 def _make_node(number: int, rack_size: int, signer: Signer, clock: Clock) -> Node:
-    introduction = Introduction(
+    introduction = MemberIdentity(
         node_id=NodeId.of_public_key(signer.public_key),
         public_key=signer.public_key,
         name=NodeName(f"n{number:03}"),

@@ -4,9 +4,9 @@ import math
 import random
 from collections.abc import Callable, Iterable, Sequence
 
-from cluster.gossip.effects import Status
+from cluster.gossip.effects import MemberStatus
 from cluster.gossip.settings import GossipSettings
-from simulations.checkers import Checkers, Violation
+from simulations.checkers import MembershipChecker, Violation
 from simulations.fleet import Fleet
 from simulations.node import Node
 from simulations.observations import AllSee, changes_to
@@ -18,7 +18,7 @@ _LARGE_RACK_COUNT = 40
 _LARGE_COUNT = 100
 _PERSISTENT_COUNT = 2_000
 _STATES_COUNT = 400
-PAPERS_COUNT = 200
+FULL_PEERS_MAX = 200
 """Larger fleets are gossip-only, because membership records need quadratic memory."""
 _DRIFT_PPM = 100.0
 """Drift of low-cost crystal oscillators."""
@@ -37,7 +37,7 @@ def _settings(count: int) -> GossipSettings:
     return GossipSettings(expected_members_count=max(50, count), persist_interval_seconds=persist)
 
 
-class Stage:
+class ScenarioContext:
     """The context of one scenario run."""
 
     def __init__(
@@ -49,7 +49,7 @@ class Stage:
         self.figures: dict[str, Figure] = {}
         self._progress = progress
         self._fleet: Fleet | None = None
-        self._checkers: Checkers | None = None
+        self._checkers: MembershipChecker | None = None
 
     @property
     def fleet(self) -> Fleet:
@@ -58,7 +58,7 @@ class Stage:
         return self._fleet
 
     @property
-    def checkers(self) -> Checkers:
+    def checkers(self) -> MembershipChecker:
         """The fleet's invariant checker."""
         assert self._checkers is not None
         return self._checkers
@@ -77,9 +77,9 @@ class Stage:
             has_states=has_states,
             drift_ppm=_DRIFT_PPM,
             settings=_settings(self.count),
-            has_papers=self.count <= PAPERS_COUNT,
+            has_papers=self.count <= FULL_PEERS_MAX,
         )
-        self._checkers = Checkers(self._fleet)
+        self._checkers = MembershipChecker(self._fleet)
         if self._progress is not None:
             self._fleet.world.after(_PROGRESS_SECONDS, self._show_progress)
         return self._fleet
@@ -127,7 +127,7 @@ class Stage:
             self.figures[name] = round(value, 6) if isinstance(value, float) else value
 
     def first_and_last(
-        self, status: Status, subjects: Iterable[Node], began_seconds: float
+        self, status: MemberStatus, subjects: Iterable[Node], began_seconds: float
     ) -> tuple[float | None, float | None, int]:
         """Return first time, last time and count of the subjects' transitions to `status`."""
         wanted = {node.node_id: None for node in subjects}
@@ -138,7 +138,7 @@ class Stage:
         ]
         return (min(moments), max(moments), len(moments)) if moments else (None, None, 0)
 
-    def count_changes(self, status: Status, began_seconds: float) -> int:
+    def count_changes(self, status: MemberStatus, began_seconds: float) -> int:
         """Count transitions to `status` since `began_seconds`, over all observers."""
         return sum(when >= began_seconds for when, _, _ in changes_to(self.fleet, status))
 

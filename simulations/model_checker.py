@@ -12,7 +12,7 @@ Event = tuple[str, int, int]
 VIOLATIONS_MAX = 20
 
 
-class SmallWorld(Protocol[State]):
+class BoundedModel(Protocol[State]):
     """The transitions and invariants of a bounded model."""
 
     def first(self) -> State:
@@ -41,7 +41,7 @@ class SmallWorld(Protocol[State]):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Explored:
+class ModelCheckResult:
     """The result of a model check."""
 
     plan: str
@@ -85,11 +85,11 @@ class _Seen:
 
 
 @dataclass(frozen=True, slots=True)
-class _Way:
+class _Trace:
     """An event trace as a linked list, newest first."""
 
     event: Event
-    before: "_Way | None"
+    before: "_Trace | None"
 
     def events(self) -> tuple[Event, ...]:
         """Return the events, oldest first."""
@@ -107,17 +107,17 @@ class _Step(Generic[State]):
     state: State
     fingerprint: bytes
     freedom: int
-    way: _Way | None
+    way: _Trace | None
 
 
-class Explorer(Generic[State]):
+class ModelChecker(Generic[State]):
     """Searches a model, first expanding states with more adversary options, which prune more."""
 
-    def __init__(self, name: str, world: SmallWorld[State]) -> None:
+    def __init__(self, name: str, world: BoundedModel[State]) -> None:
         self._name = name
         self._world = world
 
-    def explore(self, states_max: int) -> Explored:
+    def explore(self, states_max: int) -> ModelCheckResult:
         """Explore the reachable states, up to `states_max`."""
         world, seen = self._world, _Seen()
         begin = world.first()
@@ -136,7 +136,7 @@ class Explorer(Generic[State]):
                 look, freedom = world.fingerprint(state), world.freedom(state)
                 if not seen.add(look, freedom):
                     continue
-                way = _Way(event, here.way)
+                way = _Trace(event, here.way)
                 broken = world.broken(state)
                 if not broken:
                     step = _Step(state, look, freedom, way)
@@ -145,7 +145,7 @@ class Explorer(Generic[State]):
                 found += 1  # do not expand violating states
                 if len(violations) < VIOLATIONS_MAX:
                     violations.append((broken, way.events()))
-        return Explored(
+        return ModelCheckResult(
             plan=self._name,
             states_total=seen.total,
             events_total=events_total,

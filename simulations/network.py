@@ -11,7 +11,7 @@ from cluster.gossip.messages import Address
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Way:
+class Link:
     """Properties of a one-directional link."""
 
     delay_min_seconds: float = 0.0002
@@ -29,7 +29,7 @@ class Way:
         return self.loss_ratio >= 1.0
 
 
-CUT = Way(loss_ratio=1.0)
+CUT = Link(loss_ratio=1.0)
 HOME = 0
 """The default partition side."""
 
@@ -39,10 +39,10 @@ class Network:
 
     def __init__(self, chance: random.Random) -> None:
         self._chance = chance
-        self._default = Way()
+        self._default = Link()
         self._sides: dict[Address, int] = {}
-        self._between_sides: dict[tuple[int, int], Way] = {}
-        self._between: dict[tuple[Address, Address], Way] = {}
+        self._between_sides: dict[tuple[int, int], Link] = {}
+        self._between: dict[tuple[Address, Address], Link] = {}
 
     def change(
         self,
@@ -72,7 +72,7 @@ class Network:
         """Return an address's partition side."""
         return self._sides.get(address, HOME)
 
-    def lead(self, sender: int, receiver: int, way: Way) -> None:
+    def lead(self, sender: int, receiver: int, way: Link) -> None:
         """Set the link from one side to another."""
         self._between_sides[sender, receiver] = way
 
@@ -81,7 +81,7 @@ class Network:
         self.lead(one, other, CUT)
         self.lead(other, one, CUT)
 
-    def link(self, sender: Address, receiver: Address, way: Way) -> None:
+    def link(self, sender: Address, receiver: Address, way: Link) -> None:
         """Set the link from one address to another."""
         self._between[sender, receiver] = way
 
@@ -91,7 +91,7 @@ class Network:
         self._between_sides.clear()
         self._between.clear()
 
-    def way(self, sender: Address, receiver: Address) -> Way:
+    def way(self, sender: Address, receiver: Address) -> Link:
         """Return the link from `sender` to `receiver`."""
         if self._between:
             special = self._between.get((sender, receiver))

@@ -9,15 +9,22 @@ from dataclasses import field
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer
 from cluster.base.structs import dataclass
-from cluster.gossip.effects import Deliver, Equivocated, Head, LeaveEnded, MemberChanged, Status
-from cluster.gossip.envelope import Reason
+from cluster.gossip.effects import (
+    Deliver,
+    Equivocated,
+    HighWaterMark,
+    LeaveEnded,
+    MemberChanged,
+    MemberStatus,
+)
+from cluster.gossip.envelope import DropReason
 from cluster.gossip.inputs import Backlog, Input
-from cluster.gossip.member_identity import Introduction
+from cluster.gossip.member_identity import MemberIdentity
 from cluster.gossip.messages import Address
 from cluster.gossip.swim import Swim
 from cluster.identity.chains import NodeIdentity
 from cluster.membership.peer import Peer
-from cluster.membership.records import Chain, Paper
+from cluster.membership.records import Chain, MembershipRecord
 from cluster.transport.udp import FRESH_SECONDS, STALE_SECONDS
 from simulations.processor import Processor
 
@@ -42,11 +49,11 @@ class Clock:
 
 
 @dataclass(slots=True)
-class Told:
+class EffectLog:
     """The effects that a core has emitted, in order, with virtual timestamps."""
 
     changes: list[tuple[float, MemberChanged]] = field(default_factory=list)
-    rejected: Counter[Reason] = field(default_factory=Counter)
+    rejected: Counter[DropReason] = field(default_factory=Counter)
     delivered: list[Deliver] = field(default_factory=list)
     records: list[bytes] = field(default_factory=list)
     """Accepted operator records, encoded."""
@@ -64,7 +71,7 @@ class Node:
 
     number: int
     signer: Signer
-    introduction: Introduction
+    introduction: MemberIdentity
     address: Address
     clock: Clock
     core: Swim | Peer | None = None
@@ -74,9 +81,9 @@ class Node:
 
     epoch: int = 0
     """Survives restarts, like `heads`, `papers` and `known`."""
-    heads: dict[NodeId, Head] = field(default_factory=dict)
-    papers: list[Paper] = field(default_factory=list)
-    known: dict[NodeId, Introduction] = field(default_factory=dict)
+    heads: dict[NodeId, HighWaterMark] = field(default_factory=dict)
+    papers: list[MembershipRecord] = field(default_factory=list)
+    known: dict[NodeId, MemberIdentity] = field(default_factory=dict)
     enrolment: tuple[NodeIdentity, Chain] | None = None
     """Identity and certificates; None in gossip-only fleets."""
     seeds: tuple[Address, ...] = ()
@@ -97,9 +104,9 @@ class Node:
 
     assumed: Mapping[NodeId, int] = field(default_factory=dict)
     """Members considered alive at startup, without a change event."""
-    statuses: dict[NodeId, Status] = field(default_factory=dict)
+    statuses: dict[NodeId, MemberStatus] = field(default_factory=dict)
     """Latest reported status of each member since startup."""
-    told: Told = field(default_factory=Told)
+    told: EffectLog = field(default_factory=EffectLog)
     sent_total: int = 0
     sent_bytes: int = 0
     received_total: int = 0
@@ -168,11 +175,11 @@ class Node:
         """Whether the process exists and is not paused."""
         return self.core is not None and not self.is_paused
 
-    def knows_of(self, subject: NodeId) -> Status | None:
+    def knows_of(self, subject: NodeId) -> MemberStatus | None:
         """Return a member's last reported status. Degraded counts as alive."""
         status = self.statuses.get(subject)
-        return Status.ALIVE if status is None and subject in self.assumed else status
+        return MemberStatus.ALIVE if status is None and subject in self.assumed else status
 
     def sees(self, subject: NodeId) -> bool:
         """Return whether this node considers `subject` alive."""
-        return self.knows_of(subject) is Status.ALIVE
+        return self.knows_of(subject) is MemberStatus.ALIVE

@@ -3,12 +3,12 @@
 from collections.abc import Iterable, Iterator
 
 from cluster.base.ids import NodeId
-from cluster.gossip.effects import Status
+from cluster.gossip.effects import MemberStatus
 from cluster.gossip.view import GossipView
 from simulations.fleet import Fleet
 from simulations.node import Node
 
-HERE = (Status.ALIVE, Status.DEGRADED)
+HERE = (MemberStatus.ALIVE, MemberStatus.DEGRADED)
 
 
 def view_of(fleet: Fleet, node: Node) -> GossipView:
@@ -17,7 +17,7 @@ def view_of(fleet: Fleet, node: Node) -> GossipView:
     return node.gossip.view(fleet.local(node))
 
 
-def status_of(fleet: Fleet, observer: Node, subject: Node) -> Status | None:
+def status_of(fleet: Fleet, observer: Node, subject: Node) -> MemberStatus | None:
     """Return the subject's status in the observer's view."""
     member = view_of(fleet, observer).get(subject.node_id)
     return None if member is None else member.status
@@ -28,7 +28,7 @@ def sees_all(observer: Node, subjects: Iterable[Node]) -> bool:
     return all(observer.sees(one.node_id) for one in subjects if one is not observer)
 
 
-def changes_to(fleet: Fleet, status: Status) -> list[tuple[float, Node, NodeId]]:
+def changes_to(fleet: Fleet, status: MemberStatus) -> list[tuple[float, Node, NodeId]]:
     """Return (time, observer, subject) for each transition to `status`, oldest first."""
     found = [
         (when, node, change.node_id)

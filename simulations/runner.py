@@ -5,7 +5,7 @@ from collections.abc import Callable
 from simulations.driver import (
     describe_exception,
 )
-from simulations.harness import Stage
+from simulations.harness import ScenarioContext
 from simulations.report import Report
 from simulations.scenarios import Scenario
 
@@ -20,7 +20,7 @@ def play(
 ) -> Report:
     """Run one seed. Exceptions count as violations."""
     began = wall_seconds()
-    stage = Stage(count, seed, progress=progress)
+    stage = ScenarioContext(count, seed, progress=progress)
     try:
         scenario.tell(stage)
         stage.checkers.check_all()

@@ -4,13 +4,13 @@ import struct
 
 from cluster.base.ids import KEY_ID_BYTES, NodeId
 from cluster.base.signatures import Purpose, Signer
-from cluster.gossip.messages import Kind, Version
+from cluster.gossip.messages import StatementKind, Version
 
 _HEAD = struct.Struct(">B16sQQ")
 _START = len(Purpose.STATEMENT.value) + KEY_ID_BYTES
 
 
-class Witness:
+class SignatureLog:
     """A log of signed statements by node and version."""
 
     def __init__(self) -> None:
@@ -19,19 +19,25 @@ class Witness:
 
     def watch(self, signer: Signer) -> Signer:
         """Wrap a signer so that its statements are logged."""
-        return _Overheard(signer, self)
+        return _LoggingSigner(signer, self)
 
     def hear(self, node_id: NodeId, message: bytes) -> None:
         """Log a signed message if it is a member, leave or state statement."""
         if not message.startswith(Purpose.STATEMENT.value):
             return
         kind, signer, epoch, sequence = _HEAD.unpack_from(message, _START)
-        if signer != node_id or kind not in (Kind.MEMBER, Kind.LEFT, Kind.STATE):
+        if signer != node_id or kind not in (
+            StatementKind.MEMBER,
+            StatementKind.LEFT,
+            StatementKind.STATE,
+        ):
             return
         version = Version(epoch=epoch, sequence=sequence)
         said = self._said.setdefault(node_id, {})
-        said.setdefault((kind == Kind.STATE, version), {})[message[_START + _HEAD.size :]] = None
-        if kind != Kind.STATE:
+        said.setdefault((kind == StatementKind.STATE, version), {})[
+            message[_START + _HEAD.size :]
+        ] = None
+        if kind != StatementKind.STATE:
             self._newest[node_id] = max(version, self._newest.get(node_id, version))
 
     def bodies(self, node_id: NodeId, version: Version, *, is_state: bool) -> tuple[bytes, ...]:
@@ -43,10 +49,10 @@ class Witness:
         return self._newest.get(node_id)
 
 
-class _Overheard:
+class _LoggingSigner:
     __slots__ = ("_node_id", "_signer", "_witness")
 
-    def __init__(self, signer: Signer, witness: Witness) -> None:
+    def __init__(self, signer: Signer, witness: SignatureLog) -> None:
         self._signer = signer
         self._witness = witness
         self._node_id = NodeId.of_public_key(signer.public_key)

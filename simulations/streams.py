@@ -13,20 +13,25 @@ from typing import Protocol
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
-from cluster.gossip.member_identity import Introduction
+from cluster.gossip.member_identity import MemberIdentity
 from cluster.gossip.messages import Address
-from cluster.identity.refusals import Rule
-from cluster.membership.peer import Caller, Effect, Exchange, Peer
-from cluster.membership.records import PapersRequest, decode_request, encode_paper, encode_request
+from cluster.identity.refusals import ValidationRule
+from cluster.membership.peer import Caller, Effect, Peer, StartSync
+from cluster.membership.records import (
+    SyncRequest,
+    decode_request,
+    encode_membership_record,
+    encode_request,
+)
 from cluster.membership.sync_scheduler import (
     PATIENCE_SECONDS,
-    Crowd,
-    asks_for_all,
-    is_for_somebody_near,
-    is_granted_by,
-    join_wishes,
-    narrow_wish,
-    take_wish,
+    JoinBatchTimer,
+    can_redirect,
+    is_covered_by,
+    is_full_sync,
+    merge_syncs,
+    narrow_sync,
+    pop_next_sync,
 )
 from cluster.node.sync import BURST_COUNT, GATHER_SECONDS, PACE_SECONDS, RUNNING_MAX, WANTED_MAX
 from simulations.network import Network
@@ -40,18 +45,18 @@ _SILENCE_SECONDS = 5.0
 _ROUNDING_SECONDS = 1e-6
 _KEPT_SECONDS = 10.0
 """Idle timeout, from `cluster.transport.stream.StreamLimits`."""
-_MEETING_WORK = 10.0
+_HANDSHAKE_WORK = 10.0
 """Server cost of a handshake, chain validation and admission, in datagram equivalents."""
-_PAPER_WORK = 0.6
+_RECORD_WORK = 0.6
 """Client cost per record, in datagrams. Measured: 40 ms for 149 records, 0.5 ms per datagram."""
-_PAPERS_COUNT = 3
+_RECORDS_PER_NODE = 3
 """Records per node: certificate chain, admission and latest statement."""
-_WITHDRAWN = (Rule.REVOKED, Rule.REMOVED)
+_WITHDRAWN = (ValidationRule.REVOKED, ValidationRule.REMOVED)
 
 
 def joining_work(nodes_count: int) -> float:
     """Return the CPU cost of one join, in datagram equivalents."""
-    return _MEETING_WORK + _PAPER_WORK * _PAPERS_COUNT * nodes_count
+    return _HANDSHAKE_WORK + _RECORD_WORK * _RECORDS_PER_NODE * nodes_count
 
 
 class Driver(Protocol):
@@ -74,12 +79,12 @@ class Driver(Protocol):
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class _Wishes:
+class _SyncState:
     """Sync scheduler state of one node incarnation."""
 
     core: Peer
-    wanted: dict[Address, Exchange] = field(default_factory=dict)
-    running: dict[Address, Exchange] = field(default_factory=dict)
+    wanted: dict[Address, StartSync] = field(default_factory=dict)
+    running: dict[Address, StartSync] = field(default_factory=dict)
     allowance_count: float = 1.0
     allowance_seconds: float
     is_due: bool = False
@@ -88,17 +93,17 @@ class _Wishes:
     """When each open connection became idle, most recent last."""
     avoided: Address | None = None
     """A connected peer that could not fully answer the last request."""
-    crowd: Crowd = field(default_factory=Crowd)
+    crowd: JoinBatchTimer = field(default_factory=JoinBatchTimer)
     guests: list["_Call"] = field(default_factory=list)
     """Join requests waiting to be admitted as a batch."""
 
-    def nearest(self, wish: Exchange, now: float) -> Address:
+    def nearest(self, wish: StartSync, now: float) -> Address:
         """Choose the peer to ask, preferring an open connection for bulk requests."""
         self.kept = {at: since for at, since in self.kept.items() if now - since < _KEPT_SECONDS}
         near = next(reversed(self.kept), None)
         if near is None or near in self.running or near == self.avoided:
             return wish.ask
-        return near if is_for_somebody_near(wish) else wish.ask
+        return near if can_redirect(wish) else wish.ask
 
     def wait_seconds(self, now: float) -> float:
         """Return the delay until the rate limit allows another exchange."""
@@ -115,12 +120,12 @@ class _Call:
     """One exchange between two node incarnations."""
 
     node: Node
-    wishes: _Wishes
+    wishes: _SyncState
     other: Node
     called: Peer
-    asked: Exchange
-    meant: Exchange
-    request: PapersRequest
+    asked: StartSync
+    meant: StartSync
+    request: SyncRequest
 
     @property
     def is_cut(self) -> bool:
@@ -131,7 +136,7 @@ class _Call:
 class Streams:
     """All streams of one fleet."""
 
-    introduced: Mapping[NodeId, Introduction]
+    introduced: Mapping[NodeId, MemberIdentity]
     """Gossip-only fleets: introductions known to every node from the start."""
 
     def __init__(
@@ -141,28 +146,28 @@ class Streams:
         self._world = world
         self._network = network
         self._chance = chance
-        self._wishes: dict[int, _Wishes] = {}
+        self._wishes: dict[int, _SyncState] = {}
         self.introduced = {}
 
     def begin(self, node: Node) -> None:
         """Reset the sync state of a starting node."""
         now = self._world.now
-        wishes = _Wishes(
+        wishes = _SyncState(
             core=node.peer, allowance_seconds=now, patient_until_seconds=now + PATIENCE_SECONDS
         )
         self._wishes[node.number] = wishes
         self._world.after(PATIENCE_SECONDS, self._remind, node, wishes)
 
-    def want(self, node: Node, wish: Exchange) -> None:
+    def want(self, node: Node, wish: StartSync) -> None:
         """Queue a sync request."""
         wishes = self._wishes[node.number]
         running = wishes.running.get(wish.ask)
-        if running is not None and is_granted_by(running, wish):
+        if running is not None and is_covered_by(running, wish):
             return
         held = wishes.wanted.get(wish.ask)
         if held is None and len(wishes.wanted) >= WANTED_MAX:
             return
-        wishes.wanted[wish.ask] = wish if held is None else join_wishes(held, wish)
+        wishes.wanted[wish.ask] = wish if held is None else merge_syncs(held, wish)
         self._go_on(node, wishes)
 
     def want_introductions(
@@ -171,12 +176,12 @@ class Streams:
         """Request introductions for a gossip-only node."""
         self._world.after(self._delay(), self._introduce, node, address, node_ids)
 
-    def _go_on(self, node: Node, wishes: _Wishes, wait_seconds: float = GATHER_SECONDS) -> None:
+    def _go_on(self, node: Node, wishes: _SyncState, wait_seconds: float = GATHER_SECONDS) -> None:
         if not wishes.is_due:
             wishes.is_due = True
             self._world.after(wait_seconds, self._begin, node, wishes)
 
-    def _begin(self, node: Node, wishes: _Wishes) -> None:
+    def _begin(self, node: Node, wishes: _SyncState) -> None:
         """Start the next queued exchange if the rate and concurrency limits allow."""
         wishes.is_due = False
         if node.core is not wishes.core:
@@ -192,7 +197,7 @@ class Streams:
             return
         narrow = partial(_narrowed, node, wishes.core)
         is_patient = self._world.now < wishes.patient_until_seconds
-        wish = take_wish(wishes.wanted, wishes.running, narrow, is_patient=is_patient)
+        wish = pop_next_sync(wishes.wanted, wishes.running, narrow, is_patient=is_patient)
         if wish is None:
             return
         wishes.allowance_count -= 1.0
@@ -203,21 +208,21 @@ class Streams:
         if other is not None and self._is_silent(node, other):
             self._world.after(_SILENCE_SECONDS, self._end, node, wishes, asked)
         else:
-            met = other.work(self._world.now, _MEETING_WORK) if other is not None else 0.0
+            met = other.work(self._world.now, _HANDSHAKE_WORK) if other is not None else 0.0
             self._world.after(self._delay() + met, self._exchange, node, wishes, asked, wish)
         if wishes.wanted:
             self._go_on(node, wishes)
 
-    def _remind(self, node: Node, wishes: _Wishes) -> None:
+    def _remind(self, node: Node, wishes: _SyncState) -> None:
         if node.core is wishes.core and wishes.wanted:
             self._go_on(node, wishes)
 
-    def _end(self, node: Node, wishes: _Wishes, asked: Exchange) -> None:
+    def _end(self, node: Node, wishes: _SyncState, asked: StartSync) -> None:
         wishes.running.pop(asked.ask, None)
         if node.core is wishes.core and wishes.wanted:
             self._go_on(node, wishes)
 
-    def _exchange(self, node: Node, wishes: _Wishes, asked: Exchange, meant: Exchange) -> None:
+    def _exchange(self, node: Node, wishes: _SyncState, asked: StartSync, meant: StartSync) -> None:
         """Send a request. A join may be held for batching."""
         other = self._driver.by_address.get(asked.ask)
         if node.core is not wishes.core or other is None or not self._is_open(node, other):
@@ -242,7 +247,7 @@ class Streams:
         host.guests.append(call)
         self._hold(call, host, host.crowd.arrive(self._world.now))
 
-    def _hold(self, call: _Call, host: _Wishes, until: float) -> None:
+    def _hold(self, call: _Call, host: _SyncState, until: float) -> None:
         """Admit and answer the batch of joins once arrivals stop."""
         if call not in host.guests:
             return  # already admitted in a batch
@@ -259,14 +264,14 @@ class Streams:
         for one, refused in zip(guests, self._meet(guests), strict=True):
             self._conclude(one, refused)
 
-    def _conclude(self, call: _Call, refused: Rule | None) -> None:
+    def _conclude(self, call: _Call, refused: ValidationRule | None) -> None:
         """Deliver the response unless either process has exited."""
         parts: tuple[bytes, ...] | None = None
         if not call.is_cut and refused is None:
             parts = call.called.give(call.request)
         elif not call.is_cut and refused in _WITHDRAWN:
             parts = call.called.give_records(call.request)
-        read_seconds = call.node.work(self._world.now, _PAPER_WORK * len(parts or ()))
+        read_seconds = call.node.work(self._world.now, _RECORD_WORK * len(parts or ()))
         if read_seconds > 0.0:
             self._world.after(read_seconds, self._take, call, parts)
         else:
@@ -276,15 +281,15 @@ class Streams:
         """Finish an exchange after the client has read the response."""
         node, wishes = call.node, call.wishes
         if parts is not None and node.core is wishes.core:
-            self._hear(call, (encode_paper(call.other.chain), *parts))
+            self._hear(call, (encode_membership_record(call.other.chain), *parts))
             if node.core is wishes.core:
                 wishes.kept[call.asked.ask] = self._world.now
-                if asks_for_all(call.asked):
+                if is_full_sync(call.asked):
                     wishes.patient_until_seconds = self._world.now
                 self._settle(node, wishes, call.asked, call.meant)
         self._end(node, wishes, call.asked)
 
-    def _settle(self, node: Node, wishes: _Wishes, asked: Exchange, meant: Exchange) -> None:
+    def _settle(self, node: Node, wishes: _SyncState, asked: StartSync, meant: StartSync) -> None:
         """Ask the original target for records that the substitute peer lacked."""
         if asked.ask == meant.ask:
             wishes.avoided = None
@@ -306,7 +311,7 @@ class Streams:
             if not call.is_cut:
                 self._meet([replace(call, request=_as_sent(offer))])
 
-    def _meet(self, calls: Sequence[_Call]) -> list[Rule | None]:
+    def _meet(self, calls: Sequence[_Call]) -> list[ValidationRule | None]:
         """Run the server's admission check; return each caller's rejection rule or None."""
         first = calls[0]
         callers = [
@@ -359,11 +364,11 @@ class Streams:
         return other.core is None and not other.is_host_up
 
 
-def _narrowed(node: Node, peer: Peer, wish: Exchange) -> Exchange | None:
+def _narrowed(node: Node, peer: Peer, wish: StartSync) -> StartSync | None:
     """Return the unsatisfied part of a request; None if empty or self-addressed."""
-    return None if wish.ask == node.address else narrow_wish(wish, peer, node.node_id)
+    return None if wish.ask == node.address else narrow_sync(wish, peer, node.node_id)
 
 
-def _as_sent(request: PapersRequest) -> PapersRequest:
+def _as_sent(request: SyncRequest) -> SyncRequest:
     """Round-trip a request through the wire format."""
     return decode_request(encode_request(request))

@@ -84,14 +84,14 @@ def _check(document: tuple[object, ...], *, depth: int) -> None:
             raise Misuse(f"cannot encode document: unsupported type {kind.__name__}")
 
 
-def put_behind(head: bytes, content: bytes) -> bytes:
-    """Append a byte string to the encoded prefix `head`; the inverse of `bytes_behind`."""
+def append_bytes_field(head: bytes, content: bytes) -> bytes:
+    """Append a byte string to the encoded prefix `head`; the inverse of `read_trailing_bytes`."""
     length = len(content)
     kind = next(kind for kind, (_, least) in reversed(_LENGTHS.items()) if length >= least)
     return b"".join((head, kind, length.to_bytes(_LENGTHS[kind][0]), content))
 
 
-def bytes_behind(head: bytes, data: bytes) -> bytes | None:
+def read_trailing_bytes(head: bytes, data: bytes) -> bytes | None:
     """Extract the byte string after `head`, avoiding the four copies of `decode_document`.
 
     Returns None unless the remainder is exactly one canonically encoded byte string.

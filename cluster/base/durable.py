@@ -29,12 +29,12 @@ _EPOCH_MAGIC = b"esnode epoch 1\n"
 _EPOCH = struct.Struct(">15sQI")
 
 
-class DurableFailed(Exception):
+class StorageError(Exception):
     """A state file cannot be read or written."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Kept:
+class LoadedLog:
     """The result of loading a log."""
 
     records: tuple[bytes, ...]
@@ -56,43 +56,43 @@ class RecordLog:
         self._is_named = True
         """Whether the directory entry has been synced."""
 
-    def load(self, *, may_lose_records: bool) -> Kept:
+    def load(self, *, may_lose_records: bool) -> LoadedLog:
         """Read all intact records, moving a torn tail to a `.cut` file.
 
         Damage before intact records, or a log without records, means that committed data was lost.
         Set `may_lose_records` if records are independent, to salvage the rest.
 
         Raises:
-            DurableFailed: the file is unreadable, has another type or a newer format, or lost
+            StorageError: the file is unreadable, has another type or a newer format, or lost
                 required records. It is left unchanged.
         """
-        with _lines_for(self.path):
+        with _translate_os_errors(self.path):
             if not self.path.exists():
-                return Kept(records=(), cut_bytes=0)
+                return LoadedLog(records=(), cut_bytes=0)
             content = self.path.read_bytes()
             begin = self._find_begin(content, may_lose_records=may_lose_records)
             found = salvage(content, begin) if may_lose_records else split(content, begin)
             end = found.end
             if not may_lose_records and holds_record(content, end + 1):
-                raise DurableFailed(
+                raise StorageError(
                     f"{self.path}: is damaged at byte {end}, before intact records: {self._advice}"
                 )
             if not may_lose_records and not found.records:
-                raise DurableFailed(f"{self.path}: has lost all its records: {self._advice}")
+                raise StorageError(f"{self.path}: has lost all its records: {self._advice}")
             self._end_bytes = end
             if end < len(content):
                 self._cut(content[end:])
-            return Kept(
+            return LoadedLog(
                 records=found.records,
                 cut_bytes=len(content) - end,
                 damaged_bytes=found.damaged_bytes,
             )
 
-    def mend(self, kept: Kept) -> None:
+    def mend(self, kept: LoadedLog) -> None:
         """Rewrite the log without corrupt records, saving the original as `.damaged`.
 
         Raises:
-            DurableFailed: the write failed; the log remains usable.
+            StorageError: the write failed; the log remains usable.
         """
         aside = self.path.with_name(f"{self.path.name}.damaged")
         with contextlib.suppress(OSError):  # the backup is best effort
@@ -104,7 +104,7 @@ class RecordLog:
         """Append and sync all the records, or none.
 
         Raises:
-            DurableFailed: the write failed.
+            StorageError: the write failed.
         """
         data = frame(records)
         if not data:
@@ -112,13 +112,13 @@ class RecordLog:
         if self._end_bytes == 0:
             try:
                 self._begin(data)
-            except DurableFailed:
+            except StorageError:
                 with contextlib.suppress(OSError):  # a failed append must leave no records
                     self.path.unlink(missing_ok=True)
                 self._end_bytes = 0
                 raise
             return
-        with _lines_for(self.path):
+        with _translate_os_errors(self.path):
             descriptor = os.open(self.path, os.O_WRONLY | os.O_CLOEXEC)
             try:
                 _write_at(descriptor, data, self._end_bytes)
@@ -133,14 +133,14 @@ class RecordLog:
         """Atomically replace all records.
 
         Raises:
-            DurableFailed: the write failed.
+            StorageError: the write failed.
         """
         self._begin(frame([*records, b""]))
 
     def _begin(self, data: bytes) -> None:
         """Atomically create the log with a header and `data`."""
         whole = self._header + data
-        with _lines_for(self.path):
+        with _translate_os_errors(self.path):
             atomic_write(self.path, whole)
             # Later appends are durable only once the directory entry is synced.
             self._end_bytes, self._is_named = len(whole), False
@@ -155,7 +155,7 @@ class RecordLog:
         first_line = _FIRST_LINE.match(content)
         stem = self._header[: self._header.rindex(b" ") + 1]
         if first_line is not None and content.startswith(stem):
-            raise DurableFailed(
+            raise StorageError(
                 f"{self.path}: was written by a later version of esnode (upgrade to read it): "
                 f"{self._advice}"
             )
@@ -163,7 +163,7 @@ class RecordLog:
         is_foreign = first_line is not None and changed_count > _CHANGED_BYTES_MAX
         if may_lose_records and not is_foreign and holds_record(content, 1):
             return 0
-        raise DurableFailed(f"{self.path}: has an unrecognized log header: {self._advice}")
+        raise StorageError(f"{self.path}: has an unrecognized log header: {self._advice}")
 
     def _cut(self, tail: bytes) -> None:
         aside = self.path.with_name(f"{self.path.name}.cut")
@@ -188,9 +188,9 @@ class EpochFile:
         """Return the highest intact value, or 0.
 
         Raises:
-            DurableFailed: the read failed.
+            StorageError: the read failed.
         """
-        with _lines_for(self.path):
+        with _translate_os_errors(self.path):
             content = self.path.read_bytes() if self.path.exists() else b""
         return max((_read_slot(content, slot) for slot in range(_SLOTS)), default=0)
 
@@ -202,9 +202,9 @@ class EpochFile:
         """Persist the incarnation number.
 
         Raises:
-            DurableFailed: the write failed; the previous value is intact.
+            StorageError: the write failed; the previous value is intact.
         """
-        with _lines_for(self.path):
+        with _translate_os_errors(self.path):
             is_new = not self.path.exists()
             flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC
             descriptor = os.open(self.path, flags, FILE_MODE)
@@ -254,9 +254,9 @@ def _write_at(descriptor: int, data: bytes, offset: int) -> None:
 
 
 @contextlib.contextmanager
-def _lines_for(path: Path) -> Iterator[None]:
-    """Convert OSError to `DurableFailed`."""
+def _translate_os_errors(path: Path) -> Iterator[None]:
+    """Convert OSError to `StorageError`."""
     try:
         yield
     except OSError as error:
-        raise DurableFailed(f"{path}: {error.strerror or 'cannot be used'}") from None
+        raise StorageError(f"{path}: {error.strerror or 'cannot be used'}") from None

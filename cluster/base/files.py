@@ -31,7 +31,7 @@ FILE_MODE = 0o600
 FILE_BYTES_MAX = 64 * 1024
 
 
-class IdentityUnusable(Exception):
+class CredentialsError(Exception):
     """A credential file or directory cannot be used."""
 
 
@@ -49,9 +49,9 @@ def create_folder(folder: Path, files: Mapping[str, bytes]) -> None:
     """Atomically and durably create a directory containing `files`.
 
     Raises:
-        IdentityUnusable: the directory exists or the write failed. Nothing has changed.
+        CredentialsError: the directory exists or the write failed. Nothing has changed.
     """
-    with _lines_for(folder):
+    with _translate_os_errors(folder):
         folder.parent.mkdir(mode=FOLDER_MODE, parents=True, exist_ok=True)
         filling = Path(tempfile.mkdtemp(prefix=f".{folder.name}-", dir=folder.parent))
         try:
@@ -69,9 +69,9 @@ def replace_file(path: Path, content: bytes) -> None:
     """Atomically and durably replace a file.
 
     Raises:
-        IdentityUnusable: the write failed.
+        CredentialsError: the write failed.
     """
-    with _lines_for(path):
+    with _translate_os_errors(path):
         atomic_write(path, content)
         sync_folder(path.parent)
 
@@ -95,7 +95,7 @@ def atomic_write(path: Path, content: bytes, *, mode: int = FILE_MODE, fsync: bo
         raise
 
 
-def write_whole(descriptor: int, data: bytes) -> None:
+def write_all(descriptor: int, data: bytes) -> None:
     """Write all of `data`, retrying short writes. An OSError may leave a partial write."""
     view = memoryview(data)
     while view:
@@ -106,26 +106,26 @@ def read_file(path: Path, *, owner: Callable[[], int] = os.geteuid) -> bytes:
     """Read a private file.
 
     Raises:
-        IdentityUnusable: the file is missing, not regular, too large or accessible to others.
+        CredentialsError: the file is missing, not regular, too large or accessible to others.
     """
-    with _lines_for(path):
+    with _translate_os_errors(path):
         # O_NONBLOCK keeps a FIFO at this path from hanging the agent.
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
         try:
             status = os.fstat(descriptor)
             if not stat.S_ISREG(status.st_mode):
-                raise IdentityUnusable(f"{path}: is not a regular file")
+                raise CredentialsError(f"{path}: is not a regular file")
             _check_private(path, status, FILE_MODE, owner())
             with os.fdopen(os.dup(descriptor), "rb") as file:
                 content = file.read(FILE_BYTES_MAX + 1)
         finally:
             os.close(descriptor)
     if len(content) > FILE_BYTES_MAX:
-        raise IdentityUnusable(
+        raise CredentialsError(
             f"{path}: is larger than {FILE_BYTES_MAX} bytes, the limit for credential files"
         )
     if not content:
-        raise IdentityUnusable(f"{path}: is empty; restore it from a backup")
+        raise CredentialsError(f"{path}: is empty; restore it from a backup")
     return content
 
 
@@ -135,28 +135,28 @@ def read_optional_file(path: Path, *, owner: Callable[[], int] = os.geteuid) -> 
 
 
 def check_folder(folder: Path, *, owner: Callable[[], int] = os.geteuid) -> None:
-    """Raise `IdentityUnusable` unless the directory exists and is private."""
-    with _lines_for(folder):
+    """Raise `CredentialsError` unless the directory exists and is private."""
+    with _translate_os_errors(folder):
         status = os.stat(folder)
         if not stat.S_ISDIR(status.st_mode):
-            raise IdentityUnusable(f"{folder}: is not a directory")
+            raise CredentialsError(f"{folder}: is not a directory")
         _check_private(folder, status, FOLDER_MODE, owner())
 
 
 def _check_private(path: Path, status: os.stat_result, wanted: int, owner: int) -> None:
     if status.st_uid not in (owner, 0):
         line = f"{path}: belongs to user {status.st_uid}, not to user {owner}; chown it"
-        raise IdentityUnusable(line)
+        raise CredentialsError(line)
     mode = stat.S_IMODE(status.st_mode)
     if mode & 0o077:
         line = f"{path}: is open to other users (mode {mode:04o}); chmod {wanted:o} it"
-        raise IdentityUnusable(line)
+        raise CredentialsError(line)
 
 
 def _write_new(path: Path, content: bytes, *, mode: int = FILE_MODE, fsync: bool = True) -> None:
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
     try:
-        write_whole(descriptor, content)
+        write_all(descriptor, content)
         if fsync:
             os.fsync(descriptor)
     finally:
@@ -167,16 +167,16 @@ def _rename_new(filling: Path, folder: Path) -> None:
     try:
         filling.rename(folder)
     except (FileExistsError, NotADirectoryError):
-        raise _taken(folder) from None
+        raise _exists_error(folder) from None
     except OSError:
         # File systems report a non-empty target with different errno values.
         if folder.exists():
-            raise _taken(folder) from None
+            raise _exists_error(folder) from None
         raise
 
 
-def _taken(folder: Path) -> IdentityUnusable:
-    return IdentityUnusable(f"{folder}: already exists; move it away first")
+def _exists_error(folder: Path) -> CredentialsError:
+    return CredentialsError(f"{folder}: already exists; move it away first")
 
 
 def _discard(folder: Path, names: Iterable[str]) -> None:
@@ -196,11 +196,11 @@ def sync_folder(folder: Path) -> None:
 
 
 @contextlib.contextmanager
-def _lines_for(path: Path) -> Iterator[None]:
-    """Convert OSError to `IdentityUnusable`."""
+def _translate_os_errors(path: Path) -> Iterator[None]:
+    """Convert OSError to `CredentialsError`."""
     try:
         yield
     except FileNotFoundError:
-        raise IdentityUnusable(f"{path}: is missing") from None
+        raise CredentialsError(f"{path}: is missing") from None
     except OSError as error:
-        raise IdentityUnusable(f"{path}: {error.strerror or 'cannot be used'}") from None
+        raise CredentialsError(f"{path}: {error.strerror or 'cannot be used'}") from None

@@ -74,7 +74,7 @@ class KeyId(bytes):
         written = text.strip().lower()
         if not re.fullmatch(rf"[0-9a-f]{{{2 * KEY_ID_BYTES}}}", written):
             digits = 2 * KEY_ID_BYTES
-            raise Malformed(f"{_shown(text)} is not {_noun(cls)}: {digits} hexadecimal digits")
+            raise Malformed(f"{_quote(text)} is not {_noun(cls)}: {digits} hexadecimal digits")
         return cls(bytes.fromhex(written))
 
     @property
@@ -111,7 +111,7 @@ def parse_node_name(text: str) -> NodeName:
     """Parse dot-separated lower-case DNS labels, or raise `Malformed`."""
     _check_length(text, "node name", NODE_NAME_CHARACTERS_MAX)
     if not all(_LABEL.fullmatch(label) for label in text.split(".")):
-        raise Malformed(f"node name {_shown(text)} {_label_rule(text, dots=True)}")
+        raise Malformed(f"node name {_quote(text)} {_label_rule(text, dots=True)}")
     return NodeName(text)
 
 
@@ -120,7 +120,7 @@ def parse_name_prefix(text: str) -> NamePrefix:
     if text:
         _check_length(text, "name prefix", NODE_NAME_CHARACTERS_MAX - 1)
         if not _PREFIX.fullmatch(text) or ".." in text or "-." in text or ".-" in text:
-            raise Malformed(f"name prefix {_shown(text)}: no node name can begin with it")
+            raise Malformed(f"name prefix {_quote(text)}: no node name can begin with it")
     return NamePrefix(text)
 
 
@@ -145,7 +145,7 @@ def parse_roles(text: str) -> tuple[Role, ...]:
     for role in written:
         _check_length(role, "role", ROLE_CHARACTERS_MAX)
         if not _ROLE.fullmatch(role):
-            raise Malformed(f"role {_shown(role)} is not lower-case letters, digits and hyphens")
+            raise Malformed(f"role {_quote(role)} is not lower-case letters, digits and hyphens")
     if len(written) > ROLES_MAX:
         raise Malformed(f"{len(written)} roles; at most {ROLES_MAX} are allowed")
     return tuple(Role(role) for role in written)
@@ -154,7 +154,7 @@ def parse_roles(text: str) -> tuple[Role, ...]:
 def _label(text: str, what: str, characters_max: int) -> str:
     _check_length(text, what, characters_max)
     if not _LABEL.fullmatch(text):
-        raise Malformed(f"{what} {_shown(text)} {_label_rule(text)}")
+        raise Malformed(f"{what} {_quote(text)} {_label_rule(text)}")
     return text
 
 
@@ -162,7 +162,7 @@ def _check_length(text: str, what: str, characters_max: int) -> None:
     if not text:
         raise Malformed(f"{what} is empty")
     if len(text) > characters_max:
-        raise Malformed(f"{what} {_shown(text)} is longer than {characters_max} characters")
+        raise Malformed(f"{what} {_quote(text)} is longer than {characters_max} characters")
 
 
 def _label_rule(text: str, *, dots: bool = False) -> str:
@@ -181,6 +181,6 @@ def _noun(kind: type[KeyId]) -> str:
     )
 
 
-def _shown(text: str) -> str:
+def _quote(text: str) -> str:
     """Truncate and escape untrusted text for an error message."""
     return repr(text if len(text) <= 40 else text[:37] + "...")

@@ -24,7 +24,7 @@ _UNWRITTEN = bytes(8)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Found:
+class ParsedRecords:
     """The records parsed from a log."""
 
     records: tuple[bytes, ...] = field(repr=False)
@@ -39,14 +39,14 @@ def frame(records: Iterable[bytes]) -> bytes:
     return b"".join(_HEAD.pack(len(one), zlib.crc32(one)) + one for one in records)
 
 
-def split(content: bytes, begin: int) -> Found:
+def split(content: bytes, begin: int) -> ParsedRecords:
     """Parse records from `begin` to the first corruption.
 
     Zeros parse as empty records. One is valid (it ends a replaced log); two in a row are a hole.
     """
     records: list[bytes] = []
     if len(content) < begin:
-        return Found(records=(), end=0)
+        return ParsedRecords(records=(), end=0)
     while True:
         body = begin + _HEAD.size
         if body > len(content):
@@ -59,24 +59,24 @@ def split(content: bytes, begin: int) -> Found:
             break
         records.append(record)
         begin = body + length
-    return Found(records=tuple(records), end=begin)
+    return ParsedRecords(records=tuple(records), end=begin)
 
 
-def salvage(content: bytes, begin: int) -> Found:
+def salvage(content: bytes, begin: int) -> ParsedRecords:
     """Parse all intact records from `begin`, skipping corrupt regions."""
     search = _Search(content)
     found = split(content, begin)
     records, damaged_bytes = list(found.records), 0
     while found.end < len(content):
         after = search.find(found.end + 1)
-        if after is None and _is_rotten(content, found.end):
+        if after is None and _is_corrupt(content, found.end):
             after = len(content)
         if after is None:
             break
         damaged_bytes += after - found.end
         found = split(content, after)
         records += found.records
-    return Found(records=tuple(records), end=found.end, damaged_bytes=damaged_bytes)
+    return ParsedRecords(records=tuple(records), end=found.end, damaged_bytes=damaged_bytes)
 
 
 def holds_record(content: bytes, begin: int) -> bool:
@@ -109,7 +109,7 @@ class _Search:
         return None
 
 
-def _is_rotten(content: bytes, begin: int) -> bool:
+def _is_corrupt(content: bytes, begin: int) -> bool:
     """Whether the last record has its full length, so it was corrupted rather than torn."""
     if begin + _HEAD.size > len(content):
         return False

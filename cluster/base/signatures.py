@@ -20,7 +20,7 @@ RandomBytes = Callable[[int], bytes]
 """Returns n random bytes; seeded in simulations."""
 
 
-_REMEMBERED_MAX = 4096
+_CACHE_MAX = 4096
 
 
 class Purpose(Enum):
@@ -61,7 +61,7 @@ class Verifier(Protocol):
         ...
 
 
-class RememberingVerifier:
+class CachingVerifier:
     """Caches verification results, because logs and admissions are evaluated repeatedly."""
 
     def __init__(self, verifier: Verifier) -> None:
@@ -75,7 +75,7 @@ class RememberingVerifier:
         key = hashlib.sha256(lengths + public_key + signature + message).digest()
         held = self._known.get(key)
         if held is None:
-            if len(self._known) >= _REMEMBERED_MAX:
+            if len(self._known) >= _CACHE_MAX:
                 self._known.clear()
             held = self._verifier.verify(
                 public_key=public_key, signature=signature, message=message

@@ -14,7 +14,7 @@ _SLACK_BYTES = 2
 """Size of each message's length prefix."""
 
 
-class Urgency(IntEnum):
+class BroadcastPriority(IntEnum):
     """Broadcast priority classes, highest first."""
 
     CLAIM = 0
@@ -23,7 +23,11 @@ class Urgency(IntEnum):
     SUMMARY = 2
 
 
-_SHARES = {Urgency.CLAIM: 0.5, Urgency.MEMBER: 0.3, Urgency.SUMMARY: 0.2}
+_SHARES = {
+    BroadcastPriority.CLAIM: 0.5,
+    BroadcastPriority.MEMBER: 0.3,
+    BroadcastPriority.SUMMARY: 0.2,
+}
 
 
 @dataclass(slots=True)
@@ -32,16 +36,18 @@ class _Item:
     left_count: int
 
 
-def copies(members_count: int, multiplier: int) -> int:
+def retransmit_limit(members_count: int, multiplier: int) -> int:
     """Return the transmissions per broadcast, as in memberlist's `retransmitLimit`."""
     return multiplier * math.ceil(math.log10(members_count + 1))
 
 
-class News:
+class BroadcastQueue:
     """Broadcasts awaiting retransmission."""
 
     def __init__(self) -> None:
-        self._classes: dict[Urgency, dict[tuple[object, ...], _Item]] = {u: {} for u in Urgency}
+        self._classes: dict[BroadcastPriority, dict[tuple[object, ...], _Item]] = {
+            u: {} for u in BroadcastPriority
+        }
 
     def __bool__(self) -> bool:
         return any(self._classes.values())
@@ -49,10 +55,10 @@ class News:
     @property
     def urgent_count(self) -> int:
         """The number of queued broadcasts of the highest priority."""
-        return len(self._classes[Urgency.CLAIM])
+        return len(self._classes[BroadcastPriority.CLAIM])
 
     def add(
-        self, key: tuple[object, ...], encoded: bytes, urgency: Urgency, copies_count: int
+        self, key: tuple[object, ...], encoded: bytes, urgency: BroadcastPriority, copies_count: int
     ) -> None:
         """Queue a broadcast, replacing any with the same key."""
         self.drop(key)
@@ -68,22 +74,26 @@ class News:
         chosen: list[bytes] = []
         if not self:
             return chosen
-        taken: dict[Urgency, int] = dict.fromkeys(Urgency, 0)
+        taken: dict[BroadcastPriority, int] = dict.fromkeys(BroadcastPriority, 0)
         left = free_bytes
-        for urgency in Urgency:
+        for urgency in BroadcastPriority:
             share = min(left, max(int(free_bytes * _SHARES[urgency]), self._first_bytes(urgency)))
             left -= self._take(urgency, share, taken, chosen)
-        for urgency in Urgency:
+        for urgency in BroadcastPriority:
             left -= self._take(urgency, left, taken, chosen)
         return chosen
 
-    def _first_bytes(self, urgency: Urgency) -> int:
+    def _first_bytes(self, urgency: BroadcastPriority) -> int:
         """Return the next item's size, which is reserved so that large items do not starve."""
         first = next(iter(self._classes[urgency].values()), None)
         return 0 if first is None else len(first.encoded) + _SLACK_BYTES
 
     def _take(
-        self, urgency: Urgency, room: int, taken: dict[Urgency, int], chosen: list[bytes]
+        self,
+        urgency: BroadcastPriority,
+        room: int,
+        taken: dict[BroadcastPriority, int],
+        chosen: list[bytes],
     ) -> int:
         items = self._classes[urgency]
         used = 0

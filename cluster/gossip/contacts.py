@@ -8,10 +8,10 @@ import random
 from collections.abc import Iterable
 
 from cluster.base.ids import NodeId
-from cluster.gossip.effects import ChainsWanted
-from cluster.gossip.failure_detector import Detector
-from cluster.gossip.local_node import Own
-from cluster.gossip.members import Members
+from cluster.gossip.effects import FetchCertificates
+from cluster.gossip.failure_detector import FailureDetector
+from cluster.gossip.local_node import LocalMember
+from cluster.gossip.members import MemberList
 from cluster.gossip.messages import Address
 from cluster.gossip.outbox import Outbox
 from cluster.gossip.settings import GossipSettings
@@ -23,17 +23,17 @@ _HURRY_SECONDS = 0.1
 """Coalesces several accusations into one attempt."""
 
 
-class Contacts:
+class Reconnector:
     """Schedules join and reconnect attempts."""
 
     def __init__(
         self,
         *,
-        own: Own,
+        own: LocalMember,
         settings: GossipSettings,
         outbox: Outbox,
-        members: Members,
-        detector: Detector,
+        members: MemberList,
+        detector: FailureDetector,
         seeds: tuple[Address, ...],
         rng: random.Random,
     ) -> None:
@@ -102,7 +102,7 @@ class Contacts:
         if missing and not is_alone:
             missing = [self._rng.choice(missing)]
         for seed in missing:
-            self._outbox.emit(ChainsWanted(ask=seed))
+            self._outbox.emit(FetchCertificates(ask=seed))
 
     def ask_stranger(self, claimed: NodeId, source: Address, now: float) -> None:
         """Request an unknown sender's certificates, subject to a rate limit."""
@@ -112,4 +112,4 @@ class Contacts:
         self._strangers_count = min(_STRANGERS_MAX, left)
         if self._strangers_count >= 1:
             self._strangers_count -= 1
-            self._outbox.emit(ChainsWanted(ask=source, node_ids=(claimed,)))
+            self._outbox.emit(FetchCertificates(ask=source, node_ids=(claimed,)))

@@ -6,11 +6,11 @@ from typing import TypeAlias
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.gossip.envelope import Reason
+from cluster.gossip.envelope import DropReason
 from cluster.gossip.messages import NEVER, Address, Application, Statement, Version
 
 
-class Status(StrEnum):
+class MemberStatus(StrEnum):
     """A member's status as seen by the local node."""
 
     ALIVE = "alive"
@@ -23,7 +23,7 @@ class Status(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Head:
+class HighWaterMark:
     """The highest versions seen from a node, persisted to reject replays after a restart."""
 
     node_id: NodeId
@@ -46,16 +46,16 @@ class MemberChanged:
     """A member's status changed."""
 
     node_id: NodeId
-    before: Status | None
-    after: Status
+    before: MemberStatus | None
+    after: MemberStatus
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PersistHeads:
+class PersistHighWaterMarks:
     """Persist the high-water marks for the next incarnation."""
 
-    heads: tuple[Head, ...]
+    heads: tuple[HighWaterMark, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,7 +66,7 @@ class PersistEpoch:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ChainsWanted:
+class FetchCertificates:
     """Fetch and validate certificates over a stream. Empty `node_ids` requests a full sync."""
 
     ask: Address
@@ -82,7 +82,7 @@ class Deliver:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OperatorRecordHeard:
+class OperatorRecordReceived:
     """An unverified operator record arrived. Apply and relay it if it is valid."""
 
     record: bytes = field(repr=False)
@@ -108,7 +108,7 @@ class Paused:
 class Rejected:
     """An incoming datagram or message was dropped."""
 
-    reason: Reason
+    reason: DropReason
     source: Address
 
 
@@ -122,11 +122,11 @@ class LeaveEnded:
 Effect: TypeAlias = (
     Send
     | MemberChanged
-    | PersistHeads
+    | PersistHighWaterMarks
     | PersistEpoch
-    | ChainsWanted
+    | FetchCertificates
     | Deliver
-    | OperatorRecordHeard
+    | OperatorRecordReceived
     | Equivocated
     | Paused
     | Rejected

@@ -11,13 +11,13 @@ from cluster.base.errors import Misuse
 from cluster.base.ids import NodeId
 from cluster.base.signatures import SIGNATURE_BYTES
 from cluster.base.structs import dataclass
-from cluster.gossip.messages import Kind, Statement, Version
+from cluster.gossip.messages import Statement, StatementKind, Version
 from cluster.gossip.wire import BUCKETS
 
 _CONTENTS_MAX = 2
 
 
-class Slot(Enum):
+class RecordSlot(Enum):
     """The per-node record that a statement replaces."""
 
     MEMBER = "member"
@@ -26,15 +26,15 @@ class Slot(Enum):
 
 
 _SLOTS = {
-    Kind.MEMBER: Slot.MEMBER,
-    Kind.LEFT: Slot.MEMBER,
-    Kind.STATE: Slot.STATE,
-    Kind.SUMMARY: Slot.SUMMARY,
+    StatementKind.MEMBER: RecordSlot.MEMBER,
+    StatementKind.LEFT: RecordSlot.MEMBER,
+    StatementKind.STATE: RecordSlot.STATE,
+    StatementKind.SUMMARY: RecordSlot.SUMMARY,
 }
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Held:
+class VersionedEntry:
     """One version of a record: a single statement, or two that prove equivocation."""
 
     version: Version
@@ -51,7 +51,7 @@ class Held:
         return hash_of(*(content_of(one) for one in self.statements))
 
 
-def slot_of(kind: Kind) -> Slot:
+def slot_of(kind: StatementKind) -> RecordSlot:
     """Return the slot of a statement kind. Claims have no slot."""
     slot = _SLOTS.get(kind)
     if slot is None:
@@ -64,12 +64,12 @@ def content_of(statement: Statement) -> bytes:
     return statement.encoded[:-SIGNATURE_BYTES]
 
 
-def hold(statement: Statement) -> Held:
+def make_entry(statement: Statement) -> VersionedEntry:
     """Wrap a statement in an entry."""
-    return Held(version=statement.version, statements=(statement,))
+    return VersionedEntry(version=statement.version, statements=(statement,))
 
 
-def merge(left: Held, right: Held) -> Held:
+def merge(left: VersionedEntry, right: VersionedEntry) -> VersionedEntry:
     """Merge two entries; argument order does not matter."""
     if left.version != right.version:
         return left if left.version > right.version else right
@@ -78,7 +78,7 @@ def merge(left: Held, right: Held) -> Held:
     for one in sorted((*left.statements, *right.statements), key=lambda one: one.encoded):
         contents.setdefault(content_of(one), one)
     kept = sorted(contents.values(), key=lambda one: (hash_of(content_of(one)), one.encoded))
-    return Held(version=left.version, statements=tuple(kept[:_CONTENTS_MAX]))
+    return VersionedEntry(version=left.version, statements=tuple(kept[:_CONTENTS_MAX]))
 
 
 def bucket_of(node_id: NodeId) -> int:
@@ -86,7 +86,7 @@ def bucket_of(node_id: NodeId) -> int:
     return node_id[0] % BUCKETS
 
 
-def entry_hash(origin: NodeId, held: Held) -> int:
+def entry_hash(origin: NodeId, held: VersionedEntry) -> int:
     """Return an entry's contribution to the membership digest."""
     return hash_of(bytes(origin), held.content_hash.to_bytes(8, "big"))
 

@@ -33,7 +33,7 @@ _FAMILIAR_PER_SENDER_MAX = 4
 """Allows address changes without letting one member crowd out the sources of others."""
 
 
-class Reason(StrEnum):
+class DropReason(StrEnum):
     """Why input was dropped; used as a counter label."""
 
     LENGTH = "length"
@@ -77,18 +77,18 @@ def seal(
     return data if signer is None else data + signer.sign(Purpose.DATAGRAM.wrap(data))
 
 
-def look(datagram: bytes, cluster_id: ClusterId) -> Envelope | Reason:
+def parse_envelope(datagram: bytes, cluster_id: ClusterId) -> Envelope | DropReason:
     """Parse a datagram's header without authenticating it."""
     if not HEAD_BYTES < len(datagram) <= DATAGRAM_BYTES_MAX:
-        return Reason.LENGTH
+        return DropReason.LENGTH
     form, cluster, sender, epoch, sequence = _HEAD.unpack_from(datagram)
     if form not in (_SIGNED, _BARE):
-        return Reason.FORMAT
+        return DropReason.FORMAT
     if cluster != cluster_id:
-        return Reason.CLUSTER
+        return DropReason.CLUSTER
     end = len(datagram) - (SIGNATURE_BYTES if form == _SIGNED else 0)
     if end <= HEAD_BYTES:
-        return Reason.LENGTH
+        return DropReason.LENGTH
     return Envelope(
         sender=NodeId(sender),
         version=Version(epoch=epoch, sequence=sequence),
@@ -104,7 +104,7 @@ def claimed_sender(datagram: bytes) -> NodeId:
 
 
 @dataclass(slots=True)
-class _Window:
+class _ReplayWindow:
     epoch: int = 0
     highest: int = 0
     seen_bits: int = 0
@@ -132,7 +132,7 @@ class _Window:
 
 
 @dataclass(slots=True)
-class _Allowance:
+class _TokenBucket:
     left_count: float
     at_seconds: float
     share_seconds: float = -math.inf
@@ -141,7 +141,7 @@ class _Allowance:
     """Members recently seen at this source; a compromised member can spoof its address."""
 
 
-class Door:
+class DatagramAuthenticator:
     """Authenticates incoming datagrams and rejects replays."""
 
     def __init__(
@@ -151,37 +151,37 @@ class Door:
         own_id: NodeId,
         verifier: Verifier,
         settings: GossipSettings,
-        public_key_of: Callable[[NodeId], bytes | Reason],
+        public_key_of: Callable[[NodeId], bytes | DropReason],
     ) -> None:
         self._cluster_id = cluster_id
         self._own_id = own_id
         self._verifier = verifier
         self._settings = settings
         self._public_key_of = public_key_of
-        self._windows: dict[NodeId, _Window] = {}
-        self._strangers: dict[Address, _Allowance] = {}
-        self._familiar: dict[Address, _Allowance] = {}
+        self._windows: dict[NodeId, _ReplayWindow] = {}
+        self._strangers: dict[Address, _TokenBucket] = {}
+        self._familiar: dict[Address, _TokenBucket] = {}
         every = settings.failed_checks_all_per_second
-        self._all_strangers = _Allowance(left_count=every, at_seconds=0.0)
-        self._all_familiar = _Allowance(left_count=every, at_seconds=0.0)
+        self._all_strangers = _TokenBucket(left_count=every, at_seconds=0.0)
+        self._all_familiar = _TokenBucket(left_count=every, at_seconds=0.0)
         self.checks_total = 0
         """Signature verifications performed."""
 
-    def open(self, datagram: bytes, source: Address, now: float) -> Envelope | Reason:
+    def open(self, datagram: bytes, source: Address, now: float) -> Envelope | DropReason:
         """Return the accepted datagram, or the reason for dropping it."""
-        seen = look(datagram, self._cluster_id)
-        if isinstance(seen, Reason):
+        seen = parse_envelope(datagram, self._cluster_id)
+        if isinstance(seen, DropReason):
             return seen
         if seen.sender == self._own_id:
-            return Reason.OWN
+            return DropReason.OWN
         public_key = self._public_key_of(seen.sender)
-        if isinstance(public_key, Reason):
+        if isinstance(public_key, DropReason):
             return public_key
         if not seen.is_signed:
             return seen
-        window = self._windows.setdefault(seen.sender, _Window())
+        window = self._windows.setdefault(seen.sender, _ReplayWindow())
         if not window.admits(seen.version):
-            return Reason.REPLAYED
+            return DropReason.REPLAYED
         refusal = self._check(seen, public_key, source, now)
         if refusal is not None:
             return refusal
@@ -191,31 +191,31 @@ class Door:
 
     def open_relayed(
         self, datagram: bytes, sender: NodeId, source: Address, now: float
-    ) -> Envelope | Reason:
+    ) -> Envelope | DropReason:
         """Authenticate a relayed ack. Its nonce, not the replay window, proves freshness."""
-        seen = look(datagram, self._cluster_id)
-        if isinstance(seen, Reason):
+        seen = parse_envelope(datagram, self._cluster_id)
+        if isinstance(seen, DropReason):
             return seen
         public_key = self._public_key_of(seen.sender)
-        if isinstance(public_key, Reason):
+        if isinstance(public_key, DropReason):
             return public_key
         if seen.sender != sender or not seen.is_signed:
-            return Reason.NOT_ALLOWED
+            return DropReason.NOT_ALLOWED
         return self._check(seen, public_key, source, now) or seen
 
-    def verify(self, check: Callable[[], bool], source: Address, now: float) -> Reason | None:
+    def verify(self, check: Callable[[], bool], source: Address, now: float) -> DropReason | None:
         """Run a signature check, charging a failure to the source's quota."""
         if not self._may_check(source, now):
-            return Reason.BUDGET
+            return DropReason.BUDGET
         self.checks_total += 1
         if check():
             return None
         self._charge(source, now)
-        return Reason.SIGNATURE
+        return DropReason.SIGNATURE
 
     def anchor(self, sender: NodeId) -> None:
         """Mark a sender's replay window as fresh after it acked a local nonce."""
-        window = self._windows.setdefault(sender, _Window())
+        window = self._windows.setdefault(sender, _ReplayWindow())
         if not window.is_anchored:
             window.is_anchored = True
             # Anything sent before this ack could be a replay.
@@ -228,13 +228,13 @@ class Door:
 
     def floor(self, sender: NodeId, epoch: int) -> None:
         """Reject the sender's incarnations below `epoch`."""
-        window = self._windows.setdefault(sender, _Window())
+        window = self._windows.setdefault(sender, _ReplayWindow())
         if epoch > window.epoch:
             window.epoch, window.highest, window.seen_bits = epoch, 0, 0
 
     def _check(
         self, seen: Envelope, public_key: bytes, source: Address, now: float
-    ) -> Reason | None:
+    ) -> DropReason | None:
         signed = seen.datagram[:-SIGNATURE_BYTES]
         signature = seen.datagram[-SIGNATURE_BYTES:]
         return self.verify(
@@ -247,7 +247,7 @@ class Door:
             now,
         )
 
-    def _remember(self, window: _Window, source: Address, now: float) -> None:
+    def _remember(self, window: _ReplayWindow, source: Address, now: float) -> None:
         """Mark a source as familiar.
 
         A sender's first source is never evicted: others can replay its datagrams from many ports.
@@ -298,11 +298,11 @@ class Door:
         else:
             own.share_seconds = now
 
-    def _new_allowance(self, now: float) -> _Allowance:
-        return _Allowance(self._settings.failed_checks_per_second, now)
+    def _new_allowance(self, now: float) -> _TokenBucket:
+        return _TokenBucket(self._settings.failed_checks_per_second, now)
 
 
-def _refill(allowance: _Allowance, per_second: float, now: float) -> None:
+def _refill(allowance: _TokenBucket, per_second: float, now: float) -> None:
     elapsed = max(0.0, now - allowance.at_seconds)
     allowance.left_count = min(per_second, allowance.left_count + elapsed * per_second)
     allowance.at_seconds = now

@@ -9,16 +9,16 @@ import math
 import random
 
 from cluster.base.ids import NodeId
-from cluster.gossip.effects import Status
+from cluster.gossip.effects import MemberStatus
 from cluster.gossip.local_health import LocalHealth
-from cluster.gossip.members import Member, Members
+from cluster.gossip.members import Member, MemberList
 from cluster.gossip.messages import Address, Evidence, Message, Nack, Ping, PingRequest, Relayed
 from cluster.gossip.outbox import Outbox
-from cluster.gossip.probe import Errand, Favour, Round
-from cluster.gossip.probe_targets import Targets
-from cluster.gossip.records import Records
+from cluster.gossip.probe import IndirectProbe, PendingPing, ProbeRound
+from cluster.gossip.probe_targets import ProbeTargetSelector
+from cluster.gossip.records import StatementTable
 from cluster.gossip.settings import GossipSettings
-from cluster.gossip.suspicions import Doubts
+from cluster.gossip.suspicions import SuspicionTracker
 
 _AGAIN_RATIO_MAX = 0.6
 """Maximum fraction of the interval for the direct probe; indirect probes need the rest."""
@@ -31,11 +31,11 @@ _SILENT_RATIO = 3
 """Above this ratio of silent to responsive new members, assume overload rather than failure."""
 _READING_SECONDS = 0.04
 """Time for all agents on a two-core machine to validate one more joining member."""
-_FAVOURS_MAX = 64
-_ERRANDS_MAX = 64
+_INDIRECT_PROBES_MAX = 64
+_PENDING_PINGS_MAX = 64
 
 
-class Detector:
+class FailureDetector:
     """Probes members and suspects those that do not respond."""
 
     def __init__(
@@ -43,9 +43,9 @@ class Detector:
         *,
         settings: GossipSettings,
         outbox: Outbox,
-        members: Members,
-        doubts: Doubts,
-        records: Records,
+        members: MemberList,
+        doubts: SuspicionTracker,
+        records: StatementTable,
         own_id: NodeId,
         rng: random.Random,
     ) -> None:
@@ -60,11 +60,13 @@ class Detector:
         self._began_seconds = self._arrival_seconds = 0.0
         self.answered_seconds: float | None = None
         """Time of the last response from any peer, or of startup."""
-        self._round: Round | None = None
-        self._favours: dict[int, Favour] = {}
-        self._errands: dict[int, Errand] = {}
+        self._round: ProbeRound | None = None
+        self._favours: dict[int, IndirectProbe] = {}
+        self._errands: dict[int, PendingPing] = {}
         self._own_id = own_id
-        self._targets = Targets(settings=settings, members=members, own_id=own_id, rng=rng)
+        self._targets = ProbeTargetSelector(
+            settings=settings, members=members, own_id=own_id, rng=rng
+        )
         self._next_seconds = 0.0
         self._remind_seconds = math.inf
 
@@ -125,10 +127,10 @@ class Detector:
         """Send a ping that cannot cause suspicion. Return its nonce, or None without an address."""
         if member.address is None:
             return None
-        if len(self._errands) >= _ERRANDS_MAX:
+        if len(self._errands) >= _PENDING_PINGS_MAX:
             self._errands.pop(next(iter(self._errands)))
         nonce = self._rng.getrandbits(64)
-        self._errands[nonce] = Errand(target=member.node_id, sent_seconds=now)
+        self._errands[nonce] = PendingPing(target=member.node_id, sent_seconds=now)
         self._outbox.send(member.address, [self._ping(nonce, member), *claims(member), *extra])
         return nonce
 
@@ -173,10 +175,10 @@ class Detector:
     ) -> None:
         """Perform an indirect probe for another member."""
         target = self._members.get(request.target)
-        if target is None or target.address is None or len(self._favours) >= _FAVOURS_MAX:
+        if target is None or target.address is None or len(self._favours) >= _INDIRECT_PROBES_MAX:
             return
         # Ignore the request's address, so peers cannot direct pings at arbitrary hosts.
-        self._favours[request.nonce] = Favour(
+        self._favours[request.nonce] = IndirectProbe(
             asker=asker.node_id,
             reply_to=reply_to,
             target=target.node_id,
@@ -207,7 +209,7 @@ class Detector:
         if target is None or target.address is None:
             return
         timeout = target.round_trips.timeout_seconds(self._settings) * self.health.factor
-        self._round = Round(
+        self._round = ProbeRound(
             target=target.node_id,
             version=target.version,
             address=target.address,
@@ -218,7 +220,7 @@ class Detector:
         )
         self._outbox.send(target.address, [self._ping(self._round.nonce, target), *claims(target)])
 
-    def _ask_again(self, current: Round, now: float) -> None:
+    def _ask_again(self, current: ProbeRound, now: float) -> None:
         current.is_again = True
         target = self._members.get(current.target)
         if target is None:
@@ -238,9 +240,9 @@ class Detector:
         """Pick helpers for indirect probes, avoiding suspects in case of a mass failure."""
         count = self._settings.helpers_count
         drawn = self._members.draw(self._rng, 3 * count, target.node_id)
-        return sorted(drawn, key=_is_doubtful)[:count]
+        return sorted(drawn, key=_is_not_alive)[:count]
 
-    def _end_round(self, current: Round, now: float) -> None:
+    def _end_round(self, current: ProbeRound, now: float) -> None:
         self._round = None
         target = self._members.get(current.target)
         if target is None or current.again_seconds < self.hush_until_seconds:
@@ -277,9 +279,9 @@ class Detector:
 
     def _is_sound(self, node_id: NodeId) -> bool:
         member = self._members.get(node_id)
-        return member is not None and not _is_doubtful(member)
+        return member is not None and not _is_not_alive(member)
 
-    def _end_well(self, current: Round, now: float) -> None:
+    def _end_well(self, current: ProbeRound, now: float) -> None:
         self._round = None
         self.health.probe_succeeded()
         target = self._members.get(current.target)
@@ -316,7 +318,7 @@ class Detector:
             if now >= favour.nack_seconds:
                 self._nack(nonce, favour)
 
-    def _nack(self, nonce: int, favour: Favour) -> None:
+    def _nack(self, nonce: int, favour: IndirectProbe) -> None:
         del self._favours[nonce]
         self._outbox.send(favour.reply_to, [Nack(nonce=nonce)])
 
@@ -334,5 +336,5 @@ def claims(member: Member) -> list[Message]:
     return [*list(member.claims.values())[-_CLAIMS_SHOWN:]]
 
 
-def _is_doubtful(member: Member) -> bool:
-    return member.status is not Status.ALIVE
+def _is_not_alive(member: Member) -> bool:
+    return member.status is not MemberStatus.ALIVE

@@ -5,29 +5,29 @@ import random
 from typing import TYPE_CHECKING
 
 from cluster.gossip.effects import LeaveEnded
-from cluster.gossip.failure_detector import Detector
-from cluster.gossip.local_node import Own
-from cluster.gossip.members import Members
+from cluster.gossip.failure_detector import FailureDetector
+from cluster.gossip.local_node import LocalMember
+from cluster.gossip.members import MemberList
 from cluster.gossip.outbox import Outbox
 from cluster.gossip.settings import GossipSettings
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeId
 
-_AGAIN_SECONDS = 0.3
+_RETRY_SECONDS = 0.3
 
 
-class Farewell:
+class GracefulLeave:
     """Resends the leave statement until selected peers acknowledge it."""
 
     def __init__(
         self,
         *,
-        own: Own,
+        own: LocalMember,
         settings: GossipSettings,
         outbox: Outbox,
-        members: Members,
-        detector: Detector,
+        members: MemberList,
+        detector: FailureDetector,
     ) -> None:
         self._own = own
         self._settings = settings
@@ -56,7 +56,7 @@ class Farewell:
         if now >= self._ends_seconds or not self._peers:
             self._end()
             return
-        self.due_seconds = min(self._ends_seconds, now + _AGAIN_SECONDS)
+        self.due_seconds = min(self._ends_seconds, now + _RETRY_SECONDS)
         for node_id in self._peers:
             member = self._members.get(node_id)
             if member is not None:

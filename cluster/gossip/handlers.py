@@ -9,30 +9,30 @@ import math
 
 from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId
-from cluster.gossip.effects import Deliver, OperatorRecordHeard
-from cluster.gossip.entry import Slot
-from cluster.gossip.envelope import Envelope, Reason, look
-from cluster.gossip.failure_detector import Detector, claims
-from cluster.gossip.graceful_leave import Farewell
+from cluster.gossip.effects import Deliver, OperatorRecordReceived
+from cluster.gossip.entry import RecordSlot
+from cluster.gossip.envelope import DropReason, Envelope, parse_envelope
+from cluster.gossip.failure_detector import FailureDetector, claims
+from cluster.gossip.graceful_leave import GracefulLeave
 from cluster.gossip.messages import (
     Ack,
     Address,
     Application,
+    BucketSummary,
+    DigestPage,
     Message,
     Nack,
-    OperatorNews,
-    Page,
+    OperatorBroadcast,
     Ping,
     PingRequest,
     Relayed,
     StateDigest,
     Statement,
-    Summary,
 )
 from cluster.gossip.outbox import Outbox
 from cluster.gossip.reconcile import Reconciler
 from cluster.gossip.settings import GossipSettings
-from cluster.gossip.state_merge import Beliefs
+from cluster.gossip.state_merge import StateMerger
 from cluster.gossip.wire import decode_payload
 
 _WARN_SECONDS = 0.5
@@ -40,14 +40,14 @@ _SUMMARY_SECONDS = 0.2
 """Minimum interval between answering summaries from one peer."""
 _SEEN_MAX = 4096
 _STATES_MAX = 8
-_STANDING_MAX = 256
+_VALID_RECORDS_MAX = 256
 _OFFERED_MAX = 4
 _RECORDS_PER_SECOND = 20.0
 _RECORDS_MAX = 64.0
 """Burst limit for verifying untrusted operator records. Valid records are refunded."""
 
 
-class Answers:
+class GossipHandlers:
     """Dispatches incoming messages and sends replies."""
 
     def __init__(
@@ -55,10 +55,10 @@ class Answers:
         *,
         settings: GossipSettings,
         outbox: Outbox,
-        beliefs: Beliefs,
-        detector: Detector,
+        beliefs: StateMerger,
+        detector: FailureDetector,
         reconciler: Reconciler,
-        farewell: Farewell,
+        farewell: GracefulLeave,
     ) -> None:
         self.views_equal_total = 0
         self.views_different_total = 0
@@ -94,17 +94,17 @@ class Answers:
                 self._detector.hear_nack(nonce, envelope.sender)
             case Relayed(datagram=datagram):
                 self._hear_relayed(datagram, source, now)
-            case Summary():
+            case BucketSummary():
                 before = self._summaries.get(envelope.sender, -math.inf)
                 if now - before >= _SUMMARY_SECONDS:
                     self._summaries[envelope.sender] = now
                     self._reconciler.answer_summary(message, source)
                     self._offer_records(source)
-            case Page():
+            case DigestPage():
                 self._reconciler.answer_page(message, source)
             case StateDigest():
                 self._answer_states(message, envelope.sender, source)
-            case OperatorNews(record=record):
+            case OperatorBroadcast(record=record):
                 self._hear_record(record, source, now)
             case Application():
                 self._deliver(message, envelope.sender, source, now)
@@ -116,10 +116,10 @@ class Answers:
 
         A replay also triggers this reply, which is rate-limited and reveals no secret.
         """
-        seen = look(datagram, self._beliefs.cluster_id)
-        if isinstance(seen, Reason):
+        seen = parse_envelope(datagram, self._beliefs.cluster_id)
+        if isinstance(seen, DropReason):
             return
-        held = self._beliefs.records.get(Slot.MEMBER, seen.sender)
+        held = self._beliefs.records.get(RecordSlot.MEMBER, seen.sender)
         member = self._beliefs.members.get(seen.sender)
         if held is None or member is None or seen.version.epoch >= held.version.epoch:
             return
@@ -131,7 +131,7 @@ class Answers:
         """Cache a valid operator record to offer to peers whose digest differs."""
         self._mark_record(record)
         self._records_left_count += 1
-        if len(self._records_standing) >= _STANDING_MAX:
+        if len(self._records_standing) >= _VALID_RECORDS_MAX:
             self._records_standing.pop(next(iter(self._records_standing)))
         self._records_standing[record] = None
 
@@ -141,7 +141,9 @@ class Answers:
         for record in offered:
             self._records_standing[record] = self._records_standing.pop(record)
         if offered:
-            self._outbox.send(to, [OperatorNews(record=one) for one in offered], has_news=False)
+            self._outbox.send(
+                to, [OperatorBroadcast(record=one) for one in offered], has_news=False
+            )
 
     def _mark_record(self, record: bytes) -> None:
         """Mark a record as seen, so it is not verified again."""
@@ -184,13 +186,13 @@ class Answers:
         if awaited is None:
             return
         opened = self._beliefs.door.open_relayed(datagram, awaited, source, now)
-        if isinstance(opened, Reason):
+        if isinstance(opened, DropReason):
             self._outbox.reject(opened, source)
             return
         try:
             messages = decode_payload(opened.payload)
         except DecodeError:
-            self._outbox.reject(Reason.MALFORMED, source)
+            self._outbox.reject(DropReason.MALFORMED, source)
             return
         for message in messages:
             if isinstance(message, Ack):
@@ -202,7 +204,7 @@ class Answers:
             return
         given: list[Statement] = []
         for entry in asked.entries:
-            held = self._beliefs.records.get(Slot.STATE, entry.node_id)
+            held = self._beliefs.records.get(RecordSlot.STATE, entry.node_id)
             if held is not None and held.version > entry.version:
                 given.extend(held.statements)
         self._outbox.send_all(source, given, _STATES_MAX)
@@ -214,18 +216,18 @@ class Answers:
         left = self._records_left_count + max(0.0, elapsed) * _RECORDS_PER_SECOND
         self._records_left_count = min(_RECORDS_MAX, left)
         if self._records_left_count < 1:
-            self._outbox.reject(Reason.BUDGET, source)  # gossip or a stream sync retries
+            self._outbox.reject(DropReason.BUDGET, source)  # gossip or a stream sync retries
             return
         self._records_left_count -= 1
         self._mark_record(record)
-        self._outbox.emit(OperatorRecordHeard(record=record, source=source))
+        self._outbox.emit(OperatorRecordReceived(record=record, source=source))
 
     def _deliver(self, message: Application, sender: NodeId, source: Address, now: float) -> None:
         if self._beliefs.door.is_anchored(sender):
             self._outbox.emit(Deliver(sender=sender, message=message))
             return
         # Possibly a replay from before startup: challenge the sender with a nonce.
-        self._outbox.reject(Reason.UNANCHORED, source)
+        self._outbox.reject(DropReason.UNANCHORED, source)
         member = self._beliefs.members.get(sender)
         if member is not None and now - member.warned_seconds >= _WARN_SECONDS:
             member.warned_seconds = now

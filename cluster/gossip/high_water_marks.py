@@ -3,8 +3,8 @@
 import math
 
 from cluster.base.ids import NodeId
-from cluster.gossip.effects import Head, PersistHeads
-from cluster.gossip.members import Members
+from cluster.gossip.effects import HighWaterMark, PersistHighWaterMarks
+from cluster.gossip.members import MemberList
 from cluster.gossip.outbox import Outbox
 from cluster.gossip.settings import GossipSettings
 
@@ -12,7 +12,7 @@ _SOON_SECONDS = 3.0
 """Batches a mass join into one or two writes."""
 
 
-class HeadsKept:
+class HighWaterMarkWriter:
     """Schedules writes of each member's highest known versions."""
 
     def __init__(
@@ -20,14 +20,14 @@ class HeadsKept:
         *,
         settings: GossipSettings,
         outbox: Outbox,
-        members: Members,
-        floors: dict[NodeId, Head],
+        members: MemberList,
+        floors: dict[NodeId, HighWaterMark],
     ) -> None:
         self._interval_seconds = settings.persist_interval_seconds
         self._outbox = outbox
         self._members = members
         self._floors = floors
-        self._heads: tuple[Head, ...] = ()
+        self._heads: tuple[HighWaterMark, ...] = ()
         self._known_count = 0
         self._partings_total = 0
         self.due_seconds = math.inf
@@ -51,4 +51,4 @@ class HeadsKept:
         heads = self._members.heads(self._floors)
         if heads != self._heads:
             self._heads = heads
-            self._outbox.emit(PersistHeads(heads=heads))
+            self._outbox.emit(PersistHighWaterMarks(heads=heads))

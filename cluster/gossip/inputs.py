@@ -16,7 +16,7 @@ class Datagram:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Refused:
+class PortUnreachable:
     """An ICMP port unreachable error for an address."""
 
     address: Address
@@ -29,4 +29,4 @@ class Backlog:
     waited_seconds: float
 
 
-Input: TypeAlias = Datagram | Refused | Backlog
+Input: TypeAlias = Datagram | PortUnreachable | Backlog

@@ -7,32 +7,32 @@ from cluster.base.signatures import Signer
 from cluster.base.structs import dataclass
 from cluster.gossip.envelope import seal
 from cluster.gossip.fields import Fields
-from cluster.gossip.member_identity import Introduction
-from cluster.gossip.messages import Address, Claim, Kind, MemberRecord, Statement, Version
+from cluster.gossip.member_identity import MemberIdentity
+from cluster.gossip.messages import Address, Claim, MemberRecord, Statement, StatementKind, Version
 from cluster.gossip.statements import claim_body, member_body, sign_statement
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Identity:
+class LocalIdentity:
     """The local node's identity at startup."""
 
     cluster_id: ClusterId
-    introduction: Introduction
+    introduction: MemberIdentity
     addresses: tuple[Address, ...]
     chain_hash: bytes = field(repr=False, default=b"")
     epoch: int
     """The incarnation number; must be incremented and persisted before any send."""
 
 
-class Own:
+class LocalMember:
     """Versions and signs the local node's statements and datagrams."""
 
-    def __init__(self, identity: Identity, signer: Signer) -> None:
+    def __init__(self, identity: LocalIdentity, signer: Signer) -> None:
         self._identity = identity
         self._signer = signer
         self._addresses = identity.addresses
         self._epoch = identity.epoch
-        self._counts = {Kind.STATE: 0, Kind.SUMMARY: 0, Kind.SUSPECT: 0}
+        self._counts = {StatementKind.STATE: 0, StatementKind.SUMMARY: 0, StatementKind.SUSPECT: 0}
         self._datagrams_total = 0
         self._member = self._sign_member(Version(epoch=self._epoch, sequence=1))
 
@@ -42,7 +42,7 @@ class Own:
         return self._identity.introduction.node_id
 
     @property
-    def introduction(self) -> Introduction:
+    def introduction(self) -> MemberIdentity:
         """The identity in the local certificate."""
         return self._identity.introduction
 
@@ -86,18 +86,18 @@ class Own:
 
     def leave(self) -> Statement:
         """Sign a leave statement."""
-        self._member = self._sign(Kind.LEFT, self._member.version.next(), ())
+        self._member = self._sign(StatementKind.LEFT, self._member.version.next(), ())
         return self._member
 
-    def say(self, kind: Kind, body: Fields) -> Statement:
+    def say(self, kind: StatementKind, body: Fields) -> Statement:
         """Sign a state or summary with the next sequence number."""
         self._counts[kind] += 1
         return self._sign(kind, Version(epoch=self._epoch, sequence=self._counts[kind]), body)
 
-    def accuse(self, kind: Kind, claim: Claim) -> Statement:
+    def accuse(self, kind: StatementKind, claim: Claim) -> Statement:
         """Sign a claim that another member is suspect or failed."""
-        self._counts[Kind.SUSPECT] += 1
-        version = Version(epoch=self._epoch, sequence=self._counts[Kind.SUSPECT])
+        self._counts[StatementKind.SUSPECT] += 1
+        version = Version(epoch=self._epoch, sequence=self._counts[StatementKind.SUSPECT])
         return self._sign(kind, version, claim_body(claim))
 
     def seal(self, payload: bytes, *, is_signed: bool) -> bytes:
@@ -121,7 +121,7 @@ class Own:
             addresses=self._addresses,
             chain_hash=self._identity.chain_hash,
         )
-        return self._sign(Kind.MEMBER, version, member_body(record))
+        return self._sign(StatementKind.MEMBER, version, member_body(record))
 
-    def _sign(self, kind: Kind, version: Version, body: Fields) -> Statement:
+    def _sign(self, kind: StatementKind, version: Version, body: Fields) -> Statement:
         return sign_statement(kind, version, body, cluster_id=self.cluster_id, signer=self._signer)

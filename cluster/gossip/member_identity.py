@@ -7,7 +7,7 @@ from cluster.base.structs import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Introduction:
+class MemberIdentity:
     """A node's identity, taken from a validated certificate."""
 
     node_id: NodeId

@@ -17,12 +17,12 @@ from dataclasses import field
 
 from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass
-from cluster.gossip.effects import Head, MemberChanged, Status
-from cluster.gossip.member_identity import Introduction as Introduction
+from cluster.gossip.effects import HighWaterMark, MemberChanged, MemberStatus
+from cluster.gossip.member_identity import MemberIdentity as MemberIdentity
 from cluster.gossip.messages import NEVER, Address, MemberRecord, Statement, Version
-from cluster.gossip.sampling import Roll
+from cluster.gossip.sampling import IndexedNodeSet
 from cluster.gossip.settings import GossipSettings
-from cluster.gossip.shared_baseline import BARE, Ground
+from cluster.gossip.shared_baseline import EMPTY_BASELINE, SharedBaseline
 from cluster.gossip.suspicion_timer import Suspicion
 
 _MISSES_DEGRADED = 2
@@ -31,7 +31,7 @@ _SPREAD_WEIGHT = 0.25
 """Source of both: RFC 6298, section 2."""
 
 
-class RoundTrips:
+class RttEstimator:
     """A peer's round-trip time estimator (RFC 6298, section 2)."""
 
     __slots__ = ("_mean_seconds", "_spread_seconds")
@@ -64,7 +64,7 @@ class RoundTrips:
         )
 
 
-class Flaps:
+class FlapScore:
     """An exponentially decaying count of a member's suspicions and restarts."""
 
     __slots__ = ("_at_seconds", "_score")
@@ -87,10 +87,10 @@ class Flaps:
 class Member:
     """One member as this node sees it."""
 
-    introduction: Introduction
+    introduction: MemberIdentity
     record: MemberRecord
     version: Version
-    status: Status
+    status: MemberStatus
     changed_seconds: float
     heard_seconds: float | None = None
     """Time of the last ack or new state from the member."""
@@ -103,8 +103,8 @@ class Member:
     is_quarantined: bool = False
     misses_count: int = 0
     """Consecutive direct probes without an ack."""
-    round_trips: RoundTrips = field(default_factory=RoundTrips)
-    flaps: Flaps = field(default_factory=Flaps)
+    round_trips: RttEstimator = field(default_factory=RttEstimator)
+    flaps: FlapScore = field(default_factory=FlapScore)
     synced_seconds: float = -math.inf
     warned_seconds: float = -math.inf
 
@@ -121,34 +121,36 @@ class Member:
     @property
     def is_here(self) -> bool:
         """Whether the member is live: alive or suspect."""
-        return self.status in (Status.ALIVE, Status.SUSPECT)
+        return self.status in (MemberStatus.ALIVE, MemberStatus.SUSPECT)
 
-    def shown(self, now: float, settings: GossipSettings) -> Status:
+    def shown(self, now: float, settings: GossipSettings) -> MemberStatus:
         """Return the reported status, which may be degraded."""
-        if self.status is not Status.ALIVE:
+        if self.status is not MemberStatus.ALIVE:
             return self.status
         flaps = self.flaps.score(now, settings.flap_half_life_seconds)
         is_hard_to_reach = self.misses_count >= _MISSES_DEGRADED
         if self.is_quarantined or is_hard_to_reach or flaps >= settings.flap_degraded_ratio:
-            return Status.DEGRADED
-        return Status.ALIVE
+            return MemberStatus.DEGRADED
+        return MemberStatus.ALIVE
 
 
-def missing_member(introduction: Introduction, since_seconds: float) -> Member:
+def missing_member(introduction: MemberIdentity, since_seconds: float) -> Member:
     """Build a failed member for a node that has a certificate but has sent no record."""
     return Member(
         introduction=introduction,
         record=MemberRecord(name=introduction.name, rack=introduction.rack, addresses=()),
         version=NEVER,
-        status=Status.FAILED,
+        status=MemberStatus.FAILED,
         changed_seconds=since_seconds,
     )
 
 
-class Members:
+class MemberList:
     """All members except the local node, indexed so that protocol rounds need no full scan."""
 
-    def __init__(self, own_id: NodeId, own_rack: RackId, ground: Ground = BARE) -> None:
+    def __init__(
+        self, own_id: NodeId, own_rack: RackId, ground: SharedBaseline = EMPTY_BASELINE
+    ) -> None:
         self._own_id = own_id
         self._own_rack = own_rack
         self._ground = ground
@@ -161,7 +163,7 @@ class Members:
         self._began_seconds = 0.0
         self.partings_total = 0
         """Graceful leaves observed."""
-        self.roll = Roll(ground.order, ground.places)
+        self.roll = IndexedNodeSet(ground.order, ground.places)
         """IDs of live members."""
         self.roll.strike(own_id)
         self._mates: dict[NodeId, Member] = {}
@@ -218,18 +220,18 @@ class Members:
         self._place(member)
 
     def renew(
-        self, member: Member, introduction: Introduction, record: MemberRecord, version: Version
+        self, member: Member, introduction: MemberIdentity, record: MemberRecord, version: Version
     ) -> None:
         """Apply a newer member record."""
         member.introduction, member.record, member.version = introduction, record, version
         self._locate(member)
 
-    def change(self, member: Member, after: Status, reason: str, now: float) -> MemberChanged:
+    def change(self, member: Member, after: MemberStatus, reason: str, now: float) -> MemberChanged:
         """Set a member's status and return the change event."""
         before = member.status
         member.status = after
         member.changed_seconds = now
-        self.partings_total += after is Status.LEFT
+        self.partings_total += after is MemberStatus.LEFT
         self._place(member)
         return MemberChanged(node_id=member.node_id, before=before, after=after, reason=reason)
 
@@ -285,18 +287,18 @@ class Members:
         rack = member.introduction.rack
         return [*self._ground.racks.get(rack, ()), *self._racks.get(rack, ())]
 
-    def heads(self, floors: dict[NodeId, Head]) -> tuple[Head, ...]:
+    def heads(self, floors: dict[NodeId, HighWaterMark]) -> tuple[HighWaterMark, ...]:
         """Merge current member versions with the persisted high-water marks."""
         newest = dict(self._ground.heads)
         newest.pop(self._own_id, None)
         newest.update(floors)
         for member in self._members.values():
-            floor = floors.get(member.node_id, Head(node_id=member.node_id))
-            newest[member.node_id] = Head(
+            floor = floors.get(member.node_id, HighWaterMark(node_id=member.node_id))
+            newest[member.node_id] = HighWaterMark(
                 node_id=member.node_id,
                 member=max(member.version, floor.member),
                 state=max(member.state_version, floor.state),
-                has_left=member.status is Status.LEFT,
+                has_left=member.status is MemberStatus.LEFT,
             )
         return tuple(newest[node_id] for node_id in sorted(newest))
 
@@ -313,7 +315,7 @@ class Members:
             introduction=ground.introductions[node_id],
             record=ground.bodies[node_id],
             version=ground.held[node_id].version,
-            status=Status.ALIVE,
+            status=MemberStatus.ALIVE,
             changed_seconds=self._began_seconds,
         )
 
@@ -330,8 +332,8 @@ class Members:
             self.roll.strike(node_id)
         is_mate = member.introduction.rack == self._own_rack
         _list(self._mates, member, is_listed=member.is_here and is_mate)
-        _list(self._suspects, member, is_listed=status is Status.SUSPECT)
-        _list(self._failed, member, is_listed=status is Status.FAILED)
+        _list(self._suspects, member, is_listed=status is MemberStatus.SUSPECT)
+        _list(self._failed, member, is_listed=status is MemberStatus.FAILED)
 
 
 def _list(members: dict[NodeId, Member], member: Member, *, is_listed: bool) -> None:

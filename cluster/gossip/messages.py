@@ -34,7 +34,7 @@ NEVER = Version(epoch=0, sequence=0)
 """Lower than every real version."""
 
 
-class Kind(IntEnum):
+class StatementKind(IntEnum):
     """Statement types. Values must never be reused."""
 
     MEMBER = 1
@@ -55,7 +55,7 @@ class Kind(IntEnum):
 class Statement:
     """A signed statement, with its original encoding for relaying."""
 
-    kind: Kind
+    kind: StatementKind
     signer: NodeId
     version: Version
     body: bytes = field(repr=False)
@@ -65,7 +65,7 @@ class Statement:
     @property
     def is_claim(self) -> bool:
         """Whether the statement reports another member as suspect or failed."""
-        return self.kind is Kind.SUSPECT or self.kind is Kind.FAILED
+        return self.kind is StatementKind.SUSPECT or self.kind is StatementKind.FAILED
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -147,14 +147,14 @@ class Relayed:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Summary:
+class BucketSummary:
     """The sender's membership digest, split into 64 buckets for anti-entropy."""
 
     buckets: tuple[int, ...] = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Entry:
+class DigestEntry:
     """The version and hash of the sender's record for one member."""
 
     node_id: NodeId
@@ -163,12 +163,12 @@ class Entry:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Page:
+class DigestPage:
     """The sender's entries in an inclusive ID range of one bucket."""
 
     begin: bytes
     end: bytes
-    entries: tuple[Entry, ...]
+    entries: tuple[DigestEntry, ...]
     is_reply: bool = False
     """If set, the receiver sends its newer records but no further page."""
 
@@ -177,11 +177,11 @@ class Page:
 class StateDigest:
     """A request for rack peer states newer than the listed versions."""
 
-    entries: tuple[Entry, ...]
+    entries: tuple[DigestEntry, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OperatorNews:
+class OperatorBroadcast:
     """An operator record, which gossip carries at top priority without verifying it."""
 
     record: bytes = field(repr=False)
@@ -203,10 +203,10 @@ Message: TypeAlias = (
     | PingRequest
     | Nack
     | Relayed
-    | Summary
-    | Page
+    | BucketSummary
+    | DigestPage
     | StateDigest
-    | OperatorNews
+    | OperatorBroadcast
     | Application
     | Statement
 )

@@ -4,12 +4,12 @@ from collections.abc import Iterable, Sequence
 
 from cluster.base.errors import Misuse
 from cluster.base.ids import NodeId
-from cluster.gossip.broadcast_queue import News, Urgency, copies
+from cluster.gossip.broadcast_queue import BroadcastPriority, BroadcastQueue, retransmit_limit
 from cluster.gossip.effects import Effect, Rejected, Send
-from cluster.gossip.envelope import PAYLOAD_BYTES_MAX, Reason
-from cluster.gossip.local_node import Own
-from cluster.gossip.members import Members
-from cluster.gossip.messages import Address, Kind, Message, OperatorNews, Statement
+from cluster.gossip.envelope import PAYLOAD_BYTES_MAX, DropReason
+from cluster.gossip.local_node import LocalMember
+from cluster.gossip.members import MemberList
+from cluster.gossip.messages import Address, Message, OperatorBroadcast, Statement, StatementKind
 from cluster.gossip.settings import GossipSettings
 from cluster.gossip.wire import encode_message, join_messages
 
@@ -22,12 +22,12 @@ _MESSAGES_MAX = 255
 class Outbox:
     """Buffers effects until the state machine returns them."""
 
-    def __init__(self, own: Own, settings: GossipSettings, members: Members) -> None:
+    def __init__(self, own: LocalMember, settings: GossipSettings, members: MemberList) -> None:
         self._own = own
         self._members = members
         self._settings = settings
         self._effects: list[Effect] = []
-        self.news = News()
+        self.news = BroadcastQueue()
         self.is_urgent = False
         """Whether a broadcast should be sent before the next gossip interval."""
 
@@ -35,7 +35,7 @@ class Outbox:
         """Queue an effect."""
         self._effects.append(effect)
 
-    def reject(self, reason: Reason, source: Address) -> None:
+    def reject(self, reason: DropReason, source: Address) -> None:
         """Report dropped input."""
         self._effects.append(Rejected(reason=reason, source=source))
 
@@ -53,7 +53,7 @@ class Outbox:
             if len(encoded) + 2 <= free:
                 parts.append(encoded)
                 free -= len(encoded) + 2
-        is_signed = not all(isinstance(one, Statement | OperatorNews) for one in messages)
+        is_signed = not all(isinstance(one, Statement | OperatorBroadcast) for one in messages)
         if has_news:
             parts.extend(one for one in self.news.fill(free) if one not in parts)
         if parts:
@@ -77,32 +77,38 @@ class Outbox:
         if batch:
             self.send(to, batch, has_news=False)
 
-    def spread(self, statement: Statement, urgency: Urgency, subject: NodeId | None = None) -> None:
+    def spread(
+        self, statement: Statement, urgency: BroadcastPriority, subject: NodeId | None = None
+    ) -> None:
         """Broadcast a statement."""
-        self.spread_as(news_key(statement.kind, statement.signer, subject), statement, urgency)
+        self.spread_as(broadcast_key(statement.kind, statement.signer, subject), statement, urgency)
 
-    def spread_as(self, key: tuple[object, ...], statement: Statement, urgency: Urgency) -> None:
+    def spread_as(
+        self, key: tuple[object, ...], statement: Statement, urgency: BroadcastPriority
+    ) -> None:
         """Broadcast a statement, replacing any queued under `key`."""
         self.news.add(key, encode_message(statement), urgency, self._copies_count)
-        self.is_urgent = self.is_urgent or urgency is Urgency.CLAIM
+        self.is_urgent = self.is_urgent or urgency is BroadcastPriority.CLAIM
 
     def spread_record(self, record: bytes) -> None:
         """Broadcast an operator record."""
-        encoded = encode_message(OperatorNews(record=record))
-        self.news.add((record,), encoded, Urgency.CLAIM, self._copies_count)
+        encoded = encode_message(OperatorBroadcast(record=record))
+        self.news.add((record,), encoded, BroadcastPriority.CLAIM, self._copies_count)
         self.is_urgent = True
 
     @property
     def _copies_count(self) -> int:
         size = max(self._members.here_count, self._settings.expected_members_count)
-        return copies(size, self._settings.transmissions_multiplier)
+        return retransmit_limit(size, self._settings.transmissions_multiplier)
 
 
-def news_key(kind: Kind, signer: NodeId, subject: NodeId | None) -> tuple[object, ...]:
+def broadcast_key(
+    kind: StatementKind, signer: NodeId, subject: NodeId | None
+) -> tuple[object, ...]:
     """Return the queue key under which a newer statement replaces an older one."""
     if subject is not None:
         return ("claim", signer, subject)
-    return ("summary" if kind is Kind.SUMMARY else "member", signer)
+    return ("summary" if kind is StatementKind.SUMMARY else "member", signer)
 
 
 def check_opaque(opaque: bytes) -> None:

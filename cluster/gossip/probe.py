@@ -8,7 +8,7 @@ from cluster.gossip.messages import Address, Version
 
 
 @dataclass(slots=True, kw_only=True)
-class Round:
+class ProbeRound:
     """A locally initiated probe: direct first, then retried directly and indirectly."""
 
     target: NodeId
@@ -32,7 +32,7 @@ class Round:
 
 
 @dataclass(slots=True, kw_only=True)
-class Favour:
+class IndirectProbe:
     """An indirect probe performed for another member."""
 
     asker: NodeId
@@ -43,7 +43,7 @@ class Favour:
 
 
 @dataclass(slots=True, kw_only=True)
-class Errand:
+class PendingPing:
     """A ping whose timeout is ignored, as used for reconnecting and leaving."""
 
     target: NodeId

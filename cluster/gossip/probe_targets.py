@@ -3,9 +3,9 @@
 import random
 
 from cluster.base.ids import NodeId
-from cluster.gossip.effects import Status
-from cluster.gossip.members import Member, Members
-from cluster.gossip.sampling import Turns
+from cluster.gossip.effects import MemberStatus
+from cluster.gossip.members import Member, MemberList
+from cluster.gossip.sampling import ShuffledRoundRobin
 from cluster.gossip.settings import GossipSettings
 
 _PROBERS = 4
@@ -17,17 +17,17 @@ _NEIGHBOURS_RATIO_MAX = 0.25
 """These ratios leave room for round-robin probes to detect other failures."""
 
 
-class Targets:
+class ProbeTargetSelector:
     """Selects probe targets."""
 
     def __init__(
-        self, *, settings: GossipSettings, members: Members, own_id: NodeId, rng: random.Random
+        self, *, settings: GossipSettings, members: MemberList, own_id: NodeId, rng: random.Random
     ) -> None:
         self._settings = settings
         self._members = members
         self._own_id = own_id
         self._rng = rng
-        self._turns = Turns(members.roll, rng)
+        self._turns = ShuffledRoundRobin(members.roll, rng)
 
     def next(self, now: float) -> Member | None:
         """Return the next target, or None if there is no live member."""
@@ -48,7 +48,7 @@ class Targets:
         return [
             one
             for one in self._members.mates
-            if one.status is Status.ALIVE
+            if one.status is MemberStatus.ALIVE
             and one.state_seconds is not None
             and max(one.state_seconds, one.heard_seconds or 0.0) < limit
         ]
@@ -69,7 +69,7 @@ class Targets:
         rack = self._members.rack_of(self._rng.choice(suspects))
         near = [one for one in map(self._members.get, rack) if one is not None]
         return self._perhaps(
-            [one for one in near if one.status is Status.ALIVE], _NEIGHBOURS_RATIO_MAX
+            [one for one in near if one.status is MemberStatus.ALIVE], _NEIGHBOURS_RATIO_MAX
         )
 
     def _perhaps(self, offered: list[Member], ratio_max: float) -> Member | None:

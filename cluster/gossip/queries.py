@@ -3,18 +3,18 @@
 from dataclasses import fields
 
 from cluster.base.ids import NodeId, RackId
-from cluster.gossip.failure_detector import Detector
-from cluster.gossip.graceful_leave import Farewell
-from cluster.gossip.handlers import Answers
-from cluster.gossip.local_node import Own
-from cluster.gossip.refutation import Defence
+from cluster.gossip.failure_detector import FailureDetector
+from cluster.gossip.graceful_leave import GracefulLeave
+from cluster.gossip.handlers import GossipHandlers
+from cluster.gossip.local_node import LocalMember
+from cluster.gossip.refutation import Refuter
 from cluster.gossip.settings import GossipSettings
-from cluster.gossip.state_merge import Beliefs
+from cluster.gossip.state_merge import StateMerger
 from cluster.gossip.view import (
     GossipView,
+    LocalGossipStatus,
     MemberView,
     RackView,
-    Standing,
     is_isolated,
     is_speaker,
     view_member,
@@ -23,19 +23,19 @@ from cluster.gossip.view import (
 )
 
 
-class Outlook:
+class GossipQueries:
     """Builds snapshots of gossip state."""
 
     def __init__(
         self,
         *,
-        own: Own,
+        own: LocalMember,
         settings: GossipSettings,
-        beliefs: Beliefs,
-        detector: Detector,
-        farewell: Farewell,
-        defence: Defence,
-        answers: Answers,
+        beliefs: StateMerger,
+        detector: FailureDetector,
+        farewell: GracefulLeave,
+        defence: Refuter,
+        answers: GossipHandlers,
     ) -> None:
         self._own = own
         self._settings = settings
@@ -52,13 +52,13 @@ class Outlook:
         return GossipView(
             members=view_members((*self._members, *self._beliefs.absent(now)), self._settings, now),
             racks=self.racks(now),
-            **{one.name: getattr(standing, one.name) for one in fields(Standing)},
+            **{one.name: getattr(standing, one.name) for one in fields(LocalGossipStatus)},
         )
 
-    def standing(self, now: float) -> Standing:
+    def standing(self, now: float) -> LocalGossipStatus:
         """Return the local node's status."""
         answered = self._detector.answered_seconds
-        return Standing(
+        return LocalGossipStatus(
             node_id=self._own.node_id,
             version=self._own.member.version,
             digest=self._beliefs.records.digest,

@@ -14,11 +14,18 @@ import random
 from collections.abc import Iterable
 
 from cluster.base.ids import KEY_ID_BYTES, NodeId
-from cluster.gossip.entry import Held, Slot, bucket_of
-from cluster.gossip.messages import NEVER, Address, Entry, Page, Statement, Summary
+from cluster.gossip.entry import RecordSlot, VersionedEntry, bucket_of
+from cluster.gossip.messages import (
+    NEVER,
+    Address,
+    BucketSummary,
+    DigestEntry,
+    DigestPage,
+    Statement,
+)
 from cluster.gossip.outbox import Outbox
-from cluster.gossip.records import Records
-from cluster.gossip.suspicions import Doubts
+from cluster.gossip.records import StatementTable
+from cluster.gossip.suspicions import SuspicionTracker
 from cluster.gossip.wire import BUCKETS
 
 _DATAGRAMS_MAX = 16
@@ -33,33 +40,33 @@ class Reconciler:
     """Synchronizes member records with peers."""
 
     def __init__(
-        self, records: Records, outbox: Outbox, doubts: Doubts, rng: random.Random
+        self, records: StatementTable, outbox: Outbox, doubts: SuspicionTracker, rng: random.Random
     ) -> None:
         self._doubts = doubts
         self._records = records
         self._outbox = outbox
         self._rng = rng
 
-    def summary(self) -> Summary:
+    def summary(self) -> BucketSummary:
         """Return the local bucket hashes."""
-        return Summary(buckets=self._records.buckets)
+        return BucketSummary(buckets=self._records.buckets)
 
     def words_about(self, node_ids: Iterable[NodeId]) -> tuple[Statement, ...]:
         """Return the nodes' member records, followed by any failure claims against them."""
         given: list[Statement] = []
         verdicts: list[Statement] = []
         for node_id in node_ids:
-            held = self._records.get(Slot.MEMBER, node_id)
+            held = self._records.get(RecordSlot.MEMBER, node_id)
             if held is not None:
                 given.extend(held.statements)
                 verdicts.extend(self._doubts.verdicts(node_id))
         return (*given, *verdicts)
 
-    def answer_summary(self, summary: Summary, to: Address) -> None:
+    def answer_summary(self, summary: BucketSummary, to: Address) -> None:
         """Send records or pages for the buckets that differ."""
         given: list[Statement] = []
         verdicts: list[Statement] = []
-        pages: list[Page] = []
+        pages: list[DigestPage] = []
         buckets = list(range(BUCKETS))
         # Shuffle so that truncated exchanges eventually cover every bucket.
         self._rng.shuffle(buckets)
@@ -79,7 +86,7 @@ class Reconciler:
         self._outbox.send_all(to, [*given, *verdicts], _DATAGRAMS_MAX)
         self._send_pages(to, pages[:_PAGES_MAX])
 
-    def answer_page(self, page: Page, to: Address) -> None:
+    def answer_page(self, page: DigestPage, to: Address) -> None:
         """Send records that the peer lacks, and a reply page if the peer has newer ones."""
         bucket = bucket_of(NodeId(page.begin))
         theirs = {entry.node_id: entry for entry in page.entries}
@@ -97,7 +104,7 @@ class Reconciler:
                 given.extend([*entry.statements, *self._doubts.verdicts(node_id)])
         self._outbox.send_all(to, given, _DATAGRAMS_MAX)
         if not page.is_reply and any(self._is_behind(entry) for entry in page.entries):
-            reply = Page(
+            reply = DigestPage(
                 begin=page.begin,
                 end=page.end,
                 entries=tuple(_entry(*one) for one in held[:_ENTRIES_MAX]),
@@ -105,12 +112,12 @@ class Reconciler:
             )
             self._outbox.send(to, [reply])
 
-    def _is_behind(self, theirs: Entry) -> bool:
-        held = self._records.get(Slot.MEMBER, theirs.node_id)
+    def _is_behind(self, theirs: DigestEntry) -> bool:
+        held = self._records.get(RecordSlot.MEMBER, theirs.node_id)
         return held is None or theirs.version > held.version
 
-    def _send_pages(self, to: Address, pages: list[Page]) -> None:
-        batch: list[Page] = []
+    def _send_pages(self, to: Address, pages: list[DigestPage]) -> None:
+        batch: list[DigestPage] = []
         count = 0
         for page in pages:
             size = len(page.entries) + 1
@@ -123,7 +130,7 @@ class Reconciler:
             self._outbox.send(to, batch, has_news=False)
 
 
-def _pages(bucket: int, held: list[tuple[NodeId, Held]]) -> list[Page]:
+def _pages(bucket: int, held: list[tuple[NodeId, VersionedEntry]]) -> list[DigestPage]:
     """Split a bucket into pages with contiguous ID ranges."""
     chunks = [held[i : i + _ENTRIES_MAX - 1] for i in range(0, len(held), _ENTRIES_MAX - 1)] or [[]]
     pages = []
@@ -131,10 +138,10 @@ def _pages(bucket: int, held: list[tuple[NodeId, Held]]) -> list[Page]:
     for index, chunk in enumerate(chunks):
         end = _LAST if index == len(chunks) - 1 else bytes(chunk[-1][0])
         entries = tuple(_entry(*one) for one in chunk)
-        pages.append(Page(begin=begin, end=end, entries=entries))
+        pages.append(DigestPage(begin=begin, end=end, entries=entries))
         begin = end
     return pages
 
 
-def _entry(node_id: NodeId, held: Held) -> Entry:
-    return Entry(node_id=node_id, version=held.version, content_hash=held.content_hash)
+def _entry(node_id: NodeId, held: VersionedEntry) -> DigestEntry:
+    return DigestEntry(node_id=node_id, version=held.version, content_hash=held.content_hash)

@@ -8,13 +8,21 @@ from collections.abc import Iterator
 from enum import Enum
 
 from cluster.base.ids import NodeId
-from cluster.gossip.entry import Held, Slot, bucket_of, entry_hash, hold, merge, slot_of
+from cluster.gossip.entry import (
+    RecordSlot,
+    VersionedEntry,
+    bucket_of,
+    entry_hash,
+    make_entry,
+    merge,
+    slot_of,
+)
 from cluster.gossip.messages import NEVER, Statement
-from cluster.gossip.shared_baseline import BARE, Ground
+from cluster.gossip.shared_baseline import EMPTY_BASELINE, SharedBaseline
 from cluster.gossip.wire import BUCKETS
 
 
-class Outcome(Enum):
+class MergeOutcome(Enum):
     """How a statement compares with the stored entry."""
 
     NEWER = "newer"
@@ -23,12 +31,14 @@ class Outcome(Enum):
     EQUIVOCATION = "equivocation"
 
 
-class Records:
+class StatementTable:
     """The newest entry of each slot of each origin."""
 
-    def __init__(self, ground: Ground = BARE) -> None:
+    def __init__(self, ground: SharedBaseline = EMPTY_BASELINE) -> None:
         self._ground = ground
-        self._held: dict[Slot, dict[NodeId, Held | None]] = {slot: {} for slot in Slot}
+        self._held: dict[RecordSlot, dict[NodeId, VersionedEntry | None]] = {
+            slot: {} for slot in RecordSlot
+        }
         """None marks a deleted baseline entry."""
         self._digest = ground.digest
         self._buckets = list(ground.bucket_hashes) or [0] * BUCKETS
@@ -45,63 +55,69 @@ class Records:
         """The digest of each bucket."""
         return tuple(self._buckets)
 
-    def get(self, slot: Slot, origin: NodeId) -> Held | None:
+    def get(self, slot: RecordSlot, origin: NodeId) -> VersionedEntry | None:
         """Return a node's entry in a slot, if any."""
         own = self._held[slot]
-        if origin in own or slot is not Slot.MEMBER:
+        if origin in own or slot is not RecordSlot.MEMBER:
             return own.get(origin)
         return self._ground.held.get(origin)
 
-    def summaries(self) -> Iterator[tuple[NodeId, Held]]:
+    def summaries(self) -> Iterator[tuple[NodeId, VersionedEntry]]:
         """Yield rack summaries with their origins."""
-        for origin, held in self._held[Slot.SUMMARY].items():
+        for origin, held in self._held[RecordSlot.SUMMARY].items():
             if held is not None:
                 yield origin, held
 
-    def judge(self, statement: Statement) -> Outcome:
+    def judge(self, statement: Statement) -> MergeOutcome:
         """Compare a statement with the stored entry, without verifying its signature."""
         held = self.get(slot_of(statement.kind), statement.signer)
         version = NEVER if held is None else held.version
         if held is None or statement.version > version:
-            return Outcome.NEWER
+            return MergeOutcome.NEWER
         if statement.version < version:
-            return Outcome.OLDER
-        is_known = merge(held, hold(statement)) == held
-        return Outcome.KNOWN if is_known else Outcome.EQUIVOCATION
+            return MergeOutcome.OLDER
+        is_known = merge(held, make_entry(statement)) == held
+        return MergeOutcome.KNOWN if is_known else MergeOutcome.EQUIVOCATION
 
-    def put(self, statement: Statement) -> Outcome:
+    def put(self, statement: Statement) -> MergeOutcome:
         """Merge a verified statement into the table."""
         outcome = self.judge(statement)
-        if outcome in (Outcome.NEWER, Outcome.EQUIVOCATION):
+        if outcome in (MergeOutcome.NEWER, MergeOutcome.EQUIVOCATION):
             slot = slot_of(statement.kind)
             held = self.get(slot, statement.signer)
-            new = hold(statement) if held is None else merge(held, hold(statement))
+            new = make_entry(statement) if held is None else merge(held, make_entry(statement))
             self._replace(slot, statement.signer, held, new)
         return outcome
 
     def drop(self, origin: NodeId) -> None:
         """Delete all entries of a node."""
-        for slot in Slot:
+        for slot in RecordSlot:
             held = self.get(slot, origin)
             if held is not None:
                 self._replace(slot, origin, held, None)
 
-    def bucket(self, bucket: int) -> list[tuple[NodeId, Held]]:
+    def bucket(self, bucket: int) -> list[tuple[NodeId, VersionedEntry]]:
         """The member entries of a bucket, by id."""
         ids = list(self._ids.get(bucket, ()))
         if self._ground.buckets:
             ids.extend(self._ground.buckets[bucket])
-        found = ((node_id, self.get(Slot.MEMBER, node_id)) for node_id in sorted(ids))
+        found = ((node_id, self.get(RecordSlot.MEMBER, node_id)) for node_id in sorted(ids))
         return [(node_id, held) for node_id, held in found if held is not None]
 
-    def _replace(self, slot: Slot, origin: NodeId, old: Held | None, new: Held | None) -> None:
+    def _replace(
+        self,
+        slot: RecordSlot,
+        origin: NodeId,
+        old: VersionedEntry | None,
+        new: VersionedEntry | None,
+    ) -> None:
         own = self._held[slot]
-        is_on_ground = slot is Slot.MEMBER and origin in self._ground.held
+        is_on_ground = slot is RecordSlot.MEMBER and origin in self._ground.held
         if new is None and not is_on_ground:
             own.pop(origin, None)
         else:
             own[origin] = new
-        if slot is not Slot.MEMBER:
+        if slot is not RecordSlot.MEMBER:
             return
         bucket = bucket_of(origin)
         if not is_on_ground:

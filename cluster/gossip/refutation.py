@@ -3,26 +3,26 @@
 import math
 import random
 
-from cluster.gossip.broadcast_queue import Urgency
-from cluster.gossip.contacts import Contacts
+from cluster.gossip.broadcast_queue import BroadcastPriority
+from cluster.gossip.contacts import Reconnector
 from cluster.gossip.effects import Equivocated, PersistEpoch
-from cluster.gossip.entry import Slot
-from cluster.gossip.failure_detector import Detector
-from cluster.gossip.local_node import Own
+from cluster.gossip.entry import RecordSlot
+from cluster.gossip.failure_detector import FailureDetector
+from cluster.gossip.local_node import LocalMember
 from cluster.gossip.messages import Statement, Version
 from cluster.gossip.outbox import Outbox
 from cluster.gossip.settings import GossipSettings
-from cluster.gossip.state_merge import Beliefs
-from cluster.gossip.suspicions import Doubts
+from cluster.gossip.state_merge import StateMerger
+from cluster.gossip.suspicions import SuspicionTracker
 
 _WAIT_MIN_SECONDS = 1.0
 _WAIT_MAX_SECONDS = 60.0
-_CALM_SECONDS = 300.0
+_RESET_SECONDS = 300.0
 """The backoff resets after this long without a conflict."""
 _CONTESTED_COUNT = 3
 
 
-class Rebirth:
+class IncarnationBackoff:
     """Applies backoff to incarnation increases caused by conflicting records of the local node."""
 
     def __init__(self) -> None:
@@ -38,7 +38,7 @@ class Rebirth:
 
     def is_contested(self, now: float) -> bool:
         """Whether repeated recent conflicts show that another process uses this node's key."""
-        return self._count >= _CONTESTED_COUNT and now - self._last_seconds <= _CALM_SECONDS
+        return self._count >= _CONTESTED_COUNT and now - self._last_seconds <= _RESET_SECONDS
 
     def hear(self, seen: Version) -> None:
         """Record a version signed with the local key by an unknown incarnation."""
@@ -50,7 +50,7 @@ class Rebirth:
         if seen is None or now < self._earliest_seconds:
             return None
         self._seen = None
-        if now - self._last_seconds > _CALM_SECONDS:
+        if now - self._last_seconds > _RESET_SECONDS:
             self._count = 0
         self._count += 1
         self._last_seconds = now
@@ -60,19 +60,19 @@ class Rebirth:
         return seen
 
 
-class Defence:
+class Refuter:
     """Refutes claims against the local node."""
 
     def __init__(
         self,
         *,
-        own: Own,
+        own: LocalMember,
         settings: GossipSettings,
         outbox: Outbox,
-        beliefs: Beliefs,
-        doubts: Doubts,
-        detector: Detector,
-        contacts: Contacts,
+        beliefs: StateMerger,
+        doubts: SuspicionTracker,
+        detector: FailureDetector,
+        contacts: Reconnector,
         rng: random.Random,
     ) -> None:
         self._own = own
@@ -83,7 +83,7 @@ class Defence:
         self._detector = detector
         self._contacts = contacts
         self._rng = rng
-        self._rebirth = Rebirth()
+        self._rebirth = IncarnationBackoff()
 
     def is_contested(self, now: float) -> bool:
         """Whether another process appears to use this node's key."""
@@ -102,7 +102,7 @@ class Defence:
         accused_by, self._doubts.accused_by = self._doubts.accused_by, None
         outlived = self._rebirth.take(now)
         if outlived is not None:
-            held = self._beliefs.records.get(Slot.MEMBER, self._own.node_id)
+            held = self._beliefs.records.get(RecordSlot.MEMBER, self._own.node_id)
             if held is not None and (held.is_equivocal or self._rebirth.is_contested(now)):
                 self._outbox.emit(Equivocated(node_id=self._own.node_id, proof=held.statements))
             statement = self._own.outlive(outlived)
@@ -116,7 +116,7 @@ class Defence:
     def announce(self, statement: Statement) -> None:
         """Broadcast a statement and send it directly to up to `direct_members_max` members."""
         self._beliefs.records.put(statement)
-        self._outbox.spread(statement, Urgency.CLAIM)
+        self._outbox.spread(statement, BroadcastPriority.CLAIM)
         members = self._beliefs.members
         for member in members.draw(self._rng, self._settings.direct_members_max):
             if member.address is not None:

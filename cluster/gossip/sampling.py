@@ -9,11 +9,11 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from cluster.base.ids import NodeId
 
-_STRUCK_MIN = 32
+_VACANCIES_MIN = 32
 """Minimum number of vacant indexes before compaction."""
 
 
-class Roll:
+class IndexedNodeSet:
     """An indexable set of node IDs. Removal leaves a vacancy until compaction."""
 
     def __init__(
@@ -92,7 +92,7 @@ class Roll:
 
     def _close_up(self) -> None:
         empty = len(self._added) - len(self._added_places)
-        if empty >= _STRUCK_MIN and 2 * empty > len(self._added):
+        if empty >= _VACANCIES_MIN and 2 * empty > len(self._added):
             self._added = [one for one in self._added if one is not None]
             self._added_places = {
                 one: place for place, one in enumerate(self._added) if one is not None
@@ -100,10 +100,10 @@ class Roll:
             self.generation += 1
 
 
-class Turns:
-    """Round-robin over a `Roll`, reordered each round by a lazy Fisher-Yates shuffle."""
+class ShuffledRoundRobin:
+    """Round-robin over a `IndexedNodeSet`, reordered each round by a lazy Fisher-Yates shuffle."""
 
-    def __init__(self, roll: Roll, rng: random.Random) -> None:
+    def __init__(self, roll: IndexedNodeSet, rng: random.Random) -> None:
         self._roll = roll
         self._rng = rng
         self._generation = roll.generation

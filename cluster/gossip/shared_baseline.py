@@ -5,23 +5,23 @@ from dataclasses import field
 
 from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass
-from cluster.gossip.effects import Head
-from cluster.gossip.entry import Held, bucket_of, entry_hash, hold
-from cluster.gossip.member_identity import Introduction
+from cluster.gossip.effects import HighWaterMark
+from cluster.gossip.entry import VersionedEntry, bucket_of, entry_hash, make_entry
+from cluster.gossip.member_identity import MemberIdentity
 from cluster.gossip.messages import Address, MemberRecord, Statement
 from cluster.gossip.statements import read_member
 from cluster.gossip.wire import BUCKETS
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ground:
+class SharedBaseline:
     """The identities and records of an already converged cluster."""
 
-    introductions: Mapping[NodeId, Introduction] = field(default_factory=dict)
-    held: Mapping[NodeId, Held] = field(default_factory=dict)
+    introductions: Mapping[NodeId, MemberIdentity] = field(default_factory=dict)
+    held: Mapping[NodeId, VersionedEntry] = field(default_factory=dict)
     bodies: Mapping[NodeId, MemberRecord] = field(default_factory=dict)
     """The decoded bodies of `held`."""
-    heads: Mapping[NodeId, Head] = field(default_factory=dict)
+    heads: Mapping[NodeId, HighWaterMark] = field(default_factory=dict)
     order: Sequence[NodeId] = ()
     places: Mapping[NodeId, int] = field(default_factory=dict)
     racks: Mapping[RackId, Sequence[NodeId]] = field(default_factory=dict)
@@ -31,15 +31,15 @@ class Ground:
     digest: int = 0
 
 
-BARE = Ground()
+EMPTY_BASELINE = SharedBaseline()
 """The empty baseline, used by real agents."""
 
 
-def lay_ground(
-    introductions: Mapping[NodeId, Introduction], members: Iterable[Statement]
-) -> Ground:
+def build_baseline(
+    introductions: Mapping[NodeId, MemberIdentity], members: Iterable[Statement]
+) -> SharedBaseline:
     """Build a baseline from identities and member records."""
-    held = {one.signer: hold(one) for one in members}
+    held = {one.signer: make_entry(one) for one in members}
     bodies = {node_id: read_member(one.statements[0].body) for node_id, one in held.items()}
     order = tuple(held)
     racks: dict[RackId, list[NodeId]] = {}
@@ -53,11 +53,14 @@ def lay_ground(
         change = entry_hash(node_id, held[node_id])
         hashes[bucket] ^= change
         digest ^= change
-    return Ground(
+    return SharedBaseline(
         introductions=introductions,
         held=held,
         bodies=bodies,
-        heads={node_id: Head(node_id=node_id, member=one.version) for node_id, one in held.items()},
+        heads={
+            node_id: HighWaterMark(node_id=node_id, member=one.version)
+            for node_id, one in held.items()
+        },
         order=order,
         places={node_id: place for place, node_id in enumerate(order)},
         racks=racks,

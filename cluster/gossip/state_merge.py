@@ -14,18 +14,24 @@ from cluster.base.errors import Misuse
 from cluster.base.fields import DecodeError
 from cluster.base.ids import ClusterId, NodeId
 from cluster.base.signatures import Verifier
-from cluster.gossip.broadcast_queue import Urgency
-from cluster.gossip.effects import ChainsWanted, Equivocated, Head, MemberChanged, Status
+from cluster.gossip.broadcast_queue import BroadcastPriority
+from cluster.gossip.effects import (
+    Equivocated,
+    FetchCertificates,
+    HighWaterMark,
+    MemberChanged,
+    MemberStatus,
+)
 from cluster.gossip.entry import slot_of
-from cluster.gossip.envelope import Door, Reason
-from cluster.gossip.local_node import Own
-from cluster.gossip.member_identity import Introduction
+from cluster.gossip.envelope import DatagramAuthenticator, DropReason
+from cluster.gossip.local_node import LocalMember
+from cluster.gossip.member_identity import MemberIdentity
 from cluster.gossip.members import Member, missing_member
-from cluster.gossip.messages import NEVER, Address, Kind, MemberRecord, Statement, Version
-from cluster.gossip.outbox import Outbox, news_key
-from cluster.gossip.records import Outcome, Records
+from cluster.gossip.messages import NEVER, Address, MemberRecord, Statement, StatementKind, Version
+from cluster.gossip.outbox import Outbox, broadcast_key
+from cluster.gossip.records import MergeOutcome, StatementTable
 from cluster.gossip.settings import GossipSettings
-from cluster.gossip.shared_baseline import BARE, Ground
+from cluster.gossip.shared_baseline import EMPTY_BASELINE, SharedBaseline
 from cluster.gossip.statements import (
     read_claim,
     read_member,
@@ -33,33 +39,33 @@ from cluster.gossip.statements import (
     read_summary,
     verify_statement,
 )
-from cluster.gossip.suspicions import Doubts
+from cluster.gossip.suspicions import SuspicionTracker
 
 _PENDING_MAX = 4096
 _REMOVED_SECONDS = 600.0
 """How long a removed member stays listed before it is reaped."""
 
 
-class Beliefs:
+class StateMerger:
     """Applies statements to the records and members of one node."""
 
     def __init__(
         self,
         *,
-        own: Own,
+        own: LocalMember,
         settings: GossipSettings,
         outbox: Outbox,
-        doubts: Doubts,
+        doubts: SuspicionTracker,
         verifier: Verifier,
-        heads: Mapping[NodeId, Head],
-        ground: Ground = BARE,
+        heads: Mapping[NodeId, HighWaterMark],
+        ground: SharedBaseline = EMPTY_BASELINE,
     ) -> None:
         self._own = own
         self._settings = settings
         self._outbox = outbox
         self._verifier = verifier
         self.floors = dict(heads)
-        self.records = Records(ground)
+        self.records = StatementTable(ground)
         self.members = doubts.members
         self._doubts = doubts
         self._ground = ground
@@ -75,7 +81,7 @@ class Beliefs:
         """Arrival time of the latest rack summary, by origin."""
         self.outlived: Version | None = None
         """A version signed with the local key by an unknown incarnation."""
-        self.door = Door(
+        self.door = DatagramAuthenticator(
             cluster_id=own.cluster_id,
             own_id=own.node_id,
             verifier=verifier,
@@ -96,7 +102,7 @@ class Beliefs:
         """The local cluster ID."""
         return self._own.cluster_id
 
-    def trust(self, introduction: Introduction, now: float, *, are_news: bool = True) -> None:
+    def trust(self, introduction: MemberIdentity, now: float, *, are_news: bool = True) -> None:
         """Trust a validated identity and apply any statement buffered for it."""
         node_id = introduction.node_id
         if node_id == self._own.node_id:
@@ -114,7 +120,7 @@ class Beliefs:
 
     def has_others(self) -> bool:
         """Whether any other known node has neither left nor been removed."""
-        gone = (Status.LEFT, Status.REMOVED)
+        gone = (MemberStatus.LEFT, MemberStatus.REMOVED)
         return any(member.status not in gone for member in self.members) or not all(
             map(self._is_gone, self._unmet)
         )
@@ -140,13 +146,13 @@ class Beliefs:
         self._excluded[node_id] = reason
         self._pending.pop(node_id, None)
         self.records.drop(node_id)
-        self._outbox.news.drop(news_key(Kind.MEMBER, node_id, None))
-        self._outbox.news.drop(news_key(Kind.SUMMARY, node_id, None))
+        self._outbox.news.drop(broadcast_key(StatementKind.MEMBER, node_id, None))
+        self._outbox.news.drop(broadcast_key(StatementKind.SUMMARY, node_id, None))
         self._doubts.withdraw(node_id)
         subject = self.members.get(node_id)
-        if subject is not None and subject.status is not Status.REMOVED:
+        if subject is not None and subject.status is not MemberStatus.REMOVED:
             self._doubts.void(subject)
-            self._outbox.emit(self.members.change(subject, Status.REMOVED, reason, now))
+            self._outbox.emit(self.members.change(subject, MemberStatus.REMOVED, reason, now))
 
     def forget(self, now: float) -> None:
         """Reap removed members, keeping their high-water marks in case they rejoin."""
@@ -154,13 +160,13 @@ class Beliefs:
             member = self.members.get(node_id)
             if member is None or now - member.changed_seconds < _REMOVED_SECONDS:
                 continue
-            self.floors[node_id] = Head(
+            self.floors[node_id] = HighWaterMark(
                 node_id=node_id, member=member.version, state=member.state_version
             )
             self.members.forget(member)
             self._introductions.pop(node_id, None)
 
-    def readmit(self, introduction: Introduction, now: float) -> None:
+    def readmit(self, introduction: MemberIdentity, now: float) -> None:
         """Readmit an excluded node that has a new valid certificate."""
         self._excluded.pop(introduction.node_id, None)
         self.trust(introduction, now)
@@ -169,14 +175,14 @@ class Beliefs:
         """Validate and merge a received statement."""
         signer = statement.signer
         if signer in self._excluded:
-            self._outbox.reject(Reason.EXCLUDED, source)
+            self._outbox.reject(DropReason.EXCLUDED, source)
         elif not self.is_known(signer):
             self._wait_for_chain(statement, source)
         else:
             try:
                 self._hear_known(statement, source, now)
             except DecodeError:
-                self._outbox.reject(Reason.MALFORMED, source)
+                self._outbox.reject(DropReason.MALFORMED, source)
 
     def hear_words(
         self, words: Iterable[Statement], source: Address, now: float, *, are_news: bool
@@ -199,36 +205,36 @@ class Beliefs:
         for address, node_ids in self._wanted.items():
             missing = tuple(one for one in node_ids if not self.is_known(one))
             if missing:
-                self._outbox.emit(ChainsWanted(ask=address, node_ids=missing))
+                self._outbox.emit(FetchCertificates(ask=address, node_ids=missing))
         self._wanted.clear()
 
-    def _introduction(self, node_id: NodeId) -> Introduction | None:
+    def _introduction(self, node_id: NodeId) -> MemberIdentity | None:
         own = self._introductions.get(node_id)
         return self._ground.introductions.get(node_id) if own is None else own
 
-    def _introduced(self, node_id: NodeId) -> Introduction:
+    def _introduced(self, node_id: NodeId) -> MemberIdentity:
         known = self._introduction(node_id)
         if known is None:
             raise Misuse(f"no identity is known for node {node_id}")
         return known
 
-    def _public_key_of(self, node_id: NodeId) -> bytes | Reason:
+    def _public_key_of(self, node_id: NodeId) -> bytes | DropReason:
         if node_id in self._excluded:
-            return Reason.EXCLUDED
+            return DropReason.EXCLUDED
         known = self._introduction(node_id)
-        return Reason.UNKNOWN if known is None else known.public_key
+        return DropReason.UNKNOWN if known is None else known.public_key
 
     def _wait_for_chain(self, statement: Statement, source: Address) -> None:
-        if statement.kind not in (Kind.MEMBER, Kind.LEFT):
-            self._outbox.reject(Reason.UNKNOWN, source)
+        if statement.kind not in (StatementKind.MEMBER, StatementKind.LEFT):
+            self._outbox.reject(DropReason.UNKNOWN, source)
         elif not self._keep_waiting(statement):
-            self._outbox.reject(Reason.BUDGET, source)
+            self._outbox.reject(DropReason.BUDGET, source)
         else:
             self._wanted.setdefault(source, {})[statement.signer] = None
 
     def _keep_waiting(self, statement: Statement) -> bool:
         """Buffer an unknown signer's newest member record; return False if that is not possible."""
-        if statement.kind not in (Kind.MEMBER, Kind.LEFT):
+        if statement.kind not in (StatementKind.MEMBER, StatementKind.LEFT):
             return False
         held = self._pending.get(statement.signer)
         if held is None and len(self._pending) >= _PENDING_MAX:
@@ -247,7 +253,7 @@ class Beliefs:
                 lambda: self._verify(statement, source, now),
                 now,
             )
-        elif self.records.judge(statement) in (Outcome.NEWER, Outcome.EQUIVOCATION):
+        elif self.records.judge(statement) in (MergeOutcome.NEWER, MergeOutcome.EQUIVOCATION):
             self._hear_record(statement, source, now)
 
     def _verify(self, statement: Statement, source: Address, now: float) -> bool:
@@ -266,9 +272,9 @@ class Beliefs:
         return refusal is None
 
     def _hear_of_own(self, statement: Statement, source: Address, now: float) -> None:
-        if statement.kind not in (Kind.MEMBER, Kind.LEFT):
+        if statement.kind not in (StatementKind.MEMBER, StatementKind.LEFT):
             return
-        if self.records.judge(statement) not in (Outcome.NEWER, Outcome.EQUIVOCATION):
+        if self.records.judge(statement) not in (MergeOutcome.NEWER, MergeOutcome.EQUIVOCATION):
             return
         if self._verify(statement, source, now):
             self.records.put(statement)
@@ -276,28 +282,28 @@ class Beliefs:
 
     def _hear_record(self, statement: Statement, source: Address, now: float) -> None:
         introduction = self._introduced(statement.signer)
-        floor = self.floors.get(statement.signer, Head(node_id=statement.signer))
+        floor = self.floors.get(statement.signer, HighWaterMark(node_id=statement.signer))
         record: MemberRecord | None = None
         match statement.kind:
-            case Kind.MEMBER:
+            case StatementKind.MEMBER:
                 record = read_member(statement.body)
                 is_own_word = (record.name, record.rack) == (introduction.name, introduction.rack)
                 lowest = floor.member
-            case Kind.SUMMARY:
+            case StatementKind.SUMMARY:
                 is_own_word = read_summary(statement.body).rack == introduction.rack
                 lowest = NEVER
-            case Kind.STATE:
+            case StatementKind.STATE:
                 is_own_word = introduction.rack == self._own.introduction.rack
                 lowest = floor.state
             case _:
                 is_own_word, lowest = True, floor.member
         if not is_own_word:
-            self._outbox.reject(Reason.CONTRADICTS_CERTIFICATE, source)
+            self._outbox.reject(DropReason.CONTRADICTS_CERTIFICATE, source)
         elif statement.version < lowest:
-            self._outbox.reject(Reason.REPLAYED, source)
+            self._outbox.reject(DropReason.REPLAYED, source)
         elif self._verify(statement, source, now):
             outcome = self.records.put(statement)
-            if outcome is Outcome.EQUIVOCATION:
+            if outcome is MergeOutcome.EQUIVOCATION:
                 # The version is unchanged, so claims and addresses stay as they are.
                 self._quarantine(statement)
             else:
@@ -305,11 +311,11 @@ class Beliefs:
 
     def _apply(self, statement: Statement, record: MemberRecord | None, now: float) -> None:
         match statement.kind:
-            case Kind.MEMBER:
+            case StatementKind.MEMBER:
                 self._apply_member(statement, record or read_member(statement.body), now)
-            case Kind.LEFT:
+            case StatementKind.LEFT:
                 self._apply_left(statement, now)
-            case Kind.STATE:
+            case StatementKind.STATE:
                 member = self.members.get(statement.signer)
                 if member is not None:
                     member.state_body = read_state(statement.body)
@@ -317,7 +323,7 @@ class Beliefs:
                     member.state_version = statement.version
             case _:
                 self.summary_seconds[statement.signer] = now
-                self._outbox.spread(statement, Urgency.SUMMARY)
+                self._outbox.spread(statement, BroadcastPriority.SUMMARY)
 
     def _apply_member(self, statement: Statement, record: MemberRecord, now: float) -> None:
         introduction = self._introduced(statement.signer)
@@ -328,16 +334,16 @@ class Beliefs:
                 introduction=introduction,
                 record=record,
                 version=statement.version,
-                status=Status.ALIVE,
+                status=MemberStatus.ALIVE,
                 changed_seconds=now,
             )
             self.members.add(member)
             self._unmet.pop(member.node_id, None)
             if self._are_news:
-                self._outbox.spread(statement, Urgency.MEMBER)
+                self._outbox.spread(statement, BroadcastPriority.MEMBER)
             self._outbox.emit(
                 MemberChanged(
-                    node_id=member.node_id, before=None, after=Status.ALIVE, reason="joined"
+                    node_id=member.node_id, before=None, after=MemberStatus.ALIVE, reason="joined"
                 )
             )
             for verdict in self._doubts.ripe(member.node_id):
@@ -353,22 +359,22 @@ class Beliefs:
             member.flaps.add(now, self._settings.flap_half_life_seconds)
             member.state_body, member.state_seconds, member.misses_count = None, None, 0
         reason = "restarted" if is_restart else "moved" if is_move else "refuted"
-        if member.status is not Status.ALIVE or is_move:
-            self._outbox.emit(self.members.change(member, Status.ALIVE, reason, now))
-        self._outbox.spread(statement, Urgency.CLAIM)
+        if member.status is not MemberStatus.ALIVE or is_move:
+            self._outbox.emit(self.members.change(member, MemberStatus.ALIVE, reason, now))
+        self._outbox.spread(statement, BroadcastPriority.CLAIM)
 
     def _apply_left(self, statement: Statement, now: float) -> None:
         member = self.members.get(statement.signer)
         if member is None:
             # The node was never listed here, but other members need its leave.
             self._unmet.pop(statement.signer, None)
-            self._outbox.spread(statement, Urgency.CLAIM)
+            self._outbox.spread(statement, BroadcastPriority.CLAIM)
             return
         self._doubts.void(member)
         member.version = statement.version
-        if member.status is not Status.LEFT:
-            self._outbox.emit(self.members.change(member, Status.LEFT, "graceful leave", now))
-        self._outbox.spread(statement, Urgency.CLAIM)
+        if member.status is not MemberStatus.LEFT:
+            self._outbox.emit(self.members.change(member, MemberStatus.LEFT, "graceful leave", now))
+        self._outbox.spread(statement, BroadcastPriority.CLAIM)
 
     def _quarantine(self, statement: Statement) -> None:
         held = self.records.get(slot_of(statement.kind), statement.signer)
@@ -379,5 +385,5 @@ class Beliefs:
         for place, one in enumerate(held.statements):
             # Queue one proof per node, so repeated equivocation cannot flood the queue.
             key = ("proof", one.signer, place)
-            self._outbox.spread_as(key, one, Urgency.CLAIM)
+            self._outbox.spread_as(key, one, BroadcastPriority.CLAIM)
         self._outbox.emit(Equivocated(node_id=statement.signer, proof=held.statements))

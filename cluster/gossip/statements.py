@@ -14,10 +14,10 @@ from cluster.gossip.fields import Fields, read_address, read_body, read_node_id,
 from cluster.gossip.messages import (
     Claim,
     Evidence,
-    Kind,
     MemberRecord,
     RackSummary,
     Statement,
+    StatementKind,
     Version,
 )
 
@@ -27,11 +27,11 @@ _HEAD = struct.Struct(">B16sQQ")
 STATEMENT_OVERHEAD_BYTES = _HEAD.size + SIGNATURE_BYTES
 STATEMENT_BYTES_MAX = 1100
 """Leaves room for a ping in the same datagram."""
-_KINDS = {int(kind): kind for kind in Kind}
+_KINDS = {int(kind): kind for kind in StatementKind}
 
 
 def sign_statement(
-    kind: Kind, version: Version, body: Fields, *, cluster_id: ClusterId, signer: Signer
+    kind: StatementKind, version: Version, body: Fields, *, cluster_id: ClusterId, signer: Signer
 ) -> Statement:
     """Sign a statement. Raises `Misuse` if it exceeds `STATEMENT_BYTES_MAX`."""
     node_id = NodeId.of_public_key(signer.public_key)

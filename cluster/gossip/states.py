@@ -3,27 +3,27 @@
 import math
 import random
 
-from cluster.gossip.local_node import Own
-from cluster.gossip.members import Member, Members
-from cluster.gossip.messages import Entry, Kind, StateDigest
+from cluster.gossip.local_node import LocalMember
+from cluster.gossip.members import Member, MemberList
+from cluster.gossip.messages import DigestEntry, StateDigest, StatementKind
 from cluster.gossip.outbox import Outbox
-from cluster.gossip.records import Records
+from cluster.gossip.records import StatementTable
 from cluster.gossip.settings import GossipSettings
 
 _ENTRIES_MAX = 16
 
 
-class States:
+class StateExchange:
     """Pushes local state to rack peers and pulls overdue states."""
 
     def __init__(
         self,
         *,
-        own: Own,
+        own: LocalMember,
         settings: GossipSettings,
         outbox: Outbox,
-        members: Members,
-        records: Records,
+        members: MemberList,
+        records: StatementTable,
         rng: random.Random,
     ) -> None:
         self._own = own
@@ -40,7 +40,7 @@ class States:
 
     def publish(self, state: bytes) -> None:
         """Send the local state to every live rack peer."""
-        statement = self._own.say(Kind.STATE, (state,))
+        statement = self._own.say(StatementKind.STATE, (state,))
         self._records.put(statement)
         for mate in self._members.mates:
             if mate.address is not None:
@@ -56,7 +56,8 @@ class States:
             return
         chosen = self._rng.sample(overdue, min(_ENTRIES_MAX, len(overdue)))
         entries = tuple(
-            Entry(node_id=one.node_id, version=one.state_version, content_hash=0) for one in chosen
+            DigestEntry(node_id=one.node_id, version=one.state_version, content_hash=0)
+            for one in chosen
         )
         mate = self._rng.choice(fresh)
         if mate.address is not None:

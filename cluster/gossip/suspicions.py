@@ -8,12 +8,12 @@ that accuses more than half of the cluster is ignored as probably partitioned. T
 from collections.abc import Callable
 
 from cluster.base.ids import NodeId
-from cluster.gossip.broadcast_queue import Urgency
-from cluster.gossip.effects import Status
-from cluster.gossip.local_node import Own
-from cluster.gossip.members import Member, Members
-from cluster.gossip.messages import Claim, Evidence, Kind, Statement
-from cluster.gossip.outbox import Outbox, news_key
+from cluster.gossip.broadcast_queue import BroadcastPriority
+from cluster.gossip.effects import MemberStatus
+from cluster.gossip.local_node import LocalMember
+from cluster.gossip.members import Member, MemberList
+from cluster.gossip.messages import Claim, Evidence, Statement, StatementKind
+from cluster.gossip.outbox import Outbox, broadcast_key
 from cluster.gossip.settings import GossipSettings
 from cluster.gossip.suspicion_timer import Suspicion, ends_seconds
 
@@ -23,11 +23,11 @@ _ACCUSED_FEW = 3
 _EARLY_MAX = 256
 
 
-class Doubts:
+class SuspicionTracker:
     """Tracks suspicions and declares members failed."""
 
     def __init__(
-        self, *, own: Own, settings: GossipSettings, outbox: Outbox, members: Members
+        self, *, own: LocalMember, settings: GossipSettings, outbox: Outbox, members: MemberList
     ) -> None:
         self._own = own
         self._settings = settings
@@ -48,7 +48,7 @@ class Doubts:
         suspicion = self._doubt(member, began, "probe from this node failed", now)
         is_enough = len(suspicion.accusers) >= _ACCUSERS_ENOUGH
         if suspicion.accuse(self._own.node_id, evidence, now) and not is_enough:
-            self._claim(Kind.SUSPECT, member, evidence)
+            self._claim(StatementKind.SUSPECT, member, evidence)
         self._hasten(member)
 
     def hear(
@@ -67,7 +67,7 @@ class Doubts:
             return
         if not by.is_here:
             return
-        if member.status is Status.FAILED:
+        if member.status is MemberStatus.FAILED:
             self._hear_verdict(statement, claim, member, is_genuine)
         if not member.is_here:
             return
@@ -82,9 +82,9 @@ class Doubts:
         suspicion.accuse(statement.signer, claim.evidence, now)
         self._hasten(member)
         member.claims[statement.signer] = statement
-        if statement.kind is Kind.FAILED:
+        if statement.kind is StatementKind.FAILED:
             suspicion.gave_up[statement.signer] = None
-        self._outbox.spread(statement, Urgency.CLAIM, claim.subject)
+        self._outbox.spread(statement, BroadcastPriority.CLAIM, claim.subject)
         quorum = min(self._settings.quorum_count, self.members.here_count)
         if len(suspicion.gave_up) >= quorum and not self._was_heard(member, now):
             self._give_up(member, now)
@@ -96,14 +96,16 @@ class Doubts:
                 member.suspicion.accusers.pop(accuser, None)
                 member.suspicion.gave_up.pop(accuser, None)
                 member.claims.pop(accuser, None)
-                self._outbox.news.drop(news_key(Kind.SUSPECT, accuser, member.node_id))
+                self._outbox.news.drop(
+                    broadcast_key(StatementKind.SUSPECT, accuser, member.node_id)
+                )
 
     def verdicts(self, node_id: NodeId) -> list[Statement]:
         """Return up to a quorum of FAILED claims against a failed member."""
         member = self.members.get(node_id)
-        if member is None or member.status is not Status.FAILED:
+        if member is None or member.status is not MemberStatus.FAILED:
             return []
-        given = [one for one in member.claims.values() if one.kind is Kind.FAILED]
+        given = [one for one in member.claims.values() if one.kind is StatementKind.FAILED]
         return given[: self._settings.quorum_count]
 
     def expire(self, now: float) -> None:
@@ -136,7 +138,7 @@ class Doubts:
     def void(self, member: Member) -> None:
         """Clear the suspicion and claims against a member."""
         for accuser in member.claims:
-            self._outbox.news.drop(news_key(Kind.SUSPECT, accuser, member.node_id))
+            self._outbox.news.drop(broadcast_key(StatementKind.SUSPECT, accuser, member.node_id))
         member.claims.clear()
         member.suspicion = None
 
@@ -147,7 +149,7 @@ class Doubts:
 
     def _keep_early(self, statement: Statement, claim: Claim) -> None:
         # With reordering, a joining node can receive a claim before its subject's record.
-        if statement.kind is Kind.FAILED and len(self._early) < _EARLY_MAX:
+        if statement.kind is StatementKind.FAILED and len(self._early) < _EARLY_MAX:
             self._early[statement.signer, claim.subject] = statement
 
     def _hear_verdict(
@@ -155,7 +157,7 @@ class Doubts:
     ) -> None:
         """Collect up to a quorum of FAILED claims for nodes that join later."""
         suspicion = member.suspicion
-        if suspicion is None or statement.kind is not Kind.FAILED:
+        if suspicion is None or statement.kind is not StatementKind.FAILED:
             return
         is_wanted = len(suspicion.gave_up) < self._settings.quorum_count
         if not is_wanted or claim.subject_version != member.version:
@@ -164,7 +166,7 @@ class Doubts:
             return
         suspicion.gave_up[statement.signer] = None
         member.claims[statement.signer] = statement
-        self._outbox.spread(statement, Urgency.CLAIM, claim.subject)
+        self._outbox.spread(statement, BroadcastPriority.CLAIM, claim.subject)
 
     def _accuses_most(self, by: Member) -> bool:
         suspects = self.members.suspects
@@ -181,16 +183,16 @@ class Doubts:
         if member.suspicion is None:
             member.suspicion = Suspicion(version=member.version, began_seconds=began)
             member.flaps.add(now, self._settings.flap_half_life_seconds)
-            self._change(member, Status.SUSPECT, reason, now)
+            self._change(member, MemberStatus.SUSPECT, reason, now)
         return member.suspicion
 
-    def _claim(self, kind: Kind, member: Member, evidence: Evidence) -> None:
+    def _claim(self, kind: StatementKind, member: Member, evidence: Evidence) -> None:
         claim = Claim(subject=member.node_id, subject_version=member.version, evidence=evidence)
         statement = self._own.accuse(kind, claim)
         member.claims[self._own.node_id] = statement
-        self._outbox.spread(statement, Urgency.CLAIM, member.node_id)
+        self._outbox.spread(statement, BroadcastPriority.CLAIM, member.node_id)
 
-    def _change(self, member: Member, after: Status, reason: str, now: float) -> None:
+    def _change(self, member: Member, after: MemberStatus, reason: str, now: float) -> None:
         self._outbox.emit(self.members.change(member, after, reason, now))
 
     def _reckon(self) -> None:
@@ -224,15 +226,15 @@ class Doubts:
         reason = f"{words}; suspected by {len(suspicion.accusers)}"
         if len(suspicion.gave_up) < self._settings.quorum_count:
             suspicion.gave_up[self._own.node_id] = None
-            self._claim(Kind.FAILED, member, evidence)
-        self._change(member, Status.FAILED, reason, now)
+            self._claim(StatementKind.FAILED, member, evidence)
+        self._change(member, MemberStatus.FAILED, reason, now)
 
 
 def _is_counted(statement: Statement, claim: Claim, member: Member) -> bool:
     suspicion = member.suspicion
     if suspicion is None:
         return False
-    if statement.kind is Kind.FAILED:
+    if statement.kind is StatementKind.FAILED:
         return statement.signer in suspicion.gave_up
     evidence = suspicion.accusers.get(statement.signer)
     return evidence is not None and evidence >= claim.evidence

@@ -16,29 +16,36 @@ from collections.abc import Iterable, Mapping, Sequence
 from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer, Verifier
-from cluster.gossip.broadcast_queue import Urgency
-from cluster.gossip.contacts import Contacts
-from cluster.gossip.effects import Effect, Head, Paused
-from cluster.gossip.envelope import Reason, claimed_sender
-from cluster.gossip.failure_detector import Detector
-from cluster.gossip.graceful_leave import Farewell
-from cluster.gossip.handlers import Answers
-from cluster.gossip.high_water_marks import HeadsKept
-from cluster.gossip.inputs import Backlog, Datagram, Input, Refused
-from cluster.gossip.local_node import Identity, Own
-from cluster.gossip.member_identity import Introduction
-from cluster.gossip.members import Members
-from cluster.gossip.messages import Address, Application, Kind, OperatorNews, RackSummary, Statement
+from cluster.gossip.broadcast_queue import BroadcastPriority
+from cluster.gossip.contacts import Reconnector
+from cluster.gossip.effects import Effect, HighWaterMark, Paused
+from cluster.gossip.envelope import DropReason, claimed_sender
+from cluster.gossip.failure_detector import FailureDetector
+from cluster.gossip.graceful_leave import GracefulLeave
+from cluster.gossip.handlers import GossipHandlers
+from cluster.gossip.high_water_marks import HighWaterMarkWriter
+from cluster.gossip.inputs import Backlog, Datagram, Input, PortUnreachable
+from cluster.gossip.local_node import LocalIdentity, LocalMember
+from cluster.gossip.member_identity import MemberIdentity
+from cluster.gossip.members import MemberList
+from cluster.gossip.messages import (
+    Address,
+    Application,
+    OperatorBroadcast,
+    RackSummary,
+    Statement,
+    StatementKind,
+)
 from cluster.gossip.outbox import Outbox, check_opaque
-from cluster.gossip.queries import Outlook
+from cluster.gossip.queries import GossipQueries
 from cluster.gossip.reconcile import Reconciler
-from cluster.gossip.refutation import Defence
+from cluster.gossip.refutation import Refuter
 from cluster.gossip.settings import GossipSettings
-from cluster.gossip.shared_baseline import BARE, Ground
-from cluster.gossip.state_merge import Beliefs
+from cluster.gossip.shared_baseline import EMPTY_BASELINE, SharedBaseline
+from cluster.gossip.state_merge import StateMerger
 from cluster.gossip.statements import summary_body
-from cluster.gossip.states import States
-from cluster.gossip.suspicions import Doubts
+from cluster.gossip.states import StateExchange
+from cluster.gossip.suspicions import SuspicionTracker
 from cluster.gossip.view import GossipView
 from cluster.gossip.wire import decode_payload
 
@@ -53,24 +60,24 @@ class Swim:
     def __init__(
         self,
         *,
-        identity: Identity,
+        identity: LocalIdentity,
         signer: Signer,
         verifier: Verifier,
         rng: random.Random,
         settings: GossipSettings | None = None,
         seeds: Sequence[Address] = (),
-        heads: Mapping[NodeId, Head] | None = None,
-        ground: Ground = BARE,
+        heads: Mapping[NodeId, HighWaterMark] | None = None,
+        ground: SharedBaseline = EMPTY_BASELINE,
     ) -> None:
         self._settings = settings or GossipSettings()
         self._rng = rng
-        self._own = Own(identity, signer)
-        self._members = Members(self._own.node_id, identity.introduction.rack, ground)
+        self._own = LocalMember(identity, signer)
+        self._members = MemberList(self._own.node_id, identity.introduction.rack, ground)
         self._outbox = Outbox(self._own, self._settings, self._members)
-        self._doubts = Doubts(
+        self._doubts = SuspicionTracker(
             own=self._own, settings=self._settings, outbox=self._outbox, members=self._members
         )
-        self._beliefs = Beliefs(
+        self._beliefs = StateMerger(
             own=self._own,
             settings=self._settings,
             outbox=self._outbox,
@@ -79,7 +86,7 @@ class Swim:
             heads=heads or {},
             ground=ground,
         )
-        self._detector = Detector(
+        self._detector = FailureDetector(
             settings=self._settings,
             outbox=self._outbox,
             members=self._members,
@@ -113,7 +120,7 @@ class Swim:
         match came:
             case Datagram(source=source, data=data):
                 self._receive(data, source, now)
-            case Refused(address=address):
+            case PortUnreachable(address=address):
                 self._detector.hear_refused(address, now)
             case Backlog(waited_seconds=waited_seconds):
                 # Input can be seconds old even when timers fire on time.
@@ -160,7 +167,7 @@ class Swim:
 
     def trust(
         self,
-        introductions: Iterable[Introduction],
+        introductions: Iterable[MemberIdentity],
         source: Address | None,
         now: float,
         *,
@@ -194,7 +201,7 @@ class Swim:
         self._beliefs.exclude(node_id, reason, now)
         return self._finish(now)
 
-    def readmit(self, introduction: Introduction, now: float) -> list[Effect]:
+    def readmit(self, introduction: MemberIdentity, now: float) -> list[Effect]:
         """Readmit a removed node that has a new valid certificate."""
         self._beliefs.readmit(introduction, now)
         return self._finish(now)
@@ -218,9 +225,9 @@ class Swim:
     def publish_summary(self, payload: bytes, now: float) -> list[Effect]:
         """Broadcast the rack summary. Only the rack's speaker calls this."""
         summary = RackSummary(rack=self._own.introduction.rack, payload=payload)
-        statement = self._own.say(Kind.SUMMARY, summary_body(summary))
+        statement = self._own.say(StatementKind.SUMMARY, summary_body(summary))
         self._beliefs.records.put(statement)
-        self._outbox.spread(statement, Urgency.SUMMARY)
+        self._outbox.spread(statement, BroadcastPriority.SUMMARY)
         return self._finish(now)
 
     def send_application(self, to: NodeId, message: Application, now: float) -> list[Effect]:
@@ -244,7 +251,7 @@ class Swim:
 
     def _build_talk(self, seeds: tuple[Address, ...]) -> None:
         """Build the components that depend on the member list and failure detector."""
-        self._states = States(
+        self._states = StateExchange(
             own=self._own,
             settings=self._settings,
             outbox=self._outbox,
@@ -252,20 +259,20 @@ class Swim:
             records=self._beliefs.records,
             rng=self._rng,
         )
-        self._heads = HeadsKept(
+        self._heads = HighWaterMarkWriter(
             settings=self._settings,
             outbox=self._outbox,
             members=self._members,
             floors=self._beliefs.floors,
         )
-        self._farewell = Farewell(
+        self._farewell = GracefulLeave(
             own=self._own,
             settings=self._settings,
             outbox=self._outbox,
             members=self._members,
             detector=self._detector,
         )
-        self.contacts = Contacts(
+        self.contacts = Reconnector(
             own=self._own,
             settings=self._settings,
             outbox=self._outbox,
@@ -274,7 +281,7 @@ class Swim:
             seeds=seeds,
             rng=self._rng,
         )
-        self._defence = Defence(
+        self._defence = Refuter(
             own=self._own,
             settings=self._settings,
             outbox=self._outbox,
@@ -284,7 +291,7 @@ class Swim:
             contacts=self.contacts,
             rng=self._rng,
         )
-        self._answers = Answers(
+        self._answers = GossipHandlers(
             farewell=self._farewell,
             settings=self._settings,
             outbox=self._outbox,
@@ -292,7 +299,7 @@ class Swim:
             detector=self._detector,
             reconciler=self._reconciler,
         )
-        self.outlook = Outlook(
+        self.outlook = GossipQueries(
             own=self._own,
             settings=self._settings,
             beliefs=self._beliefs,
@@ -304,21 +311,21 @@ class Swim:
 
     def _receive(self, data: bytes, source: Address, now: float) -> None:
         opened = self._beliefs.door.open(data, source, now)
-        if isinstance(opened, Reason):
+        if isinstance(opened, DropReason):
             self._outbox.reject(opened, source)
-            if opened is Reason.UNKNOWN:
+            if opened is DropReason.UNKNOWN:
                 self.contacts.ask_stranger(claimed_sender(data), source, now)
-            elif opened is Reason.REPLAYED:
+            elif opened is DropReason.REPLAYED:
                 self._answers.answer_earlier_life(data, source, now)
             return
         try:
             messages = decode_payload(opened.payload)
         except DecodeError:
-            self._outbox.reject(Reason.MALFORMED, source)
+            self._outbox.reject(DropReason.MALFORMED, source)
             return
         for message in messages:
-            if not opened.is_signed and not isinstance(message, Statement | OperatorNews):
-                self._outbox.reject(Reason.NOT_ALLOWED, source)
+            if not opened.is_signed and not isinstance(message, Statement | OperatorBroadcast):
+                self._outbox.reject(DropReason.NOT_ALLOWED, source)
                 return
             self._answers.answer(message, opened, source, now)
 

@@ -6,11 +6,11 @@ from dataclasses import field
 from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId, NodeName, RackId
 from cluster.base.structs import base_dataclass, dataclass
-from cluster.gossip.effects import Status
-from cluster.gossip.local_node import Own
-from cluster.gossip.members import Member, Members
+from cluster.gossip.effects import MemberStatus
+from cluster.gossip.local_node import LocalMember
+from cluster.gossip.members import Member, MemberList
 from cluster.gossip.messages import Address, RackSummary, Version
-from cluster.gossip.records import Records
+from cluster.gossip.records import StatementTable
 from cluster.gossip.settings import GossipSettings
 from cluster.gossip.statements import read_summary
 
@@ -27,7 +27,7 @@ class MemberView:
     rack: RackId
     address: Address | None
     version: Version
-    status: Status
+    status: MemberStatus
     status_age_seconds: float
     heard_age_seconds: float | None
     """Time since the last ack or new state; None if there was none."""
@@ -43,7 +43,7 @@ class MemberView:
     @property
     def is_here(self) -> bool:
         """Whether the member is live: alive, degraded or suspect."""
-        return self.status in (Status.ALIVE, Status.DEGRADED, Status.SUSPECT)
+        return self.status in (MemberStatus.ALIVE, MemberStatus.DEGRADED, MemberStatus.SUSPECT)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,7 +57,7 @@ class RackView:
 
 
 @base_dataclass(frozen=True, slots=True, kw_only=True)
-class Standing:
+class LocalGossipStatus:
     """The local node's gossip status and counters."""
 
     node_id: NodeId
@@ -80,7 +80,7 @@ class Standing:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GossipView(Standing):
+class GossipView(LocalGossipStatus):
     """A full snapshot of gossip state."""
 
     members: tuple[MemberView, ...]
@@ -129,15 +129,15 @@ def view_member(member: Member, settings: GossipSettings, now: float) -> MemberV
     )
 
 
-def is_speaker(own: Own, members: Members) -> bool:
+def is_speaker(own: LocalMember, members: MemberList) -> bool:
     """Whether the local node has the lowest live ID in its rack, and so publishes the summary."""
     return all(own.node_id < mate.node_id for mate in members.mates)
 
 
 def view_racks(
-    own: Own,
-    members: Members,
-    records: Records,
+    own: LocalMember,
+    members: MemberList,
+    records: StatementTable,
     *,
     heard_seconds: Mapping[NodeId, float],
     now: float,

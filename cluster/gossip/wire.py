@@ -14,17 +14,17 @@ from cluster.gossip.fields import Fields, read_address, read_node_id, read_versi
 from cluster.gossip.messages import (
     Ack,
     Application,
-    Entry,
+    BucketSummary,
+    DigestEntry,
+    DigestPage,
     Message,
     Nack,
-    OperatorNews,
-    Page,
+    OperatorBroadcast,
     Ping,
     PingRequest,
     Relayed,
     StateDigest,
     Statement,
-    Summary,
 )
 from cluster.gossip.statements import read_statement
 
@@ -92,13 +92,13 @@ def _fields(message: Message) -> Fields:
             return (4, nonce)
         case Relayed(datagram=datagram):
             return (5, datagram)
-        case Summary(buckets=buckets):
+        case BucketSummary(buckets=buckets):
             return (6, struct.pack(f">{BUCKETS}Q", *buckets))
-        case Page(begin=begin, end=end, entries=entries, is_reply=is_reply):
+        case DigestPage(begin=begin, end=end, entries=entries, is_reply=is_reply):
             return (7, begin, end, tuple(_write_entry(one) for one in entries), is_reply)
         case StateDigest(entries=entries):
             return (8, tuple(_write_entry(one) for one in entries))
-        case OperatorNews(record=record):
+        case OperatorBroadcast(record=record):
             return (9, record)
         case Application(channel=channel, priority=priority, payload=payload):
             return (10, channel, priority, payload)
@@ -106,14 +106,14 @@ def _fields(message: Message) -> Fields:
             return (11, encoded)
 
 
-def _write_entry(entry: Entry) -> Value:
+def _write_entry(entry: DigestEntry) -> Value:
     version = entry.version
     return (bytes(entry.node_id), version.epoch, version.sequence, entry.content_hash)
 
 
-def _read_entry(value: Value) -> Entry:
+def _read_entry(value: Value) -> DigestEntry:
     node_id, epoch, sequence, content_hash = take(read_array(value, 16), 4)
-    return Entry(
+    return DigestEntry(
         node_id=read_node_id(node_id),
         version=read_version(epoch, sequence),
         content_hash=read_number(content_hash),
@@ -150,16 +150,16 @@ def _read_relayed(fields: Fields) -> Relayed:
     return Relayed(datagram=read_bytes(take(fields, 1)[0]))
 
 
-def _read_summary(fields: Fields) -> Summary:
+def _read_summary(fields: Fields) -> BucketSummary:
     packed = read_bytes(take(fields, 1)[0])
     if len(packed) != 8 * BUCKETS:
         raise DecodeError("summary has the wrong size")
-    return Summary(buckets=struct.unpack(f">{BUCKETS}Q", packed))
+    return BucketSummary(buckets=struct.unpack(f">{BUCKETS}Q", packed))
 
 
-def _read_page(fields: Fields) -> Page:
+def _read_page(fields: Fields) -> DigestPage:
     begin, end, entries, is_reply = take(fields, 4, False)
-    return Page(
+    return DigestPage(
         begin=read_node_id(begin),
         end=read_node_id(end),
         entries=tuple(_read_entry(one) for one in read_array(entries, _PAGE_ENTRIES_MAX)),
@@ -172,8 +172,8 @@ def _read_state_digest(fields: Fields) -> StateDigest:
     return StateDigest(entries=tuple(_read_entry(one) for one in entries))
 
 
-def _read_operator_news(fields: Fields) -> OperatorNews:
-    return OperatorNews(record=read_bytes(take(fields, 1)[0]))
+def _read_operator_news(fields: Fields) -> OperatorBroadcast:
+    return OperatorBroadcast(record=read_bytes(take(fields, 1)[0]))
 
 
 def _read_application(fields: Fields) -> Application:

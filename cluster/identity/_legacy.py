@@ -1,7 +1,7 @@
 """Names of release 0.1.0 whose implementation is gone. Reached only through `cluster._aliases`."""
 
 from cluster.base.signatures import Verifier
-from cluster.identity.certificates import CertificateFacts
+from cluster.identity.certificates import ParsedCertificate
 from cluster.identity.chains import NodeIdentity
 
 
@@ -16,7 +16,7 @@ class Likeness:
         return self._validated.get((node_der, issuer_der))
 
     def keep(
-        self, node: CertificateFacts, issuer: CertificateFacts, identity: NodeIdentity
+        self, node: ParsedCertificate, issuer: ParsedCertificate, identity: NodeIdentity
     ) -> None:
         """Record the result of a full validation."""
         if len(self._validated) >= 256:

@@ -25,7 +25,7 @@ from cluster.base.ids import (
 from cluster.base.signatures import SIGNATURE_BYTES, Purpose, Signer, Verifier
 from cluster.base.structs import dataclass
 from cluster.identity import merkle
-from cluster.identity.refusals import Refused, Rule
+from cluster.identity.refusals import ValidationFailure, ValidationRule
 
 _FORMAT = 1
 _KIND = "admission"
@@ -70,7 +70,7 @@ class SignedAdmission:
     def message(self) -> bytes:
         """The bytes covered by the signature."""
         if self.beside:
-            return Purpose.ADMISSIONS.wrap(merkle.climb(self.payload, self.beside))
+            return Purpose.ADMISSIONS.wrap(merkle.root_from_proof(self.payload, self.beside))
         return Purpose.ADMISSION.wrap(self.payload)
 
 
@@ -134,7 +134,7 @@ def sign_admissions(
     """Sign a batch of admissions with one signature over their Merkle root."""
     if len(records) < 2:
         return tuple(sign_admission(one, signer) for one in records)
-    root, branches = merkle.plant([encode_admission(one) for one in records])
+    root, branches = merkle.build_tree([encode_admission(one) for one in records])
     signature = signer.sign(Purpose.ADMISSIONS.wrap(root))
     return tuple(
         SignedAdmission(record=record, signature=signature, beside=beside)
@@ -150,23 +150,23 @@ def sign_admission(record: AdmissionRecord, signer: Signer) -> SignedAdmission:
 
 def check_admission(
     admission: SignedAdmission, *, cluster_id: ClusterId, public_key: bytes, verifier: Verifier
-) -> Refused | None:
+) -> ValidationFailure | None:
     """Verify an admission's cluster and signature; return None if valid."""
     record = admission.record
     if record.cluster_id != cluster_id:
         line = (
             f"the admission of {record.name} is for a different cluster ({record.cluster_id.short})"
         )
-        return Refused(rule=Rule.FOREIGN_CLUSTER, line=line)
+        return ValidationFailure(rule=ValidationRule.FOREIGN_CLUSTER, line=line)
     if NodeId.of_public_key(public_key) != record.admitted_by:
         line = f"the admission of {record.name} names an admitting member other than its signer"
-        return Refused(rule=Rule.OTHER_SUBJECT, line=line)
+        return ValidationFailure(rule=ValidationRule.OTHER_SUBJECT, line=line)
     if len(admission.signature) == SIGNATURE_BYTES and verifier.verify(
         public_key=public_key, signature=admission.signature, message=admission.message
     ):
         return None
     line = f"the admission of {record.name} is not signed by {record.admitted_by.short}"
-    return Refused(rule=Rule.SIGNATURE, line=line)
+    return ValidationFailure(rule=ValidationRule.SIGNATURE, line=line)
 
 
 Rank: TypeAlias = tuple[int, NodeId, NodeId, bytes, bytes, tuple[bytes, ...]]

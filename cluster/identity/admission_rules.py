@@ -13,17 +13,17 @@ from cluster.base.ids import NodeId, NodeName
 from cluster.base.structs import dataclass
 from cluster.identity.admission import AdmissionRecord, Admissions, Rank, SignedAdmission, rank
 from cluster.identity.chains import IssuingRights, NodeIdentity
-from cluster.identity.extensions import Kind
-from cluster.identity.refusals import Refused, Rule
+from cluster.identity.extensions import CertificateKind
+from cluster.identity.refusals import ValidationFailure, ValidationRule
 from cluster.identity.validity import Revocations, check_revocation
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flagged:
+class FlaggedAdmission:
     """A rejected admission and the reason."""
 
     admission: SignedAdmission
-    refused: Refused
+    refused: ValidationFailure
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,12 +35,12 @@ class MayAdmit:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Settlement:
+class AdmissionResults:
     """The valid and rejected admissions."""
 
     standing: tuple[SignedAdmission, ...] = ()
     """Valid admissions, one per node and invite, in order of acceptance."""
-    flagged: tuple[Flagged, ...] = ()
+    flagged: tuple[FlaggedAdmission, ...] = ()
     by_node: Mapping[NodeId, AdmissionRecord] = field(default_factory=dict)
     """The latest valid record of each node."""
     uses: Mapping[int, int] = field(default_factory=dict)
@@ -68,14 +68,14 @@ class Settlement:
         return {name: tuple(ids) for name, ids in keys.items() if len(ids) > 1}
 
 
-def settle(
+def evaluate_admissions(
     admissions: Admissions,
     *,
     invites: Mapping[int, IssuingRights],
     approved: frozenset[tuple[NodeId, int]] = frozenset(),
-) -> Settlement:
+) -> AdmissionResults:
     """Evaluate admissions. `invites` is keyed by serial; `approved` has (node, serial) pairs."""
-    weighing = _Weighing(invites, approved)
+    weighing = _Evaluation(invites, approved)
     waiting: dict[NodeId, list[SignedAdmission]] = {}
     ready: list[tuple[Rank, SignedAdmission]] = []
     for admission in admissions.records:
@@ -94,7 +94,7 @@ def settle(
     return weighing.result()
 
 
-class _Weighing:
+class _Evaluation:
     """Working state of `settle`."""
 
     def __init__(
@@ -105,7 +105,7 @@ class _Weighing:
         self._invites = invites
         self._approved = approved
         self._standing: dict[tuple[NodeId, int], SignedAdmission] = {}
-        self._flagged: list[Flagged] = []
+        self._flagged: list[FlaggedAdmission] = []
         self._uses: dict[int, int] = {}
 
     def needs_no_admitter(self, record: AdmissionRecord) -> bool:
@@ -122,7 +122,7 @@ class _Weighing:
         if key in self._standing:
             return True
         if refused := self._judge(record):
-            self._flagged.append(Flagged(admission=admission, refused=refused))
+            self._flagged.append(FlaggedAdmission(admission=admission, refused=refused))
             return False
         self._standing[key] = admission
         if not self._is_approved(record):
@@ -135,15 +135,15 @@ class _Weighing:
         record = admission.record
         if record.admitted_by == record.node_id:
             line = f"{record.name} admitted itself, which its invite does not allow"
-            refused = Refused(rule=Rule.SELF_ADMISSION, line=line)
+            refused = ValidationFailure(rule=ValidationRule.SELF_ADMISSION, line=line)
         else:
             line = (
                 f"{record.name} was admitted by {record.admitted_by.short}, which is not a member"
             )
-            refused = Refused(rule=Rule.UNKNOWN_ADMITTER, line=line)
-        self._flagged.append(Flagged(admission=admission, refused=refused))
+            refused = ValidationFailure(rule=ValidationRule.UNKNOWN_ADMITTER, line=line)
+        self._flagged.append(FlaggedAdmission(admission=admission, refused=refused))
 
-    def result(self) -> Settlement:
+    def result(self) -> AdmissionResults:
         standing = tuple(self._standing.values())
         by_node = {one.record.node_id: one.record for one in sorted(standing, key=rank)}
         # Omit flagged nodes that another member admitted validly.
@@ -153,7 +153,7 @@ class _Weighing:
             if (one.admission.record.node_id, one.admission.record.invite_serial)
             not in self._standing
         ]
-        return Settlement(
+        return AdmissionResults(
             standing=standing,
             flagged=tuple(sorted(flagged, key=lambda one: rank(one.admission))),
             by_node=by_node,
@@ -161,18 +161,18 @@ class _Weighing:
             pairs=frozenset(self._standing),
         )
 
-    def _judge(self, record: AdmissionRecord) -> Refused | None:
+    def _judge(self, record: AdmissionRecord) -> ValidationFailure | None:
         invite = self._invites.get(record.invite_serial)
         if invite is None:
             line = f"{record.name} joined with an unknown invite"
-            return Refused(rule=Rule.NOT_ADMITTED, line=line)
+            return ValidationFailure(rule=ValidationRule.NOT_ADMITTED, line=line)
         if self._is_approved(record):
             return None
         if record.rack not in invite.racks:
             line = (
                 f"{record.name} was admitted to rack {record.rack}, which its invite does not allow"
             )
-            return Refused(rule=Rule.RACK, line=line)
+            return ValidationFailure(rule=ValidationRule.RACK, line=line)
         if refused := check_time(invite, record.name, record.admitted_unix_seconds):
             return refused
         if invite.terms.needs_approval:
@@ -185,20 +185,20 @@ class _Weighing:
 
 def decide_admission(
     identity: NodeIdentity,
-    settlement: Settlement,
+    settlement: AdmissionResults,
     *,
     revocations: Revocations,
     approved: frozenset[tuple[NodeId, int]] = frozenset(),
     now_unix_seconds: int,
-) -> AdmissionRecord | MayAdmit | Refused:
+) -> AdmissionRecord | MayAdmit | ValidationFailure:
     """Decide whether a node may join now. Returns the existing record if already admitted."""
     rights = identity.rights
     if refused := check_revocation(identity, revocations):
         return refused
     if rights.serial in revocations.serials:
         line = f"{identity.name}: an operator revoked its invite {rights.serial:x}"
-        return Refused(rule=Rule.REVOKED, line=line)
-    if rights.kind is Kind.ISSUER:
+        return ValidationFailure(rule=ValidationRule.REVOKED, line=line)
+    if rights.kind is CertificateKind.ISSUER:
         return _decide_renewal(identity, settlement)
     if settlement.holds(identity.node_id, rights.serial):
         return settlement.by_node[identity.node_id]
@@ -212,43 +212,47 @@ def decide_admission(
     return _check_uses(rights, identity.name, uses) or MayAdmit(uses=uses + 1)
 
 
-def check_time(rights: IssuingRights, name: NodeName, unix_seconds: int) -> Refused | None:
+def check_time(
+    rights: IssuingRights, name: NodeName, unix_seconds: int
+) -> ValidationFailure | None:
     """Return a rejection if the invite is not valid at this time."""
     until = rights.terms.admit_until_unix_seconds
     if unix_seconds < rights.window.begin_unix_seconds:
         line = f"{name}: its invite is not valid yet; check clock synchronization"
-        return Refused(rule=Rule.LIFETIME, line=line)
+        return ValidationFailure(rule=ValidationRule.LIFETIME, line=line)
     if until is None or unix_seconds > until:
         line = f"{name}: its invite has expired; `esnode cluster invite` prints a new one"
-        return Refused(rule=Rule.ADMISSION_ENDED, line=line)
+        return ValidationFailure(rule=ValidationRule.ADMISSION_ENDED, line=line)
     return None
 
 
-def _check_uses(rights: IssuingRights, name: NodeName, uses: int) -> Refused | None:
+def _check_uses(rights: IssuingRights, name: NodeName, uses: int) -> ValidationFailure | None:
     if rights.terms.uses is None or uses < rights.terms.uses:
         return None
     line = (
         f"{name}: its invite has reached its use limit ({rights.terms.uses}); run `esnode cluster "
         "renew --token-file FILE` with a new invite"
     )
-    return Refused(rule=Rule.USES_SPENT, line=line)
+    return ValidationFailure(rule=ValidationRule.USES_SPENT, line=line)
 
 
-def _awaits_approval(name: NodeName) -> Refused:
+def _awaits_approval(name: NodeName) -> ValidationFailure:
     line = f"{name}: is waiting for an operator's approval"
-    return Refused(rule=Rule.AWAITS_APPROVAL, line=line)
+    return ValidationFailure(rule=ValidationRule.AWAITS_APPROVAL, line=line)
 
 
-def _decide_renewal(identity: NodeIdentity, settlement: Settlement) -> AdmissionRecord | Refused:
+def _decide_renewal(
+    identity: NodeIdentity, settlement: AdmissionResults
+) -> AdmissionRecord | ValidationFailure:
     """A delegated issuer only renews: same key, same name, same rack, no further role."""
     record = settlement.by_node.get(identity.node_id)
     if record is None:
         line = f"{identity.name}: a delegated issuer can renew members but cannot admit new nodes"
-        return Refused(rule=Rule.NOT_ADMITTED, line=line)
+        return ValidationFailure(rule=ValidationRule.NOT_ADMITTED, line=line)
     if (record.name, record.rack) != (identity.name, identity.rack):
         line = f"{identity.name}: was admitted as {record.name} in rack {record.rack}"
-        return Refused(rule=Rule.OTHER_SUBJECT, line=line)
+        return ValidationFailure(rule=ValidationRule.OTHER_SUBJECT, line=line)
     if any(role not in record.roles for role in identity.roles):
         line = f"{identity.name}: a renewal cannot add roles"
-        return Refused(rule=Rule.ROLES, line=line)
+        return ValidationFailure(rule=ValidationRule.ROLES, line=line)
     return record

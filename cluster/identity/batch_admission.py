@@ -7,30 +7,30 @@ from typing import TypeVar
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.identity.admission import AdmissionRecord
-from cluster.identity.admission_rules import MayAdmit, Settlement, decide_admission
+from cluster.identity.admission_rules import AdmissionResults, MayAdmit, decide_admission
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.operator_log import OperatorLog
-from cluster.identity.refusals import Refused
+from cluster.identity.refusals import ValidationFailure
 
 _T = TypeVar("_T")
 
 
 def decide_admissions(
     newcomers: Iterable[NodeIdentity],
-    settlement: Settlement,
+    settlement: AdmissionResults,
     log: OperatorLog,
     *,
     admitted_by: NodeId,
     now_unix_seconds: int,
-) -> tuple[list[AdmissionRecord], dict[NodeIdentity, Refused]]:
+) -> tuple[list[AdmissionRecord], dict[NodeIdentity, ValidationFailure]]:
     """Return the records to sign and the rejections, omitting nodes already admitted.
 
-    Nodes must have distinct keys; see `take_turns`.
+    Nodes must have distinct keys; see `batch_by_distinct_key`.
     """
     uses = dict(settlement.uses)
     counted = replace(settlement, uses=uses)
     records: list[AdmissionRecord] = []
-    refused: dict[NodeIdentity, Refused] = {}
+    refused: dict[NodeIdentity, ValidationFailure] = {}
     for identity in newcomers:
         decided = decide_admission(
             identity,
@@ -39,7 +39,7 @@ def decide_admissions(
             approved=log.approved,
             now_unix_seconds=now_unix_seconds,
         )
-        if isinstance(decided, Refused):
+        if isinstance(decided, ValidationFailure):
             refused[identity] = decided
         elif isinstance(decided, MayAdmit):
             record = record_admission(
@@ -52,7 +52,7 @@ def decide_admissions(
     return records, refused
 
 
-def take_turns(newcomers: Mapping[_T, NodeIdentity]) -> list[dict[_T, NodeIdentity]]:
+def batch_by_distinct_key(newcomers: Mapping[_T, NodeIdentity]) -> list[dict[_T, NodeIdentity]]:
     """Split joining nodes into batches with at most one certificate per key."""
     turns: list[dict[_T, NodeIdentity]] = []
     shown: Counter[NodeId] = Counter()

@@ -5,14 +5,14 @@ Revoking a certificate also invalidates older ones, so a node cannot fall back t
 
 from collections.abc import Iterable
 
-from cluster.identity.admission_rules import Settlement
+from cluster.identity.admission_rules import AdmissionResults
 from cluster.identity.chains import NodeIdentity
-from cluster.identity.extensions import Kind
+from cluster.identity.extensions import CertificateKind
 from cluster.identity.validity import Revocations, check_revocation
 
 
-def standing_identities(
-    held: Iterable[NodeIdentity], revocations: Revocations, settlement: Settlement
+def valid_identities(
+    held: Iterable[NodeIdentity], revocations: Revocations, settlement: AdmissionResults
 ) -> tuple[tuple[NodeIdentity, ...], str | None]:
     """Return a key's valid certificates, newest first, and any revocation reason if none remain.
 
@@ -36,9 +36,11 @@ def standing_identities(
     return tuple(standing), None if standing else reason
 
 
-def _is_renewal(identity: NodeIdentity, revocations: Revocations, settlement: Settlement) -> bool:
+def _is_renewal(
+    identity: NodeIdentity, revocations: Revocations, settlement: AdmissionResults
+) -> bool:
     admission = settlement.by_node.get(identity.node_id)
-    if admission is None or identity.rights.kind is not Kind.ISSUER:
+    if admission is None or identity.rights.kind is not CertificateKind.ISSUER:
         return False
     is_same = (admission.name, admission.rack) == (identity.name, identity.rack)
     is_more = any(role not in admission.roles for role in identity.roles)

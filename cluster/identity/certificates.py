@@ -20,13 +20,13 @@ DNS = "dns"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Window:
+class ValidityPeriod:
     """An inclusive validity period in Unix seconds."""
 
     begin_unix_seconds: int
     end_unix_seconds: int
 
-    def holds(self, inner: "Window") -> bool:
+    def holds(self, inner: "ValidityPeriod") -> bool:
         """Whether this period contains `inner`."""
         return (
             self.begin_unix_seconds <= inner.begin_unix_seconds
@@ -52,7 +52,7 @@ class PrivateExtension:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CertificateFacts:
+class ParsedCertificate:
     """A parsed certificate that has not been validated."""
 
     der: bytes = field(repr=False)
@@ -65,7 +65,7 @@ class CertificateFacts:
     """The whole name in DER, compared byte by byte."""
     issuer: bytes = field(repr=False)
     common_name: str | None
-    window: Window
+    window: ValidityPeriod
     public_key: bytes | None = field(repr=False)
     """None where the key is not an Ed25519 key."""
     signature_algorithm: str
@@ -95,13 +95,13 @@ class CertificateFacts:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CertificatePlan:
+class CertificateTemplate:
     """A certificate template. Issuer name and key ID are filled in when signing."""
 
     common_name: str
     public_key: bytes = field(repr=False)
     serial: int
-    window: Window
+    window: ValidityPeriod
     is_ca: bool
     path_length: int | None = None
     key_usages: tuple[str, ...]

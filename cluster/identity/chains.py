@@ -28,13 +28,18 @@ from cluster.identity.certificates import (
     DNS,
     KEY_CERT_SIGN,
     SERVER_AUTH_OID,
-    CertificateFacts,
-    Window,
+    ParsedCertificate,
+    ValidityPeriod,
 )
-from cluster.identity.extensions import OPERATOR_USAGE_OID, Kind, Terms, read_terms
+from cluster.identity.extensions import (
+    OPERATOR_USAGE_OID,
+    CertificateKind,
+    CertificateTerms,
+    read_terms,
+)
 from cluster.identity.names import parse_node_domain, parse_rack_domain
 from cluster.identity.path_validation import check_path, shown_subject
-from cluster.identity.refusals import Refused, Rule
+from cluster.identity.refusals import ValidationFailure, ValidationRule
 
 _KNOWN_MAX = 256
 _SERIAL_BITS_MAX = 159
@@ -43,11 +48,11 @@ _SERIAL_BITS_MAX = 159
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TrustedAuthority:
-    """A validated cluster CA. Create only with `judge_authority`."""
+    """A validated cluster CA. Create only with `validate_authority`."""
 
     cluster_id: ClusterId
     name: ClusterName
-    certificate: CertificateFacts
+    certificate: ParsedCertificate
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,19 +63,19 @@ class OperatorIdentity:
     name: NodeName
     public_key: bytes = field(repr=False)
     serial: int
-    window: Window
+    window: ValidityPeriod
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class IssuingRights:
     """The permissions of an invite or delegated issuer."""
 
-    kind: Kind
+    kind: CertificateKind
     key_id: KeyId
     serial: int
     racks: tuple[RackId, ...]
-    terms: Terms
-    window: Window
+    terms: CertificateTerms
+    window: ValidityPeriod
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,26 +90,26 @@ class NodeIdentity:
     """Roles in the certificate; `validity` determines which are in effect."""
     public_key: bytes = field(repr=False)
     serial: int
-    window: Window
+    window: ValidityPeriod
     rights: IssuingRights
     """Permissions of the signing invite or issuer."""
 
 
-class KnownIssuers:
+class IssuerCache:
     """Caches one CA's validated invites and issuers, but not expiry, revocation or use counts."""
 
     def __init__(self, authority: TrustedAuthority) -> None:
         self.authority = authority
-        self._held: dict[bytes, tuple[CertificateFacts, IssuingRights]] = {}
+        self._held: dict[bytes, tuple[ParsedCertificate, IssuingRights]] = {}
 
-    def get(self, certificate: CertificateFacts) -> IssuingRights | None:
+    def get(self, certificate: ParsedCertificate) -> IssuingRights | None:
         """Return the cached permissions of exactly this certificate, if any."""
         held = self._held.get(certificate.der)
         if held is None or (held[0] is not certificate and held[0] != certificate):
             return None
         return held[1]
 
-    def keep(self, certificate: CertificateFacts, rights: IssuingRights) -> None:
+    def keep(self, certificate: ParsedCertificate, rights: IssuingRights) -> None:
         """Cache a validated issuer certificate."""
         if len(self._held) >= _KNOWN_MAX:
             self._held.clear()
@@ -121,21 +126,21 @@ class _Profile:
     has_constraints: bool = False
 
 
-_PROFILES: Mapping[Kind, _Profile] = {
-    Kind.AUTHORITY: _Profile(is_ca=True, path_length=1, key_usages=(KEY_CERT_SIGN,)),
-    Kind.OPERATOR: _Profile(
+_PROFILES: Mapping[CertificateKind, _Profile] = {
+    CertificateKind.AUTHORITY: _Profile(is_ca=True, path_length=1, key_usages=(KEY_CERT_SIGN,)),
+    CertificateKind.OPERATOR: _Profile(
         is_ca=False,
         path_length=None,
         key_usages=(DIGITAL_SIGNATURE,),
         extended_key_usages=(OPERATOR_USAGE_OID,),
     ),
-    Kind.INVITE: _Profile(
+    CertificateKind.INVITE: _Profile(
         is_ca=True, path_length=0, key_usages=(KEY_CERT_SIGN,), has_constraints=True
     ),
-    Kind.ISSUER: _Profile(
+    CertificateKind.ISSUER: _Profile(
         is_ca=True, path_length=0, key_usages=(KEY_CERT_SIGN,), has_constraints=True
     ),
-    Kind.NODE: _Profile(
+    CertificateKind.NODE: _Profile(
         is_ca=False,
         path_length=None,
         key_usages=(DIGITAL_SIGNATURE,),
@@ -145,23 +150,25 @@ _PROFILES: Mapping[Kind, _Profile] = {
 }
 
 
-def judge_authority(
-    certificate: CertificateFacts, verifier: Verifier
-) -> TrustedAuthority | Refused:
+def validate_authority(
+    certificate: ParsedCertificate, verifier: Verifier
+) -> TrustedAuthority | ValidationFailure:
     """Validate a cluster CA certificate. The caller must obtain it from a trusted source."""
     # Validating the certificate against itself checks its form and self-signature.
     refused = check_path((certificate,), certificate, verifier)
-    terms = refused or _terms(certificate, (Kind.AUTHORITY,))
-    if isinstance(terms, Refused):
+    terms = refused or _terms(certificate, (CertificateKind.AUTHORITY,))
+    if isinstance(terms, ValidationFailure):
         return terms
     if refused := _check_profile(certificate, terms.kind):
         return refused
     if certificate.authority_key_id != certificate.subject_key_id:
-        return _refused(Rule.PROFILE, "authority key id differs from subject key id", certificate)
+        return _refused(
+            ValidationRule.PROFILE, "authority key id differs from subject key id", certificate
+        )
     try:
         name = parse_cluster_name(certificate.common_name or "")
     except Malformed as error:
-        return _refused(Rule.NAME, str(error), certificate)
+        return _refused(ValidationRule.NAME, str(error), certificate)
     return TrustedAuthority(
         cluster_id=ClusterId.of_public_key(certificate.public_key or b""),
         name=name,
@@ -169,19 +176,19 @@ def judge_authority(
     )
 
 
-def judge_operator(
-    certificate: CertificateFacts, authority: TrustedAuthority, verifier: Verifier
-) -> OperatorIdentity | Refused:
+def validate_operator(
+    certificate: ParsedCertificate, authority: TrustedAuthority, verifier: Verifier
+) -> OperatorIdentity | ValidationFailure:
     """Validate an operator certificate against the CA."""
     if refused := check_path((certificate,), authority.certificate, verifier):
         return refused
-    terms = _judge_below(certificate, authority.certificate, (Kind.OPERATOR,))
-    if isinstance(terms, Refused):
+    terms = _validate_issued(certificate, authority.certificate, (CertificateKind.OPERATOR,))
+    if isinstance(terms, ValidationFailure):
         return terms
     try:
         name = parse_node_name(certificate.common_name or "")
     except Malformed as error:
-        return _refused(Rule.NAME, str(error), certificate)
+        return _refused(ValidationRule.NAME, str(error), certificate)
     public_key = certificate.public_key or b""
     return OperatorIdentity(
         operator_id=OperatorId.of_public_key(public_key),
@@ -192,22 +199,22 @@ def judge_operator(
     )
 
 
-def judge_issuer(
-    certificate: CertificateFacts, authority: TrustedAuthority, verifier: Verifier
-) -> IssuingRights | Refused:
+def validate_issuer(
+    certificate: ParsedCertificate, authority: TrustedAuthority, verifier: Verifier
+) -> IssuingRights | ValidationFailure:
     """Validate an invite or delegated issuer certificate and return its permissions."""
     if refused := check_path((certificate,), authority.certificate, verifier):
         return refused
     return _issuing_rights(certificate, authority)
 
 
-def judge_node(
-    chain: Sequence[CertificateFacts],
+def validate_node(
+    chain: Sequence[ParsedCertificate],
     authority: TrustedAuthority,
     verifier: Verifier,
     *,
-    known: KnownIssuers | None = None,
-) -> NodeIdentity | Refused:
+    known: IssuerCache | None = None,
+) -> NodeIdentity | ValidationFailure:
     """Validate a (node, issuer) chain. The `known` cache must belong to the same CA."""
     rights = None
     if known is not None and len(chain) == 2 and known.authority is authority:
@@ -217,30 +224,30 @@ def judge_node(
         return refused
     if len(chain) != 2:
         line = f"expected a node and an invite certificate, got a chain of {len(chain)}"
-        return Refused(rule=Rule.CHAIN_LENGTH, line=line)
+        return ValidationFailure(rule=ValidationRule.CHAIN_LENGTH, line=line)
     certificate, issuer = chain
     judged = rights or _issuing_rights(issuer, authority)
-    if isinstance(judged, Refused):
+    if isinstance(judged, ValidationFailure):
         return judged
     if known is not None and not is_known and known.authority is authority:
         known.keep(issuer, judged)
-    return _judge_node(certificate, issuer, judged, authority)
+    return _validate_leaf(certificate, issuer, judged, authority)
 
 
-def _judge_node(
-    certificate: CertificateFacts,
-    issuer: CertificateFacts,
+def _validate_leaf(
+    certificate: ParsedCertificate,
+    issuer: ParsedCertificate,
     rights: IssuingRights,
     authority: TrustedAuthority,
-) -> NodeIdentity | Refused:
+) -> NodeIdentity | ValidationFailure:
     """Validate the node certificate after its path and issuer have passed."""
-    terms = _judge_below(certificate, issuer, (Kind.NODE,))
-    if isinstance(terms, Refused):
+    terms = _validate_issued(certificate, issuer, (CertificateKind.NODE,))
+    if isinstance(terms, ValidationFailure):
         return terms
     try:
         name, rack = parse_node_domain(certificate.alternative_names[0].value)
     except Malformed as error:
-        return _refused(Rule.NAME, str(error), certificate)
+        return _refused(ValidationRule.NAME, str(error), certificate)
     # Path validation already checked the rack through name constraints.
     if refused := _check_node(certificate, terms, rights, name):
         return refused
@@ -259,35 +266,41 @@ def _judge_node(
 
 
 def _check_node(
-    certificate: CertificateFacts, terms: Terms, rights: IssuingRights, name: NodeName
-) -> Refused | None:
+    certificate: ParsedCertificate, terms: CertificateTerms, rights: IssuingRights, name: NodeName
+) -> ValidationFailure | None:
     if certificate.common_name != name:
         return _refused(
-            Rule.NAME, f"common name differs from the alternative name {name!r}", certificate
+            ValidationRule.NAME,
+            f"common name differs from the alternative name {name!r}",
+            certificate,
         )
     if not name.startswith(rights.terms.name_prefix):
         line = f"its name does not begin with {rights.terms.name_prefix!r}"
-        return _refused(Rule.NAME_PREFIX, line, certificate)
+        return _refused(ValidationRule.NAME_PREFIX, line, certificate)
     extra = [role for role in terms.roles if role not in rights.terms.roles]
     if extra:
         line = f"has roles that its issuer cannot grant: {', '.join(extra)}"
-        return _refused(Rule.ROLES, line, certificate)
+        return _refused(ValidationRule.ROLES, line, certificate)
     return None
 
 
 def _issuing_rights(
-    certificate: CertificateFacts, authority: TrustedAuthority
-) -> IssuingRights | Refused:
-    terms = _judge_below(certificate, authority.certificate, (Kind.INVITE, Kind.ISSUER))
-    if isinstance(terms, Refused):
+    certificate: ParsedCertificate, authority: TrustedAuthority
+) -> IssuingRights | ValidationFailure:
+    terms = _validate_issued(
+        certificate, authority.certificate, (CertificateKind.INVITE, CertificateKind.ISSUER)
+    )
+    if isinstance(terms, ValidationFailure):
         return terms
     try:
         racks = tuple(parse_rack_domain(name.value) for name in certificate.permitted_names or ())
     except Malformed as error:
-        return _refused(Rule.RACK, str(error), certificate)
-    if terms.kind is Kind.INVITE and len(racks) != 1:
+        return _refused(ValidationRule.RACK, str(error), certificate)
+    if terms.kind is CertificateKind.INVITE and len(racks) != 1:
         return _refused(
-            Rule.RACK, f"an invite must name exactly one rack, not {len(racks)}", certificate
+            ValidationRule.RACK,
+            f"an invite must name exactly one rack, not {len(racks)}",
+            certificate,
         )
     return IssuingRights(
         kind=terms.kind,
@@ -299,39 +312,47 @@ def _issuing_rights(
     )
 
 
-def _judge_below(
-    certificate: CertificateFacts, issuer: CertificateFacts, kinds: tuple[Kind, ...]
-) -> Terms | Refused:
+def _validate_issued(
+    certificate: ParsedCertificate, issuer: ParsedCertificate, kinds: tuple[CertificateKind, ...]
+) -> CertificateTerms | ValidationFailure:
     """Apply the checks common to all non-root certificates."""
     terms = _terms(certificate, kinds)
-    if isinstance(terms, Refused):
+    if isinstance(terms, ValidationFailure):
         return terms
     if refused := _check_profile(certificate, terms.kind):
         return refused
     if certificate.authority_key_id is None:
-        return _refused(Rule.PROFILE, "has no authority key id", certificate)
+        return _refused(ValidationRule.PROFILE, "has no authority key id", certificate)
     if not issuer.window.holds(certificate.window):
-        return _refused(Rule.LIFETIME, "validity period exceeds that of its issuer", certificate)
+        return _refused(
+            ValidationRule.LIFETIME, "validity period exceeds that of its issuer", certificate
+        )
     return terms
 
 
-def _terms(certificate: CertificateFacts, kinds: tuple[Kind, ...]) -> Terms | Refused:
+def _terms(
+    certificate: ParsedCertificate, kinds: tuple[CertificateKind, ...]
+) -> CertificateTerms | ValidationFailure:
     try:
         terms = read_terms(certificate.private)
     except Malformed as error:
-        return _refused(Rule.TERMS, str(error), certificate)
+        return _refused(ValidationRule.TERMS, str(error), certificate)
     if terms.kind not in kinds:
         line = f"has kind {terms.kind}, expected {' or '.join(kinds)}"
-        return _refused(Rule.KIND, line, certificate)
+        return _refused(ValidationRule.KIND, line, certificate)
     return terms
 
 
-def _check_profile(certificate: CertificateFacts, kind: Kind) -> Refused | None:
+def _check_profile(
+    certificate: ParsedCertificate, kind: CertificateKind
+) -> ValidationFailure | None:
     """Return a rejection unless the certificate matches its kind's profile exactly."""
     profile = _PROFILES[kind]
     window = certificate.window
     if window.begin_unix_seconds > window.end_unix_seconds:
-        return _refused(Rule.LIFETIME, "validity period ends before it begins", certificate)
+        return _refused(
+            ValidationRule.LIFETIME, "validity period ends before it begins", certificate
+        )
     names = certificate.alternative_names
     key_id = KeyId.of_public_key(certificate.public_key or b"")
     for is_kept, what in (
@@ -348,9 +369,9 @@ def _check_profile(certificate: CertificateFacts, kind: Kind) -> Refused | None:
     ):
         if not is_kept:
             line = f"invalid {what} for a certificate of kind {kind}"
-            return _refused(Rule.PROFILE, line, certificate)
+            return _refused(ValidationRule.PROFILE, line, certificate)
     return None
 
 
-def _refused(rule: Rule, line: str, certificate: CertificateFacts) -> Refused:
-    return Refused(rule=rule, line=f"certificate of {shown_subject(certificate)}: {line}")
+def _refused(rule: ValidationRule, line: str, certificate: ParsedCertificate) -> ValidationFailure:
+    return ValidationFailure(rule=rule, line=f"certificate of {shown_subject(certificate)}: {line}")

@@ -1,6 +1,6 @@
 """Saves, loads and validates operator and node credentials.
 
-A failed write, or a missing, corrupt, mismatched or non-private file, raises `IdentityUnusable`.
+A failed write, or a missing, corrupt, mismatched or non-private file, raises `CredentialsError`.
 """
 
 from collections.abc import Callable, Iterable
@@ -18,7 +18,7 @@ from cluster.base.files import (
     OPERATOR_CERTIFICATE,
     OPERATOR_KEY,
     SEEDS,
-    IdentityUnusable,
+    CredentialsError,
     check_folder,
     create_folder,
     read_file,
@@ -26,23 +26,23 @@ from cluster.base.files import (
     replace_file,
 )
 from cluster.base.structs import dataclass
-from cluster.identity.certificates import CertificateFacts
+from cluster.identity.certificates import ParsedCertificate
 from cluster.identity.chains import (
     TrustedAuthority,
-    judge_authority,
-    judge_issuer,
-    judge_node,
-    judge_operator,
+    validate_authority,
+    validate_issuer,
+    validate_node,
+    validate_operator,
 )
 from cluster.identity.enrolment import AuthorityKeys, IssuerKeys, NodeKeys, OperatorKeys
-from cluster.identity.extensions import Kind
+from cluster.identity.extensions import CertificateKind
 from cluster.identity.keyring import (
     Ed25519Signer,
     Ed25519Verifier,
     read_certificates_pem,
     write_certificates_pem,
 )
-from cluster.identity.refusals import Refused
+from cluster.identity.refusals import ValidationFailure
 from cluster.identity.tokens import parse_seed
 
 _VERIFIER = Ed25519Verifier()
@@ -52,7 +52,7 @@ _Parsed = TypeVar("_Parsed")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OperatorFolder:
+class OperatorCredentials:
     """An operator's credentials for one cluster. A key stored offline is None."""
 
     authority: TrustedAuthority
@@ -73,7 +73,7 @@ def save_operator(folder: Path, authority: AuthorityKeys, operator: OperatorKeys
     )
 
 
-def load_operator(folder: Path) -> OperatorFolder:
+def load_operator(folder: Path) -> OperatorCredentials:
     """Load the CA certificate and whichever private keys are present."""
     check_folder(folder)
     authority = _load_authority(folder)
@@ -86,7 +86,7 @@ def load_operator(folder: Path) -> OperatorFolder:
     operator = None
     if operator_signer is not None:
         operator = _load_operator_keys(folder, authority, operator_signer)
-    return OperatorFolder(
+    return OperatorCredentials(
         authority=authority,
         authority_keys=authority_keys,
         operator_keys=operator,
@@ -111,7 +111,7 @@ def save_renewal(folder: Path, node: NodeKeys) -> None:
     check_folder(folder)
     kept = _load_key(folder / NODE_KEY)
     if kept.public_key != node.signer.public_key:
-        raise IdentityUnusable(f"{folder / NODE_KEY}: is not the key of the renewed certificate")
+        raise CredentialsError(f"{folder / NODE_KEY}: is not the key of the renewed certificate")
     if node.seeds != _load_seeds(folder):
         replace_file(folder / SEEDS, _print_seeds(node.seeds))
     replace_file(folder / NODE_CHAIN, write_certificates_pem(*node.chain))
@@ -123,7 +123,7 @@ def load_node(folder: Path) -> NodeKeys:
     authority = _load_authority(folder)
     path = folder / NODE_CHAIN
     chain = _parse(path, read_certificates_pem)
-    identity = _accept(path, judge_node(chain, authority, _VERIFIER))
+    identity = _accept(path, validate_node(chain, authority, _VERIFIER))
     signer = _load_key(folder / NODE_KEY)
     _check_pair(folder / NODE_KEY, signer, chain[0])
     return NodeKeys(
@@ -135,7 +135,7 @@ def load_node(folder: Path) -> NodeKeys:
     )
 
 
-def print_issuer(issuer: IssuerKeys) -> bytes:
+def serialize_issuer(issuer: IssuerKeys) -> bytes:
     """Serialize a delegated issuer's certificate and private key as PEM. The result is secret."""
     return write_certificates_pem(issuer.certificate) + issuer.signer.to_pem()
 
@@ -161,7 +161,7 @@ def load_issuer(folder: Path) -> IssuerKeys | None:
     try:
         return _read_issuer(certificate + key, _load_authority(folder))
     except Malformed as error:
-        raise IdentityUnusable(f"{folder / ISSUER_CERTIFICATE}: {error}") from None
+        raise CredentialsError(f"{folder / ISSUER_CERTIFICATE}: {error}") from None
 
 
 def _read_issuer(text: bytes, authority: TrustedAuthority) -> IssuerKeys:
@@ -170,17 +170,17 @@ def _read_issuer(text: bytes, authority: TrustedAuthority) -> IssuerKeys:
         signer = Ed25519Signer.from_pem(text[text.find(_PRIVATE_KEY) :])
     except Malformed:
         raise Malformed(_NO_ISSUER) from None
-    rights = judge_issuer(certificates[0], authority, _VERIFIER)
-    if isinstance(rights, Refused):
+    rights = validate_issuer(certificates[0], authority, _VERIFIER)
+    if isinstance(rights, ValidationFailure):
         raise Malformed(rights.line)
-    if rights.kind is not Kind.ISSUER or signer.public_key != certificates[0].public_key:
+    if rights.kind is not CertificateKind.ISSUER or signer.public_key != certificates[0].public_key:
         raise Malformed(_NO_ISSUER)
     return IssuerKeys(rights=rights, certificate=certificates[0], signer=signer)
 
 
 def _load_authority(folder: Path) -> TrustedAuthority:
     path = folder / AUTHORITY_CERTIFICATE
-    return _accept(path, judge_authority(_load_one(path), _VERIFIER))
+    return _accept(path, validate_authority(_load_one(path), _VERIFIER))
 
 
 def _load_operator_keys(
@@ -188,15 +188,15 @@ def _load_operator_keys(
 ) -> OperatorKeys:
     path = folder / OPERATOR_CERTIFICATE
     certificate = _load_one(path)
-    operator = _accept(path, judge_operator(certificate, authority, _VERIFIER))
+    operator = _accept(path, validate_operator(certificate, authority, _VERIFIER))
     _check_pair(folder / OPERATOR_KEY, signer, certificate)
     return OperatorKeys(operator=operator, certificate=certificate, signer=signer)
 
 
-def _load_one(path: Path) -> CertificateFacts:
+def _load_one(path: Path) -> ParsedCertificate:
     certificates = _parse(path, read_certificates_pem)
     if len(certificates) != 1:
-        raise IdentityUnusable(f"{path}: contains {len(certificates)} certificates, expected one")
+        raise CredentialsError(f"{path}: contains {len(certificates)} certificates, expected one")
     return certificates[0]
 
 
@@ -208,9 +208,9 @@ def _load_optional_key(path: Path) -> Ed25519Signer | None:
     return None if read_optional_file(path) is None else _load_key(path)
 
 
-def _check_pair(path: Path, signer: Ed25519Signer, certificate: CertificateFacts) -> None:
+def _check_pair(path: Path, signer: Ed25519Signer, certificate: ParsedCertificate) -> None:
     if signer.public_key != certificate.public_key:
-        raise IdentityUnusable(f"{path}: does not match its certificate")
+        raise CredentialsError(f"{path}: does not match its certificate")
 
 
 def _load_seeds(folder: Path) -> tuple[str, ...]:
@@ -238,10 +238,10 @@ def _parse(path: Path, parse: Callable[[bytes], _Parsed]) -> _Parsed:
     try:
         return parse(content)
     except Malformed as error:
-        raise IdentityUnusable(f"{path}: {error}; restore it from a backup") from None
+        raise CredentialsError(f"{path}: {error}; restore it from a backup") from None
 
 
-def _accept(path: Path, judged: _Parsed | Refused) -> _Parsed:
-    if isinstance(judged, Refused):
-        raise IdentityUnusable(f"{path}: {judged.line}")
+def _accept(path: Path, judged: _Parsed | ValidationFailure) -> _Parsed:
+    if isinstance(judged, ValidationFailure):
+        raise CredentialsError(f"{path}: {judged.line}")
     return judged

@@ -9,30 +9,30 @@ from cluster.base.ids import ANY_NAME, POWER, WORK, ClusterName, NamePrefix, Nod
 from cluster.base.signatures import RandomBytes
 from cluster.base.structs import dataclass, replace
 from cluster.identity.admission_rules import check_time
-from cluster.identity.certificates import CertificateFacts
+from cluster.identity.certificates import ParsedCertificate
 from cluster.identity.chains import (
     IssuingRights,
     NodeIdentity,
     OperatorIdentity,
     TrustedAuthority,
-    judge_authority,
-    judge_issuer,
-    judge_node,
-    judge_operator,
+    validate_authority,
+    validate_issuer,
+    validate_node,
+    validate_operator,
 )
-from cluster.identity.extensions import Kind, Terms
+from cluster.identity.extensions import CertificateKind, CertificateTerms
 from cluster.identity.keyring import Ed25519Signer, Ed25519Verifier, read_certificate
-from cluster.identity.refusals import Refused
+from cluster.identity.refusals import ValidationFailure
 from cluster.identity.templates import (
     AUTHORITY_LIFETIME_DAYS,
     INVITE_LIFETIME_DAYS,
     OPERATOR_LIFETIME_DAYS,
+    authority_template,
+    invite_template,
+    issuer_template,
     new_serial,
-    plan_authority,
-    plan_invite,
-    plan_issuer,
-    plan_node,
-    plan_operator,
+    node_template,
+    operator_template,
     window_from,
     window_within,
 )
@@ -40,13 +40,13 @@ from cluster.identity.tokens import InviteToken, parse_seed
 
 DEFAULT_ROLES = (POWER, WORK)
 _VERIFIER = Ed25519Verifier()
-_Judged = TypeVar("_Judged")
+_Validated = TypeVar("_Validated")
 
 
-class NotAccepted(PeerFault):
+class CredentialRejected(PeerFault):
     """A token or certificate failed validation; `refused` names the rule."""
 
-    def __init__(self, refused: Refused) -> None:
+    def __init__(self, refused: ValidationFailure) -> None:
         super().__init__(refused.line)
         self.refused = refused
 
@@ -64,7 +64,7 @@ class OperatorKeys:
     """An operator's identity, certificate and private key."""
 
     operator: OperatorIdentity
-    certificate: CertificateFacts
+    certificate: ParsedCertificate
     signer: Ed25519Signer
 
 
@@ -73,7 +73,7 @@ class IssuerKeys:
     """A delegated issuer's permissions, certificate and private key."""
 
     rights: IssuingRights
-    certificate: CertificateFacts
+    certificate: ParsedCertificate
     signer: Ed25519Signer
 
 
@@ -83,7 +83,7 @@ class OpenedInvite:
 
     authority: TrustedAuthority
     rights: IssuingRights
-    certificate: CertificateFacts
+    certificate: ParsedCertificate
     signer: Ed25519Signer = field(repr=False)
     seeds: tuple[str, ...]
 
@@ -94,14 +94,14 @@ class NodeKeys:
 
     authority: TrustedAuthority
     identity: NodeIdentity
-    chain: tuple[CertificateFacts, ...]
+    chain: tuple[ParsedCertificate, ...]
     """The node's certificate, then its issuer's."""
     signer: Ed25519Signer
     seeds: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class InviteWish:
+class InviteOptions:
     """Options for a new invite."""
 
     rack: RackId
@@ -115,18 +115,18 @@ class InviteWish:
     lifetime_days: int = INVITE_LIFETIME_DAYS
 
 
-def found_cluster(
+def create_authority(
     name: ClusterName, *, now_unix_seconds: int, random_bytes: RandomBytes
 ) -> AuthorityKeys:
     """Create a cluster CA."""
     signer = Ed25519Signer.generate(random_bytes)
-    plan = plan_authority(
+    plan = authority_template(
         name,
         public_key=signer.public_key,
         serial=new_serial(random_bytes),
         window=window_from(now_unix_seconds, AUTHORITY_LIFETIME_DAYS),
     )
-    authority = _own(judge_authority(signer.issue(plan), _VERIFIER))
+    authority = _assert_valid(validate_authority(signer.issue(plan), _VERIFIER))
     return AuthorityKeys(authority=authority, signer=signer)
 
 
@@ -136,20 +136,20 @@ def add_operator(
     """Generate an operator key and a CA-signed certificate."""
     signer = Ed25519Signer.generate(random_bytes)
     root = keys.authority.certificate
-    plan = plan_operator(
+    plan = operator_template(
         name,
         public_key=signer.public_key,
         serial=new_serial(random_bytes),
         window=window_within(window_from(now_unix_seconds, OPERATOR_LIFETIME_DAYS), root.window),
     )
     certificate = keys.signer.issue(plan, root)
-    operator = _own(judge_operator(certificate, keys.authority, _VERIFIER))
+    operator = _assert_valid(validate_operator(certificate, keys.authority, _VERIFIER))
     return OperatorKeys(operator=operator, certificate=certificate, signer=signer)
 
 
 def issue_invite(
     keys: AuthorityKeys,
-    wish: InviteWish,
+    wish: InviteOptions,
     *,
     seeds: Sequence[str] = (),
     now_unix_seconds: int,
@@ -162,10 +162,10 @@ def issue_invite(
         raise Misuse("invite TTL must be positive")
     signer = Ed25519Signer.generate(random_bytes)
     root = keys.authority.certificate
-    plan = plan_invite(
+    plan = invite_template(
         wish.rack,
-        terms=Terms(
-            kind=Kind.INVITE,
+        terms=CertificateTerms(
+            kind=CertificateKind.INVITE,
             roles=tuple(sorted(set(wish.roles))),
             name_prefix=wish.name_prefix,
             admit_until_unix_seconds=now_unix_seconds + wish.ttl_seconds,
@@ -178,7 +178,7 @@ def issue_invite(
         window=window_within(window_from(now_unix_seconds, wish.lifetime_days), root.window),
     )
     certificate = keys.signer.issue(plan, root)
-    _own(judge_issuer(certificate, keys.authority, _VERIFIER))
+    _assert_valid(validate_issuer(certificate, keys.authority, _VERIFIER))
     return InviteToken(
         authority_der=root.der,
         invite_der=certificate.der,
@@ -198,7 +198,7 @@ def delegate_issuer(
     """Issue credentials that let a member renew other members' certificates."""
     signer = Ed25519Signer.generate(random_bytes)
     root = keys.authority.certificate
-    plan = plan_issuer(
+    plan = issuer_template(
         racks,
         roles=tuple(sorted(set(roles))),
         public_key=signer.public_key,
@@ -206,17 +206,17 @@ def delegate_issuer(
         window=window_within(window_from(now_unix_seconds, INVITE_LIFETIME_DAYS), root.window),
     )
     certificate = keys.signer.issue(plan, root)
-    rights = _own(judge_issuer(certificate, keys.authority, _VERIFIER))
+    rights = _assert_valid(validate_issuer(certificate, keys.authority, _VERIFIER))
     return IssuerKeys(rights=rights, certificate=certificate, signer=signer)
 
 
 def open_invite(token: InviteToken) -> OpenedInvite:
     """Validate a token against the CA that it contains, or raise `PeerFault`."""
-    authority = _accepted(judge_authority(read_certificate(token.authority_der), _VERIFIER))
+    authority = _accepted(validate_authority(read_certificate(token.authority_der), _VERIFIER))
     certificate = read_certificate(token.invite_der)
-    rights = _accepted(judge_issuer(certificate, authority, _VERIFIER))
+    rights = _accepted(validate_issuer(certificate, authority, _VERIFIER))
     signer = Ed25519Signer.from_seed(token.invite_seed)
-    if rights.kind is not Kind.INVITE or signer.public_key != certificate.public_key:
+    if rights.kind is not CertificateKind.INVITE or signer.public_key != certificate.public_key:
         raise PeerFault(
             "the invite token's key does not match its certificate; create a new invite"
         )
@@ -235,7 +235,7 @@ def join(
     """Generate a node key and certificate. The caller must then discard the invite.
 
     Raises:
-        NotAccepted: the invite has expired or does not allow this node.
+        CredentialRejected: the invite has expired or does not allow this node.
     """
     signer = Ed25519Signer.generate(random_bytes)
     return _enrol(invite, name, signer, now_unix_seconds, random_bytes)
@@ -247,7 +247,7 @@ def renew(
     """Renew a node's certificate and seeds with a new invite, keeping its key and name.
 
     Raises:
-        NotAccepted: the invite has expired or does not allow this node.
+        CredentialRejected: the invite has expired or does not allow this node.
         PeerFault: the invite is for another cluster.
     """
     if invite.authority.cluster_id != node.authority.cluster_id:
@@ -267,13 +267,13 @@ def renew_by_issuer(
     *,
     now_unix_seconds: int,
     random_bytes: RandomBytes,
-) -> CertificateFacts:
+) -> ParsedCertificate:
     """Renew a member's certificate with a delegated issuer, keeping its identity.
 
     Raises:
-        NotAccepted: the issuer does not cover the node's rack or roles.
+        CredentialRejected: the issuer does not cover the node's rack or roles.
     """
-    plan = plan_node(
+    plan = node_template(
         node.name,
         node.rack,
         roles=node.roles,
@@ -284,18 +284,18 @@ def renew_by_issuer(
         ),
     )
     certificate = issuer.signer.issue(plan, issuer.certificate)
-    _accepted(judge_node((certificate, issuer.certificate), authority, _VERIFIER))
+    _accepted(validate_node((certificate, issuer.certificate), authority, _VERIFIER))
     return certificate
 
 
-def adopt(node: NodeKeys, chain: tuple[CertificateFacts, ...]) -> NodeKeys:
+def adopt(node: NodeKeys, chain: tuple[ParsedCertificate, ...]) -> NodeKeys:
     """Return the node's credentials with a chain renewed by a delegated issuer.
 
     Raises:
-        NotAccepted: the chain is invalid.
+        CredentialRejected: the chain is invalid.
         PeerFault: the identity differs or the expiry is not extended.
     """
-    identity = _accepted(judge_node(chain, node.authority, _VERIFIER))
+    identity = _accepted(validate_node(chain, node.authority, _VERIFIER))
     before = node.identity
     same = (before.node_id, before.name, before.rack, before.roles)
     if (identity.node_id, identity.name, identity.rack, identity.roles) != same:
@@ -316,8 +316,8 @@ def _enrol(
     random_bytes: RandomBytes,
 ) -> NodeKeys:
     if refused := check_time(invite.rights, name, now_unix_seconds):
-        raise NotAccepted(refused)
-    plan = plan_node(
+        raise CredentialRejected(refused)
+    plan = node_template(
         name,
         invite.rights.racks[0],
         roles=invite.rights.terms.roles,
@@ -328,7 +328,7 @@ def _enrol(
         ),
     )
     chain = (invite.signer.issue(plan, invite.certificate), invite.certificate)
-    identity = _accepted(judge_node(chain, invite.authority, _VERIFIER))
+    identity = _accepted(validate_node(chain, invite.authority, _VERIFIER))
     return NodeKeys(
         authority=invite.authority,
         identity=identity,
@@ -338,14 +338,14 @@ def _enrol(
     )
 
 
-def _accepted(judged: _Judged | Refused) -> _Judged:
-    if isinstance(judged, Refused):
-        raise NotAccepted(judged)
+def _accepted(judged: _Validated | ValidationFailure) -> _Validated:
+    if isinstance(judged, ValidationFailure):
+        raise CredentialRejected(judged)
     return judged
 
 
-def _own(judged: _Judged | Refused) -> _Judged:
+def _assert_valid(judged: _Validated | ValidationFailure) -> _Validated:
     """Raise `Misuse` if a locally issued certificate failed validation."""
-    if isinstance(judged, Refused):
+    if isinstance(judged, ValidationFailure):
         raise Misuse(f"issued an invalid certificate: {judged.line}")
     return judged

@@ -34,7 +34,7 @@ OPERATOR_USAGE_OID = f"{ARC}.100"
 _Read = TypeVar("_Read")
 
 
-class Kind(StrEnum):
+class CertificateKind(StrEnum):
     """The purpose of a certificate."""
 
     AUTHORITY = "authority"
@@ -45,10 +45,10 @@ class Kind(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Terms:
+class CertificateTerms:
     """The decoded private extensions of a certificate."""
 
-    kind: Kind
+    kind: CertificateKind
     roles: tuple[Role, ...] = ()
     """A node's roles, or the roles that an invite or issuer may grant."""
     name_prefix: NamePrefix = ANY_NAME
@@ -62,10 +62,10 @@ class Terms:
     """Whether the node may admit itself, to bootstrap a cluster."""
 
 
-_ALLOWED: Mapping[Kind, frozenset[str]] = {
-    Kind.AUTHORITY: frozenset({KIND_OID}),
-    Kind.OPERATOR: frozenset({KIND_OID}),
-    Kind.INVITE: frozenset(
+_ALLOWED: Mapping[CertificateKind, frozenset[str]] = {
+    CertificateKind.AUTHORITY: frozenset({KIND_OID}),
+    CertificateKind.OPERATOR: frozenset({KIND_OID}),
+    CertificateKind.INVITE: frozenset(
         {
             KIND_OID,
             ROLES_OID,
@@ -76,15 +76,16 @@ _ALLOWED: Mapping[Kind, frozenset[str]] = {
             FOUNDING_OID,
         }
     ),
-    Kind.ISSUER: frozenset({KIND_OID, ROLES_OID}),
-    Kind.NODE: frozenset({KIND_OID, ROLES_OID}),
+    CertificateKind.ISSUER: frozenset({KIND_OID, ROLES_OID}),
+    CertificateKind.NODE: frozenset({KIND_OID, ROLES_OID}),
 }
-_MISPLACED: Mapping[Kind, tuple[str, ...]] = {
-    kind: tuple(sorted(_ALLOWED[Kind.INVITE] - allowed)) for kind, allowed in _ALLOWED.items()
+_MISPLACED: Mapping[CertificateKind, tuple[str, ...]] = {
+    kind: tuple(sorted(_ALLOWED[CertificateKind.INVITE] - allowed))
+    for kind, allowed in _ALLOWED.items()
 }
 
 
-def write_terms(terms: Terms) -> tuple[PrivateExtension, ...]:
+def write_terms(terms: CertificateTerms) -> tuple[PrivateExtension, ...]:
     """Encode terms as extensions, omitting defaults."""
     written: list[tuple[str, bytes]] = [(KIND_OID, der.encode_text(terms.kind.value))]
     if terms.roles:
@@ -102,7 +103,7 @@ def write_terms(terms: Terms) -> tuple[PrivateExtension, ...]:
     return tuple(PrivateExtension(oid=oid, value=value) for oid, value in written)
 
 
-def read_terms(private: Mapping[str, PrivateExtension]) -> Terms:
+def read_terms(private: Mapping[str, PrivateExtension]) -> CertificateTerms:
     """Decode terms, ignoring unknown extensions.
 
     Raises:
@@ -112,7 +113,7 @@ def read_terms(private: Mapping[str, PrivateExtension]) -> Terms:
 
 
 @lru_cache(maxsize=256)  # nodes of a rack share their terms
-def _read_terms(extensions: tuple[tuple[str, PrivateExtension], ...]) -> Terms:
+def _read_terms(extensions: tuple[tuple[str, PrivateExtension], ...]) -> CertificateTerms:
     private = dict(extensions)
     kind = _kind(private)
     for oid in _MISPLACED[kind]:
@@ -129,9 +130,9 @@ def _read_terms(extensions: tuple[tuple[str, PrivateExtension], ...]) -> Terms:
     if uses == 0:
         raise Malformed("invite allows zero uses")
     until = _read(private, ADMIT_UNTIL_OID, der.decode_number)
-    if kind is Kind.INVITE and until is None:
+    if kind is CertificateKind.INVITE and until is None:
         raise Malformed("invite has no expiry")
-    return Terms(
+    return CertificateTerms(
         kind=kind,
         roles=roles,
         name_prefix=parse_name_prefix(prefix or ""),
@@ -142,12 +143,12 @@ def _read_terms(extensions: tuple[tuple[str, PrivateExtension], ...]) -> Terms:
     )
 
 
-def _kind(private: Mapping[str, PrivateExtension]) -> Kind:
+def _kind(private: Mapping[str, PrivateExtension]) -> CertificateKind:
     text = _read(private, KIND_OID, der.decode_text)
     if text is None:
         raise Malformed("certificate kind is missing")
     try:
-        return Kind(text)
+        return CertificateKind(text)
     except ValueError:
         raise Malformed("certificate kind is unknown to this version") from None
 

@@ -22,11 +22,11 @@ from cluster.identity.certificates import (
     DIGITAL_SIGNATURE,
     DNS,
     KEY_CERT_SIGN,
-    CertificateFacts,
-    CertificatePlan,
+    CertificateTemplate,
     GeneralName,
+    ParsedCertificate,
     PrivateExtension,
-    Window,
+    ValidityPeriod,
 )
 
 CERTIFICATE_BYTES_MAX = 8192
@@ -117,8 +117,8 @@ class Ed25519Signer:
         return self._private.private_bytes_raw()
 
     def issue(
-        self, plan: CertificatePlan, issuer: CertificateFacts | None = None
-    ) -> CertificateFacts:
+        self, plan: CertificateTemplate, issuer: ParsedCertificate | None = None
+    ) -> ParsedCertificate:
         """Sign a certificate, self-signed without `issuer`. A bad template raises `Misuse`."""
         try:
             certificate = _builder(plan, issuer).sign(self._private, algorithm=None)
@@ -148,7 +148,7 @@ class Ed25519Verifier:
         return True
 
 
-def read_certificate(data: bytes) -> CertificateFacts:
+def read_certificate(data: bytes) -> ParsedCertificate:
     """Parse a DER certificate without validating it, or raise `Malformed`."""
     if len(data) > CERTIFICATE_BYTES_MAX:
         raise Malformed(
@@ -168,7 +168,7 @@ def read_certified_key(data: bytes) -> bytes | None:
         raise Malformed("not a certificate that can be read") from None
 
 
-def read_certificates_pem(pem: bytes) -> tuple[CertificateFacts, ...]:
+def read_certificates_pem(pem: bytes) -> tuple[ParsedCertificate, ...]:
     """Parse one or more PEM certificates in file order, or raise `Malformed`."""
     try:
         certificates = x509.load_pem_x509_certificates(pem)
@@ -178,7 +178,7 @@ def read_certificates_pem(pem: bytes) -> tuple[CertificateFacts, ...]:
     return tuple(read_certificate(data) for data in encoded)
 
 
-def write_certificates_pem(*certificates: CertificateFacts) -> bytes:
+def write_certificates_pem(*certificates: ParsedCertificate) -> bytes:
     """Encode certificates as PEM."""
     return b"".join(
         x509.load_der_x509_certificate(one.der).public_bytes(serialization.Encoding.PEM)
@@ -186,7 +186,9 @@ def write_certificates_pem(*certificates: CertificateFacts) -> bytes:
     )
 
 
-def _builder(plan: CertificatePlan, issuer: CertificateFacts | None) -> x509.CertificateBuilder:
+def _builder(
+    plan: CertificateTemplate, issuer: ParsedCertificate | None
+) -> x509.CertificateBuilder:
     subject = x509.Name(
         [
             x509.NameAttribute(NameOID.COMMON_NAME, plan.common_name),
@@ -213,7 +215,7 @@ def _builder(plan: CertificatePlan, issuer: CertificateFacts | None) -> x509.Cer
 
 
 def _extensions(
-    plan: CertificatePlan, issuer_key_id: bytes
+    plan: CertificateTemplate, issuer_key_id: bytes
 ) -> Iterator[tuple[x509.ExtensionType, bool]]:
     yield x509.BasicConstraints(ca=plan.is_ca, path_length=plan.path_length), True
     usages = {name: name in plan.key_usages for name in _USAGES}
@@ -285,12 +287,12 @@ class _Extensions:
                 )
 
 
-def _facts(certificate: x509.Certificate, data: bytes) -> CertificateFacts:
+def _facts(certificate: x509.Certificate, data: bytes) -> ParsedCertificate:
     signed_part = certificate.tbs_certificate_bytes
     extensions = _Extensions(certificate.extensions)
     constraints = extensions.constraints
     has_matching_algorithms, issuer, subject = _read_outline(data, signed_part)
-    return CertificateFacts(
+    return ParsedCertificate(
         der=data,
         signed_part=signed_part,
         signature=certificate.signature,
@@ -299,7 +301,7 @@ def _facts(certificate: x509.Certificate, data: bytes) -> CertificateFacts:
         subject=subject,
         issuer=issuer,
         common_name=_common_name(certificate.subject),
-        window=Window(
+        window=ValidityPeriod(
             begin_unix_seconds=int(certificate.not_valid_before_utc.timestamp()),
             end_unix_seconds=int(certificate.not_valid_after_utc.timestamp()),
         ),

@@ -15,7 +15,7 @@ _DOCUMENT = b"\x00"
 _BRANCH = b"\x01"
 
 
-def plant(documents: Sequence[bytes]) -> tuple[bytes, list[tuple[bytes, ...]]]:
+def build_tree(documents: Sequence[bytes]) -> tuple[bytes, list[tuple[bytes, ...]]]:
     """Return the Merkle root and each document's inclusion proof."""
     level = [_hash_document(one) for one in documents]
     beside: list[list[bytes]] = [[] for _ in documents]
@@ -31,7 +31,7 @@ def plant(documents: Sequence[bytes]) -> tuple[bytes, list[tuple[bytes, ...]]]:
     return level[0], [tuple(branches) for branches in beside]
 
 
-def climb(document: bytes, beside: Sequence[bytes]) -> bytes:
+def root_from_proof(document: bytes, beside: Sequence[bytes]) -> bytes:
     """Compute the root from a document and its inclusion proof."""
     reached = _hash_document(document)
     for branch in beside:

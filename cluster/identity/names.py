@@ -37,7 +37,7 @@ def parse_node_domain(domain: str) -> tuple[NodeName, RackId]:
     return parse_node_name(name), parse_rack(label.removeprefix(_RACK_LABEL))
 
 
-def lies_below(name: str, domain: str) -> bool:
+def is_in_subtree(name: str, domain: str) -> bool:
     """Whether a DNS name is in a subtree, ignoring case (RFC 5280, section 4.2.1.10).
 
     A leading dot in `domain` is treated as OpenSSL treats it.

@@ -16,8 +16,8 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId, NodeName, OperatorId
 from cluster.base.signatures import Verifier
 from cluster.base.structs import dataclass
-from cluster.identity.certificates import CertificateFacts, Window
-from cluster.identity.chains import OperatorIdentity, TrustedAuthority, judge_operator
+from cluster.identity.certificates import ParsedCertificate, ValidityPeriod
+from cluster.identity.chains import OperatorIdentity, TrustedAuthority, validate_operator
 from cluster.identity.operator_records import (
     CertificateRevoked,
     NameForgotten,
@@ -29,10 +29,10 @@ from cluster.identity.operator_records import (
     check_record,
     log_root,
 )
-from cluster.identity.refusals import Refused, Rule
-from cluster.identity.validity import IN_FORCE, Revocations, judge_validity
+from cluster.identity.refusals import ValidationFailure, ValidationRule
+from cluster.identity.validity import IN_FORCE, Revocations, validity_at
 
-CertificateReader = Callable[[bytes], CertificateFacts]
+CertificateReader = Callable[[bytes], ParsedCertificate]
 """Parses a DER certificate, or raises `Malformed`."""
 
 
@@ -62,7 +62,7 @@ class OperatorLog:
     """Valid records, ordered by sequence and then hash."""
     waiting: tuple[SignedRecord, ...] = ()
     """Validly signed records with a missing predecessor."""
-    refused: tuple[tuple[SignedRecord, Refused], ...] = ()
+    refused: tuple[tuple[SignedRecord, ValidationFailure], ...] = ()
     links: tuple[SignedRecord, ...] = ()
     """Rejected records that must be stored and relayed because valid records follow them."""
     forks: tuple[Fork, ...] = ()
@@ -82,7 +82,7 @@ class OperatorLog:
         return frozenset(one.hash for one, _ in self.refused if one.hash not in links)
 
 
-def gather(*known: Iterable[SignedRecord]) -> tuple[SignedRecord, ...]:
+def merge_records(*known: Iterable[SignedRecord]) -> tuple[SignedRecord, ...]:
     """Merge record sets; commutative, associative and idempotent.
 
     Of two signatures over the same content, the smaller is kept.
@@ -104,7 +104,7 @@ def read_log(
     read_certificate: CertificateReader,
 ) -> OperatorLog:
     """Evaluate operator records given in any order."""
-    reading = _Reading(gather(records), authority, verifier)
+    reading = _LogEvaluation(merge_records(records), authority, verifier)
     reading.find_operators(read_certificate)
     reading.check_signatures()
     reading.link()
@@ -113,7 +113,7 @@ def read_log(
     return reading.result()
 
 
-class _Reading:
+class _LogEvaluation:
     """Working state of `read_log`."""
 
     def __init__(
@@ -124,7 +124,7 @@ class _Reading:
         self._verifier = verifier
         self._authority_id = OperatorId(authority.cluster_id)
         self._operators: dict[OperatorId, OperatorIdentity] = {}
-        self._refused: dict[bytes, tuple[SignedRecord, Refused]] = {}
+        self._refused: dict[bytes, tuple[SignedRecord, ValidationFailure]] = {}
         self._signed: dict[bytes, SignedRecord] = {}
         self._linked: dict[bytes, SignedRecord] = {}
         self._revoked_operators: dict[OperatorId, list[SignedRecord]] = {}
@@ -135,7 +135,7 @@ class _Reading:
             if not isinstance(signed.record.statement, OperatorAdded):
                 continue
             judged = self._judge_operator(signed.record.statement, read_certificate)
-            if isinstance(judged, Refused):
+            if isinstance(judged, ValidationFailure):
                 self._refuse(signed, judged)
             else:
                 self._operators[judged.operator_id] = judged
@@ -166,7 +166,7 @@ class _Reading:
                 self._linked[signed.hash] = signed
             else:
                 line = f"operator record {record.sequence} should have sequence number {expected}"
-                self._refuse(signed, Refused(rule=Rule.CHAIN_ORDER, line=line))
+                self._refuse(signed, ValidationFailure(rule=ValidationRule.CHAIN_ORDER, line=line))
 
     def judge_powers(self) -> None:
         """Reject operator revocations not signed by the CA (rule 2)."""
@@ -178,7 +178,9 @@ class _Reading:
             )
             if is_about_operator and record.signed_by != self._authority_id:
                 line = f"operator record {record.sequence}: only the authority revokes operators"
-                self._refuse(signed, Refused(rule=Rule.AUTHORITY_ONLY, line=line))
+                self._refuse(
+                    signed, ValidationFailure(rule=ValidationRule.AUTHORITY_ONLY, line=line)
+                )
 
     def drop_revoked_operators(self) -> None:
         """Reject a revoked operator's records unless they precede the revocation (rule 2)."""
@@ -196,7 +198,9 @@ class _Reading:
             for signed in tuple(self._signed.values()):
                 if signed.record.signed_by == operator_id and signed.hash not in spared:
                     line = f"operator record {signed.record.sequence} is by a revoked operator"
-                    self._refuse(signed, Refused(rule=Rule.REVOKED_OPERATOR, line=line))
+                    self._refuse(
+                        signed, ValidationFailure(rule=ValidationRule.REVOKED_OPERATOR, line=line)
+                    )
 
     def result(self) -> OperatorLog:
         standing = [one for one in self._linked.values() if one.hash not in self._refused]
@@ -234,16 +238,16 @@ class _Reading:
 
     def _judge_operator(
         self, statement: OperatorAdded, read_certificate: CertificateReader
-    ) -> OperatorIdentity | Refused:
+    ) -> OperatorIdentity | ValidationFailure:
         try:
             certificate = read_certificate(statement.certificate_der)
         except Malformed as error:
-            return Refused(
-                rule=Rule.UNKNOWN_OPERATOR, line=f"invalid operator certificate: {error}"
+            return ValidationFailure(
+                rule=ValidationRule.UNKNOWN_OPERATOR, line=f"invalid operator certificate: {error}"
             )
-        return judge_operator(certificate, self._authority, self._verifier)
+        return validate_operator(certificate, self._authority, self._verifier)
 
-    def _check(self, signed: SignedRecord) -> Refused | None:
+    def _check(self, signed: SignedRecord) -> ValidationFailure | None:
         record = signed.record
         if record.signed_by == self._authority_id:
             public_key = self._authority.certificate.public_key or b""
@@ -252,7 +256,7 @@ class _Reading:
             public_key, window = operator.public_key, operator.window
         else:
             line = f"operator record {record.sequence} is signed by an unknown operator"
-            return Refused(rule=Rule.UNKNOWN_OPERATOR, line=line)
+            return ValidationFailure(rule=ValidationRule.UNKNOWN_OPERATOR, line=line)
         refused = check_record(
             signed,
             cluster_id=self._authority.cluster_id,
@@ -280,19 +284,19 @@ class _Reading:
             at = self._signed.get(at.record.previous)
         return hashes
 
-    def _refuse(self, signed: SignedRecord, refused: Refused) -> None:
+    def _refuse(self, signed: SignedRecord, refused: ValidationFailure) -> None:
         self._refused[signed.hash] = (signed, refused)
 
 
-def _check_time(signed: SignedRecord, window: Window) -> Refused | None:
+def _check_time(signed: SignedRecord, window: ValidityPeriod) -> ValidationFailure | None:
     """Check validity at the record's own timestamp, so the result never depends on the reader."""
-    if judge_validity(window, signed.record.written_unix_seconds) in IN_FORCE:
+    if validity_at(window, signed.record.written_unix_seconds) in IN_FORCE:
         return None
     line = (
         f"operator record {signed.record.sequence} is dated outside the validity period of the "
         "operator's certificate; check clock synchronization"
     )
-    return Refused(rule=Rule.LIFETIME, line=line)
+    return ValidationFailure(rule=ValidationRule.LIFETIME, line=line)
 
 
 def _order(signed: SignedRecord) -> tuple[int, bytes]:

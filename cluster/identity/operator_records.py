@@ -14,7 +14,7 @@ from cluster.base.ids import ClusterId, NodeId, NodeName, OperatorId, parse_node
 from cluster.base.signatures import SIGNATURE_BYTES, Purpose, Signer, Verifier
 from cluster.base.structs import dataclass
 from cluster.identity.admission import decode_serial, encode_serial
-from cluster.identity.refusals import Refused, Rule
+from cluster.identity.refusals import ValidationFailure, ValidationRule
 
 _FORMAT = 1
 _DOCUMENT = "operator-record"
@@ -72,21 +72,21 @@ class NameForgotten:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Other:
+class OpaqueCommand:
     """An opaque record for another subsystem (budgets, drains) or a newer version."""
 
     kind: str
     body: bytes = field(repr=False)
 
 
-Statement: TypeAlias = (
+OperatorStatement: TypeAlias = (
     OperatorAdded
     | NodeApproved
     | NodeRemoved
     | NodeRevoked
     | CertificateRevoked
     | NameForgotten
-    | Other
+    | OpaqueCommand
 )
 
 
@@ -99,7 +99,7 @@ class OperatorRecord:
     """The predecessor's sequence plus one, starting at 1."""
     previous: bytes = field(repr=False)
     """The predecessor's hash."""
-    statement: Statement
+    statement: OperatorStatement
     signed_by: OperatorId
     written_unix_seconds: int
 
@@ -139,20 +139,20 @@ def read_signed_record(payload: bytes, signature: bytes) -> SignedRecord:
 
 def check_record(
     signed: SignedRecord, *, cluster_id: ClusterId, public_key: bytes, verifier: Verifier
-) -> Refused | None:
+) -> ValidationFailure | None:
     """Verify a record's cluster and signature; return None if valid."""
     record = signed.record
     if record.cluster_id != cluster_id:
         line = f"the operator record is for a different cluster ({record.cluster_id.short})"
-        return Refused(rule=Rule.FOREIGN_CLUSTER, line=line)
+        return ValidationFailure(rule=ValidationRule.FOREIGN_CLUSTER, line=line)
     if OperatorId.of_public_key(public_key) != record.signed_by:
         line = f"operator record {record.sequence} names an operator other than its signer"
-        return Refused(rule=Rule.UNKNOWN_OPERATOR, line=line)
+        return ValidationFailure(rule=ValidationRule.UNKNOWN_OPERATOR, line=line)
     message = Purpose.OPERATOR_RECORD.wrap(signed.payload)
     if verifier.verify(public_key=public_key, signature=signed.signature, message=message):
         return None
     line = f"operator record {record.sequence} is not signed by {record.signed_by.short}"
-    return Refused(rule=Rule.SIGNATURE, line=line)
+    return ValidationFailure(rule=ValidationRule.SIGNATURE, line=line)
 
 
 def encode_record(record: OperatorRecord) -> bytes:
@@ -199,7 +199,7 @@ def decode_record(payload: bytes) -> OperatorRecord:
             raise Malformed("not an operator record of a format that this version reads")
 
 
-def _encode_statement(statement: Statement) -> tuple[str, bytes]:
+def _encode_statement(statement: OperatorStatement) -> tuple[str, bytes]:
     match statement:
         case OperatorAdded(certificate_der=der):
             return "operator-added", encode_document((der,))
@@ -213,15 +213,15 @@ def _encode_statement(statement: Statement) -> tuple[str, bytes]:
             return "certificate-revoked", encode_document((encode_serial(serial), note))
         case NameForgotten(name=name, node_id=node_id):
             return "name-forgotten", encode_document((name, node_id))
-        case Other(kind=kind, body=body):
+        case OpaqueCommand(kind=kind, body=body):
             return kind, body
 
 
-def _decode_statement(kind: str, body: bytes) -> Statement:
+def _decode_statement(kind: str, body: bytes) -> OperatorStatement:
     if not 1 <= len(kind) <= KIND_CHARACTERS_MAX or len(body) > BODY_BYTES_MAX:
         raise Malformed("operator record has an invalid kind or size")
     if kind not in _KINDS:
-        return Other(kind=kind, body=body)
+        return OpaqueCommand(kind=kind, body=body)
     match kind, decode_document(body):
         case "operator-added", (bytes() as der,):
             return OperatorAdded(certificate_der=der)

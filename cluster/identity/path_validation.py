@@ -12,30 +12,32 @@ from cluster.identity.certificates import (
     DNS,
     ED25519_OID,
     KEY_CERT_SIGN,
-    CertificateFacts,
     GeneralName,
+    ParsedCertificate,
 )
-from cluster.identity.names import lies_below
-from cluster.identity.refusals import Refused, Rule
+from cluster.identity.names import is_in_subtree
+from cluster.identity.refusals import ValidationFailure, ValidationRule
 
 CHAIN_CERTIFICATES_MAX = 4
 """Valid chains have two; the slack lets longer ones fail with a specific reason."""
 
 
 def check_path(
-    chain: Sequence[CertificateFacts],
-    authority: CertificateFacts,
+    chain: Sequence[ParsedCertificate],
+    authority: ParsedCertificate,
     verifier: Verifier,
     *,
     is_rest_known: bool = False,
-) -> Refused | None:
+) -> ValidationFailure | None:
     """Validate a leaf-first chain that excludes the CA; return None if valid.
 
     Set `is_rest_known` if a chain differing only in its leaf was validated against the same CA.
     Only checks involving the leaf are then run.
     """
     if not 1 <= len(chain) <= CHAIN_CERTIFICATES_MAX:
-        return _refused(Rule.CHAIN_LENGTH, f"invalid chain length: {len(chain)} certificates")
+        return _refused(
+            ValidationRule.CHAIN_LENGTH, f"invalid chain length: {len(chain)} certificates"
+        )
     path = (*chain, authority)
     judged = path[:1] if is_rest_known else path
     links = list(zip(judged, path[1:], strict=False))
@@ -56,8 +58,8 @@ def check_path(
 
 
 def check_signature(
-    certificate: CertificateFacts, issuer: CertificateFacts, verifier: Verifier
-) -> Refused | None:
+    certificate: ParsedCertificate, issuer: ParsedCertificate, verifier: Verifier
+) -> ValidationFailure | None:
     """Return a rejection unless the issuer signed the certificate."""
     is_signed = issuer.public_key is not None and verifier.verify(
         public_key=issuer.public_key,
@@ -66,72 +68,82 @@ def check_signature(
     )
     if is_signed:
         return None
-    return _refused(Rule.SIGNATURE, "signature does not match the issuer's key", certificate)
+    return _refused(
+        ValidationRule.SIGNATURE, "signature does not match the issuer's key", certificate
+    )
 
 
-def _check_form(certificate: CertificateFacts) -> Refused | None:
+def _check_form(certificate: ParsedCertificate) -> ValidationFailure | None:
     if certificate.version != 3:
-        return _refused(Rule.VERSION, f"is X.509v{certificate.version}, not v3", certificate)
+        return _refused(
+            ValidationRule.VERSION, f"is X.509v{certificate.version}, not v3", certificate
+        )
     if certificate.public_key is None:
-        return _refused(Rule.KEY_ALGORITHM, "its key is not an Ed25519 key", certificate)
+        return _refused(ValidationRule.KEY_ALGORITHM, "its key is not an Ed25519 key", certificate)
     is_ed25519 = certificate.signature_algorithm == ED25519_OID
     if not is_ed25519 or not certificate.has_matching_algorithms:
-        return _refused(Rule.SIGNATURE_ALGORITHM, "is not signed with Ed25519", certificate)
+        return _refused(
+            ValidationRule.SIGNATURE_ALGORITHM, "is not signed with Ed25519", certificate
+        )
     if certificate.unknown_critical:
         unknown = ", ".join(certificate.unknown_critical)
         line = f"has an unknown critical extension: {unknown}"
-        return _refused(Rule.UNKNOWN_CRITICAL_EXTENSION, line, certificate)
+        return _refused(ValidationRule.UNKNOWN_CRITICAL_EXTENSION, line, certificate)
     return None
 
 
-def _check_issuer(certificate: CertificateFacts, depth: int) -> Refused | None:
+def _check_issuer(certificate: ParsedCertificate, depth: int) -> ValidationFailure | None:
     """Check that a certificate may act as issuer at this depth."""
     if depth == 0:
         return None
     if not certificate.is_ca:
-        return _refused(Rule.CA_FLAG, "may not issue certificates", certificate)
+        return _refused(ValidationRule.CA_FLAG, "may not issue certificates", certificate)
     usages = certificate.key_usages
     if usages is not None and KEY_CERT_SIGN not in usages:
-        return _refused(Rule.KEY_USAGE, "its key may not sign certificates", certificate)
+        return _refused(ValidationRule.KEY_USAGE, "its key may not sign certificates", certificate)
     # There are depth - 1 intermediates below this certificate.
     if certificate.path_length is not None and depth - 1 > certificate.path_length:
         line = f"allows {certificate.path_length} issuers below it, not {depth - 1}"
-        return _refused(Rule.PATH_LENGTH, line, certificate)
+        return _refused(ValidationRule.PATH_LENGTH, line, certificate)
     return None
 
 
 def _check_link(
-    child: CertificateFacts, issuer: CertificateFacts, *, is_top: bool
-) -> Refused | None:
+    child: ParsedCertificate, issuer: ParsedCertificate, *, is_top: bool
+) -> ValidationFailure | None:
     if child.issuer != issuer.subject:
         if is_top:
-            return _refused(Rule.FOREIGN_AUTHORITY, "comes from another cluster", child)
-        return _refused(Rule.ISSUER_NAME, "issuer name does not match the next certificate", child)
+            return _refused(ValidationRule.FOREIGN_AUTHORITY, "comes from another cluster", child)
+        return _refused(
+            ValidationRule.ISSUER_NAME, "issuer name does not match the next certificate", child
+        )
     if child.authority_key_id is not None and child.authority_key_id != issuer.subject_key_id:
-        return _refused(Rule.KEY_IDENTIFIER, "authority key id does not match the issuer", child)
+        return _refused(
+            ValidationRule.KEY_IDENTIFIER, "authority key id does not match the issuer", child
+        )
     return None
 
 
 def _check_names(
-    certificate: CertificateFacts, issuer: CertificateFacts, *, is_leaf: bool
-) -> Refused | None:
+    certificate: ParsedCertificate, issuer: ParsedCertificate, *, is_leaf: bool
+) -> ValidationFailure | None:
     """Check a certificate against an issuer's name constraints."""
     permitted, excluded = issuer.permitted_names, issuer.excluded_names
     for constraint in (*(permitted or ()), *(excluded or ())):
         if constraint.form != DNS:
             line = f"has an unsupported name constraint of type {constraint.form}"
-            return _refused(Rule.UNSUPPORTED_CONSTRAINT, line, issuer)
+            return _refused(ValidationRule.UNSUPPORTED_CONSTRAINT, line, issuer)
     for name in _dns_names(certificate, is_leaf=is_leaf):
         if permitted is not None and not _is_among(name, permitted):
             line = f"name {name!r} is not permitted by the issuer's name constraints"
-            return _refused(Rule.NAME_CONSTRAINT, line, certificate)
+            return _refused(ValidationRule.NAME_CONSTRAINT, line, certificate)
         if excluded is not None and _is_among(name, excluded):
             line = f"name {name!r} is excluded by the issuer's name constraints"
-            return _refused(Rule.NAME_CONSTRAINT, line, certificate)
+            return _refused(ValidationRule.NAME_CONSTRAINT, line, certificate)
     return None
 
 
-def _dns_names(certificate: CertificateFacts, *, is_leaf: bool) -> list[str]:
+def _dns_names(certificate: ParsedCertificate, *, is_leaf: bool) -> list[str]:
     """Return the DNS alternative names or, like OpenSSL, a leaf's dotted common name."""
     names = [name.value for name in certificate.alternative_names if name.form == DNS]
     common_name = certificate.common_name
@@ -141,15 +153,17 @@ def _dns_names(certificate: CertificateFacts, *, is_leaf: bool) -> list[str]:
 
 
 def _is_among(name: str, constraints: Sequence[GeneralName]) -> bool:
-    return any(lies_below(name, constraint.value) for constraint in constraints)
+    return any(is_in_subtree(name, constraint.value) for constraint in constraints)
 
 
-def _refused(rule: Rule, line: str, certificate: CertificateFacts | None = None) -> Refused:
+def _refused(
+    rule: ValidationRule, line: str, certificate: ParsedCertificate | None = None
+) -> ValidationFailure:
     if certificate is None:
-        return Refused(rule=rule, line=line)
-    return Refused(rule=rule, line=f"certificate of {shown_subject(certificate)}: {line}")
+        return ValidationFailure(rule=rule, line=line)
+    return ValidationFailure(rule=rule, line=f"certificate of {shown_subject(certificate)}: {line}")
 
 
-def shown_subject(certificate: CertificateFacts) -> str:
+def shown_subject(certificate: ParsedCertificate) -> str:
     """Return the truncated, quoted common name for error messages."""
     return repr(certificate.common_name[:64]) if certificate.common_name else "(unnamed)"

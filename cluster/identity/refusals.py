@@ -5,7 +5,7 @@ from enum import StrEnum
 from cluster.base.structs import dataclass
 
 
-class Rule(StrEnum):
+class ValidationRule(StrEnum):
     """The violated rule. Values appear in metrics and logs and must never be reused."""
 
     # X.509 path validation (RFC 5280, section 6).
@@ -54,8 +54,8 @@ class Rule(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Refused:
+class ValidationFailure:
     """A validation failure: the violated rule and a one-line message."""
 
-    rule: Rule
+    rule: ValidationRule
     line: str

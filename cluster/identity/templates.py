@@ -10,10 +10,15 @@ from cluster.identity.certificates import (
     DIGITAL_SIGNATURE,
     KEY_CERT_SIGN,
     SERVER_AUTH_OID,
-    CertificatePlan,
-    Window,
+    CertificateTemplate,
+    ValidityPeriod,
 )
-from cluster.identity.extensions import OPERATOR_USAGE_OID, Kind, Terms, write_terms
+from cluster.identity.extensions import (
+    OPERATOR_USAGE_OID,
+    CertificateKind,
+    CertificateTerms,
+    write_terms,
+)
 from cluster.identity.names import node_domain, rack_domain
 
 DAY_SECONDS = 86_400
@@ -29,21 +34,21 @@ _SERIAL_BITS = 127
 RACKS_PER_ISSUER_MAX = 64
 
 
-def window_from(now_unix_seconds: int, lifetime_days: int) -> Window:
+def window_from(now_unix_seconds: int, lifetime_days: int) -> ValidityPeriod:
     """Return a validity period from now, backdated by `BACKDATING_SECONDS`."""
-    return Window(
+    return ValidityPeriod(
         begin_unix_seconds=now_unix_seconds - BACKDATING_SECONDS,
         end_unix_seconds=now_unix_seconds + lifetime_days * DAY_SECONDS,
     )
 
 
-def window_within(wanted: Window, issuer: Window) -> Window:
+def window_within(wanted: ValidityPeriod, issuer: ValidityPeriod) -> ValidityPeriod:
     """Clamp a validity period to the issuer's. Raises `Misuse` if they do not overlap."""
     begin = max(wanted.begin_unix_seconds, issuer.begin_unix_seconds)
     end = min(wanted.end_unix_seconds, issuer.end_unix_seconds)
     if begin > end:
         raise Misuse("validity period is outside of the issuer's")
-    return Window(begin_unix_seconds=begin, end_unix_seconds=end)
+    return ValidityPeriod(begin_unix_seconds=begin, end_unix_seconds=end)
 
 
 def new_serial(random_bytes: RandomBytes) -> int:
@@ -51,11 +56,11 @@ def new_serial(random_bytes: RandomBytes) -> int:
     return int.from_bytes(random_bytes(16), "big") >> 2 | 1 << _SERIAL_BITS - 1
 
 
-def plan_authority(
-    name: ClusterName, *, public_key: bytes, serial: int, window: Window
-) -> CertificatePlan:
+def authority_template(
+    name: ClusterName, *, public_key: bytes, serial: int, window: ValidityPeriod
+) -> CertificateTemplate:
     """Return the template of a cluster CA, which signs operators, invites and issuers."""
-    return CertificatePlan(
+    return CertificateTemplate(
         common_name=name,
         public_key=_checked(public_key),
         serial=serial,
@@ -63,15 +68,15 @@ def plan_authority(
         is_ca=True,
         path_length=1,
         key_usages=(KEY_CERT_SIGN,),
-        private=write_terms(Terms(kind=Kind.AUTHORITY)),
+        private=write_terms(CertificateTerms(kind=CertificateKind.AUTHORITY)),
     )
 
 
-def plan_operator(
-    name: NodeName, *, public_key: bytes, serial: int, window: Window
-) -> CertificatePlan:
+def operator_template(
+    name: NodeName, *, public_key: bytes, serial: int, window: ValidityPeriod
+) -> CertificateTemplate:
     """Return the template of an operator certificate."""
-    return CertificatePlan(
+    return CertificateTemplate(
         common_name=name,
         public_key=_checked(public_key),
         serial=serial,
@@ -79,17 +84,17 @@ def plan_operator(
         is_ca=False,
         key_usages=(DIGITAL_SIGNATURE,),
         extended_key_usages=(OPERATOR_USAGE_OID,),
-        private=write_terms(Terms(kind=Kind.OPERATOR)),
+        private=write_terms(CertificateTerms(kind=CertificateKind.OPERATOR)),
     )
 
 
-def plan_invite(
-    rack: RackId, *, terms: Terms, public_key: bytes, serial: int, window: Window
-) -> CertificatePlan:
+def invite_template(
+    rack: RackId, *, terms: CertificateTerms, public_key: bytes, serial: int, window: ValidityPeriod
+) -> CertificateTemplate:
     """Return the template of an invite: an intermediate CA limited to one rack."""
-    if terms.kind is not Kind.INVITE:
+    if terms.kind is not CertificateKind.INVITE:
         raise Misuse(f"expected the terms of an invite, got {terms.kind}")
-    return CertificatePlan(
+    return CertificateTemplate(
         common_name=f"invite to rack {rack}",
         public_key=_checked(public_key),
         serial=serial,
@@ -102,18 +107,18 @@ def plan_invite(
     )
 
 
-def plan_issuer(
+def issuer_template(
     racks: Sequence[RackId],
     *,
     roles: tuple[Role, ...],
     public_key: bytes,
     serial: int,
-    window: Window,
-) -> CertificatePlan:
+    window: ValidityPeriod,
+) -> CertificateTemplate:
     """Return the template of a delegated issuer, which renews existing members of `racks`."""
     if not 1 <= len(racks) <= RACKS_PER_ISSUER_MAX:
         raise Misuse(f"an issuer must cover 1 to {RACKS_PER_ISSUER_MAX} racks, not {len(racks)}")
-    return CertificatePlan(
+    return CertificateTemplate(
         common_name="renewals",
         public_key=_checked(public_key),
         serial=serial,
@@ -122,21 +127,21 @@ def plan_issuer(
         path_length=0,
         key_usages=(KEY_CERT_SIGN,),
         permitted_dns_names=tuple(rack_domain(rack) for rack in sorted(set(racks))),
-        private=write_terms(Terms(kind=Kind.ISSUER, roles=roles)),
+        private=write_terms(CertificateTerms(kind=CertificateKind.ISSUER, roles=roles)),
     )
 
 
-def plan_node(
+def node_template(
     name: NodeName,
     rack: RackId,
     *,
     roles: tuple[Role, ...],
     public_key: bytes,
     serial: int,
-    window: Window,
-) -> CertificatePlan:
+    window: ValidityPeriod,
+) -> CertificateTemplate:
     """Return the template of a node's TLS client and server certificate."""
-    return CertificatePlan(
+    return CertificateTemplate(
         common_name=name,
         public_key=_checked(public_key),
         serial=serial,
@@ -145,7 +150,7 @@ def plan_node(
         key_usages=(DIGITAL_SIGNATURE,),
         extended_key_usages=(SERVER_AUTH_OID, CLIENT_AUTH_OID),
         dns_names=(node_domain(name, rack),),
-        private=write_terms(Terms(kind=Kind.NODE, roles=roles)),
+        private=write_terms(CertificateTerms(kind=CertificateKind.NODE, roles=roles)),
     )
 
 

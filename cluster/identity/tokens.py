@@ -43,7 +43,7 @@ class InviteToken:
     """HOST:PORT addresses of members to contact."""
 
 
-def print_token(token: InviteToken) -> str:
+def format_token(token: InviteToken) -> str:
     """Encode a token as one line of text."""
     document = encode_document(
         (

@@ -8,9 +8,9 @@ from enum import StrEnum
 
 from cluster.base.ids import NodeId, Role
 from cluster.base.structs import dataclass
-from cluster.identity.certificates import Window
+from cluster.identity.certificates import ValidityPeriod
 from cluster.identity.chains import NodeIdentity
-from cluster.identity.refusals import Refused, Rule
+from cluster.identity.refusals import ValidationFailure, ValidationRule
 
 WARNING_SECONDS = 30 * 86_400
 """How long before expiry to start warning."""
@@ -30,7 +30,7 @@ IN_FORCE = (Validity.CURRENT, Validity.ENDING)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Standing:
+class CertificateStatus:
     """A node's expiry status and effective roles."""
 
     validity: Validity
@@ -51,7 +51,7 @@ class Revocations:
     """(node, certificate serial) of removed nodes, which may rejoin with a new certificate."""
 
 
-def judge_validity(window: Window, now_unix_seconds: int) -> Validity:
+def validity_at(window: ValidityPeriod, now_unix_seconds: int) -> Validity:
     """Classify a time against an inclusive validity period."""
     if now_unix_seconds < window.begin_unix_seconds:
         return Validity.NOT_YET
@@ -62,38 +62,40 @@ def judge_validity(window: Window, now_unix_seconds: int) -> Validity:
     return Validity.CURRENT
 
 
-def judge_standing(identity: NodeIdentity, now_unix_seconds: int) -> Standing:
+def certificate_status(identity: NodeIdentity, now_unix_seconds: int) -> CertificateStatus:
     """Return a node's effective roles and any expiry alert."""
-    validity = judge_validity(identity.window, now_unix_seconds)
+    validity = validity_at(identity.window, now_unix_seconds)
     who = f"certificate of {identity.name} in rack {identity.rack}"
     match validity:
         case Validity.CURRENT:
-            return Standing(validity=validity, roles=identity.roles, alarm=None)
+            return CertificateStatus(validity=validity, roles=identity.roles, alarm=None)
         case Validity.ENDING:
             days = (identity.window.end_unix_seconds - now_unix_seconds) // _DAY_SECONDS
             alarm = f"{who} expires in {days} days; run `esnode cluster renew` on that node"
-            return Standing(validity=validity, roles=identity.roles, alarm=alarm)
+            return CertificateStatus(validity=validity, roles=identity.roles, alarm=alarm)
         case Validity.ENDED:
             alarm = (
                 f"{who} has expired and grants no roles; run `esnode cluster renew` on that node"
             )
-            return Standing(validity=validity, roles=(), alarm=alarm)
+            return CertificateStatus(validity=validity, roles=(), alarm=alarm)
         case Validity.NOT_YET:
             alarm = f"{who} is not valid yet and grants no roles; check clock synchronization"
-            return Standing(validity=validity, roles=(), alarm=alarm)
+            return CertificateStatus(validity=validity, roles=(), alarm=alarm)
 
 
-def check_revocation(identity: NodeIdentity, revocations: Revocations) -> Refused | None:
+def check_revocation(identity: NodeIdentity, revocations: Revocations) -> ValidationFailure | None:
     """Return a rejection if an operator revoked or removed the node.
 
     Revoking an invite only blocks new admissions.
     """
     if identity.node_id in revocations.node_ids:
-        return Refused(rule=Rule.REVOKED, line=f"{identity.name}: an operator revoked its key")
+        return ValidationFailure(
+            rule=ValidationRule.REVOKED, line=f"{identity.name}: an operator revoked its key"
+        )
     if identity.serial in revocations.serials:
         line = f"{identity.name}: an operator revoked its certificate {identity.serial:x}"
-        return Refused(rule=Rule.REVOKED, line=line)
+        return ValidationFailure(rule=ValidationRule.REVOKED, line=line)
     if (identity.node_id, identity.serial) in revocations.removals:
         line = f"{identity.name}: an operator removed it; it needs a new invite to return"
-        return Refused(rule=Rule.REMOVED, line=line)
+        return ValidationFailure(rule=ValidationRule.REMOVED, line=line)
     return None

@@ -11,7 +11,7 @@ from cluster.base.ids import ClusterId, NodeId
 from cluster.base.signatures import Verifier
 from cluster.identity.admission import AdmissionRecord, Admissions, SignedAdmission, check_admission
 from cluster.identity.chains import NodeIdentity
-from cluster.membership.record_store import Dossiers
+from cluster.membership.record_store import RecordStore
 from cluster.membership.records import Chain
 
 WAITING_MAX = 1024
@@ -22,11 +22,11 @@ Chains = Mapping[NodeId, Mapping[bytes, tuple[Chain, NodeIdentity]]]
 """Validated chains by node and chain hash."""
 
 
-class Countersigned:
+class AdmissionStore:
     """Verifies and stores admission records."""
 
     def __init__(
-        self, *, cluster_id: ClusterId, chains: Chains, dossiers: Dossiers, verifier: Verifier
+        self, *, cluster_id: ClusterId, chains: Chains, dossiers: RecordStore, verifier: Verifier
     ) -> None:
         self._cluster_id = cluster_id
         self._chains = chains

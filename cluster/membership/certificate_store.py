@@ -11,26 +11,26 @@ from typing import TypeAlias
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.identity.chains import IssuingRights, NodeIdentity
-from cluster.identity.refusals import Refused
+from cluster.identity.refusals import ValidationFailure
 from cluster.membership.records import Chain
 
-STRANGERS_MAX = 256
+UNADMITTED_MAX = 256
 """Unadmitted nodes stored per invite; more than a rack holds."""
 _SAME_MAX = 16
 """Certificates per node and invite. Each rejoin with the same token adds one."""
 
-Shown: TypeAlias = tuple[Chain, NodeIdentity]
+ValidatedChain: TypeAlias = tuple[Chain, NodeIdentity]
 """A validated chain and its identity."""
-JudgeChain = Callable[[Chain], NodeIdentity | Refused]
+ChainValidator = Callable[[Chain], NodeIdentity | ValidationFailure]
 """Validates a chain; raises `Malformed` if it cannot be parsed."""
 
 
-class ShownChains:
+class CertificateStore:
     """Validated certificate chains by node."""
 
-    def __init__(self, judge: JudgeChain) -> None:
+    def __init__(self, judge: ChainValidator) -> None:
         self._judge = judge
-        self.by_node: dict[NodeId, dict[bytes, Shown]] = {}
+        self.by_node: dict[NodeId, dict[bytes, ValidatedChain]] = {}
         """Keyed by chain hash, because an invite holder can choose any serial number."""
         self.invites: dict[int, IssuingRights] = {}
         """Issuers of the stored chains, by serial number."""
@@ -57,10 +57,10 @@ class ShownChains:
             identity = self._judge(chain)
         except Malformed:
             return None
-        if isinstance(identity, Refused):
+        if isinstance(identity, ValidationFailure):
             return None
         serial, held = identity.rights.serial, self.by_node.get(identity.node_id)
-        if held is None and self._strangers[serial] >= STRANGERS_MAX and not is_vouched(identity):
+        if held is None and self._strangers[serial] >= UNADMITTED_MAX and not is_vouched(identity):
             return None
         if sum(one.rights.serial == serial for _, one in (held or {}).values()) >= _SAME_MAX:
             return None

@@ -11,7 +11,7 @@ _PACE_AFTER_LOSS_SECONDS = 1.0
 """Applies until a sync succeeds."""
 
 
-class Comparing:
+class LogSyncTimer:
     """The timer for operator log syncs."""
 
     def __init__(self, rng: random.Random) -> None:

@@ -14,7 +14,7 @@ from cluster.base.errors import Malformed, PeerFault
 from cluster.base.ids import NodeId, NodeName
 from cluster.base.structs import dataclass
 from cluster.gossip import effects as gossip_effects
-from cluster.gossip.effects import ChainsWanted, OperatorRecordHeard
+from cluster.gossip.effects import FetchCertificates, OperatorRecordReceived
 from cluster.gossip.inputs import Input
 from cluster.gossip.messages import Address, Application, Statement
 from cluster.gossip.outbox import OPAQUE_BYTES_MAX
@@ -22,29 +22,33 @@ from cluster.gossip.swim import Swim
 from cluster.gossip.view import GossipView
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.operator_records import SignedRecord
-from cluster.identity.refusals import Refused
-from cluster.membership.log_sync import Comparing
+from cluster.identity.refusals import ValidationFailure
+from cluster.membership.log_sync import LogSyncTimer
 from cluster.membership.records import (
     Chain,
-    Paper,
-    PapersRequest,
-    decode_paper,
-    decode_papers,
-    encode_paper,
+    MembershipRecord,
+    SyncRequest,
+    decode_membership_record,
+    decode_membership_records,
+    encode_membership_record,
     encode_wanted,
-    encode_word,
     read_wanted,
+    wrap_statement,
 )
 from cluster.membership.roster import Roster
-from cluster.membership.roster_delta import NOTHING, Learned
-from cluster.membership.sync_request import ask_for, read_said, send_on
+from cluster.membership.roster_delta import EMPTY_DELTA, RosterDelta
+from cluster.membership.sync_request import (
+    build_push_requests,
+    build_sync_request,
+    parse_statements,
+)
 
 _OFFERS = 8
 """Stream fanout for records too large for a datagram. Each recipient forwards once."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Exchange:
+class StartSync:
     """Sync membership records with a peer over a stream. Empty `node_ids` requests all."""
 
     ask: Address
@@ -53,21 +57,21 @@ class Exchange:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PersistPapers:
+class PersistRecords:
     """Persist new membership records."""
 
-    papers: tuple[Paper, ...] = field(repr=False)
+    papers: tuple[MembershipRecord, ...] = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OperatorSpoke:
+class OperatorRecordAccepted:
     """A new operator record was accepted."""
 
     record: SignedRecord
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Withdrawn:
+class LocalNodeExcluded:
     """An operator removed or revoked the local node."""
 
     reason: str
@@ -81,7 +85,12 @@ class Alarm:
 
 
 Effect: TypeAlias = (
-    gossip_effects.Effect | Exchange | PersistPapers | OperatorSpoke | Withdrawn | Alarm
+    gossip_effects.Effect
+    | StartSync
+    | PersistRecords
+    | OperatorRecordAccepted
+    | LocalNodeExcluded
+    | Alarm
 )
 
 
@@ -124,7 +133,7 @@ class Peer:
         roster.chain_named_by = swim.outlook.chain_named_by
         self._own = own
         self._rng = rng
-        self.comparing = Comparing(rng)
+        self.comparing = LogSyncTimer(rng)
         self._asked: dict[Address, float] = {}
 
     @property
@@ -177,20 +186,22 @@ class Peer:
 
     def meet(
         self, callers: Sequence[Caller], now: float, *, now_unix_seconds: int
-    ) -> tuple[list[Effect], Mapping[Chain, Refused]]:
+    ) -> tuple[list[Effect], Mapping[Chain, ValidationFailure]]:
         """Admit eligible callers as a batch; return effects and rejections.
 
         Raises:
             Malformed: a chain cannot be parsed.
         """
-        learned = self._roster.learn(decode_papers(part for one in callers for part in one.offered))
+        learned = self._roster.learn(
+            decode_membership_records(part for one in callers for part in one.offered)
+        )
         welcomed, refused = self._roster.welcome(
             [one.chain for one in callers], now_unix_seconds=now_unix_seconds
         )
         effects = self._obey(learned.joined(welcomed), None, now)
         for one in callers:
             if one.chain not in refused:
-                words = read_said(one.offered)
+                words = parse_statements(one.offered)
                 effects += self._translate(
                     self.gossip.trust((), one.address, now, words=words), now
                 )
@@ -205,7 +216,7 @@ class Peer:
             )
         return identity
 
-    def give(self, request: PapersRequest) -> tuple[bytes, ...]:
+    def give(self, request: SyncRequest) -> tuple[bytes, ...]:
         """Build the response to a member's sync request.
 
         It has the missing records of the requested nodes and of this node, their latest gossip
@@ -215,26 +226,28 @@ class Peer:
         strangers = self._roster.dossiers.strangers(asked, request.marks)
         words = self.gossip.words_about(dict.fromkeys((self._own.node_id, *strangers)))
         given = (
-            *(encode_word(one.encoded) for one in words if not one.is_claim),
+            *(wrap_statement(one.encoded) for one in words if not one.is_claim),
             *self._roster.give(asked, request.marks),
-            *(encode_word(one.encoded) for one in words if one.is_claim),
+            *(wrap_statement(one.encoded) for one in words if one.is_claim),
         )
         lacking = self._roster.dossiers.lacking(request.marks)
         return (*given, encode_wanted(lacking)) if lacking else given
 
-    def offers_for(self, parts: Sequence[bytes]) -> list[PapersRequest]:
+    def offers_for(self, parts: Sequence[bytes]) -> list[SyncRequest]:
         """Build follow-up requests carrying the records that a response asked for."""
         papers = self._roster.dossiers.by_marks(read_wanted(parts))
-        return send_on(papers, self._own.node_id)
+        return build_push_requests(papers, self._own.node_id)
 
-    def give_records(self, request: PapersRequest) -> tuple[bytes, ...]:
+    def give_records(self, request: SyncRequest) -> tuple[bytes, ...]:
         """Return only operator records, so that an excluded caller learns of its exclusion."""
         return self._roster.give_records(request.marks)
 
-    def request_for(self, exchange: Exchange) -> PapersRequest:
+    def request_for(self, exchange: StartSync) -> SyncRequest:
         """Build the request for a sync."""
-        words = (encode_word(one.encoded) for one in self.gossip.words_about((self._own.node_id,)))
-        return ask_for(
+        words = (
+            wrap_statement(one.encoded) for one in self.gossip.words_about((self._own.node_id,))
+        )
+        return build_sync_request(
             exchange.node_ids,
             marks=self._roster.marks(),
             papers=(*words, *exchange.offered, *self._roster.own_papers()),
@@ -249,12 +262,12 @@ class Peer:
         """
         if source is not None:
             self.comparing.hear_answer(now)
-        learned = self._roster.learn(decode_papers(parts))
-        return self._obey(learned, source, now, words=read_said(parts), are_news=are_news)
+        learned = self._roster.learn(decode_membership_records(parts))
+        return self._obey(learned, source, now, words=parse_statements(parts), are_news=are_news)
 
     def hear_operator(
         self, record: SignedRecord, now: float
-    ) -> tuple[list[Effect], Refused | None]:
+    ) -> tuple[list[Effect], ValidationFailure | None]:
         """Apply and broadcast a locally submitted operator record, or return its rejection."""
         refused = self._roster.judge_record(record)
         if refused is not None:
@@ -267,10 +280,10 @@ class Peer:
             # Notify the excluded node directly, since members now ignore it.
             if (address := addresses.get(node_id)) is not None:
                 own = (self._own.node_id,)
-                effects.append(Exchange(ask=address, node_ids=own, offered=records))
+                effects.append(StartSync(ask=address, node_ids=own, offered=records))
         return effects, None
 
-    def show(self, papers: Iterable[Paper], now: float) -> list[Effect]:
+    def show(self, papers: Iterable[MembershipRecord], now: float) -> list[Effect]:
         """Push local records, such as a renewed certificate, to several members."""
         kept = self._roster.learn(papers)
         effects = self._obey(kept, None, now)
@@ -305,9 +318,9 @@ class Peer:
         translated: list[Effect] = []
         for effect in effects:
             match effect:
-                case ChainsWanted(ask=ask, node_ids=node_ids):
-                    translated.append(Exchange(ask=ask, node_ids=node_ids))
-                case OperatorRecordHeard(record=record, source=source):
+                case FetchCertificates(ask=ask, node_ids=node_ids):
+                    translated.append(StartSync(ask=ask, node_ids=node_ids))
+                case OperatorRecordReceived(record=record, source=source):
                     translated += self._hear_record(record, source, now)
                 case _:
                     translated.append(effect)
@@ -315,7 +328,7 @@ class Peer:
 
     def _hear_record(self, data: bytes, source: Address, now: float) -> list[Effect]:
         try:
-            paper = decode_paper(data)
+            paper = decode_membership_record(data)
         except Malformed:
             return []
         if not isinstance(paper, SignedRecord):
@@ -323,17 +336,19 @@ class Peer:
         learned = self._roster.learn([paper])
         effects = self._obey(learned, None, now)
         is_waiting = any(one.hash == paper.hash for one in self._roster.log.waiting)
-        if (learned is NOTHING or is_waiting) and now - self._asked.get(source, -math.inf) > 1.0:
+        if (learned is EMPTY_DELTA or is_waiting) and now - self._asked.get(
+            source, -math.inf
+        ) > 1.0:
             # The signer or predecessor is unknown; sync with the sender.
             if len(self._asked) > 1000:
                 self._asked.clear()
             self._asked[source] = now
-            effects.append(Exchange(ask=source, node_ids=(self._own.node_id,)))
+            effects.append(StartSync(ask=source, node_ids=(self._own.node_id,)))
         return effects
 
     def _obey(
         self,
-        learned: Learned,
+        learned: RosterDelta,
         source: Address | None,
         now: float,
         *,
@@ -343,10 +358,10 @@ class Peer:
         """Apply a roster change, exclusions before additions."""
         effects: list[Effect] = []
         if learned.papers:
-            effects.append(PersistPapers(papers=learned.papers))
+            effects.append(PersistRecords(papers=learned.papers))
         for record in learned.records:
             effects += self._relay(record, now)
-            effects.append(OperatorSpoke(record=record))
+            effects.append(OperatorRecordAccepted(record=record))
         for node_id, reason in learned.excluded:
             effects += self._exclude(node_id, reason, now)
         for introduction in learned.readmitted:
@@ -361,11 +376,11 @@ class Peer:
 
     def _exclude(self, node_id: NodeId, reason: str, now: float) -> list[Effect]:
         if node_id == self._own.node_id:
-            return [Withdrawn(reason=reason)]
+            return [LocalNodeExcluded(reason=reason)]
         return self._translate(self.gossip.exclude(node_id, reason, now), now)
 
     def _relay(self, record: SignedRecord, now: float) -> list[Effect]:
-        encoded = encode_paper(record)
+        encoded = encode_membership_record(record)
         if len(encoded) <= OPAQUE_BYTES_MAX:
             return self._translate(self.gossip.relay_operator_record(encoded, now), now)
         return self._offer((encoded,), _OFFERS, now)
@@ -374,4 +389,4 @@ class Peer:
         here = [one.address for one in self.gossip.view(now).members if one.is_here and one.address]
         chosen = self._rng.sample(here, min(count, len(here)))
         own = (self._own.node_id,)
-        return [Exchange(ask=address, node_ids=own, offered=offered) for address in chosen]
+        return [StartSync(ask=address, node_ids=own, offered=offered) for address in chosen]

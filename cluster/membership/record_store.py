@@ -3,10 +3,10 @@
 from collections.abc import Iterable
 
 from cluster.base.ids import NodeId
-from cluster.membership.records import mark_of
+from cluster.membership.records import fingerprint_of
 
 
-class Dossiers:
+class RecordStore:
     """Encoded membership records, indexed by node and fingerprint."""
 
     def __init__(self) -> None:
@@ -19,7 +19,7 @@ class Dossiers:
 
     def has(self, encoded: bytes) -> bool:
         """Whether this record is stored."""
-        return mark_of(encoded) in self._papers
+        return fingerprint_of(encoded) in self._papers
 
     def lacking(self, marks: Iterable[bytes]) -> tuple[bytes, ...]:
         """Return the fingerprints that match no stored record."""
@@ -68,7 +68,7 @@ class Dossiers:
         return tuple(one for one in wanted if not has.issuperset(self._of_node.get(one, ())))
 
     def _keep(self, place: list[bytes], encoded: bytes) -> None:
-        mark = mark_of(encoded)
+        mark = fingerprint_of(encoded)
         self._papers[mark] = encoded
         place.append(mark)
 

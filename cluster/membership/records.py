@@ -17,7 +17,7 @@ from cluster.identity.merkle import DEPTH_MAX, HASH_BYTES
 from cluster.identity.operator_records import SignedRecord, read_signed_record
 
 _FORMAT = 1
-MARK_BYTES = 8
+FINGERPRINT_BYTES = 8
 """Fingerprint size. A collision only omits one record from a sync."""
 CERTIFICATE_BYTES_MAX = 4096
 """Bounds parsing of untrusted input; six times the usual size."""
@@ -26,9 +26,9 @@ OFFER_MAX = 64
 WANTED_MAX = 512
 """Records that one response may ask the caller for."""
 _WANTED = "wanted"
-_WORD = "statement"
-_HEADS = {kind: encode_document((_FORMAT, kind))[1:] for kind in (_WANTED, _WORD)}
-MARKS_MAX = 6000
+_STATEMENT = "statement"
+_HEADS = {kind: encode_document((_FORMAT, kind))[1:] for kind in (_WANTED, _STATEMENT)}
+FINGERPRINTS_MAX = 6000
 """Fingerprints per request (48 kB). Records beyond this are resent and ignored."""
 
 
@@ -45,10 +45,10 @@ class Chain:
         return hashlib.sha256(self.node_der + self.issuer_der).digest()[:KEY_ID_BYTES]
 
 
-Paper: TypeAlias = Chain | SignedAdmission | SignedRecord
+MembershipRecord: TypeAlias = Chain | SignedAdmission | SignedRecord
 
 
-def encode_paper(paper: Paper) -> bytes:
+def encode_membership_record(paper: MembershipRecord) -> bytes:
     """Encode a membership record canonically."""
     match paper:
         case Chain(node_der=node_der, issuer_der=issuer_der):
@@ -60,7 +60,7 @@ def encode_paper(paper: Paper) -> bytes:
             return encode_document((_FORMAT, "operator-record", payload, signature))
 
 
-def decode_paper(data: bytes) -> Paper | None:
+def decode_membership_record(data: bytes) -> MembershipRecord | None:
     """Decode a membership record, or raise `Malformed`. Returns None for an unknown kind."""
     match decode_document(data):
         case (1, "chain", bytes() as node_der, bytes() as issuer_der, *_):
@@ -69,7 +69,7 @@ def decode_paper(data: bytes) -> Paper | None:
             return Chain(node_der=node_der, issuer_der=issuer_der)
         case (1, "admission", bytes() as payload, bytes() as signature, *rest):
             return SignedAdmission(
-                record=decode_admission(payload), signature=signature, beside=_read_beside(rest)
+                record=decode_admission(payload), signature=signature, beside=_read_proof(rest)
             )
         case (1, "operator-record", bytes() as payload, bytes() as signature, *_):
             return read_signed_record(payload, signature)
@@ -79,14 +79,14 @@ def decode_paper(data: bytes) -> Paper | None:
             raise Malformed("not a membership record")
 
 
-def decode_papers(parts: Iterable[bytes]) -> tuple[Paper, ...]:
+def decode_membership_records(parts: Iterable[bytes]) -> tuple[MembershipRecord, ...]:
     """Decode records, skipping unknown and malformed ones."""
-    papers: list[Paper] = []
+    papers: list[MembershipRecord] = []
     for part in parts:
-        if _is_of_kind(part, _WORD):
+        if _is_of_kind(part, _STATEMENT):
             continue
         try:
-            paper = decode_paper(part)
+            paper = decode_membership_record(part)
         except Malformed:
             continue
         if paper is not None:
@@ -94,16 +94,16 @@ def decode_papers(parts: Iterable[bytes]) -> tuple[Paper, ...]:
     return tuple(papers)
 
 
-def encode_word(statement: bytes) -> bytes:
+def wrap_statement(statement: bytes) -> bytes:
     """Wrap a gossip statement for a stream sync."""
-    return encode_document((_FORMAT, _WORD, statement))
+    return encode_document((_FORMAT, _STATEMENT, statement))
 
 
-def read_words(parts: Iterable[bytes]) -> tuple[bytes, ...]:
+def unwrap_statements(parts: Iterable[bytes]) -> tuple[bytes, ...]:
     """Extract the unverified gossip statements from a sync message."""
     words: list[bytes] = []
     for part in parts:
-        match _decode_of_kind(part, _WORD):
+        match _decode_of_kind(part, _STATEMENT):
             case (1, str(), bytes() as statement, *_):
                 words.append(statement)
             case _:
@@ -111,13 +111,13 @@ def read_words(parts: Iterable[bytes]) -> tuple[bytes, ...]:
     return tuple(words)
 
 
-def mark_of(encoded: bytes) -> bytes:
+def fingerprint_of(encoded: bytes) -> bytes:
     """Return a record's fingerprint."""
-    return hashlib.blake2b(encoded, digest_size=MARK_BYTES).digest()
+    return hashlib.blake2b(encoded, digest_size=FINGERPRINT_BYTES).digest()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PapersRequest:
+class SyncRequest:
     """A membership sync request."""
 
     node_ids: tuple[NodeId, ...] = ()
@@ -128,26 +128,26 @@ class PapersRequest:
     """Encoded records pushed to the peer, including the caller's proof of membership."""
 
 
-def encode_request(request: PapersRequest) -> bytes:
+def encode_request(request: SyncRequest) -> bytes:
     """Encode a sync request."""
     return encode_document(
         (
             _FORMAT,
             b"".join(request.node_ids),
-            b"".join(request.marks[:MARKS_MAX]),
+            b"".join(request.marks[:FINGERPRINTS_MAX]),
             request.offered[:OFFER_MAX],
         )
     )
 
 
-def decode_request(body: bytes) -> PapersRequest:
+def decode_request(body: bytes) -> SyncRequest:
     """Decode a sync request, or raise `Malformed`."""
     match decode_document(body):
         case (1, bytes() as ids, bytes() as marks, tuple() as offered, *_):
             papers = tuple(one for one in offered if isinstance(one, bytes))
-            return PapersRequest(
+            return SyncRequest(
                 node_ids=tuple(NodeId(one) for one in _split(ids, KEY_ID_BYTES)),
-                marks=_split(marks, MARK_BYTES),
+                marks=_split(marks, FINGERPRINT_BYTES),
                 offered=papers[:OFFER_MAX],
             )
         case _:
@@ -164,8 +164,8 @@ def read_wanted(parts: Iterable[bytes]) -> tuple[bytes, ...]:
     marks: list[bytes] = []
     for part in parts:
         match _decode_of_kind(part, _WANTED):
-            case (1, str(), bytes() as wanted, *_) if len(wanted) % MARK_BYTES == 0:
-                marks.extend(_split(wanted, MARK_BYTES))
+            case (1, str(), bytes() as wanted, *_) if len(wanted) % FINGERPRINT_BYTES == 0:
+                marks.extend(_split(wanted, FINGERPRINT_BYTES))
             case _:
                 continue
     return tuple(dict.fromkeys(marks))[:WANTED_MAX]
@@ -186,7 +186,7 @@ def _decode_of_kind(part: bytes, kind: str) -> Document:
         return ()
 
 
-def _read_beside(fields: Sequence[Value]) -> tuple[bytes, ...]:
+def _read_proof(fields: Sequence[Value]) -> tuple[bytes, ...]:
     match fields:
         case (bytes() as beside, *_) if len(beside) <= DEPTH_MAX * HASH_BYTES:
             return _split(beside, HASH_BYTES)

@@ -12,22 +12,26 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import field
 
 from cluster.base.ids import NodeId
-from cluster.base.signatures import RememberingVerifier, Signer, Verifier
+from cluster.base.signatures import CachingVerifier, Signer, Verifier
 from cluster.base.structs import dataclass
-from cluster.gossip.members import Introduction
+from cluster.gossip.members import MemberIdentity
 from cluster.identity.admission import AdmissionRecord, SignedAdmission, sign_admissions
-from cluster.identity.admission_rules import Settlement, settle
-from cluster.identity.batch_admission import decide_admissions, record_admission, take_turns
-from cluster.identity.certificate_selection import standing_identities
+from cluster.identity.admission_rules import AdmissionResults, evaluate_admissions
+from cluster.identity.batch_admission import (
+    batch_by_distinct_key,
+    decide_admissions,
+    record_admission,
+)
+from cluster.identity.certificate_selection import valid_identities
 from cluster.identity.chains import NodeIdentity, TrustedAuthority
-from cluster.identity.operator_log import CertificateReader, OperatorLog, gather, read_log
+from cluster.identity.operator_log import CertificateReader, OperatorLog, merge_records, read_log
 from cluster.identity.operator_records import SignedRecord
-from cluster.identity.refusals import Refused
-from cluster.membership.admission_store import Countersigned
-from cluster.membership.certificate_store import JudgeChain, Shown, ShownChains
-from cluster.membership.record_store import Dossiers
-from cluster.membership.records import Chain, Paper, encode_paper
-from cluster.membership.roster_delta import NOTHING, Learned, introduce
+from cluster.identity.refusals import ValidationFailure
+from cluster.membership.admission_store import AdmissionStore
+from cluster.membership.certificate_store import CertificateStore, ChainValidator, ValidatedChain
+from cluster.membership.record_store import RecordStore
+from cluster.membership.records import Chain, MembershipRecord, encode_membership_record
+from cluster.membership.roster_delta import EMPTY_DELTA, RosterDelta, to_member_identity
 
 _LOST = "its admission is no longer valid; an operator can approve it"
 """Applies to the later nodes when both sides of a partition together exceed an invite's uses."""
@@ -35,7 +39,7 @@ _LOST = "its admission is no longer valid; an operator can approve it"
 
 @dataclass(slots=True)
 class _Change:
-    papers: list[Paper] = field(default_factory=list)
+    papers: list[MembershipRecord] = field(default_factory=list)
     is_log_new: bool = False
 
 
@@ -49,33 +53,33 @@ class Roster:
         own: NodeIdentity,
         signer: Signer,
         verifier: Verifier,
-        judge_chain: JudgeChain,
+        judge_chain: ChainValidator,
         read_certificate: CertificateReader,
     ) -> None:
         self._authority = authority
         self._own = own
         self._signer = signer
-        self._verifier = RememberingVerifier(verifier)
+        self._verifier = CachingVerifier(verifier)
         self._judge_chain = judge_chain
         self._read_certificate = read_certificate
-        self._dossiers = Dossiers()
-        self._shown = ShownChains(judge_chain)
+        self._dossiers = RecordStore()
+        self._shown = CertificateStore(judge_chain)
         self._chains = self._shown.by_node
-        self._admissions = Countersigned(
+        self._admissions = AdmissionStore(
             cluster_id=authority.cluster_id,
             chains=self._chains,
             dossiers=self._dossiers,
             verifier=self._verifier,
         )
         self._records: tuple[SignedRecord, ...] = ()
-        self._standing: dict[NodeId, tuple[Shown, ...]] = {}
+        self._standing: dict[NodeId, tuple[ValidatedChain, ...]] = {}
         """Each member's valid chains, newest first."""
         self._out: dict[NodeId, str] = {}
         self._alarmed: dict[str, None] = {}
         self._weighed: tuple[object, ...] = ()
         """Inputs of the last admission evaluation."""
         self.log = OperatorLog()
-        self.settlement = Settlement()
+        self.settlement = AdmissionResults()
         self.chain_named_by: Callable[[NodeId], bytes] = lambda _node_id: b""
         """Returns the chain hash that a node advertises in gossip."""
 
@@ -131,25 +135,25 @@ class Roster:
     def may_come(self, chain: Chain, *, now_unix_seconds: int) -> bool:
         """Whether this chain qualifies for a new admission. Raises `Malformed` if unparsable."""
         judged = self._judge_chain(chain)
-        if isinstance(judged, Refused) or self.identity_by(chain) is not None:
+        if isinstance(judged, ValidationFailure) or self.identity_by(chain) is not None:
             return False
         return bool(self._decide([judged], now_unix_seconds)[0])
 
-    def judge_record(self, record: SignedRecord) -> Refused | None:
+    def judge_record(self, record: SignedRecord) -> ValidationFailure | None:
         """Validate an operator record against the log; return None if valid."""
         log = self._read_with(record)
         return next((why for one, why in log.refused if one.hash == record.hash), None)
 
-    def introductions(self) -> tuple[Introduction, ...]:
+    def introductions(self) -> tuple[MemberIdentity, ...]:
         """Return the gossip identities of all members."""
-        return tuple(introduce(standing[0][1]) for standing in self._standing.values())
+        return tuple(to_member_identity(standing[0][1]) for standing in self._standing.values())
 
     def marks(self) -> tuple[bytes, ...]:
         """Return the fingerprints of all stored records."""
         return self._dossiers.marks()
 
     @property
-    def dossiers(self) -> Dossiers:
+    def dossiers(self) -> RecordStore:
         """The store of encoded records."""
         return self._dossiers
 
@@ -169,13 +173,15 @@ class Roster:
         """Return the local node's records, followed by those of its admitters."""
         return self._dossiers.about((self._own.node_id,))
 
-    def learn(self, papers: Iterable[Paper], *, are_welcome: bool = False) -> Learned:
+    def learn(
+        self, papers: Iterable[MembershipRecord], *, are_welcome: bool = False
+    ) -> RosterDelta:
         """Merge membership records and return the changes.
 
         `are_welcome` exempts nodes about to be admitted from the limit on unadmitted nodes.
         """
         change = _Change()
-        encoded = {encode_paper(one): one for one in papers}
+        encoded = {encode_membership_record(one): one for one in papers}
         new = {key: one for key, one in encoded.items() if not self._dossiers.has(key)}
         # Store chains first, because admissions depend on them.
         admissions = {k: one for k, one in new.items() if isinstance(one, SignedAdmission)}
@@ -195,17 +201,17 @@ class Roster:
 
     def welcome(
         self, chains: Iterable[Chain], *, now_unix_seconds: int
-    ) -> tuple[Learned, dict[Chain, Refused]]:
+    ) -> tuple[RosterDelta, dict[Chain, ValidationFailure]]:
         """Admit eligible nodes with a batch signature; return the changes and rejections.
 
         Raises:
             Malformed: a chain cannot be parsed.
         """
         judged = {one: self._judge_chain(one) for one in chains if self.identity_by(one) is None}
-        refused = {one: who for one, who in judged.items() if isinstance(who, Refused)}
-        able = {one: who for one, who in judged.items() if not isinstance(who, Refused)}
-        learned = NOTHING
-        for together in take_turns(able):
+        refused = {one: who for one, who in judged.items() if isinstance(who, ValidationFailure)}
+        able = {one: who for one, who in judged.items() if not isinstance(who, ValidationFailure)}
+        learned = EMPTY_DELTA
+        for together in batch_by_distinct_key(able):
             records, unwelcome = self._decide(together.values(), now_unix_seconds)
             outside = {one: unwelcome[who] for one, who in together.items() if who in unwelcome}
             refused |= outside
@@ -215,10 +221,10 @@ class Roster:
             learned = learned.joined(self.learn(sign_admissions(records, self._signer)))
         return learned, refused
 
-    def found(self, *, now_unix_seconds: int) -> Learned:
+    def found(self, *, now_unix_seconds: int) -> RosterDelta:
         """Self-admit if the local node holds a founding invite."""
         if self.is_own_in or not self._own.rights.terms.may_found:
-            return NOTHING
+            return EMPTY_DELTA
         record = record_admission(
             self._own, 1, admitted_by=self._own.node_id, now_unix_seconds=now_unix_seconds
         )
@@ -226,7 +232,7 @@ class Roster:
 
     def _decide(
         self, newcomers: Iterable[NodeIdentity], now_unix_seconds: int
-    ) -> tuple[list[AdmissionRecord], dict[NodeIdentity, Refused]]:
+    ) -> tuple[list[AdmissionRecord], dict[NodeIdentity, ValidationFailure]]:
         return decide_admissions(
             newcomers,
             self.settlement,
@@ -270,10 +276,10 @@ class Roster:
         if len(fresh) > 1:
             dropped = self._read((*self._records, *fresh.values())).dropped
             taken = [one for one in fresh.values() if one.hash not in dropped]
-            self._records = gather(self._records, taken)
+            self._records = merge_records(self._records, taken)
             for one in taken:
-                self._dossiers.keep_record(encode_paper(one))
-        rest = (one for one in records if not self._dossiers.has(encode_paper(one)))
+                self._dossiers.keep_record(encode_membership_record(one))
+        rest = (one for one in records if not self._dossiers.has(encode_membership_record(one)))
         return [*taken, *(one for one in rest if self._take_record(one))]
 
     def _take_record(self, record: SignedRecord) -> bool:
@@ -283,8 +289,8 @@ class Roster:
             return False  # `gather` would not keep it either
         if record.hash in self._read_with(record).dropped:
             return False
-        self._records = gather(self._records, [record])
-        self._dossiers.keep_record(encode_paper(record))
+        self._records = merge_records(self._records, [record])
+        self._dossiers.keep_record(encode_membership_record(record))
         return True
 
     def _read_with(self, record: SignedRecord) -> OperatorLog:
@@ -299,9 +305,9 @@ class Roster:
             read_certificate=self._read_certificate,
         )
 
-    def _conclude(self, change: _Change) -> Learned:
+    def _conclude(self, change: _Change) -> RosterDelta:
         if not change.papers:
-            return NOTHING
+            return EMPTY_DELTA
         records: tuple[SignedRecord, ...] = ()
         if change.is_log_new:
             known = {one.hash for one in (*self.log.records, *self.log.waiting)}
@@ -310,7 +316,7 @@ class Roster:
             records = tuple(one for one in both if one.hash not in known)
         self._settle()
         introduced, readmitted, excluded = self._compare()
-        return Learned(
+        return RosterDelta(
             introduced=introduced,
             readmitted=readmitted,
             excluded=excluded,
@@ -323,17 +329,19 @@ class Roster:
         made_of = (self._admissions.all(), len(self._shown.invites), self.log.approved)
         if made_of != self._weighed:
             self._weighed = made_of
-            self.settlement = settle(
+            self.settlement = evaluate_admissions(
                 made_of[0], invites=self._shown.invites, approved=self.log.approved
             )
 
     def _compare(
         self,
-    ) -> tuple[tuple[Introduction, ...], tuple[Introduction, ...], tuple[tuple[NodeId, str], ...]]:
+    ) -> tuple[
+        tuple[MemberIdentity, ...], tuple[MemberIdentity, ...], tuple[tuple[NodeId, str], ...]
+    ]:
         before, was_out = self._standing, self._out
         self._standing, self._out = {}, {}
-        introduced: list[Introduction] = []
-        readmitted: list[Introduction] = []
+        introduced: list[MemberIdentity] = []
+        readmitted: list[MemberIdentity] = []
         excluded: list[tuple[NodeId, str]] = []
         for node_id in self._chains:
             standing, reason = self._standing_of(node_id)
@@ -343,9 +351,9 @@ class Roster:
             if standing:
                 self._standing[node_id], (_, identity) = standing, standing[0]
                 if node_id in was_out:
-                    readmitted.append(introduce(identity))
+                    readmitted.append(to_member_identity(identity))
                 elif node_id not in before or before[node_id][0][1] != identity:
-                    introduced.append(introduce(identity))
+                    introduced.append(to_member_identity(identity))
             elif reason is not None:
                 self._out[node_id] = reason
                 if node_id not in was_out:
@@ -357,15 +365,15 @@ class Roster:
         self._shown.count_strangers(self._standing.keys())
         return tuple(introduced), tuple(readmitted), tuple(excluded)
 
-    def _standing_of(self, node_id: NodeId) -> tuple[tuple[Shown, ...], str | None]:
+    def _standing_of(self, node_id: NodeId) -> tuple[tuple[ValidatedChain, ...], str | None]:
         """Return a node's valid chains, and any revocation reason if there are none."""
         held = [one for _, one in sorted(self._chains[node_id].items())]
-        standing, reason = standing_identities(
+        standing, reason = valid_identities(
             (identity for _, identity in held), self.log.revocations, self.settlement
         )
         return tuple(one for who in standing for one in held if one[1] is who), reason
 
-    def _choose(self, node_id: NodeId, standing: Sequence[Shown]) -> NodeIdentity:
+    def _choose(self, node_id: NodeId, standing: Sequence[ValidatedChain]) -> NodeIdentity:
         """Prefer the chain that the node advertises (rule 1)."""
         if len(standing) > 1:
             named = self.chain_named_by(node_id)

@@ -2,28 +2,28 @@
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.gossip.members import Introduction
+from cluster.gossip.members import MemberIdentity
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.operator_records import SignedRecord
-from cluster.membership.records import Paper
+from cluster.membership.records import MembershipRecord
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Learned:
+class RosterDelta:
     """The result of merging membership records."""
 
-    introduced: tuple[Introduction, ...] = ()
+    introduced: tuple[MemberIdentity, ...] = ()
     excluded: tuple[tuple[NodeId, str], ...] = ()
-    readmitted: tuple[Introduction, ...] = ()
-    papers: tuple[Paper, ...] = ()
+    readmitted: tuple[MemberIdentity, ...] = ()
+    papers: tuple[MembershipRecord, ...] = ()
     """New records to persist."""
     records: tuple[SignedRecord, ...] = ()
     """New valid operator records to relay and apply."""
     alarms: tuple[str, ...] = ()
 
-    def joined(self, other: "Learned") -> "Learned":
+    def joined(self, other: "RosterDelta") -> "RosterDelta":
         """Return these changes followed by `other`."""
-        return Learned(
+        return RosterDelta(
             introduced=(*self.introduced, *other.introduced),
             excluded=(*self.excluded, *other.excluded),
             readmitted=(*self.readmitted, *other.readmitted),
@@ -33,12 +33,12 @@ class Learned:
         )
 
 
-NOTHING = Learned()
+EMPTY_DELTA = RosterDelta()
 
 
-def introduce(identity: NodeIdentity) -> Introduction:
+def to_member_identity(identity: NodeIdentity) -> MemberIdentity:
     """Convert a certificate identity to a gossip identity."""
-    return Introduction(
+    return MemberIdentity(
         node_id=identity.node_id,
         public_key=identity.public_key,
         name=identity.name,

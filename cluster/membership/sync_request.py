@@ -6,7 +6,7 @@ from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId
 from cluster.gossip.messages import Statement
 from cluster.gossip.statements import read_statement
-from cluster.membership.records import OFFER_MAX, PapersRequest, read_words
+from cluster.membership.records import OFFER_MAX, SyncRequest, unwrap_statements
 
 OFFERED_BYTES_MAX = 14 * 1024
 """Leaves room in one frame for the fingerprints."""
@@ -14,9 +14,9 @@ OFFERS_BYTES_MAX = 48 * 1024
 """The limit for requests without fingerprints."""
 
 
-def ask_for(
+def build_sync_request(
     node_ids: tuple[NodeId, ...], *, marks: tuple[bytes, ...], papers: Iterable[bytes]
-) -> PapersRequest:
+) -> SyncRequest:
     """Build a request with as many of the leading records as fit."""
     offered: list[bytes] = []
     left_bytes = OFFERED_BYTES_MAX
@@ -25,10 +25,10 @@ def ask_for(
         if left_bytes < 0:
             break  # the peer can request the rest
         offered.append(paper)
-    return PapersRequest(node_ids=node_ids, marks=marks, offered=tuple(offered))
+    return SyncRequest(node_ids=node_ids, marks=marks, offered=tuple(offered))
 
 
-def send_on(papers: Iterable[bytes], own_id: NodeId) -> list[PapersRequest]:
+def build_push_requests(papers: Iterable[bytes], own_id: NodeId) -> list[SyncRequest]:
     """Split records across as many requests as needed."""
     batches: list[list[bytes]] = []
     left_bytes = 0
@@ -38,13 +38,13 @@ def send_on(papers: Iterable[bytes], own_id: NodeId) -> list[PapersRequest]:
             left_bytes = OFFERS_BYTES_MAX
         batches[-1].append(paper)
         left_bytes -= len(paper)
-    return [PapersRequest(node_ids=(own_id,), offered=tuple(batch)) for batch in batches]
+    return [SyncRequest(node_ids=(own_id,), offered=tuple(batch)) for batch in batches]
 
 
-def read_said(parts: Iterable[bytes]) -> tuple[Statement, ...]:
+def parse_statements(parts: Iterable[bytes]) -> tuple[Statement, ...]:
     """Parse the gossip statements in a sync message, skipping malformed ones."""
     said: list[Statement] = []
-    for encoded in read_words(parts):
+    for encoded in unwrap_statements(parts):
         try:
             statement = read_statement(encoded)
         except DecodeError:

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, MutableMapping
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.gossip.messages import Address
-from cluster.membership.peer import Exchange, Peer
+from cluster.membership.peer import Peer, StartSync
 
 MANY_COUNT = 4
 """With this many unknown nodes, try an already connected peer first."""
@@ -25,22 +25,22 @@ PATIENCE_SECONDS = 10.0
 _LEAST_SECONDS = 0.001
 """Waits below this are skipped; it exceeds the difference between two clocks."""
 
-Narrow = Callable[[Exchange], Exchange | None]
+Narrow = Callable[[StartSync], StartSync | None]
 """Reduces a sync to what is still missing."""
 
 
-def join_wishes(first: Exchange, second: Exchange) -> Exchange:
+def merge_syncs(first: StartSync, second: StartSync) -> StartSync:
     """Merge two syncs, keeping the first one's target."""
     is_all = not first.node_ids or not second.node_ids
     ids = () if is_all else tuple(dict.fromkeys((*first.node_ids, *second.node_ids)))
-    return Exchange(
+    return StartSync(
         ask=first.ask,
         node_ids=ids if len(ids) <= IDS_MAX else (),
         offered=tuple(dict.fromkeys((*first.offered, *second.offered))),
     )
 
 
-def narrow_wish(wish: Exchange, peer: Peer, own_id: NodeId) -> Exchange | None:
+def narrow_sync(wish: StartSync, peer: Peer, own_id: NodeId) -> StartSync | None:
     """Reduce a sync to what is still missing, or None if nothing is.
 
     The local ID requests operator records and is never dropped.
@@ -56,18 +56,18 @@ def narrow_wish(wish: Exchange, peer: Peer, own_id: NodeId) -> Exchange | None:
     return replace(wish, node_ids=left) if left else None
 
 
-def asks_for_all(wish: Exchange) -> bool:
+def is_full_sync(wish: StartSync) -> bool:
     """Whether this is a pull-only full sync."""
     return not wish.node_ids and not wish.offered
 
 
-def take_wish(
-    wanted: MutableMapping[Address, Exchange],
-    running: Mapping[Address, Exchange],
+def pop_next_sync(
+    wanted: MutableMapping[Address, StartSync],
+    running: Mapping[Address, StartSync],
     narrow: Narrow,
     *,
     is_patient: bool = False,
-) -> Exchange | None:
+) -> StartSync | None:
     """Pop the next runnable sync: pushes first, then the largest pull.
 
     `is_patient` defers partial pulls while a full sync runs; see `PATIENCE_SECONDS`.
@@ -78,7 +78,7 @@ def take_wish(
             del wanted[address]
         else:
             wanted[address] = left
-    is_patient = is_patient and any(asks_for_all(one) for one in running.values())
+    is_patient = is_patient and any(is_full_sync(one) for one in running.values())
     free = [
         one
         for one in wanted.values()
@@ -90,21 +90,21 @@ def take_wish(
     del wanted[chosen.ask]
     for other in wanted.values() if chosen.node_ids else ():
         if other.node_ids:  # the chosen peer may know these nodes too
-            chosen = join_wishes(chosen, replace(other, offered=()))
+            chosen = merge_syncs(chosen, replace(other, offered=()))
     return chosen
 
 
-def is_for_somebody_near(wish: Exchange) -> bool:
+def can_redirect(wish: StartSync) -> bool:
     """Whether a sync may be redirected to an already connected peer."""
     return not wish.offered and len(wish.node_ids) >= MANY_COUNT
 
 
-def is_granted_by(running: Exchange, wish: Exchange) -> bool:
+def is_covered_by(running: StartSync, wish: StartSync) -> bool:
     """Whether a running sync covers a new one to the same peer. Gossip retries on failure."""
     return not running.node_ids and not wish.node_ids and not wish.offered
 
 
-class Crowd:
+class JoinBatchTimer:
     """The debounce timer of a join batch."""
 
     def __init__(self) -> None:

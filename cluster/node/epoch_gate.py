@@ -8,30 +8,30 @@ from collections.abc import Iterable
 from cluster.gossip.effects import PersistEpoch, Send
 from cluster.gossip.inputs import Input
 from cluster.membership.peer import Effect, Peer
-from cluster.node.state_writer import Writing
+from cluster.node.state_writer import ClusterStateWriter
 
 
-class Gate:
+class EpochGate:
     """Wraps a `Peer`, dropping its sends while an incarnation write is pending."""
 
-    def __init__(self, peer: Peer, writing: Writing) -> None:
+    def __init__(self, peer: Peer, writing: ClusterStateWriter) -> None:
         self._peer = peer
         self._writing = writing
 
     def receive(self, came: Input, now: float) -> list[Effect]:
         """Handle a network input."""
-        return unless_mute(self._peer.receive(came, now), self._writing)
+        return drop_blocked_sends(self._peer.receive(came, now), self._writing)
 
     def advance(self, now: float) -> list[Effect]:
         """Run due timers."""
-        return unless_mute(self._peer.advance(now), self._writing)
+        return drop_blocked_sends(self._peer.advance(now), self._writing)
 
     def deadline(self) -> float | None:
         """Return when `advance` is next due."""
         return self._peer.deadline()
 
 
-def unless_mute(effects: Iterable[Effect], writing: Writing) -> list[Effect]:
+def drop_blocked_sends(effects: Iterable[Effect], writing: ClusterStateWriter) -> list[Effect]:
     """Filter out sends that would use an unpersisted incarnation number."""
     kept: list[Effect] = []
     is_mute = writing.is_mute

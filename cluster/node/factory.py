@@ -4,21 +4,21 @@ import random
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
 
-from cluster.gossip.local_node import Identity
+from cluster.gossip.local_node import LocalIdentity
 from cluster.gossip.messages import Address
 from cluster.gossip.settings import GossipSettings
 from cluster.gossip.swim import Swim
 from cluster.identity import keyring
-from cluster.identity.chains import KnownIssuers, NodeIdentity, judge_node
+from cluster.identity.chains import IssuerCache, NodeIdentity, validate_node
 from cluster.identity.enrolment import NodeKeys
 from cluster.identity.keyring import Ed25519Verifier
-from cluster.identity.refusals import Refused
-from cluster.membership.certificate_store import JudgeChain
+from cluster.identity.refusals import ValidationFailure
+from cluster.membership.certificate_store import ChainValidator
 from cluster.membership.peer import Peer
-from cluster.membership.records import Chain, Paper
+from cluster.membership.records import Chain, MembershipRecord
 from cluster.membership.roster import Roster
-from cluster.membership.roster_delta import introduce
-from cluster.node.state_store import Remembered
+from cluster.membership.roster_delta import to_member_identity
+from cluster.node.state_store import PersistedClusterState
 
 _NEWCOMERS_MAX = 512
 """Cache size. A joining node's chain is validated on arrival and again on admission."""
@@ -31,7 +31,7 @@ def chain_of(keys: NodeKeys) -> Chain:
 
 def make_peer(
     keys: NodeKeys,
-    remembered: Remembered,
+    remembered: PersistedClusterState,
     *,
     address: Address,
     seeds: Sequence[Address],
@@ -42,9 +42,9 @@ def make_peer(
     identity, verifier = keys.identity, Ed25519Verifier()
     roster = make_roster(keys, remembered.papers)
     swim = Swim(
-        identity=Identity(
+        identity=LocalIdentity(
             cluster_id=identity.cluster_id,
-            introduction=introduce(identity),
+            introduction=to_member_identity(identity),
             addresses=(address,),
             chain_hash=chain_of(keys).hash,
             epoch=remembered.epoch,
@@ -61,31 +61,31 @@ def make_peer(
     return peer
 
 
-def make_roster(keys: NodeKeys, papers: Iterable[Paper]) -> Roster:
+def make_roster(keys: NodeKeys, papers: Iterable[MembershipRecord]) -> Roster:
     """Build a roster from the local chain and the given records."""
     roster = Roster(
         authority=keys.authority,
         own=keys.identity,
         signer=keys.signer,
         verifier=Ed25519Verifier(),
-        judge_chain=judge_with(keys),
+        judge_chain=make_chain_validator(keys),
         read_certificate=keyring.read_certificate,
     )
     roster.learn((chain_of(keys), *papers))
     return roster
 
 
-def judge_with(keys: NodeKeys) -> JudgeChain:
+def make_chain_validator(keys: NodeKeys) -> ChainValidator:
     """Return a caching chain validator for the node's cluster."""
     authority, verifier = keys.authority, Ed25519Verifier()
     # Many nodes share an invite, so parse and validate it once.
     read_issuer = lru_cache(maxsize=64)(keyring.read_certificate)
-    known = KnownIssuers(authority)
+    known = IssuerCache(authority)
     known.keep(keys.chain[1], keys.identity.rights)  # validated when it was loaded
 
     @lru_cache(maxsize=_NEWCOMERS_MAX)
-    def judge(chain: Chain) -> NodeIdentity | Refused:
+    def judge(chain: Chain) -> NodeIdentity | ValidationFailure:
         node, issuer = keyring.read_certificate(chain.node_der), read_issuer(chain.issuer_der)
-        return judge_node((node, issuer), authority, verifier, known=known)
+        return validate_node((node, issuer), authority, verifier, known=known)
 
     return judge

@@ -1,7 +1,7 @@
 """Runs a `Peer` over real sockets and disk.
 
 The incarnation number is persisted before any send. Syncs and disk writes run in separate tasks, so
-they cannot delay probes. Seed and advertised names are re-resolved every `LOOK_SECONDS`.
+they cannot delay probes. Seed and advertised names are re-resolved every `RESOLVE_SECONDS`.
 """
 
 import random
@@ -18,54 +18,60 @@ from cluster.base.errors import PeerFault
 from cluster.base.files import node_folder
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.gossip.effects import LeaveEnded, PersistEpoch, PersistHeads
+from cluster.gossip.effects import LeaveEnded, PersistEpoch, PersistHighWaterMarks
 from cluster.gossip.messages import Address
 from cluster.gossip.settings import GossipSettings
-from cluster.gossip.view import MemberView, Standing
+from cluster.gossip.view import LocalGossipStatus, MemberView
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.enrolment import NodeKeys
 from cluster.identity.operator_records import SignedRecord
-from cluster.identity.refusals import Refused, Rule
+from cluster.identity.refusals import ValidationFailure, ValidationRule
 from cluster.membership.peer import (
     Alarm,
     Caller,
     Effect,
-    Exchange,
+    LocalNodeExcluded,
     PeerView,
-    PersistPapers,
-    Withdrawn,
+    PersistRecords,
+    StartSync,
 )
-from cluster.membership.records import Chain, Paper, decode_request, encode_paper, encode_request
-from cluster.membership.sync_scheduler import narrow_wish
-from cluster.node.epoch_gate import Gate, unless_mute
+from cluster.membership.records import (
+    Chain,
+    MembershipRecord,
+    decode_request,
+    encode_membership_record,
+    encode_request,
+)
+from cluster.membership.sync_scheduler import narrow_sync
+from cluster.node.epoch_gate import EpochGate, drop_blocked_sends
 from cluster.node.factory import chain_of, make_peer
-from cluster.node.join_batcher import Reception
-from cluster.node.state_store import Keeping
-from cluster.node.state_writer import Writing
-from cluster.node.sync import Exchanges
+from cluster.node.join_batcher import JoinBatcher
+from cluster.node.state_store import ClusterStateStore
+from cluster.node.state_writer import ClusterStateWriter
+from cluster.node.sync import SyncRunner
 from cluster.transport import tls
 from cluster.transport.addresses import read_socket_address, split_address
 from cluster.transport.connection import PeerHello
 from cluster.transport.connection_limiter import MemberHosts
-from cluster.transport.resolver import Announced, Observed, own_address
+from cluster.transport.resolver import AdvertisedAddress, ObservedAddresses, own_address
 from cluster.transport.seeds import Seeds
 from cluster.transport.stream import StreamClient, StreamServer
 from cluster.transport.stream_frames import Hello
-from cluster.transport.udp import Datagrams
+from cluster.transport.udp import UdpDriver
 
-PAPERS = "papers"
+SYNC_RPC = "papers"
 """The RPC kind of a membership sync."""
-LOOK_SECONDS = 30.0
-LOOK_ALONE_SECONDS = 3.0
+RESOLVE_SECONDS = 30.0
+RESOLVE_ALONE_SECONDS = 3.0
 """Resolution interval while no member is known."""
-PAPERS_AT_ONCE = 256
+SYNC_BATCH_MAX = 256
 """Records validated before yielding to other tasks (about 50 ms)."""
-PAPERS_AT_FIRST = 96
+SYNC_BATCH_MIN = 96
 """Minimum batch size. Batches grow with the roster, since each one scans it."""
-WITHDRAWN = (Rule.REVOKED, Rule.REMOVED)
+WITHDRAWN = (ValidationRule.REVOKED, ValidationRule.REMOVED)
 """Callers rejected for these reasons receive operator records only."""
 
-Answer = Callable[[NodeIdentity, bytes], Awaitable[Iterable[bytes]]]
+MemberRpcHandler = Callable[[NodeIdentity, bytes], Awaitable[Iterable[bytes]]]
 """An RPC handler for members; raises `PeerFault` to reject a request."""
 
 
@@ -81,7 +87,7 @@ class HostSettings:
     agent_version: str = ""
 
 
-class Host:
+class ClusterHost:
     """A running cluster node."""
 
     def __init__(
@@ -95,7 +101,7 @@ class Host:
         unix_clock: Callable[[], float],
         rng: random.Random,
         hear: Callable[[Effect], None],
-        answers: Mapping[str, Answer] | None = None,
+        answers: Mapping[str, MemberRpcHandler] | None = None,
     ) -> None:
         """`sockets` is the (UDP, TCP) pair; `hear` observes effects."""
         self.keys = keys
@@ -106,16 +112,16 @@ class Host:
         self._hear = hear
         self._answers = dict(answers or {})
         self._udp_socket, self._tcp_socket = sockets
-        self._keeping = Keeping(state_folder)
+        self._keeping = ClusterStateStore(state_folder)
         self._seeds = Seeds((*settings.seeds, *keys.seeds))
-        self._writing = Writing(self._keeping, lambda line: hear(Alarm(line=line)))
+        self._writing = ClusterStateWriter(self._keeping, lambda line: hear(Alarm(line=line)))
         self._left = trio.Event()
         self.informed_count = 0
         self.withdrawn: str | None = None
         """The reason, if an operator removed or revoked this node."""
         self.losses: tuple[str, ...] = ()
         """Messages about data loss detected at startup."""
-        self._observed = Observed()
+        self._observed = ObservedAddresses()
         folder = node_folder(state_folder)
         self._chain = chain_of(keys)
         self.stream_server = StreamServer(
@@ -124,23 +130,23 @@ class Host:
             answer=self._answer,
             is_at_member=MemberHosts(lambda: self._seeds.places(self._places()).values()),
         )
-        self._reception = Reception(self._meet, clock, lambda: self.stream_server.has_room)
+        self._reception = JoinBatcher(self._meet, clock, lambda: self.stream_server.has_room)
         self.stream_client = StreamClient(
             context=tls.client_context(folder, keys.authority),
             introduce=self._introduce,
             bind_host=split_address(_bound(self._udp_socket))[0],
         )
-        self._exchanges = Exchanges(
+        self._exchanges = SyncRunner(
             self._exchange, self._narrow, lambda: self.stream_client.kept_address
         )
-        self._announced = Announced(_bound(self._udp_socket), settings.advertise)
+        self._announced = AdvertisedAddress(_bound(self._udp_socket), settings.advertise)
         self._address = own_address(_bound(self._udp_socket), None, ())
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled or the node leaves.
 
         Raises:
-            DurableFailed: startup state could not be read or written; nothing was sent.
+            StorageError: startup state could not be read or written; nothing was sent.
         """
         remembered = await trio.to_thread.run_sync(
             self._keeping.begin, self.keys.identity.node_id, abandon_on_cancel=True
@@ -155,9 +161,9 @@ class Host:
         make = partial(make_peer, self.keys, remembered, address=self._address)
         make = partial(make, settings=self._settings.gossip, rng=self._rng)
         self.peer = await trio.to_thread.run_sync(partial(make, seeds=self._seeds.all))
-        self.datagrams = Datagrams[Effect](
+        self.datagrams = UdpDriver[Effect](
             udp_socket=self._udp_socket,
-            core=Gate(self.peer, self._writing),
+            core=EpochGate(self.peer, self._writing),
             carry_out=self._carry_out,
             clock=self._clock,
             unix_clock=self._unix_clock,
@@ -214,7 +220,7 @@ class Host:
         """Return the local rack's members, more cheaply than `view`."""
         return self.peer.gossip.outlook.mates(self._clock())
 
-    def standing(self) -> Standing:
+    def standing(self) -> LocalGossipStatus:
         """Return the local node's gossip status."""
         return self.peer.gossip.outlook.standing(self._clock())
 
@@ -234,7 +240,7 @@ class Host:
         if summary is not None:
             self.submit(self.peer.publish_summary(summary, now))
 
-    def show(self, papers: Iterable[Paper]) -> None:
+    def show(self, papers: Iterable[MembershipRecord]) -> None:
         """Push local records, such as a renewed certificate, to peers."""
         self.submit(self.peer.show(papers, self._clock()))
 
@@ -251,22 +257,22 @@ class Host:
 
     def submit(self, effects: Iterable[Effect]) -> None:
         """Execute the peer's effects."""
-        self.datagrams.submit(unless_mute(effects, self._writing))
+        self.datagrams.submit(drop_blocked_sends(effects, self._writing))
 
     def _carry_out(self, effect: Effect) -> None:
         match effect:
-            case Exchange():
+            case StartSync():
                 self._exchanges.want(effect)
-            case PersistPapers(papers=papers):
+            case PersistRecords(papers=papers):
                 self._writing.keep_papers(papers)
-            case PersistHeads(heads=heads):
+            case PersistHighWaterMarks(heads=heads):
                 self._writing.keep_heads(heads, self._seeds.places(self._places()))
             case PersistEpoch(epoch=epoch):
                 self._writing.keep_epoch(epoch)
             case LeaveEnded(informed_count=count):
                 self.informed_count = count
                 self._left.set()
-            case Withdrawn(reason=reason):
+            case LocalNodeExcluded(reason=reason):
                 self.withdrawn = reason
                 self._left.set()
             case _:
@@ -286,7 +292,7 @@ class Host:
         """Authorize the caller and dispatch its request."""
         hello = caller.hello
         chain = Chain(node_der=hello.certificate, issuer_der=hello.issuer_certificate)
-        request = decode_request(body) if kind == PAPERS else None
+        request = decode_request(body) if kind == SYNC_RPC else None
         offered = () if request is None else request.offered
         one = Caller(chain=chain, address=hello.advertised or None, offered=offered)
         # Batch joining nodes' full syncs, so that each response lists the whole batch.
@@ -305,7 +311,7 @@ class Host:
             raise PeerFault(f"this agent does not support {kind!r} requests; update it")
         return await answer(self.peer.identity_of(chain), body)
 
-    def _meet(self, callers: Sequence[Caller]) -> Mapping[Chain, Refused]:
+    def _meet(self, callers: Sequence[Caller]) -> Mapping[Chain, ValidationFailure]:
         unix_seconds = int(self._unix_clock())
         effects, refused = self.peer.meet(callers, self._clock(), now_unix_seconds=unix_seconds)
         self.submit(effects)
@@ -314,23 +320,23 @@ class Host:
     def _may_come(self, chain: Chain) -> bool:
         return self.peer.roster.may_come(chain, now_unix_seconds=int(self._unix_clock()))
 
-    def _narrow(self, wish: Exchange) -> Exchange | None:
-        return narrow_wish(wish, self.peer, self.keys.identity.node_id)
+    def _narrow(self, wish: StartSync) -> StartSync | None:
+        return narrow_sync(wish, self.peer, self.keys.identity.node_id)
 
-    async def _exchange(self, exchange: Exchange) -> None:
+    async def _exchange(self, exchange: StartSync) -> None:
         """Run one membership sync as the client."""
         if exchange.ask == self._address:
             return
         request = encode_request(self.peer.request_for(exchange))
-        answer = await self.stream_client.ask(exchange.ask, PAPERS, request)
+        answer = await self.stream_client.ask(exchange.ask, SYNC_RPC, request)
         hello = answer.peer.hello
         self._observed.note(exchange.ask, hello.seen)
         chain = Chain(node_der=hello.certificate, issuer_der=hello.issuer_certificate)
-        parts = (encode_paper(chain), *answer.parts)
+        parts = (encode_membership_record(chain), *answer.parts)
         end = 0
         while end < len(parts):
             known_count = len(self.peer.roster.identities())
-            begin, end = end, end + min(PAPERS_AT_ONCE, max(PAPERS_AT_FIRST, known_count))
+            begin, end = end, end + min(SYNC_BATCH_MAX, max(SYNC_BATCH_MIN, known_count))
             source = exchange.ask if end >= len(parts) else None
             heard = self.peer.hear_papers(
                 parts[begin:end], source, self._clock(), are_news=bool(exchange.node_ids)
@@ -341,7 +347,7 @@ class Host:
         if node_id is not None:
             self.peer.gossip.contacts.meet_at(exchange.ask, node_id)
         for offer in self.peer.offers_for(answer.parts):
-            await self.stream_client.ask(exchange.ask, PAPERS, encode_request(offer))
+            await self.stream_client.ask(exchange.ask, SYNC_RPC, encode_request(offer))
 
     def _places(self) -> Mapping[NodeId, Address]:
         return self.peer.gossip.contacts.places()
@@ -355,7 +361,7 @@ class Host:
 
     async def _look_for_ever(self) -> None:
         while True:
-            await trio.sleep(LOOK_SECONDS if self._places() else LOOK_ALONE_SECONDS)
+            await trio.sleep(RESOLVE_SECONDS if self._places() else RESOLVE_ALONE_SECONDS)
             if await self._seeds.look():
                 self.submit(self.peer.seek(self._seeds.all, self._clock()))
             address = await self._find_address()

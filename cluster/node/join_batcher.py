@@ -6,10 +6,10 @@ from dataclasses import field
 import trio
 
 from cluster.base.structs import dataclass
-from cluster.identity.refusals import Refused
+from cluster.identity.refusals import ValidationFailure
 from cluster.membership.peer import Caller
 from cluster.membership.records import Chain
-from cluster.membership.sync_scheduler import Crowd
+from cluster.membership.sync_scheduler import JoinBatchTimer
 
 _TOGETHER_MAX = 64
 """Nodes admitted before yielding to other tasks (about 40 ms)."""
@@ -18,18 +18,18 @@ _OFFERED_MAX = 256
 
 
 @dataclass(slots=True, eq=False)
-class _Guest:
+class _PendingJoin:
     caller: Caller
     is_met: trio.Event = field(default_factory=trio.Event)
-    refused: Refused | None = None
+    refused: ValidationFailure | None = None
 
 
-class Reception:
+class JoinBatcher:
     """Holds eligible joining nodes until their batch is complete."""
 
     def __init__(
         self,
-        meet: Callable[[Sequence[Caller]], Mapping[Chain, Refused]],
+        meet: Callable[[Sequence[Caller]], Mapping[Chain, ValidationFailure]],
         clock: Callable[[], float],
         has_room: Callable[[], bool],
     ) -> None:
@@ -37,12 +37,12 @@ class Reception:
         self._meet = meet
         self._clock = clock
         self._has_room = has_room
-        self._crowd = Crowd()
-        self._guests: list[_Guest] = []
+        self._crowd = JoinBatchTimer()
+        self._guests: list[_PendingJoin] = []
 
-    async def receive(self, caller: Caller) -> Refused | None:
+    async def receive(self, caller: Caller) -> ValidationFailure | None:
         """Wait for the batch to be admitted; return the caller's rejection, if any."""
-        guest = _Guest(caller)
+        guest = _PendingJoin(caller)
         self._guests.append(guest)
         try:
             until = self._crowd.arrive(self._clock())

@@ -1,25 +1,25 @@
 """On-disk steps of joining, renewing and leaving, shared by the agent and the CLI.
 
-A node that leaves keeps its key. File errors raise `IdentityUnusable`.
+A node that leaves keeps its key. File errors raise `CredentialsError`.
 """
 
 import os
 from pathlib import Path
 
-from cluster.base.durable import DurableFailed
+from cluster.base.durable import StorageError
 from cluster.base.errors import PeerFault
-from cluster.base.files import IdentityUnusable, node_folder, replace_file
+from cluster.base.files import CredentialsError, node_folder, replace_file
 from cluster.base.ids import NodeName
 from cluster.base.signatures import RandomBytes
 from cluster.identity.credentials import load_node, save_node, save_renewal
 from cluster.identity.enrolment import NodeKeys, OpenedInvite, join, renew
-from cluster.node.state_store import forget
+from cluster.node.state_store import delete_cluster_state
 
 LEFT = "left"
 """Marker file in the identity directory of a node that has left."""
 
 
-class EntryRefused(PeerFault):
+class EnrolmentRefused(PeerFault):
     """A join or renewal conflicts with this machine's current identity."""
 
 
@@ -43,22 +43,22 @@ def unmark_left(folder: Path) -> None:
     try:
         (folder / LEFT).unlink(missing_ok=True)
     except OSError as error:
-        raise IdentityUnusable(f"{folder / LEFT}: {error.strerror}") from error
+        raise CredentialsError(f"{folder / LEFT}: {error.strerror}") from error
 
 
-def set_aside(state_folder: Path, *, now_unix_seconds: int) -> None:
+def archive_identity(state_folder: Path, *, now_unix_seconds: int) -> None:
     """Archive a revoked identity and delete its cluster state, to allow a new key."""
     folder = node_folder(state_folder)
     try:
         folder.rename(folder.with_name(f"{folder.name}.withdrawn-{now_unix_seconds}"))
-        forget(state_folder)
+        delete_cluster_state(state_folder)
     except OSError as error:
-        raise IdentityUnusable(f"{folder}: {error.strerror}") from None
-    except DurableFailed as error:
-        raise IdentityUnusable(str(error)) from None
+        raise CredentialsError(f"{folder}: {error.strerror}") from None
+    except StorageError as error:
+        raise CredentialsError(str(error)) from None
 
 
-def enter(
+def enrol_node(
     folder: Path,
     invite: OpenedInvite,
     name: NodeName,
@@ -69,7 +69,7 @@ def enter(
     """Enrol this machine. A node that left rejoins with its existing key.
 
     Raises:
-        EntryRefused: the machine is already a member, or had another name or cluster.
+        EnrolmentRefused: the machine is already a member, or had another name or cluster.
         PeerFault: the invite is invalid.
     """
     if not is_node(folder):
@@ -78,28 +78,30 @@ def enter(
         return node
     kept = load_node(folder)
     if not has_left(folder):
-        raise EntryRefused(f"{_who(kept)} already; its keys are in {folder}")
+        raise EnrolmentRefused(f"{_who(kept)} already; its keys are in {folder}")
     is_other = invite.authority.cluster_id != kept.authority.cluster_id
     if is_other or name != kept.identity.name:
-        raise EntryRefused(
+        raise EnrolmentRefused(
             f"{_who(kept)}, which it has left; to join {invite.authority.name} as {name}, move "
             f"{folder} away first"
         )
-    node = renew_here(folder, invite, now_unix_seconds=now_unix_seconds, random_bytes=random_bytes)
+    node = renew_local_node(
+        folder, invite, now_unix_seconds=now_unix_seconds, random_bytes=random_bytes
+    )
     unmark_left(folder)
     return node
 
 
-def load_own(folder: Path) -> NodeKeys:
-    """Load this machine's credentials. Raises `EntryRefused` if it never joined a cluster."""
+def load_local_node(folder: Path) -> NodeKeys:
+    """Load this machine's credentials. Raises `EnrolmentRefused` if it never joined a cluster."""
     if not is_node(folder):
-        raise EntryRefused(
+        raise EnrolmentRefused(
             "this machine is not in a cluster; run `esnode cluster join` with a TOKEN"
         )
     return load_node(folder)
 
 
-def renew_here(
+def renew_local_node(
     folder: Path, invite: OpenedInvite, *, now_unix_seconds: int, random_bytes: RandomBytes
 ) -> NodeKeys:
     """Renew and save this machine's certificate.
@@ -107,9 +109,9 @@ def renew_here(
     Raises:
         PeerFault: the machine never joined, or the invite is invalid for its cluster, rack or name.
     """
-    kept = load_own(folder)
+    kept = load_local_node(folder)
     if invite.rights.racks and kept.identity.rack not in invite.rights.racks:
-        raise EntryRefused(
+        raise EnrolmentRefused(
             f"{_who(kept)} in rack {kept.identity.rack}, but the invite is for rack "
             f"{invite.rights.racks[0]}; to change racks, leave and join with a new key"
         )

@@ -2,7 +2,7 @@
 
 The incarnation number is persisted before any send, and high-water marks reject stale statements
 after a restart. Records are independent, so corruption loses only the affected ones. Losses are
-reported because they may include revocations. Allows one writer; I/O errors raise `DurableFailed`.
+reported because they may include revocations. Allows one writer; I/O errors raise `StorageError`.
 """
 
 import contextlib
@@ -11,14 +11,18 @@ from dataclasses import field
 from pathlib import Path
 
 from cluster.base.codec import decode_document, encode_document
-from cluster.base.durable import DurableFailed, EpochFile, Kept, RecordLog
+from cluster.base.durable import EpochFile, LoadedLog, RecordLog, StorageError
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.gossip.effects import Head
+from cluster.gossip.effects import HighWaterMark
 from cluster.gossip.messages import Address, Version
 from cluster.identity.operator_records import SignedRecord
-from cluster.membership.records import Paper, decode_papers, encode_paper
+from cluster.membership.records import (
+    MembershipRecord,
+    decode_membership_records,
+    encode_membership_record,
+)
 
 EPOCH = "epoch"
 OPERATOR_LOG = "operator.log"
@@ -42,15 +46,15 @@ _TO_CHECK = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Remembered:
+class PersistedClusterState:
     """Cluster state loaded at startup."""
 
     epoch: int
     """The new incarnation number, already persisted."""
-    heads: Mapping[NodeId, Head] = field(repr=False)
+    heads: Mapping[NodeId, HighWaterMark] = field(repr=False)
     addresses: Mapping[NodeId, Address] = field(repr=False)
     """Last known member addresses, used as fallback seeds."""
-    papers: tuple[Paper, ...] = field(repr=False)
+    papers: tuple[MembershipRecord, ...] = field(repr=False)
     notes: tuple[str, ...] = ()
     """Messages about recoverable damage."""
     losses: tuple[str, ...] = ()
@@ -59,7 +63,7 @@ class Remembered:
     """Whether any record was lost, including by a torn write, so a sync is needed."""
 
 
-class Keeping:
+class ClusterStateStore:
     """Reads and writes a node's cluster state files."""
 
     def __init__(self, folder: Path) -> None:
@@ -68,7 +72,7 @@ class Keeping:
         self._roster = _log(folder, ROSTER_LOG, "roster")
         self._heads = _log(folder, HEADS, "heads")
 
-    def begin(self, own: NodeId) -> Remembered:
+    def begin(self, own: NodeId) -> PersistedClusterState:
         """Load state and persist a new incarnation number. Nothing may be sent if this fails."""
         operators, roster, heads_kept = (
             log.load(may_lose_records=True) for log in (self._operators, self._roster, self._heads)
@@ -87,20 +91,20 @@ class Keeping:
         last = heads.get(own)
         epoch = max(self._epoch.read(), 0 if last is None else last.member.epoch) + 1
         self._epoch.write(epoch)
-        return Remembered(
+        return PersistedClusterState(
             epoch=epoch,
             heads={node_id: head for node_id, head in heads.items() if node_id != own},
             addresses={node_id: at for node_id, at in addresses.items() if node_id != own},
-            papers=decode_papers((*operators.records, *roster.records)),
+            papers=decode_membership_records((*operators.records, *roster.records)),
             notes=tuple(notes),
-            losses=tuple(_mend(log, kept) for log, kept in loaded[:2] if kept.damaged_bytes),
+            losses=tuple(_repair(log, kept) for log, kept in loaded[:2] if kept.damaged_bytes),
             is_cut=any(kept.cut_bytes or kept.damaged_bytes for _, kept in loaded[:2]),
         )
 
-    def read_papers(self) -> tuple[Paper, ...]:
+    def read_papers(self) -> tuple[MembershipRecord, ...]:
         """Read records without starting an incarnation; corruption is left for `begin`."""
         logs = (self._operators, self._roster)
-        return decode_papers(
+        return decode_membership_records(
             record for log in logs for record in log.load(may_lose_records=True).records
         )
 
@@ -108,13 +112,19 @@ class Keeping:
         """Persist an incarnation number, which must not be used unless this succeeds."""
         self._epoch.write(epoch)
 
-    def keep_papers(self, papers: Iterable[Paper]) -> None:
+    def keep_papers(self, papers: Iterable[MembershipRecord]) -> None:
         """Append membership records. The caller retries on failure."""
         known = list(papers)
-        self._operators.append(encode_paper(one) for one in known if isinstance(one, SignedRecord))
-        self._roster.append(encode_paper(one) for one in known if not isinstance(one, SignedRecord))
+        self._operators.append(
+            encode_membership_record(one) for one in known if isinstance(one, SignedRecord)
+        )
+        self._roster.append(
+            encode_membership_record(one) for one in known if not isinstance(one, SignedRecord)
+        )
 
-    def keep_heads(self, heads: Iterable[Head], addresses: Mapping[NodeId, Address]) -> None:
+    def keep_heads(
+        self, heads: Iterable[HighWaterMark], addresses: Mapping[NodeId, Address]
+    ) -> None:
         """Atomically replace the stored high-water marks and addresses."""
         self._heads.replace(_encode_head(head, addresses.get(head.node_id)) for head in heads)
 
@@ -123,9 +133,9 @@ def _log(folder: Path, name: str, kind: str) -> RecordLog:
     return RecordLog(folder / name, kind, _ADVICE[name])
 
 
-def _mend(log: RecordLog, kept: Kept) -> str:
+def _repair(log: RecordLog, kept: LoadedLog) -> str:
     """Repair a log and return a message describing the loss."""
-    with contextlib.suppress(DurableFailed):  # on a full disk, salvage again at the next start
+    with contextlib.suppress(StorageError):  # on a full disk, salvage again at the next start
         log.mend(kept)
     return (
         f"{log.path}: {kept.damaged_bytes} bytes were damaged and their records are lost. They "
@@ -133,17 +143,17 @@ def _mend(log: RecordLog, kept: Kept) -> str:
     )
 
 
-def forget(folder: Path) -> None:
+def delete_cluster_state(folder: Path) -> None:
     """Delete the cluster state files."""
     for name in (EPOCH, OPERATOR_LOG, ROSTER_LOG, HEADS):
         path = folder / name
         try:
             path.unlink(missing_ok=True)
         except OSError as error:
-            raise DurableFailed(f"{path}: {error.strerror or 'cannot be removed'}") from None
+            raise StorageError(f"{path}: {error.strerror or 'cannot be removed'}") from None
 
 
-def _encode_head(head: Head, address: Address | None) -> bytes:
+def _encode_head(head: HighWaterMark, address: Address | None) -> bytes:
     return encode_document(
         (
             _FORMAT,
@@ -160,15 +170,15 @@ def _encode_head(head: Head, address: Address | None) -> bytes:
 
 def _read_heads(
     records: Iterable[bytes],
-) -> tuple[dict[NodeId, Head], dict[NodeId, Address]]:
-    heads: dict[NodeId, Head] = {}
+) -> tuple[dict[NodeId, HighWaterMark], dict[NodeId, Address]]:
+    heads: dict[NodeId, HighWaterMark] = {}
     addresses: dict[NodeId, Address] = {}
     for record in records:
         try:
             match decode_document(record) if record else ():
                 case (1, bytes() as id_, int() as me, int() as ms, int() as se, int() as ss, *rest):
                     node_id = NodeId.from_wire(id_)
-                    heads[node_id] = Head(
+                    heads[node_id] = HighWaterMark(
                         node_id=node_id,
                         member=Version(epoch=me, sequence=ms),
                         state=Version(epoch=se, sequence=ss),

@@ -7,36 +7,36 @@ from collections.abc import Callable, Iterable, Mapping
 
 import trio
 
-from cluster.base.durable import DurableFailed
+from cluster.base.durable import StorageError
 from cluster.base.ids import NodeId
-from cluster.gossip.effects import Head
+from cluster.gossip.effects import HighWaterMark
 from cluster.gossip.messages import Address
 from cluster.identity.operator_records import SignedRecord
-from cluster.membership.records import Paper
-from cluster.node.state_store import Keeping
+from cluster.membership.records import MembershipRecord
+from cluster.node.state_store import ClusterStateStore
 
 RETRY_SECONDS = 5.0
-CROWD_COUNT = 32
+MASS_JOIN_COUNT = 32
 """This many records at once indicates a mass join."""
 GATHER_SECONDS = 2.0
 """Write delay during a mass join. After a crash, the records are fetched from a seed again."""
-PAPERS_MAX = 100_000
+QUEUED_RECORDS_MAX = 100_000
 """Queue limit. Excess records are fetched from peers after a restart."""
 
 
-class Writing:
+class ClusterStateWriter:
     """Queues and retries cluster state writes."""
 
-    def __init__(self, keeping: Keeping, complain: Callable[[str], None]) -> None:
+    def __init__(self, keeping: ClusterStateStore, complain: Callable[[str], None]) -> None:
         """`complain` is called once when writes start failing."""
         self._keeping = keeping
         self._complain = complain
-        self._records: list[Paper] = []
+        self._records: list[MembershipRecord] = []
         """Operator records, queued separately so a failure of one log cannot duplicate the
         other.
         """
-        self._papers: list[Paper] = []
-        self._heads: tuple[tuple[Head, ...], Mapping[NodeId, Address]] | None = None
+        self._papers: list[MembershipRecord] = []
+        self._heads: tuple[tuple[HighWaterMark, ...], Mapping[NodeId, Address]] | None = None
         self._epoch: int | None = None
         self._has_work = trio.Event()
         self._is_urgent = trio.Event()
@@ -49,15 +49,15 @@ class Writing:
         """Whether sends are blocked by a pending incarnation write."""
         return self._epoch is not None
 
-    def keep_papers(self, papers: Iterable[Paper]) -> None:
+    def keep_papers(self, papers: Iterable[MembershipRecord]) -> None:
         """Queue membership records."""
         count = len(self._papers)
         for paper in papers:
             waiting = self._records if isinstance(paper, SignedRecord) else self._papers
-            if len(waiting) < PAPERS_MAX:
+            if len(waiting) < QUEUED_RECORDS_MAX:
                 waiting.append(paper)
         self._has_work.set()
-        if self._records or len(self._papers) - count < CROWD_COUNT:
+        if self._records or len(self._papers) - count < MASS_JOIN_COUNT:
             self._is_urgent.set()
 
     async def kept(self) -> str | None:
@@ -69,7 +69,9 @@ class Writing:
             await self._has_tried.wait()
         return None
 
-    def keep_heads(self, heads: tuple[Head, ...], addresses: Mapping[NodeId, Address]) -> None:
+    def keep_heads(
+        self, heads: tuple[HighWaterMark, ...], addresses: Mapping[NodeId, Address]
+    ) -> None:
         """Queue new high-water marks, replacing any pending ones."""
         self._heads = heads, addresses
         self._write_now()
@@ -91,7 +93,7 @@ class Writing:
             try:
                 await trio.to_thread.run_sync(self._write, abandon_on_cancel=True, limiter=limiter)
                 self.trouble = None
-            except DurableFailed as error:
+            except StorageError as error:
                 if self.trouble is None:
                     self._complain(str(error))
                 self.trouble = str(error)

@@ -7,15 +7,15 @@ from typing import TYPE_CHECKING
 import trio
 
 from cluster.base.structs import replace
-from cluster.membership.peer import Exchange
+from cluster.membership.peer import StartSync
 from cluster.membership.sync_scheduler import (
     PATIENCE_SECONDS,
     Narrow,
-    asks_for_all,
-    is_for_somebody_near,
-    is_granted_by,
-    join_wishes,
-    take_wish,
+    can_redirect,
+    is_covered_by,
+    is_full_sync,
+    merge_syncs,
+    pop_next_sync,
 )
 from cluster.transport.connection import StreamFailed
 
@@ -32,12 +32,12 @@ GATHER_SECONDS = 0.01
 """Delay for coalescing requests."""
 
 
-class Exchanges:
+class SyncRunner:
     """Runs membership syncs, at most one per address."""
 
     def __init__(
         self,
-        run_one: Callable[[Exchange], Awaitable[None]],
+        run_one: Callable[[StartSync], Awaitable[None]],
         narrow: Narrow,
         near: Callable[[], "Address | None"] = lambda: None,
     ) -> None:
@@ -50,8 +50,8 @@ class Exchanges:
         """A connected peer that could not satisfy a redirected sync."""
         self._run_one = run_one
         self._narrow = narrow
-        self._wanted: dict[Address, Exchange] = {}
-        self._running: dict[Address, Exchange] = {}
+        self._wanted: dict[Address, StartSync] = {}
+        self._running: dict[Address, StartSync] = {}
         self._places = trio.Semaphore(RUNNING_MAX)
         self._allowance_count = 1.0
         self._allowance_seconds = math.inf
@@ -62,16 +62,16 @@ class Exchanges:
         self.last_failure: str | None = None
         """The latest sync's error, or None if it succeeded."""
 
-    def want(self, exchange: Exchange) -> None:
+    def want(self, exchange: StartSync) -> None:
         """Queue a sync."""
         running = self._running.get(exchange.ask)
-        if running is not None and is_granted_by(running, exchange):
+        if running is not None and is_covered_by(running, exchange):
             return
         held = self._wanted.get(exchange.ask)
         if held is None and len(self._wanted) >= WANTED_MAX:
             self.dropped_total += 1
             return
-        self._wanted[exchange.ask] = exchange if held is None else join_wishes(held, exchange)
+        self._wanted[exchange.ask] = exchange if held is None else merge_syncs(held, exchange)
         self._has_more.set()
 
     async def run(self) -> None:
@@ -85,7 +85,7 @@ class Exchanges:
                 await trio.sleep(GATHER_SECONDS)
                 await self._wait_for_allowance()
                 await self._places.acquire()
-                wish = take_wish(
+                wish = pop_next_sync(
                     self._wanted, self._running, self._narrow, is_patient=self._is_patient
                 )
                 if wish is None:
@@ -115,16 +115,16 @@ class Exchanges:
         self._is_patient = False
         self._has_more.set()
 
-    def _nearest(self, wish: Exchange) -> "Address":
-        near = self._near() if is_for_somebody_near(wish) else None
+    def _nearest(self, wish: StartSync) -> "Address":
+        near = self._near() if can_redirect(wish) else None
         is_free = near is not None and near not in self._running and near != self._avoided
         return near if near is not None and is_free else wish.ask
 
-    async def _serve(self, wish: Exchange, meant: Exchange) -> None:
+    async def _serve(self, wish: StartSync, meant: StartSync) -> None:
         try:
             await self._run_one(wish)
             self.last_failure = None
-            self._is_patient = self._is_patient and not asks_for_all(wish)
+            self._is_patient = self._is_patient and not is_full_sync(wish)
             self._settle(wish, meant)
         except StreamFailed as error:
             self.failures_total += 1
@@ -135,7 +135,7 @@ class Exchanges:
             if self._wanted:
                 self._has_more.set()
 
-    def _settle(self, wish: Exchange, meant: Exchange) -> None:
+    def _settle(self, wish: StartSync, meant: StartSync) -> None:
         """Requeue what a redirected sync did not fetch, for its original target."""
         if wish.ask == meant.ask:
             self._avoided = None

@@ -16,9 +16,9 @@ TRIES_MAX = 4
 """Consecutive failures to lower the cap before the hardware counts as non-compliant."""
 RETRY_SECONDS = 0.3
 RETRY_SECONDS_MAX = 5.0
-LOOK_SECONDS_MAX = 1.5
+POLL_AGE_SECONDS_MAX = 1.5
 """How long a poll is valid, from its start. Polls run several times per second."""
-DISOBEY_SECONDS = 5.0
+NONCOMPLIANCE_SECONDS = 5.0
 """A draw above the cap for longer than this is non-compliance, not meter lag."""
 RAISE_WATTS_MIN = 5
 """Smaller increases are skipped; decreases never are."""
@@ -86,7 +86,7 @@ class Actuator:
         self._writing_watts: int | None = None
         self._past: list[tuple[float, int]] = [(now + settle_seconds, maximum_watts)]
         """(settle deadline, watts) of earlier caps. Only a poll after the deadline clears one."""
-        self._looked_seconds = now - LOOK_SECONDS_MAX
+        self._looked_seconds = now - POLL_AGE_SECONDS_MAX
         """Start time of the last successful poll."""
         self._confirmed_watts: int | None = None
         """The last requested cap whose read-back did not exceed it."""
@@ -181,7 +181,7 @@ class Actuator:
         """Return when `advance` or a poll is next due."""
         times = [until for until, _ in self._past]
         if self._in_force_watts is not None:
-            times.append(self._looked_seconds + LOOK_SECONDS_MAX)
+            times.append(self._looked_seconds + POLL_AGE_SECONDS_MAX)
         times = [one for one in times if one > self._advanced_seconds]
         if self._due_seconds is not None and self._writing_watts is None:
             times.append(self._due_seconds)  # a retry
@@ -220,7 +220,7 @@ class Actuator:
 
     def _is_seen(self, now: float) -> bool:
         """Whether the last poll is still valid."""
-        return now - self._looked_seconds <= LOOK_SECONDS_MAX
+        return now - self._looked_seconds <= POLL_AGE_SECONDS_MAX
 
     def _vouch(self, seen_watts: int | None, writing_watts: int, begun: float) -> None:
         """Keep the bound valid during a write, which can outlast a poll's validity.
@@ -287,7 +287,7 @@ class Actuator:
             return []
         if self._drawn_since_seconds is None:
             self._drawn_since_seconds = now
-        if self._is_disobeyed or now - self._drawn_since_seconds < DISOBEY_SECONDS:
+        if self._is_disobeyed or now - self._drawn_since_seconds < NONCOMPLIANCE_SECONDS:
             return []
         self._is_disobeyed = True
         return [HardwareRefused(wanted_watts=wanted, in_force_watts=drawn)]

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
-from cluster.rack.rows import Row
+from cluster.rack.rows import AccountReport
 from cluster.rack.units import SHARES_TOTAL, Epoch
 
 WINDOW_SECONDS = ROW_ALIVE_SECONDS + 4.0
@@ -20,27 +20,27 @@ SURE_SECONDS = 10.0
 
 
 @dataclass(slots=True, kw_only=True)
-class _Said:
+class _Balance:
     """A balance and when it was last reported unchanged."""
 
-    row: Row
+    row: AccountReport
     last_seconds: float
 
 
-class Sum:
+class ConservationMonitor:
     """Recent balances of one power domain."""
 
     def __init__(self) -> None:
-        self._said: dict[NodeId, list[_Said]] = {}
+        self._said: dict[NodeId, list[_Balance]] = {}
         self._over_since_seconds: float | None = None
 
-    def hear(self, row: Row, now: float) -> None:
+    def hear(self, row: AccountReport, now: float) -> None:
         """Record a member's newest report, including the local node's."""
         said = self._said.setdefault(row.node_id, [])
         if said and _is_alike(said[-1].row, row):
             said[-1].last_seconds = now
             return
-        said.append(_Said(row=row, last_seconds=now))
+        said.append(_Balance(row=row, last_seconds=now))
         first = next(
             (place for place, one in enumerate(said) if one.last_seconds >= now - WINDOW_SECONDS),
             len(said) - 1,
@@ -74,10 +74,10 @@ class Sum:
         return total - SHARES_TOTAL if is_sure else 0
 
 
-def _held(row: Row, fresh: dict[NodeId, list[_Said]]) -> int:
+def _held(row: AccountReport, fresh: dict[NodeId, list[_Balance]]) -> int:
     """Return a balance plus its pending transfers to unreachable members."""
     return row.shares + sum(one.shares for one in row.promises if one.to not in fresh)
 
 
-def _is_alike(one: Row, other: Row) -> bool:
+def _is_alike(one: AccountReport, other: AccountReport) -> bool:
     return (one.shares, one.promises, one.epoch) == (other.shares, other.promises, other.epoch)

@@ -27,7 +27,7 @@ FALLEN_WATTS = 1.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Load:
+class PowerSample:
     """A sample of a node's power state."""
 
     draw_watts: float | None
@@ -45,7 +45,7 @@ class Load:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Estimate:
+class DemandEstimate:
     """A node's demand above its slot's floor."""
 
     demand_watts: int
@@ -53,7 +53,7 @@ class Estimate:
     """True if the draw is unknown and the hardware maximum is assumed."""
 
 
-class Demand:
+class DemandTracker:
     """Tracks one node's power demand."""
 
     def __init__(self) -> None:
@@ -63,11 +63,11 @@ class Demand:
         self._cap_watts: float | None = None
         self._raised_at: float | None = None
 
-    def read(self, load: Load, now: float, *, is_any_short: bool) -> Estimate:
+    def read(self, load: PowerSample, now: float, *, is_any_short: bool) -> DemandEstimate:
         """Update the estimate. `is_any_short` means that another live node lacks power."""
         maximum = float(max(0, load.maximum_watts))
         if load.draw_watts is None:
-            return Estimate(demand_watts=ceil(maximum), is_estimated=True)
+            return DemandEstimate(demand_watts=ceil(maximum), is_estimated=True)
         measured = max(0.0, load.draw_watts - load.floor_watts) * (1.0 + HEAD_ROOM_RATIO)
         wished = measured
         if is_at_cap(load):
@@ -87,7 +87,7 @@ class Demand:
         # The hardware maximum may have dropped.
         self._demand_watts = min(self._demand_watts, maximum)
         self._read_at = now
-        return Estimate(demand_watts=ceil(self._demand_watts), is_estimated=False)
+        return DemandEstimate(demand_watts=ceil(self._demand_watts), is_estimated=False)
 
     def _note_raise(self, cap_watts: float | None, now: float) -> None:
         before, self._cap_watts = self._cap_watts, cap_watts
@@ -111,7 +111,7 @@ class Demand:
             self._demand_watts = wished
 
 
-def is_at_cap(load: Load) -> bool:
+def is_at_cap(load: PowerSample) -> bool:
     """Whether the node's draw is limited by its cap.
 
     Compares watts above the floor, so idling near a large floor does not count. Without a throttle

@@ -57,7 +57,7 @@ class EmergencyMessage:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Proclaim:
+class BroadcastEmergency:
     """Send several copies of a throttle request to every rack member."""
 
     message: EmergencyMessage
@@ -72,13 +72,13 @@ class CutChanged:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Disputed:
+class UnconfirmedOverload:
     """An alert that a witness went uncorroborated for too long."""
 
     line: str
 
 
-Effect = Proclaim | CutChanged | Disputed
+Effect = BroadcastEmergency | CutChanged | UnconfirmedOverload
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,7 +91,7 @@ class EmergencyView:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Word:
+class _Report:
     """A witness's latest report."""
 
     stamp: int
@@ -99,14 +99,14 @@ class _Word:
     heard_at: float
 
 
-class Emergency:
+class EmergencyThrottle:
     """The emergency throttle state of one node."""
 
     def __init__(self, own_id: NodeId, *, first_stamp: int, rng: Random) -> None:
         self._own_id = own_id
         self._stamp = first_stamp
         self._rng = rng
-        self._words: dict[NodeId, _Word] = {}
+        self._words: dict[NodeId, _Report] = {}
         self._cut_parts = 0
         self._raised_at: float | None = None
         self._release_at: float | None = None
@@ -149,7 +149,7 @@ class Emergency:
         )
         reason = f"the rack draws {watts:.0f} W of {budget_total_watts} W"
         followed = self._follow(message, reason, now, is_only_reader=is_only_reader)
-        return [Proclaim(message=message), *followed]
+        return [BroadcastEmergency(message=message), *followed]
 
     def receive(self, message: EmergencyMessage, now: float) -> list[Effect]:
         """Handle another witness's report, ignoring stale and duplicate messages."""
@@ -199,7 +199,9 @@ class Emergency:
         cut_parts = min(MILLION, message.cut_parts_per_million)
         if cut_parts <= 0 or (known is not None and known.stamp >= message.stamp):
             return []
-        self._words[message.witness] = _Word(stamp=message.stamp, cut_parts=cut_parts, heard_at=now)
+        self._words[message.witness] = _Report(
+            stamp=message.stamp, cut_parts=cut_parts, heard_at=now
+        )
         is_believed, disputed = self._judge_alone(
             message.witness, now, is_only_reader=is_only_reader
         )
@@ -238,7 +240,7 @@ class Emergency:
             f"only {who} has reported the rack over budget for {ALONE_SECONDS_MAX:.0f} s; its "
             "unconfirmed reports are temporarily ignored; check the rack's actual draw"
         )
-        return False, [Disputed(line=line)]
+        return False, [UnconfirmedOverload(line=line)]
 
     def _agreed(self, now: float) -> int:
         """Return the largest cut requested by two witnesses, or by one within its limit."""
@@ -246,7 +248,7 @@ class Emergency:
         second = cuts[1] if len(cuts) > 1 else 0
         return max(min(cuts[0], CUT_ALONE_PARTS_MAX), second)
 
-    def _recent(self, now: float) -> dict[NodeId, _Word]:
+    def _recent(self, now: float) -> dict[NodeId, _Report]:
         return {
             witness: word
             for witness, word in self._words.items()

@@ -18,7 +18,7 @@ Grade = Literal["A", "B", "C"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SlotFact:
+class SlotObservation:
     """The observed state of one rack slot."""
 
     slot: str
@@ -42,7 +42,7 @@ class SlotFact:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Activation:
+class EnforcementStatus:
     """A rack's enforcement grade and the evidence for it."""
 
     grade: Grade
@@ -63,7 +63,7 @@ class Activation:
     """Whether the budget is less than the sum of the floors."""
 
 
-def slot_state(fact: SlotFact) -> SlotState:
+def slot_state(fact: SlotObservation) -> SlotState:
     """Classify a slot's enforcement state."""
     if fact.is_proven_off:
         return "proven_off"
@@ -81,14 +81,14 @@ def slot_state(fact: SlotFact) -> SlotState:
     return "enforcing"
 
 
-def activation(
-    slots: Sequence[SlotFact],
+def grade_enforcement(
+    slots: Sequence[SlotObservation],
     newest: BudgetVersion | None,
     *,
     outside: Sequence[str] = (),
     is_rack_metered: bool = False,
     is_below_floors: bool = False,
-) -> Activation:
+) -> EnforcementStatus:
     """Grade a rack. `outside` lists its live machines that have no slot.
 
     A rack without slots, without a budget or with a budget below its floors is unprotected. Grade A
@@ -111,7 +111,7 @@ def activation(
         not silent and not unread and all(fact.is_metered for fact in enforcing)
     ):
         grade = "A"
-    return Activation(
+    return EnforcementStatus(
         grade=grade,
         states=states,
         missing=missing,

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.rows import PRIORITY_WEIGHTS, Wants
+from cluster.rack.rows import PRIORITY_WEIGHTS, PowerDemand
 from cluster.rack.units import shares_of
 
 WEIGHT_SCALE = 1000
@@ -18,7 +18,7 @@ LEVEL_SCALE = 1 << 64
 """Distinguishes any two fill levels, since weights are far below 2**32."""
 
 
-class Claim(NamedTuple):
+class ShareClaim(NamedTuple):
     """A weight and bounds for water-filling."""
 
     weight: int
@@ -28,7 +28,7 @@ class Claim(NamedTuple):
     """Not below `low`."""
 
 
-class Room(NamedTuple):
+class ShareRange(NamedTuple):
     """A node's minimum, demand and maximum, in shares."""
 
     minimum: int
@@ -42,7 +42,7 @@ class Claimant:
 
     members: tuple[NodeId, ...]
     """Sorted by ID."""
-    rooms: tuple[Room, ...]
+    rooms: tuple[ShareRange, ...]
     weight: int
     priority: int
 
@@ -50,12 +50,12 @@ class Claimant:
         """Minimum and demand of each member."""
         return [room.minimum for room in self.rooms], [room.demand for room in self.rooms]
 
-    def claim(self, low: Sequence[int], high: Sequence[int]) -> Claim:
+    def claim(self, low: Sequence[int], high: Sequence[int]) -> ShareClaim:
         """Sum per-member bounds into one claim."""
-        return Claim(self.weight, sum(low), sum(high))
+        return ShareClaim(self.weight, sum(low), sum(high))
 
 
-def water_fill(total: int, claims: Sequence[Claim]) -> tuple[int, ...]:
+def water_fill(total: int, claims: Sequence[ShareClaim]) -> tuple[int, ...]:
     """Allocate `total` by weighted max-min fairness within each claim's bounds.
 
     The result sums to `total`, or to all upper bounds if less. If the lower bounds do not fit, they
@@ -63,7 +63,7 @@ def water_fill(total: int, claims: Sequence[Claim]) -> tuple[int, ...]:
     """
     lows = sum(claim.low for claim in claims)
     if lows > total:
-        return water_fill(total, [Claim(claim.weight, 0, claim.low) for claim in claims])
+        return water_fill(total, [ShareClaim(claim.weight, 0, claim.low) for claim in claims])
     if sum(claim.high for claim in claims) <= total:
         return tuple(claim.high for claim in claims)
     parts = [claim.low for claim in claims]
@@ -87,7 +87,7 @@ def water_fill(total: int, claims: Sequence[Claim]) -> tuple[int, ...]:
     return tuple(parts)
 
 
-def _turning_points(claims: Sequence[Claim]) -> list[tuple[int, int, int, bool]]:
+def _turning_points(claims: Sequence[ShareClaim]) -> list[tuple[int, int, int, bool]]:
     """Return the levels (`amount / weight`) at which claims start or stop growing, ascending."""
     points = []
     for index, (weight, low, high) in enumerate(claims):
@@ -113,7 +113,7 @@ def split(total: int, weights: Sequence[int]) -> tuple[int, ...]:
 
 
 def target(
-    total_shares: int, wants: Mapping[NodeId, Wants], budget_watts: int
+    total_shares: int, wants: Mapping[NodeId, PowerDemand], budget_watts: int
 ) -> dict[NodeId, int]:
     """Return each node's target, summing to exactly `total_shares`.
 
@@ -127,12 +127,12 @@ def target(
     owned = dict.fromkeys((node for one in claimants for node in one.members), 0)
     filled = water_fill(total_shares, [one.claim(*one.bounds()) for one in running])
     for one, part in zip(running, filled, strict=True):
-        hand_out(one, part, *one.bounds(), owned)
-    add_what_is_left(total_shares, running, owned)
+        split_among_members(one, part, *one.bounds(), owned)
+    distribute_surplus(total_shares, running, owned)
     return owned
 
 
-def claimants_of(wants: Mapping[NodeId, Wants], budget_watts: int) -> tuple[Claimant, ...]:
+def claimants_of(wants: Mapping[NodeId, PowerDemand], budget_watts: int) -> tuple[Claimant, ...]:
     """Group nodes by gang, ordered by lowest node ID."""
     gangs: dict[tuple[str, bytes], list[NodeId]] = {}
     for node_id in sorted(wants):
@@ -140,7 +140,7 @@ def claimants_of(wants: Mapping[NodeId, Wants], budget_watts: int) -> tuple[Clai
         gangs.setdefault((gang, b"" if gang else node_id), []).append(node_id)
     claimants = []
     for members in gangs.values():
-        alone = [_alone(wants[node_id], budget_watts) for node_id in members]
+        alone = [_node_claim(wants[node_id], budget_watts) for node_id in members]
         claimants.append(
             Claimant(
                 members=tuple(members),
@@ -153,11 +153,11 @@ def claimants_of(wants: Mapping[NodeId, Wants], budget_watts: int) -> tuple[Clai
 
 
 def parked(
-    total_shares: int, wants: Mapping[NodeId, Wants], budget_watts: int
+    total_shares: int, wants: Mapping[NodeId, PowerDemand], budget_watts: int
 ) -> tuple[NodeId, ...]:
     """Return the nodes that must stop their jobs so that the remaining minima fit.
 
-    Order: lowest priority, then node ID. A gang parks as a whole, by its highest priority and
+    SortOrder: lowest priority, then node ID. A gang parks as a whole, by its highest priority and
     lowest ID. A parked node must keep reporting its minimum, or it would be unparked at once.
     """
     stopped = parked_of(total_shares, claimants_of(wants, budget_watts))
@@ -177,7 +177,7 @@ def parked_of(total_shares: int, claimants: Iterable[Claimant]) -> dict[NodeId, 
     return stopped
 
 
-def add_what_is_left(
+def distribute_surplus(
     total_shares: int, running: Sequence[Claimant], owned: dict[NodeId, int]
 ) -> None:
     """Distribute surplus shares as burst headroom, then equally."""
@@ -193,14 +193,14 @@ def add_what_is_left(
         left, [one.claim(*bounds) for one, *bounds in zip(running, none, rooms, strict=True)]
     )
     for one, part, low, high in zip(running, filled, none, rooms, strict=True):
-        hand_out(one, part, low, high, owned)
+        split_among_members(one, part, low, high, owned)
     left -= sum(filled)
     if left > 0:
         for node, part in zip(owned, split(left, [1] * len(owned)), strict=True):
             owned[node] += part
 
 
-def hand_out(
+def split_among_members(
     one: Claimant,
     part: int,
     low: Sequence[int],
@@ -216,21 +216,21 @@ def hand_out(
         owned[node] += since + more
 
 
-class _Alone(NamedTuple):
+class _NodeClaim(NamedTuple):
     """A single node's claim."""
 
-    room: Room
+    room: ShareRange
     weight: int
     priority: int
 
 
 @lru_cache(maxsize=4096)  # demand rarely changes between ticks
-def _alone(wants: Wants, budget_watts: int) -> _Alone:
+def _node_claim(wants: PowerDemand, budget_watts: int) -> _NodeClaim:
     maximum = max(0, wants.maximum_watts)
     minimum = min(max(0, wants.minimum_watts), maximum)
     demand = min(max(minimum, wants.demand_watts), maximum)
-    return _Alone(
-        room=Room(*(_shares(watts, budget_watts) for watts in (minimum, demand, maximum))),
+    return _NodeClaim(
+        room=ShareRange(*(_shares(watts, budget_watts) for watts in (minimum, demand, maximum))),
         weight=max(1, round(wants.weight * WEIGHT_SCALE)),
         priority=min(max(wants.priority, 0), len(PRIORITY_WEIGHTS) - 1),
     )

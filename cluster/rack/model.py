@@ -4,8 +4,8 @@ from dataclasses import field
 
 from cluster.base.ids import RackId
 from cluster.base.structs import dataclass
-from cluster.rack.rows import Row
-from cluster.rack.units import CurrencyId
+from cluster.rack.rows import AccountReport
+from cluster.rack.units import PowerDomainId
 
 GPUS_MAX = 16
 FLAGS_MAX = 12
@@ -80,7 +80,7 @@ class NodeState:
     flags: tuple[str, ...] = ()
     loop_lag_seconds: float | None = None
     """Maximum event loop lag in the last second."""
-    power_rows: tuple[tuple[CurrencyId, Row], ...] = ()
+    power_rows: tuple[tuple[PowerDomainId, AccountReport], ...] = ()
     """Power account reports, with as many pending transfers and credits as fit."""
     power_lowest_watts: float | None = None
     """The lowest enforceable node cap; None if no device can be capped."""
@@ -122,7 +122,7 @@ class Total:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RackPower:
+class RackBudgetSummary:
     """A rack's power budget and enforcement status."""
 
     budget_watts: float | None = None
@@ -142,7 +142,7 @@ class RackState:
     """Node counts by membership status, sorted by status."""
     power_draw_watts: Total = field(default_factory=Total)
     power_cap_watts: Total = field(default_factory=Total)
-    power: RackPower = field(default_factory=RackPower)
+    power: RackBudgetSummary = field(default_factory=RackBudgetSummary)
     gpu_count: int | None = None
     gpu_healthy_count: int | None = None
     gpu_busy_count: int | None = None

@@ -11,15 +11,15 @@ from cluster.base.signatures import Signer, Verifier
 from cluster.rack import actuator as hardware
 from cluster.rack.actuator import Actuator
 from cluster.rack.ledger.closing_statements import PublicKeyOf
-from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import Ledger
-from cluster.rack.ledger.messages import Excess, Message, Told
-from cluster.rack.ledger.state import Book, BudgetTaken, Credited, Opened, Switched
-from cluster.rack.power_domain import Part, row_of
-from cluster.rack.power_effects import Constraint, Effect, EntryKept, PowerView, SetCap
+from cluster.rack.ledger.messages import AccountUpdate, Message, OverloadReport
+from cluster.rack.ledger.state import BudgetTaken, Credited, LedgerState, Opened, Switched
+from cluster.rack.power_domain import PowerDomain, row_of
+from cluster.rack.power_effects import Constraint, Effect, EntryPersisted, PowerView, SetCap
 from cluster.rack.rebalancing import deadband_watts
-from cluster.rack.rows import NOTHING_WANTED, Row, Wants
-from cluster.rack.units import CurrencyId
+from cluster.rack.rows import NO_DEMAND, AccountReport, PowerDemand
+from cluster.rack.units import PowerDomainId
 
 TICK_SECONDS = 1.0
 DECIDE_SECONDS = 0.03
@@ -35,8 +35,8 @@ class RackPower:
         self,
         *,
         own: NodeId,
-        rack_currency: CurrencyId,
-        books: Mapping[CurrencyId, Book],
+        rack_currency: PowerDomainId,
+        books: Mapping[PowerDomainId, LedgerState],
         may_found: bool,
         actuator: Actuator,
         signer: Signer,
@@ -59,8 +59,8 @@ class RackPower:
         self._public_key_of = public_key_of
         self._rng = rng
         self._books = dict(books)
-        self._parts: dict[CurrencyId, Part] = {}
-        self._wants = NOTHING_WANTED
+        self._parts: dict[PowerDomainId, PowerDomain] = {}
+        self._wants = NO_DEMAND
         self._constraint: Constraint | None = None
         self._is_parked = False
         self._reason = ""
@@ -81,7 +81,7 @@ class RackPower:
         return self._settle(now)
 
     def receive(
-        self, sender: NodeId, currency: CurrencyId, message: Message, now: float
+        self, sender: NodeId, currency: PowerDomainId, message: Message, now: float
     ) -> list[Effect]:
         """Handle a message from an authenticated sender."""
         part = self._parts.get(currency)
@@ -90,10 +90,10 @@ class RackPower:
         row = row_of(message)
         if row is not None and row.node_id == sender and sender != self._own:
             part.hear_row(row, now)
-        if isinstance(message, Told) and message.is_urgent:
+        if isinstance(message, AccountUpdate) and message.is_urgent:
             part.find_short(now)  # lets idle nodes lower their demand before rebalancing
             self._decide_soon(now)
-        if isinstance(message, Excess):
+        if isinstance(message, OverloadReport):
             part.hear_excess(sender, message, now)
         else:
             part.take(part.ledger.receive(sender, message, now))
@@ -147,24 +147,26 @@ class RackPower:
         """IDs of the pending layout changes for which this node has lowered its cap."""
         return tuple(one for part in self._parts.values() for one in part.ledger.acknowledged)
 
-    def row_of(self, currency: CurrencyId, node_id: NodeId) -> Row | None:
+    def row_of(self, currency: PowerDomainId, node_id: NodeId) -> AccountReport | None:
         """Return a member's latest account report, regardless of age."""
         part = self._parts.get(currency)
         return None if part is None else part.market.row(node_id)
 
-    def row_age_seconds(self, currency: CurrencyId, node_id: NodeId, now: float) -> float | None:
+    def row_age_seconds(self, currency: PowerDomainId, node_id: NodeId, now: float) -> float | None:
         """Return the age of a member's latest report, or None without one."""
         part = self._parts.get(currency)
         return None if part is None else part.market.age_seconds(node_id, now)
 
-    def rows(self, now: float) -> tuple[tuple[CurrencyId, Row], ...]:
+    def rows(self, now: float) -> tuple[tuple[PowerDomainId, AccountReport], ...]:
         """Return the local account reports for gossip."""
         rows = ((currency, part.ledger.row(now)) for currency, part in self._parts.items())
         return tuple((currency, row) for currency, row in rows if row is not None)
 
-    def hear_rows(self, rows: Iterable[tuple[CurrencyId, Row]], now: float) -> list[Effect]:
+    def hear_rows(
+        self, rows: Iterable[tuple[PowerDomainId, AccountReport]], now: float
+    ) -> list[Effect]:
         """Handle gossiped account reports, which the caller must have authenticated."""
-        told: dict[CurrencyId, Part] = {}
+        told: dict[PowerDomainId, PowerDomain] = {}
         for currency, row in rows:
             part = self._parts.get(currency)
             if part is not None and row.node_id != self._own and part.hear_row(row, now):
@@ -175,7 +177,7 @@ class RackPower:
         return self._settle(now)
 
     def hear_charters(
-        self, charters: Mapping[CurrencyId, Charter], now: float, *, are_kept: bool = True
+        self, charters: Mapping[PowerDomainId, DomainConfig], now: float, *, are_kept: bool = True
     ) -> list[Effect]:
         """Apply domain configurations. No retirement is signed until `are_kept` (durable)."""
         was_outside = self._is_outside
@@ -190,11 +192,11 @@ class RackPower:
             self._effects.append(hardware.GateOpened())
         return self._settle(now)
 
-    def kept(self, currency: CurrencyId, number: int, now: float) -> list[Effect]:
+    def kept(self, currency: PowerDomainId, number: int, now: float) -> list[Effect]:
         """Confirm that a ledger entry is durable."""
         part = self._parts[currency]
         entry, effects = part.ledger.kept(number, now)
-        self._effects.append(EntryKept(currency=currency, entry=entry))
+        self._effects.append(EntryPersisted(currency=currency, entry=entry))
         part.take(effects)
         if isinstance(entry, Credited | Switched | BudgetTaken | Opened):
             part.announce_soon(now)
@@ -206,7 +208,7 @@ class RackPower:
             part.take(part.ledger.doubt(now))
         return self._settle(now)
 
-    def want(self, wants: Wants, now: float) -> list[Effect]:
+    def want(self, wants: PowerDemand, now: float) -> list[Effect]:
         """Update local demand, announcing significant changes immediately."""
         step = abs(wants.demand_watts - self._told_demand_watts)
         is_urgent = step > deadband_watts(wants) or wants.priority != self._wants.priority
@@ -220,13 +222,13 @@ class RackPower:
             self._decide_soon(now)
         return self._settle(now)
 
-    def is_witness(self, currency: CurrencyId, now: float) -> bool:
+    def is_witness(self, currency: PowerDomainId, now: float) -> bool:
         """Whether this node should read the rack meter."""
         part = self._parts.get(currency)
         return part is not None and part.is_witness(now)
 
     def measured(
-        self, currency: CurrencyId, watts: float | None, age_seconds: float, now: float
+        self, currency: PowerDomainId, watts: float | None, age_seconds: float, now: float
     ) -> list[Effect]:
         """Handle a reading of total rack draw, including floors; None if unavailable."""
         part = self._parts.get(currency)
@@ -321,11 +323,11 @@ class RackPower:
                 case _:
                     self._effects.append(effect)
 
-    def _begin(self, currency: CurrencyId, now: float) -> None:
-        book = self._books.get(currency, Book(node_id=self._own, currency=currency))
+    def _begin(self, currency: PowerDomainId, now: float) -> None:
+        book = self._books.get(currency, LedgerState(node_id=self._own, currency=currency))
         ledger = self._open_ledger(book)
         ledger.want(self._wants)
-        part = Part(
+        part = PowerDomain(
             currency,
             ledger,
             effects=self._effects,
@@ -336,7 +338,7 @@ class RackPower:
         self._parts[currency] = part
         part.take(ledger.start(now))
 
-    def _open_ledger(self, book: Book) -> Ledger:
+    def _open_ledger(self, book: LedgerState) -> Ledger:
         return Ledger(
             book=book,
             signer=self._signer,
@@ -355,7 +357,7 @@ class RackPower:
             part.trade(now, settle_seconds=self._actuator.settle_seconds)
 
 
-def _concerns(charter: Charter, own: NodeId) -> bool:
+def _concerns(charter: DomainConfig, own: NodeId) -> bool:
     """Whether the node holds or may receive shares in this domain."""
     named = [node_id for node_id, _ in charter.founded.shares]
     named += [one.node_id for one in charter.joined]

@@ -6,25 +6,31 @@ from collections import Counter
 from collections.abc import Iterable
 
 from cluster.base.ids import NodeId
-from cluster.rack.conservation import Sum
+from cluster.rack.conservation import ConservationMonitor
 from cluster.rack.emergency import (
     MEASURED_RATIO_MAX,
+    BroadcastEmergency,
     CutChanged,
-    Disputed,
-    Emergency,
     EmergencyMessage,
-    Proclaim,
+    EmergencyThrottle,
+    UnconfirmedOverload,
 )
 from cluster.rack.emergency import Effect as EmergencyEffect
+from cluster.rack.ledger.account import AppendEntry, LedgerAlarm, SendLedgerMessage
 from cluster.rack.ledger.account import Effect as LedgerEffect
-from cluster.rack.ledger.account import Keep, LedgerAlarm, Say
-from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import Ledger
-from cluster.rack.ledger.messages import Excess, Told
-from cluster.rack.power_effects import Effect, EmergencyChanged, KeepEntry, PowerAlarm, SendMessage
-from cluster.rack.rebalancing import Market
-from cluster.rack.rows import PRIORITY_WEIGHTS, Row, Wants
-from cluster.rack.units import CurrencyId, watts_of
+from cluster.rack.ledger.messages import AccountUpdate, OverloadReport
+from cluster.rack.power_effects import (
+    Effect,
+    EmergencyChanged,
+    PersistEntry,
+    PowerAlarm,
+    SendMessage,
+)
+from cluster.rack.rebalancing import Rebalancer
+from cluster.rack.rows import PRIORITY_WEIGHTS, AccountReport, PowerDemand
+from cluster.rack.units import PowerDomainId, watts_of
 
 ANNOUNCE_SECONDS = 0.5
 """Minimum interval between non-urgent account reports."""
@@ -44,12 +50,12 @@ COVER_SETTLE_SECONDS = 1.0
 """Settle time included in `GRACE_SECONDS`; slower hardware extends the grace period."""
 
 
-class Part:
+class PowerDomain:
     """One node's state in one power domain."""
 
     def __init__(
         self,
-        currency: CurrencyId,
+        currency: PowerDomainId,
         ledger: Ledger,
         *,
         effects: list[Effect],
@@ -60,12 +66,14 @@ class Part:
         """Effects are appended to `effects` in order."""
         self.currency = currency
         self.ledger = ledger
-        self.market = Market()
-        self.charter: Charter | None = None
+        self.market = Rebalancer()
+        self.charter: DomainConfig | None = None
         self.cover_watts = 0
         self.is_short = False
         own = ledger.book
-        self.emergency = Emergency(own.node_id, first_stamp=own.incarnation + 1 << 32, rng=rng)
+        self.emergency = EmergencyThrottle(
+            own.node_id, first_stamp=own.incarnation + 1 << 32, rng=rng
+        )
         self._effects = effects
         self._rng = rng
         self._version_seconds = now
@@ -73,7 +81,7 @@ class Part:
         self._announced_seconds = now - ANNOUNCE_SECONDS
         self._announce_due_seconds: float | None = None
         self._alarmed: dict[str, None] = {}
-        self._sum = Sum()
+        self._sum = ConservationMonitor()
         self._settle_seconds = settle_seconds
         self._superseded: list[tuple[float, float]] = []
         """For each recent planned cut: until when meters may lag, and the shared watts before."""
@@ -86,10 +94,10 @@ class Part:
         for effect in effects:
             is_any = True
             match effect:
-                case Keep(number=number, entry=entry):
-                    keep = KeepEntry(currency=self.currency, number=number, entry=entry)
+                case AppendEntry(number=number, entry=entry):
+                    keep = PersistEntry(currency=self.currency, number=number, entry=entry)
                     self._effects.append(keep)
-                case Say(to=to, message=message, copies=copies):
+                case SendLedgerMessage(to=to, message=message, copies=copies):
                     self._effects.append(
                         SendMessage(to=to, currency=self.currency, message=message, copies=copies)
                     )
@@ -100,17 +108,19 @@ class Part:
     def _take_emergency(self, effects: Iterable[EmergencyEffect]) -> None:
         for effect in effects:
             match effect:
-                case Proclaim(message=message):
-                    excess = Excess(stamp=message.stamp, cut_ppm=message.cut_parts_per_million)
+                case BroadcastEmergency(message=message):
+                    excess = OverloadReport(
+                        stamp=message.stamp, cut_ppm=message.cut_parts_per_million
+                    )
                     self._send(excess, EMERGENCY_COPIES)
                 case CutChanged(cut_parts_per_million=cut_ppm, reason=reason):
                     self._effects.append(
                         EmergencyChanged(currency=self.currency, cut_ppm=cut_ppm, reason=reason)
                     )
-                case Disputed(line=line):
+                case UnconfirmedOverload(line=line):
                     self._effects.append(PowerAlarm(line=f"{self.currency}: {line}"))
 
-    def _send(self, message: Told | Excess, copies: int) -> None:
+    def _send(self, message: AccountUpdate | OverloadReport, copies: int) -> None:
         book = self.ledger.book
         others = tuple(one for one in book.members if one != book.node_id)
         if others:
@@ -131,7 +141,7 @@ class Part:
         """Return the deadlines of all timers."""
         return self._announce_due_seconds, self.ledger.deadline(), self.emergency.deadline()
 
-    def hear_charter(self, charter: Charter, now: float, *, is_kept: bool = True) -> None:
+    def hear_charter(self, charter: DomainConfig, now: float, *, is_kept: bool = True) -> None:
         """Apply the domain configuration."""
         if self.charter is None or charter.version != self.charter.version:
             self._version_seconds = now
@@ -143,7 +153,7 @@ class Part:
                 self._alarmed[line] = None
                 self._effects.append(PowerAlarm(line=f"{self.currency}: {line}"))
 
-    def _note_planned_cut(self, charter: Charter, now: float) -> None:
+    def _note_planned_cut(self, charter: DomainConfig, now: float) -> None:
         book = self.ledger.book
         before: float = math.inf  # the first budget cuts from uncapped
         if self.charter is not None:
@@ -154,7 +164,7 @@ class Part:
         if before > charter.version.watts:
             self._superseded.append((now + self._settle_seconds + PLANNED_CUT_SECONDS, before))
 
-    def _is_planned_excess(self, charter: Charter, watts: float | None, now: float) -> bool:
+    def _is_planned_excess(self, charter: DomainConfig, watts: float | None, now: float) -> bool:
         """Whether a reading was within the budget before a cut that is still taking effect."""
         limit_watts = MEASURED_RATIO_MAX * charter.budget_watts
         return watts is not None and any(
@@ -162,14 +172,14 @@ class Part:
             for until, before in self._superseded
         )
 
-    def hear_row(self, row: Row, now: float) -> bool:
+    def hear_row(self, row: AccountReport, now: float) -> bool:
         """Store a member's account report; return whether it is new."""
         is_new = self.market.hear(row, now)
         if is_new:
             self._sum.hear(row, now)
         return is_new
 
-    def hear_excess(self, witness: NodeId, excess: Excess, now: float) -> None:
+    def hear_excess(self, witness: NodeId, excess: OverloadReport, now: float) -> None:
         """Handle an overload report, if it comes from a designated meter reader."""
         if witness in self._readers(now):
             message = EmergencyMessage(
@@ -208,12 +218,12 @@ class Part:
                 )
             )
 
-    def ceiling_watts(self, wants: Wants) -> int:
+    def ceiling_watts(self, wants: PowerDemand) -> int:
         """Return the highest cap above the floor that this domain allows."""
         allowed = self.ledger.allowance_watts
         return max(0, allowed - self.cover_watts - self.throttle_watts(wants))
 
-    def throttle_watts(self, wants: Wants) -> int:
+    def throttle_watts(self, wants: PowerDemand) -> int:
         """Return the emergency reduction of the cap."""
         if self.emergency.deadline() is None:
             return 0
@@ -221,7 +231,7 @@ class Part:
             self.ledger.allowance_watts, wants.priority, self._watts_by_class(wants)
         )
 
-    def _watts_by_class(self, wants: Wants) -> tuple[int, ...]:
+    def _watts_by_class(self, wants: PowerDemand) -> tuple[int, ...]:
         book = self.ledger.book
         held: Counter[int] = Counter({wants.priority: self.ledger.allowance_watts})
         for node_id in book.members:
@@ -266,7 +276,7 @@ class Part:
             )
             self.is_short = bool(short)
 
-    def _add_up(self, row: Row, now: float) -> None:
+    def _add_up(self, row: AccountReport, now: float) -> None:
         """Alert while reported balances exceed the total shares."""
         self._sum.hear(row, now)
         excess = self._sum.excess_shares(self.ledger.book.members, row.epoch, now)
@@ -306,11 +316,11 @@ class Part:
         self._announced_seconds = now
         row = self.ledger.row(now)
         if row is not None:
-            told = Told(row=row, is_urgent=is_urgent)
+            told = AccountUpdate(row=row, is_urgent=is_urgent)
             self._send(told, URGENT_COPIES if is_urgent else 1)
 
 
-def row_of(message: object) -> Row | None:
+def row_of(message: object) -> AccountReport | None:
     """Return a message's account report, if it has one."""
     row = getattr(message, "row", None)
-    return row if isinstance(row, Row) else None
+    return row if isinstance(row, AccountReport) else None

@@ -7,18 +7,18 @@ from cluster.base.structs import dataclass
 from cluster.rack.actuator import ActuatorView, GateClosed, GateOpened, HardwareRefused
 from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.ledger.messages import Message
-from cluster.rack.ledger.state import Entry
-from cluster.rack.rows import Wants
-from cluster.rack.units import CurrencyId
+from cluster.rack.ledger.state import LedgerEntry
+from cluster.rack.rows import PowerDemand
+from cluster.rack.units import PowerDomainId
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class KeepEntry:
+class PersistEntry:
     """Durably append an entry to the domain's ledger, then call `kept`."""
 
-    currency: CurrencyId
+    currency: PowerDomainId
     number: int
-    entry: Entry
+    entry: LedgerEntry
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,7 +26,7 @@ class SendMessage:
     """Send a best-effort ledger message to each recipient."""
 
     to: tuple[NodeId, ...]
-    currency: CurrencyId
+    currency: PowerDomainId
     message: Message
     copies: int = 1
     """Transmissions, a few milliseconds apart."""
@@ -41,18 +41,18 @@ class SetCap:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class EntryKept:
+class EntryPersisted:
     """A ledger entry became durable; used for auditing and metrics."""
 
-    currency: CurrencyId
-    entry: Entry
+    currency: PowerDomainId
+    entry: LedgerEntry
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class EmergencyChanged:
     """The emergency throttle changed."""
 
-    currency: CurrencyId
+    currency: PowerDomainId
     cut_ppm: int
     """Relative to the rack's dynamic watts; 0 when fully released."""
     reason: str
@@ -66,10 +66,10 @@ class PowerAlarm:
 
 
 Effect: TypeAlias = (
-    KeepEntry
+    PersistEntry
     | SendMessage
     | SetCap
-    | EntryKept
+    | EntryPersisted
     | EmergencyChanged
     | PowerAlarm
     | GateOpened
@@ -93,7 +93,7 @@ class PowerView:
 
     ledgers: tuple[LedgerView, ...]
     actuator: ActuatorView
-    wants: Wants
+    wants: PowerDemand
     reason: str
     """The limit that determines the target cap."""
     cover_watts: int

@@ -10,7 +10,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.rack.fair_share import target
 from cluster.rack.matching import pair
-from cluster.rack.rows import Row, Wants
+from cluster.rack.rows import AccountReport, PowerDemand
 from cluster.rack.units import SHARES_TOTAL, BudgetVersion, shares_of, watts_of
 
 ROW_ALIVE_SECONDS = 8.0
@@ -26,30 +26,32 @@ MINIMUM_PARTS_MAX = 4
 GRACE_SECONDS = 3.0
 """Time allowed for a live node to confirm a new budget."""
 
-Aim = Callable[[int, Mapping[NodeId, Wants], int], Mapping[NodeId, int]]
+AllocationPolicy = Callable[[int, Mapping[NodeId, PowerDemand], int], Mapping[NodeId, int]]
 """Maps (total shares, demands, budget watts) to targets. Must be the same on every node."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Gift:
+class ProposedTransfer:
     """A transfer that the local node should start."""
 
     to: NodeId
     shares: int
 
 
-class Market:
+class Rebalancer:
     """Tracks a power domain's account reports and proposes transfers."""
 
-    def __init__(self, aim: Aim = target) -> None:
+    def __init__(self, aim: AllocationPolicy = target) -> None:
         self._aim = aim
-        self._rows: dict[NodeId, Row] = {}
+        self._rows: dict[NodeId, AccountReport] = {}
         self._heard_at: dict[NodeId, float] = {}
-        self._aimed: tuple[tuple[int, Mapping[NodeId, Wants], int], Mapping[NodeId, int]] | None
+        self._aimed: (
+            tuple[tuple[int, Mapping[NodeId, PowerDemand], int], Mapping[NodeId, int]] | None
+        )
         self._aimed = None
         """The last inputs and targets, cached because demand rarely changes."""
 
-    def hear(self, row: Row, now: float) -> bool:
+    def hear(self, row: AccountReport, now: float) -> bool:
         """Store a report if it is the node's newest; return whether it was."""
         known = self._rows.get(row.node_id)
         if known is not None and known.stamp >= row.stamp:
@@ -63,7 +65,7 @@ class Market:
         self._rows.pop(node_id, None)
         self._heard_at.pop(node_id, None)
 
-    def row(self, node_id: NodeId) -> Row | None:
+    def row(self, node_id: NodeId) -> AccountReport | None:
         """Return a node's latest report, regardless of age."""
         return self._rows.get(node_id)
 
@@ -83,14 +85,14 @@ class Market:
 
     def gives(
         self,
-        own_row: Row,
+        own_row: AccountReport,
         members: Sequence[NodeId],
         budget_watts: int,
         now: float,
         *,
         last_in: Mapping[NodeId, int],
         growing: Container[NodeId] = (),
-    ) -> tuple[Gift, ...]:
+    ) -> tuple[ProposedTransfer, ...]:
         """Return the transfers to start, within the local spendable balance.
 
         `last_in` has the last credited sequence per sender. Recipients with an open transfer are
@@ -113,16 +115,16 @@ class Market:
         busy = {one.to: None for one in own_row.promises if one.to not in growing}
         least = shares_of(TRANSFER_WATTS_MIN, budget_watts)
         spendable = own_row.shares
-        gifts: list[Gift] = []
+        gifts: list[ProposedTransfer] = []
         for giver, to, wished in pair(donors, takers):
             shares = min(wished, spendable)
             if giver == me and to not in busy and shares >= least:
                 spendable -= shares
-                gifts.append(Gift(to=to, shares=shares))
+                gifts.append(ProposedTransfer(to=to, shares=shares))
         return tuple(gifts)
 
     def _aims(
-        self, total_shares: int, wants: Mapping[NodeId, Wants], budget_watts: int
+        self, total_shares: int, wants: Mapping[NodeId, PowerDemand], budget_watts: int
     ) -> Mapping[NodeId, int]:
         question = (total_shares, wants, budget_watts)
         if self._aimed is None or self._aimed[0] != question:
@@ -131,7 +133,7 @@ class Market:
 
     def short_watts(
         self,
-        own_row: Row,
+        own_row: AccountReport,
         members: Sequence[NodeId],
         budget_watts: int,
         now: float,
@@ -153,7 +155,7 @@ class Market:
 
     def coverage(
         self,
-        own_row: Row,
+        own_row: AccountReport,
         members: Sequence[NodeId],
         versions: Sequence[BudgetVersion],
         known_for_seconds: float,
@@ -196,9 +198,11 @@ class Market:
         part = max(0, lacking) * (at_worst - newest.watts) * held[own_row.node_id]
         return -(-part // (SHARES_TOTAL * all_held))
 
-    def _partners(self, own_row: Row, members: Sequence[NodeId], now: float) -> dict[NodeId, Row]:
+    def _partners(
+        self, own_row: AccountReport, members: Sequence[NodeId], now: float
+    ) -> dict[NodeId, AccountReport]:
         """Return the reports of this node and of live, same-epoch nodes able to transfer."""
-        rows: dict[NodeId, Row] = {}
+        rows: dict[NodeId, AccountReport] = {}
         for node_id in members:
             if node_id == own_row.node_id:
                 rows[node_id] = own_row
@@ -212,7 +216,7 @@ class Market:
 
 
 def holdings(
-    rows: Mapping[NodeId, Row], me: NodeId, last_in: Mapping[NodeId, int]
+    rows: Mapping[NodeId, AccountReport], me: NodeId, last_in: Mapping[NodeId, int]
 ) -> dict[NodeId, int]:
     """Return each node's balance plus uncredited transfers from the other given nodes."""
     held = {node_id: row.shares for node_id, row in rows.items()}
@@ -232,7 +236,7 @@ def holdings(
     return held
 
 
-def bounded_wants(wants: Wants, budget_watts: int, members_count: int) -> Wants:
+def bounded_wants(wants: PowerDemand, budget_watts: int, members_count: int) -> PowerDemand:
     """Clamp a node's demand to the budget, and its minimum by `MINIMUM_PARTS_MAX`."""
     maximum = min(wants.maximum_watts, budget_watts)
     guaranteed = MINIMUM_PARTS_MAX * budget_watts // max(1, members_count)
@@ -247,18 +251,18 @@ def bounded_wants(wants: Wants, budget_watts: int, members_count: int) -> Wants:
     return replace(wants, demand_watts=demand, minimum_watts=minimum, maximum_watts=maximum)
 
 
-def deadband_watts(wants: Wants) -> int:
+def deadband_watts(wants: PowerDemand) -> int:
     """Return the deviation from a node's target that causes no transfer."""
     return max(DEADBAND_WATTS_MIN, round(wants.maximum_watts * DEADBAND_RATIO))
 
 
-def burst_deadband_watts(wants: Wants) -> int:
+def burst_deadband_watts(wants: PowerDemand) -> int:
     """Return the wider deadband that applies while all demand is met."""
     return max(2 * DEADBAND_WATTS_MIN, round(wants.maximum_watts * BURST_DEADBAND_RATIO))
 
 
 def _sides(
-    rows: Mapping[NodeId, Row],
+    rows: Mapping[NodeId, AccountReport],
     held: Mapping[NodeId, int],
     aims: Mapping[NodeId, int],
     budget_watts: int,
@@ -297,7 +301,7 @@ def _newest(versions: Sequence[BudgetVersion]) -> BudgetVersion | None:
     return newest
 
 
-def _largest_since(row: Row | None, versions: Sequence[BudgetVersion]) -> int:
+def _largest_since(row: AccountReport | None, versions: Sequence[BudgetVersion]) -> int:
     """Return the largest budget that a node may have used since its report.
 
     If the report is missing or names an unknown version, assume any configured budget.

@@ -13,7 +13,7 @@ STAMP_BITS = 32
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Promise:
+class PendingTransfer:
     """An outgoing transfer that is reserved, or debited but not acknowledged."""
 
     to: NodeId
@@ -30,7 +30,7 @@ class Credit:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Wants:
+class PowerDemand:
     """A node's power demand, in watts above its slot's floor."""
 
     demand_watts: int
@@ -53,11 +53,11 @@ class Wants:
         return PRIORITY_WEIGHTS[min(max(self.priority, 0), len(PRIORITY_WEIGHTS) - 1)] * gain
 
 
-NOTHING_WANTED = Wants(demand_watts=0)
+NO_DEMAND = PowerDemand(demand_watts=0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Row:
+class AccountReport:
     """A node's report of its own power account."""
 
     node_id: NodeId
@@ -68,12 +68,12 @@ class Row:
     """The balance minus reservations."""
     version: BudgetVersion
     """The newest budget that the node's hardware enforces."""
-    wants: Wants = NOTHING_WANTED
+    wants: PowerDemand = NO_DEMAND
     is_refusing: bool = False
     """Whether the node cannot lower its cap, which excludes it from rebalancing."""
     is_frozen: bool = False
     """Whether the account is frozen for epoch closing or is untrusted."""
-    promises: tuple[Promise, ...] = ()
+    promises: tuple[PendingTransfer, ...] = ()
     credits: tuple[Credit, ...] = ()
 
     @property

@@ -5,13 +5,13 @@ from collections.abc import Iterable, Sequence
 
 from cluster.base.ids import RackId
 from cluster.base.structs import dataclass
-from cluster.rack.model import JobCounts, NodeState, RackPower, RackState, Total
+from cluster.rack.model import JobCounts, NodeState, RackBudgetSummary, RackState, Total
 
-UNDECREED = RackPower()
+NO_RACK_BUDGET = RackBudgetSummary()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Heard:
+class ObservedNode:
     """A node's membership status and last known state."""
 
     status: str
@@ -21,7 +21,9 @@ class Heard:
     """Time since the state arrived."""
 
 
-def summarise(rack: RackId, nodes: Sequence[Heard], *, power: RackPower = UNDECREED) -> RackState:
+def summarise(
+    rack: RackId, nodes: Sequence[ObservedNode], *, power: RackBudgetSummary = NO_RACK_BUDGET
+) -> RackState:
     """Summarize a rack. Nodes that are not live contribute only status and held job counts."""
     here = [one for one in nodes if one.status in ("alive", "degraded", "suspect")]
     states = [one.state for one in here if one.state is not None]

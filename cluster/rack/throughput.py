@@ -12,15 +12,15 @@ from collections.abc import Mapping, Sequence
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.fair_share import (
-    Claim,
     Claimant,
-    add_what_is_left,
+    ShareClaim,
     claimants_of,
-    hand_out,
+    distribute_surplus,
     parked_of,
+    split_among_members,
     water_fill,
 )
-from cluster.rack.rows import Wants
+from cluster.rack.rows import PowerDemand
 
 BISECTIONS = 96
 """Bisection steps on the multiplier's logarithm; resolves one share in 10**9."""
@@ -51,7 +51,7 @@ STRAIGHT = Curve()
 class _Slope:
     """One claimant's curve in shares."""
 
-    claim: Claim
+    claim: ShareClaim
     """Ranges from the minimum to the saturation point."""
     start: float
     span: float
@@ -74,7 +74,7 @@ class _Slope:
 
 def throughput_target(
     total_shares: int,
-    wants: Mapping[NodeId, Wants],
+    wants: Mapping[NodeId, PowerDemand],
     budget_watts: int,
     curves: Mapping[NodeId, Curve],
 ) -> dict[NodeId, int]:
@@ -88,8 +88,8 @@ def throughput_target(
     slopes = [_slope(one, curves.get(one.members[0], STRAIGHT)) for one in running]
     owned = dict.fromkeys((node for one in claimants for node in one.members), 0)
     for one, part in zip(running, _parts(total_shares, slopes), strict=True):
-        hand_out(one, part, *one.bounds(), owned)
-    add_what_is_left(total_shares, running, owned)
+        split_among_members(one, part, *one.bounds(), owned)
+    distribute_surplus(total_shares, running, owned)
     return owned
 
 
@@ -100,7 +100,7 @@ def _slope(one: Claimant, curve: Curve) -> _Slope:
     high = max(low, min(demand, round(curve.knee_ratio * maximum)))
     start = curve.start_ratio * maximum
     return _Slope(
-        Claim(one.weight, low, high),
+        ShareClaim(one.weight, low, high),
         start=start,
         span=maximum - start,
         exponent=curve.exponent,
@@ -124,7 +124,7 @@ def _parts(total: int, slopes: Sequence[_Slope]) -> tuple[int, ...]:
     return water_fill(
         total,
         [
-            Claim(slope.claim.weight, low, max(low, high))
+            ShareClaim(slope.claim.weight, low, max(low, high))
             for slope, low, high in zip(slopes, fewest, most, strict=True)
         ],
     )

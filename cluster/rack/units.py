@@ -7,7 +7,7 @@ Watts are *dynamic*: above the fixed floor of a node's slot.
 from dataclasses import dataclass, field
 from typing import NamedTuple, NewType
 
-CurrencyId = NewType("CurrencyId", str)
+PowerDomainId = NewType("PowerDomainId", str)
 """A power domain's name, such as ``rack:r01`` or ``feed-a:r01``."""
 
 SHARES_TOTAL = 10**9

@@ -17,7 +17,7 @@ from cluster.base.fields import (
 )
 from cluster.base.ids import parse_rack
 from cluster.base.structs import replace
-from cluster.rack.ledger.commands import read_currency
+from cluster.rack.ledger.commands import read_domain_id
 from cluster.rack.ledger.row_wire import decode_row, encode_row
 from cluster.rack.model import (
     FLAGS_MAX,
@@ -26,12 +26,12 @@ from cluster.rack.model import (
     GpuDigest,
     JobCounts,
     NodeState,
-    RackPower,
+    RackBudgetSummary,
     RackState,
     Total,
 )
-from cluster.rack.rows import Row
-from cluster.rack.units import CurrencyId
+from cluster.rack.rows import AccountReport
+from cluster.rack.units import PowerDomainId
 
 _FORMAT = 1
 _TENTHS = 10
@@ -83,7 +83,7 @@ def encode_node_state(state: NodeState) -> bytes:
         state.supports_layout_changes,
         state.acknowledged_changes[:_CHANGES_MAX],
     )
-    return encode_document((*fields, *_cut_silence(later)))
+    return encode_document((*fields, *_trim_defaults(later)))
 
 
 def decode_node_state(data: bytes) -> NodeState:
@@ -141,7 +141,7 @@ def encode_rack_state(state: RackState) -> bytes:
         state.jobs.running,
         _encode_waiting(state.jobs),
     )
-    return encode_document((*fields, *_cut_silence(later)))
+    return encode_document((*fields, *_trim_defaults(later)))
 
 
 def decode_rack_state(data: bytes) -> RackState:
@@ -152,7 +152,7 @@ def decode_rack_state(data: bytes) -> RackState:
         counts=fields.array(_read_count, _COUNTS_MAX),
         power_draw_watts=_decode_total(fields.next()),
         power_cap_watts=_decode_total(fields.next()),
-        power=RackPower(budget_watts=fields.scaled(_TENTHS)),
+        power=RackBudgetSummary(budget_watts=fields.scaled(_TENTHS)),
         gpu_count=fields.count(),
         gpu_healthy_count=fields.count(),
         gpu_busy_count=fields.count(),
@@ -249,20 +249,20 @@ def _decode_gpu(value: Value) -> GpuDigest:
     )
 
 
-def _decode_rows(value: Value) -> tuple[tuple[CurrencyId, Row], ...]:
+def _decode_rows(value: Value) -> tuple[tuple[PowerDomainId, AccountReport], ...]:
     """Decode account reports, skipping invalid ones."""
-    rows: list[tuple[CurrencyId, Row]] = []
+    rows: list[tuple[PowerDomainId, AccountReport]] = []
     for one in value[:_ROWS_MAX] if isinstance(value, tuple) else ():
         match one:
             case (str() as currency, bytes() as row):
                 with contextlib.suppress(Malformed):
-                    rows.append((read_currency(currency), decode_row(decode_document(row))))
+                    rows.append((read_domain_id(currency), decode_row(decode_document(row))))
             case _:
                 continue
     return tuple(rows)
 
 
-def _cut_silence(later: tuple[Value, ...]) -> tuple[Value, ...]:
+def _trim_defaults(later: tuple[Value, ...]) -> tuple[Value, ...]:
     """Drop trailing default fields to save bandwidth."""
     end = len(later)
     while end and (later[end - 1] in (None, (), "") or later[end - 1] is False):  # keep 0

@@ -6,7 +6,7 @@ import os
 import socket
 from pathlib import Path
 
-from cluster.base.files import IdentityUnusable, replace_file
+from cluster.base.files import CredentialsError, replace_file
 from cluster.transport.addresses import SocketAddress
 
 RECEIVE_BUFFER_BYTES = 1024 * 1024
@@ -145,7 +145,7 @@ def open_same_sockets(host: str, port: int, folder: Path) -> tuple[socket.socket
         with contextlib.suppress(BindError):
             return open_both_sockets(host, kept)
     sockets = open_both_sockets(host, 0)
-    with contextlib.suppress(IdentityUnusable):  # the next run then selects a new port
+    with contextlib.suppress(CredentialsError):  # the next run then selects a new port
         replace_file(folder / PORT, b"%d\n" % sockets[0].getsockname()[1])
     return sockets
 

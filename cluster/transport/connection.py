@@ -14,7 +14,7 @@ from cluster.base.structs import dataclass
 from cluster.gossip.messages import Address
 from cluster.transport.stream_frames import Frame, FrameReader, Hello, decode_frame, encode_frame
 
-Introduce = Callable[[Address], Hello]
+HelloFactory = Callable[[Address], Hello]
 """Builds the local hello frame for a peer at the given address."""
 
 _SENT_TOGETHER_BYTES = 128 * 1024
@@ -46,7 +46,7 @@ class StreamTraffic:
     sent_bytes_total: int = 0
 
 
-class Conversation:
+class PeerConnection:
     """The client or server end of a peer connection."""
 
     def __init__(
@@ -64,7 +64,7 @@ class Conversation:
         self._traffic = traffic
         self._reader = FrameReader()
 
-    async def begin(self, introduce: Introduce) -> PeerHello:
+    async def begin(self, introduce: HelloFactory) -> PeerHello:
         """Perform the TLS handshake and exchange hello frames.
 
         Raises:

@@ -27,7 +27,7 @@ _HOSTS_SECONDS = 1.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Pace:
+class HandshakeRate:
     """A token bucket's burst size and refill rate."""
 
     burst_count: float
@@ -35,7 +35,7 @@ class Pace:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class DoorstepLimits:
+class PeerConnectionLimits:
     """Connection count and handshake rate limits."""
 
     known_max: int = 256
@@ -46,9 +46,9 @@ class DoorstepLimits:
     """Pending handshakes per pool."""
     patience_seconds: float = 1.0
     """Age at which a handshake can be evicted; 100 times its duration on an idle machine."""
-    per_network: Pace = Pace(burst_count=500.0, per_second=20.0)
+    per_network: HandshakeRate = HandshakeRate(burst_count=500.0, per_second=20.0)
     """Allows hundreds of simultaneous joins from behind one address."""
-    all_strangers: Pace = Pace(burst_count=1000.0, per_second=50.0)
+    all_strangers: HandshakeRate = HandshakeRate(burst_count=1000.0, per_second=50.0)
     """At 2 ms of CPU per handshake, a sustained 10% of a core."""
 
 
@@ -59,23 +59,23 @@ class _Caller:
     since_seconds: float
 
 
-class Doorstep:
+class ConnectionLimiter:
     """Tracks pending and idle connections, evicting the oldest first."""
 
     def __init__(
         self,
-        limits: DoorstepLimits | None = None,
+        limits: PeerConnectionLimits | None = None,
         *,
         is_at_member: Callable[[str], bool] = lambda _host: False,
     ) -> None:
         """`is_at_member` reports whether a member advertises a host."""
-        self._limits = limits or DoorstepLimits()
+        self._limits = limits or PeerConnectionLimits()
         self._is_at_member = is_at_member
         self._waiting: dict[trio.CancelScope, _Caller] = {}
         self._idle: dict[trio.CancelScope, tuple[float, NodeId | None]] = {}
         self._known: Counter[NodeId | None] = Counter()
-        self._paces: dict[str, _Allowance] = {}
-        self._all_strangers = _Allowance(self._limits.all_strangers)
+        self._paces: dict[str, _TokenBucket] = {}
+        self._all_strangers = _TokenBucket(self._limits.all_strangers)
 
     @property
     def count(self) -> int:
@@ -158,7 +158,7 @@ class Doorstep:
     def _is_in_pace(self, caller: _Caller) -> bool:
         """Apply handshake rate limits. Member addresses are exempt from the shared limit."""
         now = caller.since_seconds
-        own = self._paces.pop(caller.network, None) or _Allowance(self._limits.per_network)
+        own = self._paces.pop(caller.network, None) or _TokenBucket(self._limits.per_network)
         self._paces[caller.network] = own  # LRU order
         if len(self._paces) > _NETWORKS_MAX:
             del self._paces[next(iter(self._paces))]
@@ -198,12 +198,12 @@ class MemberHosts:
         return host in self._hosts
 
 
-class _Allowance:
+class _TokenBucket:
     """A token bucket."""
 
     __slots__ = ("_at_seconds", "_left_count", "_pace")
 
-    def __init__(self, pace: Pace) -> None:
+    def __init__(self, pace: HandshakeRate) -> None:
         self._pace = pace
         self._left_count = pace.burst_count
         self._at_seconds = 0.0

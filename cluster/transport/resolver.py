@@ -79,7 +79,7 @@ def is_served(address: Address, bound: Address) -> bool:
     return to_socket_address(address, family) is not None
 
 
-class Announced:
+class AdvertisedAddress:
     """Tracks the advertised address, configured or detected."""
 
     def __init__(self, bound: Address, wanted: str | None, *, find: LookUp = look_up) -> None:
@@ -113,7 +113,7 @@ class Announced:
         return own_address(self._bound, self._latest, seeds)
 
 
-class Observed:
+class ObservedAddresses:
     """Tracks this node's source address as seen by peers."""
 
     def __init__(self) -> None:

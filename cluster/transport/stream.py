@@ -23,22 +23,22 @@ from cluster.base.structs import dataclass
 from cluster.gossip.messages import Address
 from cluster.transport.addresses import is_ip, one_host, read_socket_address, split_address
 from cluster.transport.connection import (
-    Conversation,
-    Introduce,
+    HelloFactory,
+    PeerConnection,
     PeerHello,
     StreamFailed,
     StreamRefused,
     StreamTraffic,
 )
-from cluster.transport.connection_limiter import Doorstep, DoorstepLimits
+from cluster.transport.connection_limiter import ConnectionLimiter, PeerConnectionLimits
 from cluster.transport.stream_frames import End, Fault, Part, Request
 from cluster.transport.tls import node_id_of
 
-Answerer: TypeAlias = Callable[[PeerHello, str, bytes], Awaitable[Iterable[bytes]]]
+RpcHandler: TypeAlias = Callable[[PeerHello, str, bytes], Awaitable[Iterable[bytes]]]
 """Maps (peer, request kind, body) to response parts of at most `stream_frames.BODY_BYTES_MAX`.
 Raising `PeerFault` sends its message to the peer.
 """
-Note: TypeAlias = Callable[[Address, str], None]
+ErrorCallback: TypeAlias = Callable[[Address, str], None]
 """Receives a peer address and an error message; must rate-limit its own logging."""
 
 
@@ -46,7 +46,7 @@ Note: TypeAlias = Callable[[Address, str], None]
 class StreamLimits:
     """RPC resource limits and timeouts."""
 
-    callers: DoorstepLimits = field(default_factory=DoorstepLimits)
+    callers: PeerConnectionLimits = field(default_factory=PeerConnectionLimits)
     handshake_seconds: float = 5.0
     """Covers the TLS handshake and both hello frames."""
     idle_seconds: float = 30.0
@@ -64,7 +64,7 @@ class StreamLimits:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Answer:
+class RpcResponse:
     """An RPC response."""
 
     peer: PeerHello
@@ -82,10 +82,10 @@ class StreamServer:
         self,
         *,
         context: ssl.SSLContext,
-        introduce: Introduce,
-        answer: Answerer,
+        introduce: HelloFactory,
+        answer: RpcHandler,
         limits: StreamLimits | None = None,
-        note: Note = _ignore,
+        note: ErrorCallback = _ignore,
         is_at_member: Callable[[str], bool] = lambda _host: False,
     ) -> None:
         """`is_at_member` identifies member hosts, which get a separate handshake pool."""
@@ -94,7 +94,7 @@ class StreamServer:
         self._answer = answer
         self._limits = limits or StreamLimits()
         self._note = note
-        self._doorstep = Doorstep(self._limits.callers, is_at_member=is_at_member)
+        self._doorstep = ConnectionLimiter(self._limits.callers, is_at_member=is_at_member)
         self.traffic = StreamTraffic()
         self.connections_total: Counter[str] = Counter()
         """By result: `met`, `full`, `too-slow`, `malformed`, `failed`."""
@@ -133,7 +133,7 @@ class StreamServer:
             self.connections_total["full"] += 1
             await trio.aclose_forcefully(stream)
             return
-        conversation = Conversation(
+        conversation = PeerConnection(
             stream, self._context, peer_address=source, is_server=True, traffic=self.traffic
         )
         try:
@@ -151,7 +151,7 @@ class StreamServer:
         self.connections_total[what] += 1
         self._note(source, line)
 
-    async def _converse(self, conversation: Conversation, host: str) -> None:
+    async def _converse(self, conversation: PeerConnection, host: str) -> None:
         with self._doorstep.stand(host, self._limits.handshake_seconds):
             peer = await conversation.begin(self._introduce)
         node_id = node_id_of(peer.hello.certificate)
@@ -164,7 +164,7 @@ class StreamServer:
                 await self._respond(conversation, peer, request)
 
     async def _next_request(
-        self, conversation: Conversation, node_id: NodeId | None
+        self, conversation: PeerConnection, node_id: NodeId | None
     ) -> Request | None:
         with self._doorstep.idle(node_id, self._limits.idle_seconds):
             frame = await conversation.receive()
@@ -173,7 +173,9 @@ class StreamServer:
             return frame
         return None
 
-    async def _respond(self, conversation: Conversation, peer: PeerHello, request: Request) -> None:
+    async def _respond(
+        self, conversation: PeerConnection, peer: PeerHello, request: Request
+    ) -> None:
         try:
             with trio.fail_after(self._limits.answer_seconds):
                 try:
@@ -191,8 +193,8 @@ class StreamServer:
 
 
 @dataclass(slots=True)
-class _Kept:
-    conversation: Conversation
+class _PooledConnection:
+    conversation: PeerConnection
     peer: PeerHello
     since_seconds: float
 
@@ -208,7 +210,7 @@ class StreamClient:
         self,
         *,
         context: ssl.SSLContext,
-        introduce: Introduce,
+        introduce: HelloFactory,
         bind_host: str = "",
         limits: StreamLimits | None = None,
     ) -> None:
@@ -219,7 +221,7 @@ class StreamClient:
         self._limits = limits or StreamLimits()
         self._turns: dict[Address, trio.Lock] = {}
         self._places = trio.CapacityLimiter(self._limits.exchanges_max)
-        self._kept: dict[Address, _Kept] = {}
+        self._kept: dict[Address, _PooledConnection] = {}
         self._has_kept = trio.Event()
         self._may_keep = False
         self.traffic = StreamTraffic()
@@ -244,7 +246,7 @@ class StreamClient:
         """The address of the most recently used idle connection."""
         return next(reversed(self._kept), None)
 
-    async def ask(self, address: Address, kind: str, body: bytes = b"") -> Answer:
+    async def ask(self, address: Address, kind: str, body: bytes = b"") -> RpcResponse:
         """Send a request, which must be idempotent: it is retried once on a stale connection.
 
         Raises:
@@ -279,7 +281,7 @@ class StreamClient:
             if not lock.locked() and not lock.statistics().tasks_waiting:
                 self._turns.pop(address, None)
 
-    async def _ask(self, address: Address, request: Request) -> Answer:
+    async def _ask(self, address: Address, request: Request) -> RpcResponse:
         kept = self._kept.pop(address, None)
         if kept is not None:
             try:
@@ -294,7 +296,7 @@ class StreamClient:
                 str(error.__cause__ or "connection closed without a response")
             ) from None
 
-    async def _connect(self, address: Address) -> tuple[Conversation, PeerHello]:
+    async def _connect(self, address: Address) -> tuple[PeerConnection, PeerHello]:
         host, port = split_address(address)
         if not is_ip(host):
             # Addresses come from peers, so never pass them to the resolver.
@@ -303,7 +305,7 @@ class StreamClient:
         try:
             with trio.fail_after(seconds):
                 stream = await trio.open_tcp_stream(host, port, local_address=self._local_address)
-                conversation = Conversation(
+                conversation = PeerConnection(
                     stream,
                     self._context,
                     peer_address=address,
@@ -321,8 +323,8 @@ class StreamClient:
             raise StreamFailed(_explain(error)) from None
 
     async def _exchange(
-        self, address: Address, conversation: Conversation, peer: PeerHello, request: Request
-    ) -> Answer:
+        self, address: Address, conversation: PeerConnection, peer: PeerHello, request: Request
+    ) -> RpcResponse:
         """Run one request, then pool the connection or close it on error."""
         parts: list[bytes] = []
         is_whole = False
@@ -355,13 +357,13 @@ class StreamClient:
                 else "unexpected response frame"
             )
         await self._keep(address, conversation, peer)
-        return Answer(peer=peer, parts=tuple(parts))
+        return RpcResponse(peer=peer, parts=tuple(parts))
 
-    async def _keep(self, address: Address, conversation: Conversation, peer: PeerHello) -> None:
+    async def _keep(self, address: Address, conversation: PeerConnection, peer: PeerHello) -> None:
         if not self._may_keep:
             await conversation.cut()
             return
-        self._kept[address] = _Kept(conversation, peer, trio.current_time())
+        self._kept[address] = _PooledConnection(conversation, peer, trio.current_time())
         if len(self._kept) > self._limits.kept_max:
             await self._drop([next(iter(self._kept))])
         self._has_kept.set()

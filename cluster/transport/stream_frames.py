@@ -11,10 +11,10 @@ from cluster.base.codec import (
     DOCUMENT_BYTES_MAX,
     Document,
     Value,
-    bytes_behind,
+    append_bytes_field,
     decode_document,
     encode_document,
-    put_behind,
+    read_trailing_bytes,
 )
 from cluster.base.errors import Malformed, Misuse
 from cluster.base.fields import read_bytes, read_printable
@@ -82,7 +82,7 @@ Frame: TypeAlias = Hello | Request | Part | End | Fault
 def encode_frame(frame: Frame) -> bytes:
     """Encode a length-prefixed frame. Raises `Misuse` if it is too large."""
     if isinstance(frame, Part):  # fast path for the most common and largest frames
-        document = put_behind(_PART_HEAD, frame.body)
+        document = append_bytes_field(_PART_HEAD, frame.body)
     else:
         document = encode_document((FRAME_FORMAT, *_fields(frame)))
     if len(document) > DOCUMENT_BYTES_MAX:
@@ -92,7 +92,7 @@ def encode_frame(frame: Frame) -> bytes:
 
 def decode_frame(data: bytes) -> Frame | None:
     """Decode a frame without its length prefix, or raise `Malformed`. Unknown kinds are None."""
-    content = bytes_behind(_PART_HEAD, data)
+    content = read_trailing_bytes(_PART_HEAD, data)
     if content is not None:
         return Part(body=content)
     document = decode_document(data)

@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from cluster.base.errors import Malformed
-from cluster.base.files import NODE_CHAIN, NODE_KEY, IdentityUnusable
+from cluster.base.files import NODE_CHAIN, NODE_KEY, CredentialsError
 from cluster.base.ids import NodeId
 from cluster.identity.chains import TrustedAuthority
 from cluster.identity.keyring import read_certified_key
@@ -25,14 +25,14 @@ system that forbids X25519 also forbids Ed25519 certificates.
 
 
 def server_context(folder: Path, authority: TrustedAuthority) -> ssl.SSLContext:
-    """Build the server context from an identity directory, or raise `IdentityUnusable`."""
+    """Build the server context from an identity directory, or raise `CredentialsError`."""
     context = _context(ssl.PROTOCOL_TLS_SERVER, folder, authority)
     context.num_tickets = 0  # tickets cost a quarter of a handshake and are never used
     return context
 
 
 def client_context(folder: Path, authority: TrustedAuthority) -> ssl.SSLContext:
-    """Build the client context from an identity directory, or raise `IdentityUnusable`."""
+    """Build the client context from an identity directory, or raise `CredentialsError`."""
     return _context(ssl.PROTOCOL_TLS_CLIENT, folder, authority)
 
 
@@ -65,5 +65,5 @@ def _context(protocol: int, folder: Path, authority: TrustedAuthority) -> ssl.SS
         context.load_cert_chain(folder / NODE_CHAIN, folder / NODE_KEY)
     except OSError as error:  # includes ssl.SSLError
         reason = error.strerror or "cannot be used"
-        raise IdentityUnusable(f"{folder}: TLS cannot use key and certificate: {reason}") from None
+        raise CredentialsError(f"{folder}: TLS cannot use key and certificate: {reason}") from None
     return context

@@ -51,7 +51,7 @@ def class_of(datagram: bytes) -> str:
 
 
 @dataclass(slots=True)
-class Direction:
+class TrafficCounters:
     """Traffic counters for one direction, excluding IP and UDP headers."""
 
     datagrams_total: Counter[str] = field(default_factory=Counter)

@@ -24,12 +24,12 @@ from typing import Generic, Protocol, TypeVar
 import trio
 
 from cluster.gossip.effects import Paused, Send
-from cluster.gossip.inputs import Backlog, Datagram, Input, Refused
+from cluster.gossip.inputs import Backlog, Datagram, Input, PortUnreachable
 from cluster.gossip.messages import Address
 from cluster.gossip.settings import DATAGRAM_BYTES_MAX
 from cluster.transport.addresses import SocketAddress, read_socket_address, to_socket_address
 from cluster.transport.binding import SO_TIMESTAMPNS
-from cluster.transport.traffic import Direction
+from cluster.transport.traffic import TrafficCounters
 
 BATCH_COUNT = 64
 """Batching triples the measured receive rate under trio."""
@@ -76,7 +76,7 @@ class Core(Protocol[_CoreEffectT]):
         ...
 
 
-class Datagrams(Generic[_EffectT]):
+class UdpDriver(Generic[_EffectT]):
     """Drives one state machine over one UDP socket.
 
     Effects other than `Send` go in order to `carry_out`, which must not block and may call
@@ -108,8 +108,8 @@ class Datagrams(Generic[_EffectT]):
         self._lag_max_seconds = 0.0
         self.address = read_socket_address(udp_socket.getsockname())
         """The bound address, with the actual port."""
-        self.received = Direction()
-        self.sent = Direction()
+        self.received = TrafficCounters()
+        self.sent = TrafficCounters()
         self.errors_total: Counter[str] = Counter()
         """Counts by error name, such as `send-eperm` or `icmp-ehostunreach`."""
         self.lag_seconds = 0.0
@@ -225,7 +225,9 @@ class Datagrams(Generic[_EffectT]):
 
     def _tell_refused(self) -> None:
         for _ in range(len(self._refused)):
-            self._do(self._core.receive(Refused(address=self._refused.popleft()), self._clock()))
+            self._do(
+                self._core.receive(PortUnreachable(address=self._refused.popleft()), self._clock())
+            )
 
     def _send(self, to: Address, datagram: bytes) -> None:
         where = self._place(to)

@@ -12,17 +12,17 @@ from functools import partial
 
 from cluster.base.structs import dataclass
 from esnode.api.control_socket import Caller
-from esnode.api.responses import problem
+from esnode.api.responses import error_response
 from esnode.api.web import ASGIApp, Receive, Request, Response, Scope, Send
 from esnode.config import Config
-from esnode.runtime.user_directory import DirectorySilent, ask_directory
+from esnode.runtime.user_directory import UserLookupTimeout, run_user_lookup
 
 BEARER = "bearer"
 _LOCAL_NAMES = ("localhost", "localhost.localdomain", "ip6-localhost")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Door:
+class AuthPolicy:
     """The configured token and access policy."""
 
     token: str | None = None
@@ -33,33 +33,33 @@ class Door:
     def refusal(self, request: Request) -> Response | None:
         """Return the error response for a request that is not authorized, else None."""
         if not self.token:
-            return problem(
+            return error_response(
                 "control over TCP is disabled: set orchestrator.token, or use the control socket",
                 403,
                 "no-token",
             )
         if not self.is_public and not _is_loopback(request.client.host if request.client else ""):
-            return problem(
+            return error_response(
                 "control requests are accepted from loopback only; set orchestrator.allow_public "
                 "to change that",
                 403,
                 "not-local",
             )
         if "Origin" in request.headers:
-            return problem(
+            return error_response(
                 "control requests from browsers (with an Origin header) are rejected",
                 403,
                 "foreign-origin",
             )
         host = request.headers.get("Host", "")
         if not self.is_public and not _is_local_name(host):
-            return problem(
+            return error_response(
                 f"Host header {host[:60]!r} is not a loopback name; use localhost",
                 403,
                 "foreign-host",
             )
         if not self._is_right(request.headers.get("Authorization", "")):
-            response = problem("the token is missing or wrong", 401, "bad-token")
+            response = error_response("the token is missing or wrong", 401, "bad-token")
             response.headers["WWW-Authenticate"] = "Bearer"
             return response
         return None
@@ -78,19 +78,19 @@ class Door:
                 return "set orchestrator.user: jobs submitted with the token run as this user"
             return Caller(pid=0, uid=os.geteuid(), gid=os.getegid())
         try:
-            entry = await ask_directory(partial(pwd.getpwnam, self.user))
+            entry = await run_user_lookup(partial(pwd.getpwnam, self.user))
         except KeyError:
             return f"orchestrator.user: user {self.user!r} does not exist on this node"
-        except DirectorySilent as error:
+        except UserLookupTimeout as error:
             return f"orchestrator.user: {error}"
         return Caller(pid=0, uid=entry.pw_uid, gid=entry.pw_gid)
 
 
-def door_of(config: Config) -> Door | None:
+def auth_policy_of(config: Config) -> AuthPolicy | None:
     """Return the configured policy, or None if control over TCP is disabled."""
     if not config.orchestrator_enabled or not config.orchestrator_token:
         return None
-    return Door(
+    return AuthPolicy(
         token=config.orchestrator_token,
         is_public=config.orchestrator_allow_public,
         user=config.orchestrator_user,
@@ -113,10 +113,10 @@ def _is_local_name(host: str) -> bool:
     return name in _LOCAL_NAMES or _is_loopback(name)
 
 
-class Guarded:
+class AuthMiddleware:
     """ASGI middleware that authenticates control requests and reads of private data."""
 
-    def __init__(self, app: ASGIApp, door: Door) -> None:
+    def __init__(self, app: ASGIApp, door: AuthPolicy) -> None:
         self._app = app
         self._door = door
 

@@ -8,7 +8,7 @@ import trio
 
 log = structlog.get_logger("esnode.server")
 
-LOOK_SECONDS = 60.0
+POLL_SECONDS = 60.0
 
 
 class TlsUnusable(Exception):
@@ -19,7 +19,7 @@ class Certificate:
     """A certificate chain and private key on disk."""
 
     def __init__(
-        self, chain_path: str, key_path: str | None, *, look_seconds: float = LOOK_SECONDS
+        self, chain_path: str, key_path: str | None, *, look_seconds: float = POLL_SECONDS
     ) -> None:
         """Load the files.
 
@@ -49,7 +49,7 @@ class Certificate:
                 log.info("certificate_renewed", path=self._paths[0])
 
     def _look(self) -> tuple[tuple[int, int] | None, ...]:
-        return tuple(map(_mark, self._paths))
+        return tuple(map(_file_version, self._paths))
 
     def _load(self) -> ssl.SSLContext:
         try:
@@ -62,7 +62,7 @@ class Certificate:
         return context
 
 
-def _mark(path: str) -> tuple[int, int] | None:
+def _file_version(path: str) -> tuple[int, int] | None:
     try:
         status = os.stat(path)
     except OSError:

@@ -6,11 +6,11 @@ from collections.abc import AsyncGenerator, Sequence
 
 import trio
 
-from esnode.api.responses import answer, problem
+from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response, event_stream
 from esnode.federation.events import ClusterEvents
 from esnode.federation.operator_text import record_line
-from esnode.federation.service import NotInCluster, Peering
+from esnode.federation.service import ClusterService, NotInCluster
 from esnode.federation.view import ClusterView
 from esnode.inputs.names import fold_name
 from esnode.runtime.documents import Document
@@ -21,46 +21,48 @@ KEEP_ALIVE_SECONDS = 15.0
 """Proxies close a silent stream after 30 to 60 s."""
 
 
-def add_cluster_routes(app: App, peering: Peering, view: ClusterView) -> None:
+def add_cluster_routes(app: App, peering: ClusterService, view: ClusterView) -> None:
     """Add the cluster, rack, event and operator log routes."""
 
     @app.get("/v1/cluster")
     async def cluster(request: Request) -> Response:
         is_all = request.query_params.get("view") == "all"
-        return answer(await view.document(is_everybody_asked=is_all))
+        return json_response(await view.document(is_everybody_asked=is_all))
 
     @app.get("/v1/racks/{rack}")
     async def one_rack(request: Request) -> Response:
         rack = fold_name(request.path_params["rack"])
         document = await view.rack_document(rack)
         if document is None:
-            return problem(f"unknown rack {rack[:40]!r}", 404, "no-rack")
-        return answer(document)
+            return error_response(f"unknown rack {rack[:40]!r}", 404, "no-rack")
+        return json_response(document)
 
     @app.get("/v1/racks/{rack}/power")
     async def rack_power(request: Request) -> Response:
         rack = fold_name(request.path_params["rack"])
         document = await view.power_document(rack)
         if document is None:
-            return problem(f"unknown rack {rack[:40]!r}", 404, "no-rack")
-        return answer(document)
+            return error_response(f"unknown rack {rack[:40]!r}", 404, "no-rack")
+        return json_response(document)
 
     @app.get("/v1/cluster/events")
     async def cluster_events(request: Request) -> Response:
         after = _number(request.query_params.get("after") or request.headers.get("Last-Event-ID"))
         is_stream = "text/event-stream" in request.headers.get("Accept", "")
         if not is_stream and request.query_params.get("follow") != "1":
-            return answer({"schema": EVENTS_SCHEMA, "events": list(peering.events.after(after))})
+            return json_response(
+                {"schema": EVENTS_SCHEMA, "events": list(peering.events.after(after))}
+            )
         return event_stream(follow(peering.events, after))
 
     @app.get("/v1/cluster/operator-log")
     async def operator_log(request: Request) -> Response:
-        return answer(describe_log(peering))
+        return json_response(describe_log(peering))
 
-    app.explain(NotInCluster, lambda error: problem(str(error), 409, error.code))
+    app.explain(NotInCluster, lambda error: error_response(str(error), 409, error.code))
 
 
-def describe_log(peering: Peering) -> Document:
+def describe_log(peering: ClusterService) -> Document:
     """Return this node's copy of the operator log.
 
     Raises:

@@ -6,30 +6,36 @@
 import structlog
 
 from cluster.base.errors import PeerFault
-from cluster.base.files import IdentityUnusable
+from cluster.base.files import CredentialsError
 from cluster.identity.enrolment import NodeKeys
 from esnode.api.cluster import add_cluster_routes
-from esnode.api.jobs import add_job_orders, add_job_views
+from esnode.api.jobs import add_job_controls, add_job_views
 from esnode.api.orchestrator import add_orchestrator_routes
 from esnode.api.power import add_power_routes
-from esnode.api.request_body import BadOrder, bytes_of, optional_of, order_of, text_of
-from esnode.api.responses import answer, problem
+from esnode.api.request_body import (
+    BadRequest,
+    base64_field,
+    json_body,
+    optional_string,
+    required_string,
+)
+from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, HTTPException, Request, Response
-from esnode.federation.service import Peering
+from esnode.federation.service import ClusterService
 from esnode.federation.view import ClusterView
-from esnode.power.controller import Powering
+from esnode.power.controller import PowerController
 from esnode.runtime.documents import Document
 from esnode.runtime.times import utc_text
-from esnode.workloads.manager import Workloads
+from esnode.workloads.manager import WorkloadManager
 
 log = structlog.get_logger("esnode.control")
 
 
 def make_control_app(
-    peering: Peering,
+    peering: ClusterService,
     view: ClusterView,
-    power: Powering | None = None,
-    workloads: Workloads | None = None,
+    power: PowerController | None = None,
+    workloads: WorkloadManager | None = None,
 ) -> App:
     """Build the application for the control socket."""
     app = App()
@@ -38,43 +44,47 @@ def make_control_app(
         add_power_routes(app, power)
     if workloads is not None:
         add_job_views(app, workloads)
-        add_job_orders(app, workloads)
+        add_job_controls(app, workloads)
         add_orchestrator_routes(app, workloads)
 
     @app.post("/v1/control/cluster/join")
     async def join(request: Request) -> Response:
-        order = await order_of(request)
-        keys, is_admitted = await peering.join(text_of(order, "token"), optional_of(order, "name"))
-        return answer(_joined(peering, keys, is_admitted=is_admitted))
+        order = await json_body(request)
+        keys, is_admitted = await peering.join(
+            required_string(order, "token"), optional_string(order, "name")
+        )
+        return json_response(_joined(peering, keys, is_admitted=is_admitted))
 
     @app.post("/v1/control/cluster/rejoin")
     async def rejoin(request: Request) -> Response:
         keys, is_admitted = await peering.rejoin()
-        return answer(_joined(peering, keys, is_admitted=is_admitted))
+        return json_response(_joined(peering, keys, is_admitted=is_admitted))
 
     @app.post("/v1/control/cluster/leave")
     async def leave(request: Request) -> Response:
         informed = await peering.leave()
-        return answer({"schema": "esnode.cluster_leave/1", "informed": informed})
+        return json_response({"schema": "esnode.cluster_leave/1", "informed": informed})
 
     @app.post("/v1/control/cluster/records")
     async def records(request: Request) -> Response:
-        order = await order_of(request)
-        line = await peering.hear_operator(bytes_of(order, "payload"), bytes_of(order, "signature"))
-        return answer({"schema": "esnode.operator_record/1", "accepted": True, "line": line})
+        order = await json_body(request)
+        line = await peering.hear_operator(
+            base64_field(order, "payload"), base64_field(order, "signature")
+        )
+        return json_response({"schema": "esnode.operator_record/1", "accepted": True, "line": line})
 
     _add_certificate_routes(app, peering)
     _add_error_handlers(app)
     return app
 
 
-def _add_certificate_routes(app: App, peering: Peering) -> None:
+def _add_certificate_routes(app: App, peering: ClusterService) -> None:
     @app.post("/v1/control/cluster/renew")
     async def renew(request: Request) -> Response:
-        token = optional_of(await order_of(request), "token")
+        token = optional_string(await json_body(request), "token")
         renewing = peering.renewing
         keys, is_admitted = await (renewing.by_token(token) if token else renewing.by_member())
-        return answer(
+        return json_response(
             {
                 "schema": "esnode.cluster_renew/1",
                 "ends_at": utc_text(keys.identity.window.end_unix_seconds),
@@ -86,8 +96,8 @@ def _add_certificate_routes(app: App, peering: Peering) -> None:
 
     @app.post("/v1/control/cluster/issuer")
     async def issuer(request: Request) -> Response:
-        made = await peering.renewing.install(text_of(await order_of(request), "issuer"))
-        return answer(
+        made = await peering.renewing.install(required_string(await json_body(request), "issuer"))
+        return json_response(
             {
                 "schema": "esnode.cluster_issuer/1",
                 "racks": list(made.rights.racks),
@@ -97,13 +107,17 @@ def _add_certificate_routes(app: App, peering: Peering) -> None:
 
 
 def _add_error_handlers(app: App) -> None:
-    app.explain(BadOrder, lambda error: problem(str(error), 400, "bad-order"))
-    app.explain(PeerFault, lambda error: problem(str(error), 409, "refused"))
-    app.explain(IdentityUnusable, lambda error: problem(str(error), 500, "identity-unusable"))
-    app.explain(HTTPException, lambda error: problem(error.detail.lower(), error.status_code))
+    app.explain(BadRequest, lambda error: error_response(str(error), 400, "bad-order"))
+    app.explain(PeerFault, lambda error: error_response(str(error), 409, "refused"))
+    app.explain(
+        CredentialsError, lambda error: error_response(str(error), 500, "identity-unusable")
+    )
+    app.explain(
+        HTTPException, lambda error: error_response(error.detail.lower(), error.status_code)
+    )
 
 
-def _joined(peering: Peering, keys: NodeKeys, *, is_admitted: bool) -> Document:
+def _joined(peering: ClusterService, keys: NodeKeys, *, is_admitted: bool) -> Document:
     identity = keys.identity
     detail = f"node {identity.name} is a member" if is_admitted else _not_yet(peering)
     return {
@@ -115,7 +129,7 @@ def _joined(peering: Peering, keys: NodeKeys, *, is_admitted: bool) -> Document:
     }
 
 
-def _not_yet(peering: Peering, what: str = "admitted this node") -> str:
+def _not_yet(peering: ClusterService, what: str = "admitted this node") -> str:
     """Explain why no member has accepted this node's certificate yet."""
     host = peering.host
     if peering.trouble:

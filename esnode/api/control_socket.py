@@ -15,7 +15,7 @@ from pathlib import Path
 import structlog
 
 from cluster.base.structs import dataclass
-from esnode.runtime.user_directory import DirectorySilent, ask_directory
+from esnode.runtime.user_directory import UserLookupTimeout, run_user_lookup
 
 log = structlog.get_logger("esnode.control")
 
@@ -90,8 +90,8 @@ async def is_allowed(connection: socket.socket) -> bool:
     if caller.uid in (0, os.geteuid()):
         return True
     try:
-        return await ask_directory(partial(_is_in_group, caller.uid, caller.gid))
-    except DirectorySilent as error:
+        return await run_user_lookup(partial(_is_in_group, caller.uid, caller.gid))
+    except UserLookupTimeout as error:
         log.warning("caller_unknown", uid=caller.uid, detail=str(error))
         return False
 

@@ -8,7 +8,7 @@ import structlog
 import trio
 
 from esnode import __version__
-from esnode.api.auth import door_of
+from esnode.api.auth import auth_policy_of
 from esnode.api.certificate import Certificate, TlsUnusable
 from esnode.api.control import make_control_app
 from esnode.api.control_socket import (
@@ -18,60 +18,60 @@ from esnode.api.control_socket import (
     is_allowed,
     open_control_socket,
 )
-from esnode.api.events import add_event_orders, add_event_views
+from esnode.api.events import add_event_controls, add_event_views
 from esnode.api.forwarding import add_forwarding_routes, serve_peers
-from esnode.api.gpus import add_gpu_orders
-from esnode.api.guardrails import add_rules_orders, add_rules_view
+from esnode.api.gpus import add_gpu_controls
+from esnode.api.guardrails import add_guardrail_controls, add_guardrail_views
 from esnode.api.listener import ListenError
 from esnode.api.metrics import with_metrics
-from esnode.api.migrations import add_move_orders, add_move_views
+from esnode.api.migrations import add_migration_controls, add_migration_views
 from esnode.api.node import make_app
-from esnode.api.server import CONTROL_PLACES_MAX, Server
-from esnode.api.snapshot_cache import Board
+from esnode.api.server import CONTROL_CONNECTIONS_MAX, Server
+from esnode.api.snapshot_cache import SnapshotCache
 from esnode.api.web import App
 from esnode.config import Config
-from esnode.control.executor import Acting
-from esnode.drivers.release import Releasing
-from esnode.federation.service import Peering
+from esnode.control.executor import ActionExecutor
+from esnode.drivers.release import GpuReleaseManager
+from esnode.federation.service import ClusterService
 from esnode.federation.view import ClusterView
 from esnode.migration.forwarding import ForwardedRequests
-from esnode.migration.service import Moves
-from esnode.power.controller import Powering
-from esnode.runtime.state_dir import StateFolder, StateUnusable
+from esnode.migration.service import MigrationService
+from esnode.power.controller import PowerController
+from esnode.runtime.state_dir import StateDirectory, StateUnusable
 from esnode.telemetry.event_watch import EventWatch
-from esnode.workloads.manager import Workloads
+from esnode.workloads.manager import WorkloadManager
 
 log = structlog.get_logger("esnode")
 
-AGAIN_SECONDS = 5.0
+RETRY_SECONDS = 5.0
 """Retry interval after a failed write to the state directory."""
 SOCKET_WAIT_SECONDS = 5.0
 """How long a hung group look-up for the control socket may delay metrics at start-up."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class Doors:
+class Endpoints:
     """The agent's two HTTP endpoints."""
 
-    board: Board
-    peering: Peering
-    power: Powering
-    work: Workloads
-    acting: Acting
-    moves: Moves
+    board: SnapshotCache
+    peering: ClusterService
+    power: PowerController
+    work: WorkloadManager
+    acting: ActionExecutor
+    moves: MigrationService
     events: EventWatch
-    releasing: Releasing
+    releasing: GpuReleaseManager
     _control_app: App = field(init=False)
     _forwarded: ForwardedRequests = field(init=False)
 
     def __post_init__(self) -> None:
         app = make_control_app(self.peering, ClusterView(self.peering), self.power, self.work)
-        add_rules_view(app, self.acting)
-        add_rules_orders(app, self.acting)
-        add_move_views(app, self.moves, self.work)
-        add_move_orders(app, self.moves, self.work)
-        add_gpu_orders(app, self.releasing)
-        add_event_orders(app, self.events)
+        add_guardrail_views(app, self.acting)
+        add_guardrail_controls(app, self.acting)
+        add_migration_views(app, self.moves, self.work)
+        add_migration_controls(app, self.moves, self.work)
+        add_gpu_controls(app, self.releasing)
+        add_event_controls(app, self.events)
         add_forwarding_routes(app, self.moves, self.acting.folder)
         self._control_app = app
         self._forwarded = serve_peers(app, self.moves, self.peering)
@@ -83,15 +83,17 @@ class Doors:
             ListenError: the TLS certificate or key cannot be loaded.
         """
         view = ClusterView(self.peering)
-        app = make_app(self.board, self.peering, view, self.power, self.work, door_of(config))
-        add_rules_view(app, self.acting)
-        add_move_views(app, self.moves, self.work)
+        app = make_app(
+            self.board, self.peering, view, self.power, self.work, auth_policy_of(config)
+        )
+        add_guardrail_views(app, self.acting)
+        add_migration_views(app, self.moves, self.work)
         add_event_views(app, self.events)
         return Server(with_metrics(self.board, app), certificate=_certificate(config))
 
     async def serve_control(
         self,
-        state: StateFolder,
+        state: StateDirectory,
         ready: trio.Event | None = None,
         *,
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
@@ -111,7 +113,10 @@ class Doors:
             nursery.start_soon(report_started)
             opened = await _control_socket(state, attempted)
         server = Server(
-            self._control_app, places=CONTROL_PLACES_MAX, is_allowed=is_allowed, caller_of=caller_of
+            self._control_app,
+            places=CONTROL_CONNECTIONS_MAX,
+            is_allowed=is_allowed,
+            caller_of=caller_of,
         )
         try:
             if ready is not None:
@@ -123,7 +128,7 @@ class Doors:
             close_control_socket(opened, state.path)
 
 
-async def _control_socket(state: StateFolder, attempted: trio.Event) -> socket.socket:
+async def _control_socket(state: StateDirectory, attempted: trio.Event) -> socket.socket:
     """Open the socket, retrying until it succeeds: a full disk may recover."""
     told = ""
     while True:
@@ -137,11 +142,11 @@ async def _control_socket(state: StateFolder, attempted: trio.Event) -> socket.s
             told = str(error)
         finally:
             attempted.set()
-        await trio.sleep(AGAIN_SECONDS)
+        await trio.sleep(RETRY_SECONDS)
 
 
 async def announce(
-    state: StateFolder,
+    state: StateDirectory,
     addresses: Sequence[str],
     *,
     task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
@@ -161,7 +166,7 @@ async def announce(
             if not told:
                 task_status.started()
             told = str(error)
-        await trio.sleep(AGAIN_SECONDS)
+        await trio.sleep(RETRY_SECONDS)
     if not told:
         task_status.started()
 

@@ -10,17 +10,17 @@ import trio
 
 from cluster.base.ids import NodeId
 from cluster.identity.chains import NodeIdentity
-from esnode.api.jobs import AUTHORIZED_AS, caller_at_hand, describe_power_cap, id_of, may_order
-from esnode.api.request_body import order_of
-from esnode.api.responses import answer, problem
+from esnode.api.jobs import AUTHORIZED_AS, authorize, describe_power_cap, id_of, request_caller
+from esnode.api.request_body import json_body
+from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Receive, Request, Response, Scope, Send
 from esnode.control.audit.reader import entries_about
-from esnode.federation.service import Peering
+from esnode.federation.service import ClusterService
 from esnode.migration.forwarding import FORWARD, ForwardedRequests, forward
 from esnode.migration.forwarding_wire import Envelope, JobRequest, Reply, unseal, verify_operator
 from esnode.migration.locating import LOCATE, locate, matching
-from esnode.migration.peers import AskFailed
-from esnode.migration.service import Moves
+from esnode.migration.peers import PeerRequestFailed
+from esnode.migration.service import MigrationService
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.user_directory import name_of
 
@@ -28,7 +28,7 @@ AUDIT_ENTRIES_MAX = 200
 _SEARCH_CHARACTERS_MAX = 256
 
 
-def add_forwarding_routes(app: App, moves: Moves, audit_folder: Path) -> None:
+def add_forwarding_routes(app: App, moves: MigrationService, audit_folder: Path) -> None:
     """Add the routes that locate a job, forward a request and read a job's audit entries."""
     neighbours, work = moves.neighbours, moves.mover.work
 
@@ -36,33 +36,33 @@ def add_forwarding_routes(app: App, moves: Moves, audit_folder: Path) -> None:
     async def locate_job(request: Request) -> Response:
         own = neighbours.own()
         if own is None:
-            return problem(neighbours.why_not_now(), 409, "no-cluster")
+            return error_response(neighbours.why_not_now(), 409, "no-cluster")
         text = request.query_params.get("job", "")[:_SEARCH_CHARACTERS_MAX]
-        return answer(await locate(work.book, own, neighbours, text))
+        return json_response(await locate(work.book, own, neighbours, text))
 
     @app.post("/v1/control/jobs/forward")
     async def forward_request(request: Request) -> Response:
-        envelope, inner = unseal(json.dumps(await order_of(request)).encode())
-        uid, to = caller_at_hand(request).uid, NodeId.parse(inner.to)
+        envelope, inner = unseal(json.dumps(await json_body(request)).encode())
+        uid, to = request_caller(request).uid, NodeId.parse(inner.to)
         envelope = msgspec.structs.replace(envelope, uid=uid, user=await name_of(uid))
         try:
             reply = await forward(neighbours, to, envelope)
-        except AskFailed as failed:
+        except PeerRequestFailed as failed:
             message = _unreachable(neighbours.name_of(to), failed, is_write=inner.body is not None)
-            return problem(message, 502, "node-unreachable")
+            return error_response(message, 502, "node-unreachable")
         return Response(reply.body, reply.status, media_type="application/json")
 
     @app.get("/v1/jobs/{job}/audit")
     async def audit(request: Request) -> Response:
         job = work.find(id_of(request.path_params["job"]))
-        await may_order(request, job.owner)
+        await authorize(request, job.owner)
         try:
             entries = await trio.to_thread.run_sync(
                 entries_about, audit_folder, (job.id,), AUDIT_ENTRIES_MAX, abandon_on_cancel=True
             )
         except OSError as error:
-            return problem(f"Cannot read the audit log: {error.strerror}", 500, "unreadable")
-        return answer(
+            return error_response(f"Cannot read the audit log: {error.strerror}", 500, "unreadable")
+        return json_response(
             {
                 "schema": "esnode.job_audit/1",
                 "entries": [dict(entry.fields) for entry in entries],
@@ -71,7 +71,7 @@ def add_forwarding_routes(app: App, moves: Moves, audit_folder: Path) -> None:
         )
 
 
-def serve_peers(app: App, moves: Moves, peering: Peering) -> ForwardedRequests:
+def serve_peers(app: App, moves: MigrationService, peering: ClusterService) -> ForwardedRequests:
     """Register the peer RPCs, before `peering` runs. `app` executes the authorized requests."""
     work = moves.mover.work
 
@@ -107,7 +107,7 @@ async def _execute(app: App, request: JobRequest, caller: str) -> Reply:
     return Reply(status=response.status_code, body=await response.aread())
 
 
-def _unreachable(node: str, failed: AskFailed, *, is_write: bool) -> str:
+def _unreachable(node: str, failed: PeerRequestFailed, *, is_write: bool) -> str:
     if failed.is_refused:
         return (
             f"The job is on {node}, which refused the request ({failed}). Run the command on "

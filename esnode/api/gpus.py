@@ -3,38 +3,38 @@
 import math
 import os
 
-from esnode.api.request_body import BadOrder, order_of
-from esnode.api.responses import answer
+from esnode.api.request_body import BadRequest, json_body
+from esnode.api.responses import json_response
 from esnode.api.web import App, Request, Response
-from esnode.drivers.release import Held, Releasing
+from esnode.drivers.release import GpuReleaseManager, GpuReleaseStatus
 
 PATH = "/v1/control/gpus"
 
 
-def add_gpu_orders(app: App, releasing: Releasing) -> None:
+def add_gpu_controls(app: App, releasing: GpuReleaseManager) -> None:
     """Add the GPU release routes."""
 
     @app.get(PATH)
     async def gpus_held(request: Request) -> Response:
-        return answer(_document(releasing.held()))
+        return json_response(_document(releasing.held()))
 
     @app.post(f"{PATH}/release")
     async def let_go_of_gpus(request: Request) -> Response:
-        seconds = (await order_of(request)).get("seconds")
+        seconds = (await json_body(request)).get("seconds")
         if seconds is None:
             seconds = math.inf
         if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not seconds > 0:
-            raise BadOrder(
+            raise BadRequest(
                 "seconds: must be above 0; omit it to release the GPUs until they are resumed"
             )
-        return answer(_document(await releasing.let_go(seconds)))
+        return json_response(_document(await releasing.let_go(seconds)))
 
     @app.post(f"{PATH}/resume")
     async def take_up_gpus(request: Request) -> Response:
-        return answer(_document(await releasing.take_up()))
+        return json_response(_document(await releasing.take_up()))
 
 
-def _document(held: Held) -> dict[str, object]:
+def _document(held: GpuReleaseStatus) -> dict[str, object]:
     left = held.left_seconds
     return {
         "schema": "esnode.gpus_held/1",

@@ -11,17 +11,17 @@ from functools import partial
 import trio
 
 from esnode.api.control_socket import Caller
-from esnode.api.request_body import BadOrder, order_of, text_of
-from esnode.api.responses import answer, problem
+from esnode.api.request_body import BadRequest, json_body, required_string
+from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
-from esnode.runtime.user_directory import DirectorySilent, ask_directory, name_of
+from esnode.runtime.user_directory import UserLookupTimeout, name_of, run_user_lookup
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.document import describe_job, describe_jobs
 from esnode.workloads.ids import BadJobId, JobId, is_job_id, make_job_id, parse_job_id
 from esnode.workloads.job import Job, Owner
-from esnode.workloads.manager import Workloads
+from esnode.workloads.manager import WorkloadManager
 from esnode.workloads.output import PIECE_BYTES_MAX, last_epoch, read_output
-from esnode.workloads.records import Purpose
+from esnode.workloads.records import StopPurpose
 from esnode.workloads.spec import JobSpec
 from esnode.workloads.spec_parser import SpecRefused, read_spec, submitted_spec
 
@@ -33,16 +33,16 @@ AUTHORIZED_AS = "esnode.authorized_as"
 """ASGI scope key: the caller of a forwarded request, already authorized for the job in its path."""
 IDEMPOTENCY_KEY = "Idempotency-Key"
 _DIGITS_MAX = 18
-ORDERED = (Purpose.CANCEL, Purpose.REQUEUE, Purpose.END)
+STOP_PURPOSES = (StopPurpose.CANCEL, StopPurpose.REQUEUE, StopPurpose.END)
 """The purposes of the stop route; migration has its own route."""
 
 
-def add_job_views(app: App, workloads: Workloads) -> None:
+def add_job_views(app: App, workloads: WorkloadManager) -> None:
     """Add the public job routes."""
 
     @app.get("/v1/jobs")
     async def jobs(request: Request) -> Response:
-        return answer(
+        return json_response(
             describe_jobs(workloads.views(), others=workloads.others.now, trouble=workloads.trouble)
         )
 
@@ -62,75 +62,75 @@ def add_job_views(app: App, workloads: Workloads) -> None:
             "state": word,
             "why": "" if is_ready else whys[0],
         }
-        return answer(document, 200 if is_ready else 503)
+        return json_response(document, 200 if is_ready else 503)
 
     _add_error_handlers(app)
 
 
-def add_job_orders(app: App, workloads: Workloads) -> None:
+def add_job_controls(app: App, workloads: WorkloadManager) -> None:
     """Add the job routes that require authorization."""
 
     @app.post("/v1/jobs")
     async def submit(request: Request) -> Response:
-        order = await order_of(request)
+        order = await json_body(request)
         spec = _spec_of(order.get("spec"))
         key = request.headers.get(IDEMPOTENCY_KEY)
         job_id: JobId | None = None
         if order.get("job") is not None:
-            job_id = id_of(text_of(order, "job"))
+            job_id = id_of(required_string(order, "job"))
         elif key is not None:
-            job_id = job_id_of_key(f"key {caller_at_hand(request).uid} {key}")
-        job = await workloads.submit(spec, await owner_of(caller_at_hand(request)), job_id)
-        return answer(describe_job(workloads.view(job.id)))
+            job_id = job_id_of_key(f"key {request_caller(request).uid} {key}")
+        job = await workloads.submit(spec, await owner_of(request_caller(request)), job_id)
+        return json_response(describe_job(workloads.view(job.id)))
 
     @app.get("/v1/jobs/{job}")
     async def show(request: Request) -> Response:
         job: str = request.path_params["job"]
         found = workloads.find(id_of(job))
-        await may_order(request, found.owner)
-        return answer(describe_job(workloads.view(found.id)))
+        await authorize(request, found.owner)
+        return json_response(describe_job(workloads.view(found.id)))
 
     @app.post("/v1/jobs/{job}/stop")
     async def stop(request: Request) -> Response:
         job: str = request.path_params["job"]
-        order = await order_of(request)
-        wanted = text_of(order, "purpose")
-        if wanted not in ORDERED:
-            raise BadOrder(f"purpose: must be one of {', '.join(ORDERED)}")
-        purpose = Purpose(wanted)
+        order = await json_body(request)
+        wanted = required_string(order, "purpose")
+        if wanted not in STOP_PURPOSES:
+            raise BadRequest(f"purpose: must be one of {', '.join(STOP_PURPOSES)}")
+        purpose = StopPurpose(wanted)
         found = workloads.find(id_of(job))
-        by = await may_order(request, found.owner)
-        reason = text_of(order, "reason") if order.get("reason") else "asked to stop"
+        by = await authorize(request, found.owner)
+        reason = required_string(order, "reason") if order.get("reason") else "asked to stop"
         await workloads.stop(found.id, purpose, by=by, reason=reason)
-        return answer(describe_job(workloads.view(found.id)))
+        return json_response(describe_job(workloads.view(found.id)))
 
     @app.post("/v1/jobs/{job}/resume")
     async def resume(request: Request) -> Response:
-        may_restart = (await order_of(request)).get("restart", False)
+        may_restart = (await json_body(request)).get("restart", False)
         if not isinstance(may_restart, bool):
-            raise BadOrder("restart: must be true or false")
+            raise BadRequest("restart: must be true or false")
         found = workloads.find(id_of(request.path_params["job"]))
-        by = await may_order(request, found.owner)
+        by = await authorize(request, found.owner)
         await workloads.resume(found.id, by=by, may_restart=may_restart)
-        return answer(describe_job(workloads.view(found.id)))
+        return json_response(describe_job(workloads.view(found.id)))
 
     @app.get("/v1/jobs/{job}/logs")
     async def logs(request: Request) -> Response:
         job: str = request.path_params["job"]
         found = workloads.find(id_of(job))
-        await may_order(request, found.owner)
+        await authorize(request, found.owner)
         cursor = request.query_params.get("cursor", "")
         tail = request.query_params.get("tail", str(PIECE_BYTES_MAX))
         if not (tail.isdecimal() and len(tail) <= _DIGITS_MAX):
-            raise BadOrder("tail: must be a number of bytes")
+            raise BadRequest("tail: must be a number of bytes")
         folder = workloads.folder_of(found.id)
         try:
             output = await trio.to_thread.run_sync(
                 lambda: read_output(folder, cursor, tail_bytes=int(tail), is_growing=found.is_live)
             )
         except OSError as error:
-            return problem(f"cannot read the job's log: {error.strerror}", 500, "unreadable")
-        return answer(
+            return error_response(f"cannot read the job's log: {error.strerror}", 500, "unreadable")
+        return json_response(
             {
                 "schema": LOGS_SCHEMA,
                 "job": found.id,
@@ -155,10 +155,10 @@ def add_job_orders(app: App, workloads: Workloads) -> None:
             )
         now = means.unix_clock()
         document = means.placer.explain(found, workloads.book, workloads.snapshot, now)
-        return answer(document | {"power_cap": describe_power_cap(workloads, found)})
+        return json_response(document | {"power_cap": describe_power_cap(workloads, found)})
 
 
-def describe_power_cap(workloads: Workloads, job: Job) -> dict[str, int] | None:
+def describe_power_cap(workloads: WorkloadManager, job: Job) -> dict[str, int] | None:
     """Describe the node's power shortfall, if it affects this job."""
     uses_gpus = job.is_held and job.spec is not None and job.spec.gpu_count
     shortfall = workloads.means.power_shortfall() if uses_gpus else None
@@ -171,8 +171,8 @@ def describe_power_cap(workloads: Workloads, job: Job) -> dict[str, int] | None:
 def _add_error_handlers(app: App) -> None:
     def refused(error: JobRefused) -> Response:
         if error.is_unknown:
-            return problem(str(error), 404, "no-such-job")
-        return problem(str(error), 409, REFUSED)
+            return error_response(str(error), 404, "no-such-job")
+        return error_response(str(error), 409, REFUSED)
 
     def bad_spec(error: SpecRefused) -> Response:
         document: dict[str, object] = {
@@ -180,12 +180,12 @@ def _add_error_handlers(app: App) -> None:
             "code": "bad-spec",
             "lines": list(error.lines),
         }
-        return answer(document, 400)
+        return json_response(document, 400)
 
     app.explain(JobRefused, refused)
     app.explain(SpecRefused, bad_spec)
-    app.explain(BadJobId, lambda error: problem(str(error), 400, "bad-order"))
-    app.explain(NotAllowed, lambda error: problem(str(error), 403, "not-allowed"))
+    app.explain(BadJobId, lambda error: error_response(str(error), 400, "bad-order"))
+    app.explain(NotAllowed, lambda error: error_response(str(error), 403, "not-allowed"))
 
 
 class NotAllowed(Exception):
@@ -208,7 +208,7 @@ def id_of(text: str) -> JobId:
         raise BadJobId(f"job: {text[:40]!r} {bad}") from None
 
 
-def caller_at_hand(request: Request) -> Caller:
+def request_caller(request: Request) -> Caller:
     """Return the socket's peer, or over TCP the configured user.
 
     Raises:
@@ -240,15 +240,15 @@ async def owner_of(caller: Caller) -> Owner:
         raise NotAllowed(f"this agent runs as {own} and can start jobs of {own} only")
     name = await name_of(caller.uid)
     try:
-        groups = tuple(await ask_directory(partial(os.getgrouplist, name, caller.gid)))
+        groups = tuple(await run_user_lookup(partial(os.getgrouplist, name, caller.gid)))
     except (OSError, ValueError):
         groups = (caller.gid,)
-    except DirectorySilent as error:
+    except UserLookupTimeout as error:
         raise NotAllowed(f"{error}: the groups of {name} are unknown") from None
     return Owner(uid=caller.uid, gid=caller.gid, groups=groups, user=name)
 
 
-async def may_order(request: Request, owner: Owner) -> str:
+async def authorize(request: Request, owner: Owner) -> str:
     """Authorize the job's user, root or the agent's user, and return the caller's name.
 
     Raises:
@@ -256,7 +256,7 @@ async def may_order(request: Request, owner: Owner) -> str:
     """
     if authorized := request.scope.get(AUTHORIZED_AS):
         return str(authorized)
-    caller = caller_at_hand(request)
+    caller = request_caller(request)
     if caller.uid in (0, os.geteuid(), owner.uid):
         return await name_of(caller.uid)
     raise NotAllowed(f"permission denied: the job belongs to {owner.user or owner.uid}")

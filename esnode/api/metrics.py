@@ -1,12 +1,12 @@
 """Serves `/metrics` ahead of the router. A scrape reads the latest snapshot and never collects."""
 
 from esnode.api.negotiate import BadQuery, parse_selection, wants_gzip, wants_openmetrics
-from esnode.api.snapshot_cache import Board
+from esnode.api.snapshot_cache import SnapshotCache
 from esnode.api.web import ASGIApp, Receive, Scope, Send
 from esnode.metrics import OPENMETRICS, TEXT
 
 
-def with_metrics(board: Board, rest: ASGIApp) -> ASGIApp:
+def with_metrics(board: SnapshotCache, rest: ASGIApp) -> ASGIApp:
     """Return an application that serves `/metrics` and passes other requests to `rest`."""
 
     async def application(scope: Scope, receive: Receive, send: Send) -> None:
@@ -20,7 +20,7 @@ def with_metrics(board: Board, rest: ASGIApp) -> ASGIApp:
     return application
 
 
-async def answer_metrics(board: Board, scope: Scope, send: Send) -> None:
+async def answer_metrics(board: SnapshotCache, scope: Scope, send: Send) -> None:
     """Serve one scrape."""
     if scope["method"] not in ("GET", "HEAD"):
         await _answer(send, 405, b"only GET and HEAD\n", [(b"allow", b"GET, HEAD")])

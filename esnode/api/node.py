@@ -5,19 +5,19 @@ from collections.abc import AsyncGenerator
 import trio
 
 from esnode import __version__
-from esnode.api.auth import Door, Guarded
+from esnode.api.auth import AuthMiddleware, AuthPolicy
 from esnode.api.cluster import add_cluster_routes
-from esnode.api.jobs import add_job_orders, add_job_views
+from esnode.api.jobs import add_job_controls, add_job_views
 from esnode.api.orchestrator import add_orchestrator_routes
 from esnode.api.power import add_power_routes
-from esnode.api.responses import answer, problem
-from esnode.api.snapshot_cache import Board, Posted
+from esnode.api.responses import error_response, json_response
+from esnode.api.snapshot_cache import CachedSnapshot, SnapshotCache
 from esnode.api.status import is_healthy
 from esnode.api.web import App, HTTPException, Request, Response, event_stream
-from esnode.federation.service import Peering
+from esnode.federation.service import ClusterService
 from esnode.federation.view import ClusterView
-from esnode.power.controller import Powering
-from esnode.workloads.manager import Workloads
+from esnode.power.controller import PowerController
+from esnode.workloads.manager import WorkloadManager
 
 KEEP_ALIVE_SECONDS = 15.0
 """Proxies close a silent stream after 30 to 60 s."""
@@ -46,22 +46,22 @@ INDEX = f"""esnode {__version__}
 """
 
 
-def _add_jobs(app: App, workloads: Workloads, door: Door | None) -> None:
+def _add_jobs(app: App, workloads: WorkloadManager, door: AuthPolicy | None) -> None:
     """Add the public job routes, and the control routes if a token is configured."""
     add_job_views(app, workloads)
     if door is not None:
-        app.add_middleware(Guarded, door=door)
-        add_job_orders(app, workloads)
+        app.add_middleware(AuthMiddleware, door=door)
+        add_job_controls(app, workloads)
         add_orchestrator_routes(app, workloads)
 
 
 def make_app(
-    board: Board,
-    peering: Peering,
+    board: SnapshotCache,
+    peering: ClusterService,
     view: ClusterView,
-    power: Powering | None = None,
-    workloads: Workloads | None = None,
-    door: Door | None = None,
+    power: PowerController | None = None,
+    workloads: WorkloadManager | None = None,
+    door: AuthPolicy | None = None,
 ) -> App:
     """Build the application for the TCP server."""
     app = App()
@@ -80,7 +80,7 @@ def make_app(
     async def status(request: Request) -> Response:
         posted = await board.first()
         if posted is None:
-            return problem("the agent is stopping", 503)
+            return error_response("the agent is stopping", 503)
         return Response(posted.status, media_type="application/json")
 
     @app.get("/events")
@@ -93,34 +93,34 @@ def make_app(
     return app
 
 
-def _add_health(app: App, board: Board) -> None:
+def _add_health(app: App, board: SnapshotCache) -> None:
     @app.get("/healthz")
     async def healthz(request: Request) -> Response:
         age_seconds = _tick_age(board)
         if age_seconds is None or age_seconds > TICK_LATE_SECONDS:
-            return answer({"status": "late", "tick_age_seconds": age_seconds}, 503)
-        return answer({"status": "ok", "tick_age_seconds": age_seconds}, 200)
+            return json_response({"status": "late", "tick_age_seconds": age_seconds}, 503)
+        return json_response({"status": "ok", "tick_age_seconds": age_seconds}, 200)
 
     @app.get("/readyz")
     async def readyz(request: Request) -> Response:
         late = stale_sources(board.latest) if board.latest else ["agent"]
         if late:
-            return answer({"status": "stale", "stale": late}, 503)
+            return json_response({"status": "stale", "stale": late}, 503)
         assert board.latest is not None
-        return answer({"status": "ok", "healthy": is_healthy(board.latest.snapshot)}, 200)
+        return json_response({"status": "ok", "healthy": is_healthy(board.latest.snapshot)}, 200)
 
 
 def _explain_problems(app: App) -> None:
     def http_problem(error: HTTPException) -> Response:
         hint = {404: "no such route; GET / lists them"}.get(error.status_code, error.detail.lower())
-        response = problem(hint, error.status_code)
+        response = error_response(hint, error.status_code)
         response.headers.update(error.headers or {})
         return response
 
     app.explain(HTTPException, http_problem)
 
 
-def stale_sources(posted: Posted) -> list[str]:
+def stale_sources(posted: CachedSnapshot) -> list[str]:
     """Return the collectors with stale or no data. A single hung mount or GPU does not count."""
     snapshot = posted.snapshot
     stale = []
@@ -134,13 +134,13 @@ def stale_sources(posted: Posted) -> list[str]:
     return stale
 
 
-def _tick_age(board: Board) -> float | None:
+def _tick_age(board: SnapshotCache) -> float | None:
     if board.posted_at_seconds is None:
         return None
     return round(trio.current_time() - board.posted_at_seconds, 3)
 
 
-async def stream(board: Board, last_event_id: str | None) -> AsyncGenerator[bytes, None]:
+async def stream(board: SnapshotCache, last_event_id: str | None) -> AsyncGenerator[bytes, None]:
     """Yield the snapshots since `Last-Event-ID`, then new ones, as server-sent events."""
     board.event_clients += 1
     try:
@@ -153,7 +153,7 @@ async def stream(board: Board, last_event_id: str | None) -> AsyncGenerator[byte
                 number = posted.number
                 yield _event(board, posted)
         while True:
-            newer: Posted | None = None
+            newer: CachedSnapshot | None = None
             with trio.move_on_after(KEEP_ALIVE_SECONDS) as waiting:
                 newer = await board.newer(number)
             if newer is not None:
@@ -167,6 +167,6 @@ async def stream(board: Board, last_event_id: str | None) -> AsyncGenerator[byte
         board.event_clients -= 1
 
 
-def _event(board: Board, posted: Posted) -> bytes:
+def _event(board: SnapshotCache, posted: CachedSnapshot) -> bytes:
     identity = board.event_id(posted).encode()
     return b"id: " + identity + b"\ndata: " + posted.status + b"\n\n"

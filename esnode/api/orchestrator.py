@@ -3,9 +3,9 @@
 A task with a command runs as a job. A task without one is only assigned a device.
 """
 
-from esnode.api.jobs import caller_at_hand, job_id_of_key, owner_of
-from esnode.api.request_body import BadOrder, order_of
-from esnode.api.responses import answer, problem
+from esnode.api.jobs import job_id_of_key, owner_of, request_caller
+from esnode.api.request_body import BadRequest, json_body
+from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
 from esnode.workloads.job import Phase
 from esnode.workloads.legacy_tasks import (
@@ -15,33 +15,35 @@ from esnode.workloads.legacy_tasks import (
     read_task,
     with_tasks,
 )
-from esnode.workloads.manager import Workloads
+from esnode.workloads.manager import WorkloadManager
 
 
-def add_orchestrator_routes(app: App, workloads: Workloads) -> None:
+def add_orchestrator_routes(app: App, workloads: WorkloadManager) -> None:
     """Add the register, submit and metrics routes."""
 
     @app.post("/orchestrator/register")
     async def register_device(request: Request) -> Response:
-        device = workloads.tasks.register(await order_of(request))
+        device = workloads.tasks.register(await json_body(request))
         message = f"Device '{device.id}' registered/updated."
-        return answer({"status": "ok", "message": message})
+        return json_response({"status": "ok", "message": message})
 
     @app.post("/orchestrator/submit")
     async def submit_task(request: Request) -> Response:
-        body = await order_of(request)
+        body = await json_body(request)
         task = read_task(body)
         spec = job_spec_of(body, task)
         if spec is None:
             result = workloads.tasks.submit(task, workloads.snapshot, is_thermal_on=True)
-            return answer({"status": result.status, "assigned_device": result.assigned_device})
-        caller = caller_at_hand(request)
+            return json_response(
+                {"status": result.status, "assigned_device": result.assigned_device}
+            )
+        caller = request_caller(request)
         job_id = job_id_of_key(f"task {caller.uid} {task.id}")
         job = await workloads.submit(spec, await owner_of(caller), job_id)
         await workloads.settle(job.id)
         job = workloads.find(job.id)
         is_assigned = job.phase is not Phase.QUEUED
-        return answer(
+        return json_response(
             {
                 "status": "Assigned" if is_assigned else "Queued",
                 "assigned_device": job.gpus[0] if job.gpus else None,
@@ -54,7 +56,7 @@ def add_orchestrator_routes(app: App, workloads: Workloads) -> None:
         held = {uuid: job.id for job in workloads.book if job.is_live for uuid in job.gpus}
         devices = with_tasks(workloads.tasks.devices(workloads.snapshot), held)
         queued = [job.id for job in workloads.book.held(Phase.QUEUED)]
-        return answer(
+        return json_response(
             {
                 "device_count": len(devices),
                 "pending_tasks": [*workloads.tasks.pending, *queued],
@@ -62,5 +64,5 @@ def add_orchestrator_routes(app: App, workloads: Workloads) -> None:
             }
         )
 
-    app.explain(BadOrder, lambda error: problem(str(error), 400, "bad-order"))
-    app.explain(TaskRefused, lambda error: problem(str(error), 400, "bad-order"))
+    app.explain(BadRequest, lambda error: error_response(str(error), 400, "bad-order"))
+    app.explain(TaskRefused, lambda error: error_response(str(error), 400, "bad-order"))

@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 from cluster.base.structs import dataclass
 from esnode import __version__
-from esnode.api.snapshot_cache import Board, Posted
+from esnode.api.snapshot_cache import CachedSnapshot, SnapshotCache
 from esnode.api.status import describe
 from esnode.config import Config
 from esnode.control.status_conditions import NodeCondition
@@ -15,12 +15,12 @@ from esnode.metrics import (
     AgentStats,
     ClusterStats,
     ControlStats,
-    Dropped,
+    DroppedSeries,
     Exposition,
     JobStats,
+    MetricsView,
     RackPowerStats,
     Renderer,
-    View,
     served_metrics,
 )
 from esnode.readings.snapshot import Snapshot
@@ -31,7 +31,7 @@ PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
 @dataclass(slots=True)
-class Counts:
+class AgentCounters:
     """Tick and reload counters of the agent."""
 
     tick_lateness_seconds: float = 0.0
@@ -41,14 +41,14 @@ class Counts:
     is_last_reload_successful: bool | None = None
 
 
-class Serving:
+class SnapshotPublisher:
     """Renders snapshots according to the current configuration."""
 
     def __init__(
         self,
         config: Config,
-        counts: Counts,
-        board: Board,
+        counts: AgentCounters,
+        board: SnapshotCache,
         count_cluster: Callable[[], ClusterStats | None] = lambda: None,
         count_power: Callable[[], RackPowerStats | None] = lambda: None,
         count_jobs: Callable[[], JobStats | None] = lambda: None,
@@ -66,7 +66,7 @@ class Serving:
         self._board = board
         self._started_at = unix_seconds()
         self._hostname = socket.gethostname()
-        self._dropped = Dropped()
+        self._dropped = DroppedSeries()
         self._renderer = self._make_renderer()
 
     def change(self, config: Config) -> None:
@@ -80,7 +80,7 @@ class Serving:
         """Publish a snapshot; response bodies are rendered on first use."""
         wall = unix_seconds()
         self._board.post(
-            Posted(
+            CachedSnapshot(
                 number=number,
                 snapshot=snapshot,
                 unix_seconds=wall,
@@ -100,7 +100,7 @@ class Serving:
 
     def _expose(self, snapshot: Snapshot) -> Exposition:
         return self._renderer.render(
-            View(
+            MetricsView(
                 snapshot=snapshot,
                 agent=self._stats(),
                 cluster=self._count_cluster(),

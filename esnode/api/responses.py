@@ -6,13 +6,13 @@ from esnode.api.web import Response
 from esnode.runtime.documents import Document
 
 
-def answer(document: Document, code: int = 200) -> Response:
+def json_response(document: Document, code: int = 200) -> Response:
     """Return a JSON response."""
     body = json.dumps(document, separators=(",", ":"), allow_nan=False) + "\n"
     return Response(body, code, media_type="application/json")
 
 
-def problem(message: str, code: int, word: str = "") -> Response:
+def error_response(message: str, code: int, word: str = "") -> Response:
     """Return an error response with a message and an optional machine-readable code."""
     document: Document = {"error": message, "code": word} if word else {"error": message}
-    return answer(document, code)
+    return json_response(document, code)

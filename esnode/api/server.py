@@ -16,14 +16,14 @@ import trio
 
 from esnode.api.certificate import Certificate
 from esnode.api.connection import Client, Connection, HttpConnection, client_of
-from esnode.api.responses import problem
+from esnode.api.responses import error_response
 from esnode.api.web import ASGIApp, Receive, Scope, Send
 
 log = structlog.get_logger("esnode.server")
 
 CONNECTIONS_MAX = 512
 """Half of the usual limit of open files, so that collectors can always open theirs."""
-OWN_FILES = 44
+RESERVED_FILES = 44
 """File descriptors reserved for collectors when the open-file limit is low."""
 
 
@@ -34,11 +34,11 @@ def connections_max() -> int:
     return (
         CONNECTIONS_MAX
         if is_unlimited
-        else max(1, min(CONNECTIONS_MAX, soft // 2, soft - OWN_FILES))
+        else max(1, min(CONNECTIONS_MAX, soft // 2, soft - RESERVED_FILES))
     )
 
 
-CONTROL_PLACES_MAX = 32
+CONTROL_CONNECTIONS_MAX = 32
 """A separate limit, so that a full TCP port does not block the control socket."""
 
 KEEP_ALIVE_SECONDS = 75.0
@@ -95,13 +95,13 @@ class Server:
         """Stop accepting, give responses in progress a grace period, then close all connections."""
         self._accepting.cancel()
         for connection, http in list(self._open.items()):
-            await (http.finish() if http.requests_count else _cut(connection))
+            await (http.finish() if http.requests_count else _abort(connection))
         if self._open:
             self._all_gone = trio.Event()
             with trio.move_on_after(grace_seconds):
                 await self._all_gone.wait()
         for connection in list(self._open):
-            await _cut(connection)
+            await _abort(connection)
 
     async def _serve_one(self, stream: trio.SocketStream) -> None:
         client, connection = client_of(stream), self._secure(stream)
@@ -112,7 +112,7 @@ class Server:
         try:
             if least is not None:
                 del self._open[least]
-                await _cut(least)
+                await _abort(least)
             if not await self._may_ask(stream):
                 http = HttpConnection(connection, _forbid, client=client, idle_seconds=1.0)
                 await http.finish()
@@ -125,7 +125,7 @@ class Server:
             self._open.pop(connection, None)
             if not self._open:
                 self._all_gone.set()
-            await _cut(connection)
+            await _abort(connection)
 
     def _find_least(self) -> Connection:
         """Choose the connection to evict: the busiest client's oldest, preferring idle ones."""
@@ -133,11 +133,11 @@ class Server:
         if told is None or now - told >= FULL_SECONDS:
             log.warning("connections_full", connections=len(self._open))
             self._told_full_seconds = now
-        held = Counter(_holder_of(http.client) for http in self._open.values())
+        held = Counter(_client_key(http.client) for http in self._open.values())
 
         def weight(connection: Connection) -> tuple[int, bool, float]:
             http = self._open[connection]
-            return -held[_holder_of(http.client)], http.requests_count > 0, http.since_seconds
+            return -held[_client_key(http.client)], http.requests_count > 0, http.since_seconds
 
         return min(self._open, key=weight)
 
@@ -159,7 +159,7 @@ class Server:
 
 
 @lru_cache(maxsize=2 * CONNECTIONS_MAX)
-def _holder_of(client: Client) -> str:
+def _client_key(client: Client) -> str:
     """Identify a client by its IPv4 address or IPv6 /64, since a host can use a whole /64."""
     host = "" if client is None else client[0].partition("%")[0]
     if ":" not in host:
@@ -170,10 +170,10 @@ def _holder_of(client: Client) -> str:
 
 async def _forbid(scope: Scope, receive: Receive, send: Send) -> None:
     message = "only root, the user of the agent and the group esnode may use this socket"
-    await problem(message, 403, "not-allowed")(scope, receive, send)
+    await error_response(message, 403, "not-allowed")(scope, receive, send)
 
 
-async def _cut(connection: Connection) -> None:
+async def _abort(connection: Connection) -> None:
     """Close immediately, waking any blocked task with an error."""
     with trio.CancelScope(shield=True) as scope:
         scope.cancel()

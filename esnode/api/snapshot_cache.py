@@ -16,7 +16,7 @@ KEPT_EVENTS = 30
 """Snapshots that a reconnecting client can replay: 2.5 minutes at the default interval."""
 
 
-class Posted:
+class CachedSnapshot:
     """A published snapshot, with response bodies rendered on first use."""
 
     def __init__(
@@ -57,23 +57,23 @@ class Posted:
         return self._status
 
 
-class Board:
+class SnapshotCache:
     """The latest snapshot and a short history for the event stream."""
 
     def __init__(self, *, run_id: str) -> None:
         self.run_id = run_id
         """Distinguishes event ids across agent restarts."""
-        self.latest: Posted | None = None
+        self.latest: CachedSnapshot | None = None
         self.posted_at_seconds: float | None = None
         """When the latest tick was posted, by trio's clock."""
         self.is_closed = False
         self.event_clients = 0
-        self._events: deque[Posted] = deque(maxlen=KEPT_EVENTS)
+        self._events: deque[CachedSnapshot] = deque(maxlen=KEPT_EVENTS)
         self._posts_unheard = KEPT_EVENTS
         """Ticks since an event stream client was last connected."""
         self._changed = trio.Event()
 
-    def post(self, posted: Posted) -> None:
+    def post(self, posted: CachedSnapshot) -> None:
         """Publish a snapshot and wake waiting readers."""
         self._posts_unheard = 0 if self.event_clients else self._posts_unheard + 1
         if self._posts_unheard > KEPT_EVENTS:
@@ -92,13 +92,13 @@ class Board:
         self.is_closed = True
         self._changed.set()
 
-    async def first(self) -> Posted | None:
+    async def first(self) -> CachedSnapshot | None:
         """Return the latest snapshot, waiting for the first; None during shutdown."""
         while self.latest is None and not self.is_closed:
             await self._changed.wait()
         return self.latest
 
-    async def newer(self, number: int) -> Posted | None:
+    async def newer(self, number: int) -> CachedSnapshot | None:
         """Return the latest event after `number`, waiting for one; None during shutdown."""
         while not self.is_closed:
             if self._events and self._events[-1].number > number:
@@ -106,7 +106,7 @@ class Board:
             await self._changed.wait()
         return None
 
-    def event_id(self, posted: Posted) -> str:
+    def event_id(self, posted: CachedSnapshot) -> str:
         """The id that a client sends back as `Last-Event-ID`."""
         return f"{self.run_id}-{posted.number}"
 
@@ -118,6 +118,6 @@ class Board:
         number = int(text)
         return number if self._events and number <= self._events[-1].number else None
 
-    def after(self, number: int) -> tuple[Posted, ...]:
+    def after(self, number: int) -> tuple[CachedSnapshot, ...]:
         """Return the cached events after `number`."""
         return tuple(event for event in self._events if event.number > number)

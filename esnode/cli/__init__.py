@@ -12,7 +12,7 @@ import click
 from esnode import __version__
 from esnode.cli.shared.context import EXIT_DEGRADED, add_config_options, remember_options
 from esnode.cli.shared.lazy import LazyCommands
-from esnode.cli.shared.text import say
+from esnode.cli.shared.text import echo
 
 COMMANDS = {
     "agent": "esnode.cli.agent:agent",
@@ -99,7 +99,7 @@ esnode {version}: telemetry of this machine, its GPUs and its power.
 """
 
 
-class Program(LazyCommands):
+class RootGroup(LazyCommands):
     """The root command group."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -147,7 +147,7 @@ def _options_of(command: click.Command | None) -> dict[str, bool]:
 
 
 @click.command(
-    cls=Program,
+    cls=RootGroup,
     name="esnode",
     invoke_without_command=True,
     places=COMMANDS,
@@ -178,7 +178,7 @@ def cli(ctx: click.Context, /, **options: Any) -> None:
     """
     remember_options(ctx, options)
     if ctx.invoked_subcommand is None:
-        say(GUIDE.format(version=__version__), nl=False)
+        echo(GUIDE.format(version=__version__), nl=False)
 
 
 @click.command()
@@ -188,7 +188,7 @@ def version() -> None:
     \b
       esnode version
     """
-    say(f"esnode, version {__version__}")
+    echo(f"esnode, version {__version__}")
 
 
 def main() -> None:

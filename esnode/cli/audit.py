@@ -16,10 +16,10 @@ from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.interrupts import until_interrupted
 from esnode.cli.shared.options import folder_of_agent
 from esnode.cli.shared.since import is_since, with_since
-from esnode.cli.shared.text import one_line, say
+from esnode.cli.shared.text import echo, one_line
 
 if TYPE_CHECKING:
-    from esnode.control.audit import Entry
+    from esnode.control.audit import AuditEntry
 
 FOLLOW_SECONDS = 0.5
 
@@ -67,25 +67,25 @@ def tail(
     """
     folder = audit_folder(ctx)
     is_limited = since is None or ctx.get_parameter_source("count") is not ParameterSource.DEFAULT
-    last: deque[Entry] = deque(maxlen=count if is_limited else None)
+    last: deque[AuditEntry] = deque(maxlen=count if is_limited else None)
     newest = 0
-    with telling_unreadable(folder):
+    with exit_if_unreadable(folder):
         for entry in _entries(folder, what, since):
             newest = _number(entry)
             last.append(entry)
     for entry in last:
-        say(shown(entry, as_json=as_json))
+        echo(format_entry(entry, as_json=as_json))
     if not last and not is_following:
         scope = (f" about {what}" if what else "") + (" in that period" if since else "")
-        say(f"no audit entries in {folder}{scope}", err=True)
+        echo(f"no audit entries in {folder}{scope}", err=True)
     with until_interrupted():
         while is_following:
             time.sleep(FOLLOW_SECONDS)
-            with telling_unreadable(folder):
+            with exit_if_unreadable(folder):
                 for entry in _entries(folder, what, since):
                     if _number(entry) > newest:
                         newest = _number(entry)
-                        say(shown(entry, as_json=as_json))
+                        echo(format_entry(entry, as_json=as_json))
 
 
 @audit.command()
@@ -103,7 +103,7 @@ def verify(ctx: click.Context, *, as_json: bool) -> None:
     from esnode.control.audit import verify as verify_files
 
     folder = audit_folder(ctx)
-    with telling_unreadable(folder):
+    with exit_if_unreadable(folder):
         found = verify_files(folder)
     if as_json:
         document = {
@@ -116,12 +116,12 @@ def verify(ctx: click.Context, *, as_json: bool) -> None:
             "first_number": found.first_number,
             "head": found.head,
         }
-        say(json.dumps(document))
+        echo(json.dumps(document))
     elif not found.broken:
-        say(f"intact: {found.line_count} lines in {found.file_count} files of {folder}")
+        echo(f"intact: {found.line_count} lines in {found.file_count} files of {folder}")
         if found.first_number is not None and found.first_number > 1:
-            say(f"begins at line {found.first_number}: older files were rotated away")
-        say(f"head: {found.head}")
+            echo(f"begins at line {found.first_number}: older files were rotated away")
+        echo(f"head: {found.head}")
     if found.broken:
         fail(
             f"the audit log is corrupt at {folder}/{found.broken}; the {found.line_count} lines "
@@ -138,7 +138,7 @@ def audit_folder(ctx: click.Context) -> Path:
 
 
 @contextlib.contextmanager
-def telling_unreadable(folder: Path) -> Iterator[None]:
+def exit_if_unreadable(folder: Path) -> Iterator[None]:
     """Exit with a one-line error if the directory cannot be read."""
     try:
         yield
@@ -148,7 +148,7 @@ def telling_unreadable(folder: Path) -> Iterator[None]:
         fail(f"{folder}: cannot be read: {error.strerror}", code=EXIT_DEGRADED)
 
 
-def shown(entry: "Entry", *, as_json: bool = False) -> str:
+def format_entry(entry: "AuditEntry", *, as_json: bool = False) -> str:
     """Format an audit entry as text or JSON."""
     if as_json:
         return json.dumps(dict(entry.fields))
@@ -167,7 +167,7 @@ def shown(entry: "Entry", *, as_json: bool = False) -> str:
     return one_line("  ".join(word for word in words if word))
 
 
-def evidence_line(entry: "Entry") -> str:
+def evidence_line(entry: "AuditEntry") -> str:
     """Format the evidence of an audit entry."""
     evidence = entry.fields.get("evidence")
     facts = [one for one in evidence if isinstance(one, dict)] if isinstance(evidence, list) else []
@@ -181,7 +181,7 @@ def evidence_line(entry: "Entry") -> str:
     return ", ".join(lines) or "no evidence was recorded"
 
 
-def _entries(folder: Path, what: str | None, since: float | None) -> "Iterator[Entry]":
+def _entries(folder: Path, what: str | None, since: float | None) -> "Iterator[AuditEntry]":
     from esnode.control.audit import is_about, read_entries
 
     for entry in read_entries(folder):
@@ -189,6 +189,6 @@ def _entries(folder: Path, what: str | None, since: float | None) -> "Iterator[E
             yield entry
 
 
-def _number(entry: "Entry") -> int:
+def _number(entry: "AuditEntry") -> int:
     number = entry.fields["number"]
     return number if isinstance(number, int) else 0

@@ -10,7 +10,7 @@ import click
 
 from esnode.cli.shared.context import EXIT_USAGE, config_or_exit, fail
 from esnode.cli.shared.groups import CommandGroup
-from esnode.cli.shared.text import fitted, say, table
+from esnode.cli.shared.text import echo, fitted, table
 from esnode.config.keys import KEYS
 from esnode.config.load import (
     FILE_NAME,
@@ -22,7 +22,7 @@ from esnode.config.load import (
     state_directory,
 )
 from esnode.config.schema import Key
-from esnode.config.values import MASK, Address, without_credentials, word_duration
+from esnode.config.values import MASK, Address, format_duration, without_credentials
 
 SETS = {
     "host": (
@@ -74,7 +74,7 @@ def show(ctx: click.Context, as_json: bool, show_all: bool) -> None:
     """
     loaded = config_or_exit(ctx)
     for warning in loaded.warnings:
-        say(f"esnode: warning: {warning}", err=True)
+        echo(f"esnode: warning: {warning}", err=True)
     entries = _entries(loaded, show_all=show_all)
     if as_json:
         document = {
@@ -82,7 +82,7 @@ def show(ctx: click.Context, as_json: bool, show_all: bool) -> None:
             "file": None if loaded.file is None else str(loaded.file),
             "values": entries,
         }
-        say(json.dumps(document, indent=2))
+        echo(json.dumps(document, indent=2))
         return
     rows = [
         [
@@ -94,7 +94,7 @@ def show(ctx: click.Context, as_json: bool, show_all: bool) -> None:
         ]
         for entry in entries
     ]
-    say(fitted(table(["KEY", "VALUE", "FROM"], rows, widest={1: VALUE_COLUMNS})))
+    echo(fitted(table(["KEY", "VALUE", "FROM"], rows, widest={1: VALUE_COLUMNS})))
 
 
 def _entries(loaded: LoadedConfig, *, show_all: bool) -> list[dict[str, Any]]:
@@ -103,7 +103,7 @@ def _entries(loaded: LoadedConfig, *, show_all: bool) -> list[dict[str, Any]]:
         origin = loaded.origins[key.name]
         if key.is_dormant and origin.source == "default" and not show_all:
             continue
-        value = _in_force(loaded, key)
+        value = _effective_value(loaded, key)
         entries.append(
             {
                 "key": key.name,
@@ -117,7 +117,7 @@ def _entries(loaded: LoadedConfig, *, show_all: bool) -> list[dict[str, Any]]:
     return entries
 
 
-def _in_force(loaded: LoadedConfig, key: Key) -> object:
+def _effective_value(loaded: LoadedConfig, key: Key) -> object:
     """Return the effective value, with default paths resolved."""
     match key.name:
         case "state_dir":
@@ -139,7 +139,7 @@ def _plain(value: object, key: Key) -> object:
         case str():
             return without_credentials(value)
         case float() if key.metavar == "DURATION":
-            return word_duration(value)
+            return format_duration(value)
         case _:
             return value
 
@@ -181,8 +181,8 @@ def set_(ctx: click.Context, assignment: tuple[str, ...]) -> None:
         if changes.setdefault(key.strip(), value) != value:
             fail(f"{key.strip()} is given twice with different values; keep one", code=EXIT_USAGE)
     file = _write(ctx, changes)
-    say(f"{file}: {', '.join(changes)} set; reload a running agent with SIGHUP")
-    _tell_dormant(changes)
+    echo(f"{file}: {', '.join(changes)} set; reload a running agent with SIGHUP")
+    _warn_unused(changes)
 
 
 def _write(ctx: click.Context, changes: dict[str, str]) -> Path:
@@ -204,14 +204,14 @@ def _write(ctx: click.Context, changes: dict[str, str]) -> Path:
 def _switch(ctx: click.Context, name: str, value: str) -> None:
     file = _write(ctx, dict.fromkeys(SETS[name], value))
     word = "on" if value == "true" else "off"
-    say(f"{file}: {', '.join(SETS[name])} {word}; reload a running agent with SIGHUP")
-    _tell_dormant(SETS[name])
+    echo(f"{file}: {', '.join(SETS[name])} {word}; reload a running agent with SIGHUP")
+    _warn_unused(SETS[name])
 
 
-def _tell_dormant(names: Iterable[str]) -> None:
+def _warn_unused(names: Iterable[str]) -> None:
     for name in names:
         if KEYS[name].is_dormant:
-            say(f"note: {name} has no effect in this version", err=True)
+            echo(f"note: {name} has no effect in this version", err=True)
 
 
 @click.command("enable-metric-set")

@@ -11,9 +11,9 @@ import click
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_NOT_ALLOWED, EXIT_USAGE, fail
 from esnode.cli.shared.gpu_names import named_gpus
 from esnode.cli.shared.groups import CommandGroup
-from esnode.cli.shared.options import control_door, state_folder, tells_errors_in_one_line
+from esnode.cli.shared.options import control_endpoint, exits_on_error, state_folder
 from esnode.cli.shared.options import with_socket as with_socket_option
-from esnode.cli.shared.text import fitted, readable, say
+from esnode.cli.shared.text import echo, fitted, sanitize_document
 from esnode.runtime.clock import unix_seconds
 
 PATH = "/v1/control/rules"
@@ -47,7 +47,7 @@ def control() -> None:
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.control/1).")
 @with_socket_option
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def status(ctx: click.Context, socket_path: str | None, *, as_json: bool) -> None:
     """Show modes, budgets, pauses and leases.
 
@@ -56,10 +56,10 @@ def status(ctx: click.Context, socket_path: str | None, *, as_json: bool) -> Non
     """
     document = _fetch(ctx, socket_path)
     if as_json:
-        say(json.dumps(document))
+        echo(json.dumps(document))
         return
     for line in status_lines(document):
-        say(fitted(line, indent=12))
+        echo(fitted(line, indent=12))
 
 
 @control.command()
@@ -67,7 +67,7 @@ def status(ctx: click.Context, socket_path: str | None, *, as_json: bool) -> Non
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.control_plan/1).")
 @with_socket_option
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def plan(
     ctx: click.Context, socket_path: str | None, feature: str | None, *, as_json: bool
 ) -> None:
@@ -83,18 +83,18 @@ def plan(
         if feature in (None, one["feature"]) and not one.get("is_over")
     ]
     if as_json:
-        say(json.dumps({"schema": "esnode.control_plan/1", "decisions": wanted}))
-    for one in () if as_json else readable(wanted):
+        echo(json.dumps({"schema": "esnode.control_plan/1", "decisions": wanted}))
+    for one in () if as_json else sanitize_document(wanted):
         lines = (
             f"{one['feature']}: {one['action']}: {one['target']}",
-            f"  {word_line(one)}",
+            f"  {verdict_line(one)}",
             f"  so that {one['expects']}",
             f"  because {evidence_text(one)}",
         )
         for line in lines:
-            say(named_gpus(line, document.get("gpu_indices", {})))
+            echo(named_gpus(line, document.get("gpu_indices", {})))
     if not wanted and not as_json:
-        say("no actions proposed")
+        echo("no actions proposed")
     if wanted:
         ctx.exit(EXIT_DEGRADED)
 
@@ -104,28 +104,28 @@ def plan(
 @click.option("--reason", default="", metavar="TEXT", help="Shown by `control status`.")
 @with_socket_option
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def pause(ctx: click.Context, feature: str | None, socket_path: str | None, reason: str) -> None:
     """Pause the controller FEATURE, or all controllers, within a second and until resumed.
 
     \b
       esnode control pause thermal --reason "fans are being changed"
     """
-    _order(ctx, socket_path, "pause", feature, reason)
+    _pause_or_resume(ctx, socket_path, "pause", feature, reason)
 
 
 @control.command()
 @click.argument("feature", required=False)
 @with_socket_option
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def resume(ctx: click.Context, feature: str | None, socket_path: str | None) -> None:
     """Resume FEATURE, or all controllers. Also resets tripped circuit breakers and retries.
 
     \b
       esnode control resume thermal
     """
-    _order(ctx, socket_path, "resume", feature, "")
+    _pause_or_resume(ctx, socket_path, "resume", feature, "")
 
 
 @control.command()
@@ -133,7 +133,7 @@ def resume(ctx: click.Context, feature: str | None, socket_path: str | None) -> 
 @click.option("--all", "is_all", is_flag=True, help="Revert all leases.")
 @with_socket_option
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def undo(ctx: click.Context, lease: str | None, socket_path: str | None, *, is_all: bool) -> None:
     """Revert a temporary change (a lease). Never raises a power cap.
 
@@ -141,16 +141,16 @@ def undo(ctx: click.Context, lease: str | None, socket_path: str | None, *, is_a
       esnode control undo act-12
       esnode control undo --all
     """
-    from esnode.client import ask
+    from esnode.client import request_document
 
     if (lease is None) is not is_all:
         fail("name one lease, or pass --all; `esnode control status` lists them", code=EXIT_USAGE)
     order = {} if lease is None else {"lease": lease}
-    ask(control_door(ctx, socket_path), f"{PATH}/undo", schema=SCHEMA, order=order)
-    say("reverted")
+    request_document(control_endpoint(ctx, socket_path), f"{PATH}/undo", schema=SCHEMA, order=order)
+    echo("reverted")
 
 
-def word_line(decision: dict[str, Any]) -> str:
+def verdict_line(decision: dict[str, Any]) -> str:
     """Format the guardrails' verdict on a proposed action."""
     match decision["word"]:
         case "would":
@@ -167,27 +167,29 @@ def evidence_text(decision: dict[str, Any]) -> str:
 
 
 def _fetch(ctx: click.Context, socket_path: str | None) -> dict[str, Any]:
-    from esnode.client import ask
+    from esnode.client import request_document
 
-    return ask(control_door(ctx, socket_path), PATH, schema=SCHEMA)
+    return request_document(control_endpoint(ctx, socket_path), PATH, schema=SCHEMA)
 
 
-def _order(
+def _pause_or_resume(
     ctx: click.Context, socket_path: str | None, verb: str, feature: str | None, reason: str
 ) -> None:
-    from esnode.client import AgentUnreachable, ask
+    from esnode.client import AgentUnreachable, request_document
 
     order = {**({"feature": feature} if feature else {}), **({"reason": reason} if reason else {})}
     what = feature or "everything"
     try:
-        ask(control_door(ctx, socket_path), f"{PATH}/{verb}", schema=SCHEMA, order=order)
+        request_document(
+            control_endpoint(ctx, socket_path), f"{PATH}/{verb}", schema=SCHEMA, order=order
+        )
     except AgentUnreachable as error:
         _by_file(state_folder(ctx), verb, feature or "", reason)
-        say(f"note: {error}", err=True)
+        echo(f"note: {error}", err=True)
         where = "takes effect when the agent starts"
-        say(f"{what} is {'paused' if verb == 'pause' else 'resumed'}: {where}")
+        echo(f"{what} is {'paused' if verb == 'pause' else 'resumed'}: {where}")
     else:
-        say(f"{what} is {'paused' if verb == 'pause' else 'resumed'}")
+        echo(f"{what} is {'paused' if verb == 'pause' else 'resumed'}")
 
 
 def _by_file(state: Path, verb: str, feature: str, reason: str) -> None:
@@ -222,7 +224,7 @@ def _user() -> str:
 
 def status_lines(document: dict[str, Any]) -> list[str]:
     """The text of `esnode control status`."""
-    document = readable(document)
+    document = sanitize_document(document)
     lines = []
     if document["trouble"]:
         lines.append(f"automatic actions are disabled: {document['trouble']}")

@@ -13,16 +13,16 @@ from esnode import __version__
 from esnode.cli.checks import Check, system_checks
 from esnode.cli.shared.context import (
     EXIT_DEGRADED,
-    NoAgentThere,
+    AgentNotFound,
     config_or_exit,
     find_agent,
     wants_color,
 )
-from esnode.cli.shared.text import fitted, one_line, say, say_painted, table
+from esnode.cli.shared.text import echo, echo_colored, fitted, one_line, table
 from esnode.config import Config, state_directory
 from esnode.readings.sample import Reading
 from esnode.runtime.clock import monotonic_seconds
-from esnode.telemetry.scheduler import Collection
+from esnode.telemetry.scheduler import CollectorScheduler
 
 COLORS = {"ok": "green", "note": "cyan", "missing": "yellow", "broken": "red"}
 ADVICE_COLUMN = 9
@@ -51,10 +51,10 @@ def diagnostics(ctx: click.Context, as_json: bool) -> None:
     """
     loaded = config_or_exit(ctx)
     if sys.stderr.isatty():
-        say("reading every source once ...", err=True)
+        echo("reading every source once ...", err=True)
     try:
         checks = list(check_agent(find_agent(ctx)))
-    except NoAgentThere as error:
+    except AgentNotFound as error:
         checks = [Check(subject="agent", state="note", detail=str(error))]
     checks += system_checks(
         procfs=Path(loaded.config.procfs_path),
@@ -75,9 +75,9 @@ def diagnostics(ctx: click.Context, as_json: bool) -> None:
         for name in loaded.dormant_keys_in_use()
     ]
     if as_json:
-        say(json.dumps(_document(checks), indent=2))
+        echo(json.dumps(_document(checks), indent=2))
     else:
-        say_painted(fitted(render(checks, is_colored=wants_color(ctx)), indent=ADVICE_COLUMN))
+        echo_colored(fitted(render(checks, is_colored=wants_color(ctx)), indent=ADVICE_COLUMN))
     if any(check.state == "broken" for check in checks):
         sys.exit(EXIT_DEGRADED)
 
@@ -119,7 +119,7 @@ def read_once(config: Config) -> Reading:
     from esnode.telemetry.registry import Hardware, make_plan
 
     hardware = Hardware(config, os.environ)
-    collection = Collection(clock=monotonic_seconds)
+    collection = CollectorScheduler(clock=monotonic_seconds)
 
     async def run() -> Reading:
         async with trio.open_nursery() as nursery:
@@ -138,7 +138,7 @@ def read_once(config: Config) -> Reading:
     return reading
 
 
-async def until_answered(collection: Collection) -> None:
+async def until_answered(collection: CollectorScheduler) -> None:
     """Wait for the first result of every collector and discovered target."""
     await trio.sleep(0.3)
     while not collection.has_answered():  # noqa: ASYNC110

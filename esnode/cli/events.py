@@ -10,18 +10,27 @@ import click
 from esnode.cli.shared.context import EXIT_USAGE, fail, wants_color
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import (
-    control_door,
+    control_endpoint,
+    exits_on_error,
     note,
-    reading_door,
-    reading_what,
-    tells_errors_in_one_line,
+    parsing_response,
+    query_endpoint,
     with_socket,
 )
 from esnode.cli.shared.since import is_since, with_since
-from esnode.cli.shared.text import UNKNOWN, fitted, number, printable, say, say_painted, size, table
+from esnode.cli.shared.text import (
+    UNKNOWN,
+    echo,
+    echo_colored,
+    fitted,
+    number,
+    printable,
+    size,
+    table,
+)
 
 if TYPE_CHECKING:
-    from esnode.client import Door
+    from esnode.client import AgentEndpoint
 
 PATH = "/v1/events"
 RESOLVE_PATH = "/v1/control/events/resolve"
@@ -41,7 +50,7 @@ Event = Mapping[str, Any]
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.events/1); with --follow "
               "one event a line.")  # fmt: skip
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def events(
     ctx: click.Context,
     gpu: str | None,
@@ -63,7 +72,7 @@ def events(
     """
     if ctx.invoked_subcommand is not None:
         return
-    door = reading_door(ctx)
+    door = query_endpoint(ctx)
     is_colored = wants_color(ctx)
     if gpu is not None and gpu.isdecimal():
         gpu = _uuid_of(door, gpu)
@@ -73,16 +82,18 @@ def events(
         except KeyboardInterrupt:
             return
         return
-    from esnode.client import ask
+    from esnode.client import request_document
 
-    document = ask(door, PATH, schema=SCHEMA)
-    with reading_what(door.shown):
-        shown = [one for one in document["events"] if _is_of(one, gpu) and _is_recent(one, since)]
+    document = request_document(door, PATH, schema=SCHEMA)
+    with parsing_response(door.shown):
+        shown = [
+            one for one in document["events"] if _matches_gpu(one, gpu) and _is_recent(one, since)
+        ]
         lines = [line for one in shown for line in event_lines(one, is_colored=is_colored)]
     if as_json:
-        say(json.dumps(document | {"events": shown}, indent=2))
+        echo(json.dumps(document | {"events": shown}, indent=2))
     elif lines:
-        say_painted(fitted("\n".join(lines), indent=6))
+        echo_colored(fitted("\n".join(lines), indent=6))
     else:
         note("no events" + (f" for {gpu}" if gpu else "") + (" in that period" if since else ""))
 
@@ -93,7 +104,7 @@ def events(
     "--json", "as_json", is_flag=True, help="As JSON (esnode.events/1), with all samples."
 )
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def show(ctx: click.Context, event_id: int, *, as_json: bool) -> None:
     """Show an event and the GPU's telemetry from a minute before to a minute after.
 
@@ -101,25 +112,25 @@ def show(ctx: click.Context, event_id: int, *, as_json: bool) -> None:
       esnode events show 12
       esnode events show 12 --json
     """
-    from esnode.client import ask
+    from esnode.client import request_document
 
-    door = reading_door(ctx)
-    document = ask(door, f"{PATH}/{event_id}", schema=SCHEMA)
+    door = query_endpoint(ctx)
+    document = request_document(door, f"{PATH}/{event_id}", schema=SCHEMA)
     if as_json:
-        say(json.dumps(document, indent=2))
+        echo(json.dumps(document, indent=2))
         return
-    with reading_what(door.shown):
+    with parsing_response(door.shown):
         event, flight = document["event"], document["flight"]
         lines = ["the event is no longer retained"] if event is None else _details(event)
         lines += ["", *_flight_lines(flight)]
-    say(fitted("\n".join(lines), indent=13))
+    echo(fitted("\n".join(lines), indent=13))
 
 
 @events.command()
 @click.argument("gpu", metavar="GPU")
 @with_socket
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def resolve(ctx: click.Context, socket_path: str | None, gpu: str) -> None:
     """Clear the fault flag of a repaired GPU.
 
@@ -129,12 +140,12 @@ def resolve(ctx: click.Context, socket_path: str | None, gpu: str) -> None:
     \b
       esnode events resolve GPU-1a2b
     """
-    from esnode.client import ask
+    from esnode.client import request_document
 
-    door = control_door(ctx, socket_path)
-    document = ask(door, RESOLVE_PATH, schema=SCHEMA, order={"gpu": gpu})
+    door = control_endpoint(ctx, socket_path)
+    document = request_document(door, RESOLVE_PATH, schema=SCHEMA, order={"gpu": gpu})
     for line in document["resolved"]:
-        say(f"resolved: {line}")
+        echo(f"resolved: {line}")
 
 
 def event_lines(event: Event, *, is_colored: bool) -> list[str]:
@@ -146,10 +157,10 @@ def event_lines(event: Event, *, is_colored: bool) -> list[str]:
     head = "  ".join(
         (
             f"{event['id']:>4}",
-            _moment(event["at"]),
+            _timestamp(event["at"]),
             click.style(f"{severity:<11}", fg=color) if color else f"{severity:<11}",
             f"{title}{times}",
-            _whose(event),
+            _subject(event),
         )
     )
     lines = [head.rstrip()]
@@ -161,7 +172,7 @@ def event_lines(event: Event, *, is_colored: bool) -> list[str]:
 
 def _follow(
     ctx: click.Context,
-    door: "Door",
+    door: "AgentEndpoint",
     gpu: str | None,
     since: float | None,
     *,
@@ -181,10 +192,10 @@ def _follow(
                 has_answered, is_told = True, False
                 last_id = served.event_id or last_id
                 event = json.loads(served.data)
-                if not (_is_of(event, gpu) and _is_recent(event, since)):
+                if not (_matches_gpu(event, gpu) and _is_recent(event, since)):
                     continue
                 lines = event_lines(event, is_colored=is_colored)
-                say_painted(json.dumps(event) if as_json else fitted("\n".join(lines), indent=6))
+                echo_colored(json.dumps(event) if as_json else fitted("\n".join(lines), indent=6))
             has_answered = True
         except client.AgentUnreachable as error:
             if not has_answered:
@@ -194,15 +205,15 @@ def _follow(
             note(f"{why}; reconnecting")
             is_told = True
         time.sleep(RECONNECT_SECONDS)
-        door = reading_door(ctx, known=door)
+        door = query_endpoint(ctx, known=door)
 
 
-def _uuid_of(door: "Door", index: str) -> str:
+def _uuid_of(door: "AgentEndpoint", index: str) -> str:
     """Resolve a GPU index. Events are stored by UUID, because indices can change."""
-    from esnode.client import ask
+    from esnode.client import request_document
 
-    document = ask(door, "/v1/status", schema="esnode.status/")
-    with reading_what(door.shown):
+    document = request_document(door, "/v1/status", schema="esnode.status/")
+    with parsing_response(door.shown):
         found = {one["gpu"]: str(one["uuid"]) for one in document["gpus"]}
     if index not in found:
         fail(f"--gpu {index}: no GPU has this index now; name it by its UUID, as `esnode events` "
@@ -210,7 +221,7 @@ def _uuid_of(door: "Door", index: str) -> str:
     return found[index]
 
 
-def _is_of(event: Event, gpu: str | None) -> bool:
+def _matches_gpu(event: Event, gpu: str | None) -> bool:
     return gpu is None or str(event.get("gpu") or "").lower().startswith(gpu.lower())
 
 
@@ -219,19 +230,19 @@ def _is_recent(event: Event, since: float | None) -> bool:
     return is_since(event.get("last_at") or event["at"], since)
 
 
-def _moment(text: object) -> str:
+def _timestamp(text: object) -> str:
     shown = printable(str(text))
     return f"{shown[:10]} {shown[11:19]}" if len(shown) >= 19 else shown
 
 
-def _whose(event: Event) -> str:
+def _subject(event: Event) -> str:
     words = [event.get("gpu"), event.get("process") and f"by {event['process']}"]
     return printable("  ".join(str(word) for word in words if word))
 
 
 def _details(event: Event) -> list[str]:
     times = event["count"]
-    again = f"{_moment(event['last_at'])}, {times} times in all" if times > 1 else ""
+    again = f"{_timestamp(event['last_at'])}, {times} times in all" if times > 1 else ""
     rows = (
         ("event", event["title"]),
         ("severity", event["severity"]),
@@ -240,7 +251,7 @@ def _details(event: Event) -> list[str]:
         ("GPU", event["gpu"]),
         ("PCI address", event["pci_address"]),
         ("process", event["process"]),
-        ("first", _moment(event["at"])),
+        ("first", _timestamp(event["at"])),
         ("last", again),
         ("source", " and ".join(event["sources"])),
         ("message", event["text"]),
@@ -256,7 +267,7 @@ def _flight_lines(flight: Mapping[str, Any] | None) -> list[str]:
         ]
     samples = [dict(zip(flight["columns"], row, strict=True)) for row in flight["samples"]]
     began = flight["began_at_unix_seconds"]
-    rows = [_sample_row(sample, began) for sample in _thinned(samples)]
+    rows = [_sample_row(sample, began) for sample in _downsample(samples)]
     header = (
         "SECONDS",
         "GPU",
@@ -275,7 +286,7 @@ def _flight_lines(flight: Mapping[str, Any] | None) -> list[str]:
     return lines
 
 
-def _thinned(samples: Sequence[Mapping[str, Any]]) -> Sequence[Mapping[str, Any]]:
+def _downsample(samples: Sequence[Mapping[str, Any]]) -> Sequence[Mapping[str, Any]]:
     step = -(-len(samples) // ROWS_MAX) or 1
     return samples[::step]
 

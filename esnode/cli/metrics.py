@@ -5,7 +5,7 @@ import json
 import click
 
 from esnode.cli.shared.context import EXIT_UNREACHABLE, agent_url, fail
-from esnode.cli.shared.text import pass_on, say
+from esnode.cli.shared.text import echo, echo_document
 
 PROFILES = {
     "full": "every family that the agent serves",
@@ -33,7 +33,7 @@ def metrics(ctx: click.Context, profile: str) -> None:
         response = fetch(agent_url(ctx), f"/metrics?profile={profile}")
     except (AgentUnreachable, AgentRefused) as error:
         fail(str(error), code=EXIT_UNREACHABLE)
-    pass_on(response.text)
+    echo_document(response.text)
 
 
 @click.command()
@@ -47,7 +47,7 @@ def profiles(*, as_json: bool) -> None:
     """
     if as_json:
         rows = [{"name": name, "selects": text} for name, text in PROFILES.items()]
-        say(json.dumps({"schema": "esnode.profiles/1", "profiles": rows}, indent=2))
+        echo(json.dumps({"schema": "esnode.profiles/1", "profiles": rows}, indent=2))
         return
     for name, text in PROFILES.items():
-        say(f"{name:<12}{text}")
+        echo(f"{name:<12}{text}")

@@ -7,8 +7,8 @@ import click
 
 from esnode.cli.cluster.status import seconds_of
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
-from esnode.cli.shared.options import control_door, tells_errors_in_one_line, with_socket
-from esnode.cli.shared.text import say
+from esnode.cli.shared.options import control_endpoint, exits_on_error, with_socket
+from esnode.cli.shared.text import echo
 
 PATH = "/v1/control/gpus"
 SCHEMA = "esnode.gpus_held/1"
@@ -22,7 +22,7 @@ CLOSE_SECONDS = 15.0
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.gpus_held/1).")
 @with_socket
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def release(
     ctx: click.Context,
     socket_path: str | None,
@@ -45,27 +45,27 @@ def release(
     Exit codes: 0 released or resumed, 1 a GPU is still open in the agent, 2 usage error, 3 agent
     unreachable, 4 permission denied.
     """
-    from esnode.client import ask
+    from esnode.client import request_document
 
     if is_resuming and span is not None:
         fail("pass either --for or --resume", code=EXIT_USAGE)
     order = {} if span is None else {"seconds": seconds_of("--for", span)}
     verb = "resume" if is_resuming else "release"
-    door = control_door(ctx, socket_path)
-    document = ask(
+    door = control_endpoint(ctx, socket_path)
+    document = request_document(
         door, f"{PATH}/{verb}", schema=SCHEMA, order=order, timeout_seconds=CLOSE_SECONDS
     )
-    document |= others_than(document["pid"])
+    document |= other_gpu_holders(document["pid"])
     if as_json:
-        say(json.dumps(document))
+        echo(json.dumps(document))
     else:
         for line in ["the agent is reopening the GPUs"] if is_resuming else lines(document):
-            say(line)
+            echo(line)
     if not is_resuming and not document["is_released"]:
         ctx.exit(EXIT_DEGRADED)
 
 
-def others_than(agent: int) -> dict[str, Any]:
+def other_gpu_holders(agent: int) -> dict[str, Any]:
     """List other processes with open GPUs. The caller can usually see more than the agent."""
     from esnode.drivers.device_files import find_holders
 

@@ -10,11 +10,11 @@ from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, agent_url
 from esnode.cli.shared.text import (
     UNKNOWN,
     duration,
+    echo,
+    echo_colored,
     fitted,
     number,
-    readable,
-    say,
-    say_painted,
+    sanitize_document,
     size,
     table,
 )
@@ -42,9 +42,9 @@ def status(ctx: click.Context, as_json: bool) -> None:
     except AgentRefused as error:
         fail(str(error), code=EXIT_UNREACHABLE)
     if as_json:
-        say(json.dumps(document, indent=2))
+        echo(json.dumps(document, indent=2))
     else:
-        say_painted(fitted(render(document, is_colored=wants_color(ctx))))
+        echo_colored(fitted(render(document, is_colored=wants_color(ctx))))
     if not document["healthy"] or document["degradation_score"] or _has_warning(document):
         sys.exit(EXIT_DEGRADED)
 
@@ -55,7 +55,7 @@ def _has_warning(document: dict[str, Any]) -> bool:
 
 def render(document: dict[str, Any], *, is_colored: bool) -> str:
     """Render the status screen."""
-    document = readable(document)  # tags and remote documents are untrusted
+    document = sanitize_document(document)  # tags and remote documents are untrusted
 
     def paint(text: str, color: str) -> str:
         return click.style(text, fg=color) if is_colored else text
@@ -64,7 +64,7 @@ def render(document: dict[str, Any], *, is_colored: bool) -> str:
     if document["gpus"]:
         parts.append(_gpus(document, paint))
         parts.append(_instances(document))
-    parts.extend(_troubles(document, paint))
+    parts.extend(_problem_lines(document, paint))
     return "\n\n".join(part for part in parts if part)
 
 
@@ -193,7 +193,7 @@ def _throttle(reasons: list[str] | None) -> str:
     return ", ".join(reason for reason in reasons if reason != "gpu_idle") or "none"
 
 
-def _troubles(document: dict[str, Any], paint: Any) -> list[str]:
+def _problem_lines(document: dict[str, Any], paint: Any) -> list[str]:
     # Include the index, which is all that the GPU table shows.
     names = {
         gpu["uuid"]: f"GPU {gpu['gpu']} ({gpu['uuid']})" for gpu in document["gpus"] if gpu["gpu"]

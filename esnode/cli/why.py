@@ -8,22 +8,22 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster.base.structs import dataclass, replace
-from esnode.cli.audit import audit_folder, shown, telling_unreadable
-from esnode.cli.control import PATH, SCHEMA, evidence_text, word_line
+from esnode.cli.audit import audit_folder, exit_if_unreadable, format_entry
+from esnode.cli.control import PATH, SCHEMA, evidence_text, verdict_line
 from esnode.cli.job.client import fetch_jobs
 from esnode.cli.job.explain import power_cap_line
 from esnode.cli.job.routing import search_jobs, with_routing
 from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.gpu_names import named_gpus
-from esnode.cli.shared.options import control_door, note, tells_errors_in_one_line
-from esnode.cli.shared.text import fitted, say
+from esnode.cli.shared.options import control_endpoint, exits_on_error, note
+from esnode.cli.shared.text import echo, fitted
 
 if TYPE_CHECKING:
-    from esnode.control.audit import Entry
+    from esnode.control.audit import AuditEntry
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Now:
+class _CurrentDecisions:
     """The agent's current decisions about a subject."""
 
     trouble: str = ""
@@ -34,7 +34,7 @@ class _Now:
     is_job: bool = False
     gpu_indices: Mapping[str, int | None] = field(default_factory=dict)
     power_cap: dict[str, int] | None = None
-    remote_entries: "tuple[Entry, ...]" = ()
+    remote_entries: "tuple[AuditEntry, ...]" = ()
     """The job's audit entries on other nodes; `file` is the node's name."""
 
 
@@ -46,7 +46,7 @@ class _Now:
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.why/1).")
 @with_routing
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def why(
     ctx: click.Context, what: str, count: int, socket_path: str | None, *, as_json: bool
 ) -> None:
@@ -63,34 +63,36 @@ def why(
     """
     from esnode.control.audit.reader import entries_about
 
-    now = _now(ctx, what, socket_path)
+    now = _fetch_current(ctx, what, socket_path)
     if now.trouble:
         note(f"{now.trouble}; showing the audit log only")
     else:
         now = _with_job(ctx, socket_path, what, now)
     folder = audit_folder(ctx)
-    with telling_unreadable(folder):
+    with exit_if_unreadable(folder):
         before = entries_about(folder, now.meanings, count)
     if now.remote_entries:
         before = sorted([*before, *now.remote_entries], key=lambda entry: entry.text("at"))[-count:]
     if as_json:
-        say(json.dumps(_document(what, now, before), indent=2))
+        echo(json.dumps(_document(what, now, before), indent=2))
     else:
         if now.power_cap:
-            say(power_cap_line(now.power_cap))
+            echo(power_cap_line(now.power_cap))
         past = (
-            f"{entry.file}: {shown(entry)}" if entry in now.remote_entries else shown(entry)
+            f"{entry.file}: {format_entry(entry)}"
+            if entry in now.remote_entries
+            else format_entry(entry)
             for entry in before
         )
         for line in (*map(_line, now.decisions), *past):
-            say(fitted(named_gpus(line, now.gpu_indices)))
+            echo(fitted(named_gpus(line, now.gpu_indices)))
     if not now.decisions and not before and not now.power_cap:
         hint = f"; `esnode job explain {what}` explains its placement" if now.is_job else ""
         note(f"no decisions about {what}, current or in {folder}{hint}")
         ctx.exit(EXIT_DEGRADED)
 
 
-def _document(what: str, now: _Now, before: "list[Entry]") -> dict[str, Any]:
+def _document(what: str, now: _CurrentDecisions, before: "list[AuditEntry]") -> dict[str, Any]:
     """Build the JSON result; `now` is null if the agent did not respond."""
     return {
         "schema": "esnode.why/1",
@@ -106,22 +108,26 @@ def _document(what: str, now: _Now, before: "list[Entry]") -> dict[str, Any]:
 def _line(one: dict[str, Any]) -> str:
     """Format a current decision."""
     return (
-        f"now  {one['feature']}: {one['action']}: {one['target']}  {word_line(one)}"
+        f"now  {one['feature']}: {one['action']}: {one['target']}  {verdict_line(one)}"
         f"  because {evidence_text(one)}  by rule {one['rule']}"
     )
 
 
-def _with_job(ctx: click.Context, socket_path: str | None, what: str, now: _Now) -> _Now:
+def _with_job(
+    ctx: click.Context, socket_path: str | None, what: str, now: _CurrentDecisions
+) -> _CurrentDecisions:
     """If the subject is a job, add its power cap and what other nodes decided about it."""
-    from esnode.client import AgentRefused, AgentUnreachable, ask
-    from esnode.control.audit import Entry
+    from esnode.client import AgentRefused, AgentUnreachable, request_document
+    from esnode.control.audit import AuditEntry
 
     jobs, _ = search_jobs(ctx, socket_path, what, with_history=True)
     for job in jobs:
         now = replace(now, is_job=True, meanings=tuple(dict.fromkeys((*now.meanings, job.id))))
         for node in job.nodes:
             try:
-                audit = ask(node.door, f"/v1/jobs/{job.id}/audit", schema="esnode.job_audit/")
+                audit = request_document(
+                    node.door, f"/v1/jobs/{job.id}/audit", schema="esnode.job_audit/"
+                )
             except (AgentRefused, AgentUnreachable) as error:
                 if node.is_remote and node is job.owner:
                     raise
@@ -130,14 +136,15 @@ def _with_job(ctx: click.Context, socket_path: str | None, what: str, now: _Now)
                 continue
             now = replace(now, power_cap=audit["power_cap"] or now.power_cap)
             if node.is_remote:
-                rules = ask(node.door, PATH, schema=SCHEMA)
+                rules = request_document(node.door, PATH, schema=SCHEMA)
                 current = [
                     rule
                     for rule in rules["decisions"]
                     if job.id in (*rule["about"], *rule["target"].split())
                 ]
                 past = [
-                    Entry(file=node.name, line_number=0, fields=row) for row in audit["entries"]
+                    AuditEntry(file=node.name, line_number=0, fields=row)
+                    for row in audit["entries"]
                 ]
                 now = replace(
                     now,
@@ -148,28 +155,30 @@ def _with_job(ctx: click.Context, socket_path: str | None, what: str, now: _Now)
     return now
 
 
-def _now(ctx: click.Context, what: str, socket_path: str | None) -> _Now:
+def _fetch_current(ctx: click.Context, what: str, socket_path: str | None) -> _CurrentDecisions:
     """Fetch the current decisions about a subject."""
-    from esnode.client import AgentRefused, AgentUnreachable, ask
-    from esnode.control.audit import Entry, is_about
+    from esnode.client import AgentRefused, AgentUnreachable, request_document
+    from esnode.control.audit import AuditEntry, is_about
 
     try:
-        door = control_door(ctx, socket_path)
-        document = ask(door, PATH, schema=SCHEMA)
+        door = control_endpoint(ctx, socket_path)
+        document = request_document(door, PATH, schema=SCHEMA)
         jobs = fetch_jobs(door)["jobs"]
     except (AgentUnreachable, AgentRefused) as error:
-        return _Now(trouble=str(error), meanings=(what,))
+        return _CurrentDecisions(trouble=str(error), meanings=(what,))
     indices = document.get("gpu_indices", {})
     number = what.lower().removeprefix("gpu").strip()
     called = [str(one["id"]) for one in jobs if one["name"] == what]
     is_job = bool(called) or any(one["id"] == what for one in jobs)
     called += [uuid for uuid, index in indices.items() if str(index) == number]
     meanings = (what, *called)
-    return _Now(
+    return _CurrentDecisions(
         decisions=tuple(
             one
             for one in document["decisions"]
-            if any(is_about(Entry(file="", line_number=0, fields=one), word) for word in meanings)
+            if any(
+                is_about(AuditEntry(file="", line_number=0, fields=one), word) for word in meanings
+            )
         ),
         meanings=meanings,
         is_job=is_job,

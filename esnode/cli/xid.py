@@ -7,9 +7,9 @@ import re
 import click
 
 from esnode.api.status.events import XID_SCHEMA, describe_meaning
-from esnode.cli.shared.text import fitted, say, table
+from esnode.cli.shared.text import echo, fitted, table
 from esnode.telemetry.events.nvlink import CODES, explain_link
-from esnode.telemetry.events.remedies import Meaning
+from esnode.telemetry.events.remedies import EventExplanation
 from esnode.telemetry.events.sxids import explain_sxid
 from esnode.telemetry.events.xids import XIDS, explain_xid
 
@@ -37,16 +37,16 @@ def xid(what: tuple[str, ...], *, as_json: bool) -> None:
         return
     meaning = _explain(text)
     if as_json:
-        say(json.dumps({"schema": XID_SCHEMA, "codes": [describe_meaning(meaning)]}, indent=2))
+        echo(json.dumps({"schema": XID_SCHEMA, "codes": [describe_meaning(meaning)]}, indent=2))
         return
     word = "SXid" if meaning.code >= SXIDS_FROM else "Xid"
-    say(f"{word} {meaning.code}: {meaning.name}   [{meaning.severity}]")
+    echo(f"{word} {meaning.code}: {meaning.name}   [{meaning.severity}]")
     if meaning.meaning:
-        say(fitted(meaning.meaning))
-    say(fitted(f"What to do: {meaning.advice}."))
+        echo(fitted(meaning.meaning))
+    echo(fitted(f"What to do: {meaning.advice}."))
 
 
-def _explain(text: str) -> Meaning:
+def _explain(text: str) -> EventExplanation:
     line = re.search(r"S?Xid \([^)]*\): (\d{1,6})(?:, (.*))?", text)
     number = line[1] if line else text.lower().removeprefix("sxid").removeprefix("xid").strip()
     if not (number.isascii() and number.isdigit() and len(number) < 7):
@@ -66,7 +66,7 @@ def _nearest(text: str) -> str:
 def _list(*, as_json: bool) -> None:
     if as_json:
         codes = [describe_meaning(one) for one in XIDS.values()]
-        say(json.dumps({"schema": XID_SCHEMA, "codes": codes}, indent=2))
+        echo(json.dumps({"schema": XID_SCHEMA, "codes": codes}, indent=2))
         return
     rows = [(str(one.code), str(one.severity), one.name, str(one.remedy)) for one in XIDS.values()]
-    say(table(("XID", "SEVERITY", "NAME", "ACTION"), rows, right=(0,)))
+    echo(table(("XID", "SEVERITY", "NAME", "ACTION"), rows, right=(0,)))

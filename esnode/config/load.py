@@ -124,17 +124,17 @@ def load(
                 value = _expand_home(value, environment)
             parsed[KEYS[name].attribute] = value
         except BadValue as bad:
-            errors[origin.source].append(f"{label}: {_shown(KEYS[name], raw)} {bad}")
+            errors[origin.source].append(f"{label}: {_display_value(KEYS[name], raw)} {bad}")
         else:
             origins[name] = origin
     typos, warnings = _unknown_variables(environment)
     given = [*errors["environment"], *typos, *errors["flag"]]
-    problems = [*in_file, *given, *_hear_the_predecessor(parsed, origins)]
+    problems = [*in_file, *given, *_apply_legacy_modes(parsed, origins)]
     _apply_control_mode(parsed, origins)
     loaded = LoadedConfig(
         config=Config(**parsed), origins=origins, file=file, warnings=tuple(warnings)
     )
-    problems = problems or _problems_together(loaded.config)
+    problems = problems or _cross_key_errors(loaded.config)
     if problems:
         raise ConfigError(first_errors(problems), None if given else loaded)
     return loaded
@@ -151,16 +151,16 @@ def _expand_home(path: str, environment: Mapping[str, str]) -> str:
     return first + slash + rest
 
 
-PREDECESSORS_MODES = (
+LEGACY_MODE_KEYS = (
     ("control_thermal", "orchestrator.enable_thermal_management"),
     ("control_preemption", "orchestrator.enable_flash_preemption"),
 )
 """(mode key, legacy boolean key); a legacy value of true means enforce."""
 
 
-def _hear_the_predecessor(parsed: dict[str, Any], origins: dict[str, Origin]) -> Iterator[str]:
+def _apply_legacy_modes(parsed: dict[str, Any], origins: dict[str, Origin]) -> Iterator[str]:
     """Set controller modes from legacy keys; yield an error for each conflict."""
-    for name, older in PREDECESSORS_MODES:
+    for name, older in LEGACY_MODE_KEYS:
         if not parsed.get(KEYS[older].attribute):
             continue
         if parsed.get(name, "enforce") != "enforce":
@@ -336,7 +336,7 @@ def _key_lines(text: str) -> dict[str, str]:
     return lines
 
 
-def _shown(key: Key, raw: object) -> str:
+def _display_value(key: Key, raw: object) -> str:
     """Format an invalid value for an error message, truncated and with secrets masked."""
     if key.is_secret:
         return "the value"
@@ -344,7 +344,7 @@ def _shown(key: Key, raw: object) -> str:
     return shortened(text)
 
 
-def _problems_together(config: Config) -> list[str]:
+def _cross_key_errors(config: Config) -> list[str]:
     problems = []
     if (config.tls_certificate_path is None) != (config.tls_key_path is None):
         missing = "tls_key_path" if config.tls_key_path is None else "tls_certificate_path"

@@ -131,7 +131,7 @@ def size_in(unit_bytes: int, suffix: str = "") -> Callable[[object], int]:
     return parse
 
 
-def word_duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     """Format a duration so that it parses back to the same value."""
     return format(Decimal(repr(seconds)), "f").removesuffix(".0") + "s"
 
@@ -243,12 +243,12 @@ def list_of(parse_item: Callable[[object], str]) -> Callable[[object], tuple[str
             items = list(value)
         else:
             raise BadValue(f'is {_kind_of(value)}, not a list; write e.g. ["a", "b"] or a,b')
-        return tuple(_parse_one_of_many(parse_item, item, len(items)) for item in items)
+        return tuple(_parse_list_item(parse_item, item, len(items)) for item in items)
 
     return parse
 
 
-def _parse_one_of_many(parse_item: Callable[[object], str], item: object, count: int) -> str:
+def _parse_list_item(parse_item: Callable[[object], str], item: object, count: int) -> str:
     try:
         return parse_item(item)
     except BadValue as bad:

@@ -14,16 +14,16 @@ from cluster.base.structs import dataclass
 
 log = structlog.get_logger("esnode.abilities")
 
-FIRST_SECONDS = 5.0
+INITIAL_DELAY_SECONDS = 5.0
 """Allows time for device discovery and cgroup setup."""
-AGAIN_SECONDS = 3600.0
+PROBE_INTERVAL_SECONDS = 3600.0
 CAP_KILL = 5
 """Source: linux/capability.h."""
 STATUS = Path("/proc/self/status")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ability:
+class HostCapability:
     """Result of one capability probe."""
 
     name: str
@@ -34,30 +34,30 @@ class Ability:
     """Cause and remedy if unavailable; otherwise empty."""
 
 
-class Abilities:
+class CapabilityProber:
     """Periodically probes the agent's capabilities."""
 
     def __init__(self, probes: tuple[tuple[str, tuple[str, ...], Callable[[], str]], ...]) -> None:
         """`probes` holds (name, controllers, blocking function that returns an error or "")."""
         self._probes = probes
-        self.all: tuple[Ability, ...] = ()
+        self.all: tuple[HostCapability, ...] = ()
         """Empty before the first probe."""
 
     async def run(self) -> None:
         """Probe periodically until cancelled."""
-        await trio.sleep(FIRST_SECONDS)
+        await trio.sleep(INITIAL_DELAY_SECONDS)
         while True:
             before = {one.name: one.why_not for one in self.all}
             self.all = await trio.to_thread.run_sync(self.look, abandon_on_cancel=True)
             for one in self.all:
                 if one.why_not and before.get(one.name) != one.why_not:
                     log.info("cannot", what=one.name, detail=one.why_not)
-            await trio.sleep(AGAIN_SECONDS)
+            await trio.sleep(PROBE_INTERVAL_SECONDS)
 
-    def look(self) -> tuple[Ability, ...]:
+    def look(self) -> tuple[HostCapability, ...]:
         """Run every probe."""
         return tuple(
-            Ability(name=name, needed_by=needed_by, why_not=probe())
+            HostCapability(name=name, needed_by=needed_by, why_not=probe())
             for name, needed_by, probe in self._probes
         )
 
@@ -74,7 +74,7 @@ class Abilities:
         ]
 
 
-def why_no_signals(status: Path = STATUS) -> str:
+def signal_permission_error(status: Path = STATUS) -> str:
     """Return why the agent cannot signal other users' jobs, or "" if it can."""
     if os.geteuid() == 0:
         return ""

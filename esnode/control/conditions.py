@@ -7,29 +7,29 @@ from collections.abc import Callable
 from dataclasses import field
 
 from cluster.base.structs import dataclass
-from cluster.rack.migration.policy import Condition
-from esnode.control.cooling.monitor import HeatWatch
-from esnode.migration.peers import Neighbours
+from cluster.rack.migration.policy import NodeConditions
+from esnode.control.cooling.monitor import ThermalMonitor
+from esnode.migration.peers import MigrationPeers
 from esnode.migration.service import MOVING, why_closed
-from esnode.power.controller import Powering
-from esnode.workloads.manager import Workloads
+from esnode.power.controller import PowerController
+from esnode.workloads.manager import WorkloadManager
 
-SHORT_RATIO = 0.03
+SHORTFALL_RATIO = 0.03
 """Smaller shortfalls are ignored because demand is an estimate."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class Plight:
+class ConditionMonitor:
     """Collects the node conditions for the migration policy."""
 
-    neighbours: Neighbours
-    heat: HeatWatch
-    power: Powering
-    work: Workloads
+    neighbours: MigrationPeers
+    heat: ThermalMonitor
+    power: PowerController
+    work: WorkloadManager
     clock: Callable[[], float]
     _short_since: float | None = field(default=None)
 
-    def look(self) -> Condition:
+    def look(self) -> NodeConditions:
         """Return current conditions. Poll often: this also records when a shortfall began."""
         short_line = self._short_line()
         if not short_line:
@@ -38,7 +38,7 @@ class Plight:
             self._short_since = self.clock()
         own = self.neighbours.own()
         mates = [one for one in self.neighbours.others() if own and one.rack == own.rack]
-        return Condition(
+        return NodeConditions(
             drain_reason=why_closed(self.neighbours),
             failing=self._failing(),
             hot={
@@ -68,7 +68,7 @@ class Plight:
             return None
         demand = governed.floor_watts + view.wants.demand_watts
         cap = governed.floor_watts + view.actuator.in_force_watts
-        return (demand, cap) if demand - cap > SHORT_RATIO * demand > 0 else None
+        return (demand, cap) if demand - cap > SHORTFALL_RATIO * demand > 0 else None
 
     def _failing(self) -> dict[str, str]:
         """Return GPUs that need a reset, reboot or repair, with the reason."""

@@ -2,17 +2,21 @@
 
 import trio
 
-from esnode.control.capabilities import Abilities
-from esnode.control.cooling.controller import Cooling
-from esnode.control.executor import Acting
-from esnode.control.priority_throttling import Sharing
+from esnode.control.capabilities import CapabilityProber
+from esnode.control.cooling.controller import CoolingController
+from esnode.control.executor import ActionExecutor
+from esnode.control.priority_throttling import PriorityThrottler
 
 
-class OwnActs:
+class LocalControllers:
     """Runs the action executor, cooling, priority throttling and capability probes."""
 
     def __init__(
-        self, acting: Acting, cooling: Cooling, sharing: Sharing, abilities: Abilities
+        self,
+        acting: ActionExecutor,
+        cooling: CoolingController,
+        sharing: PriorityThrottler,
+        abilities: CapabilityProber,
     ) -> None:
         self._acting, self._cooling, self._sharing = acting, cooling, sharing
         self._abilities = abilities

@@ -5,22 +5,29 @@ An operator's drain is audited but needs no authorization.
 
 from collections.abc import Callable, Iterable
 
-from cluster.rack.migration.effects import Step
-from cluster.rack.migration.policy import Cause
-from cluster.rack.migration.policy import Proposal as Wish
-from esnode.control.executor import Acting
-from esnode.control.guardrails.types import MIGRATION, Do, Evidence, Proposal, Result, Ticket
-from esnode.migration.outbound import Trip
-from esnode.workloads.decisions import Leave
+from cluster.rack.migration.effects import MigrationStep
+from cluster.rack.migration.policy import MigrationCause
+from cluster.rack.migration.policy import MigrationProposal as Wish
+from esnode.control.executor import ActionExecutor
+from esnode.control.guardrails.types import (
+    MIGRATION,
+    ActionResult,
+    Evidence,
+    Execute,
+    Proposal,
+    Ticket,
+)
+from esnode.migration.outbound import OutboundMigration
+from esnode.workloads.decisions import JobActionPermit
 from esnode.workloads.job import Job
 
 
-class Leaving:
+class EvictionAuthorizer:
     """Authorizes evictions and records their results."""
 
     def __init__(
         self,
-        acting: Acting,
+        acting: ActionExecutor,
         *,
         interval_seconds: float,
         on_heat_evacuation: Callable[[Iterable[str]], None] = lambda gpus: None,
@@ -30,34 +37,36 @@ class Leaving:
         self._interval_seconds = interval_seconds
         self._tickets: dict[str, Ticket] = {}
 
-    async def ask(self, wish: Wish, job: Job, to: str) -> Leave:
+    async def ask(self, wish: Wish, job: Job, to: str) -> JobActionPermit:
         """Request a permit to migrate the job to node `to`."""
-        if wish.cause is Cause.DRAIN:
+        if wish.cause is MigrationCause.DRAIN:
             line = f"job {job.id} ({job.name}) is migrating to {to}: {wish.evidence}"
             await self._acting.note(line, target=f"job {job.id}")
-            return Leave()
+            return JobActionPermit()
         verdict = await self._acting.judge(self._proposal(wish, job, to))
-        if isinstance(verdict, Do):
+        if isinstance(verdict, Execute):
             self._tickets[verdict.ticket.id] = verdict.ticket
-            if wish.cause is Cause.HOT:
+            if wish.cause is MigrationCause.HOT:
                 self._on_heat_evacuation(job.gpus)
-            return Leave(ticket=verdict.ticket.id)
-        return Leave(why_not=self._acting.rules_line(MIGRATION.name) or verdict.line)
+            return JobActionPermit(ticket=verdict.ticket.id)
+        return JobActionPermit(why_not=self._acting.rules_line(MIGRATION.name) or verdict.line)
 
-    async def follow(self, leave: Leave, trip: Trip | None, why_not: str) -> None:
+    async def follow(
+        self, leave: JobActionPermit, trip: OutboundMigration | None, why_not: str
+    ) -> None:
         """Wait for the result and record it. `trip` is None if the migration never started."""
         ticket = self._tickets.pop(leave.ticket, None)
         if ticket is None:
             return
         if trip is None:
-            await self._acting.done(ticket, Result.FAILED, read_back=why_not)
+            await self._acting.done(ticket, ActionResult.FAILED, read_back=why_not)
             return
         await trip.decided.wait()
-        is_gone = trip.departure.outcome is Step.RELEASED
+        is_gone = trip.departure.outcome is MigrationStep.RELEASED
         name = trip.means.neighbours.name_of(trip.departure.plan.to)
         await self._acting.done(
             ticket,
-            Result.DONE if is_gone else Result.FAILED,
+            ActionResult.DONE if is_gone else ActionResult.FAILED,
             read_back=f"migrated to {name}"
             if is_gone
             else f"not migrated: {trip.departure.reason}",
@@ -70,7 +79,7 @@ class Leaving:
             value=wish.evidence,
             age_seconds=0.0,
             interval_seconds=self._interval_seconds,
-            source={Cause.HOT: "thermal monitor", Cause.SHORT: "rack power"}.get(
+            source={MigrationCause.HOT: "thermal monitor", MigrationCause.SHORT: "rack power"}.get(
                 wish.cause, "GPU telemetry"
             ),
         )

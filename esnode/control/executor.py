@@ -15,35 +15,45 @@ from typing import TypeVar
 import structlog
 import trio
 
-from cluster.base.files import IdentityUnusable, replace_file
+from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import dataclass
 from esnode.control.audit import AuditFailed, AuditJournal
-from esnode.control.audit.entries import entry_after, entry_before, entry_note, entry_would
+from esnode.control.audit.entries import entry_after, entry_before, entry_dry_run, entry_note
 from esnode.control.audit.files import FOLDER
 from esnode.control.guardrails.leases import Lease, LeaseKind, Leases
-from esnode.control.guardrails.rules import EVERYTHING, SETTLING_SECONDS, Memory, Pause, Rules
-from esnode.control.guardrails.state_store import BadMemory, decode_memory, encode_memory
+from esnode.control.guardrails.rules import (
+    EVERYTHING,
+    SETTLING_SECONDS,
+    Guardrails,
+    GuardrailState,
+    Pause,
+)
+from esnode.control.guardrails.state_store import (
+    InvalidGuardrailState,
+    decode_guardrail_state,
+    encode_guardrail_state,
+)
 from esnode.control.guardrails.types import (
-    Do,
+    ActionResult,
+    DryRun,
+    Execute,
     Feature,
     Mode,
     Proposal,
-    Result,
     Skip,
     Ticket,
     Verdict,
-    Would,
 )
 from esnode.control.kill_switch import end_pause, make_pause, pause_unread, read_pauses
-from esnode.runtime.timer import sleep_to_beat
+from esnode.runtime.timer import sleep_aligned
 
 log = structlog.get_logger("esnode.acting")
 
 T = TypeVar("T")
 
-MEMORY = "memory.json"
-LOOK_SECONDS = 0.5
-IDLE_LOOK_SECONDS = 2.0
+STATE_FILE = "memory.json"
+POLL_SECONDS = 0.5
+IDLE_POLL_SECONDS = 2.0
 """Poll interval while no controller is in enforce mode."""
 STEP_SECONDS = 2.0
 """A larger jump in clock offsets between polls means a clock step or a suspend."""
@@ -64,7 +74,7 @@ class Clocks:
     unix: Callable[[], float]
 
 
-class Acting:
+class ActionExecutor:
     """Authorizes and audits this node's automatic actions. Does no I/O before `run`."""
 
     def __init__(
@@ -83,7 +93,7 @@ class Acting:
         self._features, self._modes = features, modes
         self._clocks = clocks
         self._settling_seconds = settling_seconds
-        self.rules = self._rules(Memory())
+        self.rules = self._rules(GuardrailState())
         self.leases = Leases()
         self.trouble = "the control state has not been loaded yet"
         """An error that blocks all actions; otherwise empty."""
@@ -116,8 +126,8 @@ class Acting:
         pause = self.rules.pause_of(feature)
         return "" if pause is None else f"{feature} is paused: {pause.reason or 'no reason given'}"
 
-    def _rules(self, memory: Memory) -> Rules:
-        return Rules(
+    def _rules(self, memory: GuardrailState) -> Guardrails:
+        return Guardrails(
             self._features,
             self._modes,
             now=self.now,
@@ -145,43 +155,43 @@ class Acting:
         self.trouble = ""
         await self.look()
         if bad:
-            reason = f"{MEMORY} cannot be read ({bad}); review the audit log before resuming"
+            reason = f"{STATE_FILE} cannot be read ({bad}); review the audit log before resuming"
             await self.pause(EVERYTHING, reason=reason, by="agent")
             self._alarm(reason)
         for ticket, target in self.rules.interrupted:
             line = f"{ticket} was in progress when the agent stopped; its result is unknown"
-            await self.note(line, id=ticket, target=target, result=Result.UNKNOWN.value)
+            await self.note(line, id=ticket, target=target, result=ActionResult.UNKNOWN.value)
         await self._keep()
         log.info(
             "control_modes", **{name: self.rules.mode(name).value for name in self.rules.features}
         )
 
-    def _read_memory(self) -> tuple[Memory, tuple[Lease, ...], str]:
-        path = self.folder / MEMORY
+    def _read_memory(self) -> tuple[GuardrailState, tuple[Lease, ...], str]:
+        path = self.folder / STATE_FILE
         now, unix = self.now, self._clocks.unix()
         try:
             document = json.loads(path.read_bytes())
             if not isinstance(document, dict):
-                raise BadMemory("expected a JSON object")
+                raise InvalidGuardrailState("expected a JSON object")
             saved = document.get("saved_at_unix_seconds")
             elapsed = unix - saved if isinstance(saved, int | float) else 0.0
-            return *decode_memory(document, now=now, elapsed_seconds=elapsed), ""
+            return *decode_guardrail_state(document, now=now, elapsed_seconds=elapsed), ""
         except FileNotFoundError:
-            return Memory(), (), ""
+            return GuardrailState(), (), ""
         except (OSError, ValueError, ArithmeticError, RecursionError) as error:
             with contextlib.suppress(OSError):
-                path.replace(path.with_name(f"{MEMORY}.unreadable"))
+                path.replace(path.with_name(f"{STATE_FILE}.unreadable"))
             # Continue from a number above every earlier ticket ID.
-            return Memory(last_number=int(unix)), (), str(error)
+            return GuardrailState(last_number=int(unix)), (), str(error)
 
     async def _watch(self) -> None:
         ahead = self._offsets()
         while True:
             may_act = any(self.rules.mode(name) is Mode.ENFORCE for name in self.rules.features)
             if may_act:
-                await trio.sleep(LOOK_SECONDS)  # bounds the delay before a pause takes effect
+                await trio.sleep(POLL_SECONDS)  # bounds the delay before a pause takes effect
             else:
-                await sleep_to_beat(IDLE_LOOK_SECONDS)
+                await sleep_aligned(IDLE_POLL_SECONDS)
             offsets = self._offsets()
             if any(abs(a - b) > STEP_SECONDS for a, b in zip(offsets, ahead, strict=True)):
                 self.rules.unsettle(self.now)
@@ -250,7 +260,7 @@ class Acting:
         return tuple(one for one in self.leases.all if one.id in {lease.id for lease in ended})
 
     async def judge(self, proposal: Proposal) -> Verdict:
-        """Evaluate a proposal. On `Do` it is already audited; report the result to `done`."""
+        """Evaluate a proposal. On `Execute` it is already audited; report the result to `done`."""
         if self.trouble:
             return Skip(reason="settling", line=self.trouble)
         if self.rules.mode(proposal.feature) is Mode.ENFORCE:
@@ -261,16 +271,16 @@ class Acting:
                 self._alarm(alarm)
                 await self.note(alarm, feature=proposal.feature)
                 await self._keep()
-            case Would():
+            case DryRun():
                 with self._telling():
-                    await self._write_line(entry_would(proposal, verdict))
-            case Do(ticket=ticket):
+                    await self._write_line(entry_dry_run(proposal, verdict))
+            case Execute(ticket=ticket):
                 return await self._write_before(ticket, verdict)
             case _:
                 pass
         return verdict
 
-    async def _write_before(self, ticket: Ticket, verdict: Do) -> Verdict:
+    async def _write_before(self, ticket: Ticket, verdict: Execute) -> Verdict:
         try:
             await self._write_line(entry_before(ticket, by="agent"))
         except AuditFailed as error:
@@ -278,16 +288,18 @@ class Acting:
             return Skip(reason="no-audit", line=f"action skipped: {error}")
         if not await self._keep():
             self.rules.cancel(ticket)
-            await self.note(f"{ticket.id} was skipped: {MEMORY} cannot be written", id=ticket.id)
+            await self.note(
+                f"{ticket.id} was skipped: {STATE_FILE} cannot be written", id=ticket.id
+            )
             return Skip(
-                reason="no-audit", line=f"action skipped: cannot write {self.folder / MEMORY}"
+                reason="no-audit", line=f"action skipped: cannot write {self.folder / STATE_FILE}"
             )
         return verdict
 
     async def done(
         self,
         ticket: Ticket,
-        result: Result,
+        result: ActionResult,
         *,
         read_back: str = "",
         effect: str = "",
@@ -341,20 +353,20 @@ class Acting:
         await self._keep()
 
     async def _keep(self) -> bool:
-        document = encode_memory(self.rules.memory, self.leases.all, self.now)
+        document = encode_guardrail_state(self.rules.memory, self.leases.all, self.now)
         document["pauses"] = {}  # stored as separate files
         document["saved_at_unix_seconds"] = self._clocks.unix()
         content = json.dumps(document).encode()
         try:
             await self._in_thread(self._replace_memory, content)
-        except (IdentityUnusable, OSError) as error:
+        except (CredentialsError, OSError) as error:
             log.warning("control_memory_not_written", detail=str(error))
             return False
         return True
 
     def _replace_memory(self, content: bytes) -> None:
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        replace_file(self.folder / MEMORY, content)
+        replace_file(self.folder / STATE_FILE, content)
 
     async def note(self, line: str, **fields: object) -> None:
         """Audit an event that is not an action."""

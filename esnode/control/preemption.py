@@ -7,28 +7,35 @@ from collections.abc import Callable, Sequence
 
 import trio
 
-from esnode.control.executor import Acting
-from esnode.control.guardrails.types import PREEMPTION, Do, Evidence, Proposal, Result, Ticket
-from esnode.workloads.decisions import Leave, RoomMaking
+from esnode.control.executor import ActionExecutor
+from esnode.control.guardrails.types import (
+    PREEMPTION,
+    ActionResult,
+    Evidence,
+    Execute,
+    Proposal,
+    Ticket,
+)
+from esnode.workloads.decisions import JobActionPermit, PreemptionRequest
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job, Phase
 from esnode.workloads.preemption import shown
-from esnode.workloads.process_checks import why_untouchable
-from esnode.workloads.state import Book
+from esnode.workloads.process_checks import why_protected
+from esnode.workloads.state import JobTable
 
 RULE = "make-room"
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 STOP_SECONDS = 120.0
 """Extra wait beyond a job's drain, checkpoint and stop timeouts."""
 START_SECONDS = 30.0
 """Time allowed for the waiting job to start after the victims stop."""
 
 
-class Yielding:
+class PreemptionAuthorizer:
     """Authorizes preemptions and records their results."""
 
     def __init__(
-        self, acting: Acting, *, interval_seconds: float, unix_clock: Callable[[], float]
+        self, acting: ActionExecutor, *, interval_seconds: float, unix_clock: Callable[[], float]
     ) -> None:
         self._acting = acting
         self._interval_seconds = interval_seconds
@@ -36,25 +43,25 @@ class Yielding:
         self._tickets: dict[str, Ticket] = {}
 
     async def ask(
-        self, room: RoomMaking, book: Book, pids_of: Callable[[JobId], Sequence[int]]
-    ) -> Leave:
+        self, room: PreemptionRequest, book: JobTable, pids_of: Callable[[JobId], Sequence[int]]
+    ) -> JobActionPermit:
         """Request a permit for a preemption plan."""
         for one in room.makings:
             job = book.get(one.job)
             if job is None:
-                return Leave(why_not=f"job {one.job} no longer exists")
+                return JobActionPermit(why_not=f"job {one.job} no longer exists")
             found = pids_of(one.job)
-            why = await trio.to_thread.run_sync(why_untouchable, found, job.owner.uid)
+            why = await trio.to_thread.run_sync(why_protected, found, job.owner.uid)
             if why:
-                return Leave(why_not=f"{shown(job)} cannot be preempted: {why}")
+                return JobActionPermit(why_not=f"{shown(job)} cannot be preempted: {why}")
         verdict = await self._acting.judge(self.proposal(room, book))
-        if isinstance(verdict, Do):
+        if isinstance(verdict, Execute):
             self._tickets[verdict.ticket.id] = verdict.ticket
-            return Leave(ticket=verdict.ticket.id)
+            return JobActionPermit(ticket=verdict.ticket.id)
         why_not = self._acting.rules_line(PREEMPTION.name)
-        return Leave(why_not=why_not or verdict.line)
+        return JobActionPermit(why_not=why_not or verdict.line)
 
-    def proposal(self, room: RoomMaking, book: Book) -> Proposal:
+    def proposal(self, room: PreemptionRequest, book: JobTable) -> Proposal:
         """Convert a preemption plan to a guardrail proposal."""
         waiter = book.get(room.for_job)
         owners = sorted({one.owner: None for one in room.makings if one.gpus})
@@ -78,7 +85,7 @@ class Yielding:
             gpu_owners=tuple(owners),
         )
 
-    def _evidence(self, room: RoomMaking, waiter: Job | None) -> tuple[Evidence, ...]:
+    def _evidence(self, room: PreemptionRequest, waiter: Job | None) -> tuple[Evidence, ...]:
         assert waiter is not None
         assert waiter.spec is not None
 
@@ -88,7 +95,7 @@ class Yielding:
                 value=value,
                 unit=unit,
                 age_seconds=0.0,
-                interval_seconds=LOOK_SECONDS,
+                interval_seconds=POLL_SECONDS,
                 source="job journal",
             )
 
@@ -110,10 +117,10 @@ class Yielding:
         )
         return (*facts, read)
 
-    async def follow(self, ticket: str, room: RoomMaking, book: Book) -> None:
+    async def follow(self, ticket: str, room: PreemptionRequest, book: JobTable) -> None:
         """Wait, with timeouts, for the victims to stop and the job to start; record the result."""
         before = {one.job: book.get(one.job) for one in room.makings}
-        with trio.move_on_after(max(map(_patience_seconds, before.values()))):
+        with trio.move_on_after(max(map(_stop_timeout_seconds, before.values()))):
             await _until(lambda: all(_is_gone(book, job) for job in before.values()))
         are_gone = all(_is_gone(book, job) for job in before.values())
         began = trio.current_time()
@@ -126,7 +133,7 @@ class Yielding:
         after = trio.current_time() - began
         await self._acting.done(
             self._tickets.pop(ticket),
-            Result.DONE if are_gone else Result.UNKNOWN,
+            ActionResult.DONE if are_gone else ActionResult.UNKNOWN,
             read_back=", ".join(phases),
             effect=f"{name} was scheduled {after:.0f} s later"
             if is_on
@@ -139,10 +146,10 @@ async def _until(is_so: Callable[[], bool]) -> None:
     while True:
         if is_so():
             return
-        await trio.sleep(LOOK_SECONDS)
+        await trio.sleep(POLL_SECONDS)
 
 
-def _patience_seconds(job: Job | None) -> float:
+def _stop_timeout_seconds(job: Job | None) -> float:
     spec = None if job is None else job.spec
     if spec is None:
         return STOP_SECONDS
@@ -150,7 +157,7 @@ def _patience_seconds(job: Job | None) -> float:
     return own + STOP_SECONDS
 
 
-def _is_gone(book: Book, before: Job | None) -> bool:
+def _is_gone(book: JobTable, before: Job | None) -> bool:
     """Whether this attempt has ended, even if a later attempt is running."""
     if before is None:
         return True

@@ -9,30 +9,37 @@ from pathlib import Path
 
 import trio
 
-from esnode.control.executor import Acting
+from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.leases import Lease, LeaseKind
-from esnode.control.guardrails.types import SHARING, Do, Evidence, Proposal, Result, Ticket
-from esnode.runtime.timer import sleep_to_beat
+from esnode.control.guardrails.types import (
+    SHARING,
+    ActionResult,
+    Evidence,
+    Execute,
+    Proposal,
+    Ticket,
+)
+from esnode.runtime.timer import sleep_aligned
 from esnode.workloads.job import Job, Phase
-from esnode.workloads.manager import Workloads
+from esnode.workloads.manager import WorkloadManager
 from esnode.workloads.preemption import shown
 from esnode.workloads.weights import CpuWeight, read_cpu_weight, read_weight, set_weight
 
 RULE = "less-weight"
-PART = 4
+WEIGHT_DIVISOR = 4
 """Divisor for a throttled job's weight."""
-LOOK_SECONDS = 2.0
+POLL_SECONDS = 2.0
 LEASE_SECONDS = 120.0
 RENEW_SECONDS = 60.0
 
 
-class Sharing:
+class PriorityThrottler:
     """Lowers the CPU and power weights of lower-priority jobs."""
 
     def __init__(
         self,
-        acting: Acting,
-        work: Workloads,
+        acting: ActionExecutor,
+        work: WorkloadManager,
         *,
         share_power: Callable[[Mapping[str, int]], None],
     ) -> None:
@@ -45,13 +52,13 @@ class Sharing:
     async def run(self) -> None:
         """Reconcile weights periodically until cancelled."""
         while True:
-            await sleep_to_beat(LOOK_SECONDS)
+            await sleep_aligned(POLL_SECONDS)
             await self.look()
 
     async def look(self) -> None:
         """Throttle jobs that run beside a higher-priority job, and restore the rest."""
         running = self._work.book.held(Phase.RUNNING)
-        behind = {job.id: first for job in running if (first := _first_before(job, running))}
+        behind = {job.id: first for job in running if (first := _higher_priority_job(job, running))}
         held = {_job_of(lease): lease for lease in self._leases()}
         for job in running:
             if job.id in behind and job.id not in held:
@@ -76,7 +83,7 @@ class Sharing:
         weights: dict[str, int] = {}
         if lowered:
             for job in running:
-                weights |= dict.fromkeys(job.gpus, 1 if job.id in lowered else PART)
+                weights |= dict.fromkeys(job.gpus, 1 if job.id in lowered else WEIGHT_DIVISOR)
         self._share_power(weights)
 
     async def _lower(self, job: Job, first: Job) -> None:
@@ -85,11 +92,11 @@ class Sharing:
         )
         if weight is None:
             return  # no cgroup CPU controller; the capability probe reports this
-        lower = max(weight.lowest, weight.value // PART)
+        lower = max(weight.lowest, weight.value // WEIGHT_DIVISOR)
         if lower >= weight.value:
             return
         verdict = await self._acting.judge(_proposal(job, first, weight, lower))
-        if isinstance(verdict, Do):
+        if isinstance(verdict, Execute):
             await self._do(job, weight, lower, verdict.ticket)
 
     async def _do(self, job: Job, weight: CpuWeight, lower: int, ticket: Ticket) -> None:
@@ -103,20 +110,22 @@ class Sharing:
             until_seconds=self._acting.now + LEASE_SECONDS,
         )
         if not await self._acting.lend(lease):
-            await self._acting.done(ticket, Result.FAILED, read_back="cannot persist the lease")
+            await self._acting.done(
+                ticket, ActionResult.FAILED, read_back="cannot persist the lease"
+            )
             return
         trouble = await trio.to_thread.run_sync(set_weight, weight.path, lower)
         if trouble:
             await self._acting.end(lease.id, trouble)
         await self._acting.done(
             ticket,
-            Result.FAILED if trouble else Result.DONE,
+            ActionResult.FAILED if trouble else ActionResult.DONE,
             read_back=trouble or f"{weight.path.name} is {lower}, was {weight.value}",
             has_effect=not trouble,
         )
 
 
-def _first_before(job: Job, running: tuple[Job, ...]) -> Job | None:
+def _higher_priority_job(job: Job, running: tuple[Job, ...]) -> Job | None:
     """Return a running job of higher priority, if `job` is preemptible."""
     assert job.spec is not None
     if not job.spec.is_preemptible:
@@ -143,7 +152,7 @@ def _proposal(job: Job, first: Job, weight: CpuWeight, lower: int) -> Proposal:
                 what=what,
                 value=value,
                 age_seconds=0.0,
-                interval_seconds=LOOK_SECONDS,
+                interval_seconds=POLL_SECONDS,
                 source=source,
             )
             for what, value, source in facts

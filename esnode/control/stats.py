@@ -1,11 +1,11 @@
 """Control plane metrics, computed at scrape time."""
 
-from esnode.control.guardrails.rules import Rules
+from esnode.control.guardrails.rules import Guardrails
 from esnode.control.guardrails.types import Mode
 from esnode.metrics import ControlStats
 
 
-def count_control(rules: Rules, now: float) -> ControlStats:
+def count_control(rules: Guardrails, now: float) -> ControlStats:
     """Return the guardrails' metric values."""
     return ControlStats(
         modes=tuple(

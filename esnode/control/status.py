@@ -3,8 +3,8 @@
 from collections.abc import Iterable
 
 from esnode.control.guardrails.leases import Lease
-from esnode.control.guardrails.rules import EVERYTHING, Pause, Rules, Standing
-from esnode.control.guardrails.types import Do, Proposal
+from esnode.control.guardrails.rules import EVERYTHING, Guardrails, Pause, RecentVerdict
+from esnode.control.guardrails.types import Execute, Proposal
 from esnode.runtime.times import utc_text
 
 SCHEMA = "esnode.control/1"
@@ -12,7 +12,7 @@ Document = dict[str, object]
 
 
 def describe_control(
-    rules: Rules, leases: Iterable[Lease], *, trouble: str, now: float
+    rules: Guardrails, leases: Iterable[Lease], *, trouble: str, now: float
 ) -> Document:
     """Build the control status document."""
     return {
@@ -36,7 +36,7 @@ def describe_control(
     }
 
 
-def _feature(rules: Rules, name: str, now: float) -> Document:
+def _feature(rules: Guardrails, name: str, now: float) -> Document:
     feature = rules.features[name]
     return {
         "name": name,
@@ -56,13 +56,13 @@ def _pause(pause: Pause | None) -> Document | None:
     return {"by": pause.by, "reason": pause.reason, "at": utc_text(pause.at_unix_seconds)}
 
 
-def _decision(standing: Standing, now: float) -> Document:
+def _decision(standing: RecentVerdict, now: float) -> Document:
     proposal, verdict = standing.proposal, standing.verdict
     return {
         "word": standing.word,
         "is_over": standing.result is not None,
         "line": verdict.line,
-        "ticket": verdict.ticket.id if isinstance(verdict, Do) else "",
+        "ticket": verdict.ticket.id if isinstance(verdict, Execute) else "",
         "age_seconds": round(now - standing.at_seconds, 1),
         **_proposal(proposal),
     }

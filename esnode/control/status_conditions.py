@@ -7,8 +7,8 @@
 from collections.abc import Iterable, Iterator, Mapping
 
 from cluster.base.structs import dataclass
-from esnode.control.cooling.policy import Care
-from esnode.control.guardrails.rules import GAP_SECONDS, Rules
+from esnode.control.cooling.policy import ThermalDecision
+from esnode.control.guardrails.rules import GAP_SECONDS, Guardrails
 from esnode.control.guardrails.types import Mode
 from esnode.federation.condition_flags import (
     OBSERVE,
@@ -18,7 +18,7 @@ from esnode.federation.condition_flags import (
     controller_advice,
 )
 from esnode.readings.snapshot import Snapshot
-from esnode.readings.thermal_severity import Level, worst_of
+from esnode.readings.thermal_severity import ThermalLevel, worst_of
 from esnode.runtime.documents import Document
 
 GPU_EXCLUDED = "gpu_excluded"
@@ -42,17 +42,17 @@ class NodeCondition:
 
 
 def gpu_conditions(
-    snapshot: Snapshot, cares: Iterable[Care], excluded: Mapping[str, str]
+    snapshot: Snapshot, cares: Iterable[ThermalDecision], excluded: Mapping[str, str]
 ) -> Iterator[NodeCondition]:
     """Conditions of the GPUs. `excluded` maps GPUs that get no new jobs to the reason."""
     names = {gpu.uuid: gpu.uuid if gpu.index is None else str(gpu.index) for gpu in snapshot.gpus}
     for care in cares:
         look = care.look
-        if look is None or care.level < Level.HOT or care.gpu not in names:
+        if look is None or care.level < ThermalLevel.HOT or care.gpu not in names:
             continue
         # The level outlasts the heat by two minutes, so check the latest reading too.
         worst = worst_of(look.warmths)
-        if not look.is_slowed_by_heat and (worst is None or worst.level is Level.OK):
+        if not look.is_slowed_by_heat and (worst is None or worst.level is ThermalLevel.OK):
             continue
         readings = [] if worst is None else [worst.line]
         if worst is not None and worst.sensor == "margin" and look.core_celsius is not None:
@@ -79,7 +79,7 @@ def gpu_conditions(
 
 
 def controller_conditions(
-    rules: Rules, now: float, *, is_budget_observed: bool = False
+    rules: Guardrails, now: float, *, is_budget_observed: bool = False
 ) -> Iterator[NodeCondition]:
     """Controllers that recently proposed an action and are in observe mode."""
     controllers = {

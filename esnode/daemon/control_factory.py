@@ -5,18 +5,18 @@ from pathlib import Path
 
 from cluster.base.structs import replace
 from esnode.config import Config
-from esnode.control.executor import Acting, Clocks
+from esnode.control.executor import ActionExecutor, Clocks
 from esnode.control.guardrails.types import MIGRATION, PREEMPTION, SHARING, THERMAL, Mode
 from esnode.runtime.clock import boottime_seconds, monotonic_seconds, unix_seconds
 
 
-def make_acting(
+def make_executor(
     config: Config,
     state_folder: Path,
     tell: Callable[[str], None],
-) -> Acting:
+) -> ActionExecutor:
     """Build the action executor, without I/O."""
-    return Acting(
+    return ActionExecutor(
         (
             replace(THERMAL, per_hour_count=config.control_thermal_per_hour),
             replace(PREEMPTION, per_hour_count=config.control_preemption_per_hour),

@@ -4,11 +4,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 from esnode.config import KEYS, Config
-from esnode.power.controller import Powering
+from esnode.power.controller import PowerController
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.telemetry.event_watch import EventWatch
 from esnode.telemetry.event_watch.kernel_log import LogClocks
-from esnode.telemetry.event_watch.watch import WatchMeans
+from esnode.telemetry.event_watch.watch import EventWatchDependencies
 from esnode.telemetry.registry import Hardware
 
 
@@ -16,7 +16,7 @@ def make_events(
     config: Config,
     hardware: Hardware,
     state_folder: Path,
-    power: Powering,
+    power: PowerController,
     tell: Callable[[str], None],
 ) -> EventWatch:
     """Build the event watcher, without I/O."""
@@ -32,7 +32,7 @@ def make_events(
     if hardware.is_simulated and log_path == KEYS["kernel_log_path"].default:
         log_path = ""  # the host's kernel log says nothing about simulated GPUs
     return EventWatch(
-        WatchMeans(
+        EventWatchDependencies(
             folder=state_folder,
             kernel_log_path=log_path,
             driver=hardware.driver if config.enable_gpu_events and config.enable_gpu else None,

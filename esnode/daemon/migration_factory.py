@@ -10,63 +10,63 @@ from pathlib import Path
 
 from cluster.base.ids import NodeId
 from cluster.identity.chains import NodeIdentity
-from cluster.node.host import Answer as MemberAnswer
-from cluster.rack.migration.destination import Arrivals
+from cluster.node.host import MemberRpcHandler as MemberAnswer
+from cluster.rack.migration.destination import MigrationDestination
 from esnode.config import Config
-from esnode.control.conditions import Plight
-from esnode.control.cooling.monitor import HeatWatch
-from esnode.control.eviction import Leaving
-from esnode.control.executor import Acting
-from esnode.federation.service import Peering
+from esnode.control.conditions import ConditionMonitor
+from esnode.control.cooling.monitor import ThermalMonitor
+from esnode.control.eviction import EvictionAuthorizer
+from esnode.control.executor import ActionExecutor
+from esnode.federation.service import ClusterService
 from esnode.migration import drain_plan
-from esnode.migration.admission import Account, MachineJudge
-from esnode.migration.blocked import STAYING, Staying
-from esnode.migration.checkpoint_receiver import Luggage
-from esnode.migration.checkpoint_sender import Offers
-from esnode.migration.checkpoints.blocking import Threads
+from esnode.migration.admission import JobAdmission, LocalAccounts
+from esnode.migration.blocked import BLOCKED_JOBS_RPC, BlockedJobs
+from esnode.migration.checkpoint_receiver import CheckpointReceiver
+from esnode.migration.checkpoint_sender import CheckpointSender
+from esnode.migration.checkpoints.blocking import DiskThreadPool
 from esnode.migration.checkpoints.fetch_state import RATE_BYTES_PER_SECOND_MIN, FetchSettings
-from esnode.migration.checkpoints.requests import QUESTION, SECRET_BYTES
-from esnode.migration.checkpoints.server import Serving
-from esnode.migration.checkpoints.staging import Staging, StagingLimits
-from esnode.migration.cluster_peers import ClusterNeighbours
-from esnode.migration.cluster_scheduler import MACHINE, Seeker
+from esnode.migration.checkpoints.requests import CHECKPOINT_RPC, SECRET_BYTES
+from esnode.migration.checkpoints.server import CheckpointServer
+from esnode.migration.checkpoints.staging import StagingArea, StagingLimits
+from esnode.migration.cluster_peers import ClusterPeers
+from esnode.migration.cluster_scheduler import CAPACITY_RPC, ClusterScheduler
 from esnode.migration.evacuation import Evacuator
-from esnode.migration.inbound import Answering
-from esnode.migration.listing import LISTING, Listing
+from esnode.migration.inbound import InboundMigrations
+from esnode.migration.listing import LISTING, JobLister
 from esnode.migration.outbound import JOB
-from esnode.migration.outbound_manager import Mover
-from esnode.migration.ownership import BookRights
-from esnode.migration.reclaim import STANDING, Standing
-from esnode.migration.replacement import SERVING, Replacer
-from esnode.migration.service import Moves, why_closed
-from esnode.power.controller import Powering
+from esnode.migration.outbound_manager import OutboundManager
+from esnode.migration.ownership import JournalOwnership
+from esnode.migration.reclaim import OWNERSHIP_RPC, OwnershipMonitor
+from esnode.migration.replacement import READINESS_RPC, Replacer
+from esnode.migration.service import MigrationService, why_closed
+from esnode.power.controller import PowerController
 from esnode.runtime.clock import boottime_seconds, unix_seconds
 from esnode.workloads.ids import JobId
-from esnode.workloads.local_scheduler import LocalPlacer
-from esnode.workloads.manager import Workloads
+from esnode.workloads.local_scheduler import LocalScheduler
+from esnode.workloads.manager import WorkloadManager
 
 GIB = 1024**3
 
 
-def make_moves(
+def make_migration_service(
     config: Config,
-    work: Workloads,
-    peering: Peering,
-    acting: Acting,
-    heat: HeatWatch,
-    power: Powering,
+    work: WorkloadManager,
+    peering: ClusterService,
+    acting: ActionExecutor,
+    heat: ThermalMonitor,
+    power: PowerController,
     state_folder: Path,
     tell: Callable[[str, JobId, str], None],
-) -> Moves:
+) -> MigrationService:
     """Build the migration service, without I/O."""
     placer = work.means.placer
-    assert isinstance(placer, LocalPlacer)
-    neighbours = ClusterNeighbours(peering, state_folder)
-    plight = Plight(
+    assert isinstance(placer, LocalScheduler)
+    neighbours = ClusterPeers(peering, state_folder)
+    plight = ConditionMonitor(
         neighbours=neighbours, heat=heat, power=power, work=work, clock=boottime_seconds
     )
-    luggage, offers, serving = _luggage(config, work, placer, neighbours, state_folder)
-    mover = Mover(
+    luggage, offers, serving = _checkpoint_transfer(config, work, placer, neighbours, state_folder)
+    mover = OutboundManager(
         work=work,
         neighbours=neighbours,
         clock=boottime_seconds,
@@ -74,21 +74,23 @@ def make_moves(
         checkpoint_of=offers,
         tell=tell,
     )
-    seeker = _seeker(work, placer, neighbours, mover)
-    answering = _answering(config, work, placer, neighbours, luggage, tell)
-    standing = Standing(work=work, neighbours=neighbours, unix_clock=unix_seconds, tell=tell)
+    seeker = _cluster_scheduler(work, placer, neighbours, mover)
+    answering = _inbound(config, work, placer, neighbours, luggage, tell)
+    standing = OwnershipMonitor(
+        work=work, neighbours=neighbours, unix_clock=unix_seconds, tell=tell
+    )
     replacer = _replacer(mover, tell)
-    rules = Leaving(
+    rules = EvictionAuthorizer(
         acting, interval_seconds=config.scrape_interval, on_heat_evacuation=heat.exclude
     )
     evacuator = _evacuator(seeker, mover, plight, rules)
-    staying = Staying(
+    staying = BlockedJobs(
         work=work,
         held=lambda: [one for one in evacuator.held if JobId(one.job) not in mover.trips],
         neighbours=neighbours,
     )
-    listing = Listing(work=work, neighbours=neighbours, clock=boottime_seconds)
-    moves = Moves(
+    listing = JobLister(work=work, neighbours=neighbours, clock=boottime_seconds)
+    moves = MigrationService(
         mover=mover,
         seeker=seeker,
         evacuator=evacuator,
@@ -106,19 +108,24 @@ def make_moves(
     placer.pace_elsewhere = seeker.pace_elsewhere
     work.means.power_shortfall = plight.power_shortfall
     work.means.lay_out = luggage.lay_out
-    peering.more_answers |= _answers(answering, standing, replacer, staying, listing)
-    peering.more_answers |= {QUESTION: serving.answer}
+    peering.more_answers |= _rpc_handlers(answering, standing, replacer, staying, listing)
+    peering.more_answers |= {CHECKPOINT_RPC: serving.answer}
     peering.more_answers[drain_plan.REQUEST] = partial(drain_plan.answer_peer, seeker)
     return moves
 
 
-def _excluded_gpus(plight: Plight, acting: Acting) -> dict[str, str]:
+def _excluded_gpus(plight: ConditionMonitor, acting: ActionExecutor) -> dict[str, str]:
     """GPUs that get no new jobs, with the reason: a job placed there would have to move."""
     failing = {} if acting.rules_line("migration") else plight.look().failing
     return {**failing, **plight.heat.refusals()}
 
 
-def _evacuator(seeker: Seeker, mover: Mover, plight: Plight, rules: Leaving) -> Evacuator:
+def _evacuator(
+    seeker: ClusterScheduler,
+    mover: OutboundManager,
+    plight: ConditionMonitor,
+    rules: EvictionAuthorizer,
+) -> Evacuator:
     return Evacuator(
         work=mover.work,
         mover=mover,
@@ -130,7 +137,7 @@ def _evacuator(seeker: Seeker, mover: Mover, plight: Plight, rules: Leaving) -> 
     )
 
 
-def _replacer(mover: Mover, tell: Callable[[str, JobId, str], None]) -> Replacer:
+def _replacer(mover: OutboundManager, tell: Callable[[str, JobId, str], None]) -> Replacer:
     return Replacer(
         work=mover.work,
         neighbours=mover.neighbours,
@@ -141,10 +148,10 @@ def _replacer(mover: Mover, tell: Callable[[str, JobId, str], None]) -> Replacer
     )
 
 
-def _seeker(
-    work: Workloads, placer: LocalPlacer, neighbours: ClusterNeighbours, mover: Mover
-) -> Seeker:
-    return Seeker(
+def _cluster_scheduler(
+    work: WorkloadManager, placer: LocalScheduler, neighbours: ClusterPeers, mover: OutboundManager
+) -> ClusterScheduler:
+    return ClusterScheduler(
         work=work,
         placer=placer,
         neighbours=neighbours,
@@ -156,29 +163,29 @@ def _seeker(
     )
 
 
-def _answering(
+def _inbound(
     config: Config,
-    work: Workloads,
-    placer: LocalPlacer,
-    neighbours: ClusterNeighbours,
-    luggage: Luggage,
+    work: WorkloadManager,
+    placer: LocalScheduler,
+    neighbours: ClusterPeers,
+    luggage: CheckpointReceiver,
     tell: Callable[[str, JobId, str], None],
-) -> Answering:
+) -> InboundMigrations:
     closed = partial(why_closed, neighbours)
-    judge = MachineJudge(
+    judge = JobAdmission(
         work=work,
         placer=placer,
-        account=Account(own_uid=os.geteuid(), name_of=_name_of),
+        account=LocalAccounts(own_uid=os.geteuid(), name_of=_name_of),
         takes=config.jobs_from_peers,
         unix_clock=unix_seconds,
         why_closed=closed,
         check_room=luggage.staging.check_room,
     )
-    return Answering(
+    return InboundMigrations(
         work=work,
         placer=placer,
         neighbours=neighbours,
-        arrivals=_arrivals(work, judge, neighbours, luggage),
+        arrivals=_destination(work, judge, neighbours, luggage),
         clock=boottime_seconds,
         unix_clock=unix_seconds,
         why_closed=closed,
@@ -188,14 +195,14 @@ def _answering(
     )
 
 
-def _luggage(
+def _checkpoint_transfer(
     config: Config,
-    work: Workloads,
-    placer: LocalPlacer,
-    neighbours: ClusterNeighbours,
+    work: WorkloadManager,
+    placer: LocalScheduler,
+    neighbours: ClusterPeers,
     state_folder: Path,
-) -> tuple[Luggage, Offers, Serving]:
-    threads = Threads()
+) -> tuple[CheckpointReceiver, CheckpointSender, CheckpointServer]:
+    threads = DiskThreadPool()
     limits = StagingLimits(
         budget_bytes=config.checkpoint_budget_gib * GIB,
         free_bytes_min=config.checkpoint_free_gib * GIB,
@@ -203,10 +210,10 @@ def _luggage(
     rate_mib = config.checkpoint_rate_mib_per_second
     rate = max(RATE_BYTES_PER_SECOND_MIN, rate_mib * 1024**2) if rate_mib else None
 
-    luggage = Luggage(
+    luggage = CheckpointReceiver(
         work=work,
         neighbours=neighbours,
-        staging=Staging(state_folder, limits),
+        staging=StagingArea(state_folder, limits),
         threads=threads,
         clock=boottime_seconds,
         unix_clock=unix_seconds,
@@ -214,31 +221,34 @@ def _luggage(
         kept_job=lambda job: placer.kept.get(job),
         settings=FetchSettings(rate_bytes_per_second_max=rate),
     )
-    serving = Serving(secret=secrets.token_bytes(SECRET_BYTES), threads=threads)
-    return luggage, Offers(work, serving, threads, luggage), serving
+    serving = CheckpointServer(secret=secrets.token_bytes(SECRET_BYTES), threads=threads)
+    return luggage, CheckpointSender(work, serving, threads, luggage), serving
 
 
-def _arrivals(
-    work: Workloads, judge: MachineJudge, neighbours: ClusterNeighbours, luggage: Luggage
-) -> Arrivals:
+def _destination(
+    work: WorkloadManager,
+    judge: JobAdmission,
+    neighbours: ClusterPeers,
+    luggage: CheckpointReceiver,
+) -> MigrationDestination:
     def own() -> NodeId | None:
         found = neighbours.own()
         return None if found is None else found.node_id
 
-    return Arrivals(
+    return MigrationDestination(
         own=own,
-        rights=BookRights(lambda: work.book, neighbours),
+        rights=JournalOwnership(lambda: work.book, neighbours),
         judge=judge,
         progress_of=luggage.progress_of,
     )
 
 
-def _answers(
-    answering: Answering,
-    standing: Standing,
+def _rpc_handlers(
+    answering: InboundMigrations,
+    standing: OwnershipMonitor,
     replacer: Replacer,
-    staying: Staying,
-    listing: Listing,
+    staying: BlockedJobs,
+    listing: JobLister,
 ) -> dict[str, MemberAnswer]:
     """Return the peer RPC handlers by kind."""
 
@@ -262,10 +272,10 @@ def _answers(
 
     return {
         JOB: job,
-        MACHINE: machine,
-        STANDING: stands,
-        SERVING: serving,
-        STAYING: stays,
+        CAPACITY_RPC: machine,
+        OWNERSHIP_RPC: stands,
+        READINESS_RPC: serving,
+        BLOCKED_JOBS_RPC: stays,
         LISTING: lists,
     }
 

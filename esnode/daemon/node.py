@@ -17,35 +17,35 @@ import trio
 from cluster.base.structs import replace
 from cluster.rack.model import NodeState
 from esnode import __version__
-from esnode.api.endpoints import Doors, announce, url_of
+from esnode.api.endpoints import Endpoints, announce, url_of
 from esnode.api.listener import open_sockets
-from esnode.api.publisher import Counts, Serving
-from esnode.api.snapshot_cache import Board
+from esnode.api.publisher import AgentCounters, SnapshotPublisher
+from esnode.api.snapshot_cache import SnapshotCache
 from esnode.config import KEYS, Config, ConfigError, LoadedConfig, state_directory
-from esnode.control.cooling.monitor import HeatWatch
+from esnode.control.cooling.monitor import ThermalMonitor
 from esnode.control.stats import count_control
 from esnode.control.status_conditions import NodeCondition, controller_conditions, gpu_conditions
-from esnode.daemon.control_factory import make_acting
+from esnode.daemon.control_factory import make_executor
 from esnode.daemon.controller import Controller
 from esnode.daemon.event_factory import make_events
-from esnode.daemon.migration_factory import make_moves
-from esnode.daemon.power_factory import make_powering
-from esnode.daemon.workload_factory import make_own_acts, make_workloads
-from esnode.drivers.release import Releasing
+from esnode.daemon.migration_factory import make_migration_service
+from esnode.daemon.power_factory import make_power_controller
+from esnode.daemon.workload_factory import make_local_controllers, make_workloads
+from esnode.drivers.release import GpuReleaseManager
 from esnode.federation.node_state import digest
-from esnode.federation.service import Peering
-from esnode.federation.stats import count_cluster
+from esnode.federation.service import ClusterService
+from esnode.federation.stats import cluster_stats
 from esnode.migration.stats import count_for_rack, count_jobs
 from esnode.power.stats import count_power
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime import log as log_setup
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
-from esnode.runtime.signals import run_outlasting_signals
-from esnode.runtime.state_dir import StateFolder, StateUnusable
-from esnode.runtime.timer import next_beat
-from esnode.telemetry.pipeline import Agent, Change
+from esnode.runtime.signals import run_with_graceful_shutdown
+from esnode.runtime.state_dir import StateDirectory, StateUnusable
+from esnode.runtime.timer import next_aligned_time
+from esnode.telemetry.pipeline import TelemetryChange, TelemetryPipeline
 from esnode.telemetry.registry import Hardware, make_plan, settings_of, with_job_urls
-from esnode.telemetry.scheduler import Collection
+from esnode.telemetry.scheduler import CollectorScheduler
 from esnode.telemetry.worker import Clock
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import LIVE, Job
@@ -79,7 +79,7 @@ class Node:
         reload: Callable[[], LoadedConfig],
         environment: Mapping[str, str],
         clock: Clock = monotonic_seconds,
-        collection: Collection | None = None,
+        collection: CollectorScheduler | None = None,
         show: Show | None = None,
     ) -> None:
         self.config = loaded.config
@@ -88,43 +88,43 @@ class Node:
         self._reload = reload
         self._show = show
         self._state_path = state_directory(loaded.config, environment)
-        self._cache = Board(run_id=f"{int(unix_seconds() * 1000):x}")
-        self._pipeline = Agent(settings_of(loaded.config))
-        self._collection = collection or Collection(
+        self._cache = SnapshotCache(run_id=f"{int(unix_seconds() * 1000):x}")
+        self._pipeline = TelemetryPipeline(settings_of(loaded.config))
+        self._collection = collection or CollectorScheduler(
             clock=clock, before_beat_seconds=FIRST_TICK_SECONDS
         )
         self._clock = clock
         self._hardware = Hardware(loaded.config, environment)
-        self._counts = Counts()
+        self._counts = AgentCounters()
         self._event_number = 0
         self._last_read_at = -1.0
         self._stop = trio.Event()
         self._replan = trio.Event()
         self._asked: tuple[bool, tuple[str, ...]] = (False, ())
         self._quick_until = 0.0
-        self.power = make_powering(
+        self.power = make_power_controller(
             loaded.config, self._hardware, self._state_path, partial(self._emit, "power")
         )
         self.events = make_events(
             loaded.config, self._hardware, self._state_path, self.power, partial(self._emit, "gpu")
         )
-        self.peering = Peering(
+        self.peering = ClusterService(
             state_folder=self._state_path,
             config=loaded.config,
             agent_version=__version__,
             power=self.power,
         )
-        self.acting = make_acting(loaded.config, self._state_path, partial(self._emit, "control"))
-        self.heat = HeatWatch(self.acting.rules_line, partial(self._emit, "heat"))
+        self.acting = make_executor(loaded.config, self._state_path, partial(self._emit, "control"))
+        self.heat = ThermalMonitor(self.acting.rules_line, partial(self._emit, "heat"))
         self.work = make_workloads(
             loaded.config, self._hardware, self._state_path, self.power,
             self.acting, self.heat, self._emit_job_event,
         )  # fmt: skip
-        self.own_acts = make_own_acts(
+        self.own_acts = make_local_controllers(
             loaded.config, self.acting, self.heat, self.power, self.work,
             partial(self._emit, "heat"),
         )  # fmt: skip
-        self.moves = make_moves(
+        self.moves = make_migration_service(
             loaded.config, self.work, self.peering, self.acting, self.heat, self.power,
             self._state_path, self._emit_migration_event,
         )  # fmt: skip
@@ -157,12 +157,12 @@ class Node:
             "cluster": Controller(
                 run=self.peering.run,
                 observe=lambda snapshot: self.peering.publish(partial(self._own_state, snapshot)),
-                status=lambda: count_cluster(self.peering),
+                status=lambda: cluster_stats(self.peering),
             ),
         }
 
-    def _make_endpoints(self) -> Doors:
-        return Doors(
+    def _make_endpoints(self) -> Endpoints:
+        return Endpoints(
             board=self._cache,
             peering=self.peering,
             power=self.power,
@@ -170,14 +170,14 @@ class Node:
             acting=self.acting,
             moves=self.moves,
             events=self.events,
-            releasing=Releasing(
+            releasing=GpuReleaseManager(
                 self._hardware.access, self._state_path, self.power.means.read_boot_id,
                 partial(self._emit, "gpu"),
             ),
         )  # fmt: skip
 
-    def _make_publisher(self) -> Serving:
-        return Serving(
+    def _make_publisher(self) -> SnapshotPublisher:
+        return SnapshotPublisher(
             self.config,
             self._counts,
             self._cache,
@@ -203,9 +203,9 @@ class Node:
             if state is not None:
                 state.close()
 
-    def _take_state_folder(self) -> StateFolder | None:
+    def _take_state_folder(self) -> StateDirectory | None:
         try:
-            return StateFolder(self._state_path)
+            return StateDirectory(self._state_path)
         except StateUnusable as error:
             # Telemetry needs no state: an agent in a read-only container still serves.
             log.warning("state_dir_unusable", detail=str(error))
@@ -216,7 +216,7 @@ class Node:
     async def _run(
         self,
         sockets: list[socket.socket],
-        state: StateFolder | None,
+        state: StateDirectory | None,
         task_status: trio.TaskStatus[None],
     ) -> None:
         server = self._endpoints.make_server(self.config)
@@ -292,14 +292,14 @@ class Node:
             self._counts.ticks_skipped_total += missed
             due += (missed + 1) * TICK_SECONDS
             if not is_in_step:  # align later ticks with the collectors
-                due = self._clock() + next_beat(TICK_SECONDS) - trio.current_time()
+                due = self._clock() + next_aligned_time(TICK_SECONDS) - trio.current_time()
                 is_in_step = True
 
     def _tick(self, now: float) -> None:
         reading = self.events.dress(self._collection.reading())
         tick = self._pipeline.tick(reading, now=now)
         for change in tick.changes:
-            tell_change(change)
+            log_state_change(change)
         newest = max((s.last_success_at_seconds or 0.0 for s in reading.sources), default=0.0)
         if newest > self._last_read_at or tick.changes:
             self._last_read_at = newest
@@ -423,10 +423,10 @@ def run_agent(
     # Exclude start-up objects from garbage collection, at the cost of about 0.5 MiB.
     gc.freeze()
     gc.enable()  # `esnode agent` disables it during imports
-    run_outlasting_signals(node.run, is_stopping=lambda: node.is_stopping)
+    run_with_graceful_shutdown(node.run, is_stopping=lambda: node.is_stopping)
 
 
-def tell_change(change: Change) -> None:
+def log_state_change(change: TelemetryChange) -> None:
     """Log a state change at a level that matches its severity."""
     if change.after in ("failed", "stalled", "raised", "off"):
         emit = log.warning

@@ -10,14 +10,19 @@ from pathlib import Path
 from esnode.config import Config
 from esnode.drivers.base import DriverUnavailable
 from esnode.power.audit import PowerAudit
-from esnode.power.cap_writer import PowerHardware, Told
-from esnode.power.controller import Powering
-from esnode.power.demand_estimator import Wishes
-from esnode.power.dependencies import Hardwareless, MachineHardware, Means, PowerTerms
-from esnode.power.devices import Devices
-from esnode.power.gate import FOLDER, Gate
-from esnode.power.ledger_store import PowerLogs
-from esnode.power.mounts import fleeting_line
+from esnode.power.cap_writer import CapWriter, DeviceNotice
+from esnode.power.controller import PowerController
+from esnode.power.demand_estimator import NodeDemandEstimator
+from esnode.power.dependencies import (
+    MachineHardware,
+    NodePowerSettings,
+    NoPowerHardware,
+    PowerDependencies,
+)
+from esnode.power.devices import PowerDevices
+from esnode.power.gate import FOLDER, PowerGate
+from esnode.power.ledger_store import LedgerStore
+from esnode.power.mounts import ephemeral_reason
 from esnode.power.setter import Journal, PowerSetter
 from esnode.runtime.clock import boottime_seconds, unix_seconds
 from esnode.telemetry.registry import Hardware
@@ -25,30 +30,30 @@ from esnode.telemetry.registry import Hardware
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 
-def make_powering(
+def make_power_controller(
     config: Config, hardware: Hardware, state_folder: Path, tell: Callable[[str], None]
-) -> Powering:
+) -> PowerController:
     """Build the power controller, without I/O."""
     audit = PowerAudit(state_folder / FOLDER, unix_seconds)
-    means = Means(
-        terms=PowerTerms(
+    means = PowerDependencies(
+        terms=NodePowerSettings(
             settle_seconds=config.power_settle,
             priority=config.power_priority,
             limit_watts=None if config.power_limit_watts is None else int(config.power_limit_watts),
             static_reason=_static_reason(config, hardware, state_folder),
             is_observing=config.power_control != "enforce",
         ),
-        gate=Gate(),
-        logs=PowerLogs(state_folder, lambda line: means.alarm(line, is_standing=True)),
+        gate=PowerGate(),
+        logs=LedgerStore(state_folder, lambda line: means.alarm(line, is_standing=True)),
         audit=audit,
         clock=boottime_seconds,
         rng=random.Random(secrets.randbits(64)),
         read_boot_id=_boot_id_reader(hardware),
         tell=tell,
         is_let_go=lambda: hardware.access.refusal is not None,
-        wishes=Wishes(priority=config.power_priority),
+        wishes=NodeDemandEstimator(priority=config.power_priority),
     )
-    return Powering(means, _make_hardware(config, hardware, state_folder, means))
+    return PowerController(means, _make_hardware(config, hardware, state_folder, means))
 
 
 def _static_reason(config: Config, hardware: Hardware, state_folder: Path) -> str:
@@ -61,34 +66,34 @@ def _static_reason(config: Config, hardware: Hardware, state_folder: Path) -> st
         return ""  # simulated hardware is lost together with its state directory
     if os.geteuid() != 0:
         return "this agent cannot set power limits: run it as root"
-    return fleeting_line(state_folder) or ""
+    return ephemeral_reason(state_folder) or ""
 
 
 def _make_hardware(
-    config: Config, hardware: Hardware, state_folder: Path, means: Means
+    config: Config, hardware: Hardware, state_folder: Path, means: PowerDependencies
 ) -> MachineHardware:
     from esnode.drivers.limits.gpu import GpuLimits
     from esnode.drivers.limits.rapl import RaplLimits
 
     if not config.enable_gpu:
-        return Hardwareless("enable_gpu is off: no device is opened")
+        return NoPowerHardware("enable_gpu is off: no device is opened")
     gpus = GpuLimits(hardware.another_driver())
     setter = PowerSetter(
         (gpus,) if hardware.is_simulated else (gpus, RaplLimits(config.sysfs_path)),
         Journal(state_folder / FOLDER),
     )
     rest = config.power_rest_watts
-    devices = Devices(
+    devices = PowerDevices(
         settle_seconds=config.power_settle, rest_watts=None if rest is None else int(rest)
     )
 
-    def tell(told: Told) -> None:
+    def tell(told: DeviceNotice) -> None:
         if told.is_alarm:
             means.alarm(told.line, is_standing=True)
         else:
             means.audit.add("device", line=told.line)
 
-    return PowerHardware(setter, devices, clock=boottime_seconds, tell=tell)
+    return CapWriter(setter, devices, clock=boottime_seconds, tell=tell)
 
 
 def _boot_id_reader(hardware: Hardware) -> Callable[[], str]:

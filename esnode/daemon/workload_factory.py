@@ -7,29 +7,29 @@ from functools import partial
 from pathlib import Path
 
 from esnode.config import Config
-from esnode.control.capabilities import Abilities, why_no_signals
-from esnode.control.controllers import OwnActs
-from esnode.control.cooling.controller import Cooling
-from esnode.control.cooling.limits import HeldLimits
-from esnode.control.cooling.monitor import HeatWatch
-from esnode.control.executor import Acting
+from esnode.control.capabilities import CapabilityProber, signal_permission_error
+from esnode.control.controllers import LocalControllers
+from esnode.control.cooling.controller import CoolingController
+from esnode.control.cooling.limits import ThermalLimits
+from esnode.control.cooling.monitor import ThermalMonitor
+from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.types import PREEMPTION, SHARING, THERMAL
-from esnode.control.preemption import Yielding
-from esnode.control.priority_throttling import Sharing
-from esnode.power.controller import Powering
-from esnode.power.dependencies import Hardwareless
+from esnode.control.preemption import PreemptionAuthorizer
+from esnode.control.priority_throttling import PriorityThrottler
+from esnode.power.controller import PowerController
+from esnode.power.dependencies import NoPowerHardware
 from esnode.runtime.clock import unix_seconds
 from esnode.telemetry.registry import Hardware
 from esnode.workloads.adapters import Adapter
-from esnode.workloads.dependencies import WorkMeans
+from esnode.workloads.dependencies import WorkloadDependencies
 from esnode.workloads.draining import drain
 from esnode.workloads.gpu_contexts import GpuContexts
 from esnode.workloads.job import Job
 from esnode.workloads.journal import JobJournal
 from esnode.workloads.local import LocalProcesses
-from esnode.workloads.local_scheduler import LocalPlacer
-from esnode.workloads.machine import NodeName, PowerRoom, extra_watts
-from esnode.workloads.manager import Workloads
+from esnode.workloads.local_scheduler import LocalScheduler
+from esnode.workloads.machine import NodeName, PowerHeadroom, extra_watts
+from esnode.workloads.manager import WorkloadManager
 from esnode.workloads.metering import JobMeter
 from esnode.workloads.simulated import OnSimulatedGpus
 from esnode.workloads.weights import why_no_weights
@@ -39,26 +39,26 @@ def make_workloads(
     config: Config,
     hardware: Hardware,
     state_folder: Path,
-    power: Powering,
-    acting: Acting,
-    heat: HeatWatch,
+    power: PowerController,
+    acting: ActionExecutor,
+    heat: ThermalMonitor,
     tell: Callable[[str, Job, str], None],
-) -> Workloads:
+) -> WorkloadManager:
     """Build the workload manager, without I/O."""
     journal = JobJournal(state_folder, unix_seconds)
-    placer = LocalPlacer(
+    placer = LocalScheduler(
         node=partial(_node_name, power),
-        power=partial(_power_room, power),
+        power=partial(_power_headroom, power),
         boot_id=power.means.read_boot_id,
         why_no_preemption=partial(acting.rules_line, "preemption"),
         refusals=heat.refusals,
     )
-    means = WorkMeans(
+    means = WorkloadDependencies(
         journal=journal,
         adapter=_adapter(hardware, journal),
         placer=placer,
         gate=power.means.gate,
-        room_rules=Yielding(
+        room_rules=PreemptionAuthorizer(
             acting, interval_seconds=config.scrape_interval, unix_clock=unix_seconds
         ),
         meter=JobMeter(),
@@ -69,23 +69,23 @@ def make_workloads(
         why_left_on_gpus=GpuContexts(hardware.another_driver).why_left,
         tell=tell,
     )
-    workloads = Workloads(means)
+    workloads = WorkloadManager(means)
     placer.saved_at = workloads.saved_at
     power.means.wishes.promised_watts = lambda: extra_watts(workloads.book, workloads.snapshot)
     return workloads
 
 
-def make_own_acts(
+def make_local_controllers(
     config: Config,
-    acting: Acting,
-    heat: HeatWatch,
-    power: Powering,
-    work: Workloads,
+    acting: ActionExecutor,
+    heat: ThermalMonitor,
+    power: PowerController,
+    work: WorkloadManager,
     tell: Callable[[str], None],
-) -> OwnActs:
+) -> LocalControllers:
     """Build the cooling and priority throttling controllers, without I/O."""
-    limits = HeldLimits(power)
-    cooling = Cooling(
+    limits = ThermalLimits(power)
+    cooling = CoolingController(
         acting=acting,
         heat=heat,
         limits=limits,
@@ -95,36 +95,36 @@ def make_own_acts(
         tell=tell,
     )
     adapter = work.means.adapter
-    abilities = Abilities(
+    abilities = CapabilityProber(
         (
             ("set-power-limits", (THERMAL.name,), limits.why_none),
             ("group-jobs", (THERMAL.name, PREEMPTION.name), adapter.why_no_groups),
             ("weigh-jobs", (SHARING.name,), lambda: why_no_weights(adapter.group_parents())),
-            ("signal-other-users", (THERMAL.name, PREEMPTION.name), why_no_signals),
+            ("signal-other-users", (THERMAL.name, PREEMPTION.name), signal_permission_error),
         )
     )
-    sharing = Sharing(acting, work, share_power=partial(_share_power, power))
-    return OwnActs(acting, cooling, sharing, abilities)
+    sharing = PriorityThrottler(acting, work, share_power=partial(_share_power, power))
+    return LocalControllers(acting, cooling, sharing, abilities)
 
 
-def _share_power(power: Powering, weights: Mapping[str, int]) -> None:
-    if not isinstance(power.hardware, Hardwareless):
+def _share_power(power: PowerController, weights: Mapping[str, int]) -> None:
+    if not isinstance(power.hardware, NoPowerHardware):
         power.hardware.devices.weights = weights
 
 
-def _node_name(power: Powering) -> NodeName:
+def _node_name(power: PowerController) -> NodeName:
     if power.host is None:
         return NodeName()
     identity = power.host.keys.identity
     return NodeName(id=identity.node_id.hex(), name=identity.name, rack=identity.rack)
 
 
-def _power_room(power: Powering) -> PowerRoom:
+def _power_headroom(power: PowerController) -> PowerHeadroom:
     """Return the power available to jobs; unlimited if the rack has no budget."""
-    if power.governed is None or isinstance(power.hardware, Hardwareless):
-        return PowerRoom()
+    if power.governed is None or isinstance(power.hardware, NoPowerHardware):
+        return PowerHeadroom()
     devices = power.hardware.devices
-    return PowerRoom(cap_watts=devices.cap_watts, lowest_watts=devices.lowest_watts)
+    return PowerHeadroom(cap_watts=devices.cap_watts, lowest_watts=devices.lowest_watts)
 
 
 def _adapter(hardware: Hardware, journal: JobJournal) -> Adapter:

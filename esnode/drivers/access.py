@@ -84,7 +84,7 @@ class GpuAccess:
             self._open.pop(id(driver), None)
 
 
-class SwitchedGpus:
+class GatedGpuDriver:
     """A `GpuDriver` that also raises `DriverUnavailable` while access is blocked."""
 
     def __init__(self, driver: GpuDriver, access: GpuAccess) -> None:

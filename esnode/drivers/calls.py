@@ -14,7 +14,7 @@ from esnode.runtime.clock import monotonic_seconds
 _Answer = TypeVar("_Answer")
 
 
-class CallHangs(Exception):
+class DeviceCallTimeout(Exception):
     """A device call has not returned; its effect is unknown."""
 
 
@@ -47,7 +47,7 @@ class DeviceCalls:
         self._under_way: dict[str, threading.Event] = {}
 
     def run(self, calls: Mapping[str, Callable[[], _Answer]]) -> dict[str, _Answer | Exception]:
-        """Run the calls and return each result or exception, with `CallHangs` for a timeout."""
+        """Run the calls and return each result or exception (`DeviceCallTimeout` if late)."""
         end = monotonic_seconds() + self._deadline_seconds
         begun: dict[str, _Call[_Answer]] = {}
         with self._gate:
@@ -61,12 +61,12 @@ class DeviceCalls:
         outcomes: dict[str, _Answer | Exception] = {}
         for name in calls:
             if name not in begun:
-                outcomes[name] = CallHangs(f"{name}: an earlier call has not returned")
+                outcomes[name] = DeviceCallTimeout(f"{name}: an earlier call has not returned")
             elif begun[name].done.wait(max(0.0, end - monotonic_seconds())):
                 outcomes[name] = begun[name].outcome
             else:
                 waited = f"timed out after {self._deadline_seconds:g} s"
-                outcomes[name] = CallHangs(f"{name}: {waited}")
+                outcomes[name] = DeviceCallTimeout(f"{name}: {waited}")
         return outcomes
 
 

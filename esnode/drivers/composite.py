@@ -43,7 +43,7 @@ class _BackEnd:
         )
 
 
-class SeveralGpus:
+class CompositeGpuDriver:
     """A `GpuDriver` that routes calls to each device's driver, with the same thread safety.
 
     Reads raise `DriverUnavailable` for a device that has not been discovered.
@@ -75,7 +75,7 @@ class SeveralGpus:
         if not found:
             errors = [error for _, _, error in refusals]
             broken = [error for error in errors if not error.is_absent]
-            raise DriverUnavailable(_each_once(broken or errors), is_absent=not broken)
+            raise DriverUnavailable(_join_unique(broken or errors), is_absent=not broken)
         if len(found) == 1 and not refusals:
             return found[0]
         return _joined(found, refusals)
@@ -118,7 +118,7 @@ class SeveralGpus:
             except DriverUnavailable as error:
                 refusals.append(error)
         is_absent = all(error.is_absent for error in refusals)
-        raise DriverUnavailable(_each_once(refusals), is_absent=is_absent)
+        raise DriverUnavailable(_join_unique(refusals), is_absent=is_absent)
 
     def release(self) -> None:
         """Close every session. Released devices are not reported as lost."""
@@ -134,7 +134,7 @@ class SeveralGpus:
         return owner.driver, owner.seen.get(gpu.uuid, gpu)
 
 
-def _each_once(errors: Sequence[DriverUnavailable]) -> str:
+def _join_unique(errors: Sequence[DriverUnavailable]) -> str:
     """Join the error messages without duplicates."""
     return "; ".join(dict.fromkeys(map(str, errors)))
 

@@ -24,7 +24,7 @@ def _is_room() -> bool:
     return limit == resource.RLIM_INFINITY or len(_open) < limit // _SHARE_OF_LIMIT
 
 
-class _Open:
+class _Descriptor:
     """A descriptor that closes on garbage collection, so never during another thread's read."""
 
     __slots__ = ("descriptor",)
@@ -40,12 +40,12 @@ class _Open:
             os.close(self.descriptor)
 
 
-class KeptFiles:
+class DescriptorCache:
     """A `ReadFile` for sysfs. Used by one thread at a time."""
 
     def __init__(self) -> None:
-        self._files: dict[str, _Open] = {}
-        self._before: dict[str, _Open] = {}
+        self._files: dict[str, _Descriptor] = {}
+        self._before: dict[str, _Descriptor] = {}
         """Files read in the previous round but not yet in this one."""
 
     def begin_round(self) -> None:
@@ -64,7 +64,7 @@ class KeptFiles:
         if not _is_room():
             return read_text(path)
         try:
-            opened = _Open(path)
+            opened = _Descriptor(path)
             text = _read(opened)
         except OSError as error:
             return explain_error(path, error)
@@ -74,5 +74,5 @@ class KeptFiles:
         return text
 
 
-def _read(file: _Open) -> str:
+def _read(file: _Descriptor) -> str:
     return os.pread(file.descriptor, ATTRIBUTE_BYTES_MAX, 0).decode("utf-8", "backslashreplace")

@@ -12,7 +12,7 @@ PREFIX = "/dev/nvidia"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Holder:
+class DeviceHolder:
     """A process with NVIDIA device files open."""
 
     pid: int
@@ -21,10 +21,10 @@ class Holder:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Holders:
+class DeviceHolders:
     """The processes found, and the number that could not be inspected."""
 
-    found: tuple[Holder, ...]
+    found: tuple[DeviceHolder, ...]
     unseen_count: int
 
 
@@ -43,9 +43,9 @@ def own_device_files() -> tuple[str, ...]:
     return tuple(sorted({*_open_files(own), *mapped}))
 
 
-def find_holders(besides: int, procfs: Path = Path("/proc")) -> Holders:
+def find_holders(besides: int, procfs: Path = Path("/proc")) -> DeviceHolders:
     """Return processes with NVIDIA device files open, by PID, excluding PID `besides`."""
-    found: list[Holder] = []
+    found: list[DeviceHolder] = []
     unseen_count = 0
     pids = sorted(int(entry.name) for entry in procfs.iterdir() if entry.name.isdecimal())
     for pid in pids:
@@ -61,8 +61,8 @@ def find_holders(besides: int, procfs: Path = Path("/proc")) -> Holders:
             continue  # the process exited
         else:
             if files:
-                found.append(Holder(pid=pid, name=name, files=files))
-    return Holders(found=tuple(found), unseen_count=unseen_count)
+                found.append(DeviceHolder(pid=pid, name=name, files=files))
+    return DeviceHolders(found=tuple(found), unseen_count=unseen_count)
 
 
 def _open_files(folder: Path) -> tuple[str, ...]:

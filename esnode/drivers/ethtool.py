@@ -26,7 +26,7 @@ _REQUEST = struct.Struct("=16sQ16x")
 _STRINGS, _VALUES = struct.Struct("=III"), struct.Struct("=II")
 NAME_BYTES = 32
 
-ROOM_BYTES = 8 << 20
+BUFFER_BYTES = 8 << 20
 """The kernel ignores the buffer size, so allow 100 times the largest known output. Untouched pages
 use no memory.
 """
@@ -46,7 +46,7 @@ def read_queue_drops(interface: str, ioctl: Ioctl = fcntl.ioctl) -> tuple[QueueD
     """Return drop counters per queue, including zeros; None if the driver has none."""
     with (
         socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as door,
-        mmap.mmap(-1, ROOM_BYTES, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS) as room,
+        mmap.mmap(-1, BUFFER_BYTES, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS) as room,
     ):
         anchor = ctypes.c_char.from_buffer(room)
         request = _REQUEST.pack(interface.encode()[:15], ctypes.addressof(anchor))

@@ -70,10 +70,10 @@ def list_chips(sysfs: str, read: ReadFile = read_text) -> tuple[HwmonChip, ...] 
     names = list_folder(base)
     if isinstance(names, Unreadable):
         return names
-    return _tell_apart([_open_chip(f"{base}/{name}", read) for name in names])
+    return _disambiguate([_open_chip(f"{base}/{name}", read) for name in names])
 
 
-class KeptChips:
+class ChipCache:
     """Caches the chip list until the hwmon directory names change.
 
     The kernel renumbers chips on driver load. A scan costs ten times as much as the sensor reads.
@@ -115,7 +115,7 @@ def _open_chip(folder: str, read: ReadFile) -> HwmonChip:
     )
 
 
-def _tell_apart(chips: Iterable[HwmonChip]) -> tuple[HwmonChip, ...]:
+def _disambiguate(chips: Iterable[HwmonChip]) -> tuple[HwmonChip, ...]:
     """Make names unique by appending the driver name, then the directory name."""
     by_driver = _lengthen([(chip, chip.driver) for chip in chips])
     return tuple(_lengthen([(chip, os.path.basename(chip.folder)) for chip in by_driver]))

@@ -10,13 +10,13 @@ import struct
 from collections.abc import Callable, Mapping
 from functools import partial
 
-from esnode.drivers.calls import CallHangs, DeviceCalls
+from esnode.drivers.calls import DeviceCalls, DeviceCallTimeout
 from esnode.drivers.files import explain_error
 from esnode.readings.hardware import NvmeHealth
 
 DEADLINE_SECONDS = 1.0
 
-NEEDS_RIGHT = (
+NEEDS_PRIVILEGE = (
     "reading drive wear, spare capacity and media errors requires CAP_SYS_ADMIN; run the agent "
     "as root, or use smartctl_exporter or `nvme smart-log`"
 )
@@ -60,7 +60,7 @@ class NvmeDrives:
     def read(self, paths: Mapping[str, str]) -> dict[str, NvmeHealth | str]:
         """Return health or an error message per drive. `paths` maps names to device files."""
         if self._is_forbidden:
-            return dict.fromkeys(paths, NEEDS_RIGHT)
+            return dict.fromkeys(paths, NEEDS_PRIVILEGE)
         answers = self._calls.run(
             {name: partial(_read_log, path, self._ioctl) for name, path in paths.items()}
         )
@@ -70,10 +70,10 @@ class NvmeDrives:
                 found[name] = parse_health(answer)
             elif isinstance(answer, PermissionError):
                 self._is_forbidden = True
-                found[name] = NEEDS_RIGHT
+                found[name] = NEEDS_PRIVILEGE
             elif isinstance(answer, OSError):
                 found[name] = explain_error(paths[name], answer).reason
-            elif isinstance(answer, DriveFault | CallHangs):
+            elif isinstance(answer, DriveFault | DeviceCallTimeout):
                 found[name] = str(answer)
             else:
                 raise answer

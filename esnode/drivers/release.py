@@ -13,7 +13,7 @@ from pathlib import Path
 import structlog
 import trio
 
-from cluster.base.files import IdentityUnusable, replace_file
+from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import dataclass
 from esnode.drivers.access import GpuAccess
 from esnode.drivers.device_files import own_device_files
@@ -25,12 +25,12 @@ FILE = "gpus-let-go.json"
 
 CLOSE_SECONDS = 3.0
 """A healthy driver closes within some milliseconds, one without persistence mode in a second."""
-LOOK_SECONDS = 0.05
+POLL_SECONDS = 0.05
 DISK_SECONDS = 2.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Held:
+class GpuReleaseStatus:
     """GPU release status."""
 
     left_seconds: float | None
@@ -41,7 +41,7 @@ class Held:
     """Why the change could not be persisted."""
 
 
-class Releasing:
+class GpuReleaseManager:
     """Releases and reacquires the agent's GPUs."""
 
     def __init__(
@@ -56,20 +56,20 @@ class Releasing:
         self._read_boot_id = read_boot_id
         self._tell = tell
 
-    async def let_go(self, seconds: float) -> Held:
+    async def let_go(self, seconds: float) -> GpuReleaseStatus:
         """Release the GPUs for `seconds` (infinity: until `take_up`) and return the status."""
         self._access.let_go(seconds)
         trouble = await self._write(partial(self._keep, seconds))
         with trio.move_on_after(CLOSE_SECONDS):
             await trio.to_thread.run_sync(self._access.close, abandon_on_cancel=True)
             while own_device_files():  # noqa: ASYNC110  # no event to wait on
-                await trio.sleep(LOOK_SECONDS)
+                await trio.sleep(POLL_SECONDS)
         held = self.held(trouble)
         log.info("gpus_let_go", still_open=held.files)
         self._tell("GPUs released by an operator" if not held.files else "GPU release in progress")
         return held
 
-    async def take_up(self) -> Held:
+    async def take_up(self) -> GpuReleaseStatus:
         """End the release. The next discovery reopens the GPUs."""
         trouble = await self._write(self._forget)
         self._access.take_up()
@@ -77,9 +77,9 @@ class Releasing:
         self._tell("GPU access resumed")
         return self.held(trouble)
 
-    def held(self, trouble: str = "") -> Held:
+    def held(self, trouble: str = "") -> GpuReleaseStatus:
         """Return the status, reading open files from procfs."""
-        return Held(
+        return GpuReleaseStatus(
             left_seconds=self._access.left_seconds, files=own_device_files(), trouble=trouble
         )
 
@@ -109,7 +109,7 @@ class Releasing:
         words = {"boot_id": self._read_boot_id(), "until_boottime_seconds": until}
         try:
             replace_file(self._path, json.dumps(words).encode() + b"\n")
-        except IdentityUnusable as error:
+        except CredentialsError as error:
             return str(error)
         return ""
 

@@ -5,7 +5,7 @@ from typing import Protocol
 import trio
 
 from cluster.identity.enrolment import NodeKeys
-from cluster.node.host import Host
+from cluster.node.host import ClusterHost
 
 ADMISSION_SECONDS = 10.0
 """Timeout for a member's countersignature."""
@@ -16,11 +16,11 @@ APPROVAL_SECONDS = 2.0
 class Membership(Protocol):
     """The agent's current membership state."""
 
-    host: Host | None
+    host: ClusterHost | None
     trouble_code: str
 
 
-async def is_let_in(membership: Membership, keys: NodeKeys) -> bool:
+async def wait_for_admission(membership: Membership, keys: NodeKeys) -> bool:
     """Wait for admission by a member, or by this node if a founder; return whether admitted."""
     is_waiting = keys.identity.rights.terms.needs_approval
     with trio.move_on_after(APPROVAL_SECONDS if is_waiting else ADMISSION_SECONDS):

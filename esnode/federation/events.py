@@ -10,12 +10,12 @@ import trio
 
 from cluster.base.ids import NodeId
 from cluster.gossip.effects import Equivocated, MemberChanged, Paused
-from cluster.membership.peer import Alarm, Effect, OperatorSpoke, Withdrawn
+from cluster.membership.peer import Alarm, Effect, LocalNodeExcluded, OperatorRecordAccepted
 from esnode.federation.operator_text import record_line
 from esnode.runtime.documents import Document
 from esnode.runtime.times import utc_text
 
-KEPT_EVENTS = 1000
+RETAINED_EVENTS = 1000
 
 
 class ClusterEvents:
@@ -23,7 +23,7 @@ class ClusterEvents:
 
     def __init__(self, unix_clock: Callable[[], float]) -> None:
         self._unix_clock = unix_clock
-        self._events: deque[Document] = deque(maxlen=KEPT_EVENTS)
+        self._events: deque[Document] = deque(maxlen=RETAINED_EVENTS)
         self._number = int(unix_clock() * 1000)
         """Seeded from the clock, so subscribers miss no events across an agent restart."""
         self._changed = trio.Event()
@@ -59,9 +59,9 @@ class ClusterEvents:
                     "briefly suspended"
                 )
                 return self.add("pause", "self", reason=reason)
-            case OperatorSpoke(record=record):
+            case OperatorRecordAccepted(record=record):
                 return self.add("operator", "cluster", reason=record_line(record, name_of))
-            case Withdrawn(reason=reason):
+            case LocalNodeExcluded(reason=reason):
                 return self.add("self", "self", after="removed", reason=reason)
             case Alarm(line=line):
                 return self.add("alarm", "cluster", reason=line)

@@ -11,8 +11,8 @@ from cluster.identity.operator_records import (
     NodeApproved,
     NodeRemoved,
     NodeRevoked,
+    OpaqueCommand,
     OperatorAdded,
-    Other,
     SignedRecord,
 )
 from cluster.rack.ledger.commands import (
@@ -20,21 +20,21 @@ from cluster.rack.ledger.commands import (
     BudgetSet,
     ChangeFinished,
     ChangePrepared,
-    Founded,
-    Joined,
-    Retired,
-    decode_decree,
+    GenesisCommand,
+    JoinCommand,
+    RetireCommand,
+    decode_power_command,
 )
 from cluster.rack.ledger.layout import change_text
 from cluster.rack.migration.commands import KINDS as WORK_KINDS
 from cluster.rack.migration.commands import Drain, Reclaim
-from cluster.rack.migration.commands import decode_decree as decode_work_decree
+from cluster.rack.migration.commands import decode_workload_command as decode_work_decree
 
-Naming = Callable[[NodeId], str]
+NodeNameLookup = Callable[[NodeId], str]
 """Maps a node ID to its name, or to the short ID if the name is unknown."""
 
 
-def record_line(signed: SignedRecord, name_of: Naming | None = None) -> str:
+def record_line(signed: SignedRecord, name_of: NodeNameLookup | None = None) -> str:
     """Describe an operator record with its sequence number and signer."""
 
     def call(node_id: NodeId) -> str:
@@ -42,10 +42,12 @@ def record_line(signed: SignedRecord, name_of: Naming | None = None) -> str:
         return name if name == node_id.short else f"{name} ({node_id.short})"
 
     record = signed.record
-    return f"record {record.sequence} by {record.signed_by.short}: {_said(signed, call)}"
+    return (
+        f"record {record.sequence} by {record.signed_by.short}: {_describe_statement(signed, call)}"
+    )
 
 
-def _said(signed: SignedRecord, call: Naming) -> str:
+def _describe_statement(signed: SignedRecord, call: NodeNameLookup) -> str:
     match signed.record.statement:
         case OperatorAdded(certificate_der=der):
             return f"operator {_operator_name(der)} was added"
@@ -54,38 +56,38 @@ def _said(signed: SignedRecord, call: Naming) -> str:
         case NodeRemoved(node_id=node_id):
             return f"node {call(node_id)} was removed"
         case NodeRevoked(node_id=node_id, note=note):
-            return f"the key of node {call(node_id)} was revoked{_noted(note)}"
+            return f"the key of node {call(node_id)} was revoked{_note_suffix(note)}"
         case CertificateRevoked(serial=serial, note=note):
-            return f"certificate {serial:x} was revoked{_noted(note)}"
+            return f"certificate {serial:x} was revoked{_note_suffix(note)}"
         case NameForgotten(name=name, node_id=node_id):
             return f"the name {name} was released from node {node_id.short}"
-        case Other(kind=kind, body=body) if kind in KINDS:
-            return _decreed(kind, body, call)
-        case Other(kind=kind, body=body) if kind in WORK_KINDS:
-            return _said_of_work(kind, body, call)
-        case Other(kind=kind):
+        case OpaqueCommand(kind=kind, body=body) if kind in KINDS:
+            return _describe_power_command(kind, body, call)
+        case OpaqueCommand(kind=kind, body=body) if kind in WORK_KINDS:
+            return _describe_job_command(kind, body, call)
+        case OpaqueCommand(kind=kind):
             return f"{kind} (not supported by this version)"
 
 
-def _decreed(kind: str, body: bytes, call: Naming) -> str:
+def _describe_power_command(kind: str, body: bytes, call: NodeNameLookup) -> str:
     """Describe a rack power command."""
     try:
-        decree = decode_decree(kind, body)
+        decree = decode_power_command(kind, body)
     except Malformed as error:
         return f"malformed {kind}, ignored ({error})"
     match decree:
-        case Founded(currency=currency, budget_watts=watts, slots=slots):
+        case GenesisCommand(currency=currency, budget_watts=watts, slots=slots):
             return f"power budget of {currency} was created with {watts:,} W and {len(slots)} slots"
         case BudgetSet(currency=currency, budget_watts=watts, settles=settles):
             settled = ", which resolves a fork of the operator log" if settles else ""
             return f"the budget of {currency} is {watts:,} W{settled}"
-        case Joined(currency=currency, node_id=node_id, slot=slot):
+        case JoinCommand(currency=currency, node_id=node_id, slot=slot):
             return f"node {call(node_id)} was assigned to slot {slot} of {currency}"
-        case Retired(currency=currency, out=out, rank=rank, evidence=evidence):
+        case RetireCommand(currency=currency, out=out, rank=rank, evidence=evidence):
             gone = ", ".join(call(node_id) for node_id in out)
             return (
                 f"{gone} decommissioned from {currency} as powered off, rank "
-                f"{rank}{_noted(evidence)}"
+                f"{rank}{_note_suffix(evidence)}"
             )
         case ChangePrepared(currency=currency):
             return f"change to {currency} prepared: {change_text(decree)}"
@@ -93,7 +95,7 @@ def _decreed(kind: str, body: bytes, call: Naming) -> str:
             return f"change to {currency} {'committed' if is_committed else 'cancelled'}"
 
 
-def _said_of_work(kind: str, body: bytes, call: Naming) -> str:
+def _describe_job_command(kind: str, body: bytes, call: NodeNameLookup) -> str:
     """Describe a drain or reclaim command."""
     try:
         decree = decode_work_decree(kind, body)
@@ -101,14 +103,14 @@ def _said_of_work(kind: str, body: bytes, call: Naming) -> str:
         return f"malformed {kind}, ignored ({error})"
     match decree:
         case Drain(node_id=node_id, is_on=True, reason=reason):
-            return f"node {call(node_id)} is to be drained{_noted(reason)}"
+            return f"node {call(node_id)} is to be drained{_note_suffix(reason)}"
         case Drain(node_id=node_id):
             return f"node {call(node_id)} accepts jobs again"
         case Reclaim(job=job, epoch=epoch, from_node=of, to_node=to, evidence=evidence):
             given = (
                 f"job {job} was reassigned from powered-off {call(of)} to {call(to)}, epoch {epoch}"
             )
-            return given + _noted(evidence)
+            return given + _note_suffix(evidence)
 
 
 def _operator_name(der: bytes) -> str:
@@ -119,5 +121,5 @@ def _operator_name(der: bytes) -> str:
         return "without a name"
 
 
-def _noted(note: str) -> str:
+def _note_suffix(note: str) -> str:
     return f" ({note})" if note else ""

@@ -16,32 +16,32 @@ import trio
 
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed, PeerFault
-from cluster.base.files import IdentityUnusable
+from cluster.base.files import CredentialsError
 from cluster.gossip.messages import Address
-from cluster.identity.certificates import CertificateFacts
+from cluster.identity.certificates import ParsedCertificate
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.credentials import load_issuer, save_issuer, save_renewal
 from cluster.identity.enrolment import IssuerKeys, NodeKeys, adopt, open_invite, renew_by_issuer
 from cluster.identity.keyring import read_certificate
 from cluster.identity.tokens import parse_token
-from cluster.node.host import Host
-from cluster.node.lifecycle import EntryRefused, is_node, load_own, renew_here
+from cluster.node.host import ClusterHost
+from cluster.node.lifecycle import EnrolmentRefused, is_node, load_local_node, renew_local_node
 from cluster.transport.connection import StreamFailed, StreamRefused
-from esnode.federation.admission import Membership, is_let_in
+from esnode.federation.admission import Membership, wait_for_admission
 from esnode.runtime.clock import unix_seconds
 
 log = structlog.get_logger("esnode.cluster")
 
 RENEWAL = "renewal"
 """RPC kind of a certificate renewal request."""
-AHEAD_SECONDS = 60 * 86_400
+RENEW_BEFORE_SECONDS = 60 * 86_400
 """Renewal starts this long before expiry; the expiry warning starts at half of it."""
-LOOK_SECONDS = 3600.0
-ASKED_MAX = 32
+CHECK_INTERVAL_SECONDS = 3600.0
+CANDIDATES_MAX = 32
 """Members tried per attempt, rack peers first. Non-issuers refuse immediately."""
 
 
-class Part(Membership, Protocol):
+class RenewableMembership(Membership, Protocol):
     """The membership operations needed to replace the node's certificate."""
 
     changing: trio.Lock
@@ -50,20 +50,20 @@ class Part(Membership, Protocol):
         """Restart membership with the identity on disk."""
         ...
 
-    def running(self) -> Host:
+    def running(self) -> ClusterHost:
         """Return the running host; raise if there is none."""
         ...
 
 
 def is_due(identity: NodeIdentity, now_unix_seconds: float) -> bool:
     """Whether the certificate is due for renewal."""
-    return identity.window.end_unix_seconds - now_unix_seconds < AHEAD_SECONDS
+    return identity.window.end_unix_seconds - now_unix_seconds < RENEW_BEFORE_SECONDS
 
 
-class Renewing:
+class CertificateRenewer:
     """Renews this node's certificate and, if it is an issuer, those of other members."""
 
-    def __init__(self, part: Part, folder: Path) -> None:
+    def __init__(self, part: RenewableMembership, folder: Path) -> None:
         self._part = part
         self._folder = folder
         self._rng = random.Random(secrets.randbits(64))
@@ -73,7 +73,7 @@ class Renewing:
     async def run(self) -> None:
         """Periodically renew the certificate if it is due, until cancelled."""
         while True:
-            await trio.sleep(LOOK_SECONDS * self._rng.uniform(0.5, 1.5))
+            await trio.sleep(CHECK_INTERVAL_SECONDS * self._rng.uniform(0.5, 1.5))
             host = self._part.host
             if host is None or host.withdrawn is not None:
                 continue
@@ -81,7 +81,7 @@ class Renewing:
                 continue
             try:
                 keys, _ = await self.by_member()
-            except (PeerFault, IdentityUnusable) as error:
+            except (PeerFault, CredentialsError) as error:
                 log.info("certificate_not_renewed", detail=str(error))
             else:
                 log.info("certificate_renewed", ends=int(keys.identity.window.end_unix_seconds))
@@ -93,12 +93,12 @@ class Renewing:
 
         Raises:
             PeerFault: the token is invalid, or no member accepted the certificate.
-            IdentityUnusable: the identity cannot be read or written.
+            CredentialsError: the identity cannot be read or written.
         """
         invite = open_invite(parse_token(token))
         async with self._part.changing:
-            before = load_own(self._folder)
-            keys = renew_here(
+            before = load_local_node(self._folder)
+            keys = renew_local_node(
                 self._folder,
                 invite,
                 now_unix_seconds=int(unix_seconds()),
@@ -111,7 +111,7 @@ class Renewing:
 
         Raises:
             PeerFault: no issuer is available, or no member accepted the certificate.
-            IdentityUnusable: the identity cannot be read or written.
+            CredentialsError: the identity cannot be read or written.
         """
         host = self._part.running()
         refusals: dict[str, None] = {}
@@ -135,7 +135,7 @@ class Renewing:
 
     async def _take_up(self, adopted: NodeKeys) -> tuple[NodeKeys, bool]:
         async with self._part.changing:
-            before = load_own(self._folder)
+            before = load_local_node(self._folder)
             save_renewal(self._folder, adopted)
         try:
             return await self._show(adopted, before)
@@ -155,7 +155,7 @@ class Renewing:
             host = self._part.host
             if issuer is None or host is None:
                 raise PeerFault("not a certificate issuer")
-            _check_right(issuer, host, unix_seconds())
+            _check_issuer(issuer, host, unix_seconds())
             certificate = renew_by_issuer(
                 issuer,
                 asker,
@@ -163,7 +163,7 @@ class Renewing:
                 now_unix_seconds=int(unix_seconds()),
                 random_bytes=secrets.token_bytes,
             )
-        except IdentityUnusable as error:
+        except CredentialsError as error:
             log.warning("issuer_unusable", detail=str(error))
             raise PeerFault("the issuer credentials are unusable") from None
         log.info("member_renewed", member=asker.name, rack=asker.rack)
@@ -174,10 +174,10 @@ class Renewing:
 
         Raises:
             PeerFault: the credentials are not valid for this cluster.
-            IdentityUnusable: they cannot be persisted.
+            CredentialsError: they cannot be persisted.
         """
         if not is_node(self._folder):
-            raise EntryRefused("this machine is in no cluster; run `esnode cluster join TOKEN`")
+            raise EnrolmentRefused("this machine is in no cluster; run `esnode cluster join TOKEN`")
         async with self._part.changing:
             return await trio.to_thread.run_sync(
                 partial(save_issuer, self._folder, text.encode(errors="replace"))
@@ -186,7 +186,7 @@ class Renewing:
     async def _show(self, keys: NodeKeys, before: NodeKeys) -> tuple[NodeKeys, bool]:
         """Restart membership with the new certificate; roll back if no member accepts it."""
         self._part.begin_anew()
-        is_in = await is_let_in(self._part, keys)
+        is_in = await wait_for_admission(self._part, keys)
         if is_in or keys.identity.rights.terms.needs_approval:
             return keys, is_in
         host = self._part.host
@@ -197,21 +197,21 @@ class Renewing:
         line = f"no member has accepted the new certificate{why and f' ({why})'}"
         raise PeerFault(f"{line}; this node keeps its previous certificate")
 
-    def _askable(self, host: Host) -> list[tuple[str, Address]]:
+    def _askable(self, host: ClusterHost) -> list[tuple[str, Address]]:
         members = [one for one in host.view().gossip.members if one.is_here and one.address]
         self._rng.shuffle(members)
         members.sort(key=lambda one: one.rack != host.keys.identity.rack)
-        return [(one.name, one.address) for one in members[:ASKED_MAX] if one.address]
+        return [(one.name, one.address) for one in members[:CANDIDATES_MAX] if one.address]
 
 
-def _check_right(issuer: IssuerKeys, host: Host, now_unix_seconds: float) -> None:
+def _check_issuer(issuer: IssuerKeys, host: ClusterHost, now_unix_seconds: float) -> None:
     if issuer.rights.serial in host.peer.roster.log.revocations.serials:
         raise PeerFault("the issuer certificate was revoked")
     if issuer.rights.window.end_unix_seconds <= now_unix_seconds:
         raise PeerFault("the issuer certificate has expired; run `esnode cluster issuer make`")
 
 
-def _read_chain(parts: tuple[bytes, ...]) -> tuple[CertificateFacts, CertificateFacts]:
+def _read_chain(parts: tuple[bytes, ...]) -> tuple[ParsedCertificate, ParsedCertificate]:
     match decode_document(b"".join(parts)):
         case (bytes() as node_der, bytes() as issuer_der):
             return read_certificate(node_der), read_certificate(issuer_der)

@@ -3,30 +3,30 @@
 from collections.abc import Iterable
 
 from cluster.gossip.view import MemberView
-from cluster.node.host import Host
+from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
-from cluster.rack.model import NodeState, RackPower, RackState
+from cluster.rack.model import NodeState, RackBudgetSummary, RackState
 from cluster.rack.report import NodeReport, encode_report
-from cluster.rack.summary import Heard, summarise
+from cluster.rack.summary import ObservedNode, summarise
 from cluster.rack.wire import encode_node_state
 
 
-def own_summary(host: Host, own_state: NodeState, power: RackPower) -> RackState:
+def own_summary(host: ClusterHost, own_state: NodeState, power: RackBudgetSummary) -> RackState:
     """Build the summary that this rack's speaker gossips to other racks."""
     rack = host.keys.identity.rack
     mates = (
-        Heard(
+        ObservedNode(
             status=str(member.status),
             state=state_of(member),
             age_seconds=member.state_age_seconds,
         )
         for member in host.mates()
     )
-    own = Heard(status="alive", state=own_state, age_seconds=0.0)
+    own = ObservedNode(status="alive", state=own_state, age_seconds=0.0)
     return summarise(rack, [own, *mates], power=power)
 
 
-def rack_reports(host: Host, own_state: NodeState | None) -> Iterable[bytes]:
+def rack_reports(host: ClusterHost, own_state: NodeState | None) -> Iterable[bytes]:
     """Encode reports for this node, then for its rack peers."""
     standing = host.standing()
     own = NodeReport(
@@ -40,7 +40,7 @@ def rack_reports(host: Host, own_state: NodeState | None) -> Iterable[bytes]:
     return [encode_report(own), *(_report(mate) for mate in host.mates())]
 
 
-def view_reports(host: Host) -> Iterable[bytes]:
+def view_reports(host: ClusterHost) -> Iterable[bytes]:
     """Encode this node's view of every member's status."""
     gossip = host.view().gossip
     own = NodeReport(node_id=gossip.node_id, status="alive", view_digest=gossip.digest)
@@ -69,7 +69,7 @@ def _report(member: MemberView) -> bytes:
     )
 
 
-def address_line(host: Host) -> str | None:
+def address_line(host: ClusterHost) -> str | None:
     """Return a warning if peers observe an address other than the advertised one."""
     seen = host.observed_elsewhere()
     if seen is None:

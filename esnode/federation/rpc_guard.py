@@ -6,13 +6,13 @@ import structlog
 
 from cluster.base.errors import Malformed, PeerFault
 from cluster.identity.chains import NodeIdentity
-from cluster.node.host import Answer
+from cluster.node.host import MemberRpcHandler
 from cluster.rack.migration.messages import printable
 
 log = structlog.get_logger("esnode.cluster")
 
 
-def guarded(answer: Answer) -> Answer:
+def guarded(answer: MemberRpcHandler) -> MemberRpcHandler:
     """Wrap an RPC handler so that any error reaches the caller as a one-line `PeerFault`."""
 
     async def answer_safely(asker: NodeIdentity, body: bytes) -> Iterable[bytes]:

@@ -12,9 +12,9 @@ from pathlib import Path
 import structlog
 import trio
 
-from cluster.base.durable import DurableFailed
+from cluster.base.durable import StorageError
 from cluster.base.errors import PeerFault
-from cluster.base.files import IdentityUnusable, node_folder
+from cluster.base.files import CredentialsError, node_folder
 from cluster.base.ids import NodeId, parse_node_name
 from cluster.gossip.effects import Rejected
 from cluster.identity.chains import NodeIdentity
@@ -24,22 +24,22 @@ from cluster.identity.operator_records import read_signed_record
 from cluster.identity.tokens import parse_token
 from cluster.membership.peer import Effect
 from cluster.node import lifecycle
-from cluster.node.host import Answer as MemberAnswer
-from cluster.node.host import Host, HostSettings
-from cluster.node.lifecycle import EntryRefused, enter, has_left, is_node
-from cluster.rack.model import NodeState, RackPower
+from cluster.node.host import ClusterHost, HostSettings
+from cluster.node.host import MemberRpcHandler as MemberAnswer
+from cluster.node.lifecycle import EnrolmentRefused, enrol_node, has_left, is_node
+from cluster.rack.model import NodeState, RackBudgetSummary
 from cluster.rack.report import RACK, VIEW
 from cluster.rack.wire import encode_node_state, encode_rack_state
 from cluster.transport.binding import BindError, open_same_sockets
 from esnode.config import Config
-from esnode.federation.admission import is_let_in
+from esnode.federation.admission import wait_for_admission
 from esnode.federation.events import ClusterEvents
 from esnode.federation.operator_text import record_line
-from esnode.federation.renewal import RENEWAL, Renewing
+from esnode.federation.renewal import RENEWAL, CertificateRenewer
 from esnode.federation.reports import own_summary, rack_reports, view_reports
 from esnode.federation.rpc_guard import guarded
 from esnode.inputs.names import fold_name
-from esnode.power.controller import Powering
+from esnode.power.controller import PowerController
 from esnode.power.view import rack_power_of
 from esnode.runtime.clock import boottime_seconds, unix_seconds
 
@@ -50,7 +50,7 @@ UNAVAILABLE = "cluster-unavailable"
 RETRY_SECONDS = 5.0
 SUMMARY_SECONDS = 5.0
 """Interval at which a rack's speaker publishes the rack summary."""
-KEEP_SECONDS = 3.0
+PERSIST_TIMEOUT_SECONDS = 3.0
 """Timeout for persisting an operator record."""
 
 
@@ -62,7 +62,7 @@ class NotInCluster(Exception):
         self.code = code
 
 
-class Peering:
+class ClusterService:
     """Runs the agent's cluster membership."""
 
     def __init__(
@@ -71,7 +71,7 @@ class Peering:
         state_folder: Path,
         config: Config,
         agent_version: str,
-        power: Powering | None = None,
+        power: PowerController | None = None,
     ) -> None:
         self._folder = state_folder
         self._config = config
@@ -83,7 +83,7 @@ class Peering:
         self._running = trio.CancelScope()
         self._summary_due_seconds = 0.0
         self.events = ClusterEvents(unix_seconds)
-        self.host: Host | None = None
+        self.host: ClusterHost | None = None
         self.trouble = (
             "this agent is in no cluster; run `esnode cluster join TOKEN` on this machine"
         )
@@ -92,7 +92,7 @@ class Peering:
         self._make_state: Callable[[], NodeState] | None = None
         self._own_state: NodeState | None = None
         """Cached result of `_make_state`."""
-        self.renewing = Renewing(self, node_folder(state_folder))
+        self.renewing = CertificateRenewer(self, node_folder(state_folder))
         self.more_answers: dict[str, MemberAnswer] = {}
         """Additional RPC handlers by kind. Register them before `run`."""
         self._names: dict[NodeId, str] = {}
@@ -128,7 +128,7 @@ class Peering:
                 )
                 return float("inf")
             await self._run_host(keys)
-        except (BindError, DurableFailed, IdentityUnusable) as error:
+        except (BindError, StorageError, CredentialsError) as error:
             self._explain(str(error), code=UNAVAILABLE, is_trouble=True)
             return RETRY_SECONDS
         finally:
@@ -145,13 +145,13 @@ class Peering:
         )
         try:
             host = self._make_host(keys, sockets)
-            refused: DurableFailed | None = None
+            refused: StorageError | None = None
             with trio.CancelScope() as self._running:
                 async with trio.open_nursery() as nursery:
                     try:
                         await nursery.start(host.run)
                         self._begin(host)
-                    except DurableFailed as error:  # the nursery would wrap it in a group
+                    except StorageError as error:  # the nursery would wrap it in a group
                         refused = error
             if refused is not None:
                 raise refused
@@ -160,8 +160,10 @@ class Peering:
             for one in sockets:
                 one.close()
 
-    def _make_host(self, keys: NodeKeys, sockets: tuple[socket.socket, socket.socket]) -> Host:
-        return Host(
+    def _make_host(
+        self, keys: NodeKeys, sockets: tuple[socket.socket, socket.socket]
+    ) -> ClusterHost:
+        return ClusterHost(
             keys=keys,
             state_folder=self._folder,
             sockets=sockets,
@@ -181,7 +183,7 @@ class Peering:
         own = {RACK: self.answer_rack, VIEW: self.answer_view, RENEWAL: self.renewing.answer}
         return own | self.more_answers
 
-    def _begin(self, host: Host) -> None:
+    def _begin(self, host: ClusterHost) -> None:
         self.host = host
         if self._power is not None:
             self._power.begin(host)
@@ -196,7 +198,7 @@ class Peering:
         )
         self.events.begin(identity.name, f"started at {host.address}")
 
-    def _end(self, host: Host) -> None:
+    def _end(self, host: ClusterHost) -> None:
         if host.withdrawn is not None:
             line = f"{host.withdrawn}; run `esnode cluster join TOKEN` to rejoin with a new key"
             self._explain(line, code="withdrawn", is_trouble=True)
@@ -262,9 +264,9 @@ class Peering:
         host.publish(encode_node_state(state), summary)
 
     @property
-    def rack_power(self) -> RackPower:
+    def rack_power(self) -> RackBudgetSummary:
         """The power budget and enforcement status of this node's rack."""
-        return RackPower() if self._power is None else rack_power_of(self._power)
+        return RackBudgetSummary() if self._power is None else rack_power_of(self._power)
 
     async def answer_rack(self, asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
         """Handle a request for the state of this rack's nodes.
@@ -282,13 +284,13 @@ class Peering:
         """
         return view_reports(self._asked())
 
-    def _asked(self) -> Host:
+    def _asked(self) -> ClusterHost:
         try:
             return self.running()
         except NotInCluster as error:
             raise PeerFault(str(error)) from None  # other errors would stop the stream server
 
-    def running(self) -> Host:
+    def running(self) -> ClusterHost:
         """Return the running host, or raise `NotInCluster`."""
         if self.host is not None and self.host.withdrawn is not None:
             self._end(self.host)  # the node has just been removed
@@ -301,13 +303,13 @@ class Peering:
 
         Raises:
             PeerFault: the token is invalid, or this machine is already a member.
-            IdentityUnusable: the identity cannot be persisted.
+            CredentialsError: the identity cannot be persisted.
         """
         invite = open_invite(parse_token(token))
         chosen = parse_node_name(fold_name(name or socket.gethostname()))
         async with self.changing:
             self._make_room(invite)
-            keys = enter(
+            keys = enrol_node(
                 node_folder(self._folder),
                 invite,
                 chosen,
@@ -315,34 +317,34 @@ class Peering:
                 random_bytes=secrets.token_bytes,
             )
         self._changed.set()
-        return keys, await is_let_in(self, keys)
+        return keys, await wait_for_admission(self, keys)
 
     async def rejoin(self) -> tuple[NodeKeys, bool]:
         """Rejoin with the stored identity.
 
         Raises:
-            EntryRefused: no identity is stored, or this node has not left.
-            IdentityUnusable: the identity cannot be read or written.
+            EnrolmentRefused: no identity is stored, or this node has not left.
+            CredentialsError: the identity cannot be read or written.
         """
         folder = node_folder(self._folder)
         async with self.changing:
             if not is_node(folder):
-                raise EntryRefused("this machine has no cluster to rejoin; join needs a TOKEN")
+                raise EnrolmentRefused("this machine has no cluster to rejoin; join needs a TOKEN")
             keys = load_node(folder)
             if not has_left(folder):
-                raise EntryRefused(
+                raise EnrolmentRefused(
                     f"this machine is {keys.identity.name} of cluster {keys.authority.name} already"
                 )
             lifecycle.unmark_left(folder)
         self._changed.set()
-        return keys, await is_let_in(self, keys)
+        return keys, await wait_for_admission(self, keys)
 
     async def leave(self) -> int:
         """Leave gracefully, also across restarts; return how many peers acknowledged.
 
         Raises:
             NotInCluster: this node is not an active member.
-            IdentityUnusable: the leave cannot be persisted; no peer was notified.
+            CredentialsError: the leave cannot be persisted; no peer was notified.
         """
         host = self.running()
         async with self.changing:
@@ -373,7 +375,7 @@ class Peering:
         if host.withdrawn is not None:
             return f"{line} (this node itself was removed; members were notified)"
         trouble = None
-        with trio.move_on_after(KEEP_SECONDS) as waiting:
+        with trio.move_on_after(PERSIST_TIMEOUT_SECONDS) as waiting:
             trouble = await host.kept()
         if waiting.cancelled_caught:
             trouble = "the disk write timed out"
@@ -388,4 +390,4 @@ class Peering:
         host = self.host
         is_withdrawn = self.trouble_code == "withdrawn" or (host and host.withdrawn is not None)
         if is_withdrawn and is_node(node_folder(self._folder)):
-            lifecycle.set_aside(self._folder, now_unix_seconds=int(unix_seconds()))
+            lifecycle.archive_identity(self._folder, now_unix_seconds=int(unix_seconds()))

@@ -6,12 +6,12 @@ from collections.abc import Mapping
 
 from cluster.base.ids import RackId
 from cluster.gossip.view import GossipView
-from cluster.node.host import Host
-from esnode.federation.service import Peering
+from cluster.node.host import ClusterHost
+from esnode.federation.service import ClusterService
 from esnode.metrics.model import ClusterStats, Sample
 
 
-def count_cluster(peering: Peering) -> ClusterStats | None:
+def cluster_stats(peering: ClusterService) -> ClusterStats | None:
     """Return cluster statistics, or None if the agent is not in a cluster."""
     host = peering.host
     if host is None:
@@ -46,8 +46,8 @@ def count_cluster(peering: Peering) -> ClusterStats | None:
             (("different",), gossip.views_different_total),
         ),
         state_ages_seconds=state_ages(gossip, identity.rack),
-        datagrams_total=_both(host, "datagrams_total"),
-        datagram_bytes_total=_both(host, "bytes_total"),
+        datagrams_total=_by_direction(host, "datagrams_total"),
+        datagram_bytes_total=_by_direction(host, "bytes_total"),
         datagram_errors_total=_labelled(host.datagrams.errors_total),
         rejected_total=_labelled(peering.rejected_total),
         stream_requests_total=(
@@ -75,7 +75,7 @@ def state_ages(gossip: GossipView, rack: RackId) -> tuple[Sample, ...]:
     return tuple(((name,), age) for name, age in ages.items())
 
 
-def _both(host: Host, what: str) -> tuple[Sample, ...]:
+def _by_direction(host: ClusterHost, what: str) -> tuple[Sample, ...]:
     received, sent = host.datagrams.received, host.datagrams.sent
     return (
         *_labelled(getattr(received, what), "received"),

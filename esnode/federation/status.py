@@ -9,24 +9,24 @@ from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass, replace
 from cluster.identity.chains import NodeIdentity
 from cluster.membership.peer import PeerView
-from cluster.rack.model import NodeState, RackPower, RackState, Total
+from cluster.rack.model import NodeState, RackBudgetSummary, RackState, Total
 from cluster.rack.summary import add_jobs
 from esnode.federation.status_rows import (
-    GONE,
-    HERE,
+    DEPARTED_STATES,
+    LIVE_STATES,
     NodeRow,
     RackRow,
+    build_rack_row,
     describe_counts,
     describe_gpus,
     describe_jobs,
     describe_node,
     describe_power,
     describe_rack,
-    of_member,
-    rack_of,
+    member_row,
 )
-from esnode.federation.status_warnings import Troubles, find_warnings
-from esnode.power.status import Slots
+from esnode.federation.status_warnings import ClusterFaults, find_warnings
+from esnode.power.status import BudgetConsumers
 from esnode.runtime.documents import Document
 from esnode.runtime.times import utc_text
 
@@ -37,7 +37,7 @@ DISAGREEMENTS_MAX = 32
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Told:
+class ReportedNodeState:
     """A node's self-reported state, received directly or through its rack peers."""
 
     state: NodeState
@@ -45,7 +45,7 @@ class Told:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterKnown:
+class ClusterSnapshot:
     """A point-in-time snapshot of this agent's cluster knowledge."""
 
     view: PeerView
@@ -55,22 +55,22 @@ class ClusterKnown:
     observed_address: str | None
     """This node's address as seen by peers, if not the advertised one."""
     own_state: NodeState
-    told: Mapping[NodeId, Told] = field(repr=False)
+    told: Mapping[NodeId, ReportedNodeState] = field(repr=False)
     """States of other nodes: by gossip within the rack, by RPC for other racks."""
     summaries: Mapping[RackId, tuple[NodeId, RackState, float]] = field(repr=False)
     """(speaker, summary, age in seconds) by rack."""
-    troubles: Troubles
+    troubles: ClusterFaults
     now_unix_seconds: float
-    power: RackPower = field(default_factory=RackPower)
+    power: RackBudgetSummary = field(default_factory=RackBudgetSummary)
     """Power status of this node's rack."""
-    slots: Mapping[RackId, Slots] = field(repr=False, default_factory=dict)
+    slots: Mapping[RackId, BudgetConsumers] = field(repr=False, default_factory=dict)
     """Only racks that have a power budget."""
     caps_watts: Mapping[RackId, int] = field(repr=False, default_factory=dict)
     """Each rack's total as `esnode power status` shows it, static loads included, where known."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OtherView:
+class RemoteView:
     """Another member's membership view, compared with this node's at the time of the request."""
 
     node_id: NodeId
@@ -99,7 +99,7 @@ def disagreements(
     return tuple(itertools.islice(differing, DISAGREEMENTS_MAX))
 
 
-def describe_cluster(known: ClusterKnown, views: Sequence[OtherView] | None = None) -> Document:
+def describe_cluster(known: ClusterSnapshot, views: Sequence[RemoteView] | None = None) -> Document:
     """Build the cluster status document, including other members' `views` if given."""
     rows = node_rows(known)
     racks = rack_rows(known, rows)
@@ -121,17 +121,17 @@ def describe_cluster(known: ClusterKnown, views: Sequence[OtherView] | None = No
             "nodes": describe_counts(counts),
             "versions": _versions(rows, racks),
             "power": describe_power(
-                _added([rack.state.power_draw_watts for rack in racks]),
-                _added([rack.state.power_cap_watts for rack in racks]),
-                _added_power([rack.state.power for rack in racks]),
+                _sum_totals([rack.state.power_draw_watts for rack in racks]),
+                _sum_totals([rack.state.power_cap_watts for rack in racks]),
+                _sum_power([rack.state.power for rack in racks]),
                 counts,
                 away_count=sum(rack.away_count for rack in racks),
                 unmetered_watts=sum(rack.unmetered_watts for rack in racks),
             ),
             "gpus": describe_gpus(
-                _added_counts([rack.state.gpu_count for rack in racks]),
-                _added_counts([rack.state.gpu_busy_count for rack in racks]),
-                _added_counts([rack.state.gpu_healthy_count for rack in racks]),
+                _sum_counts([rack.state.gpu_count for rack in racks]),
+                _sum_counts([rack.state.gpu_busy_count for rack in racks]),
+                _sum_counts([rack.state.gpu_healthy_count for rack in racks]),
             ),
             "jobs": describe_jobs(add_jobs([rack.state.jobs for rack in racks])),
         },
@@ -154,7 +154,7 @@ def describe_cluster(known: ClusterKnown, views: Sequence[OtherView] | None = No
     return document
 
 
-def describe_one_rack(known: ClusterKnown, rack: RackId) -> Document | None:
+def describe_one_rack(known: ClusterSnapshot, rack: RackId) -> Document | None:
     """Build one rack's status document; None if the rack is unknown."""
     rows = node_rows(known)
     racks = {row.rack: row for row in rack_rows(known, rows)}
@@ -180,15 +180,15 @@ def cluster_state(
 
     Isolated means that no peer responds or fewer than half of the members are reachable.
     """
-    here = sum(row.status in HERE for row in rows)
-    known = sum(row.status in (*HERE, "failed") for row in rows)
+    here = sum(row.status in LIVE_STATES for row in rows)
+    known = sum(row.status in (*LIVE_STATES, "failed") for row in rows)
     if is_unanswered or 2 * here < known:
         return "isolated"
     is_troubled = any(one["severity"] != "info" for one in warnings)
     return "degraded" if is_troubled else "healthy"
 
 
-def node_rows(known: ClusterKnown) -> list[NodeRow]:
+def node_rows(known: ClusterSnapshot) -> list[NodeRow]:
     """Return a row for every node, including this one, sorted by rack and name."""
     gossip = known.view.gossip
     names = {one.node_id: str(one.name) for one in gossip.members}
@@ -215,7 +215,7 @@ def node_rows(known: ClusterKnown) -> list[NodeRow]:
             continue
         told = known.told.get(member.node_id)
         rows.append(
-            of_member(
+            member_row(
                 member,
                 state=None if told is None else told.state,
                 state_age_seconds=None if told is None else told.age_seconds,
@@ -226,7 +226,7 @@ def node_rows(known: ClusterKnown) -> list[NodeRow]:
     return sorted(rows, key=lambda row: (row.rack, row.name, row.node_id))
 
 
-def rack_rows(known: ClusterKnown, rows: Sequence[NodeRow]) -> list[RackRow]:
+def rack_rows(known: ClusterSnapshot, rows: Sequence[NodeRow]) -> list[RackRow]:
     """Return a row for every rack with a known node."""
     by_rack: dict[RackId, list[NodeRow]] = {}
     for row in rows:
@@ -236,10 +236,10 @@ def rack_rows(known: ClusterKnown, rows: Sequence[NodeRow]) -> list[RackRow]:
     for rack, inside in sorted(by_rack.items()):
         speaker, summary, age = known.summaries.get(rack, (None, None, None))
         is_own = rack == known.own.rack
-        here = [row for row in inside if row.status in HERE]
+        here = [row for row in inside if row.status in LIVE_STATES]
         if is_own and here:
             speaker = min(row.node_id for row in here)
-        known_rack = rack_of(
+        known_rack = build_rack_row(
             rack,
             inside,
             summary=summary,
@@ -255,8 +255,10 @@ def rack_rows(known: ClusterKnown, rows: Sequence[NodeRow]) -> list[RackRow]:
                 age_seconds=known_rack.age_seconds,
             )
             known_rack = replace(known_rack, state=replace(known_rack.state, power_cap_watts=caps))
-        slots = known.slots.get(rack, Slots())
-        away = [one for one in inside if one.status in GONE and one.node_id in slots.holders]
+        slots = known.slots.get(rack, BudgetConsumers())
+        away = [
+            one for one in inside if one.status in DEPARTED_STATES and one.node_id in slots.holders
+        ]
         racks.append(
             replace(
                 known_rack,
@@ -268,7 +270,7 @@ def rack_rows(known: ClusterKnown, rows: Sequence[NodeRow]) -> list[RackRow]:
     return racks
 
 
-def _describe_view(known: ClusterKnown, views: Sequence[OtherView] | None) -> Document:
+def _describe_view(known: ClusterSnapshot, views: Sequence[RemoteView] | None) -> Document:
     digest = known.view.gossip.digest
     return {
         "digest": f"{digest:016x}",
@@ -278,7 +280,7 @@ def _describe_view(known: ClusterKnown, views: Sequence[OtherView] | None) -> Do
     }
 
 
-def _describe_other(view: OtherView, names: Mapping[NodeId, str]) -> Document:
+def _describe_other(view: RemoteView, names: Mapping[NodeId, str]) -> Document:
     return {
         "id": view.node_id.hex(),
         "name": view.name,
@@ -304,7 +306,7 @@ def _versions(rows: Sequence[NodeRow], racks: Sequence[RackRow]) -> Document:
     return dict(sorted(versions.items()))
 
 
-def _added(totals: Sequence[Total]) -> Total:
+def _sum_totals(totals: Sequence[Total]) -> Total:
     known = [total for total in totals if total.value is not None]
     ages = [total.age_seconds for total in known if total.age_seconds is not None]
     return Total(
@@ -315,20 +317,20 @@ def _added(totals: Sequence[Total]) -> Total:
     )
 
 
-def _added_power(racks: Sequence[RackPower]) -> RackPower:
+def _sum_power(racks: Sequence[RackBudgetSummary]) -> RackBudgetSummary:
     """Sum rack budgets and stranded power. Grades apply to racks only."""
-    return RackPower(
-        budget_watts=_added_whole([rack.budget_watts for rack in racks]),
-        stranded_watts=_added_whole([rack.stranded_watts for rack in racks]),
+    return RackBudgetSummary(
+        budget_watts=_sum_if_complete([rack.budget_watts for rack in racks]),
+        stranded_watts=_sum_if_complete([rack.stranded_watts for rack in racks]),
     )
 
 
-def _added_whole(values: Sequence[float | None]) -> float | None:
+def _sum_if_complete(values: Sequence[float | None]) -> float | None:
     """Return the sum, or None if any value is unknown."""
     known = [value for value in values if value is not None]
     return sum(known) if known and len(known) == len(values) else None
 
 
-def _added_counts(values: Sequence[int | None]) -> int | None:
+def _sum_counts(values: Sequence[int | None]) -> int | None:
     known = [value for value in values if value is not None]
     return sum(known) if known else None

@@ -11,17 +11,17 @@ from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass, replace
 from cluster.gossip.view import MemberView
 from cluster.identity.chains import NodeIdentity
-from cluster.identity.validity import judge_standing
-from cluster.rack.model import JobCounts, NodeState, RackPower, RackState, Total, count_of
-from cluster.rack.summary import Heard, summarise
+from cluster.identity.validity import certificate_status
+from cluster.rack.model import JobCounts, NodeState, RackBudgetSummary, RackState, Total, count_of
+from cluster.rack.summary import ObservedNode, summarise
 from esnode.federation.condition_flags import OVERHEATING, THERMAL_SLOWDOWN
-from esnode.readings.thermal_severity import FIXED, Level
+from esnode.readings.thermal_severity import FIXED, ThermalLevel
 from esnode.runtime.documents import Document
 from esnode.runtime.times import utc_text
 
 STATES = ("alive", "degraded", "suspect", "failed", "left", "removed")
-HERE = ("alive", "degraded", "suspect")
-GONE = ("left", "removed")
+LIVE_STATES = ("alive", "degraded", "suspect")
+DEPARTED_STATES = ("left", "removed")
 STALE_SECONDS = 10.0
 """Node states are normally gossiped, or requested from other racks, every second."""
 
@@ -52,14 +52,14 @@ class NodeRow:
     @property
     def is_overheating(self) -> bool:
         """Whether the node is reachable and has an overheating GPU."""
-        if self.state is None or self.status not in HERE:
+        if self.state is None or self.status not in LIVE_STATES:
             return False
         flags = self.state.flags
         if OVERHEATING in flags or THERMAL_SLOWDOWN in flags:
             return True
         # Older agents send neither flag.
         celsius = self.state.temperature_max_celsius
-        is_severe = celsius is not None and FIXED.level(celsius) >= Level.SEVERE
+        is_severe = celsius is not None and FIXED.level(celsius) >= ThermalLevel.SEVERE
         return is_severe and "gpu_throttle" in flags
 
 
@@ -98,7 +98,7 @@ def quantity(
     }
 
 
-def of_member(
+def member_row(
     member: MemberView,
     *,
     state: NodeState | None,
@@ -188,7 +188,7 @@ def describe_node(row: NodeRow, *, now_unix_seconds: float) -> Document:
     }
 
 
-def rack_of(
+def build_rack_row(
     rack: RackId,
     rows: Sequence[NodeRow],
     *,
@@ -196,19 +196,20 @@ def rack_of(
     summary_age_seconds: float | None,
     speaker: str | None,
     is_own: bool,
-    power: RackPower | None = None,
+    power: RackBudgetSummary | None = None,
 ) -> RackRow:
     """Build a rack row from recent node states, falling back to the speaker's summary."""
     heard = [
-        Heard(status=row.status, state=row.state, age_seconds=row.state_age_seconds) for row in rows
+        ObservedNode(status=row.status, state=row.state, age_seconds=row.state_age_seconds)
+        for row in rows
     ]
     if power is None:
-        power = RackPower() if summary is None else summary.power
+        power = RackBudgetSummary() if summary is None else summary.power
     computed = summarise(rack, heard, power=power)
     ages = [
         row.state_age_seconds
         for row in rows
-        if row.status in HERE and row.state_age_seconds is not None
+        if row.status in LIVE_STATES and row.state_age_seconds is not None
     ]
     latest_seconds = min(ages, default=math.inf)
     is_newer = (
@@ -229,8 +230,8 @@ def rack_of(
     told = replace(
         summary,
         counts=computed.counts,
-        power_draw_watts=_older(summary.power_draw_watts, summary_age_seconds),
-        power_cap_watts=_older(summary.power_cap_watts, summary_age_seconds),
+        power_draw_watts=_add_age(summary.power_draw_watts, summary_age_seconds),
+        power_cap_watts=_add_age(summary.power_cap_watts, summary_age_seconds),
     )
     return RackRow(
         rack=rack,
@@ -269,7 +270,7 @@ def describe_rack(row: RackRow) -> Document:
 
 def rack_state(state: RackState) -> str:
     """Return ``ok``, ``degraded``, ``dark`` (all nodes unreachable) or ``unknown``."""
-    here = sum(count_of(state.counts, name) for name in HERE)
+    here = sum(count_of(state.counts, name) for name in LIVE_STATES)
     if here == 0:
         return "dark" if count_of(state.counts, "failed") else "unknown"
     troubled = ("degraded", "suspect", "failed")
@@ -281,28 +282,28 @@ def rack_state(state: RackState) -> str:
 
 def describe_counts(counts: tuple[tuple[str, int], ...]) -> Document:
     """Serialize node counts by state. The total excludes nodes that left or were removed."""
-    total = sum(count_of(counts, name) for name in (*HERE, "failed"))
+    total = sum(count_of(counts, name) for name in (*LIVE_STATES, "failed"))
     return {"total": total, **{name: count_of(counts, name) for name in STATES}}
 
 
 def describe_power(
     draw: Total,
     cap: Total,
-    power: RackPower,
+    power: RackBudgetSummary,
     counts: tuple[tuple[str, int], ...],
     *,
     away_count: int = 0,
     unmetered_watts: int = 0,
 ) -> Document:
     """Serialize rack or cluster power totals. Partial sums are marked as estimated."""
-    nodes_count = sum(count_of(counts, name) for name in (*HERE, "failed")) + away_count
+    nodes_count = sum(count_of(counts, name) for name in (*LIVE_STATES, "failed")) + away_count
     headroom, budget_watts = None, power.budget_watts
     if budget_watts is not None and draw.value is not None and draw.known_count >= nodes_count:
         headroom = budget_watts - draw.value - unmetered_watts
     return {
         "budget_watts": quantity(budget_watts, source="operator"),
-        "cap_watts": _of_total(cap, nodes_count),
-        "draw_watts": _of_total(draw, nodes_count),
+        "cap_watts": _describe_total(cap, nodes_count),
+        "draw_watts": _describe_total(draw, nodes_count),
         "headroom_watts": quantity(headroom, age_seconds=draw.age_seconds, source="nodes"),
         "stranded_watts": quantity(power.stranded_watts, source="ledger"),
         "grade": power.grade or None,
@@ -329,7 +330,7 @@ def describe_gpus(total: int | None, busy: int | None, healthy: int | None) -> D
     }
 
 
-def _of_total(total: Total, nodes_count: int) -> Document:
+def _describe_total(total: Total, nodes_count: int) -> Document:
     is_part = total.known_count < nodes_count
     source = f"nodes {total.known_count}/{nodes_count}" if is_part else "nodes"
     return quantity(
@@ -340,7 +341,7 @@ def _of_total(total: Total, nodes_count: int) -> Document:
     )
 
 
-def _older(total: Total, seconds: float | None) -> Total:
+def _add_age(total: Total, seconds: float | None) -> Total:
     return Total(
         value=total.value,
         known_count=total.known_count,
@@ -378,7 +379,7 @@ def _node_gpus(state: NodeState | None, age: float | None) -> Document:
 def _certificate(identity: NodeIdentity | None, now_unix_seconds: float) -> Document | None:
     if identity is None:
         return None
-    standing = judge_standing(identity, int(now_unix_seconds))
+    standing = certificate_status(identity, int(now_unix_seconds))
     return {
         "serial": f"{identity.serial:x}",
         "invite": f"{identity.rights.serial:x}",

@@ -5,9 +5,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from cluster.base.ids import NodeId, NodeName
 from cluster.base.structs import dataclass
 from cluster.identity.chains import NodeIdentity
-from cluster.identity.validity import Validity, judge_standing
+from cluster.identity.validity import Validity, certificate_status
 from esnode.federation.condition_flags import THERMAL_SLOWDOWN, controller_advice
-from esnode.federation.status_rows import HERE, STALE_SECONDS, NodeRow, RackRow, rack_state
+from esnode.federation.status_rows import LIVE_STATES, STALE_SECONDS, NodeRow, RackRow, rack_state
 from esnode.runtime.documents import Document
 
 RESTART_SECONDS = 60.0
@@ -15,7 +15,7 @@ RESTART_SECONDS = 60.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Troubles:
+class ClusterFaults:
     """Cluster faults that node statuses do not show."""
 
     shared_names: Mapping[NodeName, tuple[NodeId, ...]]
@@ -37,18 +37,18 @@ class Troubles:
 
 
 def find_warnings(
-    rows: Sequence[NodeRow], racks: Sequence[RackRow], troubles: Troubles, *, own: NodeIdentity
+    rows: Sequence[NodeRow], racks: Sequence[RackRow], troubles: ClusterFaults, *, own: NodeIdentity
 ) -> list[Document]:
     """Return all warnings, most severe first."""
     found = [
-        *_of_this_node(troubles, own),
-        *_of_racks(racks),
-        *_of_nodes(rows),
-        *_of_heat(rows),
-        *_of_controllers(rows),
-        *_of_names(rows, troubles),
-        *_of_certificates(rows, troubles),
-        *_of_versions(rows),
+        *_local_warnings(troubles, own),
+        *_rack_warnings(racks),
+        *_node_warnings(rows),
+        *_thermal_warnings(rows),
+        *_controller_warnings(rows),
+        *_name_warnings(rows, troubles),
+        *_certificate_warnings(rows, troubles),
+        *_version_warnings(rows),
     ]
     order = {"critical": 0, "warning": 1, "info": 2}
     return sorted(found, key=lambda one: order[str(one["severity"])])
@@ -66,7 +66,7 @@ def _warning(
     }
 
 
-def _of_this_node(troubles: Troubles, own: NodeIdentity) -> Iterator[Document]:
+def _local_warnings(troubles: ClusterFaults, own: NodeIdentity) -> Iterator[Document]:
     if troubles.is_contested:
         text = (
             "another machine is using this node's key (a cloned disk?): stop one of them, then "
@@ -95,7 +95,7 @@ def _of_this_node(troubles: Troubles, own: NodeIdentity) -> Iterator[Document]:
         yield _warning("identity", "warning", "cluster", line)
 
 
-def _of_racks(racks: Sequence[RackRow]) -> Iterator[Document]:
+def _rack_warnings(racks: Sequence[RackRow]) -> Iterator[Document]:
     for rack in racks:
         if rack_state(rack.state) == "dark":
             text = "no node of this rack is reachable"
@@ -116,7 +116,7 @@ def _of_racks(racks: Sequence[RackRow]) -> Iterator[Document]:
             yield _warning("rack-unprotected", "warning", rack.rack, text)
 
 
-def _of_nodes(rows: Sequence[NodeRow]) -> Iterator[Document]:
+def _node_warnings(rows: Sequence[NodeRow]) -> Iterator[Document]:
     for row in rows:
         since = row.status_age_seconds
         match row.status:
@@ -139,7 +139,7 @@ def _of_nodes(rows: Sequence[NodeRow]) -> Iterator[Document]:
                 pass
 
 
-def _of_heat(rows: Sequence[NodeRow]) -> Iterator[Document]:
+def _thermal_warnings(rows: Sequence[NodeRow]) -> Iterator[Document]:
     for row in rows:
         if row.state is not None and row.is_overheating:
             text = "overheating"
@@ -153,9 +153,9 @@ def _of_heat(rows: Sequence[NodeRow]) -> Iterator[Document]:
             yield _warning("gpu-overheating", "warning", row.name, f"{text}. Check the cooling.")
 
 
-def _of_controllers(rows: Sequence[NodeRow]) -> Iterator[Document]:
+def _controller_warnings(rows: Sequence[NodeRow]) -> Iterator[Document]:
     for row in rows:
-        if row.state is not None and row.status in HERE:
+        if row.state is not None and row.status in LIVE_STATES:
             for advice in filter(None, map(controller_advice, row.state.flags)):
                 yield _warning("controller-observing", "info", row.name, advice)
 
@@ -191,7 +191,7 @@ def _is_stale(row: NodeRow) -> bool:
     return age is not None and age > STALE_SECONDS
 
 
-def _of_names(rows: Sequence[NodeRow], troubles: Troubles) -> Iterator[Document]:
+def _name_warnings(rows: Sequence[NodeRow], troubles: ClusterFaults) -> Iterator[Document]:
     """Warn about keys that share a node name: a reimaged machine or a name conflict."""
     status = {row.node_id: row.status for row in rows}
     for name, node_ids in sorted(troubles.shared_names.items()):
@@ -211,7 +211,7 @@ def _of_names(rows: Sequence[NodeRow], troubles: Troubles) -> Iterator[Document]
             yield _warning("name-reused", "info", name, text)
 
 
-def _of_certificates(rows: Sequence[NodeRow], troubles: Troubles) -> Iterator[Document]:
+def _certificate_warnings(rows: Sequence[NodeRow], troubles: ClusterFaults) -> Iterator[Document]:
     severities = {
         Validity.ENDING: "info",
         Validity.ENDED: "warning",
@@ -220,13 +220,13 @@ def _of_certificates(rows: Sequence[NodeRow], troubles: Troubles) -> Iterator[Do
     for row in rows:
         if row.identity is None or row.status in ("left", "removed"):
             continue
-        standing = judge_standing(row.identity, int(troubles.now_unix_seconds))
+        standing = certificate_status(row.identity, int(troubles.now_unix_seconds))
         if standing.alarm is not None:
             code = f"certificate-{standing.validity}"
             yield _warning(code, severities[standing.validity], row.name, standing.alarm)
 
 
-def _of_versions(rows: Sequence[NodeRow]) -> Iterator[Document]:
+def _version_warnings(rows: Sequence[NodeRow]) -> Iterator[Document]:
     """Agents more than one minor version apart are not tested together."""
     versions = dict.fromkeys(row.state.agent_version for row in rows if row.state is not None)
     known = {parsed: text for text in versions if (parsed := _minor(text)) is not None}

@@ -15,41 +15,41 @@ import trio
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass, replace
-from cluster.gossip.effects import Status
+from cluster.gossip.effects import MemberStatus
 from cluster.gossip.view import GossipView, MemberView
-from cluster.node.host import Host
+from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
-from cluster.rack.ledger.domain_config import charters_of
+from cluster.rack.ledger.domain_config import domain_configs_of
 from cluster.rack.model import NodeState, RackState
 from cluster.rack.report import RACK, VIEW, NodeReport, decode_report
 from cluster.rack.wire import decode_node_state, decode_rack_state
 from cluster.transport.connection import StreamFailed
 from esnode.federation.reports import address_line
-from esnode.federation.service import Peering
+from esnode.federation.service import ClusterService
 from esnode.federation.status import (
-    ClusterKnown,
-    OtherView,
-    Told,
+    ClusterSnapshot,
+    RemoteView,
+    ReportedNodeState,
     describe_cluster,
     describe_one_rack,
     disagreements,
 )
-from esnode.federation.status_warnings import Troubles
+from esnode.federation.status_warnings import ClusterFaults
 from esnode.power.status_rack import slots_of
-from esnode.power.status_remote import ToldNode, describe_power_elsewhere
+from esnode.power.status_remote import RemoteNodeReport, describe_remote_rack_power
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.documents import Document
 
 DETAIL_SECONDS = 1.5
 """Timeout per rack; half the timeout of `cluster status`."""
-KEPT_SECONDS = 1.0
+CACHE_SECONDS = 1.0
 """Response cache lifetime."""
-FORGOTTEN_SECONDS = 30.0
+VIEW_EXPIRY_SECONDS = 30.0
 """Cached views older than this are discarded; they are normally refreshed much earlier."""
 REPORTS_PER_SECOND_MAX = 10_000
 """Rate limit for collecting all views, which any client can request and which is quadratic."""
 TRIES = 2
-AT_ONCE = 16
+CONCURRENT_REQUESTS_MAX = 16
 VIEW_SECONDS = 1.0
 """Timeout for one member's view."""
 VIEWS_SECONDS = 1.5
@@ -67,15 +67,15 @@ class _Detail:
 class ClusterView:
     """Builds cluster, rack and power status documents from gossip and peer RPCs."""
 
-    def __init__(self, peering: Peering) -> None:
+    def __init__(self, peering: ClusterService) -> None:
         self._peering = peering
         self._details: dict[RackId, _Detail] = {}
         self._asked_seconds: dict[RackId, float] = {}
-        self._views: dict[NodeId, tuple[float, OtherView]] = {}
+        self._views: dict[NodeId, tuple[float, RemoteView]] = {}
         """(request time, response) by member."""
         self._views_seconds = -math.inf
         self._asking = trio.Lock()
-        self._places = trio.CapacityLimiter(AT_ONCE)
+        self._places = trio.CapacityLimiter(CONCURRENT_REQUESTS_MAX)
 
     async def document(self, *, is_everybody_asked: bool = False) -> Document:
         """Return the cluster status document, or raise `NotInCluster`."""
@@ -94,9 +94,11 @@ class ClusterView:
         nodes = _reports_by_rack(known).get(RackId(rack))
         if nodes is None:
             return None
-        return describe_power_elsewhere(RackId(rack), charters_of(host.peer.roster.log), nodes)
+        return describe_remote_rack_power(
+            RackId(rack), domain_configs_of(host.peer.roster.log), nodes
+        )
 
-    async def _know(self) -> ClusterKnown:
+    async def _know(self) -> ClusterSnapshot:
         host = self._peering.running()
         await self._ask_racks(host)
         # The host may have changed during the requests.
@@ -104,8 +106,8 @@ class ClusterView:
         view = host.view()
         gossip = view.gossip
         now = unix_seconds()
-        charters = charters_of(host.peer.roster.log)
-        known = ClusterKnown(
+        charters = domain_configs_of(host.peer.roster.log)
+        known = ClusterSnapshot(
             view=view,
             own=host.keys.identity,
             cluster_name=host.keys.authority.name,
@@ -114,7 +116,7 @@ class ClusterView:
             own_state=self._peering.own_state or NodeState(agent_version=""),
             told=self._told(host, gossip),
             summaries=_summaries(gossip),
-            troubles=Troubles(
+            troubles=ClusterFaults(
                 shared_names=view.shared_names,
                 alarms=view.alarms,
                 waiting=view.waiting,
@@ -137,17 +139,19 @@ class ClusterView:
         )
         caps_watts = {}
         for rack, nodes in _reports_by_rack(known).items():
-            budgets: Any = describe_power_elsewhere(rack, charters, nodes)["currencies"]
+            budgets: Any = describe_remote_rack_power(rack, charters, nodes)["currencies"]
             if budgets and budgets[0]["caps_watts"] is not None:
                 caps_watts[rack] = budgets[0]["caps_watts"]
         return replace(known, caps_watts=caps_watts)
 
-    def _told(self, host: Host, gossip: GossipView) -> Mapping[NodeId, Told]:
-        told: dict[NodeId, Told] = {}
+    def _told(self, host: ClusterHost, gossip: GossipView) -> Mapping[NodeId, ReportedNodeState]:
+        told: dict[NodeId, ReportedNodeState] = {}
         for member in gossip.members:
             state = state_of(member)
             if state is not None:
-                told[member.node_id] = Told(state=state, age_seconds=member.state_age_seconds)
+                told[member.node_id] = ReportedNodeState(
+                    state=state, age_seconds=member.state_age_seconds
+                )
         racks = {member.node_id: member.rack for member in gossip.members}
         for rack, detail in self._details.items():
             passed = host.now - detail.at_seconds
@@ -158,10 +162,10 @@ class ClusterView:
                     age = None
                     if report.state_age_seconds is not None:
                         age = report.state_age_seconds + passed
-                    told[report.node_id] = Told(state=state, age_seconds=age)
+                    told[report.node_id] = ReportedNodeState(state=state, age_seconds=age)
         return told
 
-    async def _ask_racks(self, host: Host) -> None:
+    async def _ask_racks(self, host: ClusterHost) -> None:
         async with self._asking:
             racks: dict[RackId, list[MemberView]] = {}
             everybody = host.view().gossip.members
@@ -173,48 +177,48 @@ class ClusterView:
             async with trio.open_nursery() as nursery:
                 for rack, members in racks.items():
                     # Failures are cached too, so the next caller does not wait again.
-                    if host.now - self._asked_seconds.get(rack, -math.inf) > KEPT_SECONDS:
+                    if host.now - self._asked_seconds.get(rack, -math.inf) > CACHE_SECONDS:
                         nursery.start_soon(self._ask_rack, host, rack, members, members_count)
 
     async def _ask_rack(
-        self, host: Host, rack: RackId, members: Sequence[MemberView], members_count: int
+        self, host: ClusterHost, rack: RackId, members: Sequence[MemberView], members_count: int
     ) -> None:
         """Ask live members of a rack, the most reliable first, until one answers."""
-        fine = (Status.ALIVE, Status.DEGRADED)
+        fine = (MemberStatus.ALIVE, MemberStatus.DEGRADED)
         here = [one for one in members if one.status in fine and one.address]
-        here.sort(key=lambda one: (one.status is not Status.ALIVE, one.node_id))
+        here.sort(key=lambda one: (one.status is not MemberStatus.ALIVE, one.node_id))
         with trio.move_on_after(DETAIL_SECONDS):
             async with self._places:
                 for member in here[:TRIES]:
-                    reports = await _ask(host, member, RACK, members_count)
+                    reports = await _request_reports(host, member, RACK, members_count)
                     if reports is not None:
                         self._details[rack] = _Detail(reports=reports, at_seconds=host.now)
                         break
         self._asked_seconds[rack] = host.now
 
-    async def _ask_everybody(self) -> list[OtherView]:
+    async def _ask_everybody(self) -> list[RemoteView]:
         """Return each member's view with its age; refreshed less often in large clusters."""
         async with self._asking:
             host = self._peering.running()
-            if host.now - self._views_seconds > KEPT_SECONDS:
+            if host.now - self._views_seconds > CACHE_SECONDS:
                 await self._ask_members(host)
                 self._views_seconds = host.now
             views = []
             for member in host.view().gossip.members:
                 if member.is_here:
-                    nothing = OtherView(node_id=member.node_id, name=member.name)
+                    nothing = RemoteView(node_id=member.node_id, name=member.name)
                     at_seconds, view = self._views.get(member.node_id, (None, nothing))
                     age = None if at_seconds is None else host.now - at_seconds
                     views.append(replace(view, age_seconds=age))
             return sorted(views, key=lambda view: (view.name, view.node_id))
 
-    async def _ask_members(self, host: Host) -> None:
+    async def _ask_members(self, host: ClusterHost) -> None:
         """Refresh stale views, oldest first, until the deadline."""
         gossip = host.view().gossip
         statuses = {one.node_id: str(one.status) for one in gossip.members}
-        statuses[gossip.node_id] = str(Status.ALIVE)
-        kept_seconds = max(KEPT_SECONDS, len(statuses) ** 2 / REPORTS_PER_SECOND_MAX)
-        oldest = host.now - max(FORGOTTEN_SECONDS, 2 * kept_seconds)
+        statuses[gossip.node_id] = str(MemberStatus.ALIVE)
+        kept_seconds = max(CACHE_SECONDS, len(statuses) ** 2 / REPORTS_PER_SECOND_MAX)
+        oldest = host.now - max(VIEW_EXPIRY_SECONDS, 2 * kept_seconds)
         self._views = {one: held for one, held in self._views.items() if held[0] > oldest}
 
         def asked_seconds(member: MemberView) -> float:
@@ -223,11 +227,11 @@ class ClusterView:
         async def ask_one(member: MemberView) -> None:
             reports = None
             with trio.move_on_after(VIEW_SECONDS):
-                reports = await _ask(host, member, VIEW, len(statuses))
+                reports = await _request_reports(host, member, VIEW, len(statuses))
             there = {one.node_id: one for one in reports or ()}
             digest = there[member.node_id].view_digest if member.node_id in there else None
             told = {node_id: one.status for node_id, one in there.items()}
-            view = OtherView(
+            view = RemoteView(
                 node_id=member.node_id,
                 name=member.name,
                 digest=digest,
@@ -249,26 +253,26 @@ class ClusterView:
         waiting = deque(sorted(due, key=asked_seconds))
         with trio.move_on_after(VIEWS_SECONDS):
             async with trio.open_nursery() as nursery:
-                for _ in range(AT_ONCE):
+                for _ in range(CONCURRENT_REQUESTS_MAX):
                     nursery.start_soon(ask_some)
 
 
-def _reports_by_rack(known: ClusterKnown) -> dict[RackId, dict[NodeId, ToldNode]]:
+def _reports_by_rack(known: ClusterSnapshot) -> dict[RackId, dict[NodeId, RemoteNodeReport]]:
     """The latest state of every node that has reported one, by rack."""
-    own = ToldNode(name=known.own.name, state=known.own_state, age_seconds=0.0)
+    own = RemoteNodeReport(name=known.own.name, state=known.own_state, age_seconds=0.0)
     racks = {known.own.rack: {known.own.node_id: own}}
     for member in known.view.gossip.members:
         nodes = racks.setdefault(member.rack, {})
         told = known.told.get(member.node_id)
         if told is not None and told.age_seconds is not None:
-            nodes[member.node_id] = ToldNode(
+            nodes[member.node_id] = RemoteNodeReport(
                 name=member.name, state=told.state, age_seconds=told.age_seconds
             )
     return racks
 
 
-async def _ask(
-    host: Host, member: MemberView, kind: str, members_count: int
+async def _request_reports(
+    host: ClusterHost, member: MemberView, kind: str, members_count: int
 ) -> tuple[NodeReport, ...] | None:
     if member.address is None:
         return None

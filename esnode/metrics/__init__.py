@@ -18,11 +18,11 @@ from esnode.metrics.model import (
     AgentStats,
     ClusterStats,
     ControlStats,
-    Dropped,
+    DroppedSeries,
     JobStats,
     Metric,
+    MetricsView,
     RackPowerStats,
-    View,
 )
 from esnode.metrics.power import APP, POWER
 from esnode.metrics.power_rack import RACK_POWER
@@ -36,8 +36,8 @@ from esnode.metrics.render import (
     Selection,
 )
 from esnode.metrics.system import HUGE, NETWORK_DETAIL, SYSTEM, UNITS
+from esnode.metrics.textfile import TEXTFILE
 from esnode.metrics.work import GPU_JOBS, WORK
-from esnode.metrics.written import WRITTEN
 from esnode.telemetry.events.counters import EventStats
 
 METRICS: tuple[Metric, ...] = (
@@ -47,7 +47,7 @@ METRICS: tuple[Metric, ...] = (
     *MACHINE,
     *SYSTEM,
     *UNITS,
-    *WRITTEN,
+    *TEXTFILE,
     *POWER,
     *WORK,
     *GPU,
@@ -109,14 +109,14 @@ __all__ = [
     "AgentStats",
     "ClusterStats",
     "ControlStats",
-    "Dropped",
+    "DroppedSeries",
     "EventStats",
     "Exposition",
     "JobStats",
     "Metric",
+    "MetricsView",
     "RackPowerStats",
     "Renderer",
     "Selection",
-    "View",
     "served_metrics",
 ]

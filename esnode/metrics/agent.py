@@ -5,10 +5,10 @@ from functools import partial
 
 from esnode.metrics.model import (
     Metric,
-    Outcome,
+    MetricsView,
     Sample,
+    SourceOutcome,
     Value,
-    View,
     agent,
     each,
     families,
@@ -27,7 +27,7 @@ def _age(status: SourceStatus, now: float) -> Value:
     return None if last is None else max(0.0, now - last)
 
 
-def _success(one: Outcome) -> Value:
+def _success(one: SourceOutcome) -> Value:
     return None if one.state in ("pending", "unavailable") else one.state == "ok"
 
 
@@ -36,14 +36,14 @@ def _stalled_seconds(status: SourceStatus, now: float) -> Value:
     return 0.0 if since is None else max(0.0, now - since)
 
 
-def _disabled(view: View) -> Iterator[Sample]:
+def _disabled(view: MetricsView) -> Iterator[Sample]:
     disabled = set(view.snapshot.disabled)
     running = dict.fromkeys(one.labels[0] for one in view.outcomes)
     for collector in sorted({*disabled, *running}):
         yield (collector,), collector in disabled
 
 
-def _build(view: View) -> Iterator[Sample]:
+def _build(view: MetricsView) -> Iterator[Sample]:
     yield (view.agent.version, view.agent.python_version), 1
 
 
@@ -57,7 +57,7 @@ def _flags(snapshot: Snapshot) -> Iterator[Sample]:
         yield (flag.kind, flag.subject), 1
 
 
-def _dropped(view: View) -> Iterator[Sample]:
+def _dropped(view: MetricsView) -> Iterator[Sample]:
     for family, count in view.dropped.total.items():
         yield (family,), count
 

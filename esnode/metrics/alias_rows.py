@@ -2,10 +2,10 @@
 
 from collections.abc import Callable, Iterable
 
-from esnode.metrics.model import Kind, Labels, Metric, Sample, View
+from esnode.metrics.model import Kind, Labels, Metric, MetricsView, Sample
 
-Read = Callable[[View], Iterable[Sample]]
-ALONE = "Same as in node_exporter; has no esnode_ equivalent."
+Read = Callable[[MetricsView], Iterable[Sample]]
+NO_EQUIVALENT_HELP = "Same as in node_exporter; has no esnode_ equivalent."
 
 
 SUCCESSORS = {
@@ -72,5 +72,5 @@ def node_row(
     """
     kind = "counter" if name.endswith("_total") else "info" if name.endswith("_info") else kind
     successor = successor or SUCCESSORS.get(name, "")
-    text = f"Alias for node_exporter; use esnode_{successor}." if successor else ALONE
+    text = f"Alias for node_exporter; use esnode_{successor}." if successor else NO_EQUIVALENT_HELP
     return Metric(name=f"node_{name}", kind=kind, help=text, group=group, labels=labels, read=read)

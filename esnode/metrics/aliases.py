@@ -24,9 +24,9 @@ from esnode.metrics.model import (
     Kind,
     Labels,
     Metric,
+    MetricsView,
     Sample,
     Value,
-    View,
     as_text,
     each,
     gpu,
@@ -49,7 +49,7 @@ def with_index(metric: Metric) -> Metric:
     if metric.group != "gpu" or metric.labels[:1] != ("uuid",) or "index" in metric.labels:
         return metric
 
-    def read(view: View) -> Iterator[Sample]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         index = {state.uuid: as_text(state.index) for state in view.snapshot.gpus}
         for labels, value in metric.read(view):
             yield (labels[0], index.get(labels[0], ""), *labels[1:]), value
@@ -64,14 +64,14 @@ def times(value: Value, factor: float) -> Value:
 
 def _scaled(
     get: Callable[[GpuReading], float | None], factor: float
-) -> Callable[[View], Iterable[Sample]]:
+) -> Callable[[MetricsView], Iterable[Sample]]:
     return gpu(lambda reading: times(get(reading), factor))
 
 
-def _old(
+def _legacy(
     name: str,
     kind: Kind,
-    read: Callable[[View], Iterable[Sample]],
+    read: Callable[[MetricsView], Iterable[Sample]],
     successor: str,
     *,
     group: str,
@@ -83,17 +83,17 @@ def _old(
     )  # fmt: skip
 
 
-def _old_gpu(
+def _legacy_gpu(
     name: str,
-    read: Callable[[View], Iterable[Sample]],
+    read: Callable[[MetricsView], Iterable[Sample]],
     successor: str,
     kind: Kind = "gauge",
     labels: Labels = (),
 ) -> Metric:
-    return with_index(_old(name, kind, read, successor, group="gpu", labels=("uuid", *labels)))
+    return with_index(_legacy(name, kind, read, successor, group="gpu", labels=("uuid", *labels)))
 
 
-def _cores_percent(view: View) -> Iterator[Sample]:
+def _cores_percent(view: MetricsView) -> Iterator[Sample]:
     if view.is_per_core:
         for cpu, ratio in view.snapshot.cpu_usage.core_utilization_ratios:
             yield (f"cpu{cpu}",), times(ratio, 100)
@@ -110,7 +110,7 @@ def _numa_percent(snapshot: Snapshot) -> Iterator[Sample]:
         yield (str(node),), times(ratio, 100)
 
 
-def _mounts(pick: Callable[[int, int, int], int]) -> Callable[[View], Iterable[Sample]]:
+def _mounts(pick: Callable[[int, int, int], int]) -> Callable[[MetricsView], Iterable[Sample]]:
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for fs in snapshot.filesystems:
             yield (fs.mount.mountpoint,), pick(fs.size_bytes, fs.free_bytes, fs.available_bytes)
@@ -118,7 +118,7 @@ def _mounts(pick: Callable[[int, int, int], int]) -> Callable[[View], Iterable[S
     return each(expand)
 
 
-def _devices(attribute: str, factor: float = 1) -> Callable[[View], Iterable[Sample]]:
+def _devices(attribute: str, factor: float = 1) -> Callable[[MetricsView], Iterable[Sample]]:
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for device in snapshot.disk.devices if snapshot.disk else ():
             yield (device.device,), times(getattr(device, attribute), factor)
@@ -133,7 +133,7 @@ def _latency(snapshot: Snapshot) -> Iterator[Sample]:
 
 def _flag(
     kind: str, subjects: Callable[[Snapshot], Iterable[str]]
-) -> Callable[[View], Iterable[Sample]]:
+) -> Callable[[MetricsView], Iterable[Sample]]:
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for subject in subjects(snapshot):
             yield (subject,), snapshot.health.has(kind, subject)
@@ -156,13 +156,13 @@ def _throttled(snapshot: Snapshot) -> Iterator[Sample]:
             yield (state.uuid,), not HARMFUL_THROTTLE_REASONS.isdisjoint(reasons)
 
 
-def _telling_errors(snapshot: Snapshot) -> Iterator[str]:
+def _gpus_with_error_counters(snapshot: Snapshot) -> Iterator[str]:
     for state in snapshot.gpus:
         if state.reading is not None and (state.reading.ecc or state.reading.remapped_rows):
             yield state.uuid
 
 
-def _packages(attribute: str) -> Callable[[View], Iterable[Sample]]:
+def _packages(attribute: str) -> Callable[[MetricsView], Iterable[Sample]]:
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for zone in snapshot.power.zones:
             yield (zone.path,), getattr(zone, attribute)
@@ -176,7 +176,7 @@ def _core_zones(snapshot: Snapshot) -> Iterator[Sample]:
             yield (zone.path,), zone.power_watts
 
 
-def _throttle(view: View) -> Iterator[Sample]:
+def _throttle(view: MetricsView) -> Iterator[Sample]:
     for state in view.snapshot.gpus:
         if state.reading is not None and state.reading.throttle_reasons is not None:
             active = state.reading.throttle_reasons
@@ -203,52 +203,52 @@ def _fan(reading: GpuReading) -> float | None:
 
 
 ESNODE_CORE = (
-    _old("cpu_load_avg_1m", "gauge", one(lambda s: s.cpu.load1 if s.cpu else None), "esnode_cpu_load1", group="cpu"),
-    _old("cpu_load_avg_5m", "gauge", one(lambda s: s.cpu.load5 if s.cpu else None), "esnode_cpu_load5", group="cpu"),
-    _old("cpu_load_avg_15m", "gauge", one(lambda s: s.cpu.load15 if s.cpu else None), "esnode_cpu_load15", group="cpu"),
-    _old("cpu_usage_percent", "gauge", _cores_percent, "esnode_cpu_utilization_ratio", group="cpu", labels=("core",)),
-    _old("cpu_time_seconds_total", "counter", each(_modes), "esnode_cpu_seconds_total", group="cpu", labels=("state",)),
-    _old("numa_cpu_usage_percent", "gauge", each(_numa_percent), "esnode_numa_cpu_utilization_ratio", group="numa", labels=("node",)),
-    _old("page_in_bytes_total", "counter", one(lambda s: s.memory.page_in_bytes_total if s.memory else None), "esnode_memory_page_in_bytes_total", group="memory"),
-    _old("page_out_bytes_total", "counter", one(lambda s: s.memory.page_out_bytes_total if s.memory else None), "esnode_memory_page_out_bytes_total", group="memory"),
-    _old("disk_total_bytes", "gauge", _mounts(lambda size, free, avail: size), "esnode_filesystem_size_bytes", group="filesystem", labels=("mount",)),
-    _old("disk_used_bytes", "gauge", _mounts(lambda size, free, avail: size - avail), "esnode_filesystem_size_bytes", group="filesystem", labels=("mount",)),
-    _old("disk_free_bytes", "gauge", _mounts(lambda size, free, avail: avail), "esnode_filesystem_avail_bytes", group="filesystem", labels=("mount",)),
-    _old("disk_read_ops_total", "counter", _devices("reads_completed_total"), "esnode_disk_reads_completed_total", group="disk", labels=("device",)),
-    _old("disk_write_ops_total", "counter", _devices("writes_completed_total"), "esnode_disk_writes_completed_total", group="disk", labels=("device",)),
-    _old("disk_io_time_ms_total", "counter", _devices("io_time_seconds_total", 1000), "esnode_disk_io_time_seconds_total", group="disk", labels=("device",)),
-    _old("disk_io_avg_latency_ms", "gauge", each(_latency), "esnode_disk_request_latency_seconds", group="disk", labels=("device",)),
-    _old("disk_degradation_busy", "gauge", _flag("disk_busy", _disks), "esnode_degradation_flag", group="disk", labels=("device",)),
-    _old("disk_degradation_latency", "gauge", _flag("disk_latency", _disks), "esnode_degradation_flag", group="disk", labels=("device",)),
-    _old("network_tcp_retrans_total", "counter", one(lambda s: s.network.tcp_retransmitted_segments_total if s.network else None), "esnode_tcp_retransmitted_segments_total", group="network"),
-    _old("network_degradation_drops", "gauge", _flag("network_drops", _interfaces), "esnode_degradation_flag", group="network", labels=("iface",)),
-    _old("network_degradation_retrans", "gauge", one(lambda s: s.health.has("tcp_retransmissions") if s.network else None), "esnode_degradation_flag", group="network"),
-    _old("swap_degradation_spike", "gauge", one(lambda s: s.health.has("swap") if s.memory else None), "esnode_degradation_flag", group="memory"),
-    _old("cpu_package_power_watts", "gauge", _packages("power_watts"), "esnode_cpu_rapl_power_watts", group="power", labels=("package",)),
-    _old("cpu_package_energy_joules_total", "counter", _packages("energy_joules_total"), "esnode_cpu_rapl_energy_joules_total", group="power", labels=("package",)),
-    _old("cpu_core_power_watts", "gauge", each(_core_zones), "esnode_cpu_rapl_power_watts", group="power", labels=("core",)),
-    _old("app_tokens_per_sec", "gauge", one(lambda s: s.app.tokens_per_second), "esnode_app_tokens_total", group="app"),
-    _old("ai_cost_per_million_tokens_usd", "gauge", one(_token_dollars), "esnode_ai_cost_per_million_tokens", group="app"),
-    _old("agent_scrape_duration_seconds", "gauge", source(lambda status, now: status.duration_seconds), "esnode_agent_collector_duration_seconds", group="agent", labels=("collector", "target")),
-    _old("agent_errors_total", "counter", source(lambda status, now: status.errors_total), "esnode_agent_collector_errors_total", group="agent", labels=("collector", "target")),
-    _old("agent_running", "gauge", one(lambda s: 1), "up", group="agent"),
-    _old_gpu("gpu_utilization_percent", _scaled(lambda r: r.utilization_ratio, 100), "esnode_gpu_utilization_ratio"),
-    _old_gpu("gpu_fan_speed_percent", _scaled(_fan, 100), "esnode_gpu_fan_speed_ratio"),
-    _old_gpu("gpu_clock_sm_mhz", _scaled(lambda r: r.clock_sm_hertz, 1e-6), "esnode_gpu_clock_hertz"),
-    _old_gpu("gpu_clock_mem_mhz", _scaled(lambda r: r.clock_memory_hertz, 1e-6), "esnode_gpu_clock_hertz"),
-    _old_gpu("gpu_clock_graphics_mhz", _scaled(lambda r: r.clock_graphics_hertz, 1e-6), "esnode_gpu_clock_hertz"),
-    _old_gpu("gpu_encoder_utilization_percent", _scaled(lambda r: r.encoder_utilization_ratio, 100), "esnode_gpu_encoder_utilization_ratio"),
-    _old_gpu("gpu_decoder_utilization_percent", _scaled(lambda r: r.decoder_utilization_ratio, 100), "esnode_gpu_decoder_utilization_ratio"),
+    _legacy("cpu_load_avg_1m", "gauge", one(lambda s: s.cpu.load1 if s.cpu else None), "esnode_cpu_load1", group="cpu"),
+    _legacy("cpu_load_avg_5m", "gauge", one(lambda s: s.cpu.load5 if s.cpu else None), "esnode_cpu_load5", group="cpu"),
+    _legacy("cpu_load_avg_15m", "gauge", one(lambda s: s.cpu.load15 if s.cpu else None), "esnode_cpu_load15", group="cpu"),
+    _legacy("cpu_usage_percent", "gauge", _cores_percent, "esnode_cpu_utilization_ratio", group="cpu", labels=("core",)),
+    _legacy("cpu_time_seconds_total", "counter", each(_modes), "esnode_cpu_seconds_total", group="cpu", labels=("state",)),
+    _legacy("numa_cpu_usage_percent", "gauge", each(_numa_percent), "esnode_numa_cpu_utilization_ratio", group="numa", labels=("node",)),
+    _legacy("page_in_bytes_total", "counter", one(lambda s: s.memory.page_in_bytes_total if s.memory else None), "esnode_memory_page_in_bytes_total", group="memory"),
+    _legacy("page_out_bytes_total", "counter", one(lambda s: s.memory.page_out_bytes_total if s.memory else None), "esnode_memory_page_out_bytes_total", group="memory"),
+    _legacy("disk_total_bytes", "gauge", _mounts(lambda size, free, avail: size), "esnode_filesystem_size_bytes", group="filesystem", labels=("mount",)),
+    _legacy("disk_used_bytes", "gauge", _mounts(lambda size, free, avail: size - avail), "esnode_filesystem_size_bytes", group="filesystem", labels=("mount",)),
+    _legacy("disk_free_bytes", "gauge", _mounts(lambda size, free, avail: avail), "esnode_filesystem_avail_bytes", group="filesystem", labels=("mount",)),
+    _legacy("disk_read_ops_total", "counter", _devices("reads_completed_total"), "esnode_disk_reads_completed_total", group="disk", labels=("device",)),
+    _legacy("disk_write_ops_total", "counter", _devices("writes_completed_total"), "esnode_disk_writes_completed_total", group="disk", labels=("device",)),
+    _legacy("disk_io_time_ms_total", "counter", _devices("io_time_seconds_total", 1000), "esnode_disk_io_time_seconds_total", group="disk", labels=("device",)),
+    _legacy("disk_io_avg_latency_ms", "gauge", each(_latency), "esnode_disk_request_latency_seconds", group="disk", labels=("device",)),
+    _legacy("disk_degradation_busy", "gauge", _flag("disk_busy", _disks), "esnode_degradation_flag", group="disk", labels=("device",)),
+    _legacy("disk_degradation_latency", "gauge", _flag("disk_latency", _disks), "esnode_degradation_flag", group="disk", labels=("device",)),
+    _legacy("network_tcp_retrans_total", "counter", one(lambda s: s.network.tcp_retransmitted_segments_total if s.network else None), "esnode_tcp_retransmitted_segments_total", group="network"),
+    _legacy("network_degradation_drops", "gauge", _flag("network_drops", _interfaces), "esnode_degradation_flag", group="network", labels=("iface",)),
+    _legacy("network_degradation_retrans", "gauge", one(lambda s: s.health.has("tcp_retransmissions") if s.network else None), "esnode_degradation_flag", group="network"),
+    _legacy("swap_degradation_spike", "gauge", one(lambda s: s.health.has("swap") if s.memory else None), "esnode_degradation_flag", group="memory"),
+    _legacy("cpu_package_power_watts", "gauge", _packages("power_watts"), "esnode_cpu_rapl_power_watts", group="power", labels=("package",)),
+    _legacy("cpu_package_energy_joules_total", "counter", _packages("energy_joules_total"), "esnode_cpu_rapl_energy_joules_total", group="power", labels=("package",)),
+    _legacy("cpu_core_power_watts", "gauge", each(_core_zones), "esnode_cpu_rapl_power_watts", group="power", labels=("core",)),
+    _legacy("app_tokens_per_sec", "gauge", one(lambda s: s.app.tokens_per_second), "esnode_app_tokens_total", group="app"),
+    _legacy("ai_cost_per_million_tokens_usd", "gauge", one(_token_dollars), "esnode_ai_cost_per_million_tokens", group="app"),
+    _legacy("agent_scrape_duration_seconds", "gauge", source(lambda status, now: status.duration_seconds), "esnode_agent_collector_duration_seconds", group="agent", labels=("collector", "target")),
+    _legacy("agent_errors_total", "counter", source(lambda status, now: status.errors_total), "esnode_agent_collector_errors_total", group="agent", labels=("collector", "target")),
+    _legacy("agent_running", "gauge", one(lambda s: 1), "up", group="agent"),
+    _legacy_gpu("gpu_utilization_percent", _scaled(lambda r: r.utilization_ratio, 100), "esnode_gpu_utilization_ratio"),
+    _legacy_gpu("gpu_fan_speed_percent", _scaled(_fan, 100), "esnode_gpu_fan_speed_ratio"),
+    _legacy_gpu("gpu_clock_sm_mhz", _scaled(lambda r: r.clock_sm_hertz, 1e-6), "esnode_gpu_clock_hertz"),
+    _legacy_gpu("gpu_clock_mem_mhz", _scaled(lambda r: r.clock_memory_hertz, 1e-6), "esnode_gpu_clock_hertz"),
+    _legacy_gpu("gpu_clock_graphics_mhz", _scaled(lambda r: r.clock_graphics_hertz, 1e-6), "esnode_gpu_clock_hertz"),
+    _legacy_gpu("gpu_encoder_utilization_percent", _scaled(lambda r: r.encoder_utilization_ratio, 100), "esnode_gpu_encoder_utilization_ratio"),
+    _legacy_gpu("gpu_decoder_utilization_percent", _scaled(lambda r: r.decoder_utilization_ratio, 100), "esnode_gpu_decoder_utilization_ratio"),
     *map(with_index, ESNODE_EVENTS),
     ESNODE_SWITCHES,
-    _old_gpu("gpu_retired_pages_total", gpu(_retired_pages), "esnode_gpu_retired_pages"),
-    _old_gpu("gpu_ecc_mode", gpu(lambda r: r.is_ecc_enabled), "esnode_gpu_ecc_enabled"),
-    _old_gpu("gpu_pcie_replay_errors_total", gpu(lambda r: r.pcie_replays_total), "esnode_gpu_pcie_replays_total", "counter"),
-    _old_gpu("pcie_link_width", gpu(lambda r: r.pcie_link_width), "esnode_gpu_pcie_link_width"),
-    _old_gpu("pcie_link_gen", gpu(lambda r: r.pcie_link_generation), "esnode_gpu_pcie_link_generation"),
-    _old_gpu("gpu_throttle_reason", _throttle, "esnode_gpu_clocks_event_reason", labels=("reason",)),
-    _old_gpu("gpu_degradation_throttle", each(_throttled), "esnode_degradation_flag"),
-    _old_gpu("gpu_degradation_ecc", _flag("gpu_ecc", _telling_errors), "esnode_degradation_flag"),
+    _legacy_gpu("gpu_retired_pages_total", gpu(_retired_pages), "esnode_gpu_retired_pages"),
+    _legacy_gpu("gpu_ecc_mode", gpu(lambda r: r.is_ecc_enabled), "esnode_gpu_ecc_enabled"),
+    _legacy_gpu("gpu_pcie_replay_errors_total", gpu(lambda r: r.pcie_replays_total), "esnode_gpu_pcie_replays_total", "counter"),
+    _legacy_gpu("pcie_link_width", gpu(lambda r: r.pcie_link_width), "esnode_gpu_pcie_link_width"),
+    _legacy_gpu("pcie_link_gen", gpu(lambda r: r.pcie_link_generation), "esnode_gpu_pcie_link_generation"),
+    _legacy_gpu("gpu_throttle_reason", _throttle, "esnode_gpu_clocks_event_reason", labels=("reason",)),
+    _legacy_gpu("gpu_degradation_throttle", each(_throttled), "esnode_degradation_flag"),
+    _legacy_gpu("gpu_degradation_ecc", _flag("gpu_ecc", _gpus_with_error_counters), "esnode_degradation_flag"),
     *map(with_index, ESNODE_DETAIL),
     *ESNODE_MIG,
 )  # fmt: skip
@@ -260,9 +260,9 @@ def _mig_utilization(one: GpuInstance) -> Value:
 
 def _compat(
     get: Callable[[GpuReading], Value], get_mig: Callable[[GpuInstance], Value] | None
-) -> Callable[[View], Iterable[Sample]]:
+) -> Callable[[MetricsView], Iterable[Sample]]:
     # esnode-core gave all GPUs the same labels; the index keeps their series distinct.
-    def read(view: View) -> Iterator[Sample]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         for state in view.snapshot.gpus:
             if state.reading is not None:
                 yield ("nvidia.com/gpu", as_text(state.index)), get(state.reading)
@@ -274,7 +274,7 @@ def _compat(
 
 
 KUBERNETES = tuple(
-    _old(f"gpu_{name}_compat", "gauge", _compat(get, get_mig), f"esnode_gpu_{successor}", group="gpu", labels=("gpu", "index"))
+    _legacy(f"gpu_{name}_compat", "gauge", _compat(get, get_mig), f"esnode_gpu_{successor}", group="gpu", labels=("gpu", "index"))
     for name, get, get_mig, successor in (
         ("utilization_percent", lambda r: times(r.utilization_ratio, 100), _mig_utilization, "utilization_ratio"),
         ("memory_used_bytes", lambda r: r.memory_used_bytes, lambda one: one.memory_used_bytes, "memory_used_bytes"),
@@ -300,7 +300,7 @@ def _dcgm(
 ) -> Metric:
     """Declare a DCGM alias. With `get_mig`, a MIG GPU has one series per GPU instance."""
 
-    def read(view: View) -> Iterator[Sample]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         for state in view.snapshot.gpus:
             if state.reading is not None:
                 identity = state.reading.identity

@@ -4,7 +4,16 @@ from collections.abc import Callable, Iterable, Iterator
 
 from cluster.base.structs import replace
 from esnode.metrics.gpu_detail import detail, pcie_utilization_ratio
-from esnode.metrics.model import Kind, Labels, Metric, Sample, Value, View, as_text, gpu_state
+from esnode.metrics.model import (
+    Kind,
+    Labels,
+    Metric,
+    MetricsView,
+    Sample,
+    Value,
+    as_text,
+    gpu_state,
+)
 from esnode.readings.gpu_detail import SWITCH, ComputeInstance, GpuDetail, GpuInstance
 from esnode.readings.snapshot import GpuState
 
@@ -32,8 +41,8 @@ def _pcie_percent(state: GpuState) -> Value:
     return None if ratio is None else round(ratio * 100, 6)
 
 
-def old_gpu(
-    name: str, kind: Kind, read: Callable[[View], Iterable[Sample]], successor: str
+def legacy_gpu(
+    name: str, kind: Kind, read: Callable[[MetricsView], Iterable[Sample]], successor: str
 ) -> Metric:
     """Declare a per-GPU esnode-core alias."""
     return Metric(
@@ -42,21 +51,21 @@ def old_gpu(
     )  # fmt: skip
 
 
-def _mig(view: View) -> Iterator[tuple[GpuState, GpuInstance, ComputeInstance]]:
+def _mig(view: MetricsView) -> Iterator[tuple[GpuState, GpuInstance, ComputeInstance]]:
     for state in view.snapshot.gpus:
         for one in (state.detail.instances if state.detail else None) or ():
             for inner in one.compute_instances:
                 yield state, one, inner
 
 
-def _old_mig(
+def _legacy_mig(
     name: str,
     expand: Expand,
     successor: str,
     kind: Kind = "gauge",
     labels: Labels = ("mig",),
 ) -> Metric:
-    def read(view: View) -> Iterator[Sample]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         for state, one, inner in _mig(view):
             for more, value in expand(one, inner):
                 yield (state.uuid, as_text(state.index), *more), value
@@ -83,27 +92,27 @@ def _uncorrected(one: GpuInstance) -> Value:
 
 
 ESNODE_DETAIL = (
-    old_gpu("gpu_pcie_correctable_errors_total", "counter", detail(_errors("correctable")), "gpu_pcie_errors_total"),
-    old_gpu("gpu_pcie_uncorrectable_errors_total", "counter", detail(_errors("nonfatal", "fatal")), "gpu_pcie_errors_total"),
-    old_gpu("gpu_nvswitch_errors_total", "counter", detail(_switch_errors), "gpu_nvlink_errors_total"),
-    old_gpu("pcie_bandwidth_percent", "gauge", gpu_state(_pcie_percent), "gpu_pcie_utilization_ratio"),
+    legacy_gpu("gpu_pcie_correctable_errors_total", "counter", detail(_errors("correctable")), "gpu_pcie_errors_total"),
+    legacy_gpu("gpu_pcie_uncorrectable_errors_total", "counter", detail(_errors("nonfatal", "fatal")), "gpu_pcie_errors_total"),
+    legacy_gpu("gpu_nvswitch_errors_total", "counter", detail(_switch_errors), "gpu_nvlink_errors_total"),
+    legacy_gpu("pcie_bandwidth_percent", "gauge", gpu_state(_pcie_percent), "gpu_pcie_utilization_ratio"),
 )  # fmt: skip
 
 ESNODE_MIG = (
-    _old_mig("utilization_percent", _value(lambda one, inner: _percent(one)), "utilization_ratio"),
-    _old_mig("memory_used_bytes", _value(lambda one, inner: one.memory_used_bytes), "memory_used_bytes"),
-    _old_mig("memory_total_bytes", _value(lambda one, inner: one.memory_total_bytes), "memory_total_bytes"),
-    _old_mig("sm_count", _value(lambda one, inner: inner.multiprocessor_count), "multiprocessors"),
-    _old_mig("ecc_uncorrected_total", _value(lambda one, inner: _uncorrected(one)), "ecc_errors_total", "counter"),
-    _old_mig("bar1_total_bytes", _value(lambda one, inner: one.bar1_total_bytes), "bar1_total_bytes"),
-    _old_mig("bar1_used_bytes", _value(lambda one, inner: one.bar1_used_bytes), "bar1_used_bytes"),
-    _old_mig("info", lambda one, inner: [((inner.uuid, inner.profile, as_text(one.placement)), 1)], "info", "info", ("mig", "profile", "placement")),
-    _old_mig("gpu_instance_info", lambda one, inner: [((str(one.gpu_instance), one.profile, as_text(one.placement)), 1)] if inner is one.compute_instances[0] else (), "info", "info", ("gi", "profile", "placement")),
-    _old_mig("compute_instance_info", lambda one, inner: [((str(one.gpu_instance), str(inner.compute_instance), inner.profile, as_text(inner.placement)), 1)], "info", "info", ("gi", "ci", "profile", "placement")),
+    _legacy_mig("utilization_percent", _value(lambda one, inner: _percent(one)), "utilization_ratio"),
+    _legacy_mig("memory_used_bytes", _value(lambda one, inner: one.memory_used_bytes), "memory_used_bytes"),
+    _legacy_mig("memory_total_bytes", _value(lambda one, inner: one.memory_total_bytes), "memory_total_bytes"),
+    _legacy_mig("sm_count", _value(lambda one, inner: inner.multiprocessor_count), "multiprocessors"),
+    _legacy_mig("ecc_uncorrected_total", _value(lambda one, inner: _uncorrected(one)), "ecc_errors_total", "counter"),
+    _legacy_mig("bar1_total_bytes", _value(lambda one, inner: one.bar1_total_bytes), "bar1_total_bytes"),
+    _legacy_mig("bar1_used_bytes", _value(lambda one, inner: one.bar1_used_bytes), "bar1_used_bytes"),
+    _legacy_mig("info", lambda one, inner: [((inner.uuid, inner.profile, as_text(one.placement)), 1)], "info", "info", ("mig", "profile", "placement")),
+    _legacy_mig("gpu_instance_info", lambda one, inner: [((str(one.gpu_instance), one.profile, as_text(one.placement)), 1)] if inner is one.compute_instances[0] else (), "info", "info", ("gi", "profile", "placement")),
+    _legacy_mig("compute_instance_info", lambda one, inner: [((str(one.gpu_instance), str(inner.compute_instance), inner.profile, as_text(inner.placement)), 1)], "info", "info", ("gi", "ci", "profile", "placement")),
 )  # fmt: skip
 
 
-def mig_resources(view: View) -> Iterator[tuple[Labels, GpuInstance]]:
+def mig_resources(view: MetricsView) -> Iterator[tuple[Labels, GpuInstance]]:
     """(Kubernetes resource name, ``GPU.INSTANCE``) of each GPU instance, for the _compat families."""
     for state in view.snapshot.gpus:
         for one in (state.detail.instances if state.detail else None) or ():

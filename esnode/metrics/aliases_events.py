@@ -2,14 +2,14 @@
 
 from collections.abc import Callable, Iterable, Iterator
 
-from esnode.metrics.model import Kind, Labels, Metric, Sample, Value, View, as_text, gpu_each
+from esnode.metrics.model import Kind, Labels, Metric, MetricsView, Sample, Value, as_text, gpu_each
 from esnode.readings.events import XID
 from esnode.readings.gpu import GpuReading
-from esnode.telemetry.events.counters import Count, sxid_counts
+from esnode.telemetry.events.counters import EventCount, sxid_counts
 from esnode.telemetry.events.reports import NODE_EVENT_KINDS
 
 
-def _ecc(error: str) -> Callable[[View], Iterable[Sample]]:
+def _ecc(error: str) -> Callable[[MetricsView], Iterable[Sample]]:
     def expand(reading: GpuReading) -> Iterator[tuple[Labels, Value]]:
         for count in reading.ecc:
             if count.error == error and count.location == "total":
@@ -18,7 +18,7 @@ def _ecc(error: str) -> Callable[[View], Iterable[Sample]]:
     return gpu_each(expand)
 
 
-def _latest(view: View, *, is_xid: bool) -> dict[str, Count]:
+def _latest(view: MetricsView, *, is_xid: bool) -> dict[str, EventCount]:
     """The last event of each GPU."""
     counts = () if view.events is None else view.events.counts
     of_gpus = [count for count in counts if count.kind not in NODE_EVENT_KINDS]
@@ -26,17 +26,17 @@ def _latest(view: View, *, is_xid: bool) -> dict[str, Count]:
     return {count.device: count for count in sorted(wanted, key=lambda c: c.last_at_unix_seconds)}
 
 
-def _last_xids(view: View) -> Iterator[Sample]:
+def _last_xids(view: MetricsView) -> Iterator[Sample]:
     for uuid, last in _latest(view, is_xid=True).items():
         yield (uuid,), last.code
 
 
-def _last_events(view: View) -> Iterator[Sample]:
+def _last_events(view: MetricsView) -> Iterator[Sample]:
     for uuid, last in _latest(view, is_xid=False).items():
         yield (uuid,), int(last.last_at_unix_seconds * 1000)
 
 
-def _dcgm_xids(view: View) -> Iterator[Sample]:
+def _dcgm_xids(view: MetricsView) -> Iterator[Sample]:
     """Yield each GPU's last Xid. 0 (no Xid) is reported only while events are being watched."""
     if view.events is None:
         return
@@ -54,17 +54,17 @@ def _dcgm_xids(view: View) -> Iterator[Sample]:
             yield labels, last.code if last else nothing
 
 
-def _switch_errors(view: View) -> Iterator[Sample]:
+def _switch_errors(view: MetricsView) -> Iterator[Sample]:
     """Yield SXid totals per switch; the port appears only in the kernel log."""
     counts = () if view.events is None else sxid_counts(view.events.counts)
     for switch in dict.fromkeys(count.device for count in counts):
         yield (switch, ""), sum(one.events_total for one in counts if one.device == switch)
 
 
-def _old(
+def _legacy(
     name: str,
     kind: Kind,
-    read: Callable[[View], Iterable[Sample]],
+    read: Callable[[MetricsView], Iterable[Sample]],
     successor: str,
     labels: Labels = (),
 ) -> Metric:
@@ -80,10 +80,12 @@ def _old(
 
 
 ESNODE_EVENTS = (
-    _old("ecc_corrected_total", "counter", _ecc("corrected"), "ecc_errors_total", ("scope",)),
-    _old("ecc_uncorrected_total", "counter", _ecc("uncorrected"), "ecc_errors_total", ("scope",)),
-    _old("last_xid_code", "gauge", _last_xids, "xid_last_timestamp_seconds"),
-    _old("last_event_unix_ms", "gauge", _last_events, "event_last_timestamp_seconds"),
+    _legacy("ecc_corrected_total", "counter", _ecc("corrected"), "ecc_errors_total", ("scope",)),
+    _legacy(
+        "ecc_uncorrected_total", "counter", _ecc("uncorrected"), "ecc_errors_total", ("scope",)
+    ),
+    _legacy("last_xid_code", "gauge", _last_xids, "xid_last_timestamp_seconds"),
+    _legacy("last_event_unix_ms", "gauge", _last_events, "event_last_timestamp_seconds"),
 )
 
 ESNODE_SWITCHES = Metric(

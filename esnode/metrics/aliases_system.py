@@ -20,7 +20,7 @@ from esnode.metrics.system import (
     one_of_system,
     package_throttles,
 )
-from esnode.metrics.written import has_error, of_files
+from esnode.metrics.textfile import has_error, of_files
 from esnode.readings.snapshot import Snapshot
 from esnode.readings.system import NetworkDetail, ProcessorReading, RunQueueReading, SystemReading
 

@@ -3,13 +3,13 @@
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
-from esnode.metrics.model import ClusterStats, Labels, Sample, Value, View, families
+from esnode.metrics.model import ClusterStats, Labels, MetricsView, Sample, Value, families
 
 _BASIC = frozenset({"cluster_members", "cluster_isolated"})
 
 
-def _one(get: Callable[[ClusterStats], Value]) -> Callable[[View], Iterable[Sample]]:
-    def read(view: View) -> Iterator[Sample]:
+def _one(get: Callable[[ClusterStats], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         if view.cluster is not None:
             yield (), get(view.cluster)
 
@@ -18,8 +18,8 @@ def _one(get: Callable[[ClusterStats], Value]) -> Callable[[View], Iterable[Samp
 
 def _each(
     expand: Callable[[ClusterStats], Iterable[tuple[Labels, Value]]],
-) -> Callable[[View], Iterable[Sample]]:
-    def read(view: View) -> Iterator[Sample]:
+) -> Callable[[MetricsView], Iterable[Sample]]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         if view.cluster is not None:
             yield from expand(view.cluster)
 

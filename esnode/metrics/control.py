@@ -3,11 +3,13 @@
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
-from esnode.metrics.model import ControlStats, Sample, View, families
+from esnode.metrics.model import ControlStats, MetricsView, Sample, families
 
 
-def _each(get: Callable[[ControlStats], Iterable[Sample]]) -> Callable[[View], Iterable[Sample]]:
-    def read(view: View) -> Iterator[Sample]:
+def _each(
+    get: Callable[[ControlStats], Iterable[Sample]],
+) -> Callable[[MetricsView], Iterable[Sample]]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         if view.control is not None:
             yield from get(view.control)
 

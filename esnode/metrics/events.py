@@ -3,41 +3,41 @@
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
-from esnode.metrics.model import Sample, Value, View, families
+from esnode.metrics.model import MetricsView, Sample, Value, families
 from esnode.telemetry.events.counters import (
-    Count,
+    EventCount,
     EventStats,
     event_counts,
     sxid_counts,
     xid_counts,
 )
 
-Pick = Callable[[tuple[Count, ...]], Iterable[Count]]
+Pick = Callable[[tuple[EventCount, ...]], Iterable[EventCount]]
 
 
 def _counted(
-    pick: Pick, get: Callable[[Count], Value], *labels: str
-) -> Callable[[View], Iterable[Sample]]:
-    def read(view: View) -> Iterator[Sample]:
+    pick: Pick, get: Callable[[EventCount], Value], *labels: str
+) -> Callable[[MetricsView], Iterable[Sample]]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         for one in () if view.events is None else pick(view.events.counts):
             yield tuple(str(getattr(one, label)) for label in labels), get(one)
 
     return read
 
 
-def _one(get: Callable[[EventStats], Value]) -> Callable[[View], Iterable[Sample]]:
-    def read(view: View) -> Iterator[Sample]:
+def _one(get: Callable[[EventStats], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         if view.events is not None:
             yield (), get(view.events)
 
     return read
 
 
-def _total(one: Count) -> Value:
+def _total(one: EventCount) -> Value:
     return one.events_total
 
 
-def _last(one: Count) -> Value:
+def _last(one: EventCount) -> Value:
     return round(one.last_at_unix_seconds, 3)
 
 

@@ -5,9 +5,9 @@ from functools import partial
 
 from esnode.metrics.model import (
     Labels,
+    MetricsView,
     Sample,
     Value,
-    View,
     as_text,
     each,
     families,
@@ -51,7 +51,7 @@ def _reasons(reading: GpuReading) -> Iterator[tuple[Labels, Value]]:
                 yield (reason,), 1
 
 
-def _throttle_seconds(view: View) -> Iterator[Sample]:
+def _throttle_seconds(view: MetricsView) -> Iterator[Sample]:
     for state in view.snapshot.gpus:
         if state.reading is None or state.reading.throttle_reasons is None:
             continue
@@ -87,7 +87,7 @@ def _ecc(is_total: bool) -> Callable[[GpuReading], Iterator[tuple[Labels, Value]
     return expand
 
 
-def _energy_source(view: View) -> Iterator[Sample]:
+def _energy_source(view: MetricsView) -> Iterator[Sample]:
     for state in view.snapshot.gpus:
         if state.energy_source:
             yield (state.uuid, state.energy_source), 1
@@ -98,7 +98,7 @@ def _scope_energy(reading: GpuReading) -> Iterator[tuple[Labels, Value]]:
         yield ("module",), reading.energy_joules_total
 
 
-def _process_memory(view: View) -> Iterator[Sample]:
+def _process_memory(view: MetricsView) -> Iterator[Sample]:
     if not view.is_per_process:
         return
     for state in view.snapshot.gpus:

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
-from esnode.metrics.model import Labels, Sample, Value, View, as_text, families, gpu_state
+from esnode.metrics.model import Labels, MetricsView, Sample, Value, as_text, families, gpu_state
 from esnode.readings.gpu import GpuReading
 from esnode.readings.gpu_detail import ACTIVE, ComputeInstance, GpuDetail, GpuInstance, GpuLink
 
@@ -13,17 +13,17 @@ _LANE_BYTES = {1: 250e6, 2: 500e6, 3: 984.6e6, 4: 1969e6, 5: 3938e6, 6: 7563e6}
 """Bytes per second per lane and direction, by generation (PCI-SIG rates minus encoding)."""
 
 
-def detail(get: Callable[[GpuDetail], Value]) -> Callable[[View], Iterable[Sample]]:
+def detail(get: Callable[[GpuDetail], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
     """Read one series per GPU with a detail reading, labelled by UUID."""
     return detail_each(lambda one: (((), get(one)),))
 
 
 def detail_each(
     expand: Callable[[GpuDetail], Iterable[tuple[Labels, Value]]],
-) -> Callable[[View], Iterable[Sample]]:
+) -> Callable[[MetricsView], Iterable[Sample]]:
     """Read several series per GPU, labelled by UUID and the labels from `expand`."""
 
-    def read(view: View) -> Iterator[Sample]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         for uuid, told in view.details:
             for labels, value in expand(told):
                 yield (uuid, *labels), value
@@ -33,10 +33,10 @@ def detail_each(
 
 def _links(
     count: Callable[[GpuLink], Iterable[tuple[Labels, float | None]]],
-) -> Callable[[View], Iterable[Sample]]:
+) -> Callable[[MetricsView], Iterable[Sample]]:
     """Read one series per link if enabled, otherwise their sum with an empty `link` label."""
 
-    def read(view: View) -> Iterator[Sample]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         for uuid, told in view.details:
             sums: dict[Labels, float] = {}
             for link in told.links:
@@ -53,14 +53,14 @@ def _links(
     return read
 
 
-def _link_info(view: View) -> Iterator[Sample]:
+def _link_info(view: MetricsView) -> Iterator[Sample]:
     for uuid, told in view.details if view.is_per_link else ():
         for link in told.links:
             words = (link.link, link.state, link.version, link.peer_kind, link.peer)
             yield (uuid, *map(as_text, words)), 1
 
 
-def _neighbours(view: View) -> Iterator[Sample]:
+def _neighbours(view: MetricsView) -> Iterator[Sample]:
     if not view.is_per_link:
         return
     # Topology is refreshed rarely and may refer to a removed GPU.
@@ -101,7 +101,7 @@ def _active_links(told: GpuDetail) -> Value:
 
 def instances(
     expand: Callable[[GpuInstance], Iterable[tuple[Labels, Value]]],
-) -> Callable[[View], Iterable[Sample]]:
+) -> Callable[[MetricsView], Iterable[Sample]]:
     """Read series per MIG GPU instance, labelled by GPU UUID, instance ID and `expand`."""
 
     def each(told: GpuDetail) -> Samples:
@@ -114,7 +114,7 @@ def instances(
 
 def compute_instances(
     expand: Callable[[GpuInstance, ComputeInstance], tuple[Labels, Value]],
-) -> Callable[[View], Iterable[Sample]]:
+) -> Callable[[MetricsView], Iterable[Sample]]:
     """Read one series per MIG compute instance, labelled by both instance IDs."""
 
     def each(one: GpuInstance) -> Samples:

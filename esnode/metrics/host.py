@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
-from esnode.metrics.model import Sample, Value, View, each, families, one
+from esnode.metrics.model import MetricsView, Sample, Value, each, families, one
 from esnode.readings.host import (
     CPU_MODES,
     BlockDeviceReading,
@@ -17,19 +17,21 @@ from esnode.readings.host import (
 from esnode.readings.snapshot import Snapshot
 
 
-def _cpu(get: Callable[[CpuReading], Value]) -> Callable[[View], Iterable[Sample]]:
+def _cpu(get: Callable[[CpuReading], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
     return one(lambda s: get(s.cpu) if s.cpu else None)
 
 
-def _memory(get: Callable[[MemoryReading], Value]) -> Callable[[View], Iterable[Sample]]:
+def _memory(get: Callable[[MemoryReading], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
     return one(lambda s: get(s.memory) if s.memory else None)
 
 
-def _network(get: Callable[[NetworkReading], Value]) -> Callable[[View], Iterable[Sample]]:
+def _network(get: Callable[[NetworkReading], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
     return one(lambda s: get(s.network) if s.network else None)
 
 
-def _filesystem(get: Callable[[FilesystemReading], Value]) -> Callable[[View], Iterable[Sample]]:
+def _filesystem(
+    get: Callable[[FilesystemReading], Value],
+) -> Callable[[MetricsView], Iterable[Sample]]:
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for fs in snapshot.filesystems:
             yield (fs.mount.mountpoint, fs.mount.device, fs.mount.filesystem_type), get(fs)
@@ -37,7 +39,7 @@ def _filesystem(get: Callable[[FilesystemReading], Value]) -> Callable[[View], I
     return each(expand)
 
 
-def _disk(get: Callable[[BlockDeviceReading], Value]) -> Callable[[View], Iterable[Sample]]:
+def _disk(get: Callable[[BlockDeviceReading], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for device in snapshot.disk.devices if snapshot.disk else ():
             yield (device.device,), get(device)
@@ -45,7 +47,9 @@ def _disk(get: Callable[[BlockDeviceReading], Value]) -> Callable[[View], Iterab
     return each(expand)
 
 
-def _interface(get: Callable[[InterfaceReading], Value]) -> Callable[[View], Iterable[Sample]]:
+def _interface(
+    get: Callable[[InterfaceReading], Value],
+) -> Callable[[MetricsView], Iterable[Sample]]:
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for interface in snapshot.network.interfaces if snapshot.network else ():
             yield (interface.interface,), get(interface)
@@ -53,7 +57,7 @@ def _interface(get: Callable[[InterfaceReading], Value]) -> Callable[[View], Ite
     return each(expand)
 
 
-def _numa(get: Callable[[NumaNodeReading], Value]) -> Callable[[View], Iterable[Sample]]:
+def _numa(get: Callable[[NumaNodeReading], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for node in snapshot.numa.nodes if snapshot.numa else ():
             yield (str(node.node),), get(node)
@@ -77,7 +81,7 @@ def _temperatures(snapshot: Snapshot) -> Iterator[Sample]:
         yield (sensor.chip, sensor.sensor, sensor.label), sensor.temperature_celsius
 
 
-def _cores(view: View) -> Iterator[Sample]:
+def _cores(view: MetricsView) -> Iterator[Sample]:
     if view.is_per_core:
         for cpu, ratio in view.snapshot.cpu_usage.core_utilization_ratios:
             yield (str(cpu),), ratio
@@ -171,7 +175,7 @@ FILESYSTEM = _family(
 )  # fmt: skip
 
 
-def _usage(attribute: str) -> Callable[[View], Iterable[Sample]]:
+def _usage(attribute: str) -> Callable[[MetricsView], Iterable[Sample]]:
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for disk in snapshot.rates.disks:
             yield (disk.device,), getattr(disk, attribute)

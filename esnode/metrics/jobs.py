@@ -3,19 +3,21 @@
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
-from esnode.metrics.model import JobStats, Sample, Value, View, families
+from esnode.metrics.model import JobStats, MetricsView, Sample, Value, families
 
 
-def _one(get: Callable[[JobStats], Value]) -> Callable[[View], Iterable[Sample]]:
-    def read(view: View) -> Iterator[Sample]:
+def _one(get: Callable[[JobStats], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         if view.jobs is not None:
             yield (), get(view.jobs)
 
     return read
 
 
-def _each(expand: Callable[[JobStats], Iterable[Sample]]) -> Callable[[View], Iterable[Sample]]:
-    def read(view: View) -> Iterator[Sample]:
+def _each(
+    expand: Callable[[JobStats], Iterable[Sample]],
+) -> Callable[[MetricsView], Iterable[Sample]]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         if view.jobs is not None:
             yield from expand(view.jobs)
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
-from esnode.metrics.model import Metric, Sample, Value, View, each, families, one
+from esnode.metrics.model import Metric, MetricsView, Sample, Value, each, families, one
 from esnode.readings.hardware import (
     ClockReading,
     HardwareReading,
@@ -40,7 +40,7 @@ TAINTS = (
 """By bit. Source: kernel documentation, admin-guide/tainted-kernels."""
 
 _family = partial(families, basic=_BASIC)
-Read = Callable[[View], Iterable[Sample]]
+Read = Callable[[MetricsView], Iterable[Sample]]
 
 
 def _hardware(expand: Callable[[HardwareReading], Iterable[Sample]]) -> Read:

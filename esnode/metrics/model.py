@@ -1,6 +1,6 @@
 """Metric family types and helpers for declaring them.
 
-A family reads its samples from a `View`; ``None`` values are omitted. There are no global gauges,
+A family reads its samples from a `MetricsView`; ``None`` values are omitted. There are no global gauges,
 so a removed device's series disappear.
 """
 
@@ -149,7 +149,7 @@ class ControlStats:
 
 
 @dataclass(slots=True, kw_only=True)
-class Dropped:
+class DroppedSeries:
     """Counts of series dropped by the cardinality limit, by family name.
 
     Mutable: updated during rendering and exported in the same response.
@@ -166,7 +166,7 @@ class Dropped:
         self.total[family] = self.total.get(family, 0) + count
 
 
-class Outcome(NamedTuple):
+class SourceOutcome(NamedTuple):
     """A source's status without the timings that change on every read."""
 
     labels: Labels
@@ -177,7 +177,7 @@ class Outcome(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class View:
+class MetricsView:
     """All inputs available to metric families."""
 
     snapshot: Snapshot
@@ -192,7 +192,7 @@ class View:
     """None if no controllers are running."""
     events: EventStats | None = None
     """None if events are not watched."""
-    dropped: Dropped = field(default_factory=Dropped)
+    dropped: DroppedSeries = field(default_factory=DroppedSeries)
     """Counted by the renderer."""
     hostname: str = ""
     is_per_core: bool = False
@@ -200,10 +200,10 @@ class View:
     is_per_link: bool = False
 
     @property
-    def outcomes(self) -> tuple[Outcome, ...]:
+    def outcomes(self) -> tuple[SourceOutcome, ...]:
         """The status of each source, without timings."""
         return tuple(
-            Outcome(
+            SourceOutcome(
                 labels=(one.collector, one.target),
                 state=one.state,
                 errors_total=one.errors_total,
@@ -227,7 +227,7 @@ class Metric:
     help: str
     group: str
     """Collector name, as selected by `collect[]`."""
-    read: Callable[[View], Iterable[Sample]]
+    read: Callable[[MetricsView], Iterable[Sample]]
     labels: Labels = ()
     is_basic: bool = False
     """Whether it belongs to the small set of `esnode metrics basic`."""
@@ -248,7 +248,7 @@ class Metric:
         return None if match is None else match[1]
 
 
-Row = tuple[str, Kind, str, Callable[[View], Iterable[Sample]]]
+Row = tuple[str, Kind, str, Callable[[MetricsView], Iterable[Sample]]]
 """(name without prefix, kind, help, read): one line of a table."""
 
 
@@ -270,28 +270,28 @@ def families(
     )
 
 
-def one(get: Callable[[Snapshot], Value]) -> Callable[[View], Iterable[Sample]]:
+def one(get: Callable[[Snapshot], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
     """Read one unlabelled series from the snapshot."""
 
-    def read(view: View) -> Iterable[Sample]:
+    def read(view: MetricsView) -> Iterable[Sample]:
         return (((), get(view.snapshot)),)
 
     return read
 
 
-def agent(get: Callable[[AgentStats], Value]) -> Callable[[View], Iterable[Sample]]:
+def agent(get: Callable[[AgentStats], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
     """Read one unlabelled series from the agent statistics."""
 
-    def read(view: View) -> Iterable[Sample]:
+    def read(view: MetricsView) -> Iterable[Sample]:
         return (((), get(view.agent)),)
 
     return read
 
 
-def gpu(get: Callable[[GpuReading], Value]) -> Callable[[View], Iterable[Sample]]:
+def gpu(get: Callable[[GpuReading], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
     """Read one series per responsive GPU, labelled by UUID."""
 
-    def read(view: View) -> Iterator[Sample]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         for state in view.snapshot.gpus:
             if state.reading is not None:
                 yield (state.uuid,), get(state.reading)
@@ -299,10 +299,10 @@ def gpu(get: Callable[[GpuReading], Value]) -> Callable[[View], Iterable[Sample]
     return read
 
 
-def gpu_state(get: Callable[[GpuState], Value]) -> Callable[[View], Iterable[Sample]]:
+def gpu_state(get: Callable[[GpuState], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
     """Read one series per GPU, including unresponsive ones, labelled by UUID."""
 
-    def read(view: View) -> Iterator[Sample]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         for state in view.snapshot.gpus:
             yield (state.uuid,), get(state)
 
@@ -311,10 +311,10 @@ def gpu_state(get: Callable[[GpuState], Value]) -> Callable[[View], Iterable[Sam
 
 def gpu_each(
     expand: Callable[[GpuReading], Iterable[tuple[Labels, Value]]],
-) -> Callable[[View], Iterable[Sample]]:
+) -> Callable[[MetricsView], Iterable[Sample]]:
     """Read several series per GPU, labelled by UUID and the labels from `expand`."""
 
-    def read(view: View) -> Iterator[Sample]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         for state in view.snapshot.gpus:
             if state.reading is not None:
                 for labels, value in expand(state.reading):
@@ -323,10 +323,12 @@ def gpu_each(
     return read
 
 
-def each(expand: Callable[[Snapshot], Iterable[Sample]]) -> Callable[[View], Iterable[Sample]]:
+def each(
+    expand: Callable[[Snapshot], Iterable[Sample]],
+) -> Callable[[MetricsView], Iterable[Sample]]:
     """Read the series that `expand` extracts from the snapshot."""
 
-    def read(view: View) -> Iterable[Sample]:
+    def read(view: MetricsView) -> Iterable[Sample]:
         return expand(view.snapshot)
 
     return read
@@ -334,7 +336,7 @@ def each(expand: Callable[[Snapshot], Iterable[Sample]]) -> Callable[[View], Ite
 
 def source(
     get: Callable[[SourceStatus, float], Value],
-) -> Callable[[View], Iterable[Sample]]:
+) -> Callable[[MetricsView], Iterable[Sample]]:
     """Read one series per collector and target; `get` also receives the snapshot time."""
 
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
@@ -344,10 +346,10 @@ def source(
     return each(expand)
 
 
-def outcome(get: Callable[[Outcome], Value]) -> Callable[[View], Iterable[Sample]]:
-    """Read one series per collector and target from its `Outcome`."""
+def outcome(get: Callable[[SourceOutcome], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
+    """Read one series per collector and target from its `SourceOutcome`."""
 
-    def read(view: View) -> Iterator[Sample]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         for one in view.outcomes:
             yield one.labels, get(one)
 

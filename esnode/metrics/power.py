@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
-from esnode.metrics.model import Sample, Value, View, each, families, one
+from esnode.metrics.model import MetricsView, Sample, Value, each, families, one
 from esnode.readings.app import AppReading
 from esnode.readings.power import DcmiPowerReading
 from esnode.readings.snapshot import Snapshot
@@ -18,7 +18,7 @@ def _node(snapshot: Snapshot) -> Iterator[Sample]:
         yield (snapshot.power.node.source,), snapshot.power.node.power_watts
 
 
-def _zones(attribute: str) -> Callable[[View], Iterable[Sample]]:
+def _zones(attribute: str) -> Callable[[MetricsView], Iterable[Sample]]:
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for zone in snapshot.power.zones:
             socket = "" if zone.socket is None else str(zone.socket)
@@ -32,7 +32,7 @@ def _hwmon(snapshot: Snapshot) -> Iterator[Sample]:
         yield (sensor.chip, sensor.sensor, sensor.label), sensor.power_watts
 
 
-def _dcmi(get: Callable[[DcmiPowerReading], Value]) -> Callable[[View], Iterable[Sample]]:
+def _dcmi(get: Callable[[DcmiPowerReading], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
     return one(lambda s: get(s.ipmi.dcmi) if s.ipmi and s.ipmi.dcmi else None)
 
 
@@ -46,7 +46,7 @@ def _supplies(snapshot: Snapshot) -> Iterator[Sample]:
         yield (supply.sensor,), supply.is_ok
 
 
-def _bmc(attribute: str) -> Callable[[View], Iterable[Sample]]:
+def _bmc(attribute: str) -> Callable[[MetricsView], Iterable[Sample]]:
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for sensor in snapshot.ipmi.sensors if snapshot.ipmi else ():
             yield (sensor.sensor,), getattr(sensor, attribute)
@@ -68,7 +68,7 @@ def _tokens(snapshot: Snapshot) -> Iterator[Sample]:
             yield (endpoint.endpoint, count.model, count.kind), count.tokens_total
 
 
-def _endpoint(get: Callable[[AppReading], Value]) -> Callable[[View], Iterable[Sample]]:
+def _endpoint(get: Callable[[AppReading], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
         for endpoint in snapshot.app.endpoints:
             yield (endpoint.endpoint, endpoint.engine), get(endpoint)

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
-from esnode.metrics.model import Labels, RackPowerStats, Sample, Value, View, families
+from esnode.metrics.model import Labels, MetricsView, RackPowerStats, Sample, Value, families
 
 _BASIC = frozenset({"power_cap_watts", "rack_power_budget_watts"})
 _STATES = (
@@ -12,8 +12,8 @@ _STATES = (
 )  # fmt: skip
 
 
-def _one(get: Callable[[RackPowerStats], Value]) -> Callable[[View], Iterable[Sample]]:
-    def read(view: View) -> Iterator[Sample]:
+def _one(get: Callable[[RackPowerStats], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         if view.rack_power is not None:
             yield (), get(view.rack_power)
 
@@ -22,8 +22,8 @@ def _one(get: Callable[[RackPowerStats], Value]) -> Callable[[View], Iterable[Sa
 
 def _each(
     expand: Callable[[RackPowerStats], Iterable[tuple[Labels, Value]]],
-) -> Callable[[View], Iterable[Sample]]:
-    def read(view: View) -> Iterator[Sample]:
+) -> Callable[[MetricsView], Iterable[Sample]]:
+    def read(view: MetricsView) -> Iterator[Sample]:
         if view.rack_power is not None:
             yield from expand(view.rack_power)
 

@@ -12,9 +12,9 @@ from collections.abc import Iterable, Sequence
 from typing import cast
 
 from cluster.base.structs import dataclass
-from esnode.metrics.model import Labels, Metric, Value, View
-from esnode.metrics.watched import Watched, changed_names
-from esnode.metrics.written import written_blocks
+from esnode.metrics.dependencies import AccessTracker, changed_names
+from esnode.metrics.model import Labels, Metric, MetricsView, Value
+from esnode.metrics.textfile import textfile_blocks
 
 TEXT = "text/plain; version=0.0.4; charset=utf-8"
 OPENMETRICS = "application/openmetrics-text; version=1.0.0; charset=utf-8"
@@ -22,7 +22,7 @@ OPENMETRICS = "application/openmetrics-text; version=1.0.0; charset=utf-8"
 GZIP_LEVEL = 4
 """Level 6 takes twice the time for 2 % fewer bytes on such bodies."""
 
-KEPT_SELECTIONS = 16
+CACHED_SELECTIONS = 16
 """Selections cached per tick; further ones are rendered on each request."""
 
 SERIES_MAX = 10_000
@@ -48,7 +48,7 @@ class Selection:
 
 EVERYTHING = Selection()
 
-_ODD = re.compile(r"[\ud800-\udfff]")
+_SURROGATES = re.compile(r"[\ud800-\udfff]")
 """Surrogates from non-UTF-8 bytes. Rendered with an escaped backslash, because the exposition
 formats have no Unicode escapes.
 """
@@ -133,14 +133,14 @@ class _Family:
         self._looks_at: set[str] = set()
         self._text: str | None = None
 
-    def render(self, view: View, changed: frozenset[str]) -> str:
+    def render(self, view: MetricsView, changed: frozenset[str]) -> str:
         """Return the sample lines, reading them again only if a dependency is in `changed`."""
         if self._text is None or not self._looks_at.isdisjoint(changed):
             # Dependencies accumulate, because a reader may take different branches over time.
-            self._text = self._read(cast("View", Watched(view, self._looks_at)))
+            self._text = self._read(cast("MetricsView", AccessTracker(view, self._looks_at)))
         return self._text
 
-    def _read(self, view: View) -> str:
+    def _read(self, view: MetricsView) -> str:
         """Read the samples and format those that changed.
 
         Of samples with duplicate labels (identical sensor names, stacked mounts) only the first is
@@ -209,10 +209,10 @@ class Renderer:
         self._families = [
             _Family(metric, series_max if metric.is_capped else sys.maxsize) for metric in metrics
         ]
-        self._last: View | None = None
+        self._last: MetricsView | None = None
         self._names = frozenset(name for metric in metrics for name in (metric.name, metric.family))
 
-    def render(self, view: View) -> "Exposition":
+    def render(self, view: MetricsView) -> "Exposition":
         """Render one tick, recording dropped series in `view.dropped`."""
         view.dropped.now.clear()
         changed = changed_names(self._last, view)
@@ -223,7 +223,7 @@ class Renderer:
                 view.dropped.add(family.metric.name, family.dropped)
             if lines:
                 blocks.append((family.metric, family.headers, lines))
-        blocks.extend(written_blocks(view.snapshot.textfile, self._names))
+        blocks.extend(textfile_blocks(view.snapshot.textfile, self._names))
         self._last = view  # set last, so that no change is missed if a family raises
         return Exposition(blocks)
 
@@ -252,7 +252,7 @@ class Exposition:
             made = gzip.compress(plain, GZIP_LEVEL, mtime=0)
         else:
             made = self._plain(is_openmetrics, selection)
-        if len(self._bodies) < 4 * KEPT_SELECTIONS:
+        if len(self._bodies) < 4 * CACHED_SELECTIONS:
             self._bodies[key] = made
         return made
 
@@ -268,4 +268,4 @@ class Exposition:
         try:
             return body.encode()
         except UnicodeEncodeError:  # a non-UTF-8 file name must not fail the whole scrape
-            return _ODD.sub(lambda odd: f"\\\\u{ord(odd[0]):x}", body).encode()
+            return _SURROGATES.sub(lambda odd: f"\\\\u{ord(odd[0]):x}", body).encode()

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
-from esnode.metrics.model import Metric, Sample, Value, View, each, families, one
+from esnode.metrics.model import Metric, MetricsView, Sample, Value, each, families, one
 from esnode.readings.host import NetworkReading
 from esnode.readings.snapshot import Snapshot
 from esnode.readings.system import (
@@ -19,10 +19,10 @@ from esnode.readings.system import (
 
 _BASIC = frozenset({"raid_disks", "systemd_failed_unit", "network_carrier_losses_total"})
 _family = partial(families, basic=_BASIC)
-Read = Callable[[View], Iterable[Sample]]
+Read = Callable[[MetricsView], Iterable[Sample]]
 
 TCP_SOCKETS = ("inuse", "orphan", "tw", "alloc")
-LOST_TRACKS = ("drop", "early_drop", "insert_failed", "invalid")
+CONNTRACK_FAILURES = ("drop", "early_drop", "insert_failed", "invalid")
 """Conntrack failure counters: table full or invalid packets."""
 HUGE_PAGES = {"Total": "total", "Free": "free", "Rsvd": "reserved", "Surp": "surplus"}
 
@@ -136,9 +136,9 @@ def _sockets(snapshot: Snapshot) -> Iterator[Sample]:
             yield (state,), count
 
 
-def _lost_tracks(snapshot: Snapshot) -> Iterator[Sample]:
+def _conntrack_failures(snapshot: Snapshot) -> Iterator[Sample]:
     for name, count in snapshot.network.tracking if snapshot.network else ():
-        if name in LOST_TRACKS:
+        if name in CONNTRACK_FAILURES:
             yield (name,), count
 
 
@@ -207,7 +207,7 @@ NETWORK_DETAIL: tuple[Metric, ...] = (
         ("nfs_calls_total", "counter", "Requests to NFS servers since boot.", of_nfs(lambda n: n.calls_total)),
         ("nfs_retransmissions_total", "counter", "Retransmitted NFS requests; indicates a slow server or network.", of_nfs(lambda n: n.retransmissions_total)),
     ),
-    *_family("network", ("reason",), ("tracked_connections_lost_total", "counter", "Conntrack failures (reason: drop, early_drop, insert_failed, invalid).", each(_lost_tracks))),
+    *_family("network", ("reason",), ("tracked_connections_lost_total", "counter", "Conntrack failures (reason: drop, early_drop, insert_failed, invalid).", each(_conntrack_failures))),
     *_family("network", ("version", "operation"), ("nfs_requests_total", "counter", "Requests to NFS servers by operation.", of_network(lambda n: (((version, name), count) for version, name, count in (n.nfs.requests if n.nfs else ()))))),
 )  # fmt: skip
 

@@ -3,12 +3,12 @@
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
-from esnode.metrics.model import Sample, Value, View, each, families, one
+from esnode.metrics.model import MetricsView, Sample, Value, each, families, one
 from esnode.readings.snapshot import GroupUse, ProcessUse, Snapshot
 
 _BASIC = frozenset({"gpu_job_info"})
 _family = partial(families, basic=_BASIC)
-Read = Callable[[View], Iterable[Sample]]
+Read = Callable[[MetricsView], Iterable[Sample]]
 
 
 def _group(get: Callable[[GroupUse], Value]) -> Read:

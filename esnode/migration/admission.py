@@ -10,24 +10,24 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.rack.migration.ownership import digest_of
 from esnode.migration.checkpoints.errors import CheckpointRefused
-from esnode.migration.job_wire import Work, decode_work
+from esnode.migration.job_wire import MigratingJob, decode_job
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job, Owner, Phase
-from esnode.workloads.local_scheduler import LocalPlacer
-from esnode.workloads.machine import need_of
-from esnode.workloads.manager import Workloads
+from esnode.workloads.local_scheduler import LocalScheduler
+from esnode.workloads.machine import resource_request_of
+from esnode.workloads.manager import WorkloadManager
 from esnode.workloads.runnable import why_not_runnable
 from esnode.workloads.scheduler.filters import usable_gpus
-from esnode.workloads.scheduler.machine import MachinePlace
-from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.machine import NodeCapacity
+from esnode.workloads.scheduler.request import ResourceRequest
 
 FILES_SECONDS = 3.0
-LOOKED_MAX = 64
+CACHE_ENTRIES_MAX = 64
 TAKES_NONE, TAKES_USERS, TAKES_ALL = "none", "users", "all"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Account:
+class LocalAccounts:
     """The agent's uid and the local user database."""
 
     own_uid: int
@@ -36,12 +36,12 @@ class Account:
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class MachineJudge:
+class JobAdmission:
     """Decides whether this node accepts a remote job, and reserves capacity for it."""
 
-    work: Workloads
-    placer: LocalPlacer
-    account: Account
+    work: WorkloadManager
+    placer: LocalScheduler
+    account: LocalAccounts
     takes: str
     """The `jobs_from_peers` policy: `TAKES_NONE`, `TAKES_USERS` (all but root) or `TAKES_ALL`."""
     unix_clock: Callable[[], float]
@@ -61,13 +61,13 @@ class MachineJudge:
         with trio.move_on_after(FILES_SECONDS):
             name = await trio.to_thread.run_sync(self.account.name_of, uid, abandon_on_cancel=True)
             self._names[uid] = name
-        while len(self._names) > LOOKED_MAX:
+        while len(self._names) > CACHE_ENTRIES_MAX:
             del self._names[next(iter(self._names))]
 
     async def look_for_files(self, work: bytes) -> None:
         """Check that the job's files exist and cache the result for the admission check."""
         try:
-            read = decode_work(work)
+            read = decode_job(work)
         except Malformed:
             return  # `why_never` rejects the job
         await self.look_up(read.owner.uid)
@@ -81,7 +81,7 @@ class MachineJudge:
     async def look_for_room(self, work: bytes) -> None:
         """Check for checkpoint disk space before the source stops the job; cache the result."""
         try:
-            saved_bytes = decode_work(work).saved_bytes
+            saved_bytes = decode_job(work).saved_bytes
         except Malformed:
             return
         line = ""
@@ -107,7 +107,7 @@ class MachineJudge:
             return never
         if not self.work.means.gate.is_open:
             return f"job starts are blocked on the node: {self.work.means.gate.reason}"
-        read = decode_work(work)
+        read = decode_job(work)
         kept = Job(
             id=JobId(job),
             epoch=1,
@@ -130,7 +130,7 @@ class MachineJudge:
         if closed:
             return closed
         try:
-            read = decode_work(work)
+            read = decode_job(work)
         except Malformed as malformed:
             return str(malformed)
         lacking = self._lacking.get(digest_of(work), "")
@@ -163,7 +163,7 @@ class MachineJudge:
         """Release the job's reservation."""
         self.placer.drop_place(JobId(job))
 
-    def _why_not_here(self, work: Work) -> str:
+    def _why_not_here(self, work: MigratingJob) -> str:
         spec, snapshot = work.spec, self.work.snapshot
         name = self.placer.node()
         if spec.nodes and name.name not in spec.nodes and name.id not in spec.nodes:
@@ -178,8 +178,8 @@ class MachineJudge:
             return ""
         kept = Job(id=JobId("0"), epoch=1, phase=Phase.RUNNING, spec=spec)
         machine = self.placer.machine(self.work.book, snapshot, self.unix_clock())
-        need = need_of(kept)
-        count = len(usable_gpus(need, at_its_best(machine, need)))
+        need = resource_request_of(kept)
+        count = len(usable_gpus(need, with_healthy_gpus(machine, need)))
         if count < spec.gpu_count:
             return f"the job needs {spec.gpu_count} GPUs; suitable GPUs on the destination: {count}"
         return ""
@@ -188,11 +188,11 @@ class MachineJudge:
 def _remember(known: dict[bytes, str], work: bytes, line: str) -> None:
     known.pop(digest_of(work), None)
     known[digest_of(work)] = line
-    while len(known) > LOOKED_MAX:
+    while len(known) > CACHE_ENTRIES_MAX:
         del known[next(iter(known))]
 
 
-def at_its_best(machine: MachinePlace, need: Need) -> MachinePlace:
+def with_healthy_gpus(machine: NodeCapacity, need: ResourceRequest) -> NodeCapacity:
     """Return the node as if all GPUs were cool and responsive.
 
     The reservation already passed every filter, so a brief GPU fault must not cause the ownership

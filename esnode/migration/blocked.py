@@ -8,19 +8,19 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.migration.messages import REASON_CHARACTERS_MAX, printable
 from cluster.rack.migration.ownership import read_job
-from cluster.rack.migration.policy import Held
-from esnode.migration.peers import AskFailed, Neighbours
+from cluster.rack.migration.policy import BlockedMigration
+from esnode.migration.peers import MigrationPeers, PeerRequestFailed
 from esnode.workloads.ids import JobId
-from esnode.workloads.manager import Workloads
+from esnode.workloads.manager import WorkloadManager
 
-STAYING = "job-staying"
+BLOCKED_JOBS_RPC = "job-staying"
 """The peer RPC kind."""
-TOLD_JOBS_MAX = 100
+RESPONSE_JOBS_MAX = 100
 _FORMAT = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Stay:
+class BlockedJob:
     """A job whose evacuation is blocked."""
 
     job: str
@@ -29,18 +29,18 @@ class Stay:
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class Staying:
+class BlockedJobs:
     """Lists blocked evacuations on this node or a peer."""
 
-    work: Workloads
-    held: Callable[[], Sequence[Held]]
-    neighbours: Neighbours
+    work: WorkloadManager
+    held: Callable[[], Sequence[BlockedMigration]]
+    neighbours: MigrationPeers
 
-    def own(self) -> tuple[Stay, ...]:
+    def own(self) -> tuple[BlockedJob, ...]:
         """Return this node's blocked jobs."""
         found = [(one, self.work.book.get(JobId(one.job))) for one in self.held()]
         return tuple(
-            Stay(job=one.job, name="" if job is None else job.name, reason=one.reason)
+            BlockedJob(job=one.job, name="" if job is None else job.name, reason=one.reason)
             for one, job in found
         )
 
@@ -53,34 +53,34 @@ class Staying:
                 raise Malformed("malformed blocked-jobs request")
         rows = tuple(
             (one.job, one.name, printable(one.reason[:REASON_CHARACTERS_MAX]))
-            for one in self.own()[:TOLD_JOBS_MAX]
+            for one in self.own()[:RESPONSE_JOBS_MAX]
         )
         return encode_document((_FORMAT, rows))
 
-    async def at(self, node: NodeId) -> tuple[Stay, ...]:
-        """Return any node's blocked jobs. Raises `AskFailed` if it is unreachable or too old."""
+    async def at(self, node: NodeId) -> tuple[BlockedJob, ...]:
+        """Return any node's blocked jobs. Raises `PeerRequestFailed` if it is down or too old."""
         own = self.neighbours.own()
         if own is not None and own.node_id == node:
             return self.own()
-        answer = await self.neighbours.ask(node, STAYING, encode_document((_FORMAT,)))
+        answer = await self.neighbours.ask(node, BLOCKED_JOBS_RPC, encode_document((_FORMAT,)))
         try:
             return _read(answer)
         except Malformed as malformed:
-            raise AskFailed(f"invalid response: {malformed}") from None
+            raise PeerRequestFailed(f"invalid response: {malformed}") from None
 
 
-def _read(data: bytes) -> tuple[Stay, ...]:
+def _read(data: bytes) -> tuple[BlockedJob, ...]:
     match decode_document(data):
-        case (1, tuple(rows)) if len(rows) <= TOLD_JOBS_MAX:
+        case (1, tuple(rows)) if len(rows) <= RESPONSE_JOBS_MAX:
             return tuple(map(_read_row, rows))
         case _:
             raise Malformed("malformed blocked-jobs response")
 
 
-def _read_row(row: object) -> Stay:
+def _read_row(row: object) -> BlockedJob:
     match row:
         case (str() as job, str() as name, str() as reason, *_):
             name, reason = (printable(one[:REASON_CHARACTERS_MAX]) for one in (name, reason))
-            return Stay(job=read_job(job), name=name, reason=reason)
+            return BlockedJob(job=read_job(job), name=name, reason=reason)
         case _:
             raise Malformed("malformed blocked-job entry")

@@ -13,35 +13,35 @@ import trio
 
 from cluster.base.errors import PeerFault
 from cluster.base.ids import NodeId
-from cluster.rack.migration.destination import Fetch, Progress
+from cluster.rack.migration.destination import FetchCheckpoint, Progress
 from cluster.rack.migration.messages import Stage
-from esnode.migration.checkpoints.blocking import Threads
+from esnode.migration.checkpoints.blocking import DiskThreadPool
 from esnode.migration.checkpoints.cleanup import remove_folders
-from esnode.migration.checkpoints.client import Pull, Ticket
+from esnode.migration.checkpoints.client import CheckpointDownload, DownloadTicket
 from esnode.migration.checkpoints.errors import CheckpointRefused
 from esnode.migration.checkpoints.fetch_state import FetchSettings
 from esnode.migration.checkpoints.manifest import MANIFEST_BYTES_MAX, Digest
-from esnode.migration.checkpoints.requests import QUESTION, Passage
-from esnode.migration.checkpoints.restore import Owner, lay_out
-from esnode.migration.checkpoints.safe_open import Place
-from esnode.migration.checkpoints.shared_storage import prove
-from esnode.migration.checkpoints.staging import Claim, Staging
-from esnode.migration.checkpoints.transport import CarryFailed, CarryRefused
-from esnode.migration.checkpoints.workdir import Home, laid_since
-from esnode.migration.peers import AskFailed, Neighbours
-from esnode.migration.verified_checkpoints import Proved
+from esnode.migration.checkpoints.requests import CHECKPOINT_RPC, TransferId
+from esnode.migration.checkpoints.restore import FileOwner, restore_checkpoint
+from esnode.migration.checkpoints.safe_open import TreeLocation
+from esnode.migration.checkpoints.shared_storage import verify_shared
+from esnode.migration.checkpoints.staging import DeclaredSize, StagingArea
+from esnode.migration.checkpoints.transport import TransferFailed, TransferRefused
+from esnode.migration.checkpoints.workdir import WorkdirSwap, restore_times
+from esnode.migration.peers import MigrationPeers, PeerRequestFailed
+from esnode.migration.verified_checkpoints import VerifiedCheckpoints
 from esnode.workloads.adapters import AdapterFailed
 from esnode.workloads.ids import JobId, is_job_id
 from esnode.workloads.job import Job
 from esnode.workloads.job import Owner as JobOwner
 from esnode.workloads.launch import WORK
-from esnode.workloads.manager import Workloads
+from esnode.workloads.manager import WorkloadManager
 from esnode.workloads.retention import ENDED_KEPT_SECONDS
 from esnode.workloads.spec import JobSpec
 
 log = structlog.get_logger("esnode.jobs")
 
-KEPT_SECONDS = 600.0
+RETENTION_SECONDS = 600.0
 """Retention of a staged checkpoint after it was restored or last referenced."""
 MANIFESTS_BYTES_MAX = 2 * MANIFEST_BYTES_MAX
 """Limit on the total declared size of manifests held in memory."""
@@ -50,7 +50,7 @@ REMOVE_SECONDS = 600.0
 """Timeout for deleting unused checkpoints."""
 
 
-def takes_along(job: Job) -> bool:
+def needs_checkpoint_transfer(job: Job) -> bool:
     """Return whether the job may have a checkpoint that must migrate with it."""
     return (
         job.spec is not None
@@ -59,7 +59,7 @@ def takes_along(job: Job) -> bool:
     )
 
 
-def why_not_carried(spec: JobSpec) -> str:
+def why_not_transferable(spec: JobSpec) -> str:
     """Return why the job's checkpoint cannot migrate; empty if it can.
 
     Both nodes check this: the agent never copies from or to a path chosen by a job or a peer.
@@ -77,11 +77,11 @@ def why_not_carried(spec: JobSpec) -> str:
     return ""
 
 
-def place_of(spec: JobSpec, folder: Path) -> Place:
+def checkpoint_location(spec: JobSpec, folder: Path) -> TreeLocation:
     """Return the job's checkpoint location; `folder` is the job's state directory."""
     if spec.workdir is not None:
-        return Place(base=Path(spec.workdir), within=_below(spec))
-    return Place(base=folder, within="/".join(filter(None, (WORK, _below(spec)))))
+        return TreeLocation(base=Path(spec.workdir), within=_below(spec))
+    return TreeLocation(base=folder, within="/".join(filter(None, (WORK, _below(spec)))))
 
 
 def _below(spec: JobSpec) -> str:
@@ -94,40 +94,40 @@ def owner_id_of(owner: JobOwner) -> int | None:
 
 
 @dataclass(slots=True, eq=False)
-class _Coming:
-    pull: Pull
+class _Transfer:
+    pull: CheckpointDownload
     manifest_bytes: int
     trouble: str = ""
     """The transfer error; empty while in progress."""
 
 
 @dataclass(slots=True, eq=False)
-class _Carrier:
-    neighbours: Neighbours
+class _PeerTransport:
+    neighbours: MigrationPeers
     giver: NodeId
 
     async def ask(self, question: bytes) -> tuple[bytes, ...]:
         try:
-            return (await self.neighbours.ask(self.giver, QUESTION, question),)
-        except AskFailed as failed:
-            raise (CarryRefused if failed.is_refused else CarryFailed)(str(failed)) from None
+            return (await self.neighbours.ask(self.giver, CHECKPOINT_RPC, question),)
+        except PeerRequestFailed as failed:
+            raise (TransferRefused if failed.is_refused else TransferFailed)(str(failed)) from None
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class Luggage:
+class CheckpointReceiver:
     """Fetches, restores and expires the checkpoints of inbound jobs."""
 
-    work: Workloads
-    neighbours: Neighbours
-    staging: Staging
-    threads: Threads
+    work: WorkloadManager
+    neighbours: MigrationPeers
+    staging: StagingArea
+    threads: DiskThreadPool
     clock: Callable[[], float]
     unix_clock: Callable[[], float]
     rng: random.Random
     kept_job: Callable[[JobId], Job | None]
     """Looks up a remote job that has a reservation on this node."""
     settings: FetchSettings = field(default_factory=FetchSettings)
-    _coming: dict[bytes, _Coming] = field(default_factory=dict)
+    _coming: dict[bytes, _Transfer] = field(default_factory=dict)
     """Transfers, until they complete or their error is reported."""
     _whole: set[bytes] | None = None
     """Complete checkpoints, cached so that RPCs never wait for the disk; None until loaded."""
@@ -135,11 +135,11 @@ class Luggage:
     """Time of each checkpoint's last reference, on the agent's clock."""
     _needed: set[bytes] = field(default_factory=set)
     """Digests to retain. Mutate in place: cleanup threads, even abandoned ones, read this set."""
-    _proved: Proved = field(init=False)
+    _proved: VerifiedCheckpoints = field(init=False)
     _nursery: trio.Nursery | None = None
 
     def __post_init__(self) -> None:
-        self._proved = Proved(self.work.means.journal.folder, self.threads)
+        self._proved = VerifiedCheckpoints(self.work.means.journal.folder, self.threads)
 
     async def run(self) -> None:
         """Run transfers and garbage collection until cancelled."""
@@ -184,22 +184,22 @@ class Luggage:
         progress = coming.pull.progress()
         return Progress(verified_bytes=0 if progress is None else progress.verified_bytes)
 
-    def fetch(self, fetch: Fetch) -> None:
+    def fetch(self, fetch: FetchCheckpoint) -> None:
         """Start fetching a checkpoint unless the transfer is already running."""
         stage = fetch.stage
         if stage.digest in self._coming or self._nursery is None:
             return
         self._speak_of(stage.digest)
-        claim = Claim(
+        claim = DeclaredSize(
             digest=Digest(stage.digest),
             manifest_bytes=stage.manifest_bytes,
             content_bytes=stage.data_bytes,
             entries_count=stage.entries_count,
         )
-        passage = Passage(job=stage.job, epoch=stage.epoch, digest=claim.digest)
-        pull = Pull(
-            Ticket(passage=passage, claim=claim, token=stage.token),
-            carrier=_Carrier(self.neighbours, fetch.giver),
+        passage = TransferId(job=stage.job, epoch=stage.epoch, digest=claim.digest)
+        pull = CheckpointDownload(
+            DownloadTicket(passage=passage, claim=claim, token=stage.token),
+            carrier=_PeerTransport(self.neighbours, fetch.giver),
             staging=self.staging,
             threads=self.threads,
             clock=self.clock,
@@ -207,7 +207,7 @@ class Luggage:
             settings=self.settings,
         )
         held_bytes = sum(one.manifest_bytes for one in self._coming.values() if not one.trouble)
-        coming = self._coming[stage.digest] = _Coming(pull, stage.manifest_bytes)
+        coming = self._coming[stage.digest] = _Transfer(pull, stage.manifest_bytes)
         if held_bytes + stage.manifest_bytes > MANIFESTS_BYTES_MAX:
             coming.trouble = "the destination is busy with other checkpoint manifests; try again"
             return
@@ -217,7 +217,7 @@ class Luggage:
         self._spoken_of[digest] = self.clock()
         self._needed.add(digest)
 
-    async def _carry(self, coming: _Coming, stage: Stage) -> None:
+    async def _carry(self, coming: _Transfer, stage: Stage) -> None:
         try:
             await self._bring(coming.pull, stage)
         except CheckpointRefused as refused:
@@ -229,11 +229,11 @@ class Luggage:
             del self._coming[stage.digest]
         self._speak_of(stage.digest)
 
-    async def _bring(self, pull: Pull, stage: Stage) -> None:
+    async def _bring(self, pull: CheckpointDownload, stage: Stage) -> None:
         job = self.kept_job(JobId(stage.job))
         if job is None or job.spec is None:
             raise CheckpointRefused("the job no longer has a reservation on the destination")
-        fault = why_not_carried(job.spec)
+        fault = why_not_transferable(job.spec)
         if not fault and stage.is_shared != job.spec.checkpoint_is_shared:
             fault = "the transfer does not match the job's checkpoint.shared setting"
         if fault:
@@ -242,20 +242,20 @@ class Luggage:
             await pull.run()
             return
         manifest = await pull.manifest()
-        place = place_of(job.spec, Path("/"))  # workdir is set, as checked above
+        place = checkpoint_location(job.spec, Path("/"))  # workdir is set, as checked above
         digest, owner_id = Digest(stage.digest), owner_id_of(job.owner)
-        await prove(place, manifest, digest, self.threads, owner_id=owner_id)
+        await verify_shared(place, manifest, digest, self.threads, owner_id=owner_id)
         await self._proved.add(stage.digest)
 
     async def lay_out(self, job: Job) -> None:
         """Restore a migrated checkpoint into the job's workdir, once. Raises `AdapterFailed`."""
-        if job.spec is None or not _has_brought(job):
+        if job.spec is None or not _has_copied_checkpoint(job):
             return
         home, run = self._home_of(job), partial(self.threads.run, seconds=REMOVE_SECONDS)
         try:
             if await run(home.folder, home.laid_unix_seconds) is not None:
                 return
-            if fault := why_not_carried(job.spec):
+            if fault := why_not_transferable(job.spec):
                 raise AdapterFailed(fault)
             if not await run(home.folder, home.is_built):
                 await self._build(job, job.spec, home)
@@ -263,27 +263,29 @@ class Luggage:
         except CheckpointRefused as refused:
             raise AdapterFailed(str(refused)) from None
 
-    async def _build(self, job: Job, spec: JobSpec, home: Home) -> None:
+    async def _build(self, job: Job, spec: JobSpec, home: WorkdirSwap) -> None:
         digest = Digest(bytes.fromhex(job.data_digest))
         staged = await self.threads.run(home.folder, partial(self.staging.find, digest))
         if staged is None or not staged.is_whole:
             raise AdapterFailed("the checkpoint to resume from is missing on the job's node")
         owner = None
         if os.geteuid() == 0:
-            owner = Owner(user_id=job.owner.uid, group_id=job.owner.gid)
-        await lay_out(staged, home.new, owner, self.threads, within=_below(spec))
+            owner = FileOwner(user_id=job.owner.uid, group_id=job.owner.gid)
+        await restore_checkpoint(staged, home.new, owner, self.threads, within=_below(spec))
         await self.threads.run(home.folder, home.built)
 
-    def _home_of(self, job: Job) -> Home:
+    def _home_of(self, job: Job) -> WorkdirSwap:
         mark = f"{job.came_epoch} {job.data_digest}\n"
-        return Home(folder=self.work.folder_of(job.id), work=WORK, mark=mark)
+        return WorkdirSwap(folder=self.work.folder_of(job.id), work=WORK, mark=mark)
 
     async def _collect(self) -> None:
         """Delete unused checkpoints and the directories of expired jobs."""
         run = partial(self.threads.run, seconds=REMOVE_SECONDS)
-        homes = {job.id: self._home_of(job) for job in self.work.book if _has_brought(job)}
+        homes = {
+            job.id: self._home_of(job) for job in self.work.book if _has_copied_checkpoint(job)
+        }
         try:
-            self._let_go(await run(self.staging.folder, partial(laid_since, homes)))
+            self._let_go(await run(self.staging.folder, partial(restore_times, homes)))
             await run(self.staging.folder, partial(self.staging.collect, self._needed))
         except CheckpointRefused as refused:
             log.warning("checkpoint_not_removed", detail=str(refused))
@@ -296,7 +298,10 @@ class Luggage:
 
     def _let_go(self, laid: Mapping[JobId, float | None]) -> None:
         """Drop unused checkpoints from memory, before they are deleted from disk."""
-        oldest, oldest_unix = self.clock() - KEPT_SECONDS, self.unix_clock() - KEPT_SECONDS
+        oldest, oldest_unix = (
+            self.clock() - RETENTION_SECONDS,
+            self.unix_clock() - RETENTION_SECONDS,
+        )
         self._spoken_of = {
             digest: at
             for digest, at in self._spoken_of.items()
@@ -304,7 +309,9 @@ class Luggage:
         }
         self._coming = {key: one for key, one in self._coming.items() if key in self._spoken_of}
         held = [
-            job for job in self.work.book if (job.is_held or job.is_resumable) and _has_brought(job)
+            job
+            for job in self.work.book
+            if (job.is_held or job.is_resumable) and _has_copied_checkpoint(job)
         ]
         unlaid = (one.data_digest for one in held if (laid.get(one.id) or inf) > oldest_unix)
         needed = {*self._spoken_of, *map(bytes.fromhex, unlaid)}
@@ -318,6 +325,6 @@ class Luggage:
         return is_job_id(name) and self.work.book.get(JobId(name)) is None
 
 
-def _has_brought(job: Job) -> bool:
+def _has_copied_checkpoint(job: Job) -> bool:
     """Return whether the job arrived with a copied checkpoint."""
     return bool(job.data_digest) and job.spec is not None and not job.spec.checkpoint_is_shared

@@ -4,60 +4,69 @@ from functools import partial
 
 from cluster.rack.migration.effects import Checkpoint
 from esnode.migration.checkpoint_receiver import (
-    Luggage,
+    CheckpointReceiver,
+    checkpoint_location,
+    needs_checkpoint_transfer,
     owner_id_of,
-    place_of,
-    takes_along,
-    why_not_carried,
+    why_not_transferable,
 )
-from esnode.migration.checkpoints.blocking import Threads
+from esnode.migration.checkpoints.blocking import DiskThreadPool
 from esnode.migration.checkpoints.errors import CheckpointRefused
-from esnode.migration.checkpoints.requests import Passage
-from esnode.migration.checkpoints.server import Offer, Serving
-from esnode.migration.checkpoints.shared_storage import put_on_disk
-from esnode.migration.checkpoints.tree import survey, take
-from esnode.migration.outbound import CheckpointOf, NoCheckpoint, Trip
+from esnode.migration.checkpoints.requests import TransferId
+from esnode.migration.checkpoints.server import CheckpointOffer, CheckpointServer
+from esnode.migration.checkpoints.shared_storage import sync_checkpoint
+from esnode.migration.checkpoints.tree import hash_tree, scan_tree
+from esnode.migration.outbound import CheckpointProvider, NoCheckpoint, OutboundMigration
 from esnode.workloads.adapters import AdapterFailed
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job
-from esnode.workloads.manager import Workloads
+from esnode.workloads.manager import WorkloadManager
 
-LOOK_SECONDS = 5.0
+ESTIMATE_SECONDS = 5.0
 """Timeout for estimating checkpoint size; enough for about 100,000 files."""
 
 
-class Offers(CheckpointOf):
+class CheckpointSender(CheckpointProvider):
     """Offers the checkpoints of this node's jobs for transfer."""
 
-    def __init__(self, work: Workloads, serving: Serving, threads: Threads, luggage: Luggage):
+    def __init__(
+        self,
+        work: WorkloadManager,
+        serving: CheckpointServer,
+        threads: DiskThreadPool,
+        luggage: CheckpointReceiver,
+    ):
         self._work = work
         self._serving = serving
         self._threads = threads
         self._luggage = luggage
-        self._passages = dict[JobId, Passage]()
+        self._passages = dict[JobId, TransferId]()
 
-    async def __call__(self, trip: Trip) -> Checkpoint | None:
+    async def __call__(self, trip: OutboundMigration) -> Checkpoint | None:
         """Hash a stopped job's checkpoint and offer it to the destination only.
 
         Raises:
             NoCheckpoint: the checkpoint cannot be transferred.
         """
         job = self._work.book.get(trip.job)
-        if job is None or job.spec is None or not takes_along(job):
+        if job is None or job.spec is None or not needs_checkpoint_transfer(job):
             return None
-        if fault := why_not_carried(job.spec):
+        if fault := why_not_transferable(job.spec):
             raise NoCheckpoint(fault)
-        place, owner_id = place_of(job.spec, self._work.folder_of(job.id)), owner_id_of(job.owner)
+        place, owner_id = (
+            checkpoint_location(job.spec, self._work.folder_of(job.id)),
+            owner_id_of(job.owner),
+        )
         try:
             await self._luggage.lay_out(job)  # the job may have arrived but never started
-            await put_on_disk(place, self._threads, owner_id=owner_id)
-            taken = await take(place, self._threads, owner_id=owner_id)
+            await sync_checkpoint(place, self._threads, owner_id=owner_id)
+            taken = await hash_tree(place, self._threads, owner_id=owner_id)
         except (CheckpointRefused, AdapterFailed) as refused:
             raise NoCheckpoint(f"cannot transfer the checkpoint: {refused}") from None
         plan = trip.departure.plan
-        passage = Passage(job=plan.job, epoch=plan.epoch, digest=taken.digest)
+        passage = TransferId(job=plan.job, epoch=plan.epoch, digest=taken.digest)
         token = self._serving.offer(
-            Offer(
+            CheckpointOffer(
                 passage=passage,
                 taker_id=plan.to,
                 place=place,
@@ -79,17 +88,17 @@ class Offers(CheckpointOf):
 
     async def expected_bytes(self, job: Job) -> int | None:
         """Estimate the size of the checkpoint to transfer; None if unknown."""
-        if job.spec is None or not takes_along(job) or job.spec.checkpoint_is_shared:
+        if job.spec is None or not needs_checkpoint_transfer(job) or job.spec.checkpoint_is_shared:
             return 0
-        place = place_of(job.spec, self._work.folder_of(job.id))
-        look = partial(survey, place, owner_id_of(job.owner))
+        place = checkpoint_location(job.spec, self._work.folder_of(job.id))
+        look = partial(scan_tree, place, owner_id_of(job.owner))
         try:
-            seen = await self._threads.run(place, look, seconds=LOOK_SECONDS)
+            seen = await self._threads.run(place, look, seconds=ESTIMATE_SECONDS)
         except CheckpointRefused:  # the job may be writing to it
             return None
         return sum(one.mark.size_bytes for one in seen.files())
 
-    def forget(self, trip: Trip) -> None:
+    def forget(self, trip: OutboundMigration) -> None:
         """Withdraw the checkpoint offer of a finished migration."""
         passage = self._passages.pop(trip.job, None)
         if passage is not None:

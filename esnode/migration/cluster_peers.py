@@ -8,45 +8,49 @@ import trio
 from cluster.base.errors import Malformed
 from cluster.base.files import node_folder
 from cluster.base.ids import WORK, NodeId, RackId
-from cluster.gossip.effects import Status
+from cluster.gossip.effects import MemberStatus
 from cluster.gossip.view import MemberView
 from cluster.identity.keyring import Ed25519Verifier
-from cluster.node.host import Host
+from cluster.node.host import ClusterHost
 from cluster.node.lifecycle import has_left, is_node
 from cluster.node.member_state import state_of
-from cluster.rack.migration.commands import WorkDecrees, read_decrees
-from cluster.rack.migration.ownership import Right, SignedRight, sign_right
+from cluster.rack.migration.commands import WorkloadCommands, read_workload_commands
+from cluster.rack.migration.ownership import (
+    OwnershipToken,
+    SignedOwnershipToken,
+    sign_ownership_token,
+)
 from cluster.rack.model import RackState
 from cluster.rack.wire import decode_rack_state
 from cluster.transport.connection import StreamFailed, StreamRefused
 from cluster.transport.tls import node_id_of
-from esnode.federation.service import NotInCluster, Peering
-from esnode.migration.peers import AskFailed, Neighbour
+from esnode.federation.service import ClusterService, NotInCluster
+from esnode.migration.peers import PeerNode, PeerRequestFailed
 
 if TYPE_CHECKING:
     from cluster.identity.operator_records import SignedRecord
 
-ASK_SECONDS = 10.0
+RPC_TIMEOUT_SECONDS = 10.0
 
 
-class ClusterNeighbours:
+class ClusterPeers:
     """The peers of this agent's running cluster."""
 
-    def __init__(self, peering: Peering, state_folder: Path) -> None:
+    def __init__(self, peering: ClusterService, state_folder: Path) -> None:
         self._peering = peering
         self._folder = node_folder(state_folder)
         self._verifier = Ed25519Verifier()
-        self._decrees: tuple[tuple[SignedRecord, ...], WorkDecrees] = ((), WorkDecrees())
+        self._decrees: tuple[tuple[SignedRecord, ...], WorkloadCommands] = ((), WorkloadCommands())
 
-    def own(self) -> Neighbour | None:
+    def own(self) -> PeerNode | None:
         """Return this node; None if it is not in a cluster."""
         host = self._host()
         if host is None:
             return None
         identity = host.keys.identity
-        return Neighbour(node_id=identity.node_id, name=identity.name, rack=identity.rack)
+        return PeerNode(node_id=identity.node_id, name=identity.name, rack=identity.rack)
 
-    def others(self) -> tuple[Neighbour, ...]:
+    def others(self) -> tuple[PeerNode, ...]:
         """Return all known peers that may run jobs, sorted by id."""
         host = self._host()
         if host is None:
@@ -80,14 +84,14 @@ class ClusterNeighbours:
             return "another agent is using the node's key"
         return "the node is leaving the cluster" if standing.is_leaving else ""
 
-    def decrees(self) -> WorkDecrees:
+    def decrees(self) -> WorkloadCommands:
         """Return the operator drain and reclaim commands known to this node."""
         host = self._host()
         if host is None:
             return self._decrees[1]
         records = host.peer.roster.log.records
         if records is not self._decrees[0]:
-            self._decrees = (records, read_decrees(records))
+            self._decrees = (records, read_workload_commands(records))
         return self._decrees[1]
 
     def steady_seconds(self) -> float:
@@ -102,41 +106,43 @@ class ClusterNeighbours:
         """Return a node's name."""
         return self._peering.name_of(node_id)
 
-    def sign(self, right: Right) -> SignedRight:
-        """Sign an ownership token. Raises `AskFailed` outside a cluster."""
+    def sign(self, right: OwnershipToken) -> SignedOwnershipToken:
+        """Sign an ownership token. Raises `PeerRequestFailed` outside a cluster."""
         host = self._host()
         if host is None:
-            raise AskFailed(self._peering.trouble)
-        return sign_right(right, host.keys.signer)
+            raise PeerRequestFailed(self._peering.trouble)
+        return sign_ownership_token(right, host.keys.signer)
 
-    def is_signed(self, right: SignedRight) -> bool:
+    def is_signed(self, right: SignedOwnershipToken) -> bool:
         """Return whether the token is signed by the source node it names."""
         host = self._host()
         identity = None if host is None else host.peer.roster.identity_of(right.right.giver)
         return identity is not None and right.is_of(identity.public_key, self._verifier)
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
-        """Send an RPC and return the whole response. Raises `AskFailed`."""
+        """Send an RPC and return the whole response. Raises `PeerRequestFailed`."""
         try:
             host = self._peering.running()
         except NotInCluster as error:
-            raise AskFailed(str(error)) from None
+            raise PeerRequestFailed(str(error)) from None
         address = host.peer.gossip.contacts.places().get(node_id)
         if address is None:
-            raise AskFailed(f"no known address for {self.name_of(node_id)}")
+            raise PeerRequestFailed(f"no known address for {self.name_of(node_id)}")
         try:
-            with trio.fail_after(ASK_SECONDS):
+            with trio.fail_after(RPC_TIMEOUT_SECONDS):
                 answer = await host.stream_client.ask(address, kind, body)
         except StreamRefused as refused:
-            raise AskFailed(str(refused), is_refused=True) from None
+            raise PeerRequestFailed(str(refused), is_refused=True) from None
         except (StreamFailed, trio.TooSlowError) as error:
-            line = str(error) or f"no answer within {ASK_SECONDS:g} s"
-            raise AskFailed(line) from None
+            line = str(error) or f"no answer within {RPC_TIMEOUT_SECONDS:g} s"
+            raise PeerRequestFailed(line) from None
         if node_id_of(answer.peer.hello.certificate) != node_id:
-            raise AskFailed(f"a different node responds at the address of {self.name_of(node_id)}")
+            raise PeerRequestFailed(
+                f"a different node responds at the address of {self.name_of(node_id)}"
+            )
         return b"".join(answer.parts)
 
-    def _host(self) -> Host | None:
+    def _host(self) -> ClusterHost | None:
         host = self._peering.host
         return None if host is None or host.withdrawn is not None else host
 
@@ -146,19 +152,19 @@ class ClusterNeighbours:
         return () if identity is None else identity.roles
 
 
-def _neighbour(member: MemberView, *, is_mate: bool, free: dict[RackId, int]) -> Neighbour:
-    return Neighbour(
+def _neighbour(member: MemberView, *, is_mate: bool, free: dict[RackId, int]) -> PeerNode:
+    return PeerNode(
         node_id=member.node_id,
         name=member.name,
         rack=member.rack,
         is_here=member.is_here,
-        is_fine=member.status is Status.ALIVE,
+        is_fine=member.status is MemberStatus.ALIVE,
         state=state_of(member) if is_mate else None,
         free_gpus_of_rack=None if is_mate else free.get(member.rack),
     )
 
 
-def _free_of_racks(host: Host) -> dict[RackId, int]:
+def _free_of_racks(host: ClusterHost) -> dict[RackId, int]:
     """Return free GPUs per rack from rack summaries, omitting unknown counts."""
     free = {}
     for rack, view in host.peer.gossip.outlook.racks(host.now).items():

@@ -18,39 +18,39 @@ from esnode.migration.job_wire import encode_owner
 from esnode.migration.machine_wire import decode_machine
 from esnode.migration.node_selection import (
     FreeGpus,
-    Option,
-    better_ones,
+    NodeOption,
+    better_nodes,
+    can_preempt_on,
     candidates,
     fastest_of,
+    preemption_nodes,
     rank,
-    room_makers,
     why_patient,
-    would_make_room,
 )
-from esnode.migration.outbound_manager import Mover
-from esnode.migration.peers import AskFailed, Neighbour, Neighbours
+from esnode.migration.outbound_manager import OutboundManager
+from esnode.migration.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.migration.replicas import original_of
-from esnode.runtime.timer import next_beat
+from esnode.runtime.timer import next_aligned_time
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job, Owner, Phase
-from esnode.workloads.local_scheduler import LocalPlacer
-from esnode.workloads.machine import need_of
-from esnode.workloads.manager import Workloads
-from esnode.workloads.scheduler.machine import MachinePlace
-from esnode.workloads.scheduler.patience import Pace, is_patient
+from esnode.workloads.local_scheduler import LocalScheduler
+from esnode.workloads.machine import resource_request_of
+from esnode.workloads.manager import WorkloadManager
+from esnode.workloads.scheduler.machine import NodeCapacity
+from esnode.workloads.scheduler.patience import NodeSpeed, is_patient
 from esnode.workloads.scheduler.queueing import order
-from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.request import ResourceRequest
 
 log = structlog.get_logger("esnode.jobs")
 
-MACHINE = "machine"
+CAPACITY_RPC = "machine"
 """The peer RPC kind."""
-ASKED = "checking other nodes for a better placement"
-LOOK_SECONDS = 1.0
+SEARCHING = "checking other nodes for a better placement"
+POLL_SECONDS = 1.0
 ASK_SECONDS = 1.5
 """How long a job waits for peer responses before starting locally."""
-AGAIN_SECONDS = (5.0, 10.0, 20.0, 30.0)
+RETRY_SECONDS = (5.0, 10.0, 20.0, 30.0)
 """Delays between placement attempts; the last one repeats."""
 AT_ONCE_MAX = 4
 OFFERS_MAX = 3
@@ -61,37 +61,37 @@ FIRST_LOOK_SECONDS = 15.0
 """How long a job with `placement.patience` waits for its first cluster search."""
 BEGIN_SECONDS = 30.0
 """Time a newly arrived job gets to start before it may be forwarded again."""
-LOOKED_MAX = 500
+SEARCH_RESULTS_MAX = 500
 """Limit on retained search results."""
 STALE_SECONDS = 1.0
 """Cache lifetime of a peer's capacity report; jobs often arrive in bursts."""
 
 
 @dataclass(slots=True)
-class _Sought:
+class _SearchState:
     tries: int = 0
     next_at: float = 0.0
     is_looked_for: bool = False
     """Whether the first search has finished."""
-    pace: Pace = field(default_factory=Pace)
+    pace: NodeSpeed = field(default_factory=NodeSpeed)
     """Best speed on another node, for a job with patience."""
     made_no_room: set[str] = field(default_factory=set)
     """Nodes that refused to preempt for the job."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Asked:
-    own: MachinePlace | None = None
-    others: tuple[MachinePlace, ...] = ()
+class _CapacityReports:
+    own: NodeCapacity | None = None
+    others: tuple[NodeCapacity, ...] = ()
     silent: tuple[str, ...] = ()
     not_asked_count: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Looked:
+class PlacementSearch:
     """The result of a job's last placement search."""
 
-    options: tuple[Option, ...]
+    options: tuple[NodeOption, ...]
     silent: tuple[str, ...]
     """Nodes that did not answer."""
     not_asked_count: int
@@ -100,25 +100,25 @@ class Looked:
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class Seeker:
+class ClusterScheduler:
     """Offers this node's queued jobs to better nodes."""
 
-    work: Workloads
-    placer: LocalPlacer
-    neighbours: Neighbours
-    mover: Mover
+    work: WorkloadManager
+    placer: LocalScheduler
+    neighbours: MigrationPeers
+    mover: OutboundManager
     clock: Callable[[], float]
     unix_clock: Callable[[], float]
     rng: random.Random
     why_closed: Callable[[], str]
     """Why this node accepts no new jobs; empty if it does."""
-    _sought: dict[JobId, _Sought] = field(default_factory=dict)
-    _looked: dict[JobId, Looked] = field(default_factory=dict)
+    _sought: dict[JobId, _SearchState] = field(default_factory=dict)
+    _looked: dict[JobId, PlacementSearch] = field(default_factory=dict)
     """Oldest first."""
     _free: FreeGpus = field(default_factory=FreeGpus)
     _asking: dict[JobId, str] = field(default_factory=dict)
     _busy: set[JobId] = field(default_factory=set)
-    _machines: dict[tuple[NodeId, bytes], tuple[float, MachinePlace]] = field(default_factory=dict)
+    _machines: dict[tuple[NodeId, bytes], tuple[float, NodeCapacity]] = field(default_factory=dict)
     """Capacity reports, by node and job owner."""
     _woken: trio.Event = field(default_factory=trio.Event)
     _ready_at: float | None = None
@@ -127,14 +127,14 @@ class Seeker:
     def why_held_back(self) -> Mapping[JobId, str]:
         """Return jobs that must wait for the cluster search before starting, with reasons."""
         jobs = self.work.book.held(Phase.QUEUED)
-        return {**{job.id: ASKED for job in jobs if self._waits_for_look(job)}, **self._asking}
+        return {**{job.id: SEARCHING for job in jobs if self._waits_for_look(job)}, **self._asking}
 
-    def pace_elsewhere(self, job: JobId) -> Pace:
+    def pace_elsewhere(self, job: JobId) -> NodeSpeed:
         """Return the job's best speed on another node, from the last search."""
         sought = self._sought.get(job)
-        return Pace() if sought is None else sought.pace
+        return NodeSpeed() if sought is None else sought.pace
 
-    def looked_for(self, job: JobId) -> Looked | None:
+    def looked_for(self, job: JobId) -> PlacementSearch | None:
         """Return the job's last search result, if any."""
         return self._looked.get(job)
 
@@ -158,28 +158,30 @@ class Seeker:
                     self._busy.add(job.id)
                     nursery.start_soon(self._seek, job.id, limiter)
                 self._forget()
-                with trio.move_on_at(next_beat(LOOK_SECONDS)):
+                with trio.move_on_at(next_aligned_time(POLL_SECONDS)):
                     await self._woken.wait()
 
-    async def look(self, job: Job, *, with_full: bool = False, include: str = "") -> list[Option]:
+    async def look(
+        self, job: Job, *, with_full: bool = False, include: str = ""
+    ) -> list[NodeOption]:
         """Query candidate nodes for a job and rank them, best first."""
         if job.spec is None:  # declined jobs have no spec
             return []
         asked = await self._ask_about(job, are_full_asked=with_full, known=include)
-        return rank(need_of(job), asked.own, asked.others, self.unix_clock())
+        return rank(resource_request_of(job), asked.own, asked.others, self.unix_clock())
 
-    async def destinations(self, job: Job) -> tuple[MachinePlace, ...]:
+    async def destinations(self, job: Job) -> tuple[NodeCapacity, ...]:
         """The current capacity of the other nodes that are candidates for a job."""
         return (await self._ask_about(job)).others
 
     async def _ask_about(
         self, job: Job, *, are_full_asked: bool = False, known: str = ""
-    ) -> _Asked:
+    ) -> _CapacityReports:
         """Collect capacity reports from candidate peers and, unless draining, this node."""
         own = self.neighbours.own()
         if own is None:
-            return _Asked()
-        need = need_of(job)
+            return _CapacityReports()
+        need = resource_request_of(job)
         others, turn = self.neighbours.others(), self.rng.randrange(256)
         chosen = candidates(need, own, others, turn, are_full_asked=are_full_asked, known=known)
         machines = await self._ask_all(chosen, job.owner)
@@ -189,7 +191,7 @@ class Seeker:
             now = self.unix_clock()
             own_machine = self.placer.machine_with_yields(self.work.book, snapshot, now)
         told = [one.node for one in machines]
-        return _Asked(
+        return _CapacityReports(
             own=own_machine,
             others=tuple(machines),
             silent=tuple(one.name for one in chosen if one.node_id.hex() not in told),
@@ -208,7 +210,7 @@ class Seeker:
             job
             for job in self.work.book.held(Phase.QUEUED)
             if job.id not in self._busy
-            and self._sought.get(job.id, _Sought()).next_at <= now
+            and self._sought.get(job.id, _SearchState()).next_at <= now
             and self._may_leave(job)
         ]
 
@@ -225,7 +227,7 @@ class Seeker:
         if not self._free.are_more(self.neighbours.others(), now):
             return
         jobs = [job for job in self.work.book.held(Phase.QUEUED) if self._may_leave(job)]
-        for need in order(map(need_of, jobs), self.unix_clock())[:AT_ONCE_MAX]:
+        for need in order(map(resource_request_of, jobs), self.unix_clock())[:AT_ONCE_MAX]:
             if (sought := self._sought.get(JobId(need.job))) is not None:
                 sought.next_at = min(sought.next_at, now)
 
@@ -237,13 +239,17 @@ class Seeker:
     def _hold_back(self, job: Job) -> None:
         """Delay a local start for the first search only."""
         if job.id not in self._sought and not job.from_node and not job.attempt:
-            self._asking[job.id] = ASKED
+            self._asking[job.id] = SEARCHING
 
     def _waits_for_look(self, job: Job) -> bool:
         """Return whether a job with patience still awaits its first search."""
         assert job.spec is not None
         sought, now = self._sought.get(job.id), self.unix_clock()
-        if not is_patient(need_of(job), now) or job.spec.is_pinned or self._has_just_come(job):
+        if (
+            not is_patient(resource_request_of(job), now)
+            or job.spec.is_pinned
+            or self._has_just_come(job)
+        ):
             return False
         is_ready = self.mover.is_ready
         if (sought is not None and sought.is_looked_for) or (is_ready and self.mover.why_not(job)):
@@ -255,8 +261,8 @@ class Seeker:
         return since < FIRST_LOOK_SECONDS and self.neighbours.has_others()
 
     async def _seek(self, job_id: JobId, limiter: trio.CapacityLimiter) -> None:
-        sought = self._sought.setdefault(job_id, _Sought())
-        wait = AGAIN_SECONDS[min(sought.tries, len(AGAIN_SECONDS) - 1)]
+        sought = self._sought.setdefault(job_id, _SearchState())
+        wait = RETRY_SECONDS[min(sought.tries, len(RETRY_SECONDS) - 1)]
         sought.tries += 1
         sought.next_at = self.clock() + wait * self.rng.uniform(0.8, 1.2)
         try:
@@ -269,15 +275,15 @@ class Seeker:
                     job, are_full_asked=sought.tries > 1, known=sought.pace.node
                 )
                 now = self.unix_clock()
-                sought.pace = self._pace(sought.pace, need_of(job), asked.others, now)
+                sought.pace = self._pace(sought.pace, resource_request_of(job), asked.others, now)
                 need = replace(
-                    need_of(job),
+                    resource_request_of(job),
                     pace_elsewhere=sought.pace.work,
                     fastest_elsewhere=sought.pace.name,
                 )
                 options = tuple(rank(need, asked.own, asked.others, now))
                 self._looked.pop(job_id, None)
-                self._looked[job_id] = Looked(
+                self._looked[job_id] = PlacementSearch(
                     options=options,
                     silent=asked.silent,
                     not_asked_count=asked.not_asked_count,
@@ -288,7 +294,7 @@ class Seeker:
                     sought.next_at = min(sought.next_at, self.clock() + PATIENT_SECONDS)
                 sought.is_looked_for = True
                 fast = [one for one in options if one.node not in too_slow]
-                await self._send(job_id, better_ones(fast))
+                await self._send(job_id, better_nodes(fast))
                 if sought.tries > 1 and all(one.score is None for one in options):
                     await self._send_for_room(job_id, sought, asked)
         except Exception:  # one bad job or response must not stop scheduling
@@ -298,24 +304,28 @@ class Seeker:
             self._busy.discard(job_id)
             self.work.wake()
 
-    def _pace(self, before: Pace, need: Need, others: Sequence[MachinePlace], now: float) -> Pace:
+    def _pace(
+        self, before: NodeSpeed, need: ResourceRequest, others: Sequence[NodeCapacity], now: float
+    ) -> NodeSpeed:
         """Return the best speed on any peer if idle; keep the last value of a live, silent peer."""
         if not is_patient(need, now):
-            return Pace()
+            return NodeSpeed()
         found = fastest_of(need, others, now)
         here = [one.node_id.hex() for one in self.neighbours.others() if one.is_here]
         is_silent = before.node in here and before.node not in [one.node for one in others]
         return before if is_silent and before.work > found.work else found
 
-    async def _send_for_room(self, job_id: JobId, sought: _Sought, asked: _Asked) -> None:
+    async def _send_for_room(
+        self, job_id: JobId, sought: _SearchState, asked: _CapacityReports
+    ) -> None:
         """Send a job, at most once, to a node where it can preempt, unless it can do so locally."""
         job = self.work.book.get(job_id)
         if job is None or job.from_node:
             return
-        need = need_of(job)
-        if asked.own is not None and would_make_room(need, asked.own):
+        need = resource_request_of(job)
+        if asked.own is not None and can_preempt_on(need, asked.own):
             return
-        makers = room_makers(need, asked.others)
+        makers = preemption_nodes(need, asked.others)
         makers.sort(key=lambda one: one.node in sought.made_no_room)
         for machine in makers[:OFFERS_MAX]:
             reason = f"can preempt lower-priority jobs on {machine.shown}"
@@ -323,7 +333,7 @@ class Seeker:
                 return
             sought.made_no_room.add(machine.node)
 
-    async def _send(self, job_id: JobId, options: Sequence[Option]) -> None:
+    async def _send(self, job_id: JobId, options: Sequence[NodeOption]) -> None:
         """Send the job to the best node that grants a reservation, if any."""
         for option in options[:OFFERS_MAX]:
             reason = f"better placement on {option.name}"
@@ -351,18 +361,20 @@ class Seeker:
         await trip.reserved.wait()
         return not trip.departure.is_over
 
-    async def _ask_all(self, asked: Sequence[Neighbour], owner: Owner) -> list[MachinePlace]:
+    async def _ask_all(self, asked: Sequence[PeerNode], owner: Owner) -> list[NodeCapacity]:
         question = encode_owner(owner)
-        found: dict[NodeId, MachinePlace] = {}
+        found: dict[NodeId, NodeCapacity] = {}
 
-        async def ask(one: Neighbour) -> None:
+        async def ask(one: PeerNode) -> None:
             kept = self._machines.get((one.node_id, question))
             if kept is not None and self.clock() - kept[0] < STALE_SECONDS:
                 found[one.node_id] = kept[1]
                 return
             try:
-                machine = decode_machine(await self.neighbours.ask(one.node_id, MACHINE, question))
-            except (AskFailed, Malformed, ArithmeticError) as failed:
+                machine = decode_machine(
+                    await self.neighbours.ask(one.node_id, CAPACITY_RPC, question)
+                )
+            except (PeerRequestFailed, Malformed, ArithmeticError) as failed:
                 log.debug("machine_unknown", node=one.name, detail=str(failed))
                 return
             # Use the roster's identity, not the self-reported one.
@@ -380,11 +392,11 @@ class Seeker:
         """Drop state of dequeued jobs and stale capacity reports."""
         waiting = {job.id for job in self.work.book.held(Phase.QUEUED)}
         self._sought = {job: one for job, one in self._sought.items() if job in waiting}
-        while len(self._looked) > LOOKED_MAX:
+        while len(self._looked) > SEARCH_RESULTS_MAX:
             del self._looked[next(iter(self._looked))]
         oldest = self.clock() - STALE_SECONDS
         self._machines = {key: one for key, one in self._machines.items() if one[0] > oldest}
 
 
-def _named(machine: MachinePlace, neighbour: Neighbour) -> MachinePlace:
+def _named(machine: NodeCapacity, neighbour: PeerNode) -> NodeCapacity:
     return replace(machine, node=neighbour.node_id.hex(), name=neighbour.name, rack=neighbour.rack)

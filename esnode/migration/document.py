@@ -7,14 +7,14 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from cluster.base.ids import NodeId
-from cluster.rack.migration.destination import Place
-from cluster.rack.migration.policy import Held
+from cluster.rack.migration.destination import InboundReservation
+from cluster.rack.migration.policy import BlockedMigration
 from esnode.migration.listing import ClusterJobs
 from esnode.migration.listing_wire import describe_listed
-from esnode.migration.node_selection import Option
-from esnode.migration.outbound import Trip
-from esnode.migration.peers import Neighbour, Neighbours
-from esnode.migration.reclaim import Sighting
+from esnode.migration.node_selection import NodeOption
+from esnode.migration.outbound import OutboundMigration
+from esnode.migration.peers import MigrationPeers, PeerNode
+from esnode.migration.reclaim import PeerJobRecord
 from esnode.migration.replacement import Replacement
 from esnode.migration.tracing import Trace
 from esnode.runtime.times import utc_text
@@ -28,7 +28,7 @@ OPTIONS_SCHEMA = "esnode.migration_options/1"
 CLUSTER_JOBS_SCHEMA = "esnode.cluster_jobs/1"
 
 
-def describe_trip(trip: Trip, name: str) -> dict[str, Any]:
+def describe_migration(trip: OutboundMigration, name: str) -> dict[str, Any]:
     """Describe an outbound migration; `name` is the job's name."""
     departure = trip.departure
     plan, checkpoint = departure.plan, departure.checkpoint
@@ -59,7 +59,9 @@ def describe_trip(trip: Trip, name: str) -> dict[str, Any]:
     }
 
 
-def describe_place(place: Place, neighbours: Neighbours, now_seconds: float) -> dict[str, Any]:
+def describe_reservation(
+    place: InboundReservation, neighbours: MigrationPeers, now_seconds: float
+) -> dict[str, Any]:
     """Describe a reservation for an inbound job."""
     return {
         "job": place.job,
@@ -83,14 +85,14 @@ def describe_replacement(one: Replacement) -> dict[str, Any]:
     }
 
 
-def describe_held(held: Held) -> dict[str, Any]:
+def describe_blocked(held: BlockedMigration) -> dict[str, Any]:
     """Describe a job whose evacuation is blocked."""
     return {"job": held.job, "cause": held.cause.word, "reason": held.reason}
 
 
 def describe_options(
     job: str,
-    options: Sequence[Option],
+    options: Sequence[NodeOption],
     why_not: str,
     *,
     silent: Sequence[str] = (),
@@ -130,9 +132,9 @@ def describe_options(
 
 def describe_whereabouts(
     job: Job,
-    own: Neighbour | None,
-    known: Mapping[NodeId, Sighting | str],
-    neighbours: Neighbours,
+    own: PeerNode | None,
+    known: Mapping[NodeId, PeerJobRecord | str],
+    neighbours: MigrationPeers,
 ) -> dict[str, Any]:
     """Describe every node's record of a job."""
     return {

@@ -12,14 +12,14 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.identity.chains import NodeIdentity
 from cluster.rack.migration.messages import REASON_CHARACTERS_MAX, printable
-from esnode.migration.cluster_scheduler import Seeker
+from esnode.migration.cluster_scheduler import ClusterScheduler
 from esnode.migration.node_selection import rank
-from esnode.migration.peers import AskFailed
+from esnode.migration.peers import PeerRequestFailed
 from esnode.migration.replicas import may_overlap, original_of
 from esnode.workloads.job import HELD, Job, Phase
-from esnode.workloads.machine import need_of
-from esnode.workloads.scheduler.filters import fit, settle
-from esnode.workloads.scheduler.machine import MachinePlace
+from esnode.workloads.machine import resource_request_of
+from esnode.workloads.scheduler.filters import apply_allocation, fit
+from esnode.workloads.scheduler.machine import NodeCapacity
 
 REQUEST = "drain-plan"
 JOBS_MAX = 100
@@ -38,11 +38,11 @@ class DrainStep:
     detail: str
 
 
-async def plan_drain(seeker: Seeker, node: NodeId) -> list[DrainStep]:
+async def plan_drain(seeker: ClusterScheduler, node: NodeId) -> list[DrainStep]:
     """The drain plan of any node.
 
     Raises:
-        AskFailed: the node does not answer or cannot compute a plan.
+        PeerRequestFailed: the node does not answer or cannot compute a plan.
     """
     own = seeker.neighbours.own()
     try:
@@ -55,10 +55,12 @@ async def plan_drain(seeker: Seeker, node: NodeId) -> list[DrainStep]:
             case _:
                 raise Malformed("malformed drain plan")
     except (Malformed, PeerFault) as error:
-        raise AskFailed(str(error)) from None
+        raise PeerRequestFailed(str(error)) from None
 
 
-async def answer_peer(seeker: Seeker, asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
+async def answer_peer(
+    seeker: ClusterScheduler, asker: NodeIdentity, body: bytes
+) -> Iterable[bytes]:
     """Send this node's drain plan to a peer."""
     rows = tuple(
         (step.job, step.name, step.destination, step.detail[:REASON_CHARACTERS_MAX])
@@ -76,7 +78,7 @@ def _read_step(row: object) -> DrainStep:
             raise Malformed("malformed drain plan")
 
 
-async def _plan_local(seeker: Seeker) -> list[DrainStep]:
+async def _plan_local(seeker: ClusterScheduler) -> list[DrainStep]:
     book, snapshot = seeker.work.book, seeker.work.snapshot
     if snapshot is None or seeker.work.trouble:
         raise PeerFault(seeker.work.trouble or "the agent is still starting")
@@ -87,7 +89,7 @@ async def _plan_local(seeker: Seeker) -> list[DrainStep]:
     ]
     jobs = [job for job in book.held(*HELD, Phase.HANDED) if original_of(job, book) is None]
     jobs.sort(key=lambda job: (not job.is_live, job.id))
-    filled: dict[str, MachinePlace] = {}
+    filled: dict[str, NodeCapacity] = {}
     steps += [await _plan_job(seeker, job, filled) for job in jobs[:JOBS_MAX]]
     if len(jobs) > JOBS_MAX:
         detail = f"not checked; a dry run covers {JOBS_MAX} jobs per node"
@@ -95,11 +97,13 @@ async def _plan_local(seeker: Seeker) -> list[DrainStep]:
     return steps
 
 
-async def _plan_job(seeker: Seeker, job: Job, filled: dict[str, MachinePlace]) -> DrainStep:
+async def _plan_job(
+    seeker: ClusterScheduler, job: Job, filled: dict[str, NodeCapacity]
+) -> DrainStep:
     """Choose a destination, and charge the job to it in `filled` so no GPU is counted twice."""
     if reason := seeker.mover.why_not(job):
         return DrainStep(job=job.id, name=job.name, detail=reason)
-    need, now = need_of(job), seeker.unix_clock()
+    need, now = resource_request_of(job), seeker.unix_clock()
     machines = {  # the gate depends on the job's owner
         machine.node: replace(filled.get(machine.node, machine), gate_reason=machine.gate_reason)
         for machine in await seeker.destinations(job)
@@ -109,7 +113,7 @@ async def _plan_job(seeker: Seeker, job: Job, filled: dict[str, MachinePlace]) -
         reasons = "".join(f"; {option.name}: {option.reason}" for option in options[:3])
         return DrainStep(job=job.id, name=job.name, detail=f"no other node can run it{reasons}")
     best = machines[options[0].node]
-    filled[best.node] = settle(need, best, fit(need, best), now)
+    filled[best.node] = apply_allocation(need, best, fit(need, best), now)
     return DrainStep(job=job.id, name=job.name, destination=best.shown, detail=_effect(job))
 
 

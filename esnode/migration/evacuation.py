@@ -13,40 +13,51 @@ import trio
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.migration.policy import Cause, Condition, Held, Proposal, decide, why_not_worth
-from cluster.rack.migration.policy import Mover as Candidate
-from esnode.migration.cluster_scheduler import Seeker
-from esnode.migration.node_selection import Option
-from esnode.migration.outbound import Trip
-from esnode.migration.outbound_manager import Mover
+from cluster.rack.migration.policy import (
+    BlockedMigration,
+    MigrationCause,
+    MigrationProposal,
+    NodeConditions,
+    decide,
+    why_not_worth,
+)
+from cluster.rack.migration.policy import MigrationCandidate as Candidate
+from esnode.migration.cluster_scheduler import ClusterScheduler
+from esnode.migration.node_selection import NodeOption
+from esnode.migration.outbound import OutboundMigration
+from esnode.migration.outbound_manager import OutboundManager
 from esnode.migration.replicas import original_of
 from esnode.migration.speeds import speed_of, speed_there
-from esnode.runtime.timer import sleep_to_beat
-from esnode.workloads.decisions import Leave
+from esnode.runtime.timer import sleep_aligned
+from esnode.workloads.decisions import JobActionPermit
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job, Phase
-from esnode.workloads.manager import Workloads
+from esnode.workloads.manager import WorkloadManager
 
 log = structlog.get_logger("esnode.jobs")
 
-LOOK_SECONDS = 2.0
-AGAIN_SECONDS = 15.0
+POLL_SECONDS = 2.0
+RETRY_SECONDS = 15.0
 """Retry delay after finding no destination."""
-OWN_CAUSES = tuple(cause.word for cause in Cause if cause is not Cause.DRAIN)
+AUTOMATIC_CAUSES = tuple(
+    cause.word for cause in MigrationCause if cause is not MigrationCause.DRAIN
+)
 """Causes of automatic migrations, which are rate limited per hour."""
 MOVE_SECONDS = 30.0
 """Assumed migration duration until one has been measured."""
 
 
-class LeavingRules(Protocol):
+class EvacuationGuardrails(Protocol):
     """Authorizes evacuations and audits their outcome."""
 
-    async def ask(self, wish: Proposal, job: Job, to: str) -> Leave:
+    async def ask(self, wish: MigrationProposal, job: Job, to: str) -> JobActionPermit:
         """Request a permit to migrate the job to the named node."""
         ...
 
-    async def follow(self, leave: Leave, trip: Trip | None, why_not: str) -> None:
+    async def follow(
+        self, leave: JobActionPermit, trip: OutboundMigration | None, why_not: str
+    ) -> None:
         """Wait for the outcome and record it; `trip` is None if the migration never started."""
         ...
 
@@ -55,14 +66,14 @@ class LeavingRules(Protocol):
 class Evacuator:
     """Evaluates node conditions and starts evacuations."""
 
-    work: Workloads
-    mover: Mover
-    seeker: Seeker
-    condition: Callable[[], Condition]
-    rules: LeavingRules
+    work: WorkloadManager
+    mover: OutboundManager
+    seeker: ClusterScheduler
+    condition: Callable[[], NodeConditions]
+    rules: EvacuationGuardrails
     clock: Callable[[], float]
     unix_clock: Callable[[], float]
-    held: tuple[Held, ...] = ()
+    held: tuple[BlockedMigration, ...] = ()
     """Blocked evacuations, with reasons."""
     _next_at: dict[JobId, float] = field(default_factory=dict)
     _waits: dict[JobId, str] = field(default_factory=dict)
@@ -73,12 +84,12 @@ class Evacuator:
         async with trio.open_nursery() as nursery:
             while True:
                 await self._look(nursery)
-                await sleep_to_beat(LOOK_SECONDS)
+                await sleep_aligned(POLL_SECONDS)
 
     async def _look(self, nursery: trio.Nursery) -> None:
         now, jobs = self.clock(), self._jobs()
         candidates = [self._candidate(job) for job in jobs]
-        past = [trip for trip in self.mover.past if trip.cause in OWN_CAUSES]
+        past = [trip for trip in self.mover.past if trip.cause in AUTOMATIC_CAUSES]
         moves_at = [
             now - (self.unix_clock() - trip.began_unix_seconds)
             for trip in past
@@ -88,28 +99,28 @@ class Evacuator:
         condition = self.condition()
         proposals, held = decide(condition, candidates, moves_at, outgoing, now)
         by_id = {one.job: one for one in candidates}
-        waits: list[Held] = []
+        waits: list[BlockedMigration] = []
         for proposal in proposals:
             job = self.work.book.get(JobId(proposal.job))
             if job is None or self._next_at.get(job.id, 0.0) > now:
                 line = self._waits.get(JobId(proposal.job), "searching for a destination")
-                waits.append(Held(job=proposal.job, cause=proposal.cause, reason=line))
+                waits.append(BlockedMigration(job=proposal.job, cause=proposal.cause, reason=line))
                 continue
             line = await self._send(nursery, proposal, job, by_id[proposal.job], condition)
             if line:
-                self._next_at[job.id] = now + AGAIN_SECONDS
+                self._next_at[job.id] = now + RETRY_SECONDS
                 self._waits[job.id] = line
-                waits.append(Held(job=proposal.job, cause=proposal.cause, reason=line))
+                waits.append(BlockedMigration(job=proposal.job, cause=proposal.cause, reason=line))
         self.held = (*waits, *held)
         self._forget(jobs)
 
     async def _send(
         self,
         nursery: trio.Nursery,
-        proposal: Proposal,
+        proposal: MigrationProposal,
         job: Job,
         candidate: Candidate,
-        condition: Condition,
+        condition: NodeConditions,
     ) -> str:
         """Start a migration to the best peer; return the failure reason, or an empty string."""
         options = [one for one in await self.seeker.look(job) if not one.is_own]
@@ -117,7 +128,7 @@ class Evacuator:
         if not fine:
             told = "; ".join(f"{one.name}: {one.reason}" for one in options[:3])
             return f"no other node can run the job{': ' + told if told else ''}"
-        if proposal.cause is Cause.SHORT:
+        if proposal.cause is MigrationCause.SHORT:
             why_not = self._why_not_worth(job, fine[0], candidate, condition)
             if why_not:
                 return why_not
@@ -139,7 +150,7 @@ class Evacuator:
         return trip.departure.reason if trip.departure.is_over else ""
 
     def _why_not_worth(
-        self, job: Job, there: Option, candidate: Candidate, condition: Condition
+        self, job: Job, there: NodeOption, candidate: Candidate, condition: NodeConditions
     ) -> str:
         since = condition.short_since_seconds
         return why_not_worth(

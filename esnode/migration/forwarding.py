@@ -19,12 +19,12 @@ from cluster.base.ids import WORK, NodeId
 from cluster.base.structs import dataclass
 from cluster.identity.chains import NodeIdentity
 from cluster.transport.stream_frames import BODY_BYTES_MAX
-from esnode.migration.admission import MachineJudge
+from esnode.migration.admission import JobAdmission
 from esnode.migration.forwarding_wire import VALID_SECONDS, Envelope, JobRequest, Reply, unseal
-from esnode.migration.peers import AskFailed, Neighbours
+from esnode.migration.peers import MigrationPeers, PeerRequestFailed
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job
-from esnode.workloads.manager import Workloads
+from esnode.workloads.manager import WorkloadManager
 
 log = structlog.get_logger("esnode.jobs")
 
@@ -48,11 +48,11 @@ class _Call:
     expires_at: float = inf
 
 
-async def forward(neighbours: Neighbours, to: NodeId, envelope: Envelope) -> Reply:
+async def forward(neighbours: MigrationPeers, to: NodeId, envelope: Envelope) -> Reply:
     """Send a request to a peer and return its reply.
 
     Raises:
-        AskFailed: the peer is unreachable or refuses the RPC.
+        PeerRequestFailed: the peer is unreachable or refuses the RPC.
     """
     data, reply = msgspec.json.encode(envelope), b""
     try:
@@ -61,18 +61,18 @@ async def forward(neighbours: Neighbours, to: NodeId, envelope: Envelope) -> Rep
                 reply = await neighbours.ask(to, FORWARD, data)
         return msgspec.json.decode(reply, type=Reply)
     except trio.TooSlowError:
-        raise AskFailed(f"no reply within {REQUEST_SECONDS:g} s") from None
+        raise PeerRequestFailed(f"no reply within {REQUEST_SECONDS:g} s") from None
     except (msgspec.DecodeError, ValueError, RecursionError) as error:
-        raise AskFailed(f"invalid reply: {error}") from None
+        raise PeerRequestFailed(f"invalid reply: {error}") from None
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class ForwardedRequests:
     """Authorizes and runs the requests that peers forward to this node."""
 
-    work: Workloads
-    neighbours: Neighbours
-    judge: MachineJudge
+    work: WorkloadManager
+    neighbours: MigrationPeers
+    judge: JobAdmission
     verify_operator: Callable[[Envelope, JobRequest], str]
     """Returns the signer's name, or raises `PeerFault`."""
     execute: Callable[[JobRequest, str], Awaitable[Reply]]

@@ -11,11 +11,11 @@ import msgspec
 
 from cluster.base.errors import Malformed, PeerFault
 from cluster.base.signatures import Purpose
-from cluster.identity.chains import TrustedAuthority, judge_operator
+from cluster.identity.chains import TrustedAuthority, validate_operator
 from cluster.identity.enrolment import OperatorKeys
 from cluster.identity.keyring import Ed25519Verifier, read_certificate
-from cluster.identity.refusals import Refused
-from cluster.identity.validity import IN_FORCE, judge_validity
+from cluster.identity.refusals import ValidationFailure
+from cluster.identity.validity import IN_FORCE, validity_at
 
 VALID_SECONDS = 120.0
 """A signed request is accepted this long before and after its time stamp."""
@@ -90,8 +90,8 @@ def verify_operator(
         PeerFault: the signature is not that of a current operator of this cluster.
     """
     verifier = Ed25519Verifier()
-    operator = judge_operator(read_certificate(envelope.certificate), authority, verifier)
-    if isinstance(operator, Refused):
+    operator = validate_operator(read_certificate(envelope.certificate), authority, verifier)
+    if isinstance(operator, ValidationFailure):
         raise PeerFault("the key is not an operator key of this cluster")
     if not verifier.verify(
         public_key=operator.public_key,
@@ -101,7 +101,7 @@ def verify_operator(
         raise PeerFault("the operator's signature is invalid")
     if operator.serial in revoked_serials:
         raise PeerFault("the operator's certificate is revoked")
-    if judge_validity(operator.window, int(now_unix_seconds)) not in IN_FORCE:
+    if validity_at(operator.window, int(now_unix_seconds)) not in IN_FORCE:
         raise PeerFault("the operator's certificate has expired or is not valid yet")
     if abs(now_unix_seconds - request.at_unix_seconds) > VALID_SECONDS:
         raise PeerFault(f"the request's time is over {VALID_SECONDS:g} s off; check the clocks")

@@ -9,11 +9,16 @@ from dataclasses import field
 import structlog
 import trio
 
-from cluster.base.durable import DurableFailed
+from cluster.base.durable import StorageError
 from cluster.base.errors import Malformed, PeerFault
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
-from cluster.rack.migration.destination import Arrivals, Fetch, Kind, Record
+from cluster.rack.migration.destination import (
+    FetchCheckpoint,
+    InboundRecord,
+    InboundRecordKind,
+    MigrationDestination,
+)
 from cluster.rack.migration.messages import (
     Cancel,
     Commit,
@@ -23,15 +28,15 @@ from cluster.rack.migration.messages import (
     decode_message,
     encode_message,
 )
-from esnode.migration.admission import MachineJudge
+from esnode.migration.admission import JobAdmission
 from esnode.migration.job_wire import decode_owner
 from esnode.migration.machine_wire import encode_machine
 from esnode.migration.ownership import record_of
-from esnode.migration.peers import Neighbours
+from esnode.migration.peers import MigrationPeers
 from esnode.workloads.ids import BadJobId, JobId, parse_job_id
-from esnode.workloads.job import Contradicted
-from esnode.workloads.local_scheduler import LocalPlacer
-from esnode.workloads.manager import Workloads
+from esnode.workloads.job import InvalidJobTransition
+from esnode.workloads.local_scheduler import LocalScheduler
+from esnode.workloads.manager import WorkloadManager
 
 log = structlog.get_logger("esnode.jobs")
 
@@ -39,19 +44,19 @@ EXPIRE_SECONDS = 5.0
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class Answering:
+class InboundMigrations:
     """Handles inbound migration and capacity requests."""
 
-    work: Workloads
-    placer: LocalPlacer
-    neighbours: Neighbours
-    arrivals: Arrivals
+    work: WorkloadManager
+    placer: LocalScheduler
+    neighbours: MigrationPeers
+    arrivals: MigrationDestination
     clock: Callable[[], float]
     unix_clock: Callable[[], float]
     why_closed: Callable[[], str]
-    judge: MachineJudge
+    judge: JobAdmission
     tell: Callable[[str, JobId, str], None]
-    fetch: Callable[[Fetch], None]
+    fetch: Callable[[FetchCheckpoint], None]
     _turn: trio.Lock = field(default_factory=trio.Lock)
 
     async def run(self) -> None:
@@ -102,22 +107,22 @@ class Answering:
         reason = self.why_closed() or why_not or ("" if gate.is_open else gate.reason)
         return encode_machine(replace(machine, gate_reason=reason))
 
-    async def _keep(self, record: Record) -> None:
+    async def _keep(self, record: InboundRecord) -> None:
         job = JobId(record.job)
         try:
             kept = record_of(record, now_unix_seconds=self.unix_clock())
             await self.work.means.journal.add(kept)
-        except DurableFailed as failed:
+        except StorageError as failed:
             log.warning("job_not_taken", job=job, detail=str(failed))
             raise PeerFault(f"journal write failed on the destination: {failed}") from None
-        except Contradicted as contradicted:
+        except InvalidJobTransition as contradicted:
             raise PeerFault(str(contradicted)) from None
-        if record.kind is Kind.ACCEPTED:
+        if record.kind is InboundRecordKind.ACCEPTED:
             self.placer.expect(job)  # before the reservation is released
         self.arrivals.kept(record)
         giver = self.neighbours.name_of(record.giver)
-        if record.kind is Kind.ACCEPTED:
+        if record.kind is InboundRecordKind.ACCEPTED:
             self.tell("came", job, f"from {giver}, as epoch {record.epoch}")
             self.work.wake()
-        elif record.kind is Kind.DECLINED:
+        elif record.kind is InboundRecordKind.DECLINED:
             self.tell("declined", job, f"to {giver}: {record.reason}")

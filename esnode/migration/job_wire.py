@@ -22,12 +22,12 @@ _GROUPS_MAX = 1024
 _NAME_CHARACTERS_MAX = 256
 
 
-class TooLarge(Exception):
+class JobTooLarge(Exception):
     """The encoded job exceeds the message size limit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Work:
+class MigratingJob:
     """The node-independent part of a job."""
 
     spec: JobSpec
@@ -43,7 +43,7 @@ class Work:
     """No node has free capacity, so the destination should preempt for this job."""
 
 
-def encode_work(
+def encode_job(
     job: Job,
     now_unix_seconds: float,
     paths: tuple[str, ...] = (),
@@ -51,7 +51,7 @@ def encode_work(
     *,
     is_room_wanted: bool = False,
 ) -> bytes:
-    """Encode a job for migration; `paths` are its required files. Raises `TooLarge`."""
+    """Encode a job for migration; `paths` are its required files. Raises `JobTooLarge`."""
     assert job.spec is not None
     owner = job.owner
     document = {
@@ -71,13 +71,13 @@ def encode_work(
     }
     data = json.dumps(document, separators=(",", ":"), sort_keys=True).encode()
     if len(data) > WORK_BYTES_MAX:
-        raise TooLarge(
+        raise JobTooLarge(
             f"the job spec is {len(data)} bytes; the limit for migration is {WORK_BYTES_MAX}"
         )
     return data
 
 
-def decode_work(data: bytes) -> Work:
+def decode_job(data: bytes) -> MigratingJob:
     """Decode a migrating job. Raises `Malformed` if it is invalid or in a newer format."""
     try:
         document: dict[str, Any] = json.loads(data)
@@ -89,7 +89,7 @@ def decode_work(data: bytes) -> Work:
             groups=tuple(map(_id, document["groups"][:_GROUPS_MAX])),
             user=_name(document["user"]),
         )
-        return Work(
+        return MigratingJob(
             spec=spec_of(document["spec"]),
             owner=owner,
             waits_since_unix_seconds=_time(document["waits_since"]),

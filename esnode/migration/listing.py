@@ -10,9 +10,15 @@ from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from esnode.migration.listing_wire import ListedJob, decode_told, each_once, encode_told, select
-from esnode.migration.peers import AskFailed, Neighbour, Neighbours
-from esnode.workloads.manager import Workloads
+from esnode.migration.listing_wire import (
+    ListedJob,
+    decode_job_list,
+    encode_job_list,
+    merge_job_lists,
+    select,
+)
+from esnode.migration.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.workloads.manager import WorkloadManager
 
 LISTING = "job-list"
 """The peer RPC kind."""
@@ -21,16 +27,16 @@ NODE_SECONDS = 2.0
 ALL_SECONDS = 5.0
 """Timeout for the whole listing."""
 AT_ONCE = 16
-KEPT_SECONDS = 1.0
+CACHE_SECONDS = 1.0
 """Minimum cache lifetime."""
 _FORMAT = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Told:
+class NodeJobs:
     """One node's job listing."""
 
-    node: Neighbour
+    node: PeerNode
     jobs: tuple[ListedJob, ...] = ()
     more_count: int = 0
     """Jobs omitted because of the size limit."""
@@ -43,16 +49,16 @@ class ClusterJobs:
     """The cluster's deduplicated jobs and each node's listing."""
 
     jobs: tuple[tuple[NodeId, ListedJob], ...]
-    nodes: tuple[Told, ...]
+    nodes: tuple[NodeJobs, ...]
     """The local node first, then by name."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class Listing:
+class JobLister:
     """Queries and serves job listings."""
 
-    work: Workloads
-    neighbours: Neighbours
+    work: WorkloadManager
+    neighbours: MigrationPeers
     clock: Callable[[], float]
     _asking: trio.Lock = field(default_factory=trio.Lock)
     _kept: dict[bool, tuple[float, ClusterJobs]] = field(default_factory=dict)
@@ -62,7 +68,7 @@ class Listing:
         """Serve this node's job list to a peer. Raises `Malformed`."""
         match decode_document(body):
             case (1, bool() as is_all, *_):
-                return encode_told(*select(self.work.views(), is_all=is_all))
+                return encode_job_list(*select(self.work.views(), is_all=is_all))
             case _:
                 raise Malformed("malformed job list request")
 
@@ -70,31 +76,33 @@ class Listing:
         """List the jobs of all nodes; `is_all` includes ended jobs.
 
         Raises:
-            AskFailed: this node is not in a cluster.
+            PeerRequestFailed: this node is not in a cluster.
         """
         async with self._asking:
             own = self.neighbours.own()
             if own is None:
-                raise AskFailed(self.neighbours.why_not_now())
+                raise PeerRequestFailed(self.neighbours.why_not_now())
             began = self.clock()
             until, found = self._kept.get(is_all, (0.0, None))
             if found is None or began >= until:
                 found = await self._ask_everybody(own, is_all=is_all)
                 now = self.clock()
                 # Cache slow listings longer, so that querying takes at most half the time.
-                self._kept[is_all] = now + max(KEPT_SECONDS, now - began), found
+                self._kept[is_all] = now + max(CACHE_SECONDS, now - began), found
             return found
 
-    async def _ask_everybody(self, own: Neighbour, *, is_all: bool) -> ClusterJobs:
+    async def _ask_everybody(self, own: PeerNode, *, is_all: bool) -> ClusterJobs:
         jobs, more_count = select(self.work.views(), is_all=is_all)
-        told = {own.node_id: Told(node=own, jobs=tuple(jobs), more_count=more_count)}
+        told = {own.node_id: NodeJobs(node=own, jobs=tuple(jobs), more_count=more_count)}
         others = sorted(self.neighbours.others(), key=lambda one: (one.name, one.node_id))
         waiting = deque(one for one in others if one.is_here)
 
         async def ask_some() -> None:
             while waiting:
                 one = waiting.popleft()
-                told[one.node_id] = Told(node=one, trouble=f"no answer within {NODE_SECONDS:g} s")
+                told[one.node_id] = NodeJobs(
+                    node=one, trouble=f"no answer within {NODE_SECONDS:g} s"
+                )
                 with trio.move_on_after(NODE_SECONDS):
                     told[one.node_id] = await self._ask(one, is_all=is_all)
 
@@ -106,20 +114,20 @@ class Listing:
             why = (
                 "not queried before the timeout" if one.is_here else "the node is down or has left"
             )
-            told.setdefault(one.node_id, Told(node=one, trouble=why))
+            told.setdefault(one.node_id, NodeJobs(node=one, trouble=why))
         return ClusterJobs(
-            jobs=tuple(each_once({node_id: one.jobs for node_id, one in told.items()})),
+            jobs=tuple(merge_job_lists({node_id: one.jobs for node_id, one in told.items()})),
             nodes=tuple(told[one.node_id] for one in (own, *others)),
         )
 
-    async def _ask(self, node: Neighbour, *, is_all: bool) -> Told:
+    async def _ask(self, node: PeerNode, *, is_all: bool) -> NodeJobs:
         try:
             answer = await self.neighbours.ask(
                 node.node_id, LISTING, encode_document((_FORMAT, is_all))
             )
-            jobs, more_count = decode_told(answer)
-        except AskFailed as failed:
-            return Told(node=node, trouble=str(failed))
+            jobs, more_count = decode_job_list(answer)
+        except PeerRequestFailed as failed:
+            return NodeJobs(node=node, trouble=str(failed))
         except Malformed as malformed:
-            return Told(node=node, trouble=f"invalid response: {malformed}")
-        return Told(node=node, jobs=tuple(jobs), more_count=more_count)
+            return NodeJobs(node=node, trouble=f"invalid response: {malformed}")
+        return NodeJobs(node=node, jobs=tuple(jobs), more_count=more_count)

@@ -17,9 +17,9 @@ from esnode.workloads.job import HELD, LIVE, Phase
 
 Node = TypeVar("Node")
 
-TOLD_BYTES_MAX = 56 * 1024
+RESPONSE_BYTES_MAX = 56 * 1024
 """A response must fit in one document: a few hundred jobs."""
-TOLD_JOBS_MAX = 1000
+RESPONSE_JOBS_MAX = 1000
 OPEN = (*HELD, Phase.HANDED)
 """Phases of jobs that have neither ended nor finished migrating away."""
 _NAME_CHARACTERS_MAX = 256
@@ -66,10 +66,10 @@ def select(views: Iterable[JobView], *, is_all: bool) -> tuple[list[ListedJob], 
             over.append(view)
     wanted = [*live, *waiting, *reversed(over)]
     told, size = [], 0
-    for view in wanted[:TOLD_JOBS_MAX]:
+    for view in wanted[:RESPONSE_JOBS_MAX]:
         one = listed(view)
         size += len(encode_document(_row(one)))
-        if size > TOLD_BYTES_MAX:
+        if size > RESPONSE_BYTES_MAX:
             break
         told.append(one)
     return told, len(wanted) - len(told)
@@ -96,12 +96,12 @@ def listed(view: JobView) -> ListedJob:
     )
 
 
-def encode_told(told: Sequence[ListedJob], more_count: int) -> bytes:
+def encode_job_list(told: Sequence[ListedJob], more_count: int) -> bytes:
     """Encode a job list response."""
     return encode_document((_FORMAT, tuple(map(_row, told)), more_count))
 
 
-def decode_told(data: bytes) -> tuple[list[ListedJob], int]:
+def decode_job_list(data: bytes) -> tuple[list[ListedJob], int]:
     """Decode a job list response. Raises `Malformed`."""
     match decode_document(data):
         case (1, tuple(rows), int() as more_count, *_) if 0 <= more_count < _NUMBER_MAX:
@@ -110,7 +110,7 @@ def decode_told(data: bytes) -> tuple[list[ListedJob], int]:
             raise Malformed("malformed job list")
 
 
-def each_once(told: Mapping[Node, Iterable[ListedJob]]) -> list[tuple[Node, ListedJob]]:
+def merge_job_lists(told: Mapping[Node, Iterable[ListedJob]]) -> list[tuple[Node, ListedJob]]:
     """Return each job once with its owning node, oldest first.
 
     Two nodes can list a job during a migration or after a reclaim. The higher epoch wins; the

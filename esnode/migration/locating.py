@@ -10,7 +10,7 @@ import msgspec
 import trio
 
 from esnode.migration.listing import AT_ONCE
-from esnode.migration.peers import AskFailed, Neighbour, Neighbours
+from esnode.migration.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.runtime.times import utc_text
 from esnode.workloads.job import Job, Phase
 
@@ -61,7 +61,7 @@ def matching(jobs: Iterable[Job], text: str) -> list[JobRecord]:
 
 
 async def locate(
-    jobs: Iterable[Job], own: Neighbour, neighbours: Neighbours, text: str
+    jobs: Iterable[Job], own: PeerNode, neighbours: MigrationPeers, text: str
 ) -> dict[str, Any]:
     """Search every node; the document also names the nodes that did not respond."""
     found = [(own, record) for record in matching(jobs, text)]
@@ -69,7 +69,7 @@ async def locate(
     errors = {peer.node_id: "timed out" if peer.is_here else "down" for peer in peers}
     limiter = trio.CapacityLimiter(AT_ONCE)
 
-    async def search(peer: Neighbour) -> None:
+    async def search(peer: PeerNode) -> None:
         async with limiter:
             with trio.move_on_after(NODE_SECONDS):
                 try:
@@ -77,7 +77,7 @@ async def locate(
                         peer.node_id, LOCATE, text.encode(errors="replace")
                     )
                     records = msgspec.json.decode(reply, type=list[JobRecord])
-                except AskFailed as failed:
+                except PeerRequestFailed as failed:
                     errors[peer.node_id] = "needs an upgrade" if failed.is_refused else str(failed)
                 except (msgspec.DecodeError, ValueError, RecursionError):
                     errors[peer.node_id] = "invalid reply"

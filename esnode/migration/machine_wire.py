@@ -10,7 +10,7 @@ import msgspec
 
 from cluster.base.errors import Malformed
 from esnode.runtime.decoding import convert, parse_object
-from esnode.workloads.scheduler.machine import MachinePlace
+from esnode.workloads.scheduler.machine import NodeCapacity
 
 _GPUS_MAX = 64
 _TEXT_CHARACTERS_MAX = 200
@@ -20,7 +20,7 @@ _DIVISORS = ("supply_efficiency_ratio", "highest_watts")
 _SKIPPED = ("running", "labels", "resident")
 
 
-def encode_machine(machine: MachinePlace) -> bytes:
+def encode_machine(machine: NodeCapacity) -> bytes:
     """Encode a capacity report, without running jobs or labels."""
     document = {
         name: value for name, value in asdict(machine).items() if name not in ("running", "labels")
@@ -28,12 +28,12 @@ def encode_machine(machine: MachinePlace) -> bytes:
     return json.dumps(document, separators=(",", ":")).encode()
 
 
-def decode_machine(data: bytes) -> MachinePlace:
+def decode_machine(data: bytes) -> NodeCapacity:
     """Decode and range-check a capacity report. Raises `Malformed`."""
     document = parse_object(data, Malformed)
     for name in _SKIPPED:
         document.pop(name, None)
-    machine = convert(document, MachinePlace, Malformed)
+    machine = convert(document, NodeCapacity, Malformed)
     _check_range("machine", msgspec.to_builtins(machine))
     return machine
 

@@ -1,4 +1,4 @@
-"""Drives one outbound migration by executing the effects of its `Departure`.
+"""Drives one outbound migration by executing the effects of its `MigrationSource`.
 
 After an agent restart, the migration resumes from the journal.
 """
@@ -8,24 +8,24 @@ from dataclasses import field
 
 import trio
 
-from cluster.base.durable import DurableFailed
+from cluster.base.durable import StorageError
 from cluster.base.errors import Malformed
 from cluster.base.structs import dataclass
 from cluster.rack.migration.effects import (
     Checkpoint,
-    Dead,
-    Dropped,
     Effect,
-    Give,
     Input,
-    Keep,
-    Keeping,
-    Kept,
-    NotKept,
-    Over,
-    Say,
-    Step,
+    JobStopped,
+    MigrationCancelled,
+    MigrationEnded,
+    MigrationStep,
+    OutboundRecordKind,
+    PersistFailed,
+    PersistOutcome,
+    SendRequest,
     Stop,
+    TransferOwnership,
+    WritePersisted,
 )
 from cluster.rack.migration.messages import (
     Cancel,
@@ -35,18 +35,18 @@ from cluster.rack.migration.messages import (
     decode_message,
     encode_message,
 )
-from cluster.rack.migration.source import Departure
-from esnode.migration.ownership import end_record, handed_record, right_of
-from esnode.migration.peers import AskFailed, Neighbours
+from cluster.rack.migration.source import MigrationSource
+from esnode.migration.ownership import end_record, handed_record, ownership_token_for
+from esnode.migration.peers import MigrationPeers, PeerRequestFailed
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.ids import JobId
-from esnode.workloads.job import Contradicted, Job, Phase
-from esnode.workloads.manager import Workloads
-from esnode.workloads.records import Purpose
+from esnode.workloads.job import InvalidJobTransition, Job, Phase
+from esnode.workloads.manager import WorkloadManager
+from esnode.workloads.records import StopPurpose
 
 JOB = "job"
 """The peer RPC kind."""
-LOOK_SECONDS = 0.5
+POLL_SECONDS = 0.5
 """Fallback poll interval while the job stops."""
 CANCEL_SECONDS = 3.0
 BY = "esnode"
@@ -61,22 +61,22 @@ class NoCheckpoint(Exception):
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class TripMeans:
+class MigrationDependencies:
     """The dependencies of an outbound migration."""
 
-    work: Workloads
-    neighbours: Neighbours
+    work: WorkloadManager
+    neighbours: MigrationPeers
     clock: Callable[[], float]
     unix_clock: Callable[[], float]
-    checkpoint_of: "CheckpointOf"
-    tell: Callable[["Trip", str], None]
+    checkpoint_of: "CheckpointProvider"
+    tell: Callable[["OutboundMigration", str], None]
     """Called with a message at every step."""
 
 
-class CheckpointOf:
+class CheckpointProvider:
     """Provides a stopped job's checkpoint; this base class provides none."""
 
-    async def __call__(self, trip: "Trip") -> Checkpoint | None:
+    async def __call__(self, trip: "OutboundMigration") -> Checkpoint | None:
         """Return the checkpoint to transfer, if any. Raises `NoCheckpoint`."""
         return None
 
@@ -84,16 +84,16 @@ class CheckpointOf:
         """Estimate the size of the checkpoint to transfer; None if unknown."""
         return 0
 
-    def forget(self, trip: "Trip") -> None:
+    def forget(self, trip: "OutboundMigration") -> None:
         """Withdraw the checkpoint offer of a finished migration."""
 
 
 @dataclass(slots=True, eq=False)
-class Trip:
+class OutboundMigration:
     """One migration, on its source node."""
 
-    means: TripMeans
-    departure: Departure
+    means: MigrationDependencies
+    departure: MigrationSource
     cause: str
     """``operator``, ``placement``, ``resumed`` (after a restart) or an evacuation cause."""
     by: str = BY
@@ -113,7 +113,7 @@ class Trip:
     """Set once the job's final ownership is persisted."""
     is_told: bool = False
     """The outcome event has been emitted."""
-    _step: Step | None = None
+    _step: MigrationStep | None = None
     _step_at: float = 0.0
     _inputs: list[Input] = field(default_factory=list)
     _woken: trio.Event = field(default_factory=trio.Event)
@@ -135,7 +135,9 @@ class Trip:
     @property
     def is_unanswered(self) -> bool:
         """Whether the commit is unacknowledged, so only the destination may run the job."""
-        return self.departure.step in (Step.COMMITTING, Step.HANDING) and bool(self.last_trouble)
+        return self.departure.step in (MigrationStep.COMMITTING, MigrationStep.HANDING) and bool(
+            self.last_trouble
+        )
 
     @property
     def line(self) -> str:
@@ -178,10 +180,10 @@ class Trip:
             if self._inputs:
                 continue
             deadline = departure.deadline()
-            wait = LOOK_SECONDS if deadline is None else max(0.0, deadline - clock())
+            wait = POLL_SECONDS if deadline is None else max(0.0, deadline - clock())
             if wait <= 0:
                 return departure.advance(clock())
-            with trio.move_on_after(min(wait, LOOK_SECONDS)):
+            with trio.move_on_after(min(wait, POLL_SECONDS)):
                 await self._woken.wait()
 
     def _come(self, came: Input) -> None:
@@ -190,28 +192,28 @@ class Trip:
 
     async def _carry_out(self, effect: Effect, nursery: trio.Nursery) -> None:
         match effect:
-            case Say(message=Cancel()):
+            case SendRequest(message=Cancel()):
                 with trio.move_on_after(CANCEL_SECONDS):  # final message, best effort
                     await self._ask(effect)
-            case Say():
+            case SendRequest():
                 kind = type(effect.message)
                 if kind not in self._asking:
                     self._asking.add(kind)
                     nursery.start_soon(self._ask, effect)
             case Stop(reason=reason):
                 nursery.start_soon(self._stop, reason)
-            case Give(data_digest=data_digest):
+            case TransferOwnership(data_digest=data_digest):
                 await self._give(data_digest)
-            case Keep(what=what, reason=reason):
+            case PersistOutcome(what=what, reason=reason):
                 await self._keep(what, reason)
-            case Over(step=step, reason=reason):
+            case MigrationEnded(step=step, reason=reason):
                 self.means.tell(self, reason or str(step))
 
-    async def _ask(self, say: Say) -> None:
+    async def _ask(self, say: SendRequest) -> None:
         try:
             answer = await self.means.neighbours.ask(say.to, JOB, encode_message(say.message))
             message = decode_message(answer)
-        except AskFailed as failed:
+        except PeerRequestFailed as failed:
             self.last_trouble = str(failed)
             return
         except Malformed as malformed:
@@ -228,16 +230,16 @@ class Trip:
         plan = self.departure.plan
         before = self.means.work.book.get(self.job)
         if self.cause == "placement" and before is not None and before.is_live:
-            self._come(Dropped(reason="the job has started on the source node"))
+            self._come(MigrationCancelled(reason="the job has started on the source node"))
             return
         if not await self._has_saved():
             self.is_unsaved = True
-            self._come(Dropped(reason=SAVE_TIMED_OUT))
+            self._come(MigrationCancelled(reason=SAVE_TIMED_OUT))
             return
         try:
             await self.means.work.stop(
                 self.job,
-                Purpose.MOVE,
+                StopPurpose.MOVE,
                 by=self.by,
                 reason=reason,
                 to_node=plan.to.hex(),
@@ -247,9 +249,9 @@ class Trip:
         except JobRefused as refused:
             job = self.means.work.book.get(self.job)
             is_queued = job is not None and job.phase is Phase.QUEUED
-            is_stopping = job is not None and job.stop and job.stop.purpose is Purpose.MOVE
+            is_stopping = job is not None and job.stop and job.stop.purpose is StopPurpose.MOVE
             if not is_queued and not is_stopping:
-                self._come(Dropped(reason=str(refused)))
+                self._come(MigrationCancelled(reason=str(refused)))
                 return
             self.has_stopped = before is not None and before.is_live  # it saved and exited
         self._stopping = True
@@ -270,7 +272,7 @@ class Trip:
     def _look_at_right(self) -> None:
         """Detect that an operator's reclaim has superseded the token being committed."""
         plan, job = self.departure.plan, self.means.work.book.get(self.job)
-        if self.departure.step is Step.COMMITTING and job and job.epoch > plan.epoch + 1:
+        if self.departure.step is MigrationStep.COMMITTING and job and job.epoch > plan.epoch + 1:
             self._come(Superseded(job=plan.job, epoch=plan.epoch, later_epoch=job.epoch))
 
     def _look_at_stopping(self) -> None:
@@ -279,13 +281,13 @@ class Trip:
             return
         job = self.means.work.book.get(self.job)
         if job is not None and job.is_live:
-            if job.stop is None or job.stop.purpose is not Purpose.MOVE:
+            if job.stop is None or job.stop.purpose is not StopPurpose.MOVE:
                 self._stopping = False
-                self._come(Dropped(reason="the job was stopped for another reason"))
+                self._come(MigrationCancelled(reason="the job was stopped for another reason"))
             return
         self._stopping = False
         if job is None or job.phase is not Phase.QUEUED:
-            self._come(Dropped(reason="the job has ended"))
+            self._come(MigrationCancelled(reason="the job has ended"))
             return
         self.down_since_unix_seconds = job.ended_unix_seconds if self.has_stopped else None
         if self.has_stopped and job.progress_lost_unix_seconds == job.ended_unix_seconds:
@@ -298,19 +300,19 @@ class Trip:
         try:
             checkpoint = await self.means.checkpoint_of(self)
         except NoCheckpoint as missing:
-            self._come(Dropped(reason=str(missing)))
+            self._come(MigrationCancelled(reason=str(missing)))
             return
-        self._come(Dead(checkpoint=checkpoint))
+        self._come(JobStopped(checkpoint=checkpoint))
 
     async def _give(self, data_digest: bytes) -> None:
         """Persist the ownership transfer before sending it. This is the point of no return."""
         means, plan = self.means, self.departure.plan
         own = means.neighbours.own()
         if own is None:
-            self._come(NotKept(reason="the source node is no longer in a cluster"))
+            self._come(PersistFailed(reason="the source node is no longer in a cluster"))
             return
         try:
-            signed = means.neighbours.sign(right_of(plan, own.node_id, data_digest))
+            signed = means.neighbours.sign(ownership_token_for(plan, own.node_id, data_digest))
             await means.work.means.journal.add(
                 handed_record(
                     plan,
@@ -319,32 +321,32 @@ class Trip:
                     now_unix_seconds=means.unix_clock(),
                 )
             )
-        except (DurableFailed, Contradicted, AskFailed) as failed:
-            self._come(NotKept(reason=str(failed)))
+        except (StorageError, InvalidJobTransition, PeerRequestFailed) as failed:
+            self._come(PersistFailed(reason=str(failed)))
             return
-        self._come(Kept(right=signed))
+        self._come(WritePersisted(right=signed))
 
-    async def _keep(self, what: Keeping, reason: str) -> None:
+    async def _keep(self, what: OutboundRecordKind, reason: str) -> None:
         plan = self.departure.plan
         record = end_record(
             what, self.job, plan.epoch, reason, now_unix_seconds=self.means.unix_clock()
         )
         try:
             await self.means.work.means.journal.add(record)
-        except DurableFailed as failed:
+        except StorageError as failed:
             self.last_trouble = str(failed)
-            self._come(NotKept(reason=str(failed)))
+            self._come(PersistFailed(reason=str(failed)))
             return
-        except Contradicted:
+        except InvalidJobTransition:
             pass  # already persisted
         self.means.work.wake()
-        self._come(Kept())
+        self._come(WritePersisted())
 
     def _note_step(self) -> None:
         step, now = self.departure.step, self.means.clock()
         if step is self._step:
             return
-        if step is not Step.RESERVING:
+        if step is not MigrationStep.RESERVING:
             self.reserved.set()
         if self.departure.outcome is not None and not self.decided.is_set():
             self.decided.set()

@@ -9,25 +9,30 @@ import trio
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
-from cluster.rack.migration.effects import Plan, Step
-from cluster.rack.migration.source import Departure
-from esnode.migration.backoff import pause_left_seconds
-from esnode.migration.checkpoint_receiver import takes_along, why_not_carried
-from esnode.migration.counters import MoveCounts
-from esnode.migration.job_wire import TooLarge, encode_work
-from esnode.migration.outbound import BY, CheckpointOf, Trip, TripMeans
+from cluster.rack.migration.effects import MigrationPlan, MigrationStep
+from cluster.rack.migration.source import MigrationSource
+from esnode.migration.backoff import backoff_remaining_seconds
+from esnode.migration.checkpoint_receiver import needs_checkpoint_transfer, why_not_transferable
+from esnode.migration.counters import MigrationCounters
+from esnode.migration.job_wire import JobTooLarge, encode_job
+from esnode.migration.outbound import (
+    BY,
+    CheckpointProvider,
+    MigrationDependencies,
+    OutboundMigration,
+)
 from esnode.migration.ownership import departure_of
-from esnode.migration.peers import Neighbours
-from esnode.migration.replicas import Copies, may_overlap
+from esnode.migration.peers import MigrationPeers
+from esnode.migration.replicas import ReplacementJobs, may_overlap
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.ids import JobId, make_job_id
 from esnode.workloads.job import Job, Phase
-from esnode.workloads.manager import Workloads
+from esnode.workloads.manager import WorkloadManager
 from esnode.workloads.runnable import named_paths
 
 log = structlog.get_logger("esnode.jobs")
 
-KEPT_TRIPS = 200
+HISTORY_MAX = 200
 PATHS_SECONDS = 5.0
 DESCRIBE_SECONDS = 1800.0
 """Allowance for hashing a large checkpoint, added to the drain, save and stop timeouts."""
@@ -44,25 +49,25 @@ _NOT_HERE = {
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class Mover:
+class OutboundManager:
     """Manages this node's outbound migrations."""
 
-    work: Workloads
-    neighbours: Neighbours
+    work: WorkloadManager
+    neighbours: MigrationPeers
     clock: Callable[[], float]
     unix_clock: Callable[[], float]
-    checkpoint_of: CheckpointOf
+    checkpoint_of: CheckpointProvider
     tell: Callable[[str, JobId, str], None]
-    trips: dict[JobId, Trip] = field(default_factory=dict)
+    trips: dict[JobId, OutboundMigration] = field(default_factory=dict)
     """Active migrations, by job."""
-    past: deque[Trip] = field(default_factory=lambda: deque(maxlen=KEPT_TRIPS))
-    counts: MoveCounts = field(default_factory=MoveCounts)
-    copies: Copies = field(init=False)
+    past: deque[OutboundMigration] = field(default_factory=lambda: deque(maxlen=HISTORY_MAX))
+    counts: MigrationCounters = field(default_factory=MigrationCounters)
+    copies: ReplacementJobs = field(init=False)
     """Replacements of replicated model servers."""
     _nursery: trio.Nursery | None = None
 
     def __post_init__(self) -> None:
-        self.copies = Copies(work=self.work, unix_clock=self.unix_clock)
+        self.copies = ReplacementJobs(work=self.work, unix_clock=self.unix_clock)
 
     async def run(self, cleared: trio.Event) -> None:
         """Run migrations until cancelled, starting once `cleared` confirms job ownership."""
@@ -100,13 +105,13 @@ class Mover:
             trip
             for trip in self.past
             if trip.job == job
-            and trip.departure.outcome is Step.ABORTED
+            and trip.departure.outcome is MigrationStep.ABORTED
             and (trip.has_stopped or trip.is_unsaved)
         ]
         if not vain:
             return ""
         last_unix = vain[-1].ended_unix_seconds or 0.0
-        left = pause_left_seconds(len(vain), last_unix, self.unix_clock())
+        left = backoff_remaining_seconds(len(vain), last_unix, self.unix_clock())
         if not left:
             return ""
         return f"the last migration failed ({vain[-1].departure.reason}); retrying in {left:.0f} s"
@@ -125,7 +130,7 @@ class Mover:
         reason: str,
         by: str = BY,
         is_room_wanted: bool = False,
-    ) -> Trip:
+    ) -> OutboundMigration:
         """Start a migration; if it fails, the job continues on this node.
 
         A replicated server keeps running until its replacement is ready. `cause` is a metric label
@@ -149,7 +154,7 @@ class Mover:
 
     async def _send(
         self, job: Job, to: NodeId, cause: str, reason: str, by: str, *, is_room_wanted: bool
-    ) -> Trip:
+    ) -> OutboundMigration:
         assert job.spec is not None
         paths = await self._paths_of(job)
         saved_bytes = await self.checkpoint_of.expected_bytes(job)
@@ -157,11 +162,11 @@ class Mover:
             raise JobRefused(f"job {job.id} cannot migrate: {why_not}")
         try:
             now = self.unix_clock()
-            work = encode_work(job, now, paths, saved_bytes, is_room_wanted=is_room_wanted)
-        except TooLarge as large:
+            work = encode_job(job, now, paths, saved_bytes, is_room_wanted=is_room_wanted)
+        except JobTooLarge as large:
             raise JobRefused(f"job {job.id} cannot migrate: {large}") from None
         spec = job.spec
-        plan = Plan(
+        plan = MigrationPlan(
             job=job.id,
             epoch=job.epoch,
             to=to,
@@ -173,7 +178,7 @@ class Mover:
             + (spec.drain_timeout_seconds if spec.adapter == "engine" else 0.0)
             + DESCRIBE_SECONDS,
         )
-        return self._begin(Departure(plan), by, cause)
+        return self._begin(MigrationSource(plan), by, cause)
 
     async def _paths_of(self, job: Job) -> tuple[str, ...]:
         assert job.spec is not None
@@ -200,7 +205,7 @@ class Mover:
             return "the job is stopping"
         if may_overlap(job):
             return self.copies.why_not(job)
-        if takes_along(job) and (why_not := why_not_carried(job.spec)):
+        if needs_checkpoint_transfer(job) and (why_not := why_not_transferable(job.spec)):
             return why_not
         if job.is_live and not job.spec.may_run_again:
             return (
@@ -231,9 +236,9 @@ class Mover:
         if job.phase is Phase.HANDED:
             trip.down_since_unix_seconds = job.ended_unix_seconds
 
-    def _begin(self, departure: Departure, by: str, cause: str) -> Trip:
+    def _begin(self, departure: MigrationSource, by: str, cause: str) -> OutboundMigration:
         assert self._nursery is not None
-        means = TripMeans(
+        means = MigrationDependencies(
             work=self.work,
             neighbours=self.neighbours,
             clock=self.clock,
@@ -241,13 +246,13 @@ class Mover:
             checkpoint_of=self.checkpoint_of,
             tell=self._told,
         )
-        trip = Trip(means, departure, cause=cause, by=by)
+        trip = OutboundMigration(means, departure, cause=cause, by=by)
         trip.began_unix_seconds = self.unix_clock()
         self.trips[trip.job] = trip
         self._nursery.start_soon(self._run_trip, trip)
         return trip
 
-    async def _run_trip(self, trip: Trip) -> None:
+    async def _run_trip(self, trip: OutboundMigration) -> None:
         try:
             await trip.run()
         except Exception:  # recover this job from the journal, as after a crash
@@ -268,16 +273,16 @@ class Mover:
         self.counts.add(trip)
         self.work.wake()
 
-    def _told(self, trip: Trip, line: str) -> None:
+    def _told(self, trip: OutboundMigration, line: str) -> None:
         outcome = trip.departure.outcome
         if outcome and trip.is_told:
             return
         trip.is_told = outcome is not None
         name = self.neighbours.name_of(trip.departure.plan.to)
         words = {
-            Step.RELEASED: ("moved", f"to {name}"),
-            Step.REOWNED: ("came back", f"{name} declined it: {line}"),
-            Step.ABORTED: ("not moved", f"to {name}: {line}"),
+            MigrationStep.RELEASED: ("moved", f"to {name}"),
+            MigrationStep.REOWNED: ("came back", f"{name} declined it: {line}"),
+            MigrationStep.ABORTED: ("not moved", f"to {name}: {line}"),
         }
         kind, text = words[outcome] if outcome else ("moving", line)
         if outcome and trip.loss:

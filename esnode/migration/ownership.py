@@ -4,45 +4,55 @@ from collections.abc import Callable
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
-from cluster.rack.migration.destination import Kind, Known, Record, Standing
-from cluster.rack.migration.effects import Keeping, Plan
-from cluster.rack.migration.ownership import Right, SignedRight, digest_of, read_right
-from cluster.rack.migration.source import Departure
-from esnode.migration.job_wire import TooLarge, decode_work, encode_work
-from esnode.migration.peers import Neighbours
+from cluster.rack.migration.destination import (
+    InboundRecord,
+    InboundRecordKind,
+    JobOwnership,
+    OwnershipStatus,
+)
+from cluster.rack.migration.effects import MigrationPlan, OutboundRecordKind
+from cluster.rack.migration.ownership import (
+    OwnershipToken,
+    SignedOwnershipToken,
+    digest_of,
+    read_ownership_token,
+)
+from cluster.rack.migration.source import MigrationSource
+from esnode.migration.job_wire import JobTooLarge, decode_job, encode_job
+from esnode.migration.peers import MigrationPeers
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job, Phase
 from esnode.workloads.records import (
     AnyRecord,
     Declined,
-    Handed,
-    Purpose,
+    HandedOver,
     Released,
     Reowned,
     Settled,
+    StopPurpose,
     Submitted,
 )
-from esnode.workloads.state import Book, kept_spec
+from esnode.workloads.state import JobTable, encode_stored_spec
 
 STOP_SECONDS = 3600.0
 """Stop timeout for a migration resumed after an agent restart."""
 
 _STANDINGS = {
-    Phase.QUEUED: Standing.HELD,
-    Phase.RUNNING: Standing.HELD,
-    Phase.STOPPING: Standing.HELD,
-    Phase.ENDED: Standing.HELD,
-    Phase.HANDED: Standing.PASSED,
-    Phase.GONE: Standing.PASSED,
-    Phase.DECLINED: Standing.DECLINED,
+    Phase.QUEUED: OwnershipStatus.HELD,
+    Phase.RUNNING: OwnershipStatus.HELD,
+    Phase.STOPPING: OwnershipStatus.HELD,
+    Phase.ENDED: OwnershipStatus.HELD,
+    Phase.HANDED: OwnershipStatus.PASSED,
+    Phase.GONE: OwnershipStatus.PASSED,
+    Phase.DECLINED: OwnershipStatus.DECLINED,
 }
 
 
-def known_of(job: Job | None) -> Known | None:
+def ownership_of(job: Job | None) -> JobOwnership | None:
     """Return a job's ownership state in the protocol's terms."""
     if job is None:
         return None
-    return Known(
+    return JobOwnership(
         standing=_STANDINGS[job.phase],
         epoch=job.epoch,
         came_epoch=job.came_epoch,
@@ -52,16 +62,16 @@ def known_of(job: Job | None) -> Known | None:
     )
 
 
-class BookRights:
+class JournalOwnership:
     """Looks up job ownership in the journal and the operator log."""
 
-    def __init__(self, book: Callable[[], Book], neighbours: Neighbours) -> None:
+    def __init__(self, book: Callable[[], JobTable], neighbours: MigrationPeers) -> None:
         self._book = book
         self._neighbours = neighbours
 
-    def known(self, job: str) -> Known | None:
+    def known(self, job: str) -> JobOwnership | None:
         """Return a job's persisted ownership state, if any."""
-        return known_of(self._book().get(JobId(job)))
+        return ownership_of(self._book().get(JobId(job)))
 
     def decreed_epoch(self, job: str) -> int:
         """Return the epoch at which another node reclaimed the job; 0 if none did."""
@@ -72,19 +82,19 @@ class BookRights:
         return decree.epoch
 
 
-def record_of(record: Record, *, now_unix_seconds: float) -> AnyRecord:
+def record_of(record: InboundRecord, *, now_unix_seconds: float) -> AnyRecord:
     """Convert a destination's protocol record to a journal record. Raises `Malformed`."""
     job = JobId(record.job)
     giver = record.giver.hex()
     match record.kind:
-        case Kind.ACCEPTED:
+        case InboundRecordKind.ACCEPTED:
             assert record.right is not None
-            work = decode_work(record.work)
+            work = decode_job(record.work)
             return Submitted(
                 job=job,
                 epoch=record.epoch,
                 at_unix_seconds=now_unix_seconds,
-                spec=kept_spec(work.spec),
+                spec=encode_stored_spec(work.spec),
                 uid=work.owner.uid,
                 gid=work.owner.gid,
                 groups=work.owner.groups,
@@ -95,7 +105,7 @@ def record_of(record: Record, *, now_unix_seconds: float) -> AnyRecord:
                 waits_since_unix_seconds=work.waits_since_unix_seconds,
                 moved_unix_seconds=work.moved_unix_seconds,
             )
-        case Kind.DECLINED:
+        case InboundRecordKind.DECLINED:
             return Declined(
                 job=job,
                 epoch=record.epoch,
@@ -103,13 +113,13 @@ def record_of(record: Record, *, now_unix_seconds: float) -> AnyRecord:
                 reason=record.reason,
                 from_node=giver,
             )
-        case Kind.SETTLED:
+        case InboundRecordKind.SETTLED:
             return Settled(job=job, epoch=record.epoch, at_unix_seconds=now_unix_seconds)
 
 
-def right_of(plan: Plan, own: NodeId, data_digest: bytes) -> Right:
+def ownership_token_for(plan: MigrationPlan, own: NodeId, data_digest: bytes) -> OwnershipToken:
     """Build the token that grants the next epoch to the destination."""
-    return Right(
+    return OwnershipToken(
         job=plan.job,
         epoch=plan.epoch + 1,
         giver=own,
@@ -121,10 +131,10 @@ def right_of(plan: Plan, own: NodeId, data_digest: bytes) -> Right:
 
 
 def handed_record(
-    plan: Plan, signed: SignedRight, to_name: str, *, now_unix_seconds: float
-) -> Handed:
+    plan: MigrationPlan, signed: SignedOwnershipToken, to_name: str, *, now_unix_seconds: float
+) -> HandedOver:
     """Build the source's journal record for the irrevocable ownership transfer."""
-    return Handed(
+    return HandedOver(
         job=JobId(plan.job),
         epoch=signed.right.epoch,
         at_unix_seconds=now_unix_seconds,
@@ -136,7 +146,7 @@ def handed_record(
     )
 
 
-def departure_of(job: Job, *, now_unix_seconds: float) -> Departure | None:
+def departure_of(job: Job, *, now_unix_seconds: float) -> MigrationSource | None:
     """Rebuild a migration interrupted by an agent restart, if there is one.
 
     Raises:
@@ -144,10 +154,10 @@ def departure_of(job: Job, *, now_unix_seconds: float) -> Departure | None:
     """
     if job.phase is Phase.HANDED:
         try:
-            right = read_right(bytes.fromhex(job.right))
+            right = read_ownership_token(bytes.fromhex(job.right))
         except ValueError:
             raise Malformed("invalid ownership token") from None
-        plan = Plan(
+        plan = MigrationPlan(
             job=job.id,
             epoch=job.epoch - 1,
             to=NodeId(bytes.fromhex(job.to_node)),
@@ -155,28 +165,32 @@ def departure_of(job: Job, *, now_unix_seconds: float) -> Departure | None:
             reason=job.reason,
             work=job.handed_work.encode(),
         )
-        return Departure(plan, right=right)
-    if job.phase is not Phase.STOPPING or job.stop is None or job.stop.purpose is not Purpose.MOVE:
+        return MigrationSource(plan, right=right)
+    if (
+        job.phase is not Phase.STOPPING
+        or job.stop is None
+        or job.stop.purpose is not StopPurpose.MOVE
+    ):
         return None
     try:
-        plan = Plan(
+        plan = MigrationPlan(
             job=job.id,
             epoch=job.epoch,
             to=NodeId(bytes.fromhex(job.stop.to_node)),
             decision=job.stop.decision,
             reason=job.stop.reason,
-            work=encode_work(job, now_unix_seconds),
+            work=encode_job(job, now_unix_seconds),
             stop_seconds=STOP_SECONDS,
         )
-    except (TooLarge, ValueError):
+    except (JobTooLarge, ValueError):
         return None  # the job stops and is requeued locally
-    return Departure(plan)
+    return MigrationSource(plan)
 
 
 def end_record(
-    what: Keeping, job: JobId, giver_epoch: int, reason: str, *, now_unix_seconds: float
+    what: OutboundRecordKind, job: JobId, giver_epoch: int, reason: str, *, now_unix_seconds: float
 ) -> Released | Reowned:
     """Build the source's final record; `giver_epoch` is the epoch before the migration."""
-    if what is Keeping.RELEASED:
+    if what is OutboundRecordKind.RELEASED:
         return Released(job=job, epoch=giver_epoch + 1, at_unix_seconds=now_unix_seconds)
     return Reowned(job=job, epoch=giver_epoch + 2, at_unix_seconds=now_unix_seconds, reason=reason)

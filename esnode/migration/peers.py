@@ -4,12 +4,12 @@ from typing import Protocol
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.migration.commands import WorkDecrees
-from cluster.rack.migration.ownership import Right, SignedRight
+from cluster.rack.migration.commands import WorkloadCommands
+from cluster.rack.migration.ownership import OwnershipToken, SignedOwnershipToken
 from cluster.rack.model import NodeState
 
 
-class AskFailed(Exception):
+class PeerRequestFailed(Exception):
     """A peer RPC failed or was refused."""
 
     def __init__(self, line: str, *, is_refused: bool = False) -> None:
@@ -19,7 +19,7 @@ class AskFailed(Exception):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Neighbour:
+class PeerNode:
     """One node of the cluster."""
 
     node_id: NodeId
@@ -35,14 +35,14 @@ class Neighbour:
     """From the rack summary, for nodes in other racks; None if unknown."""
 
 
-class Neighbours(Protocol):
+class MigrationPeers(Protocol):
     """Cluster membership, token signing and peer RPC."""
 
-    def own(self) -> Neighbour | None:
+    def own(self) -> PeerNode | None:
         """Return this node; None if it is not in a cluster."""
         ...
 
-    def others(self) -> tuple[Neighbour, ...]:
+    def others(self) -> tuple[PeerNode, ...]:
         """Return all known peers that may run jobs, sorted by id."""
         ...
 
@@ -54,7 +54,7 @@ class Neighbours(Protocol):
         """Return why cluster scheduling is suspended; empty if it is not."""
         ...
 
-    def decrees(self) -> WorkDecrees:
+    def decrees(self) -> WorkloadCommands:
         """Return the operator drain and reclaim commands known to this node."""
         ...
 
@@ -66,14 +66,14 @@ class Neighbours(Protocol):
         """Return a node's name."""
         ...
 
-    def sign(self, right: Right) -> SignedRight:
-        """Sign an ownership token. Raises `AskFailed` outside a cluster."""
+    def sign(self, right: OwnershipToken) -> SignedOwnershipToken:
+        """Sign an ownership token. Raises `PeerRequestFailed` outside a cluster."""
         ...
 
-    def is_signed(self, right: SignedRight) -> bool:
+    def is_signed(self, right: SignedOwnershipToken) -> bool:
         """Return whether the token is signed by the source node it names."""
         ...
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
-        """Send an RPC and return the whole response. Raises `AskFailed`."""
+        """Send an RPC and return the whole response. Raises `PeerRequestFailed`."""
         ...

@@ -12,26 +12,26 @@ import structlog
 import trio
 
 from cluster.base.codec import decode_document, encode_document
-from cluster.base.durable import DurableFailed
+from cluster.base.durable import StorageError
 from cluster.base.errors import Malformed
-from cluster.base.files import IdentityUnusable, replace_file
+from cluster.base.files import CredentialsError, replace_file
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.migration.commands import Reclaim
 from cluster.rack.migration.messages import REASON_CHARACTERS_MAX, printable
 from cluster.rack.migration.ownership import read_epoch, read_job
-from esnode.migration.peers import AskFailed, Neighbour, Neighbours
-from esnode.runtime.timer import sleep_to_beat
+from esnode.migration.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.runtime.timer import sleep_aligned
 from esnode.workloads.ids import JobId
-from esnode.workloads.job import HELD, Contradicted, Job, Phase
-from esnode.workloads.manager import Workloads
-from esnode.workloads.records import Overtaken, Reclaimed, Result
+from esnode.workloads.job import HELD, InvalidJobTransition, Job, Phase
+from esnode.workloads.manager import WorkloadManager
+from esnode.workloads.records import Reclaimed, ReclaimedByPeer, Result
 
 log = structlog.get_logger("esnode.jobs")
 
-STANDING = "job-standing"
+OWNERSHIP_RPC = "job-standing"
 """The peer RPC kind."""
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 RECORD_SECONDS = 120.0
 """How long to wait for a reported reclaim record; operator logs sync every 20 s."""
 ASKED_JOBS_MAX = 200
@@ -42,7 +42,7 @@ _FORMAT = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Sighting:
+class PeerJobRecord:
     """One node's record of a job."""
 
     job: str
@@ -58,11 +58,11 @@ class Sighting:
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class Standing:
+class OwnershipMonitor:
     """Confirms job ownership after a reboot and applies reclaims."""
 
-    work: Workloads
-    neighbours: Neighbours
+    work: WorkloadManager
+    neighbours: MigrationPeers
     unix_clock: Callable[[], float]
     tell: Callable[[str, JobId, str], None]
     cleared: trio.Event = field(default_factory=trio.Event)
@@ -81,7 +81,7 @@ class Standing:
                 self.cleared.set()
                 self.work.wake()
             await self._obey()
-            await sleep_to_beat(LOOK_SECONDS)
+            await sleep_aligned(POLL_SECONDS)
 
     def why_waiting(self) -> dict[JobId, str]:
         """Return queued jobs that await ownership confirmation, with the reason."""
@@ -113,33 +113,33 @@ class Standing:
                 epoch = 0 if job is None else job.epoch
                 phase = "" if job is None else str(job.phase)
                 by_operator = 0 if decree is None else decree.epoch
-                rows.append((name, epoch, phase, by_operator, *_fate(job, len(names) == 1)))
+                rows.append((name, epoch, phase, by_operator, *_outcome(job, len(names) == 1)))
         return encode_document((_FORMAT, tuple(rows)))
 
-    async def ask(self, node: Neighbour, jobs: Sequence[JobId]) -> tuple[Sighting, ...]:
-        """Fetch a peer's records of these jobs. Raises `AskFailed`."""
-        found: list[Sighting] = []
+    async def ask(self, node: PeerNode, jobs: Sequence[JobId]) -> tuple[PeerJobRecord, ...]:
+        """Fetch a peer's records of these jobs. Raises `PeerRequestFailed`."""
+        found: list[PeerJobRecord] = []
         for first in range(0, len(jobs), ASKED_JOBS_MAX):
             body = encode_document((_FORMAT, tuple(jobs[first : first + ASKED_JOBS_MAX])))
-            answer = await self.neighbours.ask(node.node_id, STANDING, body)
+            answer = await self.neighbours.ask(node.node_id, OWNERSHIP_RPC, body)
             try:
                 found += _read(answer)
             except Malformed as malformed:
                 line = f"invalid response from {node.name}: {malformed}"
-                raise AskFailed(line) from None
+                raise PeerRequestFailed(line) from None
         return tuple(found)
 
-    async def whereabouts(self, job: JobId) -> dict[NodeId, Sighting | str]:
+    async def whereabouts(self, job: JobId) -> dict[NodeId, PeerJobRecord | str]:
         """Return each peer's record of a job, or its RPC error."""
-        found: dict[NodeId, Sighting | str] = {}
+        found: dict[NodeId, PeerJobRecord | str] = {}
 
-        async def ask(one: Neighbour) -> None:
+        async def ask(one: PeerNode) -> None:
             try:
                 rows = await self.ask(one, [job])
-            except AskFailed as failed:
+            except PeerRequestFailed as failed:
                 found[one.node_id] = str(failed)
                 return
-            none = Sighting(job=job, epoch=0, phase="", reclaimed_epoch=0)
+            none = PeerJobRecord(job=job, epoch=0, phase="", reclaimed_epoch=0)
             found[one.node_id] = rows[0] if rows else none
 
         async with trio.open_nursery() as nursery:
@@ -159,7 +159,7 @@ class Standing:
             return False
         try:
             await trio.to_thread.run_sync(replace_file, path, f"{boot_id}\n".encode())
-        except IdentityUnusable as unusable:
+        except CredentialsError as unusable:
             log.warning("boot_not_kept", detail=str(unusable))
         return True
 
@@ -172,7 +172,7 @@ class Standing:
         for one in here:
             try:
                 rows = await self.ask(one, [job.id for job in jobs])
-            except AskFailed:
+            except PeerRequestFailed:
                 continue
             has_answer = True
             for row in rows:
@@ -182,7 +182,7 @@ class Standing:
                     return False  # wait for the signed record and apply it first
         return has_answer
 
-    def _believes(self, member: Neighbour) -> bool:
+    def _believes(self, member: PeerNode) -> bool:
         """Honor an unsigned reclaim report for a limited time, so it cannot block forever."""
         now = trio.current_time()
         if now - self._claimed.setdefault(member.node_id, now) < RECORD_SECONDS:
@@ -215,7 +215,7 @@ class Standing:
     async def _give_up(self, job: Job, decree: Reclaim) -> None:
         """Persist that another node reclaimed the job, then kill its local processes."""
         name = self.neighbours.name_of(decree.to_node)
-        record = Overtaken(
+        record = ReclaimedByPeer(
             job=job.id,
             epoch=decree.epoch,
             at_unix_seconds=self.unix_clock(),
@@ -228,18 +228,18 @@ class Standing:
             self.tell("overtaken", job.id, record.reason)
             self.work.wake()
 
-    async def _keep(self, record: Reclaimed | Overtaken) -> bool:
+    async def _keep(self, record: Reclaimed | ReclaimedByPeer) -> bool:
         try:
             await self.work.means.journal.add(record)
-        except DurableFailed as failed:
+        except StorageError as failed:
             log.warning("reclaim_not_kept", job=record.job, detail=str(failed))
             return False
-        except Contradicted:
+        except InvalidJobTransition:
             return False
         return True
 
 
-def _fate(job: Job | None, is_reason_told: bool) -> tuple[str, str, str]:
+def _outcome(job: Job | None, is_reason_told: bool) -> tuple[str, str, str]:
     """Return destination, result and reason; reasons would overflow a multi-job response."""
     if job is None:
         return "", "", ""
@@ -254,7 +254,7 @@ def _kept_boot(path: Path) -> str:
         return ""
 
 
-def _read(data: bytes) -> tuple[Sighting, ...]:
+def _read(data: bytes) -> tuple[PeerJobRecord, ...]:
     match decode_document(data):
         case (1, tuple(rows)) if len(rows) <= ASKED_JOBS_MAX:
             return tuple(map(_read_row, rows))
@@ -262,11 +262,11 @@ def _read(data: bytes) -> tuple[Sighting, ...]:
             raise Malformed("malformed job ownership response")
 
 
-def _read_row(row: object) -> Sighting:
+def _read_row(row: object) -> PeerJobRecord:
     match row:
         case (str() as job, int() as epoch, str() as phase, int() as reclaimed_epoch, *more):
-            to_node, result, reason = _read_fate(more)
-            return Sighting(
+            to_node, result, reason = _read_outcome(more)
+            return PeerJobRecord(
                 job=read_job(job),
                 epoch=read_epoch(epoch) if epoch else 0,
                 phase=phase if phase in [str(one) for one in Phase] else "",
@@ -279,7 +279,7 @@ def _read_row(row: object) -> Sighting:
             raise Malformed("malformed job ownership entry")
 
 
-def _read_fate(fields: Sequence[object]) -> tuple[str, str, str]:
+def _read_outcome(fields: Sequence[object]) -> tuple[str, str, str]:
     match fields:
         case [str() as to_node, str() as result, str() as reason, *_]:
             known = result if result in [str(one) for one in Result] else ""

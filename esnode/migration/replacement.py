@@ -18,21 +18,27 @@ from cluster.base.ids import KEY_ID_BYTES, NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.migration.messages import printable
 from cluster.rack.migration.ownership import read_job
-from esnode.migration.peers import AskFailed, Neighbours
-from esnode.migration.replicas import Copies, Vain, heir_of, is_superfluous, original_of
-from esnode.runtime.timer import sleep_to_beat
+from esnode.migration.peers import MigrationPeers, PeerRequestFailed
+from esnode.migration.replicas import (
+    FailedReplacement,
+    ReplacementJobs,
+    is_superfluous,
+    original_of,
+    replacement_of,
+)
+from esnode.runtime.timer import sleep_aligned
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job, Phase
-from esnode.workloads.manager import Workloads
-from esnode.workloads.records import Purpose
+from esnode.workloads.manager import WorkloadManager
+from esnode.workloads.records import StopPurpose
 
 log = structlog.get_logger("esnode.jobs")
 
-SERVING = "job-serving"
+READINESS_RPC = "job-serving"
 """The peer RPC kind."""
-LOOK_SECONDS = 1.0
-LOST_LOOKS = 3
+POLL_SECONDS = 1.0
+UNPLACED_POLLS_MAX = 3
 """Consecutive polls in which a replacement is queued but not migrating before it is abandoned."""
 SILENT_SECONDS_MAX = 300.0
 """A replacement on an unresponsive node is abandoned after this long."""
@@ -42,7 +48,7 @@ BY = "esnode"
 _FORMAT = 1
 
 
-class Stage(StrEnum):
+class ReplacementStage(StrEnum):
     """The stage of a replacement."""
 
     PLACING = "placing"
@@ -55,7 +61,7 @@ class Stage(StrEnum):
     GIVEN_UP = "given up"
 
 
-OVER = (Stage.REPLACED, Stage.GIVEN_UP)
+OVER = (ReplacementStage.REPLACED, ReplacementStage.GIVEN_UP)
 
 
 @dataclass(slots=True, kw_only=True)
@@ -66,7 +72,7 @@ class Replacement:
     copy: JobId
     name: str
     to_name: str = ""
-    stage: Stage = Stage.PLACING
+    stage: ReplacementStage = ReplacementStage.PLACING
     detail: str = ""
     began_unix_seconds: float
     heir: JobId | None = None
@@ -76,7 +82,7 @@ class Replacement:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Serving:
+class ServerStatus:
     """A peer's report on a model server."""
 
     phase: str
@@ -103,9 +109,9 @@ class Serving:
 class Replacer:
     """Monitors the replacements started by this node and retires their originals."""
 
-    work: Workloads
-    neighbours: Neighbours
-    copies: Copies
+    work: WorkloadManager
+    neighbours: MigrationPeers
+    copies: ReplacementJobs
     is_leaving: Callable[[JobId], bool]
     """Whether a job is migrating."""
     unix_clock: Callable[[], float]
@@ -132,7 +138,7 @@ class Replacer:
                         )
                         nursery.start_soon(self._follow, self.known[copy.id])
                 self._forget()
-                await sleep_to_beat(LOOK_SECONDS)
+                await sleep_aligned(POLL_SECONDS)
 
     async def answer(self, body: bytes) -> bytes:
         """Serve a peer's readiness query for a local server. Raises `Malformed`."""
@@ -146,7 +152,7 @@ class Replacer:
         why = job.reason
         if job.phase is Phase.RUNNING:
             why = await self.work.means.health.why_not_ready(self.work.view(job.id))
-        heir = heir_of(job, self.work.book)
+        heir = replacement_of(job, self.work.book)
         to_node = bytes.fromhex(job.to_node if heir is None else heir.to_node)
         line = printable(why[:LINE_CHARACTERS_MAX])
         name = "" if heir is None else heir.id
@@ -159,13 +165,13 @@ class Replacer:
             copy, original = self.work.book.get(one.copy), self.work.book.get(one.original)
             if copy is None or original is None or not original.is_held:
                 await self._judge_end(one, copy, original)
-                await trio.sleep(LOOK_SECONDS)  # cancelling can fail while the disk is full
+                await trio.sleep(POLL_SECONDS)  # cancelling can fail while the disk is full
                 continue
             one.to_name = copy.to_name or one.to_name
             if copy.phase is Phase.QUEUED:
                 is_lost = not self.is_leaving(copy.id) and copy.id not in self.copies.placing
                 lost_count = lost_count + 1 if is_lost else 0
-                if lost_count >= LOST_LOOKS:
+                if lost_count >= UNPLACED_POLLS_MAX:
                     await self._give_up(one, "no other node accepted the replacement")
             elif copy.phase is Phase.GONE:
                 at = asked or NodeId(bytes.fromhex(copy.to_node))
@@ -176,14 +182,14 @@ class Replacer:
                 )
             else:
                 await self._give_up(one, copy.reason)
-            await trio.sleep(LOOK_SECONDS)
+            await trio.sleep(POLL_SECONDS)
 
     async def _look_at(self, one: Replacement, original: Job, at: NodeId) -> NodeId:
         """Poll the replacement once; return the node to poll next."""
         try:
             serving = await self._ask(at, one)
-        except AskFailed as failed:
-            one.stage = Stage.STARTING
+        except PeerRequestFailed as failed:
+            one.stage = ReplacementStage.STARTING
             await self._note_silence(one, f"{self.neighbours.name_of(at)}: {failed}")
             return at
         one.silent_since_seconds = None
@@ -196,7 +202,7 @@ class Replacer:
                 one, serving.why_silent or f"{one.to_name} has no record of the replacement"
             )
         elif not serving.is_serving:
-            one.stage, one.detail = Stage.STARTING, serving.why_silent
+            one.stage, one.detail = ReplacementStage.STARTING, serving.why_silent
         elif original.phase is not Phase.STOPPING:
             await self._relieve(one, original, at)
         return at
@@ -217,7 +223,9 @@ class Replacer:
 
     async def _relieve(self, one: Replacement, original: Job, at: NodeId) -> None:
         """Drain the original, then stop it if the replacement is still ready."""
-        self._enter(one, Stage.DRAINING, f"ready on {one.to_name}; draining in-flight requests")
+        self._enter(
+            one, ReplacementStage.DRAINING, f"ready on {one.to_name}; draining in-flight requests"
+        )
         tender = self.work.tenders.get(original.id)
         if tender is not None:
             tender.stage = "draining"
@@ -225,12 +233,12 @@ class Replacer:
             if not is_drained or not await self._answers(one, at):
                 if self.work.tenders.get(original.id) is tender and tender.job.stop is None:
                     tender.stage = ""
-                self._enter(one, Stage.STARTING, f"no longer ready on {one.to_name}")
+                self._enter(one, ReplacementStage.STARTING, f"no longer ready on {one.to_name}")
                 return
         try:
             await self.work.stop(
                 original.id,
-                Purpose.END,
+                StopPurpose.END,
                 by=BY,
                 reason=f"replaced by job {one.heir or one.copy} on {one.to_name}",
                 decision=one.copy,
@@ -240,7 +248,7 @@ class Replacer:
             if tender is not None and tender.job.stop is None:
                 tender.stage = ""
             return
-        self._enter(one, Stage.STOPPING, "")
+        self._enter(one, ReplacementStage.STOPPING, "")
 
     async def _drained(self, one: Replacement, original: Job, at: NodeId) -> bool:
         """Drain until idle or timed out; return False if the replacement stops being ready."""
@@ -250,7 +258,7 @@ class Replacer:
 
             async def watch() -> None:
                 while not nursery.cancel_scope.cancel_called:
-                    await trio.sleep(LOOK_SECONDS)
+                    await trio.sleep(POLL_SECONDS)
                     if not await self._answers(one, at):
                         nursery.cancel_scope.cancel()
 
@@ -264,16 +272,16 @@ class Replacer:
     async def _answers(self, one: Replacement, at: NodeId) -> bool:
         try:
             return (await self._ask(at, one)).is_serving
-        except AskFailed:
+        except PeerRequestFailed:
             return False
 
-    async def _ask(self, at: NodeId, one: Replacement) -> Serving:
+    async def _ask(self, at: NodeId, one: Replacement) -> ServerStatus:
         question = encode_document((_FORMAT, one.heir or one.copy))
-        answer = await self.neighbours.ask(at, SERVING, question)
+        answer = await self.neighbours.ask(at, READINESS_RPC, question)
         try:
             return _read(answer)
         except Malformed as malformed:
-            raise AskFailed(f"invalid response: {malformed}") from None
+            raise PeerRequestFailed(f"invalid response: {malformed}") from None
 
     async def _judge_end(self, one: Replacement, copy: Job | None, original: Job | None) -> None:
         """Conclude after the original has ended or left, or the replacement's record expired."""
@@ -283,7 +291,9 @@ class Replacer:
         stop = None if original is None else original.stop
         if stop is not None and stop.decision == one.copy:
             self._enter(
-                one, Stage.REPLACED, f"job {one.heir or one.copy} is serving on {one.to_name}"
+                one,
+                ReplacementStage.REPLACED,
+                f"job {one.heir or one.copy} is serving on {one.to_name}",
             )
             return
         is_wanted = original is not None and copy and not is_superfluous(copy, self.work.book)
@@ -293,22 +303,22 @@ class Replacer:
         where = f" on {one.to_name}" if one.to_name else ""
         why = "" if original is None else f" ({original.reason})"
         line = f"the original job has ended{why}; job {one.copy} is now an independent job{where}"
-        self._enter(one, Stage.REPLACED, line)
+        self._enter(one, ReplacementStage.REPLACED, line)
 
     async def _give_up(self, one: Replacement, reason: str) -> None:
         copy = self.work.book.get(one.copy)
         if copy is not None and copy.phase is Phase.QUEUED:
             try:
-                await self.work.stop(copy.id, Purpose.CANCEL, by=BY, reason=reason)
+                await self.work.stop(copy.id, StopPurpose.CANCEL, by=BY, reason=reason)
             except JobRefused as refused:
                 one.detail = str(refused)  # disk full; retried on the next poll
                 return
-        self.copies.vain[one.copy] = Vain(
+        self.copies.vain[one.copy] = FailedReplacement(
             original=one.original, reason=reason, at_unix_seconds=self.unix_clock()
         )
-        self._enter(one, Stage.GIVEN_UP, reason)
+        self._enter(one, ReplacementStage.GIVEN_UP, reason)
 
-    def _enter(self, one: Replacement, stage: Stage, detail: str) -> None:
+    def _enter(self, one: Replacement, stage: ReplacementStage, detail: str) -> None:
         if one.stage is not stage:
             log.info("job_copy", job=one.original, copy=one.copy, stage=str(stage), detail=detail)
             self.tell(f"second copy {stage}", one.original, detail or f"on {one.to_name}")
@@ -322,7 +332,7 @@ class Replacer:
                 self.copies.vain.pop(copy, None)
 
 
-def _read(data: bytes) -> Serving:
+def _read(data: bytes) -> ServerStatus:
     match decode_document(data):
         case (1, str() as phase, str() as why, bytes() as to_node, *more) if phase in (
             "",
@@ -332,6 +342,6 @@ def _read(data: bytes) -> Serving:
             heir = JobId(read_job(name)) if isinstance(name, str) and name else None
             why = printable(why[:LINE_CHARACTERS_MAX])
             to = NodeId(to_node) if to_node else None
-            return Serving(phase=phase, why_silent=why, to_node=to, heir=heir)
+            return ServerStatus(phase=phase, why_silent=why, to_node=to, heir=heir)
         case _:
             raise Malformed("malformed readiness response")

@@ -9,16 +9,16 @@ from dataclasses import field
 
 import trio
 
-from cluster.base.durable import DurableFailed
+from cluster.base.durable import StorageError
 from cluster.base.structs import dataclass
-from esnode.migration.backoff import pause_left_seconds
+from esnode.migration.backoff import backoff_remaining_seconds
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.ids import JobId, make_job_id
 from esnode.workloads.job import Job, Phase
-from esnode.workloads.manager import Workloads
+from esnode.workloads.manager import WorkloadManager
 from esnode.workloads.records import Result, Submitted
 from esnode.workloads.spec import JobSpec
-from esnode.workloads.state import Book, kept_spec
+from esnode.workloads.state import JobTable, encode_stored_spec
 
 
 def may_overlap(job: Job) -> bool:
@@ -26,27 +26,27 @@ def may_overlap(job: Job) -> bool:
     return job.spec is not None and job.spec.is_replicated and job.phase is Phase.RUNNING
 
 
-def original_of(copy: Job, book: Book) -> Job | None:
+def original_of(copy: Job, book: JobTable) -> Job | None:
     """Return the job that `copy` replaces, if this node still owns that job."""
     original = book.get(JobId(copy.replaces)) if copy.replaces else None
     return original if original is not None and original.is_held else None
 
 
-def heir_of(job: Job, book: Book) -> Job | None:
+def replacement_of(job: Job, book: JobTable) -> Job | None:
     """Return the remote replacement for which this job was stopped, if any."""
     heir = book.get(JobId(job.stop.decision)) if job.stop and job.stop.decision else None
     is_away = heir is not None and heir.replaces == job.id and bool(heir.to_node)
     return heir if is_away and job.phase is Phase.ENDED else None
 
 
-def is_superfluous(copy: Job, book: Book) -> bool:
+def is_superfluous(copy: Job, book: JobTable) -> bool:
     """Return whether the original of this replacement was stopped or has succeeded."""
     original = book.get(JobId(copy.replaces)) if copy.replaces else None
     return original is not None and original.result in (Result.STOPPED, Result.SUCCEEDED)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Vain:
+class FailedReplacement:
     """A failed replacement."""
 
     original: JobId
@@ -55,12 +55,12 @@ class Vain:
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class Copies:
+class ReplacementJobs:
     """The replacement jobs created by this node."""
 
-    work: Workloads
+    work: WorkloadManager
     unix_clock: Callable[[], float]
-    vain: dict[JobId, Vain] = field(default_factory=dict)
+    vain: dict[JobId, FailedReplacement] = field(default_factory=dict)
     """Failures, by replacement job id."""
     placing: dict[JobId, None] = field(default_factory=dict)
     """Replacements whose migration is about to start."""
@@ -101,7 +101,7 @@ class Copies:
         vain = [one for one in self.vain.values() if one.original == job]
         if not vain:
             return ""
-        left = pause_left_seconds(len(vain), vain[-1].at_unix_seconds, self.unix_clock())
+        left = backoff_remaining_seconds(len(vain), vain[-1].at_unix_seconds, self.unix_clock())
         if not left:
             return ""
         return f"the last replacement failed ({vain[-1].reason}); retrying in {left:.0f} s"
@@ -126,7 +126,7 @@ class Copies:
             job=copy,
             epoch=1,
             at_unix_seconds=now,
-            spec=kept_spec(spec),
+            spec=encode_stored_spec(spec),
             uid=owner.uid,
             gid=owner.gid,
             groups=owner.groups,
@@ -137,6 +137,6 @@ class Copies:
         )
         try:
             await self.work.means.journal.add(record)
-        except DurableFailed as failed:
+        except StorageError as failed:
             raise JobRefused(f"job {original.id} cannot migrate: {failed}") from None
         return self.work.find(copy)

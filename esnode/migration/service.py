@@ -6,26 +6,26 @@ import trio
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.migration.destination import Place
+from cluster.rack.migration.destination import InboundReservation
 from esnode.inputs.names import fold_name
-from esnode.migration.blocked import Staying
-from esnode.migration.checkpoint_receiver import Luggage
-from esnode.migration.cluster_scheduler import Seeker
+from esnode.migration.blocked import BlockedJobs
+from esnode.migration.checkpoint_receiver import CheckpointReceiver
+from esnode.migration.cluster_scheduler import ClusterScheduler
 from esnode.migration.evacuation import Evacuator
-from esnode.migration.inbound import Answering
-from esnode.migration.listing import Listing
-from esnode.migration.node_selection import Option
-from esnode.migration.outbound import Trip
-from esnode.migration.outbound_manager import Mover
-from esnode.migration.peers import Neighbour, Neighbours
-from esnode.migration.reclaim import Standing
+from esnode.migration.inbound import InboundMigrations
+from esnode.migration.listing import JobLister
+from esnode.migration.node_selection import NodeOption
+from esnode.migration.outbound import OutboundMigration
+from esnode.migration.outbound_manager import OutboundManager
+from esnode.migration.peers import MigrationPeers, PeerNode
+from esnode.migration.reclaim import OwnershipMonitor
 from esnode.migration.replacement import Replacer
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import HELD, Job, Phase
 
 
-class NotMoved(JobRefused):
+class MigrationRefused(JobRefused):
     """A requested migration did not start."""
 
 
@@ -35,7 +35,7 @@ DRAINED = "drained"
 MOVING = "moving"
 
 
-def why_closed(neighbours: Neighbours) -> str:
+def why_closed(neighbours: MigrationPeers) -> str:
     """Return why this node accepts no new jobs; empty if it does."""
     own = neighbours.own()
     reason = "" if own is None else neighbours.decrees().drained.get(own.node_id, "")
@@ -43,19 +43,19 @@ def why_closed(neighbours: Neighbours) -> str:
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class Moves:
+class MigrationService:
     """Runs a node's inbound and outbound migration components."""
 
-    mover: Mover
-    seeker: Seeker
-    answering: Answering
+    mover: OutboundManager
+    seeker: ClusterScheduler
+    answering: InboundMigrations
     evacuator: Evacuator
-    luggage: Luggage
-    standing: Standing
+    luggage: CheckpointReceiver
+    standing: OwnershipMonitor
     replacer: Replacer
-    staying: Staying
-    listing: Listing
-    neighbours: Neighbours
+    staying: BlockedJobs
+    listing: JobLister
+    neighbours: MigrationPeers
     is_sending: bool
     """Whether queued jobs are automatically scheduled on other nodes."""
 
@@ -100,19 +100,19 @@ class Moves:
         has_jobs = self.mover.work.book.held(*HELD, Phase.HANDED)
         return (DRAINING if has_jobs else DRAINED, *moving)
 
-    def trips(self) -> tuple[Trip, ...]:
+    def trips(self) -> tuple[OutboundMigration, ...]:
         """Return active migrations, then finished ones, newest first."""
         return (*self.mover.trips.values(), *reversed(self.mover.past))
 
-    def places(self) -> tuple[Place, ...]:
+    def places(self) -> tuple[InboundReservation, ...]:
         """Return the reservations for inbound jobs."""
         return tuple(self.answering.arrivals.places.values())
 
-    async def look(self, job: Job, include: str = "") -> list[Option]:
+    async def look(self, job: Job, include: str = "") -> list[NodeOption]:
         """Query candidate nodes for a job and rank them, best first."""
         return await self.seeker.look(job, with_full=True, include=include)
 
-    def find_node(self, text: str) -> Neighbour:
+    def find_node(self, text: str) -> PeerNode:
         """Resolve a destination by name or id prefix.
 
         Raises:
@@ -135,18 +135,18 @@ class Moves:
             raise JobRefused(f"{found[0].name} is down or has left the cluster")
         return found[0]
 
-    async def send(self, job: Job, to: str | None, *, by: str) -> Trip:
+    async def send(self, job: Job, to: str | None, *, by: str) -> OutboundMigration:
         """Start a manual migration to `to` or the best node; return once capacity is reserved.
 
         Raises:
-            NotMoved: the migration could not start.
+            MigrationRefused: the migration could not start.
         """
         why_not = self.mover.why_not(job)
         if why_not:
-            raise NotMoved(f"job {job.id} cannot migrate: {why_not}")
+            raise MigrationRefused(f"job {job.id} cannot migrate: {why_not}")
         reason = f"moved by {by}"
         targets = [self.find_node(to).node_id] if to else await self._best(job)
-        trip: Trip | None = None
+        trip: OutboundMigration | None = None
         for target in targets[:3]:
             trip = await self.mover.begin(job, target, cause="operator", reason=reason, by=by)
             await trip.reserved.wait()
@@ -155,7 +155,7 @@ class Moves:
         assert trip is not None
         name = self.neighbours.name_of(trip.departure.plan.to)
         why = trip.last_trouble or trip.departure.reason
-        raise NotMoved(f"job {job.id} cannot migrate: {name}: {why}")
+        raise MigrationRefused(f"job {job.id} cannot migrate: {name}: {why}")
 
     async def _best(self, job: Job) -> list[NodeId]:
         options = await self.look(job)
@@ -163,7 +163,7 @@ class Moves:
         fine = [NodeId(bytes.fromhex(one.node)) for one in others if one.score is not None]
         if not fine:
             lines = "; ".join(f"{one.name}: {one.reason}" for one in others[:3])
-            raise NotMoved(
+            raise MigrationRefused(
                 f"job {job.id} cannot migrate: no other node can run the job"
                 + (f" ({lines})" if lines else "")
             )

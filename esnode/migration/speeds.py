@@ -1,6 +1,6 @@
 """Job speed estimates, in reference GPUs, to judge whether migrating for power is worthwhile."""
 
-from esnode.migration.node_selection import Option
+from esnode.migration.node_selection import NodeOption
 from esnode.readings.snapshot import Snapshot
 from esnode.workloads.job import Job
 from esnode.workloads.scheduler.curves import CURVES, peak_work
@@ -28,6 +28,6 @@ def speed_of(job: Job, snapshot: Snapshot | None) -> float | None:
     return None if slowest is None else slowest * len(job.gpus)
 
 
-def speed_there(option: Option) -> float | None:
+def speed_there(option: NodeOption) -> float | None:
     """Return the estimated speed on a candidate node."""
     return next((row.raw for row in option.terms if row.term == SPEED), None)

@@ -4,14 +4,14 @@ from collections import Counter
 
 from cluster.rack.model import JobCounts
 from esnode.metrics.model import JobStats
-from esnode.migration.service import Moves
+from esnode.migration.service import MigrationService
 from esnode.workloads.job import HELD, Phase
-from esnode.workloads.manager import Workloads
+from esnode.workloads.manager import WorkloadManager
 
 STATES = (Phase.QUEUED, Phase.RUNNING, Phase.STOPPING, Phase.HANDED)
 
 
-def count_for_rack(workloads: Workloads, moves: Moves) -> JobCounts:
+def count_for_rack(workloads: WorkloadManager, moves: MigrationService) -> JobCounts:
     """Count each of this node's jobs once; counts are unknown until the journal is loaded."""
     if workloads.trouble:
         return JobCounts()
@@ -29,7 +29,7 @@ def count_for_rack(workloads: Workloads, moves: Moves) -> JobCounts:
     return JobCounts(running=running, migrating=migrating, held=held, queued=queued)
 
 
-def count_jobs(workloads: Workloads, moves: Moves) -> JobStats:
+def count_jobs(workloads: WorkloadManager, moves: MigrationService) -> JobStats:
     """Collect job and migration metrics."""
     counts = Counter(job.phase for job in workloads.book)
     is_known = not workloads.trouble

@@ -1,8 +1,8 @@
 """Locates a migrated job by following its chain of destinations."""
 
 from cluster.base.structs import dataclass
-from esnode.migration.peers import AskFailed, Neighbour
-from esnode.migration.reclaim import Standing
+from esnode.migration.peers import PeerNode, PeerRequestFailed
+from esnode.migration.reclaim import OwnershipMonitor
 from esnode.workloads.job import Job, Phase
 
 FORGOTTEN = "forgotten"
@@ -24,7 +24,7 @@ class Trace:
     """Why tracing stopped early."""
 
 
-async def trace(job: Job, standing: Standing) -> Trace:
+async def trace(job: Job, standing: OwnershipMonitor) -> Trace:
     """Follow a job's migrations, starting at this node."""
     own = standing.neighbours.own()
     found = Trace(
@@ -49,12 +49,12 @@ async def trace(job: Job, standing: Standing) -> Trace:
     return found
 
 
-async def _ask(job: Job, node: Neighbour, standing: Standing) -> tuple[Trace, str]:
+async def _ask(job: Job, node: PeerNode, standing: OwnershipMonitor) -> tuple[Trace, str]:
     """Return the job's state on a node and its next destination."""
     at, name = node.node_id.hex(), node.name
     try:
         rows = await standing.ask(node, [job.id])
-    except AskFailed as failed:
+    except PeerRequestFailed as failed:
         return Trace(node=at, name=name, trouble=str(failed)), ""
     if not rows or not rows[0].phase:
         trouble = "the node no longer has a record of the job"

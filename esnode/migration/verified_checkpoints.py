@@ -10,9 +10,9 @@ from pathlib import Path
 
 import trio
 
-from cluster.base.files import IdentityUnusable, replace_file
+from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import dataclass
-from esnode.migration.checkpoints.blocking import Threads
+from esnode.migration.checkpoints.blocking import DiskThreadPool
 from esnode.migration.checkpoints.errors import CheckpointRefused
 
 FILE = "proved"
@@ -21,11 +21,11 @@ _DIGEST_CHARACTERS = 64
 
 
 @dataclass(slots=True, eq=False)
-class Proved:
+class VerifiedCheckpoints:
     """The set of verified shared checkpoints."""
 
     folder: Path
-    threads: Threads
+    threads: DiskThreadPool
     digests: frozenset[bytes] = frozenset()
     _turn: trio.Lock = field(default_factory=trio.Lock)
 
@@ -61,5 +61,5 @@ def _read(path: Path) -> frozenset[bytes]:
 def _keep(path: Path, digests: frozenset[bytes]) -> None:
     try:
         replace_file(path, "".join(f"{one.hex()}\n" for one in sorted(digests)).encode())
-    except IdentityUnusable as unusable:
+    except CredentialsError as unusable:
         raise CheckpointRefused(str(unusable)) from None

@@ -14,7 +14,7 @@ import trio
 
 from cluster.base.files import atomic_write
 from esnode.power.gate import FILE as GATE_FILE
-from esnode.power.gate import Gate, gate_document
+from esnode.power.gate import PowerGate, gate_document
 from esnode.runtime.json_lines import append_lines
 from esnode.runtime.times import utc_text
 
@@ -66,7 +66,7 @@ class PowerAudit:
         return True
 
 
-async def keep_gate_file(gate: Gate, folder: Path, read_boot_id: Callable[[], str]) -> None:
+async def sync_gate_file(gate: PowerGate, folder: Path, read_boot_id: Callable[[], str]) -> None:
     """Mirror the gate's state to its file, retrying failed writes, until cancelled."""
     limiter = trio.CapacityLimiter(1)
     while True:

@@ -12,8 +12,13 @@ import structlog
 import trio
 
 from cluster.base.structs import dataclass
-from esnode.power.devices import Devices
-from esnode.power.limits.external_writers import CameBack, Finding, GivenUp, LowerAgain
+from esnode.power.devices import PowerDevices
+from esnode.power.limits.external_writers import (
+    ExternallyRaised,
+    Finding,
+    LimitContested,
+    LimitReset,
+)
 from esnode.power.setter import (
     LimitsRead,
     LimitsSet,
@@ -24,7 +29,7 @@ from esnode.power.setter import (
     Reply,
     Request,
     SetLimits,
-    SetterGone,
+    SetterUnavailable,
 )
 from esnode.power.setter.remote import Setter
 
@@ -33,30 +38,30 @@ log = structlog.get_logger("esnode.power")
 POLL_SECONDS = 0.1
 THREADS_MAX = 8
 """More than one, because a cancelled call keeps its thread until the setter answers."""
-TOLD_MAX = 200
+RECENT_NOTICES_MAX = 200
 """Size of the deduplication window; an external writer can cause endless distinct messages."""
-OBEY_SECONDS_MIN = 2.0
+APPLY_SECONDS_MIN = 2.0
 """Minimum wait for a device to apply a lower limit, regardless of settle time."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Told:
+class DeviceNotice:
     """A device message for the audit log, optionally also an alarm."""
 
     line: str
     is_alarm: bool
 
 
-class PowerHardware:
+class CapWriter:
     """Reads and writes this node's power limits."""
 
     def __init__(
         self,
         setter: Setter,
-        devices: Devices,
+        devices: PowerDevices,
         *,
         clock: Callable[[], float],
-        tell: Callable[[Told], None],
+        tell: Callable[[DeviceNotice], None],
     ) -> None:
         self.devices = devices
         self._setter = setter
@@ -64,9 +69,9 @@ class PowerHardware:
         """Cap writes must not wait for trio's default pool, which hung look-ups can exhaust."""
         self._clock = clock
         self._tell = tell
-        self._told: deque[str] = deque(maxlen=TOLD_MAX)
+        self._told: deque[str] = deque(maxlen=RECENT_NOTICES_MAX)
         self._given_up: dict[str, str] = {}
-        """The latest `GivenUp` message per device."""
+        """The latest `LimitContested` message per device."""
         self.trouble: str | None = None
         """The current setter error, if any."""
         self.journal_fault: str | None = None
@@ -108,7 +113,7 @@ class PowerHardware:
         findings = self.devices.seen(reply.limits, self._clock())
         for finding in findings:
             self._hear(finding)
-        if any(isinstance(one, LowerAgain | CameBack) for one in findings):
+        if any(isinstance(one, ExternallyRaised | LimitReset) for one in findings):
             await self.arrange("a limit was changed externally")
         return self.devices.in_force_watts
 
@@ -127,7 +132,7 @@ class PowerHardware:
         """
         self.devices.cap_watts = cap_watts
         await self._order(reason)
-        end = self._clock() + max(OBEY_SECONDS_MIN, self.devices.settle_seconds)
+        end = self._clock() + max(APPLY_SECONDS_MIN, self.devices.settle_seconds)
         while not (self._is_obeyed(cap_watts) or is_overtaken() or self._clock() >= end):
             await trio.sleep(POLL_SECONDS)
             begun = self._clock()
@@ -152,14 +157,14 @@ class PowerHardware:
             self.devices.answered(reply.outcomes, self._clock())
             was_fine, self.journal_fault = self.journal_fault is None, reply.journal_fault
             if was_fine and self._journal_line:
-                self._tell(Told(line=self._journal_line, is_alarm=True))
+                self._tell(DeviceNotice(line=self._journal_line, is_alarm=True))
 
     async def _ask(self, request: Request) -> Reply | None:
         try:
             reply = await trio.to_thread.run_sync(
                 self._setter.ask, request, abandon_on_cancel=True, limiter=self._limiter
             )
-        except SetterGone as error:
+        except SetterUnavailable as error:
             self._note_trouble(str(error))
             return None
         self._note_trouble(reply.reason if isinstance(reply, Refused) else None)
@@ -167,13 +172,13 @@ class PowerHardware:
 
     def _note_trouble(self, trouble: str | None) -> None:
         if trouble is not None and trouble != self.trouble:
-            self._tell(Told(line=trouble, is_alarm=True))
+            self._tell(DeviceNotice(line=trouble, is_alarm=True))
         self.trouble = trouble
 
     def _hear(self, finding: Finding) -> None:
         line = f"{finding.device}: {finding.reason}"
-        if isinstance(finding, GivenUp):
+        if isinstance(finding, LimitContested):
             self._given_up[finding.device] = line
         if line not in self._told:
             self._told.append(line)
-            self._tell(Told(line=line, is_alarm=isinstance(finding, GivenUp)))
+            self._tell(DeviceNotice(line=line, is_alarm=isinstance(finding, LimitContested)))

@@ -11,19 +11,19 @@ import trio
 
 from cluster.base.structs import replace
 from cluster.gossip.effects import Deliver, PersistEpoch
-from cluster.membership.peer import Effect, OperatorSpoke
-from cluster.node.host import Host
-from cluster.rack.ledger.state import Book
+from cluster.membership.peer import Effect, OperatorRecordAccepted
+from cluster.node.host import ClusterHost
+from cluster.rack.ledger.state import LedgerState
 from cluster.rack.model import NodeState
-from cluster.rack.units import CurrencyId
-from esnode.power.audit import keep_gate_file
-from esnode.power.dependencies import Hardwareless, MachineHardware, Means
-from esnode.power.devices import Devices
+from cluster.rack.units import PowerDomainId
+from esnode.power.audit import sync_gate_file
+from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDependencies
+from esnode.power.devices import PowerDevices
 from esnode.power.fail_safe import hold_lowest
-from esnode.power.governor import POWER_CHANNEL, Governed
+from esnode.power.governor import POWER_CHANNEL, PowerGovernor
 from esnode.power.ledger_store import LedgerUnusable
-from esnode.power.loads import gpus_that_forget
-from esnode.power.offline import Alone, open_alone
+from esnode.power.loads import gpus_without_persistence
+from esnode.power.offline import OfflineHost, open_offline_host
 from esnode.power.rack_state import floor_of
 from esnode.power.truncation import fit_state
 from esnode.readings.snapshot import Snapshot
@@ -35,37 +35,39 @@ DISCOVER_SECONDS = 60.0
 DISCOVER_SOON_SECONDS = 5.0
 """Used while a device is missing or unresponsive, or none supports limits."""
 
-ALONE = (
+OFFLINE = (
     "this node has a rack power ledger but is not connected to its cluster: its cap is not set; "
     "see `esnode cluster status`"
 )
-NOT_KEPT = (
+CAP_NOT_ENFORCED = (
     "this node holds a rack power allocation but enforces no cap: {reason}. The rack is "
     "unprotected until the node enforces a cap or is retired"
 )
-LET_GO = "the GPUs were released by an operator; run `esnode release --resume` to reopen them"
+GPUS_RELEASED = (
+    "the GPUs were released by an operator; run `esnode release --resume` to reopen them"
+)
 HELD_ABOVE = "another program keeps raising GPU limits above the node's cap: find and stop it"
 CONTESTED = "another machine is using this node's key, and its draw is not accounted for"
-FORGETS = (
+PERSISTENCE_OFF = (
     "{gpu}: persistence mode is off, so the power limit is lost when no process has the GPU "
     "open, such as after an agent crash: run nvidia-persistenced, or nvidia-smi -pm 1"
 )
-ALONE_SECONDS = 3.0
+OFFLINE_DELAY_SECONDS = 3.0
 """Wait for the cluster host before enforcing the cap offline."""
 
 
-class Powering:
+class PowerController:
     """Runs this node's power governor and restarts it as cluster state changes."""
 
-    def __init__(self, means: Means, hardware: MachineHardware) -> None:
+    def __init__(self, means: PowerDependencies, hardware: MachineHardware) -> None:
         self.means = means
         self.hardware = hardware
         self._unsettable = ""
         """Why no device supports limits; otherwise empty."""
         self.trouble = ""
         """Why the ledger is unusable; otherwise empty."""
-        self.governed: Governed | None = None
-        self.host: Host | None = None
+        self.governed: PowerGovernor | None = None
+        self.host: ClusterHost | None = None
         self.host_trouble = ""
         """Why the cluster host cannot start; empty if it is merely still starting."""
         self._host_changed = trio.Event()
@@ -73,7 +75,7 @@ class Powering:
         self._has_news = trio.Event()
         self._forgetting: tuple[str, ...] = ()
         """Warnings for GPUs without persistence mode."""
-        self._named: frozenset[CurrencyId] = frozenset()
+        self._named: frozenset[PowerDomainId] = frozenset()
         """Domains in which the on-disk operator log gave this node shares at host start."""
 
     @property
@@ -81,12 +83,12 @@ class Powering:
         """Why this node does not trade power; otherwise empty."""
         return self.means.terms.static_reason or self._unsettable
 
-    def begin(self, host: Host) -> None:
+    def begin(self, host: ClusterHost) -> None:
         """Attach a newly started cluster host, whose state is still that on disk."""
         self.host, self.host_trouble = host, ""
         self._life.cancel()  # stop the offline governor
         self.means.heard.forget()
-        self.means.heard.read_charters(host, rack_currency(host))
+        self.means.heard.read_charters(host, rack_domain(host))
         self._named = self._named_to(host)
         self._host_changed.set()
 
@@ -107,7 +109,7 @@ class Powering:
         elif isinstance(effect, PersistEpoch):
             if self.governed is not None:
                 self.governed.hear_set_back()
-        elif isinstance(effect, OperatorSpoke):
+        elif isinstance(effect, OperatorRecordAccepted):
             self._has_news.set()
             if self.governed is not None:
                 self.governed.hear_operators()
@@ -116,11 +118,11 @@ class Powering:
         """Process a telemetry snapshot and refresh ongoing alarms."""
         host, now = self.host, self.means.clock()
         rows = [] if host is None else self.means.heard.hear_states(host, now)
-        if not isinstance(self.hardware, Hardwareless):
+        if not isinstance(self.hardware, NoPowerHardware):
             self._look_after(self.hardware.devices, snapshot)
         if self.governed is not None:
             self.governed.tick(snapshot, rows)
-        elif not isinstance(self.hardware, Hardwareless):
+        elif not isinstance(self.hardware, NoPowerHardware):
             self.means.wishes.take(snapshot, self.hardware.devices, is_settled=False, now=now)
         for line in self._standing():
             self.means.alarm(line, is_standing=True)
@@ -129,10 +131,10 @@ class Powering:
         """Yield the ongoing alarms."""
         if self.trouble:
             yield self.trouble
-        not_kept = NOT_KEPT.format(reason=self.static_reason)
+        not_kept = CAP_NOT_ENFORCED.format(reason=self.static_reason)
         if self.static_reason and self.means.gate.reason == not_kept:
             yield not_kept
-        if isinstance(self.hardware, Hardwareless):
+        if isinstance(self.hardware, NoPowerHardware):
             return
         yield from self.hardware.standing
         if self.governed is not None:
@@ -140,12 +142,14 @@ class Powering:
                 yield f"{line}; the node's draw is unbounded, so job starts are blocked"
             yield from self._forgetting
 
-    def _look_after(self, devices: Devices, snapshot: Snapshot) -> None:
+    def _look_after(self, devices: PowerDevices, snapshot: Snapshot) -> None:
         if self.means.is_let_go():
             devices.release()
-        forget = gpus_that_forget(snapshot)
+        forget = gpus_without_persistence(snapshot)
         limited = [part.range.device for part in devices.parts()]
-        self._forgetting = tuple(FORGETS.format(gpu=gpu) for gpu in limited if gpu in forget)
+        self._forgetting = tuple(
+            PERSISTENCE_OFF.format(gpu=gpu) for gpu in limited if gpu in forget
+        )
 
     def dress(self, state: NodeState) -> NodeState:
         """Add this node's cap and ledger rows to its gossip state."""
@@ -172,18 +176,18 @@ class Powering:
         """Why this node's draw is not reliably capped; otherwise empty."""
         if self.host is not None and self.host.standing().is_contested:
             return CONTESTED
-        if isinstance(self.hardware, Hardwareless):
+        if isinstance(self.hardware, NoPowerHardware):
             return self.static_reason or self.hardware.reason
         devices = self.hardware.devices
         if self.static_reason or self.means.is_let_go():
-            return self.static_reason or LET_GO
+            return self.static_reason or GPUS_RELEASED
         if devices.is_held_above:
             return HELD_ABOVE
         return next(iter((*devices.unbounded, *self._forgetting)), "")
 
     def _with_bounds(self, state: NodeState) -> NodeState:
         """Add the node's lowest enforceable cap and maximum draw."""
-        if isinstance(self.hardware, Hardwareless) or not self.hardware.devices.parts():
+        if isinstance(self.hardware, NoPowerHardware) or not self.hardware.devices.parts():
             return state
         devices = self.hardware.devices
         return replace(
@@ -197,7 +201,7 @@ class Powering:
         means = self.means
         async with trio.open_nursery() as nursery:
             nursery.start_soon(means.audit.run)
-            nursery.start_soon(keep_gate_file, means.gate, means.logs.folder, means.read_boot_id)
+            nursery.start_soon(sync_gate_file, means.gate, means.logs.folder, means.read_boot_id)
             await self._discover()
             nursery.start_soon(self._keep_discovering)
             while True:
@@ -213,7 +217,7 @@ class Powering:
 
     async def _discover(self) -> None:
         """Discover devices, and restart the governor if there are new ones."""
-        if isinstance(self.hardware, Hardwareless):
+        if isinstance(self.hardware, NoPowerHardware):
             self._unsettable = self.hardware.reason
             return
         before, was_static = len(self.hardware.devices.parts()), bool(self._unsettable)
@@ -229,7 +233,7 @@ class Powering:
             self._host_changed.set()
 
     async def _keep_discovering(self) -> None:
-        while not isinstance(self.hardware, Hardwareless):
+        while not isinstance(self.hardware, NoPowerHardware):
             due = self.means.clock() + DISCOVER_SECONDS
             while self.means.clock() < due:
                 await trio.sleep(DISCOVER_SOON_SECONDS)
@@ -253,22 +257,22 @@ class Powering:
             self._say_not_kept()
             return
         if not means.gate.is_governed:
-            means.gate.close(ALONE, is_governed=True)
-        with trio.move_on_after(ALONE_SECONDS):
+            means.gate.close(OFFLINE, is_governed=True)
+        with trio.move_on_after(OFFLINE_DELAY_SECONDS):
             await self._host_changed.wait()
             return
-        alone = await means.logs.in_thread(open_alone, means.logs.state_folder)
+        alone = await means.logs.in_thread(open_offline_host, means.logs.state_folder)
         if self._host_changed.is_set():
             return
         with trio.CancelScope() as self._life:
             if alone is None:
-                await self._hold_lowest(ALONE)
+                await self._hold_lowest(OFFLINE)
             else:
                 await self._take_part(alone)
 
-    async def _take_part(self, host: Host | Alone) -> None:
-        means, currency = self.means, rack_currency(host)
-        if self.static_reason or isinstance(self.hardware, Hardwareless):
+    async def _take_part(self, host: ClusterHost | OfflineHost) -> None:
+        means, currency = self.means, rack_domain(host)
+        if self.static_reason or isinstance(self.hardware, NoPowerHardware):
             if await means.logs.in_thread(means.logs.holds_any):
                 self._say_not_kept()
             elif not means.gate.is_governed:
@@ -290,8 +294,8 @@ class Powering:
             await self._govern(host, currency, books, is_lost=is_lost)
 
     async def _read_ledgers(
-        self, host: Host | Alone, currency: CurrencyId
-    ) -> tuple[Mapping[CurrencyId, Book], bool]:
+        self, host: ClusterHost | OfflineHost, currency: PowerDomainId
+    ) -> tuple[Mapping[PowerDomainId, LedgerState], bool]:
         own = host.keys.identity.node_id
         ledgers = await self.means.logs.in_thread(self.means.logs.begin, own, currency, self._named)
         self.trouble = ""
@@ -313,34 +317,38 @@ class Powering:
         means, own = self.means, None if self.host is None else self.host.keys.identity.node_id
         charters = means.heard.charters.values()
         may_hold = bool(charters) or await means.logs.in_thread(means.logs.holds_any)
-        if may_hold and not isinstance(self.hardware, Hardwareless):
+        if may_hold and not isinstance(self.hardware, NoPowerHardware):
             floor = None if own is None else floor_of(charters, own)
             await hold_lowest(self.hardware, floor, reason)
         await trio.sleep_forever()
 
     def _say_not_kept(self) -> None:
         """Raise an alarm and close the gate: the node has a ledger but cannot enforce a cap."""
-        line = NOT_KEPT.format(reason=self.static_reason)
+        line = CAP_NOT_ENFORCED.format(reason=self.static_reason)
         self.means.alarm(line, is_standing=True)
         self.means.gate.close(line, is_governed=True)
 
     async def _govern(
         self,
-        host: Host | Alone,
-        currency: CurrencyId,
-        books: Mapping[CurrencyId, Book],
+        host: ClusterHost | OfflineHost,
+        currency: PowerDomainId,
+        books: Mapping[PowerDomainId, LedgerState],
         *,
         is_lost: bool,
     ) -> None:
-        assert not isinstance(self.hardware, Hardwareless)
-        governed = Governed(self.means, self.hardware, host, currency, books, may_found=not is_lost)
+        assert not isinstance(self.hardware, NoPowerHardware)
+        governed = PowerGovernor(
+            self.means, self.hardware, host, currency, books, may_found=not is_lost
+        )
         self.governed = governed
         try:
             await governed.run()
         finally:
             self.governed = None
 
-    async def _watch(self, host: Host | Alone, currency: CurrencyId, *, is_once: bool) -> None:
+    async def _watch(
+        self, host: ClusterHost | OfflineHost, currency: PowerDomainId, *, is_once: bool
+    ) -> None:
         """Follow the operator log. With `is_once`, return when a budget exists."""
         while True:
             await self._has_news.wait()
@@ -349,7 +357,7 @@ class Powering:
             if is_once and self.means.heard.charters:
                 return
 
-    def _named_to(self, host: Host) -> frozenset[CurrencyId]:
+    def _named_to(self, host: ClusterHost) -> frozenset[PowerDomainId]:
         """Return the domains whose genesis gave this node shares."""
         own = host.keys.identity.node_id
         return frozenset(
@@ -359,6 +367,6 @@ class Powering:
         )
 
 
-def rack_currency(host: Host | Alone) -> CurrencyId:
+def rack_domain(host: ClusterHost | OfflineHost) -> PowerDomainId:
     """Return the power domain of this node's rack."""
-    return CurrencyId(f"rack:{host.keys.identity.rack}")
+    return PowerDomainId(f"rack:{host.keys.identity.rack}")

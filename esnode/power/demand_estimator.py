@@ -2,13 +2,13 @@
 
 from collections.abc import Callable
 
-from cluster.rack.demand import Demand, Load
-from cluster.rack.rows import Wants
-from esnode.power.devices import Devices
+from cluster.rack.demand import DemandTracker, PowerSample
+from cluster.rack.rows import PowerDemand
+from esnode.power.devices import PowerDevices
 from esnode.power.limits.split import maximum_watts
 from esnode.power.loads import (
-    Learning,
     NodeDraw,
+    UncappedLoadSampler,
     device_loads,
     gpus_without_limit,
     held_back_watts,
@@ -17,13 +17,13 @@ from esnode.power.loads import (
 from esnode.readings.snapshot import Snapshot
 
 
-class Wishes:
+class NodeDemandEstimator:
     """Tracks the node's draw and estimates its demand."""
 
     def __init__(self, priority: int = 1, promised_watts: Callable[[], int] = lambda: 0) -> None:
         self._priority = priority
-        self._demand = Demand()
-        self._learning = Learning()
+        self._demand = DemandTracker()
+        self._learning = UncappedLoadSampler()
         self.promised_watts = promised_watts
         """Power reserved for jobs above the devices' minimum limits."""
         self.draw = NodeDraw(watts=None, source="", is_estimated=True)
@@ -33,7 +33,7 @@ class Wishes:
         """The settled cap and when it was first observed."""
 
     def take(
-        self, snapshot: Snapshot, devices: Devices, *, is_settled: bool, now: float
+        self, snapshot: Snapshot, devices: PowerDevices, *, is_settled: bool, now: float
     ) -> tuple[str, ...]:
         """Process a snapshot and return new alarms for devices that exceed their limits.
 
@@ -60,7 +60,7 @@ class Wishes:
             self._besides_watts = min(max(0.0, besides), devices.chassis.rest_watts)
         return lines
 
-    def _draw_now_watts(self, devices: Devices) -> float | None:
+    def _draw_now_watts(self, devices: PowerDevices) -> float | None:
         """Estimate the current draw from device readings, which are fresher than the meter's."""
         names = [part.range.device for part in devices.parts()]
         devices_watts = devices.draws.newest_watts(names)
@@ -68,14 +68,16 @@ class Wishes:
             return self.draw.watts
         return devices.efficiency.wall_watts(devices_watts + self._besides_watts)
 
-    def wants(self, devices: Devices, floor_watts: int, *, is_short: bool, now: float) -> Wants:
+    def wants(
+        self, devices: PowerDevices, floor_watts: int, *, is_short: bool, now: float
+    ) -> PowerDemand:
         """Return the demand to report to the rack, in watts above the slot's floor."""
         usable_watts = maximum_watts(devices.parts(), devices.chassis)  # under current claims
         maximum = max(0, usable_watts - floor_watts)
         parts = devices.parts()
         loads = devices.draws.loads(part.range.device for part in parts)
         room = held_back_watts(loads, parts, devices.efficiency)
-        load = Load(
+        load = PowerSample(
             draw_watts=self._draw_now_watts(devices),
             cap_watts=devices.cap_watts,
             is_capped=None if room is None else room > 0,
@@ -87,7 +89,7 @@ class Wishes:
         promised = self.promised_watts()
         minimum = min(maximum, max(0, devices.lowest_watts + promised - floor_watts))
         demand = estimate.demand_watts
-        return Wants(
+        return PowerDemand(
             demand_watts=max(demand, minimum) if promised else demand,
             minimum_watts=minimum,
             maximum_watts=maximum,

@@ -9,23 +9,23 @@ import structlog
 
 from cluster.base.structs import dataclass
 from esnode.power.audit import PowerAudit
-from esnode.power.cap_writer import PowerHardware
-from esnode.power.demand_estimator import Wishes
-from esnode.power.gate import Gate
-from esnode.power.ledger_store import PowerLogs
-from esnode.power.rack_state import Heard
+from esnode.power.cap_writer import CapWriter
+from esnode.power.demand_estimator import NodeDemandEstimator
+from esnode.power.gate import PowerGate
+from esnode.power.ledger_store import LedgerStore
+from esnode.power.rack_state import RackStateCache
 
 log = structlog.get_logger("esnode.power")
 
 ALARMS_MAX = 50
 SHOWN_SECONDS = 3600.0
 """How long a one-off alarm is shown; it remains in the audit log."""
-STANDING_SECONDS = 5.0
+ONGOING_ALARM_SECONDS = 5.0
 """How long an ongoing alarm is shown unless refreshed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PowerTerms:
+class NodePowerSettings:
     """Per-node power settings."""
 
     settle_seconds: float
@@ -37,12 +37,12 @@ class PowerTerms:
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class Means:
+class PowerDependencies:
     """Services and state that outlive governor restarts."""
 
-    terms: PowerTerms
-    gate: Gate
-    logs: PowerLogs
+    terms: NodePowerSettings
+    gate: PowerGate
+    logs: LedgerStore
     audit: PowerAudit
     clock: Callable[[], float]
     rng: random.Random
@@ -52,8 +52,8 @@ class Means:
     """Receives alarms."""
     is_let_go: Callable[[], bool] = lambda: False
     """Whether an operator released the GPUs. A driver reload may then reset their limits."""
-    wishes: Wishes = field(default_factory=Wishes)
-    heard: Heard = field(default_factory=Heard)
+    wishes: NodeDemandEstimator = field(default_factory=NodeDemandEstimator)
+    heard: RackStateCache = field(default_factory=RackStateCache)
     counts: Counter[str] = field(default_factory=Counter)
     _alarms: dict[str, float] = field(default_factory=dict)
     """Expiry time by message."""
@@ -70,7 +70,7 @@ class Means:
         An ongoing (`is_standing`) alarm expires quickly and must be raised again every second.
         """
         known = self.alarms
-        until = self.clock() + (STANDING_SECONDS if is_standing else SHOWN_SECONDS)
+        until = self.clock() + (ONGOING_ALARM_SECONDS if is_standing else SHOWN_SECONDS)
         kept = [*(one for one in known if one != line)][1 - ALARMS_MAX :]
         self._alarms = {one: self._alarms[one] for one in kept}
         self._alarms[line] = until
@@ -83,10 +83,10 @@ class Means:
 
 
 @dataclass(slots=True, eq=False)
-class Hardwareless:
+class NoPowerHardware:
     """Placeholder for a node without controllable power hardware."""
 
     reason: str
 
 
-MachineHardware = PowerHardware | Hardwareless
+MachineHardware = CapWriter | NoPowerHardware

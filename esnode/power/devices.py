@@ -10,11 +10,11 @@ from collections.abc import Iterable, Mapping
 
 from cluster.base.structs import replace
 from esnode.power.device_view import DeviceView
-from esnode.power.draws import DeviceLoad, Draws
-from esnode.power.limits.arbiter import Claim, Source, arbitrate, narrow
-from esnode.power.limits.external_writers import SETTLE_SECONDS, Finding, ForeignWriters
-from esnode.power.limits.rejected_raises import TRY_WATTS, RefusedRaises
-from esnode.power.limits.settling import has_come_down_unheard
+from esnode.power.draws import DeviceLoad, DrawTracker
+from esnode.power.limits.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
+from esnode.power.limits.external_writers import SETTLE_SECONDS, ExternalWriters, Finding
+from esnode.power.limits.rejected_raises import TRY_WATTS, RejectedRaises
+from esnode.power.limits.settling import was_lowered_unconfirmed
 from esnode.power.limits.split import (
     Chassis,
     NodePart,
@@ -24,12 +24,12 @@ from esnode.power.limits.split import (
     split,
 )
 from esnode.power.limits.supply import Efficiency
-from esnode.power.limits.uncapped_load import Rest
-from esnode.power.uncapped_load import EFFICIENCY, Besides
+from esnode.power.limits.uncapped_load import UncappedLoadEstimator
+from esnode.power.uncapped_load import EFFICIENCY, UncappedLoadBound
 from esnode.readings.limits import EnforcedLimit, Limit, LimitOutcome, LimitRange, LimitRefused
 
 
-class Devices:
+class PowerDevices:
     """State of all power-limited devices on this node."""
 
     def __init__(
@@ -42,17 +42,17 @@ class Devices:
         """`rest_watts` is the configured maximum uncapped load, if any."""
         self.settle_seconds = settle_seconds
         self.efficiency = efficiency
-        self._besides = Besides(rest_watts, efficiency)
-        self.foreign = ForeignWriters(settle_seconds=max(settle_seconds, SETTLE_SECONDS))
+        self._besides = UncappedLoadBound(rest_watts, efficiency)
+        self.foreign = ExternalWriters(settle_seconds=max(settle_seconds, SETTLE_SECONDS))
         self._ranges: dict[str, LimitRange] = {}
         self._limits: dict[str, EnforcedLimit] = {}
         self._peaks: dict[str, list[tuple[float, int]]] = {}
-        self.draws = Draws(settle_seconds)
+        self.draws = DrawTracker(settle_seconds)
         self._refusals: dict[str, LimitRefused] = {}
-        self._raises = RefusedRaises()
+        self._raises = RejectedRaises()
         self._gpus: Mapping[str, bool] = {}
         self._lost: Mapping[str, str] = {}
-        self._claims: dict[tuple[Source, str], Claim] = {}
+        self._claims: dict[tuple[ClaimSource, str], LimitClaim] = {}
         self.weights: Mapping[str, int] = {}  # share under contention; default 1
         self.cap_watts: int | None = None
         """The last requested node cap, at the inlet."""
@@ -61,7 +61,7 @@ class Devices:
         self.is_raise_waiting = False
         """A raise is waiting for another device to settle."""
 
-    def claim(self, source: Source, claims: Mapping[str, Claim]) -> None:
+    def claim(self, source: ClaimSource, claims: Mapping[str, LimitClaim]) -> None:
         """Replace all of a source's claims.
 
         Without a node cap, only claimed devices are written, and they move up or down to the claim.
@@ -93,7 +93,7 @@ class Devices:
         return any(part.is_settable for part in self.parts())
 
     @property
-    def rest(self) -> Rest:
+    def rest(self) -> UncappedLoadEstimator:
         """The meter-based estimate of uncapped load."""
         return self._besides.rest
 
@@ -165,7 +165,7 @@ class Devices:
         known = [one for one in limits if one.device in self._ranges]
         for one in known:
             self._note_peak(one.device, self.may_show(one.device), now)
-            if has_come_down_unheard(self._limits.get(one.device), one):
+            if was_lowered_unconfirmed(self._limits.get(one.device), one):
                 self.lowered_seconds = now
             self._limits[one.device] = one
             self.draws.obedience.limited(one.device, one.shows_watts, now)
@@ -326,15 +326,17 @@ class Devices:
             weight=self.weights.get(device, 1),
         )
 
-    def _claims_on(self, device: str, *, is_free: bool = False) -> list[Claim]:
+    def _claims_on(self, device: str, *, is_free: bool = False) -> list[LimitClaim]:
         """Return claims from this agent, external writers and the device's rejected raises."""
         ours = () if is_free else self._claims.items()
         claims = [claim for (_, claimed), claim in ours if claimed == device]
         if (foreign := self._foreign_ceiling_watts(device)) is not None:
-            claims.append(Claim(source=Source.OTHER, watts=foreign))  # respect a lower limit
+            claims.append(
+                LimitClaim(source=ClaimSource.OTHER, watts=foreign)
+            )  # respect a lower limit
         shows = self.may_show(device)
         if shows is not None and self._raises.is_refusing(device):
-            claims.append(Claim(source=Source.DEVICE, watts=shows + TRY_WATTS))
+            claims.append(LimitClaim(source=ClaimSource.DEVICE, watts=shows + TRY_WATTS))
         return claims
 
     def _foreign_ceiling_watts(self, device: str) -> int | None:

@@ -7,17 +7,17 @@ snapshots, which sample meter and devices together.
 from collections.abc import Iterable, Mapping, Sequence
 
 from cluster.base.structs import dataclass
-from esnode.power.limits.compliance import Obedience
-from esnode.power.limits.settling import Settling
+from esnode.power.limits.compliance import ComplianceMonitor
+from esnode.power.limits.settling import SettleTimeTracker
 from esnode.readings.limits import EnforcedLimit
 
-LOOK_SECONDS_MAX = 2.0
+POLL_AGE_SECONDS_MAX = 2.0
 """Fall back to the snapshot when the last poll is older than this."""
 PEAK_SECONDS = 0.3
 """Peak-hold window. Jobs often stall briefly on data or other ranks, and released power takes
 seconds to regain.
 """
-NEWS_WATTS = 25.0
+SIGNIFICANT_CHANGE_WATTS = 25.0
 """A larger change in draw triggers an immediate demand update."""
 
 
@@ -32,12 +32,12 @@ class DeviceLoad:
     """Age of the draw reading; None if unknown."""
 
 
-class Draws:
+class DrawTracker:
     """Tracks each device's draw and its compliance with limits."""
 
     def __init__(self, settle_seconds: float) -> None:
-        self.settling = Settling()
-        self.obedience = Obedience(settle_seconds)
+        self.settling = SettleTimeTracker()
+        self.obedience = ComplianceMonitor(settle_seconds)
         self.told: Mapping[str, DeviceLoad] = {}
         """Loads from the latest snapshot."""
         self._looked: dict[str, list[tuple[DeviceLoad, float]]] = {}
@@ -115,7 +115,7 @@ class Draws:
 
     def _is_looked(self, device: str) -> bool:
         looked = self._looked.get(device, [])
-        return bool(looked) and self._now_seconds - looked[-1][1] <= LOOK_SECONDS_MAX
+        return bool(looked) and self._now_seconds - looked[-1][1] <= POLL_AGE_SECONDS_MAX
 
     def _judge(self, draws: Mapping[str, tuple[float, float]], now: float) -> None:
         self.settling.drew(draws, now)
@@ -128,4 +128,4 @@ def _sum(loads: Sequence[DeviceLoad | None]) -> float | None:
 
 
 def _is_far(one: DeviceLoad, other: DeviceLoad) -> bool:
-    return abs((one.draw_watts or 0.0) - (other.draw_watts or 0.0)) > NEWS_WATTS
+    return abs((one.draw_watts or 0.0) - (other.draw_watts or 0.0)) > SIGNIFICANT_CHANGE_WATTS

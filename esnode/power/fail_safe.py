@@ -5,13 +5,13 @@ With an unknown allocation only the lowest cap is safe, and a reboot resets devi
 
 import trio
 
-from esnode.power.cap_writer import PowerHardware
+from esnode.power.cap_writer import CapWriter
 
 HOLD_SECONDS = 1.0
 """Interval for reapplying the cap, to undo external raises and driver reloads."""
 
 
-async def hold_lowest(hardware: PowerHardware, floor_watts: int | None, reason: str) -> None:
+async def hold_lowest(hardware: CapWriter, floor_watts: int | None, reason: str) -> None:
     """Enforce the lower of the node's lowest cap and its slot's floor, until cancelled."""
     devices = hardware.devices
     while True:

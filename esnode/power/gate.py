@@ -33,7 +33,7 @@ class WorkloadGate(Protocol):
         ...
 
 
-class Gate:
+class PowerGate:
     """The agent's power gate, initially closed."""
 
     def __init__(self, reason: str = "the agent is starting") -> None:
@@ -82,7 +82,7 @@ class Gate:
             opened.set()
 
 
-def gate_document(gate: Gate, *, boot_id: str) -> str:
+def gate_document(gate: PowerGate, *, boot_id: str) -> str:
     """Serialize the gate for scripts. The document is valid only for this boot."""
     document = {
         "schema": SCHEMA,

@@ -13,32 +13,32 @@ import trio
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
-from cluster.base.signatures import RememberingVerifier
+from cluster.base.signatures import CachingVerifier
 from cluster.gossip.effects import Deliver
 from cluster.gossip.messages import Application
 from cluster.identity.keyring import Ed25519Verifier
-from cluster.node.host import Host
+from cluster.node.host import ClusterHost
 from cluster.rack.actuator import Actuator
-from cluster.rack.ledger.messages import Stated, decode_message
-from cluster.rack.ledger.state import Book
+from cluster.rack.ledger.messages import ClosingMessage, decode_message
+from cluster.rack.ledger.state import LedgerState
 from cluster.rack.power import RackPower
 from cluster.rack.power_domain import row_of
-from cluster.rack.power_effects import Constraint, Effect, KeepEntry, SendMessage, SetCap
-from cluster.rack.units import CurrencyId
-from esnode.power.cap_writer import PowerHardware
-from esnode.power.dependencies import Means, log
+from cluster.rack.power_effects import Constraint, Effect, PersistEntry, SendMessage, SetCap
+from cluster.rack.units import PowerDomainId
+from esnode.power.cap_writer import CapWriter
+from esnode.power.dependencies import PowerDependencies, log
 from esnode.power.draws import PEAK_SECONDS
 from esnode.power.metering import rack_reading
-from esnode.power.offline import Alone
+from esnode.power.offline import OfflineHost
 from esnode.power.rack_state import Rows, floor_of
-from esnode.power.reporting import tell_of
+from esnode.power.reporting import report_effect
 from esnode.power.truncation import fit_message
 from esnode.readings.snapshot import Snapshot
 
 POWER_CHANNEL = 1
 """Application channel for power messages."""
-LOOK_SECONDS = 0.2
-ARRANGE_SECONDS = 1.0
+POLL_SECONDS = 0.2
+REBALANCE_SECONDS = 1.0
 COPY_SECONDS = 0.01
 INBOX_MAX = 2000
 STEP_SECONDS_MIN = 0.001
@@ -47,16 +47,16 @@ MAXIMUM_FACTOR = 1.25
 NOT_SET = "this node's power cap is not set and settled yet"
 
 
-class Governed:
+class PowerGovernor:
     """One run of the rack power protocol on this node."""
 
     def __init__(
         self,
-        means: Means,
-        hardware: PowerHardware,
-        host: Host | Alone,
-        currency: CurrencyId,
-        books: Mapping[CurrencyId, Book],
+        means: PowerDependencies,
+        hardware: CapWriter,
+        host: ClusterHost | OfflineHost,
+        currency: PowerDomainId,
+        books: Mapping[PowerDomainId, LedgerState],
         *,
         may_found: bool,
     ) -> None:
@@ -97,10 +97,10 @@ class Governed:
             may_found=may_found,
             actuator=self.actuator,
             signer=host.keys.signer,
-            verifier=RememberingVerifier(Ed25519Verifier()),
+            verifier=CachingVerifier(Ed25519Verifier()),
             public_key_of=self._public_key_of,
             rng=random.Random(means.rng.getrandbits(64)),
-            decide_seconds=PEAK_SECONDS + LOOK_SECONDS,  # long enough to see falling demand
+            decide_seconds=PEAK_SECONDS + POLL_SECONDS,  # long enough to see falling demand
         )
 
     def _public_key_of(self, node_id: NodeId) -> bytes | None:
@@ -139,7 +139,7 @@ class Governed:
         """Stop this governor so that the controller starts a new one."""
         self._scope.cancel()
 
-    def _kept(self, currency: CurrencyId, number: int) -> None:
+    def _kept(self, currency: PowerDomainId, number: int) -> None:
         self._do(self.power.kept(currency, number, self._means.clock()))
 
     async def _keep_time(self) -> None:
@@ -160,14 +160,14 @@ class Governed:
         """Write requested caps and poll the hardware in between."""
         arranged = self._means.clock()
         while True:
-            with trio.move_on_after(LOOK_SECONDS):
+            with trio.move_on_after(POLL_SECONDS):
                 await self._has_order.wait()
             order, self._order = self._order, None
             self._has_order = trio.Event()
             if order is not None:
                 await self._write(order)
                 continue
-            if self._has_started_anew():
+            if self._has_restarted():
                 return
             begun = self._means.clock()
             in_force = self._above_floor(await self._hardware.look())
@@ -175,7 +175,7 @@ class Governed:
             drawn = self._above_floor(devices.drawn_watts(now))
             self._do(self.power.observed(in_force, now, begun=begun, drawn_watts=drawn))
             self._hear_devices()
-            is_due = devices.is_raise_waiting or now - arranged >= ARRANGE_SECONDS
+            is_due = devices.is_raise_waiting or now - arranged >= REBALANCE_SECONDS
             if devices.cap_watts is None:  # otherwise claims alone could raise limits
                 devices.cap_watts = devices.in_force_watts
             elif is_due and self._order is None:
@@ -203,7 +203,7 @@ class Governed:
         now = self._means.clock()
         self._do(self.power.written(self._above_floor(in_force), now, taken_seconds=taken))
 
-    def _has_started_anew(self) -> bool:
+    def _has_restarted(self) -> bool:
         """Stop the governor and return True if the machine's boot ID changed."""
         if self._means.read_boot_id() == self._boot_id:
             return False
@@ -213,7 +213,7 @@ class Governed:
         return True
 
     def _seen_meanwhile(self, in_force_watts: int | None, begun: float) -> None:
-        if self._has_started_anew():
+        if self._has_restarted():
             return
         in_force, now = self._above_floor(in_force_watts), self._means.clock()
         drawn = self._above_floor(self._hardware.devices.drawn_watts(now))
@@ -270,8 +270,8 @@ class Governed:
     async def _obey_what_is_kept(self) -> None:
         """Allow signing once the operator records are durable. Budgets apply without waiting."""
         host = self._host
-        if not isinstance(host, Alone) and await host.kept() is not None:
-            await trio.sleep(ARRANGE_SECONDS)  # write failed; budgets still apply
+        if not isinstance(host, OfflineHost) and await host.kept() is not None:
+            await trio.sleep(REBALANCE_SECONDS)  # write failed; budgets still apply
             self.hear_operators()
             return
         self._obey(are_kept=True)  # before any other task can run
@@ -342,7 +342,7 @@ class Governed:
     def _carry_out(self, effect: Effect) -> None:
         means = self._means
         match effect:
-            case KeepEntry(currency=currency, number=number, entry=entry):
+            case PersistEntry(currency=currency, number=number, entry=entry):
                 means.logs.keep(currency, number, entry)
             case SendMessage():
                 self._send(effect)
@@ -350,13 +350,13 @@ class Governed:
                 self._order = effect
                 self._has_order.set()
             case _:
-                tell_of(effect, means)
+                report_effect(effect, means)
 
     def _send(self, effect: SendMessage) -> None:
         payload = fit_message(effect.currency, effect.message)
         if payload is None:
             self._means.counts["too_large"] += 1
-            if isinstance(effect.message, Stated):
+            if isinstance(effect.message, ClosingMessage):
                 self._means.alarm(
                     f"{effect.currency}: the closing statement does not fit into a datagram, so "
                     "the epoch cannot end; retire fewer nodes at a time, or report this as a bug"
@@ -374,7 +374,7 @@ class Governed:
 
     def _send_once(self, to: tuple[NodeId, ...], message: Application) -> None:
         host = self._host
-        if isinstance(host, Alone):
+        if isinstance(host, OfflineHost):
             return  # the next governor resends required messages
         for node_id in to:
             host.submit(host.peer.send_application(node_id, message, host.now))

@@ -5,8 +5,8 @@ from cluster.rack.ledger.state import (
     Complied,
     Credited,
     Debited,
-    Entry,
     Froze,
+    LedgerEntry,
     MemberAdded,
     Opened,
     Quarantined,
@@ -14,7 +14,7 @@ from cluster.rack.ledger.state import (
 )
 
 
-def describe_entry(entry: Entry) -> tuple[str, dict[str, object]] | None:
+def describe_entry(entry: LedgerEntry) -> tuple[str, dict[str, object]] | None:
     """Return an entry's audit kind and fields, or None for bookkeeping entries."""
     match entry:
         case Debited(to=to, sequence=sequence, shares=shares):

@@ -20,14 +20,14 @@ from urllib.parse import quote, unquote
 
 import trio
 
-from cluster.base.durable import DurableFailed, RecordLog
+from cluster.base.durable import RecordLog, StorageError
 from cluster.base.errors import Malformed
 from cluster.base.files import node_folder, sync_folder
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.ledger.state import Book, Entry, Started, Summed, replay
+from cluster.rack.ledger.state import LedgerEntry, LedgerSnapshot, LedgerState, Started, replay
 from cluster.rack.ledger.state_wire import decode_entry, encode_entry
-from cluster.rack.units import CurrencyId
+from cluster.rack.units import PowerDomainId
 from esnode.power.gate import FOLDER
 
 KIND = "power-ledger"
@@ -48,7 +48,7 @@ _ADVICE = (
     "away quarantines the node)"
 )
 
-Kept = Callable[[CurrencyId, int], None]
+OnPersisted = Callable[[PowerDomainId, int], None]
 _Result = TypeVar("_Result")
 _Arguments = TypeVarTuple("_Arguments")
 
@@ -58,10 +58,10 @@ class LedgerUnusable(Exception):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ledgers:
+class LoadedLedgers:
     """Ledger state loaded from disk."""
 
-    books: Mapping[CurrencyId, Book] = field(repr=False)
+    books: Mapping[PowerDomainId, LedgerState] = field(repr=False)
     is_lost: bool
     """An expected log is missing."""
     notes: tuple[str, ...] = ()
@@ -71,12 +71,12 @@ class Ledgers:
 @dataclass(slots=True)
 class _Log:
     file: RecordLog
-    book: Book
+    book: LedgerState
     """As on disk."""
     entries_count: int
 
 
-class PowerLogs:
+class LedgerStore:
     """Loads and persists this node's ledgers."""
 
     def __init__(self, state_folder: Path, complain: Callable[[str], None]) -> None:
@@ -84,8 +84,8 @@ class PowerLogs:
         self.state_folder = state_folder
         self.folder = state_folder / FOLDER
         self._complain = complain
-        self._logs: dict[CurrencyId, _Log] = {}
-        self._queues: dict[CurrencyId, deque[tuple[int, Entry]]] = {}
+        self._logs: dict[PowerDomainId, _Log] = {}
+        self._queues: dict[PowerDomainId, deque[tuple[int, LedgerEntry]]] = {}
         self._has_work = trio.Event()
         self._in_use = threading.Lock()
         """Makes readers wait for a write that outlived its cancelled task."""
@@ -97,7 +97,7 @@ class PowerLogs:
         self.trouble: str | None = None
         """The current write error, if any."""
         self.written_total = 0
-        self._rack_currency = CurrencyId("")
+        self._rack_currency = PowerDomainId("")
         self._cuts: list[str] = []
         """Truncation warnings for the next `begin`; any reader may truncate a torn tail."""
         self._limiter = trio.CapacityLimiter(THREADS_MAX)
@@ -111,8 +111,8 @@ class PowerLogs:
         )
 
     def begin(
-        self, own: NodeId, rack_currency: CurrencyId, named: frozenset[CurrencyId]
-    ) -> Ledgers:
+        self, own: NodeId, rack_currency: PowerDomainId, named: frozenset[PowerDomainId]
+    ) -> LoadedLedgers:
         """Load all logs, creating the rack's if it never existed. Blocks.
 
         `named` lists domains in which the stored operator log gives this node shares, so their logs
@@ -143,25 +143,25 @@ class PowerLogs:
                     self._found(own, rack_currency)
                 for currency in (rack_currency, *sorted(self._logs)):
                     _touch(self._mark(currency))
-            except (DurableFailed, OSError) as error:
+            except (StorageError, OSError) as error:
                 raise LedgerUnusable(f"{self.folder}: cannot create a ledger: {error}") from None
             books = {currency: log.book for currency, log in self._logs.items()}
             notes += self._cuts
             self._cuts = []
-            return Ledgers(books=books, is_lost=is_lost, notes=tuple(notes))
+            return LoadedLedgers(books=books, is_lost=is_lost, notes=tuple(notes))
 
-    def _is_any_lost(self, named: frozenset[CurrencyId]) -> bool:
+    def _is_any_lost(self, named: frozenset[PowerDomainId]) -> bool:
         """Whether a log implied by a marker file or by `named` is missing."""
         folder, prefix = node_folder(self.state_folder), f"{MARK}-"
         marked = [
-            CurrencyId(unquote(path.name[len(prefix) :]))
+            PowerDomainId(unquote(path.name[len(prefix) :]))
             for path in sorted(folder.glob(f"{prefix}*"))
         ]
         if (folder / MARK).exists():
             marked.append(self._rack_currency)
         return any(one not in self._logs for one in (*sorted(named), *marked))
 
-    def _mark(self, currency: CurrencyId) -> Path:
+    def _mark(self, currency: PowerDomainId) -> Path:
         is_rack = currency == self._rack_currency
         name = MARK if is_rack else f"{MARK}-{quote(currency, safe=':')}"
         return node_folder(self.state_folder) / name
@@ -177,14 +177,14 @@ class PowerLogs:
                     kept = RecordLog(path, KIND, _ADVICE).load(may_lose_records=False)
                     self._note_cut(path, kept.cut_bytes)
                     entries = (decode_entry(record) for record in kept.records if record)
-                    if not all(_says_nothing(entry) for entry in entries):
+                    if not all(_is_unopened(entry) for entry in entries):
                         return True
-            except (DurableFailed, Malformed, OSError):
+            except (StorageError, Malformed, OSError):
                 return True
             return False
 
     def _read(self, path: Path, own: NodeId, notes: list[str]) -> None:
-        currency = CurrencyId(unquote(path.name[len(_PREFIX) : -len(_SUFFIX)]))
+        currency = PowerDomainId(unquote(path.name[len(_PREFIX) : -len(_SUFFIX)]))
         file = RecordLog(path, KIND, _ADVICE)
         try:
             kept = file.load(may_lose_records=False)
@@ -192,12 +192,12 @@ class PowerLogs:
             if not entries:
                 return
             first = entries[0]
-            if isinstance(first, Summed) and first.book.node_id != own:
+            if isinstance(first, LedgerSnapshot) and first.book.node_id != own:
                 _move_aside(path, first.book.node_id)
                 notes.append(f"{path}: belongs to another key; renamed with that node's ID")
                 return
-            book = replay(Book(node_id=own, currency=currency), entries)
-        except DurableFailed as error:
+            book = replay(LedgerState(node_id=own, currency=currency), entries)
+        except StorageError as error:
             raise LedgerUnusable(str(error)) from None
         except Malformed as error:
             raise LedgerUnusable(f"{path}: is inconsistent ({error}): {_ADVICE}") from None
@@ -213,20 +213,20 @@ class PowerLogs:
                 f"{path}: truncated a damaged tail of {cut_bytes} bytes, saved as .cut"
             )
 
-    def _found(self, own: NodeId, currency: CurrencyId) -> None:
+    def _found(self, own: NodeId, currency: PowerDomainId) -> None:
         path = self.folder / f"{_PREFIX}{quote(currency, safe=':')}{_SUFFIX}"
-        book = Book(node_id=own, currency=currency)
+        book = LedgerState(node_id=own, currency=currency)
         file = RecordLog(path, KIND, _ADVICE)
         file.load(may_lose_records=False)
-        file.append([encode_entry(Summed(book=book))])
+        file.append([encode_entry(LedgerSnapshot(book=book))])
         self._logs[currency] = _Log(file=file, book=book, entries_count=1)
 
-    def keep(self, currency: CurrencyId, number: int, entry: Entry) -> None:
+    def keep(self, currency: PowerDomainId, number: int, entry: LedgerEntry) -> None:
         """Queue an entry for writing, in order."""
         self._queues.setdefault(currency, deque()).append((number, entry))
         self._has_work.set()
 
-    async def run(self, own: NodeId, kept: Kept) -> None:
+    async def run(self, own: NodeId, kept: OnPersisted) -> None:
         """Write entries until cancelled, calling `kept` in order as each becomes durable."""
         wait_seconds = RETRY_SECONDS
         while True:
@@ -245,7 +245,9 @@ class PowerLogs:
             wait_seconds = min(RETRY_SECONDS_MAX, 2 * wait_seconds)
             self._has_work.set()
 
-    async def _write_queue(self, own: NodeId, currency: CurrencyId, kept: Kept) -> str | None:
+    async def _write_queue(
+        self, own: NodeId, currency: PowerDomainId, kept: OnPersisted
+    ) -> str | None:
         """Write one log's queued entries. Return an error message, or None."""
         queue = self._queues[currency]
         batch = list(queue)
@@ -253,7 +255,7 @@ class PowerLogs:
         write = partial(self._write, self._life_number, own, currency, entries)
         try:
             is_ours = await self.in_thread(write)
-        except (DurableFailed, Malformed) as error:
+        except (StorageError, Malformed) as error:
             return str(error)
         if not is_ours:
             return None  # the logs were reloaded, so this batch is obsolete
@@ -264,12 +266,12 @@ class PowerLogs:
         return None
 
     def _write(
-        self, life_number: int, own: NodeId, currency: CurrencyId, entries: list[Entry]
+        self, life_number: int, own: NodeId, currency: PowerDomainId, entries: list[LedgerEntry]
     ) -> bool:
         """Append all entries or none. Return False if their generation is obsolete. Blocks.
 
         Raises:
-            DurableFailed: the write failed.
+            StorageError: the write failed.
             Malformed: the entries conflict with the log; nothing was written.
         """
         with self._in_use:
@@ -289,15 +291,17 @@ class PowerLogs:
             return True
 
 
-def _says_nothing(entry: Entry) -> bool:
+def _is_unopened(entry: LedgerEntry) -> bool:
     """Whether the entry can occur in a ledger that was never opened."""
-    return isinstance(entry, Started) or (isinstance(entry, Summed) and not entry.book.is_open)
+    return isinstance(entry, Started) or (
+        isinstance(entry, LedgerSnapshot) and not entry.book.is_open
+    )
 
 
 def _compact(log: _Log) -> None:
     """Replace the log with one snapshot entry. A failed write leaves it unchanged."""
-    with contextlib.suppress(DurableFailed):
-        log.file.replace([encode_entry(Summed(book=log.book))])
+    with contextlib.suppress(StorageError):
+        log.file.replace([encode_entry(LedgerSnapshot(book=log.book))])
         log.entries_count = 1
 
 

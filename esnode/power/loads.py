@@ -9,7 +9,7 @@ from cluster.base.structs import dataclass
 from esnode.power.draws import DeviceLoad
 from esnode.power.limits.split import NodePart
 from esnode.power.limits.supply import Efficiency
-from esnode.power.limits.uncapped_load import Rest
+from esnode.power.limits.uncapped_load import UncappedLoadEstimator
 from esnode.readings.gpu import SW_POWER_CAP
 from esnode.readings.snapshot import GpuState, Snapshot
 
@@ -41,10 +41,10 @@ def device_loads(snapshot: Snapshot) -> dict[str, DeviceLoad]:
 
 def gpus_without_limit(snapshot: Snapshot) -> dict[str, bool]:
     """Map each GPU to whether it reports that power limits are unsupported."""
-    return {state.uuid: _takes_none(state) for state in snapshot.gpus}
+    return {state.uuid: _lacks_limit_support(state) for state in snapshot.gpus}
 
 
-def gpus_that_forget(snapshot: Snapshot) -> frozenset[str]:
+def gpus_without_persistence(snapshot: Snapshot) -> frozenset[str]:
     """Return GPUs without persistence mode, which lose their limit when last closed."""
     return frozenset(
         state.uuid
@@ -73,7 +73,10 @@ def held_back_watts(
 
 
 def node_draw(
-    snapshot: Snapshot, devices_watts: float | None, rest: Rest, efficiency: Efficiency
+    snapshot: Snapshot,
+    devices_watts: float | None,
+    rest: UncappedLoadEstimator,
+    efficiency: Efficiency,
 ) -> NodeDraw:
     """Return the metered draw, or else device draw plus estimated uncapped load."""
     power = snapshot.power.node
@@ -85,7 +88,7 @@ def node_draw(
     return NodeDraw(watts=watts, source="model", is_estimated=True)
 
 
-class Learning:
+class UncappedLoadSampler:
     """Feeds simultaneous meter and device readings to the uncapped load estimator."""
 
     def __init__(self) -> None:
@@ -93,7 +96,7 @@ class Learning:
 
     def observe(
         self,
-        rest: Rest,
+        rest: UncappedLoadEstimator,
         snapshot: Snapshot,
         devices_watts: float | None,
         *,
@@ -128,7 +131,7 @@ class Learning:
         )
 
 
-def _takes_none(state: GpuState) -> bool:
+def _lacks_limit_support(state: GpuState) -> bool:
     """Whether the GPU reports that limits are unsupported, ignoring transient errors."""
     why = None if state.reading is None else state.reading.why_no_limit
     return why is not None and not why.is_passing

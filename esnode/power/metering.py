@@ -4,17 +4,17 @@ Only the two live members with the lowest IDs do this, to limit duplicate emerge
 """
 
 from cluster.base.ids import NodeId
-from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.meter import MeterReading, NodeDraw, check_plausible, sum_of_nodes
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
-from cluster.rack.units import CurrencyId
-from esnode.power.rack_state import Heard
+from cluster.rack.units import PowerDomainId
+from esnode.power.rack_state import RackStateCache
 
 READERS = 2
 
 
 def rack_reading(
-    heard: Heard, currency: CurrencyId, own: NodeId, now: float
+    heard: RackStateCache, currency: PowerDomainId, own: NodeId, now: float
 ) -> MeterReading | None:
     """Return the rack's draw if this node is a designated reader and the sum is usable."""
     charter = heard.charters.get(currency)
@@ -24,7 +24,7 @@ def rack_reading(
     return reading if reading.is_usable else None
 
 
-def _readers(heard: Heard, currency: CurrencyId, now: float) -> list[NodeId]:
+def _readers(heard: RackStateCache, currency: PowerDomainId, now: float) -> list[NodeId]:
     live = (
         node_id
         for (one, node_id), fact in heard.rows(now).items()
@@ -33,7 +33,7 @@ def _readers(heard: Heard, currency: CurrencyId, now: float) -> list[NodeId]:
     return sorted(live)[:READERS]
 
 
-def _sum(heard: Heard, charter: Charter, now: float) -> MeterReading:
+def _sum(heard: RackStateCache, charter: DomainConfig, now: float) -> MeterReading:
     mates, rows = heard.mates(now), heard.rows(now)
     draws: list[NodeDraw] = []
     static_watts, most_watts = 0, 0

@@ -6,19 +6,21 @@ A node that trades power must not keep its ledger in memory or in a container's 
 import os
 from pathlib import Path
 
-FLEETING = frozenset({"tmpfs", "ramfs", "overlay", "aufs", "devtmpfs", "squashfs", "rootfs"})
+EPHEMERAL_FILE_SYSTEMS = frozenset(
+    {"tmpfs", "ramfs", "overlay", "aufs", "devtmpfs", "squashfs", "rootfs"}
+)
 """File system types whose contents are lost on reboot or container removal."""
 MOUNTS = Path("/proc/self/mountinfo")
 
 
-def fleeting_line(folder: Path, mounts: Path = MOUNTS) -> str | None:
+def ephemeral_reason(folder: Path, mounts: Path = MOUNTS) -> str | None:
     """Return why the directory is not persistent; None if it is, or if mounts are unreadable."""
     try:
         lines = mounts.read_text(encoding="utf-8", errors="replace").splitlines()
     except OSError:
         return None
     found = file_system_of(os.path.realpath(folder), lines)
-    if found not in FLEETING:
+    if found not in EPHEMERAL_FILE_SYSTEMS:
         return None
     return f"state_dir {folder} is on {found}, which does not survive a reboot"
 

@@ -5,37 +5,37 @@ Lets a node enforce its cap even if, for example, the cluster port cannot be bou
 
 from pathlib import Path
 
-from cluster.base.durable import DurableFailed
+from cluster.base.durable import StorageError
 from cluster.base.errors import PeerFault
-from cluster.base.files import IdentityUnusable, node_folder
+from cluster.base.files import CredentialsError, node_folder
 from cluster.base.structs import dataclass
 from cluster.identity.credentials import load_node
 from cluster.identity.enrolment import NodeKeys
 from cluster.membership.roster import Roster
 from cluster.node.factory import make_roster
-from cluster.node.state_store import Keeping
+from cluster.node.state_store import ClusterStateStore
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LonePeer:
+class OfflinePeer:
     """A peer with a roster but no network."""
 
     roster: Roster
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Alone:
+class OfflineHost:
     """A cluster host that neither sends nor receives."""
 
     keys: NodeKeys
-    peer: LonePeer
+    peer: OfflinePeer
 
 
-def open_alone(state_folder: Path) -> Alone | None:
+def open_offline_host(state_folder: Path) -> OfflineHost | None:
     """Load an offline host, or None if its state is missing or unusable. Blocks."""
     try:
         keys = load_node(node_folder(state_folder))
-        roster = make_roster(keys, Keeping(state_folder).read_papers())
-    except (IdentityUnusable, DurableFailed, PeerFault):
+        roster = make_roster(keys, ClusterStateStore(state_folder).read_papers())
+    except (CredentialsError, StorageError, PeerFault):
         return None
-    return Alone(keys=keys, peer=LonePeer(roster=roster))
+    return OfflineHost(keys=keys, peer=OfflinePeer(roster=roster))

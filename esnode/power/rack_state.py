@@ -4,40 +4,40 @@ from collections.abc import Iterable, Mapping
 
 from cluster.base.ids import NodeId
 from cluster.gossip.view import MemberView
-from cluster.node.host import Host
+from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
-from cluster.rack.ledger.domain_config import Charter, charters_of
+from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
 from cluster.rack.model import NodeState
-from cluster.rack.rows import Row
-from cluster.rack.units import CurrencyId
-from esnode.power.offline import Alone
-from esnode.power.status import MateFact, RowFact
+from cluster.rack.rows import AccountReport
+from cluster.rack.units import PowerDomainId
+from esnode.power.offline import OfflineHost
+from esnode.power.status import PeerPowerReport, RowFact
 
-Rows = list[tuple[CurrencyId, Row]]
+Rows = list[tuple[PowerDomainId, AccountReport]]
 
 
-class Heard:
+class RackStateCache:
     """Cache of the latest domain configurations, ledger rows and peer states."""
 
     def __init__(self) -> None:
-        self.charters: Mapping[CurrencyId, Charter] = {}
+        self.charters: Mapping[PowerDomainId, DomainConfig] = {}
         """The rack's domain and any others that include this node."""
-        self._rows: dict[tuple[CurrencyId, NodeId], tuple[Row, float]] = {}
+        self._rows: dict[tuple[PowerDomainId, NodeId], tuple[AccountReport, float]] = {}
         self._mates: dict[NodeId, tuple[str, NodeState, float]] = {}
         self._states: dict[NodeId, bytes] = {}
         """Raw peer states, to skip decoding unchanged ones."""
 
-    def read_charters(self, host: Host | Alone, rack_currency: CurrencyId) -> None:
+    def read_charters(self, host: ClusterHost | OfflineHost, rack_currency: PowerDomainId) -> None:
         """Rebuild the domain configurations from the operator log."""
         own = host.keys.identity.node_id
-        charters = charters_of(host.peer.roster.log)
+        charters = domain_configs_of(host.peer.roster.log)
         self.charters = {
             currency: charter
             for currency, charter in charters.items()
             if currency == rack_currency or own in nodes_of(charter)
         }
 
-    def hear_states(self, host: Host, now: float) -> Rows:
+    def hear_states(self, host: ClusterHost, now: float) -> Rows:
         """Record rack peers' states and return the ledger rows of those that changed."""
         new: Rows = []
         for member in host.mates():
@@ -48,14 +48,14 @@ class Heard:
                 continue
             assert member.state is not None
             self._states[member.node_id] = member.state
-            self._mates[member.node_id] = (member.name, state, _told_seconds(member, now))
+            self._mates[member.node_id] = (member.name, state, _reported_seconds(member, now))
             for currency, row in state.power_rows:
                 if row.node_id == member.node_id:
                     self.hear_row(currency, row, now)
                     new.append((currency, row))
         return new
 
-    def hear_row(self, currency: CurrencyId, row: Row, now: float) -> bool:
+    def hear_row(self, currency: PowerDomainId, row: AccountReport, now: float) -> bool:
         """Store an authenticated row if it is newer; return whether it was stored."""
         if currency not in self.charters:
             return False
@@ -71,17 +71,17 @@ class Heard:
         for currency, row in state.power_rows:
             self._rows[(currency, own)] = (row, now)
 
-    def rows(self, now: float) -> Mapping[tuple[CurrencyId, NodeId], RowFact]:
+    def rows(self, now: float) -> Mapping[tuple[PowerDomainId, NodeId], RowFact]:
         """Return members' ledger rows with their ages."""
         return {
             key: RowFact(row=row, age_seconds=max(0.0, now - at))
             for key, (row, at) in self._rows.items()
         }
 
-    def mates(self, now: float) -> Mapping[NodeId, MateFact]:
+    def mates(self, now: float) -> Mapping[NodeId, PeerPowerReport]:
         """Return members' power reports."""
         return {
-            node_id: MateFact(
+            node_id: PeerPowerReport(
                 name=name,
                 draw_watts=state.power_draw_watts,
                 is_draw_estimated=state.is_power_draw_estimated,
@@ -102,7 +102,7 @@ class Heard:
         self._states.clear()
 
 
-def nodes_of(charter: Charter) -> tuple[NodeId, ...]:
+def nodes_of(charter: DomainConfig) -> tuple[NodeId, ...]:
     """Return the domain's past, present and pending members and slot occupants."""
     return (
         *(node_id for node_id, _ in charter.founded.shares),
@@ -112,7 +112,7 @@ def nodes_of(charter: Charter) -> tuple[NodeId, ...]:
     )
 
 
-def floor_of(charters: Iterable[Charter], own: NodeId) -> int | None:
+def floor_of(charters: Iterable[DomainConfig], own: NodeId) -> int | None:
     """Return this node's floor. With several domains, the lowest is the safe choice."""
     floors = [
         slot.floor_watts for charter in charters for slot in charter.slots if slot.node_id == own
@@ -120,5 +120,5 @@ def floor_of(charters: Iterable[Charter], own: NodeId) -> int | None:
     return min(floors, default=None)
 
 
-def _told_seconds(member: MemberView, now: float) -> float:
+def _reported_seconds(member: MemberView, now: float) -> float:
     return now - (member.state_age_seconds or 0.0)

@@ -1,15 +1,15 @@
 """Routes the power core's notifications to the gate, counters, audit log and alarms."""
 
 from cluster.rack.actuator import GateClosed, GateOpened, HardwareRefused
-from cluster.rack.power_effects import Effect, EmergencyChanged, EntryKept, PowerAlarm
-from esnode.power.dependencies import Means, log
+from cluster.rack.power_effects import Effect, EmergencyChanged, EntryPersisted, PowerAlarm
+from esnode.power.dependencies import PowerDependencies, log
 from esnode.power.ledger_audit import describe_entry
 
 
-def tell_of(effect: Effect, means: Means) -> None:
+def report_effect(effect: Effect, means: PowerDependencies) -> None:
     """Report one effect."""
     match effect:
-        case EntryKept(currency=currency, entry=entry):
+        case EntryPersisted(currency=currency, entry=entry):
             means.counts[type(entry).__name__] += 1
             if (described := describe_entry(entry)) is not None:
                 kind, fields = described

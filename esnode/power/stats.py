@@ -3,21 +3,21 @@
 from collections import Counter
 from collections.abc import Callable
 
-from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.domain_config import DomainConfig
 from esnode.metrics.model import RackPowerStats, Sample
-from esnode.power.controller import Powering
-from esnode.power.status import PowerKnown
-from esnode.power.status_rack import describe_currency, grade, stranded_watts
-from esnode.power.view import known_of
+from esnode.power.controller import PowerController
+from esnode.power.status import PowerStatus
+from esnode.power.status_rack import describe_domain, grade, stranded_watts
+from esnode.power.view import power_status_of
 
 GRADES = ("A", "B", "C")
 
 
-def count_power(powering: Powering) -> RackPowerStats | None:
+def count_power(powering: PowerController) -> RackPowerStats | None:
     """Return node and rack power metrics, or None if there is no budget."""
     if not powering.means.heard.charters and powering.governed is None:
         return None
-    known = known_of(powering)
+    known = power_status_of(powering)
     view = known.view
     actuator = None if view is None else view.actuator
     return RackPowerStats(
@@ -52,16 +52,16 @@ def count_power(powering: Powering) -> RackPowerStats | None:
     )
 
 
-def _each(known: PowerKnown, read: Callable[[Charter], int | None]) -> tuple[Sample, ...]:
+def _each(known: PowerStatus, read: Callable[[DomainConfig], int | None]) -> tuple[Sample, ...]:
     return tuple(
         ((currency,), read(charter)) for currency, charter in sorted(known.charters.items())
     )
 
 
-def _slots(known: PowerKnown) -> tuple[Sample, ...]:
+def _slots(known: PowerStatus) -> tuple[Sample, ...]:
     samples: list[Sample] = []
     for currency in sorted(known.charters):
-        described = describe_currency(known, currency)["slots"]
+        described = describe_domain(known, currency)["slots"]
         assert isinstance(described, list)
         counts = Counter(str(slot["state"]) for slot in described)
         samples += [((currency, state), count) for state, count in sorted(counts.items())]

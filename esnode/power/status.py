@@ -9,12 +9,12 @@ from math import ceil
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.power_effects import PowerView
-from cluster.rack.rows import Row
-from cluster.rack.units import CurrencyId
-from esnode.power.limits.settling import SettleSeen
+from cluster.rack.rows import AccountReport
+from cluster.rack.units import PowerDomainId
+from esnode.power.limits.settling import ObservedSettleTime
 from esnode.readings.limits import LimitRange
 from esnode.runtime.documents import Document
 
@@ -36,7 +36,7 @@ class DeviceFact:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MateFact:
+class PeerPowerReport:
     """The latest power report of a rack peer or of this node."""
 
     name: str
@@ -55,12 +55,12 @@ class MateFact:
 class RowFact:
     """A member's ledger row and its age."""
 
-    row: Row
+    row: AccountReport
     age_seconds: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Slots:
+class BudgetConsumers:
     """Consumers of a rack's budget, according to the operator log."""
 
     holders: frozenset[NodeId] = frozenset()
@@ -70,7 +70,7 @@ class Slots:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PowerKnown:
+class PowerStatus:
     """Snapshot of one node's rack power state."""
 
     state: str
@@ -91,7 +91,7 @@ class PowerKnown:
     """Maximum draw."""
     settle_seconds: float = 0.0
     """As configured."""
-    settle_seen: SettleSeen | None = None
+    settle_seen: ObservedSettleTime | None = None
     """As measured."""
     draw_watts: float | None = None
     draw_source: str = ""
@@ -99,15 +99,15 @@ class PowerKnown:
     """Whether a reading confirms that every device respects its current limit."""
     view: PowerView | None = field(repr=False, default=None)
     devices: tuple[DeviceFact, ...] = ()
-    charters: Mapping[CurrencyId, Charter] = field(repr=False, default_factory=dict)
-    rows: Mapping[tuple[CurrencyId, NodeId], RowFact] = field(repr=False, default_factory=dict)
-    mates: Mapping[NodeId, MateFact] = field(repr=False, default_factory=dict)
+    charters: Mapping[PowerDomainId, DomainConfig] = field(repr=False, default_factory=dict)
+    rows: Mapping[tuple[PowerDomainId, NodeId], RowFact] = field(repr=False, default_factory=dict)
+    mates: Mapping[NodeId, PeerPowerReport] = field(repr=False, default_factory=dict)
     alarms: tuple[str, ...] = ()
     counts: Mapping[str, int] = field(repr=False, default_factory=dict)
     """Counts of ledger entries by kind, messages, cap writes and rejections."""
     has_disk_trouble: bool = False
 
-    def ledger(self, currency: CurrencyId) -> LedgerView | None:
+    def ledger(self, currency: PowerDomainId) -> LedgerView | None:
         """Return this node's ledger for a power domain."""
         views = () if self.view is None else self.view.ledgers
         return next((one for one in views if one.currency == currency), None)
@@ -119,7 +119,7 @@ class PowerKnown:
         return self.floor_watts + dynamic_watts
 
 
-def describe_cap(known: PowerKnown) -> Document:
+def describe_cap(known: PowerStatus) -> Document:
     """Return this node's cap as JSON."""
     view = known.view
     actuator = None if view is None else view.actuator
@@ -145,12 +145,12 @@ def describe_cap(known: PowerKnown) -> Document:
     }
 
 
-def _bound_source(known: PowerKnown) -> str:
+def _bound_source(known: PowerStatus) -> str:
     """Return whether the bound rests on measured draw or only on the settle time."""
     return "measured" if known.is_draw_measured else "modelled"
 
 
-def describe_settle(seen: SettleSeen | None) -> Document | None:
+def describe_settle(seen: ObservedSettleTime | None) -> Document | None:
     """Return observed settle times as JSON, or None without samples."""
     if seen is None:
         return None
@@ -161,7 +161,7 @@ def describe_settle(seen: SettleSeen | None) -> Document | None:
     }
 
 
-def settle_alarm(known: PowerKnown) -> str:
+def settle_alarm(known: PowerStatus) -> str:
     """Return an alarm if the configured settle time is shorter than observed, else empty."""
     seen = known.settle_seen
     if seen is None or seen.at_least_seconds <= known.settle_seconds:
@@ -173,7 +173,7 @@ def settle_alarm(known: PowerKnown) -> str:
     )
 
 
-def describe_devices(known: PowerKnown) -> list[Document]:
+def describe_devices(known: PowerStatus) -> list[Document]:
     """Return this node's devices as JSON."""
     counts: dict[str, int] = {}
     described: list[Document] = []

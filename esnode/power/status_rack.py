@@ -3,20 +3,25 @@
 from typing import Any
 
 from cluster.base.ids import NodeId
-from cluster.rack.enforcement_grade import SILENT_SECONDS, Activation, SlotFact, activation
+from cluster.rack.enforcement_grade import (
+    SILENT_SECONDS,
+    EnforcementStatus,
+    SlotObservation,
+    grade_enforcement,
+)
 from cluster.rack.ledger.commands import MILLION, Slot
-from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import change_text
 from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.ledger.state import NO_VERSION
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
-from cluster.rack.units import SHARES_TOTAL, CurrencyId, watts_of
+from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
 from esnode.power.status import (
     SCHEMA,
-    MateFact,
-    PowerKnown,
+    BudgetConsumers,
+    PeerPowerReport,
+    PowerStatus,
     RowFact,
-    Slots,
     describe_cap,
     describe_devices,
     settle_alarm,
@@ -28,7 +33,7 @@ FRESH_SECONDS = 10.0
 """Older node reports are stale."""
 
 
-def describe_power(known: PowerKnown) -> Document:
+def describe_power(known: PowerStatus) -> Document:
     """Build the power status document."""
     return {
         "schema": SCHEMA,
@@ -39,12 +44,12 @@ def describe_power(known: PowerKnown) -> Document:
         "gate": {"is_open": known.is_gate_open, "reason": known.gate_reason},
         "cap": describe_cap(known),
         "devices": describe_devices(known),
-        "currencies": [describe_currency(known, currency) for currency in sorted(known.charters)],
+        "currencies": [describe_domain(known, currency) for currency in sorted(known.charters)],
         "alarms": [line for line in (*known.alarms, settle_alarm(known)) if line],
     }
 
 
-def describe_currency(known: PowerKnown, currency: CurrencyId) -> Document:
+def describe_domain(known: PowerStatus, currency: PowerDomainId) -> Document:
     """Return one power domain as JSON."""
     charter = known.charters[currency]
     ledger = known.ledger(currency)
@@ -97,7 +102,7 @@ def describe_currency(known: PowerKnown, currency: CurrencyId) -> Document:
     }
 
 
-def _pending_changes(known: PowerKnown, charter: Charter) -> list[dict[str, Any]]:
+def _pending_changes(known: PowerStatus, charter: DomainConfig) -> list[dict[str, Any]]:
     acknowledged = {node_id: mate.acknowledged_changes for node_id, mate in known.mates.items()}
     return [
         {
@@ -112,7 +117,7 @@ def _pending_changes(known: PowerKnown, charter: Charter) -> list[dict[str, Any]
     ]
 
 
-def _pending_line(currency: CurrencyId, change: dict[str, Any]) -> str:
+def _pending_line(currency: PowerDomainId, change: dict[str, Any]) -> str:
     names = ", ".join(change["waiting_for"])
     waiting = f", waiting for {names}" if names else ""
     return (
@@ -121,15 +126,15 @@ def _pending_line(currency: CurrencyId, change: dict[str, Any]) -> str:
     )
 
 
-def _is_outdated(charter: Charter, mate: MateFact) -> bool:
+def _is_outdated(charter: DomainConfig, mate: PeerPowerReport) -> bool:
     """Whether an agent computes its cap from slots and a margin that no longer apply."""
     return charter.changed_layout is not None and not mate.supports_layout_changes
 
 
-def slots_of(charter: Charter) -> Slots:
+def slots_of(charter: DomainConfig) -> BudgetConsumers:
     """Return the budget's consumers, whether or not they are reporting."""
     holders = (slot.node_id for slot in charter.slots if not _is_out(charter, slot))
-    return Slots(
+    return BudgetConsumers(
         holders=frozenset(one for one in holders if one is not None),
         unmetered_watts=sum(
             slot.floor_watts for slot in charter.slots if slot.is_static and slot.node_id is None
@@ -137,9 +142,9 @@ def slots_of(charter: Charter) -> Slots:
     )
 
 
-def grade(known: PowerKnown, charter: Charter) -> Activation:
+def grade(known: PowerStatus, charter: DomainConfig) -> EnforcementStatus:
     """Grade how well the rack's budget is enforced."""
-    return activation(
+    return grade_enforcement(
         [_fact(known, charter, slot) for slot in charter.slots],
         charter.version,
         # List a node that rejoined with a new key only once.
@@ -148,7 +153,7 @@ def grade(known: PowerKnown, charter: Charter) -> Activation:
     )
 
 
-def grade_reason(graded: Activation) -> str:
+def grade_reason(graded: EnforcementStatus) -> str:
     """Explain the grade in one line."""
     reasons = []
     if graded.missing:
@@ -171,7 +176,7 @@ def grade_reason(graded: Activation) -> str:
     return "enforced and metered" if graded.grade == "A" else "enforced; some draws are modelled"
 
 
-def stranded_watts(known: PowerKnown, charter: Charter) -> int | None:
+def stranded_watts(known: PowerStatus, charter: DomainConfig) -> int | None:
     """Return the power reserved for members that are not reporting, or None if unknown.
 
     Rows add up only within one epoch, so a live member in another epoch makes it unknown.
@@ -199,7 +204,7 @@ def stranded_watts(known: PowerKnown, charter: Charter) -> int | None:
     return watts_of(max(0, SHARES_TOTAL - held - under_way), charter.version.watts)
 
 
-def _outside(known: PowerKnown, charter: Charter) -> dict[NodeId, MateFact]:
+def _outside(known: PowerStatus, charter: DomainConfig) -> dict[NodeId, PeerPowerReport]:
     """Return this rack's reporting nodes that have no slot, including retired ones."""
     if charter.currency != f"rack:{known.rack}":
         return {}
@@ -213,12 +218,12 @@ def _outside(known: PowerKnown, charter: Charter) -> dict[NodeId, MateFact]:
     }
 
 
-def _fact(known: PowerKnown, charter: Charter, slot: Slot) -> SlotFact:
-    fact, mate = _row(known, charter, slot.node_id), _mate(known, slot.node_id)
+def _fact(known: PowerStatus, charter: DomainConfig, slot: Slot) -> SlotObservation:
+    fact, mate = _row(known, charter, slot.node_id), _peer_report(known, slot.node_id)
     complied = None
     if fact is not None and fact.row.version.sequence != NO_VERSION.sequence:
         complied = fact.row.version
-    return SlotFact(
+    return SlotObservation(
         slot=slot.name,
         node_id=slot.node_id,
         floor_watts=slot.floor_watts,
@@ -233,8 +238,10 @@ def _fact(known: PowerKnown, charter: Charter, slot: Slot) -> SlotFact:
     )
 
 
-def _describe_slot(known: PowerKnown, charter: Charter, slot: Slot, graded: Activation) -> Document:
-    fact, mate = _row(known, charter, slot.node_id), _mate(known, slot.node_id)
+def _describe_slot(
+    known: PowerStatus, charter: DomainConfig, slot: Slot, graded: EnforcementStatus
+) -> Document:
+    fact, mate = _row(known, charter, slot.node_id), _peer_report(known, slot.node_id)
     state, why = _state(known, charter, slot, graded)
     is_fixed = state in ("static", "empty", "off")
     is_fresh = mate is not None and _is_fresh(mate)
@@ -263,7 +270,9 @@ def _describe_slot(known: PowerKnown, charter: Charter, slot: Slot, graded: Acti
     }
 
 
-def _state(known: PowerKnown, charter: Charter, slot: Slot, graded: Activation) -> tuple[str, str]:
+def _state(
+    known: PowerStatus, charter: DomainConfig, slot: Slot, graded: EnforcementStatus
+) -> tuple[str, str]:
     """Return a slot's state and the reason for it."""
     claimed = dict(graded.states)[slot.name]
     if claimed == "static":
@@ -279,7 +288,7 @@ def _state(known: PowerKnown, charter: Charter, slot: Slot, graded: Activation) 
         if slot.node_id == known.node_id and known.detail:
             return "missing", known.detail
         return "missing", "the node has not reported its power state"
-    mate = _mate(known, slot.node_id)
+    mate = _peer_report(known, slot.node_id)
     if mate is not None and _is_outdated(charter, mate):
         return "missing", f"the agent ignores changes to slots and margin; upgrade {mate.name}"
     if mate is not None and mate.is_unset:
@@ -299,7 +308,9 @@ def _state(known: PowerKnown, charter: Charter, slot: Slot, graded: Activation) 
     return "enforcing", ""
 
 
-def _closing(known: PowerKnown, charter: Charter, ledger: LedgerView | None) -> Document | None:
+def _closing(
+    known: PowerStatus, charter: DomainConfig, ledger: LedgerView | None
+) -> Document | None:
     if ledger is None or not ledger.is_closing or ledger.epoch is None:
         return None
     records = charter.closings_of(ledger.epoch)
@@ -310,19 +321,19 @@ def _closing(known: PowerKnown, charter: Charter, ledger: LedgerView | None) -> 
     }
 
 
-def _row(known: PowerKnown, charter: Charter, node_id: NodeId | None) -> RowFact | None:
+def _row(known: PowerStatus, charter: DomainConfig, node_id: NodeId | None) -> RowFact | None:
     return None if node_id is None else known.rows.get((charter.currency, node_id))
 
 
-def _mate(known: PowerKnown, node_id: NodeId | None) -> MateFact | None:
+def _peer_report(known: PowerStatus, node_id: NodeId | None) -> PeerPowerReport | None:
     return None if node_id is None else known.mates.get(node_id)
 
 
-def _is_fresh(mate: MateFact) -> bool:
+def _is_fresh(mate: PeerPowerReport) -> bool:
     return (mate.age_seconds or 0.0) <= FRESH_SECONDS
 
 
-def _is_out(charter: Charter, slot: Slot) -> bool:
+def _is_out(charter: DomainConfig, slot: Slot) -> bool:
     """Whether the slot's node was retired and not replaced."""
     return any(slot.node_id in record.out for record in charter.retired)
 

@@ -8,18 +8,18 @@ from dataclasses import field
 
 from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass
-from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.model import NodeState
-from cluster.rack.units import CurrencyId
-from esnode.power.status import MateFact, PowerKnown, RowFact
-from esnode.power.status_rack import describe_currency
+from cluster.rack.units import PowerDomainId
+from esnode.power.status import PeerPowerReport, PowerStatus, RowFact
+from esnode.power.status_rack import describe_domain
 from esnode.runtime.documents import Document
 
 SCHEMA = "esnode.power_rack/1"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ToldNode:
+class RemoteNodeReport:
     """The reported state of a node in another rack."""
 
     name: str
@@ -27,14 +27,14 @@ class ToldNode:
     age_seconds: float
 
 
-def describe_power_elsewhere(
+def describe_remote_rack_power(
     rack: RackId,
-    charters: Mapping[CurrencyId, Charter],
-    nodes: Mapping[NodeId, ToldNode],
+    charters: Mapping[PowerDomainId, DomainConfig],
+    nodes: Mapping[NodeId, RemoteNodeReport],
 ) -> Document:
     """Describe another rack's power. No domain is listed until one of its nodes reports."""
-    currency = CurrencyId(f"rack:{rack}")
-    known = PowerKnown(
+    currency = PowerDomainId(f"rack:{rack}")
+    known = PowerStatus(
         state="",
         detail="",
         rack=rack,
@@ -46,7 +46,7 @@ def describe_power_elsewhere(
             if row.node_id == node_id
         },
         mates={
-            node_id: MateFact(
+            node_id: PeerPowerReport(
                 name=node.name,
                 draw_watts=node.state.power_draw_watts,
                 is_draw_estimated=node.state.is_power_draw_estimated,
@@ -64,7 +64,5 @@ def describe_power_elsewhere(
         "rack": rack,
         "is_answered": bool(nodes),
         "is_governed": currency in charters,
-        "currencies": [describe_currency(known, currency)]
-        if nodes and currency in charters
-        else [],
+        "currencies": [describe_domain(known, currency)] if nodes and currency in charters else [],
     }

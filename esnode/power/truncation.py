@@ -7,15 +7,15 @@ sent.
 from cluster.base.structs import replace
 from cluster.rack.ledger.messages import (
     MESSAGE_BYTES_MAX,
+    AccountUpdate,
     Grant,
     Message,
     Receipt,
-    Told,
     encode_message,
 )
 from cluster.rack.model import NodeState
-from cluster.rack.rows import Row
-from cluster.rack.units import CurrencyId
+from cluster.rack.rows import AccountReport
+from cluster.rack.units import PowerDomainId
 from cluster.rack.wire import encode_node_state
 
 STATE_BYTES_MAX = 980
@@ -24,10 +24,10 @@ _LINES = (24, 12, 6, 3, 1, 0)
 """Successive limits on the number of promises and credits."""
 
 
-def fit_message(currency: CurrencyId, message: Message) -> bytes | None:
+def fit_message(currency: PowerDomainId, message: Message) -> bytes | None:
     """Encode a message to fit a datagram, or return None if impossible."""
     for count in _LINES:
-        if isinstance(message, Told | Grant | Receipt):
+        if isinstance(message, AccountUpdate | Grant | Receipt):
             message = replace(message, row=cut_row(message.row, count))
         data = encode_message(currency, message)
         if len(data) <= MESSAGE_BYTES_MAX:
@@ -35,7 +35,7 @@ def fit_message(currency: CurrencyId, message: Message) -> bytes | None:
     return None
 
 
-def fit_state(state: NodeState, rows: tuple[tuple[CurrencyId, Row], ...]) -> NodeState:
+def fit_state(state: NodeState, rows: tuple[tuple[PowerDomainId, AccountReport], ...]) -> NodeState:
     """Add the rows to the state, truncated to fit."""
     for count in _LINES:
         cut = tuple((currency, cut_row(row, count)) for currency, row in rows)
@@ -45,7 +45,7 @@ def fit_state(state: NodeState, rows: tuple[tuple[CurrencyId, Row], ...]) -> Nod
     return state
 
 
-def cut_row(row: Row, count: int) -> Row:
+def cut_row(row: AccountReport, count: int) -> AccountReport:
     """Return the row with at most `count` promises and `count` credits."""
     if len(row.promises) <= count and len(row.credits) <= count:
         return row

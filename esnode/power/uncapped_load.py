@@ -9,7 +9,7 @@ from collections.abc import Container, Mapping
 
 from esnode.power.limits.split import Chassis
 from esnode.power.limits.supply import Efficiency
-from esnode.power.limits.uncapped_load import MARGIN_RATIO, Rest
+from esnode.power.limits.uncapped_load import MARGIN_RATIO, UncappedLoadEstimator
 
 EFFICIENCY = Efficiency(points=((0, 0.92),))
 """Default efficiency: the 80 PLUS Platinum minimum at half load."""
@@ -20,7 +20,7 @@ GPUs draws 4.6 kW besides them at full fan speed, and half that when idle.
 """
 
 
-class Besides:
+class UncappedLoadBound:
     """Bounds this node's uncapped load."""
 
     def __init__(self, said_watts: int | None, efficiency: Efficiency) -> None:
@@ -73,8 +73,8 @@ class Besides:
         return Chassis(rest_watts=rest_watts, efficiency=self._efficiency)
 
 
-def _begin_rest(figure_watts: int) -> Rest:
+def _begin_rest(figure_watts: int) -> UncappedLoadEstimator:
     """Return an estimator whose initial value, including its margin, is `figure_watts`."""
-    rest = Rest(int(figure_watts / (1.0 + MARGIN_RATIO)))
+    rest = UncappedLoadEstimator(int(figure_watts / (1.0 + MARGIN_RATIO)))
     rest.observe(draw_watts=0.0, devices_watts=0.0, cap_watts=None, efficiency=EFFICIENCY, now=0.0)
     return rest

@@ -1,15 +1,15 @@
 """Read-only snapshots of the power controller, for status documents and metrics."""
 
 from cluster.rack.actuator import ActuatorView
-from cluster.rack.model import RackPower
+from cluster.rack.model import RackBudgetSummary
 from cluster.rack.power_effects import PowerView
-from esnode.power.controller import Powering, rack_currency
-from esnode.power.dependencies import Hardwareless
-from esnode.power.status import DeviceFact, PowerKnown
+from esnode.power.controller import PowerController, rack_domain
+from esnode.power.dependencies import NoPowerHardware
+from esnode.power.status import DeviceFact, PowerStatus
 from esnode.power.status_rack import grade, stranded_watts
 
 
-def known_of(powering: Powering) -> PowerKnown:
+def power_status_of(powering: PowerController) -> PowerStatus:
     """Return a snapshot of the controller's state."""
     means, governed, host = powering.means, powering.governed, powering.host
     now = means.clock()
@@ -18,11 +18,11 @@ def known_of(powering: Powering) -> PowerKnown:
     identity = None if host is None else host.keys.identity
     if identity is None and governed is not None:
         identity = governed.identity
-    devices = None if isinstance(powering.hardware, Hardwareless) else powering.hardware.devices
+    devices = None if isinstance(powering.hardware, NoPowerHardware) else powering.hardware.devices
     is_found = devices is not None and bool(devices.parts())
     trouble = means.logs.trouble
     draw = means.wishes.draw
-    return PowerKnown(
+    return PowerStatus(
         state=state,
         detail=detail,
         unset_reason=powering.unset_reason,
@@ -50,22 +50,22 @@ def known_of(powering: Powering) -> PowerKnown:
     )
 
 
-def rack_power_of(powering: Powering) -> RackPower:
+def rack_power_of(powering: PowerController) -> RackBudgetSummary:
     """Return the budget, stranded power and grade of this node's rack."""
     if powering.host is None:
-        return RackPower()
-    charter = powering.means.heard.charters.get(rack_currency(powering.host))
+        return RackBudgetSummary()
+    charter = powering.means.heard.charters.get(rack_domain(powering.host))
     if charter is None:
-        return RackPower()
-    known = known_of(powering)
-    return RackPower(
+        return RackBudgetSummary()
+    known = power_status_of(powering)
+    return RackBudgetSummary(
         budget_watts=charter.budget_watts,
         stranded_watts=stranded_watts(known, charter),
         grade=grade(known, charter).grade,
     )
 
 
-def _state(powering: Powering, view: PowerView | None) -> tuple[str, str]:
+def _state(powering: PowerController, view: PowerView | None) -> tuple[str, str]:
     """Return the node's power state and an explanation."""
     means = powering.means
     if means.terms.is_observing:
@@ -86,14 +86,14 @@ def _state(powering: Powering, view: PowerView | None) -> tuple[str, str]:
         if ledger.quarantine:
             return "quarantined", ledger.quarantine
     if view.is_parked:
-        if _stands_static(powering):
+        if _has_static_slot(powering):
             return "static", "the slot is configured as a static load, counted at its maximum"
         return "parked", view.reason
     is_begun = [ledger.epoch is not None and ledger.complied.sequence for ledger in view.ledgers]
     if not (is_begun and all(is_begun)):
         return "starting", "the cap is not set and settled yet"
     governed, hardware = powering.governed, powering.hardware
-    if governed is not None and not isinstance(hardware, Hardwareless):
+    if governed is not None and not isinstance(hardware, NoPowerHardware):
         lowest = hardware.devices.lowest_watts
         why = parked_reason(view.actuator, floor_watts=governed.floor_watts, lowest_watts=lowest)
         if why:
@@ -123,7 +123,7 @@ def parked_reason(actuator: ActuatorView, *, floor_watts: int, lowest_watts: int
     )
 
 
-def _stands_static(powering: Powering) -> bool:
+def _has_static_slot(powering: PowerController) -> bool:
     """Whether this node's slot is configured as a static load."""
     host = powering.host
     own = None if host is None else host.keys.identity.node_id
@@ -134,8 +134,8 @@ def _stands_static(powering: Powering) -> bool:
     )
 
 
-def _device_facts(powering: Powering) -> tuple[DeviceFact, ...]:
-    assert not isinstance(powering.hardware, Hardwareless)
+def _device_facts(powering: PowerController) -> tuple[DeviceFact, ...]:
+    assert not isinstance(powering.hardware, NoPowerHardware)
     return tuple(
         DeviceFact(
             range=one.range,

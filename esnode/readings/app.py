@@ -33,7 +33,7 @@ class AppReading:
     absent: tuple[Absence, ...] = ()
 
 
-def word_endpoint(url: str) -> str:
+def display_url(url: str) -> str:
     """Return a URL for display, without credentials, query or fragment."""
     try:
         parts = urlsplit(url.strip())
@@ -49,7 +49,7 @@ def word_endpoint(url: str) -> str:
     return f"{parts.scheme}://{host}{port}{parts.path}"
 
 
-def owner_word(url: str) -> str:
+def owner_from_url(url: str) -> str:
     """Return the workload named by the URL fragment (``/metrics#vllm.service``), or empty."""
     try:
         return urlsplit(url.strip()).fragment

@@ -37,7 +37,7 @@ class GpuEvent:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GpuTrouble:
+class GpuFault:
     """A GPU fault that requires operator action."""
 
     gpu: str

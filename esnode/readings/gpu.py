@@ -75,7 +75,7 @@ class EccCount:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Keeper:
+class ProcessOwner:
     """The service, job, pod, container or session that a process belongs to."""
 
     kind: str
@@ -103,7 +103,7 @@ class GpuProcess:
     name: str | None
     """From `/proc/PID/comm`; ``None`` when the process is gone or in another pid namespace."""
     memory_used_bytes: int | None
-    keeper: Keeper | None = None
+    keeper: ProcessOwner | None = None
     """``None`` if unknown or the same as the agent's."""
     user: str = ""
     """The uid of its owner; empty when the process is gone or in another pid namespace."""

@@ -6,7 +6,7 @@ from typing import Generic, Literal, TypeVar
 
 from cluster.base.structs import dataclass
 from esnode.readings.app import AppReading
-from esnode.readings.events import GpuTrouble
+from esnode.readings.events import GpuFault
 from esnode.readings.gpu import GpuInventory, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.hardware import ClockReading, HardwareReading, RdmaReading
@@ -104,5 +104,5 @@ class Reading:
     gpus: Mapping[str, Sample[GpuReading]] = field(default_factory=dict)
     gpu_details: Mapping[str, Sample[GpuDetail]] = field(default_factory=dict)
     apps: Mapping[str, Sample[AppReading]] = field(default_factory=dict)
-    troubles: tuple[GpuTrouble, ...] = ()
+    troubles: tuple[GpuFault, ...] = ()
     """Reported GPU faults that need a reset, reboot or repair."""

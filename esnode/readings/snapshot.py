@@ -8,7 +8,7 @@ from dataclasses import field
 
 from cluster.base.structs import dataclass
 from esnode.readings.app import AppReading
-from esnode.readings.events import GpuTrouble
+from esnode.readings.events import GpuFault
 from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.hardware import ClockReading, HardwareReading, RdmaReading
@@ -222,7 +222,7 @@ class AppState:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flag:
+class DegradationFlag:
     """An active performance degradation."""
 
     kind: str
@@ -237,7 +237,7 @@ class Flag:
 class HealthState:
     """The node's active degradation flags."""
 
-    flags: tuple[Flag, ...] = ()
+    flags: tuple[DegradationFlag, ...] = ()
     score: int = 0
     """How many kinds of flag are raised; 0 is healthy."""
 
@@ -281,7 +281,7 @@ class Snapshot:
     gpu_jobs: GpuJobs = field(default_factory=GpuJobs)
     gpu_inventory: GpuInventory | None = None
     gpus: tuple[GpuState, ...] = ()
-    troubles: tuple[GpuTrouble, ...] = ()
+    troubles: tuple[GpuFault, ...] = ()
     """GPU faults that require operator action."""
     app: AppState = field(default_factory=AppState)
     health: HealthState = field(default_factory=HealthState)

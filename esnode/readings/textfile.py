@@ -7,7 +7,7 @@ from esnode.readings.host import Absence
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WrittenFamily:
+class TextfileFamily:
     """A metric family parsed from textfiles."""
 
     name: str
@@ -20,7 +20,7 @@ class WrittenFamily:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WrittenFile:
+class TextfileStatus:
     """The status of one textfile."""
 
     file: str
@@ -35,6 +35,6 @@ class WrittenFile:
 class TextfileReading:
     """All metrics and file statuses of the textfile directory."""
 
-    families: tuple[WrittenFamily, ...] = ()
-    files: tuple[WrittenFile, ...] = ()
+    families: tuple[TextfileFamily, ...] = ()
+    files: tuple[TextfileStatus, ...] = ()
     absent: tuple[Absence, ...] = ()

@@ -21,7 +21,7 @@ SLOWDOWN_ABOVE_OPERATING_CELSIUS = 2.0
 SHUTDOWN_ABOVE_OPERATING_CELSIUS = 8.0
 
 
-class Level(IntEnum):
+class ThermalLevel(IntEnum):
     """A GPU's thermal severity."""
 
     OK = 0
@@ -37,14 +37,14 @@ class Level(IntEnum):
     @property
     def word(self) -> str:
         """The name used in output; `SEVERE` is reported as ``hot``."""
-        return {Level.SEVERE: "hot"}.get(self, self.name.lower())
+        return {ThermalLevel.SEVERE: "hot"}.get(self, self.name.lower())
 
 
-RISING = (Level.WARM, Level.HOT, Level.SEVERE, Level.CRITICAL)
+RISING = (ThermalLevel.WARM, ThermalLevel.HOT, ThermalLevel.SEVERE, ThermalLevel.CRITICAL)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Scale:
+class ThermalThresholds:
     """The threshold temperature of each level; ``None`` if the sensor never triggers it."""
 
     warm_celsius: float
@@ -52,25 +52,25 @@ class Scale:
     severe_celsius: float | None
     critical_celsius: float | None
 
-    def set_celsius(self, level: Level) -> float | None:
+    def set_celsius(self, level: ThermalLevel) -> float | None:
         """Return the threshold temperature of a level."""
         match level:
-            case Level.WARM:
+            case ThermalLevel.WARM:
                 return self.warm_celsius
-            case Level.HOT:
+            case ThermalLevel.HOT:
                 return self.hot_celsius
-            case Level.SEVERE:
+            case ThermalLevel.SEVERE:
                 return self.severe_celsius
-            case Level.CRITICAL:
+            case ThermalLevel.CRITICAL:
                 return self.critical_celsius
-            case Level.OK:
+            case ThermalLevel.OK:
                 return None
 
-    def level(self, celsius: float) -> Level:
+    def level(self, celsius: float) -> ThermalLevel:
         """The highest level that a temperature reaches."""
         if celsius < self.warm_celsius:
-            return Level.OK  # fast path
-        reached = Level.OK
+            return ThermalLevel.OK  # fast path
+        reached = ThermalLevel.OK
         for level in RISING:
             begins = self.set_celsius(level)
             if begins is not None and celsius >= begins:
@@ -78,9 +78,9 @@ class Scale:
         return reached
 
 
-def scale_below(operating_celsius: float) -> Scale:
+def thresholds_below(operating_celsius: float) -> ThermalThresholds:
     """Return thresholds 8, 4, 2 and 0 degrees below a maximum operating temperature."""
-    return Scale(
+    return ThermalThresholds(
         warm_celsius=operating_celsius - 8.0,
         hot_celsius=operating_celsius - 4.0,
         severe_celsius=operating_celsius - 2.0,
@@ -88,30 +88,34 @@ def scale_below(operating_celsius: float) -> Scale:
     )
 
 
-FIXED = Scale(warm_celsius=80.0, hot_celsius=85.0, severe_celsius=88.0, critical_celsius=90.0)
+FIXED = ThermalThresholds(
+    warm_celsius=80.0, hot_celsius=85.0, severe_celsius=88.0, critical_celsius=90.0
+)
 """Core thresholds if the driver reports no thermal limits."""
 
-MEMORY = scale_below(95.0)
+MEMORY = thresholds_below(95.0)
 
-INLET = Scale(warm_celsius=40.0, hot_celsius=None, severe_celsius=None, critical_celsius=None)
+INLET = ThermalThresholds(
+    warm_celsius=40.0, hot_celsius=None, severe_celsius=None, critical_celsius=None
+)
 """Hot inlet air only blocks new jobs; a lower power limit would not cool it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Warmth:
+class SensorTemperature:
     """A sensor's temperature and thresholds."""
 
     sensor: str
     """``margin``, ``core``, ``memory`` or ``inlet``."""
     celsius: float
-    scale: Scale
+    scale: ThermalThresholds
 
     @property
-    def level(self) -> Level:
+    def level(self) -> ThermalLevel:
         """The severity of this temperature."""
         return self.scale.level(self.celsius)
 
-    def is_clear_of(self, level: Level, *, reset_celsius: float) -> bool:
+    def is_clear_of(self, level: ThermalLevel, *, reset_celsius: float) -> bool:
         """Whether the temperature is more than `reset_celsius` below the level (hysteresis)."""
         begins = self.scale.set_celsius(level)
         return begins is None or self.celsius < begins - reset_celsius
@@ -126,7 +130,7 @@ class Warmth:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Look:
+class ThermalSample:
     """A GPU's temperatures and power at one instant; any value may be unknown."""
 
     gpu: str
@@ -147,14 +151,16 @@ class Look:
     """Whether the GPU reports thermal throttling."""
 
     @property
-    def warmths(self) -> tuple[Warmth, ...]:
+    def warmths(self) -> tuple[SensorTemperature, ...]:
         """The available sensor temperatures, core first."""
         core = self._core()
         found = [] if core is None else [core]
         if self.memory_celsius is not None:
-            found.append(Warmth(sensor="memory", celsius=self.memory_celsius, scale=MEMORY))
+            found.append(
+                SensorTemperature(sensor="memory", celsius=self.memory_celsius, scale=MEMORY)
+            )
         if self.inlet_celsius is not None:
-            found.append(Warmth(sensor="inlet", celsius=self.inlet_celsius, scale=INLET))
+            found.append(SensorTemperature(sensor="inlet", celsius=self.inlet_celsius, scale=INLET))
         return tuple(found)
 
     @property
@@ -162,30 +168,34 @@ class Look:
         """Whether the core temperature or thermal margin is known."""
         return self._core() is not None
 
-    def _core(self) -> Warmth | None:
+    def _core(self) -> SensorTemperature | None:
         if self.margin_celsius is not None:
-            return Warmth(sensor="margin", celsius=-self.margin_celsius, scale=scale_below(0.0))
+            return SensorTemperature(
+                sensor="margin", celsius=-self.margin_celsius, scale=thresholds_below(0.0)
+            )
         if self.core_celsius is None:
             return None
-        return Warmth(sensor="core", celsius=self.core_celsius, scale=self._core_scale())
+        return SensorTemperature(sensor="core", celsius=self.core_celsius, scale=self._core_scale())
 
-    def _core_scale(self) -> Scale:
+    def _core_scale(self) -> ThermalThresholds:
         if self.slowdown_celsius is not None:
-            return scale_below(self.slowdown_celsius - SLOWDOWN_ABOVE_OPERATING_CELSIUS)
+            return thresholds_below(self.slowdown_celsius - SLOWDOWN_ABOVE_OPERATING_CELSIUS)
         if self.shutdown_celsius is not None:
-            return scale_below(self.shutdown_celsius - SHUTDOWN_ABOVE_OPERATING_CELSIUS)
+            return thresholds_below(self.shutdown_celsius - SHUTDOWN_ABOVE_OPERATING_CELSIUS)
         return FIXED
 
 
-def worst_of(warmths: Iterable[Warmth]) -> Warmth | None:
+def worst_of(warmths: Iterable[SensorTemperature]) -> SensorTemperature | None:
     """Return the first sensor with the highest severity."""
     return max(warmths, key=lambda warmth: warmth.level, default=None)
 
 
-def look_of(reading: GpuReading, *, at_seconds: float, inlet_celsius: float | None = None) -> Look:
+def thermal_sample(
+    reading: GpuReading, *, at_seconds: float, inlet_celsius: float | None = None
+) -> ThermalSample:
     """Extract the inputs of thermal management from a GPU reading."""
     reasons = reading.throttle_reasons
-    return Look(
+    return ThermalSample(
         gpu=reading.identity.uuid,
         at_seconds=at_seconds,
         minimum_watts=round_up(reading.power_limit_min_watts),

@@ -5,7 +5,7 @@ import os
 import stat
 from pathlib import Path
 
-from cluster.base.files import FILE_MODE, sync_folder, write_whole
+from cluster.base.files import FILE_MODE, sync_folder, write_all
 
 
 def open_log(path: Path) -> int:
@@ -36,7 +36,7 @@ def append_lines(path: Path, lines: bytes, *, fsync: bool, bytes_max: int | None
         if size and os.pread(descriptor, 1, size - 1) != b"\n":
             lines = b"\n" + lines  # terminate a line that a crash left incomplete
         try:
-            write_whole(descriptor, lines)
+            write_all(descriptor, lines)
             if fsync:
                 os.fsync(descriptor)
                 if not size:

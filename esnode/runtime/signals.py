@@ -6,10 +6,10 @@ from types import FrameType
 
 import trio
 
-HEARD = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR2)
+HANDLED_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR2)
 
 
-def run_outlasting_signals(
+def run_with_graceful_shutdown(
     main: Callable[[], Awaitable[None]], *, is_stopping: Callable[[], bool]
 ) -> None:
     """Run `main` under trio, ignoring further signals once shutdown has begun.
@@ -30,8 +30,8 @@ def run_outlasting_signals(
         # traceback for any signal in between.
         signal.set_wakeup_fd(-1)
 
-    for number in HEARD:
+    for number in HANDLED_SIGNALS:
         signal.signal(number, handle)
     trio.run(run)
-    for number in HEARD:  # SIG_IGN survives interpreter shutdown; handlers do not
+    for number in HANDLED_SIGNALS:  # SIG_IGN survives interpreter shutdown; handlers do not
         signal.signal(number, signal.SIG_IGN)

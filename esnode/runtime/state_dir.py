@@ -22,7 +22,7 @@ class StateUnusable(Exception):
     """The state directory cannot be created or written."""
 
 
-class StateFolder:
+class StateDirectory:
     """A state directory locked by this process."""
 
     def __init__(self, path: Path) -> None:

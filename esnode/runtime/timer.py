@@ -8,11 +8,11 @@ import math
 import trio
 
 
-def next_beat(seconds: float) -> float:
+def next_aligned_time(seconds: float) -> float:
     """Return the multiple of `seconds` on trio's clock that is 0.5 to 1.5 periods from now."""
     return (math.floor(trio.current_time() / seconds + 0.5) + 1) * seconds
 
 
-async def sleep_to_beat(seconds: float) -> None:
+async def sleep_aligned(seconds: float) -> None:
     """Sleep until the next aligned tick of a timer with this period."""
-    await trio.sleep_until(next_beat(seconds))
+    await trio.sleep_until(next_aligned_time(seconds))

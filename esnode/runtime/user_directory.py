@@ -10,27 +10,27 @@ import trio
 Answer = TypeVar("Answer")
 
 DEADLINE_SECONDS = 3.0
-_ASKED_MAX = 4
-_limiter = trio.CapacityLimiter(_ASKED_MAX)
+_LOOKUPS_MAX = 4
+_limiter = trio.CapacityLimiter(_LOOKUPS_MAX)
 """Dedicated, so that hung lookups cannot exhaust the shared thread pool."""
 
 
-class DirectorySilent(Exception):
+class UserLookupTimeout(Exception):
     """A user lookup timed out."""
 
 
-async def ask_directory(
+async def run_user_lookup(
     question: Callable[[], Answer], *, deadline_seconds: float = DEADLINE_SECONDS
 ) -> Answer:
-    """Run a blocking user lookup in a thread; raise `DirectorySilent` on timeout."""
+    """Run a blocking user lookup in a thread; raise `UserLookupTimeout` on timeout."""
     with trio.move_on_after(deadline_seconds):
         return await trio.to_thread.run_sync(question, abandon_on_cancel=True, limiter=_limiter)
-    raise DirectorySilent("user lookup timed out; check this machine's NSS back end")
+    raise UserLookupTimeout("user lookup timed out; check this machine's NSS back end")
 
 
 async def name_of(user_id: int) -> str:
     """Return the user name, or the UID as text if it is unknown or the lookup times out."""
     try:
-        return (await ask_directory(partial(pwd.getpwuid, user_id))).pw_name
-    except (KeyError, DirectorySilent):
+        return (await run_user_lookup(partial(pwd.getpwuid, user_id))).pw_name
+    except (KeyError, UserLookupTimeout):
         return str(user_id)

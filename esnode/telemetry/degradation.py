@@ -5,9 +5,9 @@ disks score the same as one.
 """
 
 from cluster.base.structs import dataclass
-from esnode.readings.events import GpuTrouble
+from esnode.readings.events import GpuFault
 from esnode.readings.gpu import HARMFUL_THROTTLE_REASONS
-from esnode.readings.snapshot import Flag, GpuState, HealthState, RatesState
+from esnode.readings.snapshot import DegradationFlag, GpuState, HealthState, RatesState
 
 KINDS = (
     "disk_busy",
@@ -37,51 +37,57 @@ def diagnose(
     rates: RatesState,
     gpus: tuple[GpuState, ...],
     thresholds: Thresholds,
-    troubles: tuple[GpuTrouble, ...] = (),
+    troubles: tuple[GpuFault, ...] = (),
 ) -> HealthState:
     """Return the active degradation flags and the score."""
     flags = (*_disk_flags(rates, thresholds), *_network_flags(rates, thresholds))
     flags += (*_swap_flags(rates, thresholds), *_gpu_flags(gpus))
-    flags += tuple(Flag(kind="gpu_fault", subject=one.gpu, detail=one.line) for one in troubles)
+    flags += tuple(
+        DegradationFlag(kind="gpu_fault", subject=one.gpu, detail=one.line) for one in troubles
+    )
     raised = {flag.kind for flag in flags}
     return HealthState(flags=flags, score=sum(kind in raised for kind in KINDS))
 
 
-def _disk_flags(rates: RatesState, thresholds: Thresholds) -> list[Flag]:
+def _disk_flags(rates: RatesState, thresholds: Thresholds) -> list[DegradationFlag]:
     flags = []
     for disk in rates.disks:
         busy, latency = disk.busy_ratio, disk.latency_seconds
         if busy is not None and busy >= thresholds.disk_busy_ratio:
             detail = f"busy {busy:.0%} of the time"
-            flags.append(Flag(kind="disk_busy", subject=disk.device, detail=detail))
+            flags.append(DegradationFlag(kind="disk_busy", subject=disk.device, detail=detail))
         if latency is not None and latency >= thresholds.disk_latency_seconds:
             detail = f"requests took {latency * 1000:.0f} ms on average"
-            flags.append(Flag(kind="disk_latency", subject=disk.device, detail=detail))
+            flags.append(DegradationFlag(kind="disk_latency", subject=disk.device, detail=detail))
     return flags
 
 
-def _network_flags(rates: RatesState, thresholds: Thresholds) -> list[Flag]:
+def _network_flags(rates: RatesState, thresholds: Thresholds) -> list[DegradationFlag]:
     flags = []
     for usage in rates.interfaces:
         drops = usage.drops_per_second
         if drops is not None and drops >= thresholds.network_drops_per_second:
             detail = f"{drops:.1f} packets dropped per second"
-            flags.append(Flag(kind="network_drops", subject=usage.interface, detail=detail))
+            flags.append(
+                DegradationFlag(kind="network_drops", subject=usage.interface, detail=detail)
+            )
     ratio = rates.tcp_retransmission_ratio
     if ratio is not None and ratio >= thresholds.tcp_retransmission_ratio:
         detail = f"{ratio:.1%} of TCP segments retransmitted"
-        flags.append(Flag(kind="tcp_retransmissions", subject="", detail=detail))
+        flags.append(DegradationFlag(kind="tcp_retransmissions", subject="", detail=detail))
     return flags
 
 
-def _swap_flags(rates: RatesState, thresholds: Thresholds) -> list[Flag]:
+def _swap_flags(rates: RatesState, thresholds: Thresholds) -> list[DegradationFlag]:
     pages = rates.swap_pages_per_second
     if pages is None or pages < thresholds.swap_pages_per_second:
         return []
-    return [Flag(kind="swap", subject="", detail=f"{pages:.0f} pages swapped per second")]
+    return [
+        DegradationFlag(kind="swap", subject="", detail=f"{pages:.0f} pages swapped per second")
+    ]
 
 
-def _gpu_flags(gpus: tuple[GpuState, ...]) -> list[Flag]:
+def _gpu_flags(gpus: tuple[GpuState, ...]) -> list[DegradationFlag]:
     flags = []
     for gpu in gpus:
         if gpu.reading is None:
@@ -89,7 +95,7 @@ def _gpu_flags(gpus: tuple[GpuState, ...]) -> list[Flag]:
         harmful = [r for r in gpu.reading.throttle_reasons or () if r in HARMFUL_THROTTLE_REASONS]
         if harmful and harmful != ["sw_power_cap"]:  # running at the power cap is intended
             detail = "clocks throttled by " + ", ".join(harmful)
-            flags.append(Flag(kind="gpu_throttle", subject=gpu.uuid, detail=detail))
+            flags.append(DegradationFlag(kind="gpu_throttle", subject=gpu.uuid, detail=detail))
         ecc = []
         if gpu.has_new_ecc_errors:
             ecc.append("new uncorrected memory errors")
@@ -98,5 +104,5 @@ def _gpu_flags(gpus: tuple[GpuState, ...]) -> list[Flag]:
         if gpu.reading.is_remap_failed:
             ecc.append("row remapping failed")
         if ecc:
-            flags.append(Flag(kind="gpu_ecc", subject=gpu.uuid, detail=", ".join(ecc)))
+            flags.append(DegradationFlag(kind="gpu_ecc", subject=gpu.uuid, detail=", ".join(ecc)))
     return flags

@@ -8,15 +8,15 @@ from dataclasses import field
 
 from cluster.base.structs import dataclass
 from esnode.readings.sample import Reading, SourceStatus
-from esnode.readings.snapshot import Flag, Snapshot
+from esnode.readings.snapshot import DegradationFlag, Snapshot
 from esnode.telemetry.degradation import Thresholds, diagnose
-from esnode.telemetry.derive.allocations import fold_gpu_jobs
-from esnode.telemetry.derive.app import AppFold
-from esnode.telemetry.derive.clock import ClockFold
-from esnode.telemetry.derive.gpu import GpuFold, total_draw_watts
-from esnode.telemetry.derive.host import HostFold
-from esnode.telemetry.derive.power import EnergyPrice, PowerFold
-from esnode.telemetry.derive.work import WorkFold
+from esnode.telemetry.derive.allocations import derive_gpu_jobs
+from esnode.telemetry.derive.app import AppDeriver
+from esnode.telemetry.derive.clock import ClockDeriver
+from esnode.telemetry.derive.gpu import GpuDeriver, total_draw_watts
+from esnode.telemetry.derive.host import HostDeriver
+from esnode.telemetry.derive.power import EnergyPrice, PowerDeriver
+from esnode.telemetry.derive.work import CgroupDeriver
 
 PERSISTENCE_OFF = (
     "whenever no process has this GPU open, the driver forgets its power limit and must "
@@ -25,7 +25,7 @@ PERSISTENCE_OFF = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class AgentSettings:
+class PipelineSettings:
     """Pipeline settings that can be reloaded at runtime."""
 
     thresholds: Thresholds = field(default_factory=Thresholds)
@@ -37,7 +37,7 @@ class AgentSettings:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Change:
+class TelemetryChange:
     """A state transition in this tick, for the caller to log."""
 
     subject: str
@@ -48,33 +48,33 @@ class Change:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Tick:
+class PipelineResult:
     """The snapshot and state transitions produced by one tick."""
 
     snapshot: Snapshot
-    changes: tuple[Change, ...] = ()
+    changes: tuple[TelemetryChange, ...] = ()
 
 
-class Agent:
+class TelemetryPipeline:
     """Derives snapshots from readings. One instance per node; not thread-safe."""
 
-    def __init__(self, settings: AgentSettings) -> None:
+    def __init__(self, settings: PipelineSettings) -> None:
         self.settings = settings
-        self._host = HostFold()
-        self._power = PowerFold()
-        self._gpu = GpuFold()
-        self._app = AppFold()
-        self._clock = ClockFold()
-        self._work = WorkFold()
+        self._host = HostDeriver()
+        self._power = PowerDeriver()
+        self._gpu = GpuDeriver()
+        self._app = AppDeriver()
+        self._clock = ClockDeriver()
+        self._work = CgroupDeriver()
         self._sequence = 0
         self._source_states: dict[str, SourceStatus] = {}
-        self._flags: dict[tuple[str, str], Flag] = {}
+        self._flags: dict[tuple[str, str], DegradationFlag] = {}
         self._persistence: dict[str, bool] = {}
 
-    def tick(self, reading: Reading, *, now: float) -> Tick:
+    def tick(self, reading: Reading, *, now: float) -> PipelineResult:
         """Process one reading. `now` is monotonic time."""
         snapshot = self._fold(reading, now=now)
-        return Tick(
+        return PipelineResult(
             snapshot=snapshot,
             changes=(
                 *self._new_states(reading),
@@ -132,7 +132,7 @@ class Agent:
             clock_reading=reading.clock.fresh(now) if reading.clock else None,
             clock=self._clock.fold(reading.clock, now=now),
             work=self._work.fold(reading, power, count_max=settings.work_count, now=now),
-            gpu_jobs=fold_gpu_jobs(reading, gpus, now=now),
+            gpu_jobs=derive_gpu_jobs(reading, gpus, now=now),
             gpu_inventory=reading.gpu.fresh(now) if reading.gpu else None,
             gpus=gpus,
             troubles=reading.troubles,
@@ -141,14 +141,14 @@ class Agent:
             tags=settings.tags,
         )
 
-    def _new_states(self, reading: Reading) -> list[Change]:
+    def _new_states(self, reading: Reading) -> list[TelemetryChange]:
         changes = []
         for status in reading.sources:
             before = self._source_states.get(status.name)
             was = before.state if before else "pending"
             if status.state != was:
                 changes.append(
-                    Change(
+                    TelemetryChange(
                         subject=f"source {status.name}",
                         before=was,
                         after=status.state,
@@ -157,17 +157,17 @@ class Agent:
                 )
         present = {status.name: status for status in reading.sources}
         changes += [
-            Change(subject=f"source {name}", before=status.state, after="gone")
+            TelemetryChange(subject=f"source {name}", before=status.state, after="gone")
             for name, status in self._source_states.items()
             if name not in present
         ]
         self._source_states = present
         return changes
 
-    def _new_flags(self, snapshot: Snapshot) -> list[Change]:
+    def _new_flags(self, snapshot: Snapshot) -> list[TelemetryChange]:
         now_raised = {(flag.kind, flag.subject): flag for flag in snapshot.health.flags}
         if snapshot.power.is_envelope_exceeded and snapshot.power.node:
-            flag = Flag(
+            flag = DegradationFlag(
                 kind="power_envelope",
                 subject="",
                 detail=f"{snapshot.power.node.power_watts:.0f} W drawn, "
@@ -175,19 +175,21 @@ class Agent:
             )
             now_raised[flag.kind, ""] = flag
         changes = [
-            Change(subject=_flag_name(flag), before="clear", after="raised", detail=flag.detail)
+            TelemetryChange(
+                subject=_flag_name(flag), before="clear", after="raised", detail=flag.detail
+            )
             for key, flag in now_raised.items()
             if key not in self._flags
         ]
         changes += [
-            Change(subject=_flag_name(flag), before="raised", after="clear")
+            TelemetryChange(subject=_flag_name(flag), before="raised", after="clear")
             for key, flag in self._flags.items()
             if key not in now_raised
         ]
         self._flags = now_raised
         return changes
 
-    def _new_persistence(self, snapshot: Snapshot) -> list[Change]:
+    def _new_persistence(self, snapshot: Snapshot) -> list[TelemetryChange]:
         """Return changes of GPU persistence mode, which is initially assumed to be on."""
         changes = []
         for gpu in snapshot.gpus:
@@ -198,7 +200,7 @@ class Agent:
             self._persistence[gpu.uuid] = is_on
             words = ("on", "off") if was_on else ("off", "on")
             changes.append(
-                Change(
+                TelemetryChange(
                     subject=f"persistence mode of {gpu.uuid}",
                     before=words[0],
                     after=words[1],
@@ -208,5 +210,5 @@ class Agent:
         return changes
 
 
-def _flag_name(flag: Flag) -> str:
+def _flag_name(flag: DegradationFlag) -> str:
     return f"flag {flag.kind} {flag.subject}".rstrip()

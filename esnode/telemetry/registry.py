@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING
 
 from cluster.base.structs import replace
 from esnode.config import Config, simulated_hardware_file
-from esnode.drivers.access import GpuAccess, SwitchedGpus
+from esnode.drivers.access import GatedGpuDriver, GpuAccess
 from esnode.drivers.base import GpuDriver
 from esnode.drivers.ipmi import ProcessRunner
-from esnode.readings.app import word_endpoint
+from esnode.readings.app import display_url
 from esnode.runtime.clock import monotonic_seconds
-from esnode.telemetry.collectors.cgroups import WorkCollector
+from esnode.telemetry.collectors.cgroups import CgroupCollector
 from esnode.telemetry.collectors.clock import ClockCollector
 from esnode.telemetry.collectors.cpu import CpuCollector
 from esnode.telemetry.collectors.disk import DiskCollector
@@ -35,8 +35,8 @@ from esnode.telemetry.collectors.systemd import UnitsCollector
 from esnode.telemetry.collectors.textfile import TextfileCollector
 from esnode.telemetry.degradation import Thresholds
 from esnode.telemetry.derive.power import EnergyPrice
-from esnode.telemetry.pipeline import AgentSettings
-from esnode.telemetry.scheduler import Plan, Planned
+from esnode.telemetry.pipeline import PipelineSettings
+from esnode.telemetry.scheduler import CollectionPlan, ScheduledCollector
 
 if TYPE_CHECKING:
     from esnode.drivers.simulated.driver import SimulatedGpus
@@ -98,8 +98,8 @@ class Hardware:
 
     def _make(self) -> GpuDriver:
         if self.is_simulated:
-            return SwitchedGpus(self.simulated(), self.access)
-        from esnode.drivers.composite import SeveralGpus
+            return GatedGpuDriver(self.simulated(), self.access)
+        from esnode.drivers.composite import CompositeGpuDriver
         from esnode.drivers.drm import Amd, DrmDriver, Intel
         from esnode.drivers.nvml import NvmlDriver
 
@@ -108,7 +108,7 @@ class Hardware:
         if self._config.enable_gpu_amd:
             drivers.append(DrmDriver(Amd(procfs=procfs, sysfs=sysfs), procfs=procfs, sysfs=sysfs))
         drivers.append(DrmDriver(Intel(procfs=procfs), procfs=procfs, sysfs=sysfs))
-        return SwitchedGpus(SeveralGpus(drivers), self.access)
+        return GatedGpuDriver(CompositeGpuDriver(drivers), self.access)
 
     def close_programs(self) -> None:
         """Terminate running subprocesses and refuse new ones."""
@@ -120,11 +120,11 @@ class Hardware:
         self.access.close()
 
 
-def make_plan(config: Config, hardware: Hardware, *, is_quick: bool = False) -> Plan:
+def make_plan(config: Config, hardware: Hardware, *, is_quick: bool = False) -> CollectionPlan:
     """Schedule the enabled collectors. With `is_quick`, power and GPUs are read every second."""
     every = min(config.scrape_interval, QUICK_INTERVAL_SECONDS if is_quick else 3600)
     root = HostRoot(procfs=config.procfs_path, sysfs=config.sysfs_path, rootfs=config.rootfs_path)
-    planned: list[Planned] = []
+    planned: list[ScheduledCollector] = []
     disabled: list[str] = []
 
     def plan(
@@ -140,7 +140,7 @@ def make_plan(config: Config, hardware: Hardware, *, is_quick: bool = False) -> 
             disabled.append(name)
             return
         planned.append(
-            Planned(
+            ScheduledCollector(
                 collector=make(),  # type: ignore[arg-type]  # a collector of either shape
                 interval_seconds=interval_seconds,
                 deadline_seconds=deadline_seconds,
@@ -176,7 +176,9 @@ def make_plan(config: Config, hardware: Hardware, *, is_quick: bool = False) -> 
         deadline_seconds=APP_DEADLINE_SECONDS,
         is_slow=True,
     )
-    return Plan(collectors=_with_gpu_detail(planned, config, hardware), disabled=tuple(disabled))
+    return CollectionPlan(
+        collectors=_with_gpu_detail(planned, config, hardware), disabled=tuple(disabled)
+    )
 
 
 def _skipped_chips(config: Config) -> frozenset[str]:
@@ -236,7 +238,7 @@ def _plan_work(plan: Callable[..., None], config: Config, root: HostRoot) -> Non
     seldom(
         "work",
         config.enable_work,
-        lambda: WorkCollector(root, has_processes=config.work_per_process),
+        lambda: CgroupCollector(root, has_processes=config.work_per_process),
     )
     seldom(
         "kubelet",
@@ -264,8 +266,8 @@ def _job_files_collector(folder: str) -> object:
 def with_job_urls(config: Config, urls: Sequence[str]) -> Config:
     """Add jobs' metrics URLs to the configuration, skipping endpoints already configured."""
     configured = config.app_metrics_url if config.enable_app else ()
-    known = set(map(word_endpoint, configured))
-    more = tuple(url for url in urls if word_endpoint(url) not in known)
+    known = set(map(display_url, configured))
+    more = tuple(url for url in urls if display_url(url) not in known)
     if not more:
         return config
     return replace(config, enable_app=True, app_metrics_url=(*configured, *more))
@@ -283,8 +285,8 @@ def _gpu_collector(config: Config, hardware: Hardware) -> object:
 
 
 def _with_gpu_detail(
-    planned: Sequence[Planned], config: Config, hardware: Hardware
-) -> tuple[Planned, ...]:
+    planned: Sequence[ScheduledCollector], config: Config, hardware: Hardware
+) -> tuple[ScheduledCollector, ...]:
     """Append the GPU detail collector if GPU collection is enabled."""
     if not config.enable_gpu:
         return tuple(planned)
@@ -292,7 +294,7 @@ def _with_gpu_detail(
     from esnode.telemetry.collectors.gpu_detail import GpuDetailCollector
 
     details = (
-        Planned(
+        ScheduledCollector(
             collector=GpuDetailCollector(
                 hardware.driver(),
                 one.collector,
@@ -321,9 +323,9 @@ def _app_collector(config: Config) -> object:
     return AppCollector(config.app_metrics_url, clock=monotonic_seconds)
 
 
-def settings_of(config: Config) -> AgentSettings:
+def settings_of(config: Config) -> PipelineSettings:
     """Extract the pipeline settings from the configuration."""
-    return AgentSettings(
+    return PipelineSettings(
         thresholds=Thresholds(
             disk_busy_ratio=config.degradation_disk_busy_ratio,
             disk_latency_seconds=config.degradation_disk_latency,

@@ -12,15 +12,15 @@ import trio
 from cluster.base.structs import dataclass, replace
 from esnode.readings.sample import Reading
 from esnode.telemetry.collectors.base import Collector, Discovery, FanOutCollector
-from esnode.telemetry.worker import Call, Clock, Crew, Terms, Worker
+from esnode.telemetry.worker import Call, Clock, PollTiming, Worker, WorkerPool
 
 STALE_INTERVALS = 3
 """A value becomes stale after this many intervals (two missed reads)."""
 
-TOGETHER_SECONDS = 0.005
+COALESCE_SECONDS = 0.005
 """Sources due within this window are read in the same round."""
 
-LOOK_AGAIN_SECONDS = 0.25
+DISCOVERY_POLL_SECONDS = 0.25
 """Poll interval during a slow discovery, so new targets need not wait for the next interval."""
 
 SHARING_MAX = 8
@@ -45,7 +45,7 @@ _TARGET_FIELDS = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Planned:
+class ScheduledCollector:
     """A collector with its polling interval and deadline."""
 
     collector: Collector[object] | FanOutCollector[object, Any]
@@ -55,9 +55,9 @@ class Planned:
     """Uses a subprocess or the network, so it gets its own thread unless its last read was fast."""
 
     @property
-    def terms(self) -> Terms:
+    def terms(self) -> PollTiming:
         """The timing parameters for this collector's workers."""
-        return Terms(
+        return PollTiming(
             interval_seconds=self.interval_seconds,
             deadline_seconds=self.deadline_seconds,
             stale_after_seconds=STALE_INTERVALS * self.interval_seconds + self.deadline_seconds,
@@ -65,10 +65,10 @@ class Planned:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class CollectionPlan:
     """The enabled and disabled collectors of a configuration."""
 
-    collectors: tuple[Planned, ...] = ()
+    collectors: tuple[ScheduledCollector, ...] = ()
     disabled: tuple[str, ...] = ()
 
 
@@ -78,7 +78,7 @@ class _Source:
     def __init__(
         self,
         worker: Worker,
-        planned: Planned,
+        planned: ScheduledCollector,
         read: Callable[[], object],
         due_at_seconds: float,
     ) -> None:
@@ -102,7 +102,7 @@ class _Source:
         return self.worker.begin(self.read, self._terms)
 
 
-class _Finder:
+class _TargetDiscovery:
     """Runs a fan-out collector's discovery and holds the result until it is applied."""
 
     def __init__(self, collector: FanOutCollector[object, Any]) -> None:
@@ -116,24 +116,28 @@ class _Finder:
         return discovery.part
 
 
-class Collection:
+class CollectorScheduler:
     """Schedules collectors. Workers outlive plan changes, so a hung call is never duplicated."""
 
     def __init__(
-        self, *, clock: Clock, crew: Crew | None = None, before_beat_seconds: float | None = None
+        self,
+        *,
+        clock: Clock,
+        crew: WorkerPool | None = None,
+        before_beat_seconds: float | None = None,
     ) -> None:
         """Run rounds `before_beat_seconds` before each aligned tick, or from the plan's start."""
         self._clock = clock
         self._before_beat_seconds = before_beat_seconds
-        self._crew = crew or Crew()
+        self._crew = crew or WorkerPool()
         self._workers: dict[tuple[str, str], Worker] = {}
         self._sources: dict[tuple[str, str], _Source] = {}
-        self._finders: dict[str, _Finder] = {}
-        self._plan = Plan()
+        self._finders: dict[str, _TargetDiscovery] = {}
+        self._plan = CollectionPlan()
         self._begun_at_seconds = 0.0
         """Time origin of this plan's rounds."""
 
-    async def run(self, plan: Plan) -> None:
+    async def run(self, plan: CollectionPlan) -> None:
         """Poll the plan's sources until cancelled."""
         self._take_up(plan)
         try:
@@ -169,7 +173,7 @@ class Collection:
             return False
         return all(finder.found is None for finder in self._finders.values())
 
-    def _take_up(self, plan: Plan) -> None:
+    def _take_up(self, plan: CollectionPlan) -> None:
         """Rebuild the schedule, retaining known targets until the next discovery."""
         self._plan = plan
         now = self._begun_at_seconds = self._clock()
@@ -180,7 +184,7 @@ class Collection:
         for planned in plan.collectors:
             collector: Any = planned.collector
             if hasattr(collector, "discover"):
-                finder = self._finders[collector.name] = _Finder(collector)
+                finder = self._finders[collector.name] = _TargetDiscovery(collector)
                 seldom = max(planned.interval_seconds, LISTING_SECONDS)
                 listing = replace(planned, interval_seconds=seldom)
                 self._add(listing, "", finder.discover, now)
@@ -195,7 +199,11 @@ class Collection:
                 self._add(planned, "", collector.read, now)
 
     def _add(
-        self, planned: Planned, target: str, read: Callable[[], object], due_at_seconds: float
+        self,
+        planned: ScheduledCollector,
+        target: str,
+        read: Callable[[], object],
+        due_at_seconds: float,
     ) -> None:
         key = (planned.collector.name, target)
         worker = self._workers.get(key)
@@ -204,7 +212,7 @@ class Collection:
         source = self._sources[key] = _Source(worker, planned, read, due_at_seconds)
         source.ahead_seconds = self._ahead_seconds(planned, due_at_seconds)
 
-    def _ahead_seconds(self, planned: Planned, first: float) -> float:
+    def _ahead_seconds(self, planned: ScheduledCollector, first: float) -> float:
         """Return a first read's offset from the nearest round; aligned reads save CPU wakeups."""
         interval_seconds = planned.interval_seconds
         ahead_seconds = (first - self._begun_at_seconds) % interval_seconds
@@ -218,7 +226,7 @@ class Collection:
             finder.found is not None or self._sources[name, ""].worker.is_waiting
             for name, finder in self._finders.items()
         ):
-            due = min(due or now, now + LOOK_AGAIN_SECONDS)
+            due = min(due or now, now + DISCOVERY_POLL_SECONDS)
         if due is None:
             await trio.sleep_forever()
         else:
@@ -229,7 +237,7 @@ class Collection:
         last: list[Call] = []
         now = self._clock()
         for source in self._sources.values():
-            if source.due_at_seconds <= now + TOGETHER_SECONDS:
+            if source.due_at_seconds <= now + COALESCE_SECONDS:
                 call = source.begin(now)
                 if call is None:
                     continue
@@ -258,7 +266,7 @@ class Collection:
                 soon = now if source.is_silent is not was_silent else source.due_at_seconds
                 listing.due_at_seconds = min(listing.due_at_seconds, soon)
 
-    def _follow(self, planned: Planned) -> None:
+    def _follow(self, planned: ScheduledCollector) -> None:
         """Apply a discovery result: add new targets and remove missing ones."""
         name = planned.collector.name
         finder = self._finders.get(name)

@@ -4,7 +4,7 @@ A hung call cannot be cancelled, so its thread is abandoned and the source is `s
 returns. Late results are served with their true age.
 
 A thread per call would cost more than most reads (0.1 ms for a /proc file), so one thread runs a
-round's calls in sequence. If a call exceeds `PATIENCE_SECONDS`, a new thread runs the rest.
+round's calls in sequence. If a call exceeds `HANDOFF_SECONDS`, a new thread runs the rest.
 """
 
 from collections import deque
@@ -20,7 +20,7 @@ from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
 
 log = structlog.get_logger("esnode.collect")
 
-PATIENCE_SECONDS = 0.02
+HANDOFF_SECONDS = 0.02
 """Twenty times a typical read, yet a negligible delay for other sources."""
 
 QUICK_SECONDS = 0.002
@@ -30,7 +30,7 @@ Clock = Callable[[], float]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Terms:
+class PollTiming:
     """A source's polling interval, deadline and staleness limit."""
 
     interval_seconds: float
@@ -71,7 +71,7 @@ class Worker:
         self.sample: Sample[Any] | None = None
         self._clock = clock
         self._call: Call | None = None
-        self._terms: Terms | None = None
+        self._terms: PollTiming | None = None
 
     @property
     def is_waiting(self) -> bool:
@@ -84,7 +84,7 @@ class Worker:
         seconds = self.status.duration_seconds
         return self.status.state == "ok" and seconds is not None and seconds < QUICK_SECONDS
 
-    def begin(self, read: Callable[[], object], terms: Terms) -> Call | None:
+    def begin(self, read: Callable[[], object], terms: PollTiming) -> Call | None:
         """Create the next call; ``None`` while the previous one is in flight."""
         self._terms = terms
         self.harvest(self._clock())
@@ -120,7 +120,7 @@ class Worker:
                 stalls_total=self.status.stalls_total + 1,
             )
 
-    def _finish(self, call: Call, terms: Terms) -> None:
+    def _finish(self, call: Call, terms: PollTiming) -> None:
         begun, ended = call.begun_at_seconds or 0.0, call.ended_at_seconds or 0.0
         changes: dict[str, Any] = {
             "stalled_since_seconds": None,
@@ -155,10 +155,10 @@ class Worker:
         return failed | {"reason": f"bug in the collector: {type(error).__name__}: {error}"}
 
 
-class Crew:
+class WorkerPool:
     """Runs calls on a shared thread, adding a thread for each call that hangs."""
 
-    def __init__(self, *, patience_seconds: float = PATIENCE_SECONDS) -> None:
+    def __init__(self, *, patience_seconds: float = HANDOFF_SECONDS) -> None:
         self._patience_seconds = patience_seconds
 
     def start(self, call: Call) -> None:
@@ -170,7 +170,7 @@ class Crew:
         waiting = deque(calls)
         try:
             while waiting:
-                shift = _Shift(waiting)
+                shift = _QueueRunner(waiting)
                 trio.lowlevel.start_thread_soon(shift.work, _ignore)
                 await shift.wait(self._patience_seconds)
         finally:
@@ -178,7 +178,7 @@ class Crew:
                 _drop_next(waiting)
 
 
-class InlineCrew(Crew):
+class InlineWorkerPool(WorkerPool):
     """Runs calls synchronously, because threads appear to hang under a virtual clock."""
 
     def start(self, call: Call) -> None:
@@ -192,7 +192,7 @@ class InlineCrew(Crew):
         await trio.lowlevel.checkpoint()
 
 
-class _Shift:
+class _QueueRunner:
     """One thread's pass over the call queue."""
 
     def __init__(self, waiting: deque[Call]) -> None:

@@ -22,7 +22,7 @@ class AdapterFailed(Exception):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Given:
+class JobAllocation:
     """The resources allocated to a job."""
 
     gpus: tuple[str, ...] = ()
@@ -34,7 +34,7 @@ class Given:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seen:
+class AttemptStatus:
     """The observed status of a job attempt."""
 
     is_supervised: bool
@@ -68,7 +68,7 @@ class Adapter(Protocol):
         """Initialize the runtime; called once, before any other method."""
         ...
 
-    def start(self, job: Job, given: Given) -> Seen:
+    def start(self, job: Job, given: JobAllocation) -> AttemptStatus:
         """Start a job that has no running processes.
 
         Raises:
@@ -77,7 +77,7 @@ class Adapter(Protocol):
         """
         ...
 
-    def look(self, job: Job) -> Seen:
+    def look(self, job: Job) -> AttemptStatus:
         """Return the job's current status."""
         ...
 

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import msgspec
 
-from cluster.base.files import IdentityUnusable, replace_file
+from cluster.base.files import CredentialsError, replace_file
 from esnode.runtime.clock import unix_seconds
 from esnode.workloads import launch, processes
 from esnode.workloads.job import Job
@@ -65,7 +65,7 @@ class Checkpointer:
         self._data = workdir / job.spec.checkpoint_path
         self._request = self._load()
 
-    def request(self, state: launch.State | None) -> None:
+    def request(self, state: launch.SupervisorState | None) -> None:
         """Send the checkpoint signal to the processes that handle it, if there are any."""
         number = signal.Signals[f"SIG{self._spec.checkpoint_signal}"]
         either = {number, signal.Signals[f"SIG{self._spec.stop_signal}"]}
@@ -88,11 +88,11 @@ class Checkpointer:
             ready_before=_version(self._ready),
             saved_before_unix_seconds=self._last_write(),
         )
-        with contextlib.suppress(IdentityUnusable):  # a full state disk must not prevent a save
+        with contextlib.suppress(CredentialsError):  # a full state disk must not prevent a save
             replace_file(self._folder / REQUEST_FILE, msgspec.json.encode(self._request))
         processes.signal_all(targets, number)
 
-    def may_stop(self, state: launch.State | None) -> bool:
+    def may_stop(self, state: launch.SupervisorState | None) -> bool:
         """Return whether the stop signal can be sent without interrupting a save."""
         request = self._request
         if request is None:
@@ -107,7 +107,7 @@ class Checkpointer:
         limit = min(self._spec.stop_grace_seconds, self._spec.checkpoint_timeout_seconds / 2)
         return unix_seconds() - request.at_unix_seconds > limit or not self._is_writing(state)
 
-    def outcome(self, state: launch.State) -> CheckpointOutcome | None:
+    def outcome(self, state: launch.SupervisorState) -> CheckpointOutcome | None:
         """Return how an ended attempt responded; None if no checkpoint was requested."""
         request = self._request
         if request is None:
@@ -166,7 +166,7 @@ class Checkpointer:
         )
         return max((version[1] / 1e9 for version in versions if version), default=None)
 
-    def _is_writing(self, state: launch.State) -> bool:
+    def _is_writing(self, state: launch.SupervisorState) -> bool:
         import psutil  # imported late: it takes 1 MiB
 
         folder = os.path.realpath(self._data)
@@ -179,7 +179,7 @@ class Checkpointer:
         return False
 
 
-def _tree(state: launch.State | None) -> tuple[JobProcess, ...]:
+def _tree(state: launch.SupervisorState | None) -> tuple[JobProcess, ...]:
     if state is None or not processes.is_alive(state.supervisor.pid, state.supervisor.start_ticks):
         return ()
     return process_tree(state.supervisor.pid)

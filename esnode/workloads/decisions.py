@@ -6,27 +6,27 @@ from typing import Any, Protocol
 
 from cluster.base.structs import dataclass
 from esnode.readings.snapshot import Snapshot
-from esnode.workloads.adapters import Given
+from esnode.workloads.adapters import JobAllocation
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job
-from esnode.workloads.records import Purpose
-from esnode.workloads.state import Book
+from esnode.workloads.records import StopPurpose
+from esnode.workloads.state import JobTable
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Chosen:
+class ScheduledStart:
     """A job that is to be started now."""
 
     job: JobId
-    given: Given
+    given: JobAllocation
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Making:
+class PreemptionTarget:
     """A running job selected for preemption."""
 
     job: JobId
-    purpose: Purpose
+    purpose: StopPurpose
     reason: str
     promised_by_unix_seconds: float = 0.0
     """Target time for restarting a preempted job; 0 if none."""
@@ -41,20 +41,20 @@ class Making:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RoomMaking:
+class PreemptionRequest:
     """An all-or-nothing preemption for one queued job."""
 
     for_job: JobId
     node: str
     level: str
     """The most disruptive preemption level used."""
-    makings: tuple[Making, ...]
+    makings: tuple[PreemptionTarget, ...]
     victims_shown: str
     """The victims' names, for display."""
     reading_age_seconds: float | None
     """Age of the oldest GPU reading used; None if one is missing."""
 
-    def told(self, leave: "Leave") -> str:
+    def told(self, leave: "JobActionPermit") -> str:
         """Return the pending reason shown for the queued job."""
         if leave.ticket:
             return f"preempting {self.victims_shown} ({self.level}, {leave.ticket})"
@@ -62,7 +62,7 @@ class RoomMaking:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Leave:
+class JobActionPermit:
     """The guardrails' response to a preemption or evacuation request."""
 
     ticket: str = ""
@@ -70,40 +70,40 @@ class Leave:
     why_not: str = ""
 
 
-class RoomRules(Protocol):
+class PreemptionGuardrails(Protocol):
     """Authorizes preemptions and audits their outcome."""
 
     async def ask(
-        self, room: RoomMaking, book: Book, pids_of: Callable[[JobId], Sequence[int]]
-    ) -> Leave:
+        self, room: PreemptionRequest, book: JobTable, pids_of: Callable[[JobId], Sequence[int]]
+    ) -> JobActionPermit:
         """Request a permit to preempt; `pids_of` lists a job's processes."""
         ...
 
-    async def follow(self, ticket: str, room: RoomMaking, book: Book) -> None:
+    async def follow(self, ticket: str, room: PreemptionRequest, book: JobTable) -> None:
         """Wait for the preemption to succeed or fail, and record the outcome."""
         ...
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Decided:
+class SchedulingResult:
     """The result of one scheduling pass."""
 
-    starts: tuple[Chosen, ...] = ()
-    rooms: tuple[RoomMaking, ...] = ()
+    starts: tuple[ScheduledStart, ...] = ()
+    rooms: tuple[PreemptionRequest, ...] = ()
     """Proposed preemptions, subject to the guardrails."""
     waits: Mapping[JobId, tuple[str, ...]] = field(default_factory=dict)
     """Pending reasons, by job."""
 
 
-class Placer(Protocol):
+class JobScheduler(Protocol):
     """An I/O-free scheduler, called about once per second."""
 
-    def made_room(self, room: RoomMaking, now_unix_seconds: float) -> None:
+    def made_room(self, room: PreemptionRequest, now_unix_seconds: float) -> None:
         """Record a preemption, reserving the freed capacity and protecting the victims."""
         ...
 
     def explain(
-        self, job: Job, book: Book, snapshot: Snapshot | None, now_unix_seconds: float
+        self, job: Job, book: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
     ) -> dict[str, Any]:
         """Return a document that explains the job's placement or why it is pending."""
         ...
@@ -112,6 +112,8 @@ class Placer(Protocol):
         """Mark GPUs as confirmed free, overriding older telemetry."""
         ...
 
-    def decide(self, book: Book, snapshot: Snapshot | None, now_unix_seconds: float) -> Decided:
+    def decide(
+        self, book: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
+    ) -> SchedulingResult:
         """Run one scheduling pass: starts, preemptions and pending reasons."""
         ...

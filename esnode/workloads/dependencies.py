@@ -8,7 +8,7 @@ from cluster.base.structs import dataclass
 from esnode.power.gate import WorkloadGate
 from esnode.runtime.clock import monotonic_seconds
 from esnode.workloads.adapters import Adapter
-from esnode.workloads.decisions import Placer, RoomRules
+from esnode.workloads.decisions import JobScheduler, PreemptionGuardrails
 from esnode.workloads.engine_health import EngineHealth
 from esnode.workloads.gpu_contexts import none_left
 from esnode.workloads.job import Job
@@ -24,25 +24,25 @@ class JobRefused(Exception):
         self.is_unknown = is_unknown
 
 
-async def nothing_to_lay_out(job: Job) -> None:
+async def skip_restore(job: Job) -> None:
     """Do nothing; the default when migration is not configured."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class WorkMeans:
+class WorkloadDependencies:
     """The dependencies of the workload manager."""
 
     journal: JobJournal
     adapter: Adapter
-    placer: Placer
+    placer: JobScheduler
     gate: WorkloadGate
-    room_rules: RoomRules
+    room_rules: PreemptionGuardrails
     meter: JobMeter
     drain: Callable[[Job], Awaitable[None]]
     unix_clock: Callable[[], float]
     rng: random.Random
     read_boot_id: Callable[[], str]
-    lay_out: Callable[[Job], Awaitable[None]] = nothing_to_lay_out
+    lay_out: Callable[[Job], Awaitable[None]] = skip_restore
     """Restores a migrated checkpoint before the job starts; raises `AdapterFailed`."""
     why_left_on_gpus: Callable[[Collection[str], Collection[int]], Awaitable[str]] = none_left
     """Describes any of these pids that the driver still lists on these GPUs; empty if none."""

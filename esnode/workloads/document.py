@@ -9,10 +9,10 @@ from typing import Any
 
 from cluster.base.structs import dataclass
 from esnode.runtime.times import utc_text
-from esnode.workloads.adapters import Seen
-from esnode.workloads.external import OtherWork
+from esnode.workloads.adapters import AttemptStatus
+from esnode.workloads.external import ExternalWorkload
 from esnode.workloads.job import Job, Phase
-from esnode.workloads.metering import Served
+from esnode.workloads.metering import ServedModels
 from esnode.workloads.spec_parser import document_of
 
 JOB_SCHEMA = "esnode.job/1"
@@ -24,14 +24,14 @@ class JobView:
     """A job with its runtime status and usage."""
 
     job: Job
-    seen: Seen | None = None
+    seen: AttemptStatus | None = None
     stage: str = ""
     trouble: str = ""
     waits: tuple[str, ...] = ()
     power_watts: float | None = None
     run_energy_joules: float | None = None
     run_tokens: float | None = None
-    served: Served | None = None
+    served: ServedModels | None = None
 
 
 def state_word(view: JobView) -> str:
@@ -111,7 +111,7 @@ def describe_job(view: JobView) -> dict[str, Any]:
 
 
 def describe_jobs(
-    views: Sequence[JobView], *, others: Sequence[OtherWork] = (), trouble: str
+    views: Sequence[JobView], *, others: Sequence[ExternalWorkload] = (), trouble: str
 ) -> dict[str, Any]:
     """Describe a node's jobs and its external GPU workloads."""
     return {
@@ -122,7 +122,7 @@ def describe_jobs(
     }
 
 
-def _describe_other(work: OtherWork) -> dict[str, Any]:
+def _describe_other(work: ExternalWorkload) -> dict[str, Any]:
     tokens, energy = work.tokens, work.energy_joules
     return {
         "kind": work.keeper.kind,

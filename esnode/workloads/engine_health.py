@@ -74,10 +74,10 @@ class EngineHealth:
             return str(failed)
         finally:
             scraper.close()
-        return _why_anothers(url, pids)
+        return _port_conflict(url, pids)
 
 
-def _why_anothers(url: str, pids: Collection[int]) -> str:
+def _port_conflict(url: str, pids: Collection[int]) -> str:
     """Return an error if a process outside the job listens on its port.
 
     A port with no visible listener (container, proxy) is trusted.

@@ -9,14 +9,16 @@ from cluster.base.structs import replace
 from esnode.workloads.job import Job
 from esnode.workloads.scheduler.decide import explain_places
 from esnode.workloads.scheduler.filters import fit, gpu_refusal
-from esnode.workloads.scheduler.machine import MachinePlace, release
+from esnode.workloads.scheduler.machine import NodeCapacity, release
 from esnode.workloads.scheduler.packing import level_of
-from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.request import ResourceRequest
 
 SCHEMA = "esnode.job_explained/1"
 
 
-def explain_job(job: Job, need: Need, machine: MachinePlace | None, now: float) -> dict[str, Any]:
+def explain_job(
+    job: Job, need: ResourceRequest, machine: NodeCapacity | None, now: float
+) -> dict[str, Any]:
     """Build the explanation; `machine` is None if there is no telemetry yet."""
     document: dict[str, Any] = {"schema": SCHEMA, "id": job.id, "terms": [], "filters": []}
     if machine is None:
@@ -55,7 +57,7 @@ def explain_job(job: Job, need: Need, machine: MachinePlace | None, now: float) 
     return document
 
 
-def _without(job: Job, machine: MachinePlace) -> MachinePlace:
+def _without(job: Job, machine: NodeCapacity) -> NodeCapacity:
     """Return the node without the job's reservations and power draw."""
     released = release(machine, [job.id])
     if machine.power.bound_watts is not None:

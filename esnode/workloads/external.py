@@ -7,21 +7,21 @@ from collections.abc import Iterable, Mapping
 from dataclasses import field
 
 from cluster.base.structs import dataclass
-from esnode.readings.gpu import GpuProcess, Keeper
+from esnode.readings.gpu import GpuProcess, ProcessOwner
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.workloads.job import Job
-from esnode.workloads.metering import Counted
+from esnode.workloads.metering import UsageAccumulator
 
 OURS = "esnode"
-OLD_LOOKS = 3
+STALE_POLLS = 3
 """Polls (one per second) until a reading, up to two seconds old, reflects a job's exit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OtherWork:
+class ExternalWorkload:
     """The GPU usage of one external workload."""
 
-    keeper: Keeper
+    keeper: ProcessOwner
     pids: tuple[int, ...]
     gpus: tuple[str, ...]
     memory_bytes: int | None
@@ -35,49 +35,53 @@ class OtherWork:
 
 
 @dataclass(slots=True, kw_only=True)
-class _Seen:
+class _OwnerProcesses:
     processes: list[tuple[GpuState, GpuProcess]] = field(default_factory=list)
 
 
-class Others:
+class ExternalWorkloads:
     """Tracks external GPU workloads."""
 
     def __init__(self) -> None:
-        self.now: tuple[OtherWork, ...] = ()
+        self.now: tuple[ExternalWorkload, ...] = ()
         """The latest workloads, sorted by owner."""
-        self._counted: dict[Keeper, Counted] = {}
+        self._counted: dict[ProcessOwner, UsageAccumulator] = {}
         self._left: dict[str, int] = {}
         """Recently freed GPUs, with the polls left until their readings are current."""
 
     def left(self, gpus: Iterable[str]) -> None:
         """Note that a job has freed these GPUs, which older readings still show as used."""
-        self._left |= dict.fromkeys(gpus, OLD_LOOKS)
+        self._left |= dict.fromkeys(gpus, STALE_POLLS)
 
     def take(self, snapshot: Snapshot, live: Iterable[Job]) -> None:
         """Update usage from a snapshot and the running jobs."""
         held = {uuid for job in live for uuid in job.gpus} | self._left.keys()
         self._left = {uuid: count - 1 for uuid, count in self._left.items() if count > 1}
-        seen: dict[Keeper, _Seen] = {}
-        keepers_of: dict[str, dict[Keeper, None]] = {}
+        seen: dict[ProcessOwner, _OwnerProcesses] = {}
+        keepers_of: dict[str, dict[ProcessOwner, None]] = {}
         for gpu in snapshot.gpus:
             processes = () if gpu.reading is None else gpu.reading.processes or ()
             for process in processes:
-                keeper = _keeper_of(process, is_held=gpu.uuid in held)
+                keeper = _external_owner(process, is_held=gpu.uuid in held)
                 if keeper is not None:
-                    seen.setdefault(keeper, _Seen()).processes.append((gpu, process))
+                    seen.setdefault(keeper, _OwnerProcesses()).processes.append((gpu, process))
                     keepers_of.setdefault(gpu.uuid, {})[keeper] = None
         alone = {
             uuid: next(iter(keepers))
             for uuid, keepers in keepers_of.items()
             if len(keepers) == 1 and uuid not in held
         }
-        self._counted = {one: self._counted.get(one, Counted()) for one in seen}
+        self._counted = {one: self._counted.get(one, UsageAccumulator()) for one in seen}
         found = sorted(seen.items(), key=lambda item: (item[0].kind, item[0].name))
         self.now = tuple(self._count(keeper, one, alone, snapshot) for keeper, one in found)
 
     def _count(
-        self, keeper: Keeper, seen: _Seen, alone: Mapping[str, Keeper], snapshot: Snapshot
-    ) -> OtherWork:
+        self,
+        keeper: ProcessOwner,
+        seen: _OwnerProcesses,
+        alone: Mapping[str, ProcessOwner],
+        snapshot: Snapshot,
+    ) -> ExternalWorkload:
         counted = self._counted[keeper]
         gpus = {gpu.uuid: gpu for gpu, _ in seen.processes}
         own = [gpu for uuid, gpu in gpus.items() if alone.get(uuid) == keeper]
@@ -91,7 +95,7 @@ class Others:
         draws = [gpu.reading.power_watts for gpu in own if gpu.reading is not None]
         known = [watts for watts in draws if watts is not None]
         sizes = [process.memory_used_bytes for _, process in seen.processes]
-        return OtherWork(
+        return ExternalWorkload(
             keeper=keeper,
             pids=tuple(sorted({process.pid for _, process in seen.processes})),
             gpus=tuple(gpus),
@@ -102,10 +106,10 @@ class Others:
         )
 
 
-def _keeper_of(process: GpuProcess, *, is_held: bool) -> Keeper | None:
+def _external_owner(process: GpuProcess, *, is_held: bool) -> ProcessOwner | None:
     """Return the process's external owner; None if it may belong to an esnode job."""
     keeper = process.keeper
     if keeper is None:
         name = f"{process.name or 'hidden'} (pid {process.pid})"
-        return None if is_held else Keeper(kind="process", name=name)
+        return None if is_held else ProcessOwner(kind="process", name=name)
     return None if keeper.kind == OURS else keeper

@@ -6,11 +6,11 @@ from enum import StrEnum
 
 from cluster.base.structs import dataclass
 from esnode.workloads.ids import JobId
-from esnode.workloads.records import Purpose, Result, StopAsked
+from esnode.workloads.records import Result, StopPurpose, StopRequested
 from esnode.workloads.spec import JobSpec
 
 
-class Contradicted(Exception):
+class InvalidJobTransition(Exception):
     """A journal record is inconsistent with the job's current state."""
 
 
@@ -79,7 +79,7 @@ class Job:
     started_unix_seconds: float | None = None
     ended_unix_seconds: float | None = None
     """Also set when the job is requeued."""
-    stop: StopAsked | None = None
+    stop: StopRequested | None = None
     result: Result | None = None
     reason: str = ""
     """The reason for the current phase."""
@@ -106,7 +106,7 @@ class Job:
     @property
     def is_cancelled(self) -> bool:
         """Whether the current or last attempt was cancelled."""
-        return self.stop is not None and self.stop.purpose is Purpose.CANCEL
+        return self.stop is not None and self.stop.purpose is StopPurpose.CANCEL
 
     @property
     def is_resumable(self) -> bool:

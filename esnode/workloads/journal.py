@@ -10,10 +10,10 @@ from pathlib import Path
 
 import trio
 
-from cluster.base.durable import DurableFailed, RecordLog
-from esnode.workloads.job import Contradicted
+from cluster.base.durable import RecordLog, StorageError
+from esnode.workloads.job import InvalidJobTransition
 from esnode.workloads.records import AnyRecord, BadRecord, decode_record, encode_record
-from esnode.workloads.state import Book
+from esnode.workloads.state import JobTable
 
 FOLDER = "jobs"
 """In the state folder."""
@@ -36,7 +36,7 @@ class JobJournal:
     def __init__(self, state_folder: Path, unix_clock: Callable[[], float]) -> None:
         self.folder = state_folder / FOLDER
         self.path = self.folder / NAME
-        self.book = Book()
+        self.book = JobTable()
         """Reflects persisted records only."""
         self._unix_clock = unix_clock
         self._file = RecordLog(self.path, KIND, _ADVICE)
@@ -55,12 +55,12 @@ class JobJournal:
             # A lost record could be an ownership transfer.
             kept = self._file.load(may_lose_records=False)
             records = [decode_record(data) for data in kept.records if data]
-            self.book = Book(records)
+            self.book = JobTable(records)
         except OSError as error:
             raise JournalUnusable(f"{self.folder}: {error.strerror}") from None
-        except DurableFailed as error:
+        except StorageError as error:
             raise JournalUnusable(str(error)) from None
-        except (BadRecord, Contradicted) as error:
+        except (BadRecord, InvalidJobTransition) as error:
             raise JournalUnusable(f"{self.path}: is inconsistent ({error}): {_ADVICE}") from None
         self._records_count = len(records)
         if not kept.cut_bytes:
@@ -71,8 +71,8 @@ class JobJournal:
         """Persist records together, then apply them. The write is shielded from cancellation.
 
         Raises:
-            Contradicted: a record is inconsistent; nothing was written.
-            DurableFailed: the write failed; nothing changed.
+            InvalidJobTransition: a record is inconsistent; nothing was written.
+            StorageError: the write failed; nothing changed.
         """
         await self.add_made(lambda: records)
 
@@ -95,6 +95,6 @@ class JobJournal:
         """Rewrite the journal with one record per job; a failed write leaves it unchanged."""
         summed = self.book.sum_up(self._unix_clock())
         data = list(map(encode_record, summed))
-        with contextlib.suppress(DurableFailed), trio.CancelScope(shield=True):
+        with contextlib.suppress(StorageError), trio.CancelScope(shield=True):
             await trio.to_thread.run_sync(self._file.replace, data)
             self._records_count = len(summed)

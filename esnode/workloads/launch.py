@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster.base.structs import dataclass
-from esnode.workloads.adapters import Given, StartRefused
+from esnode.workloads.adapters import JobAllocation, StartRefused
 from esnode.workloads.job import Job
 from esnode.workloads.spec import JobSpec
 
@@ -26,14 +26,14 @@ WORK = "work"
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 RESTART_BACKOFF_SECONDS_MAX = 60.0
 RESTART_RESET_SECONDS = 600.0
-DAMAGE = (ValueError, KeyError, TypeError, AttributeError, ArithmeticError, RecursionError)
+PARSE_ERRORS = (ValueError, KeyError, TypeError, AttributeError, ArithmeticError, RecursionError)
 """Errors from parsing a corrupt file; jobs running as the agent's user can write to it."""
 _ROCM_UUID = re.compile(r"GPU-[0-9a-f]{16}")
 """NVIDIA UUIDs contain further hyphens."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Process:
+class ProcessIdentity:
     """A process identity that survives pid reuse and reboots."""
 
     pid: int
@@ -42,7 +42,7 @@ class Process:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class State:
+class SupervisorState:
     """The state persisted by a supervisor."""
 
     epoch: int
@@ -50,8 +50,8 @@ class State:
     """None if written by an older version."""
     phase: str
     """``starting``, ``running``, ``waiting``, ``stopping`` or ``ended``."""
-    supervisor: Process
-    main: Process | None
+    supervisor: ProcessIdentity
+    main: ProcessIdentity | None
     restarts: int
     exit_code: int | None
     exit_signal: int | None
@@ -72,19 +72,19 @@ def launch_file(epoch: int) -> str:
     return f"launch-{epoch}.json"
 
 
-def was_told(folder: Path, job: Job) -> bool:
+def was_launched(folder: Path, job: Job) -> bool:
     """Return whether this attempt may have been launched; the launch file is written first."""
     try:
         document = json.loads((folder / launch_file(job.epoch)).read_bytes())
         return bool(document.get("attempt", job.attempt) == job.attempt)
     except FileNotFoundError:
         return False
-    except (OSError, *DAMAGE):
+    except (OSError, *PARSE_ERRORS):
         return True  # unknown, so assume it was
 
 
 def launch_document(
-    job: Job, given: Given, folder: Path, home: str, cgroups: tuple[str, Sequence[str]]
+    job: Job, given: JobAllocation, folder: Path, home: str, cgroups: tuple[str, Sequence[str]]
 ) -> dict[str, Any]:
     """Build the launch file's content. Raises `StartRefused` if the spec cannot run."""
     spec = job.spec
@@ -129,7 +129,7 @@ def agent_of(folder: Path) -> str:
 
 
 def _environment(
-    job: Job, spec: JobSpec, given: Given, home: str, workdir: str, agent: str
+    job: Job, spec: JobSpec, given: JobAllocation, home: str, workdir: str, agent: str
 ) -> dict[str, str]:
     """Build the job's environment; nothing is inherited from the agent."""
     return {
@@ -160,7 +160,7 @@ def visible_devices(gpus: Sequence[str]) -> dict[str, str]:
     return shown if gpus and not others else {"CUDA_VISIBLE_DEVICES": ",".join(others), **shown}
 
 
-def read_state(folder: Path) -> State | None:
+def read_state(folder: Path) -> SupervisorState | None:
     """Read the supervisor's state; None if there is none. Raises `StateUnreadable`."""
     path = folder / STATE
     try:
@@ -171,7 +171,7 @@ def read_state(folder: Path) -> State | None:
         return None
     except OSError as error:
         raise StateUnreadable(f"{path}: {error.strerror}") from None
-    except DAMAGE:
+    except PARSE_ERRORS:
         raise StateUnreadable(f"{path}: is corrupt or not a job state file; move it away") from None
 
 
@@ -187,11 +187,11 @@ def _check_schema(path: Path, schema: object) -> None:
     )
 
 
-def _state_of(document: dict[str, Any]) -> State:
+def _state_of(document: dict[str, Any]) -> SupervisorState:
     supervisor, main = document["supervisor"], document["main"]
     boot_id = str(supervisor["boot_id"])
     end = document["exit"] or {}
-    return State(
+    return SupervisorState(
         epoch=int(document["epoch"]),
         attempt=document.get("attempt"),
         phase=str(document["phase"]),
@@ -209,7 +209,7 @@ def _state_of(document: dict[str, Any]) -> State:
     )
 
 
-def _process(document: dict[str, Any], boot_id: str) -> Process:
-    return Process(
+def _process(document: dict[str, Any], boot_id: str) -> ProcessIdentity:
+    return ProcessIdentity(
         pid=int(document["pid"]), start_ticks=int(document["start_ticks"]), boot_id=boot_id
     )

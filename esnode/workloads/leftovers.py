@@ -16,9 +16,9 @@ from cluster.base.structs import dataclass
 from esnode.runtime.clock import monotonic_seconds
 from esnode.workloads import cgroups, launch, processes
 from esnode.workloads.ids import JobId, is_job_id
-from esnode.workloads.supervisor.processes import Environments
+from esnode.workloads.supervisor.processes import EnvironmentReader
 
-LOOK_SECONDS = 0.01
+POLL_SECONDS = 0.01
 ASK_SECONDS = 1.0
 """Time for the supervisor to kill the job itself, which records the exit status."""
 KILL_SECONDS = 2.0
@@ -30,7 +30,7 @@ Identity = tuple[int, int]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Runs:
+class JobEpochs:
     """The attempts of one job within an epoch range."""
 
     job: JobId
@@ -42,21 +42,21 @@ class Runs:
         return job == self.job and self.lowest <= epoch <= self.highest
 
 
-class Remains:
+class LeftoverProcesses:
     """Manages leftover processes of one agent's jobs."""
 
     def __init__(self, folder: Path, groups: cgroups.Cgroups) -> None:
         self._folder = folder
         self._groups = groups
         self._agent = launch.agent_of(folder)
-        self._environments = Environments()
+        self._environments = EnvironmentReader()
 
-    def why_not_dead(self, runs: Runs) -> str:
+    def why_not_dead(self, runs: JobEpochs) -> str:
         """Describe the job's remaining processes; empty once all are confirmed gone."""
         try:
             if self._has_supervisor(runs):
                 return "its supervisor still runs"
-            looked = processes.look_for_named(self._environments)
+            looked = processes.scan_tagged(self._environments)
             left = self._of(runs, looked.named)
             # Use the same scan: a process that hung during it was missed, even if it has recovered.
             silent = [] if left else self._may_be_of(runs, looked.silent)
@@ -69,7 +69,7 @@ class Remains:
         shown = ", ".join(str(pid) for pid, _ in left[:SHOWN_PIDS])
         return f"{len(left)} of its processes are left ({shown})"
 
-    def kill(self, runs: Runs) -> None:
+    def kill(self, runs: JobEpochs) -> None:
         """Kill these attempts, sparing the supervisor so that it can persist the exit."""
         spared = self._tell_supervisor(runs, signal.SIGQUIT, signal.SIGCONT)
         ends = monotonic_seconds() + ASK_SECONDS
@@ -77,10 +77,10 @@ class Remains:
             while self._has_supervisor(runs) and self._find(runs, spared):
                 if monotonic_seconds() > ends:
                     break
-                time.sleep(LOOK_SECONDS)
+                time.sleep(POLL_SECONDS)
             self._end(runs, spared)
 
-    def _tell_supervisor(self, runs: Runs, *numbers: signal.Signals) -> Identity | None:
+    def _tell_supervisor(self, runs: JobEpochs, *numbers: signal.Signals) -> Identity | None:
         """Signal the supervisor and return its identity, if known."""
         state = read_state(self._folder / runs.job)
         if state is None or not runs.has(runs.job, state.epoch):
@@ -90,13 +90,13 @@ class Remains:
             processes.signal_all([(one.pid, one.start_ticks)], number)
         return one.pid, one.start_ticks
 
-    def _has_supervisor(self, runs: Runs) -> bool:
+    def _has_supervisor(self, runs: JobEpochs) -> bool:
         if not is_locked(self._folder / runs.job / launch.LOCK):
             return False
         state = read_state(self._folder / runs.job)
         return state is None or runs.has(runs.job, state.epoch)
 
-    def _end(self, runs: Runs, spared: Identity | None) -> None:
+    def _end(self, runs: JobEpochs, spared: Identity | None) -> None:
         """Freeze all processes so that none can fork, then kill them. Raises `OSError`."""
         ends = monotonic_seconds() + KILL_SECONDS
         while (left := self._find(runs, spared)) and monotonic_seconds() < ends:
@@ -112,14 +112,17 @@ class Remains:
                 left += new
             processes.kill_all(left)
             cgroups.freeze(paths, is_frozen=False)
-            time.sleep(LOOK_SECONDS)
+            time.sleep(POLL_SECONDS)
 
-    def _find(self, runs: Runs, spared: Identity | None = None) -> list[Identity]:
+    def _find(self, runs: JobEpochs, spared: Identity | None = None) -> list[Identity]:
         """Find processes by cgroup or job id. Raises `OSError`."""
-        return self._of(runs, processes.look_for_named(self._environments).named, spared)
+        return self._of(runs, processes.scan_tagged(self._environments).named, spared)
 
     def _of(
-        self, runs: Runs, named: Sequence[processes.Named], spared: Identity | None = None
+        self,
+        runs: JobEpochs,
+        named: Sequence[processes.TaggedProcess],
+        spared: Identity | None = None,
     ) -> list[Identity]:
         found = {pid: processes.start_ticks(pid) for pid in cgroups.pids_in(self._paths(runs))}
         found |= {
@@ -133,7 +136,7 @@ class Remains:
             if ticks is not None and (pid, ticks) != spared
         ]
 
-    def _may_be_of(self, runs: Runs, silent: Mapping[int, int]) -> list[int]:
+    def _may_be_of(self, runs: JobEpochs, silent: Mapping[int, int]) -> list[int]:
         """Return hung processes that may belong to the job, by owner and start time.
 
         Unnecessary with cgroups, which only root can leave.
@@ -156,7 +159,7 @@ class Remains:
         except OSError:
             return None
 
-    def _paths(self, runs: Runs) -> Sequence[Path]:
+    def _paths(self, runs: JobEpochs) -> Sequence[Path]:
         return [
             path
             for name in self._groups.names()
@@ -164,7 +167,7 @@ class Remains:
             for path in self._groups.paths_of(name)
         ]
 
-    def _is_ours(self, one: processes.Named) -> bool:
+    def _is_ours(self, one: processes.TaggedProcess) -> bool:
         """Return whether a tagged process belongs to this agent and the job's user.
 
         The agent's own uid also counts: it covers processes before setuid and non-dumpable ones.
@@ -180,7 +183,7 @@ class Remains:
         strangers = {key: None for key in self._running() if owned.get(key[0]) != key[1]}
         lines = []
         for job, epoch in sorted(strangers):
-            runs = Runs(job=job, lowest=epoch, highest=epoch)
+            runs = JobEpochs(job=job, lowest=epoch, highest=epoch)
             self.kill(runs)
             left = self._end_supervisor(runs)
             line = f"killed processes of job {job}, epoch {epoch}: not owned by this node"
@@ -193,7 +196,7 @@ class Remains:
 
     def _running(self) -> list[tuple[JobId, int]]:
         """Return the job and epoch of all running job processes."""
-        named = processes.look_for_named(self._environments).named
+        named = processes.scan_tagged(self._environments).named
         found = [(one.job, one.epoch) for one in named if self._is_ours(one)]
         for name in self._groups.names():
             known = split_group(name, self._agent)
@@ -207,18 +210,18 @@ class Remains:
         """Exclude jobs of other agents on this host."""
         return (self._folder / job).is_dir()
 
-    def _end_supervisor(self, runs: Runs) -> str:
+    def _end_supervisor(self, runs: JobEpochs) -> str:
         """Wait briefly for an unowned job's supervisor, then kill it."""
         ends = monotonic_seconds() + ASK_SECONDS
         while (left := self.why_not_dead(runs)) and monotonic_seconds() < ends:
-            time.sleep(LOOK_SECONDS)
+            time.sleep(POLL_SECONDS)
         if left:
             with contextlib.suppress(OSError):
                 self._end(runs, None)
             left = self.why_not_dead(runs)
         return left
 
-    def clean(self, runs: Runs) -> None:
+    def clean(self, runs: JobEpochs) -> None:
         """Remove the cgroups if possible; otherwise the next agent start does."""
         with contextlib.suppress(OSError):
             cgroups.remove(self._paths(runs))
@@ -237,7 +240,7 @@ def split_group(name: str, agent: str) -> tuple[JobId, int] | None:
     return (JobId(job), int(epoch)) if is_ours else None
 
 
-def read_state(folder: Path) -> launch.State | None:
+def read_state(folder: Path) -> launch.SupervisorState | None:
     """Read the supervisor's state; None if missing or unreadable."""
     try:
         return launch.read_state(folder)

@@ -13,14 +13,14 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
-from cluster.base.files import IdentityUnusable, replace_file
+from cluster.base.files import CredentialsError, replace_file
 from esnode.runtime.clock import monotonic_seconds
 from esnode.workloads import cgroups, launch, processes
-from esnode.workloads.adapters import AdapterFailed, Given, Seen, StartRefused
+from esnode.workloads.adapters import AdapterFailed, AttemptStatus, JobAllocation, StartRefused
 from esnode.workloads.checkpointing import Checkpointer
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job
-from esnode.workloads.leftovers import Remains, Runs, group_of, is_locked, read_state
+from esnode.workloads.leftovers import JobEpochs, LeftoverProcesses, group_of, is_locked, read_state
 from esnode.workloads.output import mark_epoch, output_size
 
 SUPERVISOR = Path(__file__).with_name("supervisor") / "main.py"
@@ -28,7 +28,7 @@ START_SECONDS = 10.0
 """How long to wait for the supervisor to start; a slower one is polled later."""
 _NAMES = ("ESNODE_JOB_ID", "ESNODE_JOB_EPOCH", "ESNODE_JOB_AGENT")
 """Variables that identify a supervisor outside any job cgroup."""
-LOOK_SECONDS = 0.01
+POLL_SECONDS = 0.01
 LEAVE_SECONDS = 2.0
 """Time for the previous supervisor to exit after it has persisted its state."""
 STATE_BYTES = 4096
@@ -50,14 +50,14 @@ class LocalProcesses:
 
     def _use(self, groups: cgroups.Cgroups) -> None:
         self.groups = groups
-        self._remains = Remains(self._folder, groups)
+        self._remains = LeftoverProcesses(self._folder, groups)
 
     def prepare(self) -> None:
         """Detect cgroup support and create the parent cgroups."""
         if not self._is_given:
             self._use(cgroups.probe())
 
-    def start(self, job: Job, given: Given) -> Seen:
+    def start(self, job: Job, given: JobAllocation) -> AttemptStatus:
         """Start a job that has no running processes.
 
         Raises:
@@ -67,7 +67,7 @@ class LocalProcesses:
         folder = self._folder / job.id
         ends = monotonic_seconds() + LEAVE_SECONDS
         while (left := self.why_not_dead(job)) and monotonic_seconds() < ends:
-            time.sleep(LOOK_SECONDS)
+            time.sleep(POLL_SECONDS)
         if left:
             raise AdapterFailed(f"a previous attempt still runs: {left}")
         try:
@@ -84,7 +84,7 @@ class LocalProcesses:
             )
             path = folder / launch.launch_file(job.epoch)
             replace_file(path, json.dumps(document).encode())
-        except IdentityUnusable as unusable:
+        except CredentialsError as unusable:
             raise AdapterFailed(str(unusable)) from None
         except OSError as error:
             raise AdapterFailed(f"{error.filename or folder}: {error.strerror}") from None
@@ -134,7 +134,7 @@ class LocalProcesses:
             raise AdapterFailed(line or f"the job's supervisor exited with code {done.returncode}")
         return True
 
-    def _await_begin(self, job: Job) -> Seen:
+    def _await_begin(self, job: Job) -> AttemptStatus:
         ends = monotonic_seconds() + START_SECONDS
         while True:
             seen = self.look(job)
@@ -142,9 +142,9 @@ class LocalProcesses:
                 raise StartRefused(seen.end.removeprefix("cannot start: "))
             if seen.is_running or seen.is_ended or monotonic_seconds() > ends:
                 return seen
-            time.sleep(LOOK_SECONDS)
+            time.sleep(POLL_SECONDS)
 
-    def look(self, job: Job) -> Seen:
+    def look(self, job: Job) -> AttemptStatus:
         """Return the job's current status."""
         folder = self._folder / job.id
         paths = self.groups.paths_of(group_of(job.id, job.epoch, self._folder))
@@ -154,7 +154,7 @@ class LocalProcesses:
             state = launch.read_state(folder)
             pids = cgroups.pids_in(paths)
         except (launch.StateUnreadable, OSError) as unreadable:
-            return Seen(
+            return AttemptStatus(
                 is_supervised=is_supervised,
                 is_running=is_supervised,
                 is_ended=False,
@@ -162,16 +162,16 @@ class LocalProcesses:
             )
         use = cgroups.use_of(paths)
         if state is None or not _is_of_run(state, job):
-            return Seen(
+            return AttemptStatus(
                 is_supervised=is_supervised,
                 is_running=False,
                 is_ended=False,
-                may_have_run=is_supervised or launch.was_told(folder, job),
+                may_have_run=is_supervised or launch.was_launched(folder, job),
             )
         main = state.main
         saves = job.spec is not None and job.spec.checkpoint == "app"
         has_outcome = saves and state.phase == "ended"
-        return Seen(
+        return AttemptStatus(
             is_supervised=is_supervised,
             is_running=is_supervised and state.phase in ("running", "stopping"),
             is_ended=state.phase == "ended" and state.is_proved_empty,
@@ -185,7 +185,7 @@ class LocalProcesses:
             memory_bytes=use.memory_bytes,
             output_bytes=max(state.output_bytes or 0, output_size(folder)),
             output_lost_bytes=state.output_lost_bytes,
-            trouble=state.trouble or _why_not_kept(folder, state),
+            trouble=state.trouble or _why_exit_not_persisted(folder, state),
             checkpoint=self._checkpointer(job).outcome(state) if has_outcome else None,
         )
 
@@ -218,7 +218,7 @@ class LocalProcesses:
         requested = self._checkpointers.get((job.id, job.attempt))
         return requested or Checkpointer(job, self._folder / job.id)
 
-    def _state(self, job: Job) -> launch.State | None:
+    def _state(self, job: Job) -> launch.SupervisorState | None:
         state = read_state(self._folder / job.id)
         return state if state is not None and _is_of_run(state, job) else None
 
@@ -246,7 +246,7 @@ class LocalProcesses:
         self._remains.clean(_runs(job))
 
 
-def _why_not_kept(folder: Path, state: launch.State) -> str:
+def _why_exit_not_persisted(folder: Path, state: launch.SupervisorState) -> str:
     """Return an error if a full disk prevents the supervisor from recording the exit."""
     main = state.main
     try:
@@ -260,11 +260,11 @@ def _why_not_kept(folder: Path, state: launch.State) -> str:
     return f"cannot record the job's exit: the disk of {folder} is full" if is_full else ""
 
 
-def _runs(job: Job) -> Runs:
-    return Runs(job=job.id, highest=job.epoch)
+def _runs(job: Job) -> JobEpochs:
+    return JobEpochs(job=job.id, highest=job.epoch)
 
 
-def _is_of_run(state: launch.State, job: Job) -> bool:
+def _is_of_run(state: launch.SupervisorState, job: Job) -> bool:
     """Return whether the state belongs to the current attempt."""
     return state.epoch == job.epoch and state.attempt in (None, job.attempt)
 

@@ -7,51 +7,55 @@ from typing import Any
 
 from cluster.base.structs import dataclass, replace
 from esnode.readings.snapshot import Snapshot
-from esnode.workloads.adapters import Given
-from esnode.workloads.decisions import Chosen, Decided, RoomMaking
+from esnode.workloads.adapters import JobAllocation
+from esnode.workloads.decisions import PreemptionRequest, ScheduledStart, SchedulingResult
 from esnode.workloads.explain import explain_job
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import LIVE, Job, Phase
 from esnode.workloads.machine import (
     NodeName,
-    PowerRoom,
+    PowerHeadroom,
     cpus_of,
     machine_of,
-    need_of,
     oldest_age_seconds,
+    resource_request_of,
 )
-from esnode.workloads.outcome import again_in_seconds
-from esnode.workloads.preemption import room_of, why_not_preempted, with_yields
+from esnode.workloads.outcome import retry_in_seconds
+from esnode.workloads.preemption import (
+    preemption_request_of,
+    why_not_preempted,
+    with_preemptible_gpus,
+)
 from esnode.workloads.scheduler.decide import Decision, Placed, Preempt, decide
 from esnode.workloads.scheduler.decide import Waiting as NoPlace
-from esnode.workloads.scheduler.filters import set_aside
-from esnode.workloads.scheduler.machine import GpuPlace, MachinePlace
-from esnode.workloads.scheduler.patience import Pace
-from esnode.workloads.scheduler.preemption import History, Policy, Preemption
-from esnode.workloads.scheduler.request import Need
-from esnode.workloads.state import Book
+from esnode.workloads.scheduler.filters import reserve_free_resources
+from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity
+from esnode.workloads.scheduler.patience import NodeSpeed
+from esnode.workloads.scheduler.preemption import Preemption, PreemptionHistory, PreemptionPolicy
+from esnode.workloads.scheduler.request import ResourceRequest
+from esnode.workloads.state import JobTable
 
 PREEMPTIONS_KEPT = 200
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class LocalPlacer:
+class LocalScheduler:
     """The scheduler for one node."""
 
     node: Callable[[], NodeName]
-    power: Callable[[], PowerRoom]
+    power: Callable[[], PowerHeadroom]
     boot_id: Callable[[], str]
     refusals: Callable[[], Mapping[str, str]] = dict
     """GPUs that accept no new jobs, with reasons."""
     why_held_back: Callable[[], Mapping[JobId, str]] = dict
     """Jobs that must not start locally, such as migrating jobs, with reasons."""
-    pace_elsewhere: Callable[[JobId], Pace] = lambda _: Pace()
+    pace_elsewhere: Callable[[JobId], NodeSpeed] = lambda _: NodeSpeed()
     """The best known speed on another node, for a job with patience."""
     saved_at: Callable[[JobId], float | None] = lambda _: None
     """Time of the job's last checkpoint; None if unknown."""
     kept: dict[JobId, Job] = field(default_factory=dict)
     """Reservations for inbound jobs, counted as running."""
-    policy: Policy = field(default_factory=Policy)
+    policy: PreemptionPolicy = field(default_factory=PreemptionPolicy)
     why_no_preemption: Callable[[], str] = lambda: "control_preemption is off"
     """Why preemption is disabled; empty if it is enabled."""
     preemptions: deque[Preemption] = field(default_factory=lambda: deque(maxlen=PREEMPTIONS_KEPT))
@@ -59,19 +63,23 @@ class LocalPlacer:
     """When each GPU was confirmed free."""
     _room_for: dict[JobId, str] = field(default_factory=dict)
     """The node on which capacity is being freed for each job."""
-    _latest: tuple[Sequence[Need], Sequence[Decision]] = ((), ())
+    _latest: tuple[Sequence[ResourceRequest], Sequence[Decision]] = ((), ())
     """The requests and decisions of the last pass."""
 
     def freed(self, gpus: Sequence[str], now_unix_seconds: float) -> None:
         """Mark GPUs as confirmed free, overriding older telemetry."""
         self._freed |= dict.fromkeys(gpus, now_unix_seconds)
 
-    def decide(self, book: Book, snapshot: Snapshot | None, now_unix_seconds: float) -> Decided:
+    def decide(
+        self, book: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
+    ) -> SchedulingResult:
         """Run one scheduling pass: starts, preemptions and pending reasons."""
         now = now_unix_seconds
         queued = book.held(Phase.QUEUED)
         if snapshot is None:
-            return Decided(waits={job.id: ("the node has no telemetry yet",) for job in queued})
+            return SchedulingResult(
+                waits={job.id: ("the node has no telemetry yet",) for job in queued}
+            )
         here = {job.id for job in queued}
         self._room_for = {job: node for job, node in self._room_for.items() if job in here}
         waits: dict[JobId, tuple[str, ...]] = {}
@@ -80,17 +88,17 @@ class LocalPlacer:
         for job in queued:
             if job.id in held_back:
                 waits[job.id] = (held_back[job.id],)
-            elif (left := again_in_seconds(job, now)) > 0.0:
+            elif (left := retry_in_seconds(job, now)) > 0.0:
                 waits[job.id] = (f"retrying in {left:.0f} s: {job.reason}",)
             else:
                 ready.append(self._need(job))
         machine = self.machine(book, snapshot, now)
         history, why_not = self._history(), self.why_no_preemption()
         may_ask = not why_not
-        asked = machine if may_ask else _with_nobody_to_ask(machine)
+        asked = machine if may_ask else _without_preemption(machine)
         decisions = decide(ready, [asked], history, now, policy=self.policy)
-        starts: list[Chosen] = []
-        rooms: list[RoomMaking | None] = []
+        starts: list[ScheduledStart] = []
+        rooms: list[PreemptionRequest | None] = []
         self._latest = ready, decisions
         age_seconds = oldest_age_seconds(snapshot)
         priorities = {need.job: need.priority for need in ready}
@@ -106,28 +114,28 @@ class LocalPlacer:
                         priorities[job_id], machine, book, history, self.policy, now, why_off
                     )
                 case Preempt():
-                    rooms.append(room_of(decision, book, age_seconds=age_seconds))
+                    rooms.append(preemption_request_of(decision, book, age_seconds=age_seconds))
                     waits[job_id] = decision.lines
         if not may_ask and not why_off:
             rooms += [
-                room_of(one, book, age_seconds=age_seconds)
+                preemption_request_of(one, book, age_seconds=age_seconds)
                 for one in decide(ready, [machine], history, now, policy=self.policy)
                 if isinstance(one, Preempt) and JobId(one.job) in waits
             ]
         made = tuple(room for room in rooms if room is not None)
-        return Decided(starts=tuple(starts), rooms=made, waits=waits)
+        return SchedulingResult(starts=tuple(starts), rooms=made, waits=waits)
 
-    def _need(self, job: Job) -> Need:
+    def _need(self, job: Job) -> ResourceRequest:
         """Build a queued job's request, including its reservation and best remote speed."""
         pace = self.pace_elsewhere(job.id)
         return replace(
-            need_of(job),
+            resource_request_of(job),
             room_node=self._room_for.get(job.id, ""),
             pace_elsewhere=pace.work,
             fastest_elsewhere=pace.name,
         )
 
-    def made_room(self, room: RoomMaking, now_unix_seconds: float) -> None:
+    def made_room(self, room: PreemptionRequest, now_unix_seconds: float) -> None:
         """Record a preemption, reserving the freed capacity and protecting the victims."""
         self._room_for[room.for_job] = room.node
         self.preemptions += [
@@ -136,17 +144,17 @@ class LocalPlacer:
         ]
 
     def explain(
-        self, job: Job, book: Book, snapshot: Snapshot | None, now_unix_seconds: float
+        self, job: Job, book: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
     ) -> dict[str, Any]:
         """Return a document that explains the job's placement or why it is pending."""
         now = now_unix_seconds
         machine = None if snapshot is None else self.machine(book, snapshot, now)
         if machine is not None and job.phase is Phase.QUEUED:
-            for need in _kept_for(job.id, *self._latest):
-                machine = set_aside(need, machine, now)
-        return explain_job(job, need_of(job), machine, now)
+            for need in _reserved_ahead_of(job.id, *self._latest):
+                machine = reserve_free_resources(need, machine, now)
+        return explain_job(job, resource_request_of(job), machine, now)
 
-    def machine(self, book: Book, snapshot: Snapshot, now: float) -> MachinePlace:
+    def machine(self, book: JobTable, snapshot: Snapshot, now: float) -> NodeCapacity:
         """Build the node's capacity from telemetry and job allocations."""
         jobs = (*book.held(*LIVE), *self.kept.values())
         machine = machine_of(snapshot, jobs, self.power(), self.refusals(), self.node())
@@ -165,13 +173,13 @@ class LocalPlacer:
                 for one in machine.running
             ),
             gpus=tuple(
-                _left(gpu) if now - ages[gpu.uuid] < freed.get(gpu.uuid, 0.0) else gpu
+                _as_idle(gpu) if now - ages[gpu.uuid] < freed.get(gpu.uuid, 0.0) else gpu
                 for gpu in machine.gpus
             ),
         )
 
     def keep_place(
-        self, job: Job, book: Book, snapshot: Snapshot | None, now_unix_seconds: float
+        self, job: Job, book: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
     ) -> tuple[str, ...]:
         """Reserve capacity for an inbound job; return the reasons on failure.
 
@@ -180,8 +188,10 @@ class LocalPlacer:
         if snapshot is None:
             return ("the node has no telemetry yet",)
         machine = self.machine(book, snapshot, now_unix_seconds)
-        needs = [*self._ready(book, now_unix_seconds), need_of(job)]
-        for decision in decide(needs, [_with_nobody_to_ask(machine)], History(), now_unix_seconds):
+        needs = [*self._ready(book, now_unix_seconds), resource_request_of(job)]
+        for decision in decide(
+            needs, [_without_preemption(machine)], PreemptionHistory(), now_unix_seconds
+        ):
             match decision:
                 case Placed() if decision.job == job.id:
                     self.kept[job.id] = replace(job, phase=Phase.RUNNING, gpus=decision.gpus)
@@ -192,14 +202,16 @@ class LocalPlacer:
                     pass
         return ("no capacity is available for the job",)
 
-    def machine_with_yields(self, book: Book, snapshot: Snapshot, now: float) -> MachinePlace:
+    def machine_with_yields(self, book: JobTable, snapshot: Snapshot, now: float) -> NodeCapacity:
         """Return the node's capacity with preemptible GPUs marked."""
         machine = self.machine(book, snapshot, now)
         is_any = not self.why_no_preemption()
-        return with_yields(machine, self._history(), self.policy, now) if is_any else machine
+        return (
+            with_preemptible_gpus(machine, self._history(), self.policy, now) if is_any else machine
+        )
 
     def promise_room(
-        self, job: Job, book: Book, snapshot: Snapshot | None, now_unix_seconds: float
+        self, job: Job, book: JobTable, snapshot: Snapshot | None, now_unix_seconds: float
     ) -> tuple[str, ...]:
         """Accept an inbound job that could preempt local jobs; return the reasons on failure.
 
@@ -209,23 +221,27 @@ class LocalPlacer:
         if why_not or snapshot is None:
             return (why_not or "the node has no telemetry yet",)
         machine = self.machine(book, snapshot, now_unix_seconds)
-        kept = [need_of(one) for one in self.kept.values() if not one.gpus and one.id != job.id]
+        kept = [
+            resource_request_of(one)
+            for one in self.kept.values()
+            if not one.gpus and one.id != job.id
+        ]
         promised = [one for one in kept if one.gpu_count]
-        needs = [*self._ready(book, now_unix_seconds), *promised, need_of(job)]
+        needs = [*self._ready(book, now_unix_seconds), *promised, resource_request_of(job)]
         made = decide(needs, [machine], self._history(), now_unix_seconds, policy=self.policy)
         if any(isinstance(one, Preempt) and one.job == job.id for one in made):
             self.kept[job.id] = replace(job, phase=Phase.RUNNING)
             return ()
         return ("no job on the destination can be preempted now",)
 
-    def _ready(self, book: Book, now: float) -> list[Need]:
+    def _ready(self, book: JobTable, now: float) -> list[ResourceRequest]:
         """Return the requests of queued jobs that may start now."""
         held_back = self.why_held_back()
         queued = [one for one in book.held(Phase.QUEUED) if one.id not in held_back]
-        return [self._need(one) for one in queued if not again_in_seconds(one, now)]
+        return [self._need(one) for one in queued if not retry_in_seconds(one, now)]
 
-    def _history(self) -> History:
-        return History(preemptions=tuple(self.preemptions))
+    def _history(self) -> PreemptionHistory:
+        return PreemptionHistory(preemptions=tuple(self.preemptions))
 
     def drop_place(self, job_id: JobId) -> None:
         """Release a reservation."""
@@ -237,20 +253,24 @@ class LocalPlacer:
         A job that was accepted to preempt others is queued normally.
         """
         kept = self.kept.get(job_id)
-        if kept is not None and (kept.gpus or not need_of(kept).gpu_count):
+        if kept is not None and (kept.gpus or not resource_request_of(kept).gpu_count):
             self._room_for[job_id] = self.node().id
 
-    def _chosen(self, placed: Placed, machine: MachinePlace, snapshot: Snapshot) -> Chosen:
+    def _chosen(self, placed: Placed, machine: NodeCapacity, snapshot: Snapshot) -> ScheduledStart:
         nodes = {
             gpu.numa_node
             for gpu in machine.gpus
             if gpu.uuid in placed.gpus and gpu.numa_node is not None
         }
-        given = Given(gpus=placed.gpus, cpus=cpus_of(nodes, snapshot), boot_id=self.boot_id())
-        return Chosen(job=JobId(placed.job), given=given)
+        given = JobAllocation(
+            gpus=placed.gpus, cpus=cpus_of(nodes, snapshot), boot_id=self.boot_id()
+        )
+        return ScheduledStart(job=JobId(placed.job), given=given)
 
 
-def _kept_for(job: JobId, needs: Sequence[Need], decisions: Sequence[Decision]) -> list[Need]:
+def _reserved_ahead_of(
+    job: JobId, needs: Sequence[ResourceRequest], decisions: Sequence[Decision]
+) -> list[ResourceRequest]:
     """Return the jobs that reserved capacity ahead of this pending job."""
     kept: list[str] = []
     for one in decisions:
@@ -262,13 +282,13 @@ def _kept_for(job: JobId, needs: Sequence[Need], decisions: Sequence[Decision]) 
     return []
 
 
-def _with_nobody_to_ask(machine: MachinePlace) -> MachinePlace:
+def _without_preemption(machine: NodeCapacity) -> NodeCapacity:
     """Return the node with every job marked non-preemptible."""
     running = tuple(replace(one, is_preemptible=False) for one in machine.running)
     return replace(machine, running=running)
 
 
-def _left(gpu: GpuPlace) -> GpuPlace:
+def _as_idle(gpu: GpuCapacity) -> GpuCapacity:
     """Return the GPU as idle, for a reading that predates its job's confirmed exit."""
     return replace(
         gpu, foreign="", memory_used_bytes=gpu.memory_baseline_bytes or 0, utilization_ratio=0.0

@@ -5,10 +5,10 @@ from collections.abc import Mapping, Sequence
 from cluster.base.structs import dataclass, replace
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.workloads.job import HELD, Job, Phase
-from esnode.workloads.scheduler.machine import GpuPlace, MachinePlace, PowerPlace, Running
+from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity, PowerCapacity, RunningJob
 from esnode.workloads.scheduler.queueing import effective_priority
-from esnode.workloads.scheduler.request import Need
-from esnode.workloads.state import Book
+from esnode.workloads.scheduler.request import ResourceRequest
+from esnode.workloads.state import JobTable
 from esnode.workloads.topology import groups_of
 
 GPU_OLD_SECONDS = 15.0
@@ -27,7 +27,7 @@ class NodeName:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PowerRoom:
+class PowerHeadroom:
     """The power available for jobs, in watts at the inlet."""
 
     cap_watts: int | None = None
@@ -36,11 +36,11 @@ class PowerRoom:
     """Maximum draw with all devices at minimum limits. Only guarantees above it count as used."""
 
 
-def need_of(job: Job) -> Need:
+def resource_request_of(job: Job) -> ResourceRequest:
     """Build a job's scheduling request."""
     spec = job.spec
     assert spec is not None
-    return Need(
+    return ResourceRequest(
         job=job.id,
         name=spec.name,
         gpu_count=spec.gpu_count,
@@ -62,17 +62,19 @@ def need_of(job: Job) -> Need:
     )
 
 
-def running_of(job: Job) -> Running:
+def running_of(job: Job) -> RunningJob:
     """Build the scheduler's view of a running job."""
     spec = job.spec
     assert spec is not None
-    return Running(
+    return RunningJob(
         job=job.id,
         gpus=job.gpus,
         cpu_count=spec.cpu_count,
         memory_bytes=spec.memory_bytes,
         priority=spec.priority,
-        started_priority=effective_priority(need_of(job), job.started_unix_seconds or 0.0),
+        started_priority=effective_priority(
+            resource_request_of(job), job.started_unix_seconds or 0.0
+        ),
         is_preemptible=spec.is_preemptible,
         is_stopping=job.phase is Phase.STOPPING,
         has_checkpoint=spec.checkpoint == "app",
@@ -85,10 +87,10 @@ def running_of(job: Job) -> Running:
 def machine_of(
     snapshot: Snapshot,
     live: Sequence[Job],
-    power: PowerRoom,
+    power: PowerHeadroom,
     refusals: Mapping[str, str],
     node: NodeName,
-) -> MachinePlace:
+) -> NodeCapacity:
     """Build the node's capacity from telemetry and job allocations."""
     holders = {uuid: job for job in live for uuid in job.gpus}
     near = groups_of(snapshot.gpus)
@@ -102,7 +104,7 @@ def machine_of(
     )
     memory, cpu = snapshot.memory, snapshot.cpu
     specs = [job.spec for job in live if job.spec is not None]
-    return MachinePlace(
+    return NodeCapacity(
         node=node.id or node.name or "this machine",
         name=node.name or "this machine",
         rack=node.rack,
@@ -113,7 +115,7 @@ def machine_of(
         memory_total_bytes=None if memory is None else memory.total_bytes,
         memory_available_bytes=None if memory is None else memory.available_bytes,
         memory_reserved_bytes=sum(spec.memory_bytes for spec in specs),
-        power=PowerPlace(
+        power=PowerCapacity(
             cap_watts=power.cap_watts,
             obtainable_watts=power.cap_watts,
             draw_watts=power.lowest_watts,
@@ -130,18 +132,22 @@ def _busy_cpu_count(snapshot: Snapshot) -> float | None:
     return round(max(0.0, ratio - CPU_OWN_RATIO) * len(snapshot.cpu.cpu_mode_seconds), 1)
 
 
-def _gpu_place(gpu: GpuState, holder: Job | None, refusal: str, power: PowerRoom) -> GpuPlace:
+def _gpu_place(
+    gpu: GpuState, holder: Job | None, refusal: str, power: PowerHeadroom
+) -> GpuCapacity:
     holders = () if holder is None else (holder.id,)
     reading = gpu.reading
     is_old = gpu.age_seconds is not None and gpu.age_seconds > GPU_OLD_SECONDS
     if reading is None or not gpu.is_up or is_old:
-        return GpuPlace(uuid=gpu.uuid, index=gpu.index or 0, model="", is_up=False, holders=holders)
+        return GpuCapacity(
+            uuid=gpu.uuid, index=gpu.index or 0, model="", is_up=False, holders=holders
+        )
     lowest = reading.power_limit_min_watts
     promised = 0.0
     if holder is not None and holder.spec is not None:
         promised = max(lowest or 0.0, float(holder.spec.minimum_watts or 0))
     is_governed = power.cap_watts is not None
-    return GpuPlace(
+    return GpuCapacity(
         uuid=gpu.uuid,
         index=gpu.index or 0,
         model=reading.identity.name,
@@ -183,7 +189,7 @@ def cpus_of(nodes: set[int], snapshot: Snapshot) -> tuple[int, ...]:
     return tuple(cpu for one in snapshot.numa.nodes if one.node in nodes for cpu in one.cpus)
 
 
-def extra_watts(book: Book, snapshot: Snapshot | None) -> int:
+def extra_watts(book: JobTable, snapshot: Snapshot | None) -> int:
     """Return the inlet watts that jobs require above the GPUs' minimum limits.
 
     Includes queued jobs, so that the node requests their power from the rack.
@@ -199,7 +205,7 @@ def extra_watts(book: Book, snapshot: Snapshot | None) -> int:
         for spec in specs
         if spec.minimum_watts is not None
     )
-    return round(at_boards / PowerPlace().supply_efficiency_ratio)
+    return round(at_boards / PowerCapacity().supply_efficiency_ratio)
 
 
 def oldest_age_seconds(snapshot: Snapshot) -> float | None:

@@ -13,25 +13,25 @@ from typing import Any, TypeVar
 import structlog
 import trio
 
-from cluster.base.durable import DurableFailed
+from cluster.base.durable import StorageError
 from esnode.readings.snapshot import Snapshot
-from esnode.runtime.timer import next_beat
-from esnode.workloads.adapters import Given
-from esnode.workloads.decisions import Chosen, RoomMaking
-from esnode.workloads.dependencies import JobRefused, WorkMeans
+from esnode.runtime.timer import next_aligned_time
+from esnode.workloads.adapters import JobAllocation
+from esnode.workloads.decisions import PreemptionRequest, ScheduledStart
+from esnode.workloads.dependencies import JobRefused, WorkloadDependencies
 from esnode.workloads.document import JobView
-from esnode.workloads.external import Others
+from esnode.workloads.external import ExternalWorkloads
 from esnode.workloads.ids import JobId, make_job_id
-from esnode.workloads.job import HELD, Contradicted, Job, Owner, Phase
+from esnode.workloads.job import HELD, InvalidJobTransition, Job, Owner, Phase
 from esnode.workloads.journal import JournalUnusable
 from esnode.workloads.legacy_tasks import Tasks
-from esnode.workloads.records import Purpose, Starting, Submitted
-from esnode.workloads.retention import forget_for_ever
-from esnode.workloads.runner import Tender, TendMeans
+from esnode.workloads.records import Starting, StopPurpose, Submitted
+from esnode.workloads.retention import run_retention
+from esnode.workloads.runner import JobRunner, RunnerDependencies
 from esnode.workloads.spec import JobSpec
-from esnode.workloads.state import Book, kept_spec
-from esnode.workloads.stopping import StopOrder, resume_record, stop_record
-from esnode.workloads.usage_store import keep_use, read_use
+from esnode.workloads.state import JobTable, encode_stored_spec
+from esnode.workloads.stopping import StopRequest, resume_record, stop_record
+from esnode.workloads.usage_store import load_usage, persist_usage
 
 log = structlog.get_logger("esnode.jobs")
 
@@ -44,10 +44,10 @@ IDLE_BEATS_MAX = 10
 T = TypeVar("T")
 
 
-class Workloads:
+class WorkloadManager:
     """The workload manager of one node."""
 
-    def __init__(self, means: WorkMeans) -> None:
+    def __init__(self, means: WorkloadDependencies) -> None:
         self.means = means
         self.trouble = "the job journal is not loaded yet"
         """Why jobs cannot be accepted or started; empty if healthy."""
@@ -55,8 +55,8 @@ class Workloads:
         self.turns: Counter[str] = Counter()
         """Job event counts since the agent started."""
         self.waits: dict[JobId, tuple[str, ...]] = {}
-        self.tenders: dict[JobId, Tender] = {}
-        self.others = Others()
+        self.tenders: dict[JobId, JobRunner] = {}
+        self.others = ExternalWorkloads()
         self.snapshot: Snapshot | None = None
         self.tasks = Tasks()
         """Tasks of the legacy orchestrator API."""
@@ -68,7 +68,7 @@ class Workloads:
         self._has_new_jobs = False
 
     @property
-    def book(self) -> Book:
+    def book(self) -> JobTable:
         """The persisted state of all jobs."""
         return self.means.journal.book
 
@@ -85,11 +85,11 @@ class Workloads:
             self._nursery = nursery
             for job in self._live():
                 log.info("job_adopted", job=job.id, name=job.name)
-                self._tend(job, None, await read_use(self.folder_of(job.id)))
+                self._tend(job, None, await load_usage(self.folder_of(job.id)))
             self.trouble = ""
             self.begun.set()
-            nursery.start_soon(forget_for_ever, means.journal, means.unix_clock, self.tenders)
-            nursery.start_soon(keep_use, means.meter, self._live, self.folder_of)
+            nursery.start_soon(run_retention, means.journal, means.unix_clock, self.tenders)
+            nursery.start_soon(persist_usage, means.meter, self._live, self.folder_of)
             while True:
                 self._woken = trio.Event()
                 try:
@@ -106,7 +106,7 @@ class Workloads:
     async def _wait_for_change(self) -> None:
         """Sleep until the next scheduling pass; the cost of a pass grows with the queue."""
         for _ in range(min(IDLE_BEATS_MAX, 1 + len(self.waits) // LONG_QUEUE_COUNT)):
-            with trio.move_on_at(next_beat(DECIDE_SECONDS)):
+            with trio.move_on_at(next_aligned_time(DECIDE_SECONDS)):
                 await self._woken.wait()
             if self._woken.is_set() or self._has_new_jobs:
                 break
@@ -187,7 +187,7 @@ class Workloads:
             job=job_id,
             epoch=1,
             at_unix_seconds=now,
-            spec=kept_spec(spec),
+            spec=encode_stored_spec(spec),
             uid=owner.uid,
             gid=owner.gid,
             groups=owner.groups,
@@ -196,9 +196,9 @@ class Workloads:
         )
         try:
             await self.means.journal.add(submitted)
-        except DurableFailed as failed:
+        except StorageError as failed:
             raise JobRefused(f"job not submitted: {failed}") from None
-        except Contradicted:
+        except InvalidJobTransition:
             return _same(self.find(job_id), spec, owner)  # concurrent duplicate submission
         job = self.find(job_id)
         self._tell("submitted", job, f"by {owner.user or owner.uid}")
@@ -223,7 +223,7 @@ class Workloads:
     async def stop(
         self,
         job_id: JobId,
-        purpose: Purpose,
+        purpose: StopPurpose,
         *,
         by: str,
         reason: str,
@@ -233,7 +233,7 @@ class Workloads:
     ) -> Job:
         """Request a stop; a queued job ends immediately. Raises `JobRefused`."""
         await self._check_usable()
-        order = StopOrder(
+        order = StopRequest(
             purpose=purpose,
             by=by,
             reason=reason,
@@ -244,13 +244,13 @@ class Workloads:
         now = self.means.unix_clock()
         try:
             await self.means.journal.add_made(lambda: [stop_record(self.find(job_id), order, now)])
-        except DurableFailed as failed:
+        except StorageError as failed:
             tender, job = self.tenders.get(job_id), self.find(job_id)
             asked = stop_record(job, order, now)
             if tender is None or not tender.end_unkept(asked, str(failed)):
                 raise JobRefused(f"not stopped: {failed}") from None
             return job
-        except Contradicted as contradicted:
+        except InvalidJobTransition as contradicted:
             raise JobRefused(str(contradicted)) from None
         job = self.find(job_id)
         self._tell("stopping" if job.is_live else "ended", job, job.reason)
@@ -271,7 +271,7 @@ class Workloads:
             await self.means.journal.add_made(
                 lambda: [resume_record(self.find(job_id), by, now, may_restart=may_restart)]
             )
-        except DurableFailed as failed:
+        except StorageError as failed:
             raise JobRefused(f"Job {job_id} was not resumed: {failed}") from None
         job = self.find(job_id)
         self._tell("queued again", job, job.reason)
@@ -301,7 +301,7 @@ class Workloads:
         for chosen in decided.starts:
             await self._start(chosen)
 
-    async def _make_room(self, room: RoomMaking) -> None:
+    async def _make_room(self, room: PreemptionRequest) -> None:
         means, waiting = self.means, self.book.get(room.for_job)
         if waiting is None or waiting.phase is not Phase.QUEUED:
             return
@@ -332,7 +332,7 @@ class Workloads:
         tender = self.tenders.get(job_id)
         return None if tender is None else tender.saved_unix_seconds
 
-    async def _start(self, chosen: Chosen) -> None:
+    async def _start(self, chosen: ScheduledStart) -> None:
         job = self.book.get(chosen.job)
         if job is None or job.id in self.tenders:
             return  # its last run is still being cleaned up: the next pass starts it
@@ -346,20 +346,20 @@ class Workloads:
         )
         try:
             await self.means.journal.add(starting)
-        except Contradicted:
+        except InvalidJobTransition:
             return  # stopped or migrated since it was scheduled
-        except DurableFailed as failed:
+        except StorageError as failed:
             self.waits = {**self.waits, job.id: (f"cannot persist the job's start: {failed}",)}
             return
         job = self.find(job.id)
         self._tell("started", job, ", ".join(job.gpus) or "no GPU")
         self._tend(job, chosen.given, None)
 
-    def _tend(self, job: Job, given: Given | None, kept: dict[str, Any] | None) -> None:
+    def _tend(self, job: Job, given: JobAllocation | None, kept: dict[str, Any] | None) -> None:
         assert self._nursery is not None
         means = self.means
-        tender = Tender(
-            TendMeans(
+        tender = JobRunner(
+            RunnerDependencies(
                 journal=means.journal,
                 adapter=means.adapter,
                 gate=means.gate,
@@ -376,7 +376,7 @@ class Workloads:
         means.meter.begin(job, kept)
         self._nursery.start_soon(self._run_tender, tender, given)
 
-    async def _run_tender(self, tender: Tender, given: Given | None) -> None:
+    async def _run_tender(self, tender: JobRunner, given: JobAllocation | None) -> None:
         await tender.run(given)
         job = tender.job
         if self.tenders.get(job.id) is tender:

@@ -8,14 +8,14 @@ from dataclasses import asdict, field
 from typing import Any
 
 from cluster.base.structs import dataclass
-from esnode.readings.app import AppReading, word_endpoint
+from esnode.readings.app import AppReading, display_url
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.workloads.job import Job
 from esnode.workloads.spec import JobSpec
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Use:
+class JobUsage:
     """The energy and tokens of one attempt."""
 
     energy_joules: float | None = None
@@ -23,7 +23,7 @@ class Use:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Served:
+class ServedModels:
     """The engine and models that a server reports."""
 
     engine: str
@@ -33,7 +33,7 @@ class Served:
 
 
 @dataclass(slots=True, kw_only=True)
-class Counted:
+class UsageAccumulator:
     """Accumulates one attempt's usage from counter readings."""
 
     gpu_joules: dict[str, float] = field(default_factory=dict)
@@ -42,7 +42,7 @@ class Counted:
     token_counts: dict[str, float] = field(default_factory=dict)
     tokens: float | None = None
     power_watts: float | None = None
-    served: Served | None = None
+    served: ServedModels | None = None
 
     def take_energy(self, gpu: GpuState) -> None:
         """Add the increase of a GPU's energy counter."""
@@ -58,7 +58,7 @@ class Counted:
         """Add the increase of the servers' token counters."""
         for reading in readings:
             if models := tuple(dict.fromkeys(one.model for one in reading.tokens if one.model)):
-                self.served = Served(engine=reading.engine, models=models)
+                self.served = ServedModels(engine=reading.engine, models=models)
             for count in reading.tokens:
                 key = f"{reading.endpoint} {count.model}/{count.kind}"
                 before = self.token_counts.get(key)
@@ -74,7 +74,7 @@ class JobMeter:
         """Start with no jobs."""
         self.joules_total = 0.0
         """Total for all jobs since the agent started."""
-        self._runs: dict[str, Counted] = {}
+        self._runs: dict[str, UsageAccumulator] = {}
 
     def begin(self, job: Job, kept: Mapping[str, Any] | None = None) -> None:
         """Start metering an attempt, resuming from persisted usage if given."""
@@ -119,15 +119,15 @@ class JobMeter:
             run.power_watts = sum(draws) if own and len(draws) == len(job.gpus) else None
             url = None if job.spec is None else metrics_url_of(job.spec)
             if url is not None:
-                endpoint = word_endpoint(url)
+                endpoint = display_url(url)
                 run.take_tokens(one for one in snapshot.app.endpoints if one.endpoint == endpoint)
 
-    def use_of(self, job: Job) -> Use:
+    def use_of(self, job: Job) -> JobUsage:
         """Return the current attempt's usage."""
-        run = self._runs.get(job.id, Counted())
-        return Use(energy_joules=run.joules, tokens=run.tokens)
+        run = self._runs.get(job.id, UsageAccumulator())
+        return JobUsage(energy_joules=run.joules, tokens=run.tokens)
 
-    def served_by(self, job: Job) -> Served | None:
+    def served_by(self, job: Job) -> ServedModels | None:
         """Return the models that the job serves, if it reports any."""
         run = self._runs.get(job.id)
         return None if run is None else run.served
@@ -138,12 +138,12 @@ class JobMeter:
         return None if run is None else run.power_watts
 
 
-def _run_of(job: Job, kept: Mapping[str, Any]) -> Counted:
+def _run_of(job: Job, kept: Mapping[str, Any]) -> UsageAccumulator:
     """Restore persisted usage, ignoring other attempts and unknown formats."""
     try:
         if (kept["epoch"], kept["attempt"]) != (job.epoch, job.attempt):
-            return Counted()
-        return Counted(
+            return UsageAccumulator()
+        return UsageAccumulator(
             gpu_joules={str(uuid): float(one) for uuid, one in kept["gpu_joules"].items()},
             joules=None if kept["joules"] is None else float(kept["joules"]),
             token_counts={str(key): float(one) for key, one in kept["token_counts"].items()},
@@ -151,14 +151,14 @@ def _run_of(job: Job, kept: Mapping[str, Any]) -> Counted:
             served=_served_of(kept.get("served")),
         )
     except (KeyError, TypeError, ValueError, AttributeError, ArithmeticError):
-        return Counted()
+        return UsageAccumulator()
 
 
-def _served_of(kept: Mapping[str, Any] | None) -> Served | None:
+def _served_of(kept: Mapping[str, Any] | None) -> ServedModels | None:
     """Restore the served models; older versions did not persist them."""
     if kept is None:
         return None
-    return Served(engine=str(kept["engine"]), models=tuple(map(str, kept["models"])))
+    return ServedModels(engine=str(kept["engine"]), models=tuple(map(str, kept["models"])))
 
 
 def metrics_url_of(spec: JobSpec) -> str | None:

@@ -2,7 +2,7 @@
 
 from cluster.base.structs import dataclass
 from esnode.workloads.job import Job
-from esnode.workloads.records import AnyRecord, Ended, Purpose, Result, Stopped
+from esnode.workloads.records import AnyRecord, Ended, Result, Stopped, StopPurpose
 
 MACHINE_RESTARTED = "the job's node rebooted"
 SUPERVISOR_GONE = "the job's supervisor was killed"
@@ -11,7 +11,7 @@ INCOMPLETE = "progress may be lost: the job failed or was killed while writing i
 FAILED_SAVES = (NOT_SAVED, INCOMPLETE)
 """The losses that a job with `checkpoint.class: app` does not expect."""
 NOT_STARTED = "the job had not started yet"
-AGAIN_SECONDS = 10.0
+START_RETRY_SECONDS = 10.0
 """Retry delay after a temporary start failure."""
 
 
@@ -29,7 +29,7 @@ class CheckpointOutcome:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class End:
+class AttemptEnd:
     """The confirmed end of an attempt."""
 
     reason: str
@@ -50,7 +50,7 @@ class End:
     checkpoint: CheckpointOutcome | None = None
 
 
-def fold_end(job: Job, end: End, *, now_unix_seconds: float) -> AnyRecord:
+def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) -> AnyRecord:
     """Build the journal record for an ended attempt."""
     result = _result(job, end)
     loss = _progress_lost(job, end, result)
@@ -61,7 +61,8 @@ def fold_end(job: Job, end: End, *, now_unix_seconds: float) -> AnyRecord:
             at_unix_seconds=now_unix_seconds,
             reason=_joined(end.reason if job.stop is None else job.stop.reason, loss),
             progress_lost=loss,
-            not_before_unix_seconds=now_unix_seconds + (0.0 if end.has_run else AGAIN_SECONDS),
+            not_before_unix_seconds=now_unix_seconds
+            + (0.0 if end.has_run else START_RETRY_SECONDS),
             promised_by_unix_seconds=0.0 if job.stop is None else job.stop.promised_by_unix_seconds,
             energy_joules=end.energy_joules,
             tokens=end.tokens,
@@ -81,7 +82,7 @@ def fold_end(job: Job, end: End, *, now_unix_seconds: float) -> AnyRecord:
     )
 
 
-def _result(job: Job, end: End) -> Result | None:
+def _result(job: Job, end: AttemptEnd) -> Result | None:
     """Return the job's result; None if it is requeued."""
     stop = job.stop
     if end.is_fenced:
@@ -90,7 +91,7 @@ def _result(job: Job, end: End) -> Result | None:
         return Result.FAILED
     if end.is_own and end.exit_code == 0:
         return Result.SUCCEEDED  # even if a stop was requested
-    if stop is not None and stop.purpose in (Purpose.REQUEUE, Purpose.MOVE):
+    if stop is not None and stop.purpose in (StopPurpose.REQUEUE, StopPurpose.MOVE):
         return None
     if stop is not None:
         return Result.STOPPED
@@ -98,29 +99,29 @@ def _result(job: Job, end: End) -> Result | None:
         return Result.FAILED
     if not end.has_run:
         return None
-    return None if may_go_on(job) else Result.INTERRUPTED
+    return None if may_restart_after_interruption(job) else Result.INTERRUPTED
 
 
-def again_in_seconds(job: Job, now_unix_seconds: float) -> float:
+def retry_in_seconds(job: Job, now_unix_seconds: float) -> float:
     """Return the remaining retry delay; a backward clock step never extends it."""
     left = job.not_before_unix_seconds - now_unix_seconds
-    return left if 0.0 < left <= AGAIN_SECONDS else 0.0
+    return left if 0.0 < left <= START_RETRY_SECONDS else 0.0
 
 
-def may_go_on(job: Job) -> bool:
+def may_restart_after_interruption(job: Job) -> bool:
     """Return whether an interrupted job is restarted."""
     assert job.spec is not None
     return job.spec.may_run_again or job.spec.restart_policy != "never"
 
 
-def _why_over(job: Job, end: End) -> str:
+def _why_over(job: Job, end: AttemptEnd) -> str:
     if job.stop is None or (end.is_own and end.exit_code == 0):
         return end.reason
     by = f" ({job.stop.by})" if job.stop.by else ""
     return f"{job.stop.reason}{by}"
 
 
-def _progress_lost(job: Job, end: End, result: Result | None) -> str:
+def _progress_lost(job: Job, end: AttemptEnd, result: Result | None) -> str:
     """Describe the work that the next attempt must repeat; empty if there is none."""
     assert job.spec is not None
     is_finished = result in (Result.SUCCEEDED, Result.FAILED) or job.is_cancelled or end.is_fenced

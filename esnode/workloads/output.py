@@ -12,14 +12,14 @@ from cluster.base.structs import dataclass
 
 NAME = "output.log"
 PIECE_BYTES_MAX = 256 * 1024
-TURNS_MAX = 3
+ROTATIONS_MAX = 3
 """Rotations tolerated while the files are being opened."""
 _CURSOR = re.compile(r"(\d{1,20}):(\d{1,20})", re.ASCII)
 _EPOCH_MARK = re.compile(r"--- esnode: end of epoch (\d{1,18}), start of epoch (\d{1,18}) ---\n")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Output:
+class LogChunk:
     """A chunk of a job's log."""
 
     text: str
@@ -37,7 +37,7 @@ def read_output(
     *,
     tail_bytes: int = PIECE_BYTES_MAX,
     is_growing: bool = False,
-) -> Output:
+) -> LogChunk:
     """Read up to `PIECE_BYTES_MAX` after `cursor`, or from `tail_bytes` before the end.
 
     A trailing partial UTF-8 character is deferred if more output may follow. Blocks; raises
@@ -46,7 +46,7 @@ def read_output(
     with ExitStack() as stack:
         files = _open_all(folder, stack)
         if not files:
-            return Output(text="", cursor=cursor, is_more=False)
+            return LogChunk(text="", cursor=cursor, is_more=False)
         known = _place(files, cursor)
         number, offset = known or _tail(files, PIECE_BYTES_MAX if cursor else tail_bytes)
         data = b""
@@ -66,7 +66,7 @@ def read_output(
         offset -= len(begun)
     else:
         text += decoder.decode(b"", final=True)
-    return Output(
+    return LogChunk(
         text=text,
         cursor=f"{status.st_ino}:{offset}",
         is_more=is_more,
@@ -126,7 +126,7 @@ def _open_all(folder: Path, stack: ExitStack) -> list[int]:
     Files are opened newest first, so a concurrent rotation can repeat a file but never skip one.
     """
     found: dict[int, int] = {}
-    for number in range(len(_files(folder)) + TURNS_MAX):
+    for number in range(len(_files(folder)) + ROTATIONS_MAX):
         path = folder / (f"{NAME}.{number}" if number else NAME)
         try:
             descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)

@@ -1,21 +1,27 @@
 """Turns the scheduler's preemption plans into stop requests and pending reasons."""
 
 from cluster.base.structs import replace
-from esnode.workloads.decisions import Making, RoomMaking
+from esnode.workloads.decisions import PreemptionRequest, PreemptionTarget
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job
-from esnode.workloads.records import Purpose
+from esnode.workloads.records import StopPurpose
 from esnode.workloads.scheduler.decide import Preempt
-from esnode.workloads.scheduler.machine import MachinePlace
-from esnode.workloads.scheduler.preemption import History, Policy, may_make_room
+from esnode.workloads.scheduler.machine import NodeCapacity
+from esnode.workloads.scheduler.preemption import (
+    PreemptionHistory,
+    PreemptionPolicy,
+    can_be_preempted,
+)
 from esnode.workloads.scheduler.preemption_levels import STEP_OF
-from esnode.workloads.state import Book
+from esnode.workloads.state import JobTable
 
 STOPPING_LEVELS = ("L4", "L6")
 """Levels that free a job's resources. Power capping and priority throttling already cover L1."""
 
 
-def room_of(preempt: Preempt, book: Book, *, age_seconds: float | None) -> RoomMaking | None:
+def preemption_request_of(
+    preempt: Preempt, book: JobTable, *, age_seconds: float | None
+) -> PreemptionRequest | None:
     """Build the preemption request; None if the plan only throttles."""
     if any(one.level not in STOPPING_LEVELS for one in preempt.victims):
         return None
@@ -27,9 +33,9 @@ def room_of(preempt: Preempt, book: Book, *, age_seconds: float | None) -> RoomM
         assert job is not None
         assert job.spec is not None
         made.append(
-            Making(
+            PreemptionTarget(
                 job=job.id,
-                purpose=Purpose.REQUEUE if job.spec.may_run_again else Purpose.END,
+                purpose=StopPurpose.REQUEUE if job.spec.may_run_again else StopPurpose.END,
                 reason=f"preempted for {shown(waiter)} ({one.level})",
                 promised_by_unix_seconds=one.promised_at_seconds or 0.0,
                 level=one.level,
@@ -40,7 +46,7 @@ def room_of(preempt: Preempt, book: Book, *, age_seconds: float | None) -> RoomM
                 line=f"{shown(job)}: {STEP_OF[one.level].line}",
             )
         )
-    return RoomMaking(
+    return PreemptionRequest(
         for_job=waiter.id,
         node=preempt.node,
         level=preempt.level,
@@ -57,10 +63,10 @@ def shown(job: Job | None, job_id: str = "") -> str:
 
 def why_not_preempted(
     priority: int,
-    machine: MachinePlace,
-    book: Book,
-    history: History,
-    policy: Policy,
+    machine: NodeCapacity,
+    book: JobTable,
+    history: PreemptionHistory,
+    policy: PreemptionPolicy,
     now: float,
     why_off: str,
 ) -> tuple[str, ...]:
@@ -71,7 +77,7 @@ def why_not_preempted(
             continue
         if history.is_immune(running, policy, now):
             why = "it was preempted recently"
-        elif not may_make_room(running, history, policy, now):
+        elif not can_be_preempted(running, history, policy, now):
             why = "it has neither `checkpoint.class: app` nor `idempotent: true`"
         elif not history.remaining_count(machine.node, policy, now):
             why = f"the limit of {policy.preemptions_per_hour} preemptions per hour is reached"
@@ -83,16 +89,16 @@ def why_not_preempted(
     return tuple(lines[:3])
 
 
-def with_yields(
-    machine: MachinePlace, history: History, policy: Policy, now: float
-) -> MachinePlace:
+def with_preemptible_gpus(
+    machine: NodeCapacity, history: PreemptionHistory, policy: PreemptionPolicy, now: float
+) -> NodeCapacity:
     """Mark the node's preemptible GPUs for peers; none once the hourly limit is reached."""
     if not history.remaining_count(machine.node, policy, now):
         return machine
     yields = {
         gpu: max(job.priority, job.started_priority)
         for job in machine.running
-        if may_make_room(job, history, policy, now)
+        if can_be_preempted(job, history, policy, now)
         for gpu in job.gpus
     }
     gpus = (replace(gpu, yields_above=yields.get(gpu.uuid)) for gpu in machine.gpus)

@@ -9,22 +9,22 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from esnode.workloads.processes import PROC
-from esnode.workloads.protected_processes import Described, forbidden_line
+from esnode.workloads.protected_processes import ProcessAttributes, protection_reason
 
 
-def why_untouchable(pids: Iterable[int], owner_uid: int, proc: Path = PROC) -> str:
+def why_protected(pids: Iterable[int], owner_uid: int, proc: Path = PROC) -> str:
     """Return why one of these live processes is protected; empty if none is."""
     for pid in pids:
         described = describe_process(pid, proc)
         if described is None:
             continue
-        line = forbidden_line(described, allowed_uids=(owner_uid,))
+        line = protection_reason(described, allowed_uids=(owner_uid,))
         if line is not None:
             return line
     return ""
 
 
-def describe_process(pid: int, proc: Path = PROC) -> Described | None:
+def describe_process(pid: int, proc: Path = PROC) -> ProcessAttributes | None:
     """Read a process's attributes from /proc; None if it has exited."""
     folder = proc / str(pid)
     try:
@@ -41,7 +41,7 @@ def describe_process(pid: int, proc: Path = PROC) -> Described | None:
     executable = None
     with contextlib.suppress(OSError):
         executable = Path(os.readlink(folder / "exe")).name.removesuffix(" (deleted)")
-    return Described(
+    return ProcessAttributes(
         pid=pid,
         parent_pid=parent,
         uid=uid,

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from cluster.base.structs import dataclass
 from esnode.workloads.ids import JobId, is_job_id
-from esnode.workloads.supervisor.processes import Environments, epoch_of
+from esnode.workloads.supervisor.processes import EnvironmentReader, epoch_of
 
 PROC = Path("/proc")
 JOB_VARIABLE = b"ESNODE_JOB_ID="
@@ -36,13 +36,13 @@ def start_ticks(pid: int, proc: Path = PROC) -> int | None:
         is_over = fields[0] in (b"Z", b"X") and int(fields[17]) <= 1
         return None if is_over else int(fields[19])
     except OSError as error:
-        _raise_if_crowded(error)
+        _raise_if_exhausted(error)
         return None
     except (IndexError, ValueError):
         return None
 
 
-def _raise_if_crowded(error: OSError) -> None:
+def _raise_if_exhausted(error: OSError) -> None:
     """Re-raise resource exhaustion, which must not be mistaken for a dead process."""
     if error.errno in (errno.EMFILE, errno.ENFILE, errno.ENOMEM):
         raise error
@@ -89,7 +89,7 @@ def kill_all(pids: Iterable[tuple[int, int]]) -> None:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Named:
+class TaggedProcess:
     """A process with a job id in its environment."""
 
     job: JobId
@@ -102,20 +102,20 @@ class Named:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Looked:
+class ProcessScan:
     """The result of scanning all processes."""
 
-    named: tuple[Named, ...]
+    named: tuple[TaggedProcess, ...]
     silent: Mapping[int, int]
     """Start ticks, by pid, of hung processes whose environment could not be read."""
 
 
-def find_named(proc: Path = PROC) -> tuple[Named, ...]:
-    """Return the readable processes tagged with a job id; see `look_for_named`."""
-    return look_for_named(Environments(), proc).named
+def find_tagged(proc: Path = PROC) -> tuple[TaggedProcess, ...]:
+    """Return the readable processes tagged with a job id; see `scan_tagged`."""
+    return scan_tagged(EnvironmentReader(), proc).named
 
 
-def look_for_named(environments: Environments, proc: Path = PROC) -> Looked:
+def scan_tagged(environments: EnvironmentReader, proc: Path = PROC) -> ProcessScan:
     """Scan for processes with a valid job id in their (untrusted) environment.
 
     Only root sees other users' processes. The scan repeats for new pids, since a parent may fork
@@ -124,7 +124,7 @@ def look_for_named(environments: Environments, proc: Path = PROC) -> Looked:
     Raises:
         OSError: the process table cannot be read.
     """
-    found: list[Named] = []
+    found: list[TaggedProcess] = []
     silent: dict[int, int] = {}
     looked: dict[int, None] = {}
     for _ in range(ROUNDS_MAX):
@@ -136,12 +136,12 @@ def look_for_named(environments: Environments, proc: Path = PROC) -> Looked:
         answers, left_out = environments.read(new, str(proc))
         silent |= left_out
         found += [one for pid, told in answers.items() if (one := _named(pid, told, proc))]
-    return Looked(named=tuple(found), silent=silent)
+    return ProcessScan(named=tuple(found), silent=silent)
 
 
-def _named(pid: int, environment: bytes | OSError, proc: Path) -> Named | None:
+def _named(pid: int, environment: bytes | OSError, proc: Path) -> TaggedProcess | None:
     if isinstance(environment, OSError):
-        _raise_if_crowded(environment)
+        _raise_if_exhausted(environment)
         return None
     if JOB_VARIABLE not in environment:
         return None
@@ -150,7 +150,7 @@ def _named(pid: int, environment: bytes | OSError, proc: Path) -> Named | None:
     ticks, uid = start_ticks(pid, proc), owner_of(pid, proc)
     if not is_job_id(job) or ticks is None or uid is None:
         return None
-    return Named(
+    return TaggedProcess(
         job=JobId(job),
         epoch=epoch_of(_value(values, EPOCH_VARIABLE).encode()),
         pid=pid,
@@ -165,7 +165,7 @@ def owner_of(pid: int, proc: Path = PROC) -> int | None:
     try:
         return (proc / str(pid)).stat().st_uid
     except OSError as error:
-        _raise_if_crowded(error)
+        _raise_if_exhausted(error)
         return None
 
 

@@ -27,7 +27,7 @@ _CUT = frozenset(name[:COMM_CHARACTERS_MAX] for name in NAMES)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Described:
+class ProcessAttributes:
     """Process attributes; ``None`` means unknown."""
 
     pid: int
@@ -43,7 +43,9 @@ class Described:
     is_session_leader: bool | None
 
 
-def forbidden_line(process: Described, *, allowed_uids: tuple[int, ...] = ()) -> str | None:
+def protection_reason(
+    process: ProcessAttributes, *, allowed_uids: tuple[int, ...] = ()
+) -> str | None:
     """Return why a process is protected; None if it is not.
 
     `allowed_uids` are exempt from the system-user rule only.
@@ -69,7 +71,7 @@ def forbidden_line(process: Described, *, allowed_uids: tuple[int, ...] = ()) ->
     return None
 
 
-def _unknown_of(process: Described) -> str:
+def _unknown_of(process: ProcessAttributes) -> str:
     known = {
         "parent": process.parent_pid,
         "owner": process.uid,

@@ -28,7 +28,7 @@ class Result(StrEnum):
     """The node or supervisor died, and the job may not be restarted."""
 
 
-class Purpose(StrEnum):
+class StopPurpose(StrEnum):
     """Why a running job is being stopped."""
 
     CANCEL = "cancel"
@@ -87,11 +87,11 @@ class Starting(Record):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StopAsked(Record):
+class StopRequested(Record):
     """A stop was requested."""
 
     kind: ClassVar[str] = "stop"
-    purpose: Purpose
+    purpose: StopPurpose
     by: str
     reason: str
     promised_by_unix_seconds: float = 0.0
@@ -141,7 +141,7 @@ class Resumed(Record):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Handed(Record):
+class HandedOver(Record):
     """Ownership of `epoch` was transferred; this node must not start the job."""
 
     kind: ClassVar[str] = "handed"
@@ -178,7 +178,7 @@ class Reclaimed(Record):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Overtaken(Record):
+class ReclaimedByPeer(Record):
     """An operator reassigned the job to another node at `epoch`, believing this node was off."""
 
     kind: ClassVar[str] = "overtaken"
@@ -204,14 +204,14 @@ class Settled(Record):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Forgotten(Record):
+class JobExpired(Record):
     """The job's record has expired."""
 
     kind: ClassVar[str] = "forgotten"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Kept(Record):
+class JobSnapshot(Record):
     """A snapshot that replaces a job's earlier records during compaction."""
 
     kind: ClassVar[str] = "kept"
@@ -222,19 +222,19 @@ class Kept(Record):
 AnyRecord: TypeAlias = (
     Submitted
     | Starting
-    | StopAsked
+    | StopRequested
     | Stopped
     | Ended
     | Resumed
-    | Handed
+    | HandedOver
     | Released
     | Reowned
     | Reclaimed
-    | Overtaken
+    | ReclaimedByPeer
     | Declined
     | Settled
-    | Forgotten
-    | Kept
+    | JobExpired
+    | JobSnapshot
 )
 _KINDS: dict[str, type[AnyRecord]] = {record.kind: record for record in get_args(AnyRecord)}
 

@@ -13,14 +13,14 @@ from pathlib import Path
 
 import trio
 
-from cluster.base.durable import DurableFailed
-from cluster.base.files import IdentityUnusable, replace_file
+from cluster.base.durable import StorageError
+from cluster.base.files import CredentialsError, replace_file
 from cluster.base.structs import dataclass
 from esnode.workloads.ids import JobId
-from esnode.workloads.job import Contradicted, Job, Phase
+from esnode.workloads.job import InvalidJobTransition, Job, Phase
 from esnode.workloads.journal import JobJournal
-from esnode.workloads.records import Forgotten
-from esnode.workloads.state import Book
+from esnode.workloads.records import JobExpired
+from esnode.workloads.state import JobTable
 
 ENDED_KEPT_MAX = 1000
 ENDED_KEPT_SECONDS = 7 * 86_400.0
@@ -28,7 +28,7 @@ RECENT_SECONDS = 3600.0
 """Minimum retention regardless of job count; clients retry within minutes."""
 GAP_SECONDS = 86_400.0
 """A longer gap between polls is treated as a clock jump."""
-LOOK_SECONDS = 60.0
+POLL_SECONDS = 60.0
 KEEP_SECONDS = 3600.0
 NAME = "seen.json"
 """In the folder of jobs."""
@@ -38,7 +38,7 @@ UNREADABLE = (
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Seen:
+class RetentionClock:
     """A clock that accumulates only observed time."""
 
     last_unix_seconds: float
@@ -47,11 +47,11 @@ class Seen:
     ended_at: Mapping[JobId, float] = field(default_factory=dict)
     """The value of `total_seconds` when each job was first seen finished."""
 
-    def at(self, now: float, over: Iterable[JobId]) -> "Seen":
+    def at(self, now: float, over: Iterable[JobId]) -> "RetentionClock":
         """Advance to `now`; `over` lists the finished jobs."""
         passed = now - self.last_unix_seconds
         total = self.total_seconds + (passed if 0.0 <= passed <= GAP_SECONDS else 0.0)
-        return Seen(
+        return RetentionClock(
             last_unix_seconds=now,
             total_seconds=total,
             ended_at={job: self.ended_at.get(job, total) for job in over},
@@ -62,12 +62,12 @@ class Seen:
         return self.total_seconds - self.ended_at.get(job.id, self.total_seconds)
 
 
-def old_ends(book: Book, seen: Seen) -> tuple[Forgotten, ...]:
+def expiry_records(book: JobTable, seen: RetentionClock) -> tuple[JobExpired, ...]:
     """Return expiry records for jobs past retention, oldest first."""
     over = sorted((job for job in book if _is_over(job)), key=lambda job: _order(job, seen))
     excess = len(over) - ENDED_KEPT_MAX
     return tuple(
-        Forgotten(job=job.id, epoch=job.epoch, at_unix_seconds=seen.last_unix_seconds)
+        JobExpired(job=job.id, epoch=job.epoch, at_unix_seconds=seen.last_unix_seconds)
         for number, job in enumerate(over)
         if (age_seconds := seen.age_seconds(job)) > ENDED_KEPT_SECONDS
         or (number < excess and not _is_kept_in_full(job) and age_seconds > RECENT_SECONDS)
@@ -80,48 +80,48 @@ def _is_kept_in_full(job: Job) -> bool:
     return bool(job.from_node) or (job.is_resumable and has_checkpoint)
 
 
-async def forget_for_ever(
+async def run_retention(
     journal: JobJournal, unix_clock: Callable[[], float], busy: Container[JobId]
 ) -> None:
     """Expire finished jobs until cancelled, except `busy` jobs that are still being killed."""
     path, now = journal.folder / NAME, unix_clock()
     kept = seen = await trio.to_thread.run_sync(_read, path, now, abandon_on_cancel=True)
     while True:
-        await trio.sleep(LOOK_SECONDS)
+        await trio.sleep(POLL_SECONDS)
         seen = seen.at(unix_clock(), [job.id for job in journal.book if _is_over(job)])
         if abs(seen.last_unix_seconds - kept.last_unix_seconds) > KEEP_SECONDS:
             kept = seen
             await trio.to_thread.run_sync(_write, path, seen, abandon_on_cancel=True)
-        records = [one for one in old_ends(journal.book, seen) if one.job not in busy]
+        records = [one for one in expiry_records(journal.book, seen) if one.job not in busy]
         if records:
-            with contextlib.suppress(DurableFailed, Contradicted):  # retried next pass
+            with contextlib.suppress(StorageError, InvalidJobTransition):  # retried next pass
                 await journal.add(*records)
 
 
-def _read(path: Path, now: float) -> Seen:
+def _read(path: Path, now: float) -> RetentionClock:
     """Load the clock; an unreadable file resets it, which only extends retention."""
     try:
         document = json.loads(path.read_bytes())
         last, total = (float(document[name]) for name in ("last", "total_seconds"))
         ended_at = {JobId(job): float(at) for job, at in document["ended_at"].items()}
         if all(map(isfinite, (last, total, *ended_at.values()))):
-            return Seen(last_unix_seconds=last, total_seconds=total, ended_at=ended_at)
+            return RetentionClock(last_unix_seconds=last, total_seconds=total, ended_at=ended_at)
     except UNREADABLE:
         pass
-    return Seen(last_unix_seconds=now)
+    return RetentionClock(last_unix_seconds=now)
 
 
-def _write(path: Path, seen: Seen) -> None:
+def _write(path: Path, seen: RetentionClock) -> None:
     document = {
         "last": seen.last_unix_seconds,
         "total_seconds": seen.total_seconds,
         "ended_at": dict(seen.ended_at),
     }
-    with contextlib.suppress(IdentityUnusable):
+    with contextlib.suppress(CredentialsError):
         replace_file(path, json.dumps(document).encode())
 
 
-def _order(job: Job, seen: Seen) -> tuple[float, float, JobId]:
+def _order(job: Job, seen: RetentionClock) -> tuple[float, float, JobId]:
     return -seen.age_seconds(job), job.ended_unix_seconds or 0.0, job.id
 
 

@@ -10,40 +10,52 @@ from typing import TypeVar
 import structlog
 import trio
 
-from cluster.base.durable import DurableFailed
+from cluster.base.durable import StorageError
 from cluster.base.structs import dataclass, replace
 from esnode.power.gate import WorkloadGate
-from esnode.workloads.adapters import Adapter, AdapterFailed, Given, Seen, StartRefused
+from esnode.workloads.adapters import (
+    Adapter,
+    AdapterFailed,
+    AttemptStatus,
+    JobAllocation,
+    StartRefused,
+)
 from esnode.workloads.ids import JobId
-from esnode.workloads.job import Contradicted, Job
+from esnode.workloads.job import InvalidJobTransition, Job
 from esnode.workloads.journal import JobJournal
-from esnode.workloads.metering import Use
-from esnode.workloads.outcome import MACHINE_RESTARTED, NOT_STARTED, SUPERVISOR_GONE, End, fold_end
-from esnode.workloads.records import AnyRecord, Purpose, StopAsked
+from esnode.workloads.metering import JobUsage
+from esnode.workloads.outcome import (
+    MACHINE_RESTARTED,
+    NOT_STARTED,
+    SUPERVISOR_GONE,
+    AttemptEnd,
+    attempt_end_record,
+)
+from esnode.workloads.records import AnyRecord, StopPurpose, StopRequested
 
 log = structlog.get_logger("esnode.jobs")
 
-LOOK_SECONDS = 2.0
-LOOK_OFTEN_SECONDS = 0.2
-LOOK_AGE_RATIO = 0.25
+POLL_SECONDS = 2.0
+FAST_POLL_SECONDS = 0.2
+POLL_AGE_RATIO = 0.25
 """Poll interval as a fraction of the time the attempt has been monitored."""
 RETRY_SECONDS = 1.0
 FAULT_SECONDS = 5.0
 """Retry delay after an internal error."""
-SAVED_LOOK_SECONDS = 0.2
+SAVE_POLL_SECONDS = 0.2
 FOLLOW_SAVES_SECONDS = 15.0
 SAVED_JUST_NOW_SECONDS = 2.0
 """A checkpoint this recent is not requested again before a stop."""
 KILL_AFTER_SECONDS = 10.0
 """Time past the grace period after which the agent kills the job itself."""
 
-FOR_GOOD = (Purpose.CANCEL, Purpose.END)
+TERMINAL_PURPOSES = (StopPurpose.CANCEL, StopPurpose.END)
 
 T = TypeVar("T")
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class TendMeans:
+class RunnerDependencies:
     """The dependencies of a job runner."""
 
     journal: JobJournal
@@ -55,16 +67,16 @@ class TendMeans:
     """Waits until an engine has no in-flight requests."""
     lay_out: Callable[[Job], Awaitable[None]]
     """Restores a migrated checkpoint before the job starts; raises `AdapterFailed`."""
-    use_of: Callable[[Job], Use]
+    use_of: Callable[[Job], JobUsage]
     """Returns the attempt's usage; called after it ends."""
     why_left_on_gpus: Callable[[Collection[str], Collection[int]], Awaitable[str]]
     """Describes any of these pids that the driver still lists on these GPUs; empty if none."""
 
 
-class Tender:
+class JobRunner:
     """Starts, monitors and stops one job attempt."""
 
-    def __init__(self, means: TendMeans, job: JobId) -> None:
+    def __init__(self, means: RunnerDependencies, job: JobId) -> None:
         self._means = means
         self._id = job
         self._woken = trio.Event()
@@ -72,11 +84,11 @@ class Tender:
         self.gpus = means.journal.book.gpus_of(job)
         """The attempt's GPUs; the job record drops them on requeue."""
         self._stopping: trio.CancelScope | None = None
-        self._stopping_for: Purpose | None = None
-        self._unkept: StopAsked | None = None
+        self._stopping_for: StopPurpose | None = None
+        self._unkept: StopRequested | None = None
         """A stop request that could not be persisted; it is executed now and written at exit."""
         self._why_unkept = ""
-        self.seen: Seen | None = None
+        self.seen: AttemptStatus | None = None
         self._pids: tuple[int, ...] = ()
         """The last observed pids, to check for leftover GPU contexts."""
         self.trouble = ""
@@ -99,7 +111,7 @@ class Tender:
         return job
 
     @property
-    def _stop(self) -> StopAsked | None:
+    def _stop(self) -> StopRequested | None:
         """The latest stop request, persisted or not."""
         kept, unkept = self.job.stop, self._unkept
         if kept is None or unkept is None:
@@ -116,7 +128,7 @@ class Tender:
         Returns False for requeues and migrations. If the agent exits before the write succeeds, the
         job appears to have been stopped externally.
         """
-        if not isinstance(order, StopAsked) or order.purpose not in FOR_GOOD:
+        if not isinstance(order, StopRequested) or order.purpose not in TERMINAL_PURPOSES:
             return False
         self._unkept, self.stage = order, "stopping"
         self._why_unkept = self.trouble = f"the stop request is not persisted yet: {why}"
@@ -129,7 +141,7 @@ class Tender:
         assert job.spec is not None
         return await self._saved(job, job.spec.checkpoint_timeout_seconds)
 
-    async def run(self, given: Given | None) -> None:
+    async def run(self, given: JobAllocation | None) -> None:
         """Start the job, or adopt it if `given` is None, and monitor it until it ends.
 
         After an unexpected error the job is adopted again, as after an agent restart.
@@ -144,7 +156,7 @@ class Tender:
             given, self._stopping, self._stopping_for = None, None, None
             await trio.sleep(FAULT_SECONDS)
 
-    async def _run(self, given: Given | None) -> None:
+    async def _run(self, given: JobAllocation | None) -> None:
         end = None if given is None else await self._start(given)
         if end is None:
             async with trio.open_nursery() as nursery:
@@ -153,22 +165,22 @@ class Tender:
                 nursery.cancel_scope.cancel()
         await self._keep(end)
 
-    async def _start(self, given: Given) -> End | None:
+    async def _start(self, given: JobAllocation) -> AttemptEnd | None:
         try:
             await self._means.lay_out(self.job)
             job = self.job  # reload: the restore may have taken minutes
             if job.stop is not None or not job.is_live:
-                return End(reason=NOT_STARTED, is_own=False, has_run=False)
+                return AttemptEnd(reason=NOT_STARTED, is_own=False, has_run=False)
             if not self._means.gate.is_open:
-                return End(reason=self._means.gate.reason, is_own=False, has_run=False)
+                return AttemptEnd(reason=self._means.gate.reason, is_own=False, has_run=False)
             self._saw(await self._ask(lambda: self._means.adapter.start(job, given)))
         except StartRefused as refused:
-            return End(reason=f"cannot start: {refused}", is_own=True, is_refused=True)
+            return AttemptEnd(reason=f"cannot start: {refused}", is_own=True, is_refused=True)
         except AdapterFailed as failed:
-            return End(reason=f"could not be started: {failed}", is_own=False, has_run=False)
+            return AttemptEnd(reason=f"could not be started: {failed}", is_own=False, has_run=False)
         return None
 
-    async def _watch(self, nursery: trio.Nursery) -> End:
+    async def _watch(self, nursery: trio.Nursery) -> AttemptEnd:
         begun = trio.current_time()
         while True:
             self._woken = trio.Event()
@@ -184,11 +196,11 @@ class Tender:
                 self._stopping, self._stopping_for = trio.CancelScope(), stop.purpose
                 nursery.start_soon(self._end_it, stop.purpose, self._stopping)
             # Poll young attempts more often, so that short jobs free their resources quickly.
-            pause = min(LOOK_SECONDS, (trio.current_time() - begun) * LOOK_AGE_RATIO)
-            with trio.move_on_after(LOOK_OFTEN_SECONDS if stop else max(pause, LOOK_OFTEN_SECONDS)):
+            pause = min(POLL_SECONDS, (trio.current_time() - begun) * POLL_AGE_RATIO)
+            with trio.move_on_after(FAST_POLL_SECONDS if stop else max(pause, FAST_POLL_SECONDS)):
                 await self._woken.wait()
 
-    async def _look(self) -> End | None:
+    async def _look(self) -> AttemptEnd | None:
         """Return the attempt's end; None while it runs or its exit is unconfirmed."""
         job = self.job
         seen = await self._ask(lambda: self._means.adapter.look(job))
@@ -209,22 +221,22 @@ class Tender:
         if seen.end:
             return await self._proved(_end_of(seen))
         if not seen.may_have_run:
-            return End(reason=NOT_STARTED, is_own=False, has_run=False)
+            return AttemptEnd(reason=NOT_STARTED, is_own=False, has_run=False)
         reason = MACHINE_RESTARTED if is_new_boot else SUPERVISOR_GONE
-        return await self._proved(End(reason=reason, is_own=False))
+        return await self._proved(AttemptEnd(reason=reason, is_own=False))
 
-    async def _proved(self, end: End) -> End | None:
+    async def _proved(self, end: AttemptEnd) -> AttemptEnd | None:
         """Return `end` once the driver has released the job's GPU contexts."""
         left = await self._means.why_left_on_gpus(self.job.gpus, self._pids)
         self.trouble = f"the job has not released its GPUs: {left}" if left else ""
         return None if left else end
 
-    async def _end_it(self, purpose: Purpose, scope: trio.CancelScope) -> None:
+    async def _end_it(self, purpose: StopPurpose, scope: trio.CancelScope) -> None:
         """Drain, checkpoint, stop and finally kill the job; a cancel skips the first two."""
         means, job = self._means, self.job
         assert job.spec is not None
         with scope:
-            if purpose is not Purpose.CANCEL:
+            if purpose is not StopPurpose.CANCEL:
                 if job.spec.adapter == "engine":
                     self.stage = "draining"
                     with trio.move_on_after(job.spec.drain_timeout_seconds):
@@ -253,7 +265,7 @@ class Tender:
                         f"waiting up to {timeout_seconds:g} s for the job to write "
                         f"{job.spec.checkpoint_ready} or exit"
                     )
-                    await trio.sleep(SAVED_LOOK_SECONDS)
+                    await trio.sleep(SAVE_POLL_SECONDS)
                 self._saved_at_seconds = trio.current_time()
                 return True
         finally:
@@ -270,7 +282,7 @@ class Tender:
             )
             await trio.sleep(FOLLOW_SAVES_SECONDS)
 
-    async def _keep(self, end: End) -> None:
+    async def _keep(self, end: AttemptEnd) -> None:
         """Persist the exit, retrying until that succeeds, then clean up."""
         use = self._means.use_of(self.job)
         end = replace(
@@ -284,19 +296,21 @@ class Tender:
             job = replace(self.job, stop=stop)
             orders = [stop] if stop is not None and stop is not self.job.stop else []
             try:
-                await self._means.journal.add(*orders, fold_end(job, end, now_unix_seconds=now))
+                await self._means.journal.add(
+                    *orders, attempt_end_record(job, end, now_unix_seconds=now)
+                )
                 break
-            except DurableFailed as failed:
+            except StorageError as failed:
                 self.trouble = f"the job's exit is not persisted yet: {failed}"
                 await trio.sleep(RETRY_SECONDS)
-            except Contradicted as contradicted:
+            except InvalidJobTransition as contradicted:
                 if not self.job.is_live:
                     break  # already persisted
                 self.trouble = f"the job's exit is not persisted yet: {contradicted}"
                 await trio.sleep(RETRY_SECONDS)
         await self._ask(lambda: self._means.adapter.clean(self.job))
 
-    def _saw(self, seen: Seen) -> None:
+    def _saw(self, seen: AttemptStatus) -> None:
         self.seen = seen
         main = () if seen.main_pid is None else (seen.main_pid,)
         self._pids = (*seen.pids, *main) or self._pids
@@ -306,9 +320,9 @@ class Tender:
         return await trio.to_thread.run_sync(verb, abandon_on_cancel=True, limiter=self._limiter)
 
 
-def _end_of(seen: Seen) -> End:
+def _end_of(seen: AttemptStatus) -> AttemptEnd:
     if seen.end.startswith("cannot start"):
-        return End(reason=seen.end, is_own=True, is_refused=True)
+        return AttemptEnd(reason=seen.end, is_own=True, is_refused=True)
     if seen.exit_signal is not None:
         reason = f"ended by signal {seen.exit_signal}"
     elif seen.exit_code is not None:
@@ -316,7 +330,7 @@ def _end_of(seen: Seen) -> End:
     else:
         reason = seen.end or "ended"
     was_signalled = seen.checkpoint is not None and seen.checkpoint.caused_exit
-    return End(
+    return AttemptEnd(
         reason=f"{reason} after the checkpoint signal" if was_signalled else reason,
         is_own=seen.end == "exited" and not was_signalled,
         checkpoint=seen.checkpoint,

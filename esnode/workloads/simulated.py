@@ -5,12 +5,12 @@ from pathlib import Path
 from typing import Protocol
 
 from esnode.drivers.base import DriverUnavailable
-from esnode.workloads.adapters import Adapter, Given, Seen
+from esnode.workloads.adapters import Adapter, AttemptStatus, JobAllocation
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job
 
 
-class LoadDoor(Protocol):
+class SimulatedLoadTarget(Protocol):
     """The load interface of a simulated machine."""
 
     def set_load(
@@ -29,7 +29,7 @@ class LoadDoor(Protocol):
 class OnSimulatedGpus:
     """Wraps an adapter so that its jobs load simulated GPUs."""
 
-    def __init__(self, adapter: Adapter, door: LoadDoor) -> None:
+    def __init__(self, adapter: Adapter, door: SimulatedLoadTarget) -> None:
         self._adapter = adapter
         self._door = door
         self._put: dict[str, int | None] = {}
@@ -39,13 +39,13 @@ class OnSimulatedGpus:
         """Delegate to the wrapped adapter."""
         self._adapter.prepare()
 
-    def start(self, job: Job, given: Given) -> Seen:
+    def start(self, job: Job, given: JobAllocation) -> AttemptStatus:
         """Start the job and load its GPUs."""
         seen = self._adapter.start(job, given)
         self._work(job, seen)
         return seen
 
-    def look(self, job: Job) -> Seen:
+    def look(self, job: Job) -> AttemptStatus:
         """Poll the job and match its GPU load to its status."""
         seen = self._adapter.look(job)
         self._work(job, seen)
@@ -99,7 +99,7 @@ class OnSimulatedGpus:
         self._take_away(job)
         self._adapter.clean(job)
 
-    def _work(self, job: Job, seen: Seen) -> None:
+    def _work(self, job: Job, seen: AttemptStatus) -> None:
         if not seen.is_running or seen.main_pid is None:
             self._take_away(job)
             return

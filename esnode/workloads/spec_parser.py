@@ -7,7 +7,7 @@ from typing import Any
 
 from cluster.base.ids import parse_node_name, parse_rack
 from cluster.base.structs import replace
-from esnode.config.values import BadValue, word_duration
+from esnode.config.values import BadValue, format_duration
 from esnode.inputs.documents import decode_text, parse_yaml
 from esnode.inputs.errors import ERRORS_MAX, BadDocument, first_errors, shortened
 from esnode.inputs.limits import check_size
@@ -175,7 +175,7 @@ def plain_value(one: SpecKey, value: Any) -> Any:
     if one.attribute == "environment":
         return dict(value)
     if one.attribute.endswith("_seconds"):
-        return word_duration(value)
+        return format_duration(value)
     return list(value) if isinstance(value, tuple) else value
 
 

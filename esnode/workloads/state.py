@@ -11,34 +11,34 @@ from typing import Any, TypeVar
 
 from cluster.base.structs import replace
 from esnode.workloads.ids import JobId
-from esnode.workloads.job import HELD, LIVE, Contradicted, Job, Owner, Phase
+from esnode.workloads.job import HELD, LIVE, InvalidJobTransition, Job, Owner, Phase
 from esnode.workloads.records import (
     AnyRecord,
     Declined,
     Ended,
-    Forgotten,
-    Handed,
-    Kept,
-    Overtaken,
-    Purpose,
+    HandedOver,
+    JobExpired,
+    JobSnapshot,
     Reclaimed,
+    ReclaimedByPeer,
     Released,
     Reowned,
     Result,
     Resumed,
     Settled,
     Starting,
-    StopAsked,
     Stopped,
+    StopPurpose,
+    StopRequested,
     Submitted,
 )
 from esnode.workloads.spec import JobSpec
 from esnode.workloads.spec_parser import SpecRefused, document_of, spec_of
 
-T = TypeVar("T", Job, Owner, StopAsked)
+T = TypeVar("T", Job, Owner, StopRequested)
 
 
-class Book:
+class JobTable:
     """All jobs of one node."""
 
     def __init__(self, records: Iterable[AnyRecord] = ()) -> None:
@@ -67,11 +67,11 @@ class Book:
         return tuple(job for job in self._jobs.values() if job.phase in phases)
 
     def check(self, record: AnyRecord) -> None:
-        """Validate a record without applying it. Raises `Contradicted`."""
+        """Validate a record without applying it. Raises `InvalidJobTransition`."""
         _after(self._jobs.get(record.job), record)
 
     def apply(self, record: AnyRecord) -> Job | None:
-        """Apply a persisted record and return the updated job. Raises `Contradicted`."""
+        """Apply a persisted record and return the updated job. Raises `InvalidJobTransition`."""
         after = _after(self._jobs.get(record.job), record)
         if after is None:
             del self._jobs[record.job]
@@ -82,14 +82,16 @@ class Book:
     def sum_up(self, at_unix_seconds: float) -> tuple[AnyRecord, ...]:
         """Return one snapshot record per job, for compaction."""
         return tuple(
-            Kept(job=job.id, epoch=job.epoch, at_unix_seconds=at_unix_seconds, state=_state_of(job))
+            JobSnapshot(
+                job=job.id, epoch=job.epoch, at_unix_seconds=at_unix_seconds, state=_state_of(job)
+            )
             for job in self._jobs.values()
         )
 
 
 def _after(job: Job | None, record: AnyRecord) -> Job | None:
     match record:
-        case Kept():
+        case JobSnapshot():
             _check_new(job, record)
             return job_of(record.state)
         case Submitted():
@@ -109,17 +111,17 @@ def _after(job: Job | None, record: AnyRecord) -> Job | None:
                 ended_unix_seconds=record.at_unix_seconds,
             )
         case _ if job is None:
-            raise Contradicted(f"job {record.job} is not in the journal")
-        case Handed() | Reowned():
-            return _passed(job, record)
-        case Reclaimed() | Overtaken():
+            raise InvalidJobTransition(f"job {record.job} is not in the journal")
+        case HandedOver() | Reowned():
+            return _apply_transfer(job, record)
+        case Reclaimed() | ReclaimedByPeer():
             return _reassigned(job, record)
         case Settled():
             if record.epoch != job.came_epoch:
-                raise Contradicted(f"job {job.id} arrived at epoch {job.came_epoch}")
+                raise InvalidJobTransition(f"job {job.id} arrived at epoch {job.came_epoch}")
             return replace(job, is_settled=True)
         case _ if record.epoch != job.epoch:
-            raise Contradicted(f"job {job.id} is at epoch {job.epoch}, not {record.epoch}")
+            raise InvalidJobTransition(f"job {job.id} is at epoch {job.epoch}, not {record.epoch}")
         case Released():
             _check_phase(job, "be released", Phase.HANDED)
             return replace(
@@ -128,12 +130,12 @@ def _after(job: Job | None, record: AnyRecord) -> Job | None:
                 handed_work="",
                 ended_unix_seconds=record.at_unix_seconds,
             )
-        case Forgotten():
+        case JobExpired():
             _check_phase(job, "expire", Phase.ENDED, Phase.GONE, Phase.DECLINED)
             return None
         case Resumed():
             if not job.is_resumable:
-                raise Contradicted(f"job {job.id} cannot be resumed")
+                raise InvalidJobTransition(f"job {job.id} cannot be resumed")
             return replace(
                 job,
                 phase=Phase.QUEUED,
@@ -147,9 +149,11 @@ def _after(job: Job | None, record: AnyRecord) -> Job | None:
                 promised_by_unix_seconds=0.0,
             )
         case Stopped() | Ended():
-            return _with_loss(_lived(job, record), record.progress_lost, record.at_unix_seconds)
+            return _with_loss(
+                _apply_lifecycle(job, record), record.progress_lost, record.at_unix_seconds
+            )
         case _:
-            return _lived(job, record)
+            return _apply_lifecycle(job, record)
 
 
 def _with_loss(job: Job, loss: str, at_unix_seconds: float | None) -> Job:
@@ -158,7 +162,7 @@ def _with_loss(job: Job, loss: str, at_unix_seconds: float | None) -> Job:
     return replace(job, progress_lost=loss, progress_lost_unix_seconds=at_unix_seconds)
 
 
-def _lived(job: Job, record: Starting | StopAsked | Stopped | Ended) -> Job:
+def _apply_lifecycle(job: Job, record: Starting | StopRequested | Stopped | Ended) -> Job:
     match record:
         case Starting():
             _check_phase(job, "be started", Phase.QUEUED)
@@ -173,10 +177,10 @@ def _lived(job: Job, record: Starting | StopAsked | Stopped | Ended) -> Job:
                 stop=None,
                 reason="",
             )
-        case StopAsked():
+        case StopRequested():
             _check_phase(job, "be stopped", *LIVE)
             if job.is_cancelled:
-                raise Contradicted(f"job {job.id} is cancelled already")
+                raise InvalidJobTransition(f"job {job.id} is cancelled already")
             return replace(job, phase=Phase.STOPPING, stop=record, reason=record.reason)
         case Stopped():
             _check_phase(job, "be requeued", *LIVE)
@@ -210,10 +214,10 @@ def _lived(job: Job, record: Starting | StopAsked | Stopped | Ended) -> Job:
             )
 
 
-def _passed(job: Job, record: Handed | Reowned) -> Job:
+def _apply_transfer(job: Job, record: HandedOver | Reowned) -> Job:
     if record.epoch <= job.epoch:
-        raise Contradicted(f"job {job.id} is already at epoch {job.epoch}")
-    if isinstance(record, Handed):
+        raise InvalidJobTransition(f"job {job.id} is already at epoch {job.epoch}")
+    if isinstance(record, HandedOver):
         _check_phase(job, "be migrated", Phase.QUEUED)
         return replace(
             job,
@@ -239,11 +243,11 @@ def _passed(job: Job, record: Handed | Reowned) -> Job:
     )
 
 
-def _reassigned(job: Job, record: Reclaimed | Overtaken) -> Job:
+def _reassigned(job: Job, record: Reclaimed | ReclaimedByPeer) -> Job:
     """Apply an operator's reclaim of a job from a powered-off node."""
     if record.epoch <= job.epoch:
-        raise Contradicted(f"job {job.id} is already at epoch {job.epoch}")
-    if isinstance(record, Overtaken):
+        raise InvalidJobTransition(f"job {job.id} is already at epoch {job.epoch}")
+    if isinstance(record, ReclaimedByPeer):
         if not job.is_resumable:  # resuming a reclaimed job would start a second copy
             _check_phase(job, "be reassigned", *HELD, Phase.HANDED)
         return replace(
@@ -259,7 +263,7 @@ def _reassigned(job: Job, record: Reclaimed | Overtaken) -> Job:
         )
     _check_phase(job, "be reclaimed", Phase.GONE, Phase.HANDED)
     if job.spec is None:
-        raise Contradicted(f"job {job.id} has no spec in the journal")
+        raise InvalidJobTransition(f"job {job.id} has no spec in the journal")
     return replace(
         job,
         epoch=record.epoch,
@@ -282,7 +286,7 @@ def _submitted(record: Submitted) -> Job:
         id=record.job,
         epoch=record.epoch,
         phase=Phase.QUEUED,
-        spec=read_kept_spec(record.spec),
+        spec=decode_stored_spec(record.spec),
         owner=Owner(uid=record.uid, gid=record.gid, groups=record.groups, user=record.user),
         submitted_unix_seconds=record.at_unix_seconds,
         waits_since_unix_seconds=record.waits_since_unix_seconds,
@@ -300,27 +304,27 @@ def _check_new(job: Job | None, record: AnyRecord) -> None:
     if job is None:
         return
     if job.phase not in (Phase.HANDED, Phase.GONE, Phase.DECLINED) or record.epoch <= job.epoch:
-        raise Contradicted(f"job {job.id} already exists, {job.phase} at epoch {job.epoch}")
+        raise InvalidJobTransition(f"job {job.id} already exists, {job.phase} at epoch {job.epoch}")
 
 
 def _check_phase(job: Job, what: str, *phases: Phase) -> None:
     if job.phase not in phases:
-        raise Contradicted(f"job {job.id} is {job.phase} and cannot {what}")
+        raise InvalidJobTransition(f"job {job.id} is {job.phase} and cannot {what}")
 
 
 def _added(before: float | None, more: float | None) -> float | None:
     return before if more is None else (before or 0.0) + more
 
 
-def read_kept_spec(text: str) -> JobSpec:
-    """Decode a spec stored in the journal. Raises `Contradicted`."""
+def decode_stored_spec(text: str) -> JobSpec:
+    """Decode a spec stored in the journal. Raises `InvalidJobTransition`."""
     try:
         return spec_of(json.loads(text))
     except (ValueError, SpecRefused) as error:
-        raise Contradicted(f"a job's spec in the journal cannot be read: {error}") from None
+        raise InvalidJobTransition(f"a job's spec in the journal cannot be read: {error}") from None
 
 
-def kept_spec(spec: JobSpec) -> str:
+def encode_stored_spec(spec: JobSpec) -> str:
     """Encode a spec for the journal."""
     return json.dumps(document_of(spec), separators=(",", ":"))
 
@@ -338,7 +342,7 @@ def _built(kind: type[T], values: dict[str, Any]) -> T:
 
 
 def job_of(state: str) -> Job:
-    """Decode a job from a snapshot record. Raises `Contradicted`."""
+    """Decode a job from a snapshot record. Raises `InvalidJobTransition`."""
     try:
         document: dict[str, Any] = json.loads(state)
         spec, stop, result = document["spec"], document["stop"], document["result"]
@@ -350,8 +354,9 @@ def job_of(state: str) -> Job:
             "spec": None if spec is None else spec_of(spec),
             "owner": _built(Owner, {**owner, "groups": tuple(owner["groups"])}),
             "result": None if result is None else Result(result),
-            "stop": stop and _built(StopAsked, {**stop, "purpose": Purpose(stop["purpose"])}),
+            "stop": stop
+            and _built(StopRequested, {**stop, "purpose": StopPurpose(stop["purpose"])}),
         }
         return _built(Job, document)
     except (ValueError, KeyError, TypeError, SpecRefused) as error:
-        raise Contradicted(f"a job snapshot cannot be read: {error}") from None
+        raise InvalidJobTransition(f"a job snapshot cannot be read: {error}") from None

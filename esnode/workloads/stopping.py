@@ -6,14 +6,14 @@ Call under the journal's write lock, since the job may have started after the re
 from cluster.base.structs import dataclass
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.job import Job, Phase
-from esnode.workloads.records import Ended, Purpose, Result, Resumed, StopAsked
+from esnode.workloads.records import Ended, Result, Resumed, StopPurpose, StopRequested
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class StopOrder:
+class StopRequest:
     """A request to stop a job."""
 
-    purpose: Purpose
+    purpose: StopPurpose
     by: str
     reason: str
     promised_by_unix_seconds: float = 0.0
@@ -22,9 +22,9 @@ class StopOrder:
     decision: str = ""
 
 
-def stop_record(job: Job, order: StopOrder, now_unix_seconds: float) -> Ended | StopAsked:
+def stop_record(job: Job, order: StopRequest, now_unix_seconds: float) -> Ended | StopRequested:
     """Return the record for a stop; a queued job ends immediately. Raises `JobRefused`."""
-    if job.phase is Phase.QUEUED and order.purpose in (Purpose.REQUEUE, Purpose.MOVE):
+    if job.phase is Phase.QUEUED and order.purpose in (StopPurpose.REQUEUE, StopPurpose.MOVE):
         raise JobRefused(f"job {job.id} is queued already")
     if not job.is_held:
         to = job.to_name or job.to_node
@@ -41,17 +41,21 @@ def stop_record(job: Job, order: StopOrder, now_unix_seconds: float) -> Ended | 
             at_unix_seconds=now_unix_seconds,
             result=Result.STOPPED,
             reason=f"{order.reason} ({order.by})",
-            is_final=order.purpose is Purpose.CANCEL,
+            is_final=order.purpose is StopPurpose.CANCEL,
         )
-    if order.purpose is Purpose.MOVE and job.stop is not None and job.stop.purpose is Purpose.END:
+    if (
+        order.purpose is StopPurpose.MOVE
+        and job.stop is not None
+        and job.stop.purpose is StopPurpose.END
+    ):
         raise JobRefused(f"job {job.id} is being stopped by {job.stop.by}")
-    if order.purpose is Purpose.MOVE and job.spec is not None and not job.spec.may_run_again:
+    if order.purpose is StopPurpose.MOVE and job.spec is not None and not job.spec.may_run_again:
         # The job was still queued when the migration was planned.
         raise JobRefused(
             f"job {job.id} has started and would lose its work: it has no checkpoint and "
             "is not idempotent"
         )
-    return StopAsked(
+    return StopRequested(
         job=job.id,
         epoch=job.epoch,
         at_unix_seconds=now_unix_seconds,

@@ -11,7 +11,7 @@ ONE_SWITCH = "PIX"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Groups:
+class TopologyGroups:
     """Group numbers by GPU UUID. Isolated GPUs and GPUs of unknown topology are omitted."""
 
     islands: Mapping[str, int]
@@ -20,9 +20,9 @@ class Groups:
     """Groups behind one PCIe switch."""
 
 
-def groups_of(gpus: Sequence[GpuState]) -> Groups:
+def groups_of(gpus: Sequence[GpuState]) -> TopologyGroups:
     """Group a node's GPUs by topology."""
-    return Groups(
+    return TopologyGroups(
         islands=_cliques(gpus, lambda way: way.has_nvlink is True),
         switches=_cliques(gpus, lambda way: way.path == ONE_SWITCH),
     )

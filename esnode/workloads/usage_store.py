@@ -8,7 +8,7 @@ from typing import Any
 
 import trio
 
-from cluster.base.files import IdentityUnusable, replace_file
+from cluster.base.files import CredentialsError, replace_file
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job
 from esnode.workloads.metering import JobMeter
@@ -18,7 +18,7 @@ NAME = "use.json"
 """In a job's folder."""
 
 
-async def keep_use(
+async def persist_usage(
     meter: JobMeter, live: Callable[[], tuple[Job, ...]], folder_of: Callable[[JobId], Path]
 ) -> None:
     """Periodically persist the usage of running jobs until cancelled."""
@@ -31,13 +31,13 @@ async def keep_use(
                 await trio.to_thread.run_sync(_write, path, kept, abandon_on_cancel=True)
 
 
-async def read_use(folder: Path) -> dict[str, Any] | None:
+async def load_usage(folder: Path) -> dict[str, Any] | None:
     """Load a job's persisted usage, if any."""
     return await trio.to_thread.run_sync(_read, folder / NAME, abandon_on_cancel=True)
 
 
 def _write(path: Path, kept: dict[str, Any]) -> None:
-    with contextlib.suppress(IdentityUnusable):
+    with contextlib.suppress(CredentialsError):
         replace_file(path, json.dumps(kept).encode())
 
 

@@ -19,13 +19,13 @@ from simulations.driver import (
     explore_plans,
     run_all,
 )
-from simulations.migration.bounded_model import PLANS, SmallWorld
-from simulations.migration.chaos import Hall
-from simulations.migration.mutants import MISTAKES
-from simulations.migration.node import MovingNode
-from simulations.migration.powered import PoweredHall
+from simulations.migration.bounded_model import PLANS, MigrationModel
+from simulations.migration.chaos import MigrationChaos
+from simulations.migration.mutants import MUTANTS
+from simulations.migration.node import MigrationNode
+from simulations.migration.powered import PoweredMigrationChaos
 from simulations.migration.shortage import compare
-from simulations.model_checker import Explorer
+from simulations.model_checker import ModelChecker
 from simulations.report import SCHEMA, Report
 
 STATES_MAX = 300_000
@@ -53,14 +53,18 @@ Exit codes: 0 success, 1 invariant violated (for `mistakes`: a bug went undetect
 
 
 def play(
-    nodes: int, seed: int, make: type[MovingNode] = MovingNode, *, has_power: bool = False
+    nodes: int, seed: int, make: type[MigrationNode] = MigrationNode, *, has_power: bool = False
 ) -> Report:
     """Run one chaos seed. Exceptions count as violations.
 
     `has_power` adds the rack power ledger and is ten times slower.
     """
     began = monotonic_seconds()
-    hall = PoweredHall(nodes, seed, make=make) if has_power else Hall(nodes, seed, make=make)
+    hall = (
+        PoweredMigrationChaos(nodes, seed, make=make)
+        if has_power
+        else MigrationChaos(nodes, seed, make=make)
+    )
     try:
         hall.play()
     except Exception as error:
@@ -97,7 +101,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
             return _mistakes(options)
         case "explore":
             return explore_plans(
-                lambda plan: Explorer(plan, SmallWorld(PLANS[plan])).explore(options.states),
+                lambda plan: ModelChecker(plan, MigrationModel(PLANS[plan])).explore(
+                    options.states
+                ),
                 PLANS,
                 options,
                 SCHEMA,
@@ -149,7 +155,7 @@ def _storm(options: argparse.Namespace) -> int:
 def _mistakes(options: argparse.Namespace) -> int:
     is_each_caught = True
     seeds = range(options.seed, options.seed + options.seeds)
-    for name, make in MISTAKES.items():
+    for name, make in MUTANTS.items():
         caught = [one for seed in seeds if not (one := play(options.nodes, seed, make)).is_ok]
         is_each_caught = is_each_caught and bool(caught)
         first = caught[0].violations[0].what if caught else "nothing"

@@ -15,8 +15,8 @@ from cluster.rack.migration.messages import Reply, encode_message
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import HELD, Job, Phase
 from esnode.workloads.spec import JobSpec
-from simulations.migration.node import MovingNode
-from simulations.migration.types import Judgement, Sent
+from simulations.migration.node import MigrationNode
+from simulations.migration.types import AdmissionHooks, SentMessage
 from simulations.model_checker import Event
 
 JOB = JobId("0" * 26)
@@ -45,13 +45,13 @@ class Plan:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SmallState:
+class MigrationModelState:
     """A global state of the model."""
 
-    nodes: tuple[MovingNode, ...]
+    nodes: tuple[MigrationNode, ...]
     prints: tuple[bytes, ...]
     """Fingerprint of each node."""
-    said: Mapping[int, Sent]
+    said: Mapping[int, SentMessage]
     """All sent messages by number, in order of first transmission."""
     said_bits: int
     """The keys of `said` as a bit mask."""
@@ -66,10 +66,10 @@ class SmallState:
     broken: str = ""
 
 
-class SmallWorld:
+class MigrationModel:
     """State transitions and invariants of the migration model."""
 
-    def __init__(self, plan: Plan, *, make: type[MovingNode] = MovingNode) -> None:
+    def __init__(self, plan: Plan, *, make: type[MigrationNode] = MigrationNode) -> None:
         """Pass `make` to substitute a mutant node class."""
         self.plan = plan
         self._make = make
@@ -83,7 +83,7 @@ class SmallWorld:
         self._numbers: dict[bytes, int] = {}
         """Message numbers, shared by all states."""
 
-    def first(self) -> SmallState:
+    def first(self) -> MigrationModelState:
         """Return the initial state: the first node has run one step of the job."""
         nodes = tuple(
             self._make(id=node_id, signer=signer)
@@ -94,9 +94,9 @@ class SmallWorld:
         nodes[0].run(JOB)
         nodes[0].work(JOB)
         plan = self.plan
-        return SmallState(
+        return MigrationModelState(
             nodes=nodes,
-            prints=tuple(map(_print_of, nodes)),
+            prints=tuple(map(_node_fingerprint, nodes)),
             said={},
             said_bits=0,
             moves_begun=0,
@@ -107,7 +107,7 @@ class SmallWorld:
             waits=plan.waits,
         )
 
-    def events(self, state: SmallState) -> Iterator[Event]:
+    def events(self, state: MigrationModelState) -> Iterator[Event]:
         """Yield the enabled events."""
         for place, node in enumerate(state.nodes):
             if not node.is_up:
@@ -120,7 +120,7 @@ class SmallWorld:
                 if state.declines and not isinstance(sent.message, Reply):
                     yield "arrive-unwelcome", self.places[sent.to], number
 
-    def _own(self, state: SmallState, place: int, node: MovingNode) -> Iterator[Event]:
+    def _own(self, state: MigrationModelState, place: int, node: MigrationNode) -> Iterator[Event]:
         job = node.book.get(JOB)
         moves = self.plan.moves
         if state.moves_begun < len(moves) and moves[state.moves_begun][0] == place:
@@ -145,7 +145,7 @@ class SmallWorld:
         if state.waits and (node.trips or node.arrivals.places):
             yield "wait", place, 0
 
-    def _running(self, place: int, node: MovingNode, job: Job) -> Iterator[Event]:
+    def _running(self, place: int, node: MigrationNode, job: Job) -> Iterator[Event]:
         if node.may_start(job):
             yield "mark-started", place, 0
         if job.phase is Phase.RUNNING and JOB not in node.processes:
@@ -154,7 +154,7 @@ class SmallWorld:
         if job.phase is Phase.STOPPING:
             yield "end", place, 0
 
-    def happen(self, state: SmallState, event: Event) -> SmallState:
+    def happen(self, state: MigrationModelState, event: Event) -> MigrationModelState:
         """Return the successor state."""
         what, place, which = event
         node = state.nodes[place].copy()
@@ -163,9 +163,9 @@ class SmallWorld:
             case "arrive":
                 node.receive(tuple(state.said.values())[which])
             case "arrive-unwelcome":
-                node.judgement = Judgement(why_never=lambda job: NEVER)
+                node.judgement = AdmissionHooks(why_never=lambda job: NEVER)
                 node.receive(tuple(state.said.values())[which])
-                node.judgement = Judgement()
+                node.judgement = AdmissionHooks()
                 spent["declines"] = state.declines - 1
             case "begin":
                 node.begin(JOB, self.ids[which])
@@ -187,7 +187,9 @@ class SmallWorld:
                 self._run(node, what)
         return self._after(state, place, node, spent)
 
-    def _write(self, state: SmallState, node: MovingNode, what: str, number: int) -> dict[str, int]:
+    def _write(
+        self, state: MigrationModelState, node: MigrationNode, what: str, number: int
+    ) -> dict[str, int]:
         if what == "refuse":
             node.refuse(number)
             return {"refusals": state.refusals - 1}
@@ -197,7 +199,7 @@ class SmallWorld:
         node.crash()  # after the write, before any message is sent
         return {"crashes": state.crashes - 1}
 
-    def _run(self, node: MovingNode, what: str) -> None:
+    def _run(self, node: MigrationNode, what: str) -> None:
         match what:
             case "restart":
                 node.restart()
@@ -214,17 +216,17 @@ class SmallWorld:
                 node.end(JOB)
 
     def _after(
-        self, state: SmallState, place: int, node: MovingNode, spent: Mapping[str, int]
-    ) -> SmallState:
+        self, state: MigrationModelState, place: int, node: MigrationNode, spent: Mapping[str, int]
+    ) -> MigrationModelState:
         said, said_bits = dict(state.said), state.said_bits
         for sent in node.outbox:
-            number = self._numbers.setdefault(_words_of(sent), len(self._numbers))
+            number = self._numbers.setdefault(_message_key(sent), len(self._numbers))
             if number not in said:
                 said[number] = sent
                 said_bits |= 1 << number
         node.outbox.clear()
         nodes = (*state.nodes[:place], node, *state.nodes[place + 1 :])
-        prints = (*state.prints[:place], _print_of(node), *state.prints[place + 1 :])
+        prints = (*state.prints[:place], _node_fingerprint(node), *state.prints[place + 1 :])
         process, before = node.processes.get(JOB), state.nodes[place].processes.get(JOB)
         epoch, broken = state.epoch, ""
         if process is not None and before is None:
@@ -242,7 +244,7 @@ class SmallWorld:
             **spent,
         )
 
-    def broken(self, state: SmallState) -> str:
+    def broken(self, state: MigrationModelState) -> str:
         """Describe the violated invariant, or return an empty string."""
         if state.broken:
             return state.broken
@@ -257,7 +259,7 @@ class SmallWorld:
             return "no node owns the job"
         return self._lost_work(state)
 
-    def _lost_work(self, state: SmallState) -> str:
+    def _lost_work(self, state: MigrationModelState) -> str:
         """Report a job that resumed from before its latest checkpoint."""
         saved = max((one.steps for node in state.nodes for one in node.folders.values()), default=0)
         for place, node in enumerate(state.nodes):
@@ -266,12 +268,12 @@ class SmallWorld:
                 return f"node {place} resumed from step {process.steps}, but {saved} were saved"
         return ""
 
-    def fingerprint(self, state: SmallState) -> bytes:
+    def fingerprint(self, state: MigrationModelState) -> bytes:
         """Return a key that identifies the state, ignoring `freedom`."""
         rest = (state.moves_begun, state.epoch, state.broken)
         return b"".join((*state.prints, repr(rest).encode()))
 
-    def freedom(self, state: SmallState) -> int:
+    def freedom(self, state: MigrationModelState) -> int:
         """Return a bit mask of deliverable messages and remaining faults."""
         bits = state.said_bits
         for name in _COUNTS:
@@ -279,17 +281,17 @@ class SmallWorld:
         return bits
 
 
-def _writes(node: MovingNode) -> list[int]:
+def _writes(node: MigrationNode) -> list[int]:
     """Return the migrations with a pending write; 0 denotes a reply's write."""
     writing = [trip.number for trip in node.trips.values() if trip.writing is not None]
     return [*writing, 0] if node.answering is not None else writing
 
 
-def _words_of(sent: Sent) -> bytes:
+def _message_key(sent: SentMessage) -> bytes:
     return b"".join((sent.sender, sent.to, bytes([sent.trip]), encode_message(sent.message)))
 
 
-def _print_of(node: MovingNode) -> bytes:
+def _node_fingerprint(node: MigrationNode) -> bytes:
     """Hash a node's state, omitting start counts and times, which affect no decision."""
     job, answering = node.book.get(JOB), node.answering
     seen: list[object] = [node.folders, node.staged, node.processes, node.is_up, node.trips_total]

@@ -1,4 +1,4 @@
-"""Chaos run: nodes migrate jobs under random faults, checked by `Witness` after every event."""
+"""Chaos run: nodes migrate jobs under random faults, checked after every event."""
 
 from dataclasses import field
 
@@ -9,11 +9,11 @@ from cluster.gossip.messages import Address
 from cluster.rack.migration.messages import Reply
 from esnode.workloads.ids import JobId, make_job_id
 from esnode.workloads.job import Phase
-from esnode.workloads.records import Overtaken, Reclaimed, Released
+from esnode.workloads.records import Reclaimed, ReclaimedByPeer, Released
 from esnode.workloads.spec import JobSpec
-from simulations.migration.checker import Witness
-from simulations.migration.node import MovingNode
-from simulations.migration.types import Judgement, Sent
+from simulations.migration.checker import MigrationChecker
+from simulations.migration.node import MigrationNode
+from simulations.migration.types import AdmissionHooks, SentMessage
 from simulations.network import CUT, Network
 from simulations.world import World
 
@@ -24,7 +24,7 @@ HEAL_SECONDS = 200.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Weather:
+class FaultRates:
     """Fault rates, per node and second unless stated otherwise."""
 
     storm_seconds: float = 180.0
@@ -44,11 +44,11 @@ class Weather:
     """Rate of host failures that last until an operator reclaims the jobs."""
 
 
-STORM = Weather()
+DEFAULT_FAULT_RATES = FaultRates()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Decree:
+class SimulatedReclaim:
     """An operator command that reassigns a job from a powered-off host."""
 
     job: JobId
@@ -57,10 +57,10 @@ class Decree:
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class Place:
+class MigrationHost:
     """A simulated host and its node."""
 
-    node: MovingNode
+    node: MigrationNode
     address: Address
     gpu_count: int
     kept: dict[str, None] = field(default_factory=dict)
@@ -79,36 +79,38 @@ class Place:
         return self.gpu_count - len(live) - len(self.kept)
 
 
-class Hall:
+class MigrationChaos:
     """All hosts of one migration chaos run."""
 
     def __init__(
         self,
         nodes: int,
         seed: int,
-        weather: Weather = STORM,
+        weather: FaultRates = DEFAULT_FAULT_RATES,
         *,
-        make: type[MovingNode] = MovingNode,
+        make: type[MigrationNode] = MigrationNode,
     ) -> None:
         """Pass `make` to substitute a mutant node class."""
         self.world = World(seed)
         self.weather = weather
-        self.witness = Witness()
+        self.witness = MigrationChecker()
         self.figures: dict[str, int] = dict.fromkeys(
             ("moves_begun", "moves_done", "crashes", "reboots", "deaths", "refusals", "reclaims"), 0
         )
-        self.decrees: dict[JobId, Decree] = {}
+        self.decrees: dict[JobId, SimulatedReclaim] = {}
         self.network = Network(self.world.chance("network"))
         self.network.change(loss_ratio=weather.loss_ratio, duplicate_ratio=weather.duplicate_ratio)
         self._chance = self.world.chance("story")
         keys = self.world.chance("keys")
         keyring = KeyedHashKeyring()
-        self.places: dict[NodeId, Place] = {}
+        self.places: dict[NodeId, MigrationHost] = {}
         for number in range(nodes):
             signer = keyring.new_signer(keys.randbytes)
             node = make(id=NodeId.of_public_key(signer.public_key), signer=signer)
             address = Address(f"10.0.0.{number + 1}:7947")
-            place = Place(node=node, address=address, gpu_count=self._chance.choice((1, 2, 2, 4)))
+            place = MigrationHost(
+                node=node, address=address, gpu_count=self._chance.choice((1, 2, 2, 4))
+            )
             node.judgement = self._judgement(place)
             self.places[node.id] = place
         self.events_total = 0
@@ -137,7 +139,7 @@ class Hall:
         self.witness.look(self.world.now, self._nodes)
         return False
 
-    def _tick(self, place: Place) -> None:
+    def _tick(self, place: MigrationHost) -> None:
         self.world.after(TICK_SECONDS, self._tick, place)
         if place.is_dead:
             return
@@ -154,7 +156,7 @@ class Hall:
         self._settle(place)
         self.witness.look_at_disks(self.world.now, self._nodes)
 
-    def _run_jobs(self, place: Place) -> None:
+    def _run_jobs(self, place: MigrationHost) -> None:
         node = place.node
         for job in tuple(node.book):
             if job.phase is Phase.RUNNING and job.id not in node.processes:
@@ -168,11 +170,11 @@ class Hall:
                     return
                 node.run(job.id)
 
-    def _may_start(self, place: Place) -> bool:
+    def _may_start(self, place: MigrationHost) -> bool:
         """Return whether the host may start jobs."""
         return place.is_cleared
 
-    def _misfortune(self, place: Place) -> None:
+    def _misfortune(self, place: MigrationHost) -> None:
         weather = self.weather
         if self._falls(weather.move_ratio * TICK_SECONDS):
             self._move(place)
@@ -186,7 +188,7 @@ class Hall:
     def _falls(self, ratio: float) -> bool:
         return self._is_storming and self._chance.random() < ratio
 
-    def _move(self, place: Place) -> None:
+    def _move(self, place: MigrationHost) -> None:
         node = place.node
         going = [
             job
@@ -199,7 +201,7 @@ class Hall:
             job = self._chance.choice(going)
             node.begin(job.id, self._chance.choice(others), stop_seconds=30.0)
 
-    def _cut(self, place: Place) -> None:
+    def _cut(self, place: MigrationHost) -> None:
         """Temporarily cut the link to a random host, in one or both directions."""
         other = self._chance.choice([one for one in self.places.values() if one is not place])
         ways = [(place, other), (other, place)][: self._chance.choice((1, 2))]
@@ -207,19 +209,19 @@ class Hall:
             self.network.link(one.address, two.address, CUT)
         self.world.after(self._chance.uniform(2.0, 40.0), self.network.heal)
 
-    def _crash(self, place: Place) -> None:
+    def _crash(self, place: MigrationHost) -> None:
         """Crash the agent or reboot the host."""
         is_reboot = self._chance.random() < 1 / 3
         away = self._chance.uniform(20.0, 60.0) if is_reboot else self._chance.uniform(0.5, 10.0)
         self._fall(place, away, is_reboot=is_reboot)
 
-    def _die(self, place: Place) -> None:
+    def _die(self, place: MigrationHost) -> None:
         """Power off a host until its jobs have been reclaimed."""
         self.figures["deaths"] += 1
         place.node.reboot()
         place.is_dead, place.life = True, place.life + 1
 
-    def _fall(self, place: Place, away: float, *, is_reboot: bool) -> None:
+    def _fall(self, place: MigrationHost, away: float, *, is_reboot: bool) -> None:
         self.figures["reboots" if is_reboot else "crashes"] += 1
         place.life += 1
         if is_reboot:
@@ -228,7 +230,7 @@ class Hall:
             place.node.crash()
         self.world.after(away, self._come_back, place, place.life, is_reboot)
 
-    def _come_back(self, place: Place, life: int, is_new_boot: bool) -> None:
+    def _come_back(self, place: MigrationHost, life: int, is_new_boot: bool) -> None:
         if life != place.life or place.is_dead:
             return
         place.kept.clear()
@@ -242,7 +244,7 @@ class Hall:
         else:
             self._clear(place, life)
 
-    def _clear(self, place: Place, life: int) -> None:
+    def _clear(self, place: MigrationHost, life: int) -> None:
         """Resume a rebooted host once it can learn of reclaims from a peer."""
         if life != place.life:
             return
@@ -255,7 +257,7 @@ class Hall:
         place.node.go_on()
         self._settle(place)
 
-    def _settle(self, place: Place) -> None:
+    def _settle(self, place: MigrationHost) -> None:
         """Send the node's queued messages and schedule its pending writes."""
         node = place.node
         for sent in node.outbox:
@@ -267,13 +269,13 @@ class Hall:
             if trip.writing is not None:
                 self._write_later(place, trip.number)
 
-    def _write_later(self, place: Place, number: int) -> None:
+    def _write_later(self, place: MigrationHost, number: int) -> None:
         if number not in place.writing:
             place.writing[number] = None
             wait = self._chance.uniform(0.0005, 0.008)
             self.world.after(wait, self._write, place, place.life, number)
 
-    def _write(self, place: Place, life: int, number: int) -> None:
+    def _write(self, place: MigrationHost, life: int, number: int) -> None:
         if life != place.life:
             return
         place.writing.pop(number)
@@ -293,13 +295,15 @@ class Hall:
             node.write(number)
         self._settle(place)
 
-    def _send(self, place: Place, sent: Sent) -> None:
+    def _send(self, place: MigrationHost, sent: SentMessage) -> None:
         other = self.places[sent.to]
         self.world.trace(repr((sent.trip, type(sent.message).__name__)).encode())
         for delay in self.network.delays(place.address, other.address):
             self.world.after(delay, self._arrive, other, sent, place, place.life)
 
-    def _arrive(self, place: Place, sent: Sent, sender: Place, sender_life: int) -> None:
+    def _arrive(
+        self, place: MigrationHost, sent: SentMessage, sender: MigrationHost, sender_life: int
+    ) -> None:
         if not place.node.is_up or place.is_dead or sender.life != sender_life:
             return  # the connection closes when either agent exits
         is_question = not isinstance(sent.message, Reply)
@@ -313,7 +317,7 @@ class Hall:
                 self.world.after(self._chance.uniform(0.1, 5.0), place.node.stage, digest)
         self._settle(place)
 
-    def _judgement(self, place: Place) -> Judgement:
+    def _judgement(self, place: MigrationHost) -> AdmissionHooks:
         def why_no_place(job: str) -> str:
             if place.free_gpus() <= 0:
                 return "no GPU is free"
@@ -323,7 +327,7 @@ class Hall:
         def why_never(job: str) -> str:
             return "it could not run here" if self._falls(self.weather.decline_ratio) else ""
 
-        return Judgement(
+        return AdmissionHooks(
             why_no_place=why_no_place,
             why_never=why_never,
             drop_place=lambda job: place.kept.pop(job, None),
@@ -365,9 +369,9 @@ class Hall:
         latest = max(knowing, key=lambda node_id: known[node_id].epoch)
         self.witness.excuse(job)
         epoch = max(found.epoch for found in known.values()) + 1000
-        self.decrees[job] = Decree(job=job, epoch=epoch, to=latest)
+        self.decrees[job] = SimulatedReclaim(job=job, epoch=epoch, to=latest)
 
-    def _obey(self, place: Place) -> None:
+    def _obey(self, place: MigrationHost) -> None:
         node = place.node
         for decree in self.decrees.values():
             if decree.to != node.id:
@@ -379,4 +383,4 @@ class Hall:
             if decree.to == node.id:
                 node.obey(Reclaimed(**about))  # type: ignore[arg-type]
             elif job.is_held or job.phase is Phase.HANDED:
-                node.obey(Overtaken(**about, to_node=decree.to.hex()))  # type: ignore[arg-type]
+                node.obey(ReclaimedByPeer(**about, to_node=decree.to.hex()))  # type: ignore[arg-type]

@@ -10,15 +10,15 @@ from dataclasses import field
 from cluster.base.structs import dataclass
 from esnode.workloads.job import Phase
 from simulations.checkers import Violation
-from simulations.migration.node import MovingNode
+from simulations.migration.node import MigrationNode
 from simulations.migration.types import Process
 
-HAVING = (Phase.QUEUED, Phase.RUNNING, Phase.STOPPING, Phase.HANDED, Phase.ENDED)
+OWNING_PHASES = (Phase.QUEUED, Phase.RUNNING, Phase.STOPPING, Phase.HANDED, Phase.ENDED)
 VIOLATIONS_MAX = 20
 
 
 @dataclass(slots=True, kw_only=True)
-class Seen:
+class ObservedJob:
     """The observed history of one job."""
 
     at: int = -1
@@ -30,15 +30,15 @@ class Seen:
 
 
 @dataclass(slots=True, eq=False)
-class Witness:
+class MigrationChecker:
     """Checks the migration invariants of one run."""
 
     violations: list[Violation] = field(default_factory=list)
-    jobs: dict[str, Seen] = field(default_factory=dict)
+    jobs: dict[str, ObservedJob] = field(default_factory=dict)
     starts_total: int = 0
     _epochs: dict[tuple[int, str], int] = field(default_factory=dict)
 
-    def look(self, now: float, nodes: Sequence[MovingNode]) -> None:
+    def look(self, now: float, nodes: Sequence[MigrationNode]) -> None:
         """Check the invariants on running processes."""
         running: dict[str, int] = {}
         for place, node in enumerate(nodes):
@@ -48,21 +48,21 @@ class Witness:
                 running[job] = place
                 self._see(now, job, place, process)
             for job, folder in node.folders.items():
-                seen = self.jobs.setdefault(job, Seen())
+                seen = self.jobs.setdefault(job, ObservedJob())
                 if not seen.is_lost and (folder.epoch >= seen.epoch or place == seen.at):
                     seen.saved_steps = max(seen.saved_steps, folder.steps)
         for job, seen in self.jobs.items():
             if job not in running:
                 seen.at = -1
 
-    def look_at_disks(self, now: float, nodes: Sequence[MovingNode]) -> None:
+    def look_at_disks(self, now: float, nodes: Sequence[MigrationNode]) -> None:
         """Check the invariants on journals. Slower than `look`, so called once per tick."""
         had: dict[str, None] = {}
         known: dict[str, None] = {}
         for place, node in enumerate(nodes):
             for job in node.book:
                 known[job.id] = None
-                if job.phase in HAVING:
+                if job.phase in OWNING_PHASES:
                     had[job.id] = None
                 if job.epoch < self._epochs.get((place, job.id), 0):
                     self._accuse(now, job.id, f"job epoch decreased on node {place}")
@@ -73,10 +73,10 @@ class Witness:
 
     def excuse(self, job: str) -> None:
         """Allow a reclaimed job to lose its checkpoint."""
-        seen = self.jobs.setdefault(job, Seen())
+        seen = self.jobs.setdefault(job, ObservedJob())
         seen.saved_steps, seen.is_lost = 0, True
 
-    def judge_end(self, now: float, nodes: Sequence[MovingNode]) -> None:
+    def judge_end(self, now: float, nodes: Sequence[MigrationNode]) -> None:
         """Check that no migration or reservation remains after recovery."""
         for place, node in enumerate(nodes):
             for trip in node.trips.values():
@@ -90,14 +90,14 @@ class Witness:
         holders: dict[str, list[int]] = {}
         for place, node in enumerate(nodes):
             for job in node.book:
-                if job.phase in HAVING:
+                if job.phase in OWNING_PHASES:
                     holders.setdefault(job.id, []).append(place)
         for held, places in holders.items():
             if len(places) > 1:
                 self._accuse(now, held, f"owned by several nodes: {places}")
 
     def _see(self, now: float, job: str, place: int, process: Process) -> None:
-        seen = self.jobs.setdefault(job, Seen())
+        seen = self.jobs.setdefault(job, ObservedJob())
         if seen.at != place:
             self.starts_total += 1
             if process.epoch < seen.epoch:

@@ -3,29 +3,29 @@
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from cluster.rack.migration.destination import Answer
-from cluster.rack.migration.effects import Keeping, Kept, Step
+from cluster.rack.migration.destination import InboundResponse
+from cluster.rack.migration.effects import MigrationStep, OutboundRecordKind, WritePersisted
 from esnode.migration.ownership import end_record
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Phase
-from esnode.workloads.records import Handed
-from simulations.migration.node import MovingNode
-from simulations.migration.types import Sent, Trip
+from esnode.workloads.records import HandedOver
+from simulations.migration.node import MigrationNode
+from simulations.migration.types import SentMessage, SimulatedMigration
 
 PATIENCE_SECONDS = 20.0
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class Impatient(MovingNode):
+class TimeoutRefundNode(MigrationNode):
     """Takes a job back when the destination times out."""
 
     _since: dict[int, float] = field(default_factory=dict)
 
     def pass_time(self, now: float) -> None:
         """Advance time and take back jobs whose commit timed out."""
-        MovingNode.pass_time(self, now)
+        MigrationNode.pass_time(self, now)
         for trip in tuple(self.trips.values()):
-            if trip.departure.step is not Step.COMMITTING or trip.writing is not None:
+            if trip.departure.step is not MigrationStep.COMMITTING or trip.writing is not None:
                 continue
             if now - self._since.setdefault(trip.number, now) < PATIENCE_SECONDS:
                 continue
@@ -34,23 +34,29 @@ class Impatient(MovingNode):
             held = self.book.get(job)
             if held is not None and held.phase is Phase.HANDED:
                 self._put(
-                    end_record(Keeping.REOWNED, job, plan.epoch, "no answer", now_unix_seconds=now)
+                    end_record(
+                        OutboundRecordKind.REOWNED,
+                        job,
+                        plan.epoch,
+                        "no answer",
+                        now_unix_seconds=now,
+                    )
                 )
             del self.trips[trip.number]
 
 
-class Hasty(MovingNode):
+class EarlyReplyNode(MigrationNode):
     """Replies before persisting its decision."""
 
     __slots__ = ()
 
-    def _answer(self, sent: Sent, answer: Answer) -> None:
-        MovingNode._answer(self, sent, answer)
+    def _answer(self, sent: SentMessage, answer: InboundResponse) -> None:
+        MigrationNode._answer(self, sent, answer)
         if answer.record is not None:
             self._say(sent.sender, sent.trip, answer.reply)
 
 
-class Forgetful(MovingNode):
+class VolatileTransferNode(MigrationNode):
     """Does not persist ownership transfers."""
 
     __slots__ = ()
@@ -58,29 +64,29 @@ class Forgetful(MovingNode):
     def write(self, number: int) -> None:
         """Complete a pending write, but discard ownership transfer records."""
         trip = self.trips.get(number)
-        if trip is None or not isinstance(trip.writing, Handed):
-            MovingNode.write(self, number)
+        if trip is None or not isinstance(trip.writing, HandedOver):
+            MigrationNode.write(self, number)
             return
         trip.writing = None
-        self._turn(trip, Kept(right=trip.given))
+        self._turn(trip, WritePersisted(right=trip.given))
 
 
-class Trusting(MovingNode):
+class UnverifiedStopNode(MigrationNode):
     """Assumes that a job has exited as soon as it is asked to stop."""
 
     __slots__ = ()
 
-    def _stop(self, trip: Trip, reason: str) -> None:
-        MovingNode._stop(self, trip, reason)
+    def _stop(self, trip: SimulatedMigration, reason: str) -> None:
+        MigrationNode._stop(self, trip, reason)
         held = self.book.get(JobId(trip.departure.plan.job))
         if held is not None and held.phase is Phase.STOPPING:
             self.save(held.id)
             self.tend(held.id)
 
 
-MISTAKES: Mapping[str, type[MovingNode]] = {
-    "refund-on-time-out": Impatient,
-    "answer-before-persist": Hasty,
-    "hand-over-not-durable": Forgetful,
-    "stop-not-proved": Trusting,
+MUTANTS: Mapping[str, type[MigrationNode]] = {
+    "refund-on-time-out": TimeoutRefundNode,
+    "answer-before-persist": EarlyReplyNode,
+    "hand-over-not-durable": VolatileTransferNode,
+    "stop-not-proved": UnverifiedStopNode,
 }

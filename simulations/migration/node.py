@@ -9,75 +9,94 @@ from dataclasses import dataclass, field, replace
 
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer
-from cluster.rack.migration.destination import Answer, Arrivals, Known, Progress
+from cluster.rack.migration.destination import (
+    InboundResponse,
+    JobOwnership,
+    MigrationDestination,
+    Progress,
+)
 from cluster.rack.migration.effects import (
-    Dead,
-    Dropped,
     Effect,
-    Give,
     Input,
-    Keep,
-    Kept,
-    NotKept,
-    Over,
-    Plan,
-    Say,
+    JobStopped,
+    MigrationCancelled,
+    MigrationEnded,
+    MigrationPlan,
+    PersistFailed,
+    PersistOutcome,
+    SendRequest,
     Stop,
+    TransferOwnership,
+    WritePersisted,
 )
 from cluster.rack.migration.messages import Question, Reply, Superseded
-from cluster.rack.migration.ownership import sign_right
-from cluster.rack.migration.source import Departure
-from esnode.migration.job_wire import encode_work
-from esnode.migration.ownership import departure_of, end_record, handed_record, known_of, record_of
-from esnode.migration.ownership import right_of as make_right
+from cluster.rack.migration.ownership import sign_ownership_token
+from cluster.rack.migration.source import MigrationSource
+from esnode.migration.job_wire import encode_job
+from esnode.migration.ownership import (
+    departure_of,
+    end_record,
+    handed_record,
+    ownership_of,
+    record_of,
+)
+from esnode.migration.ownership import ownership_token_for as make_right
 from esnode.workloads.ids import JobId
-from esnode.workloads.job import Contradicted, Job, Phase
-from esnode.workloads.outcome import End, fold_end
+from esnode.workloads.job import InvalidJobTransition, Job, Phase
+from esnode.workloads.outcome import AttemptEnd, attempt_end_record
 from esnode.workloads.records import (
     AnyRecord,
-    Handed,
-    Overtaken,
-    Purpose,
+    HandedOver,
     Reclaimed,
+    ReclaimedByPeer,
     Starting,
+    StopPurpose,
     Submitted,
 )
 from esnode.workloads.spec import JobSpec
-from esnode.workloads.state import Book, kept_spec
-from esnode.workloads.stopping import StopOrder, stop_record
-from simulations.migration.types import Answering, Folder, Judgement, Process, Sent, Trip, saved_by
+from esnode.workloads.state import JobTable, encode_stored_spec
+from esnode.workloads.stopping import StopRequest, stop_record
+from simulations.migration.types import (
+    AdmissionHooks,
+    Folder,
+    PendingReply,
+    Process,
+    SentMessage,
+    SimulatedMigration,
+    saved_by,
+)
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
-class MovingNode:
+class MigrationNode:
     """A migration source and destination, driven one event at a time."""
 
     id: NodeId
     signer: Signer
-    judgement: Judgement = field(default_factory=Judgement)
-    book: Book = field(default_factory=Book)
+    judgement: AdmissionHooks = field(default_factory=AdmissionHooks)
+    book: JobTable = field(default_factory=JobTable)
     """Persisted job state."""
     folders: dict[str, Folder] = field(default_factory=dict)
     staged: dict[bytes, bool] = field(default_factory=dict)
     """Whether each received checkpoint is complete, by digest."""
     processes: dict[str, Process] = field(default_factory=dict)
-    trips: dict[int, Trip] = field(default_factory=dict)
+    trips: dict[int, SimulatedMigration] = field(default_factory=dict)
     """Outbound migrations by number. One that is only settling does not block the job's next."""
-    answering: Answering | None = None
+    answering: PendingReply | None = None
     is_up: bool = True
     """Whether its agent runs."""
     now: float = 0.0
     decreed: dict[str, int] = field(default_factory=dict)
     trips_total: int = 0
-    outbox: list[Sent] = field(default_factory=list)
-    arrivals: Arrivals = field(init=False)
+    outbox: list[SentMessage] = field(default_factory=list)
+    arrivals: MigrationDestination = field(init=False)
 
     def __post_init__(self) -> None:
         self.arrivals = self._new_arrivals()
 
-    def known(self, job: str) -> Known | None:
+    def known(self, job: str) -> JobOwnership | None:
         """Return the job's persisted ownership state."""
-        return known_of(self.book.get(JobId(job)))
+        return ownership_of(self.book.get(JobId(job)))
 
     def decreed_epoch(self, job: str) -> int:
         """Return the epoch at which an operator reassigned the job, or 0."""
@@ -106,7 +125,7 @@ class MovingNode:
                 job=job,
                 epoch=1,
                 at_unix_seconds=self.now,
-                spec=kept_spec(spec),
+                spec=encode_stored_spec(spec),
                 uid=1000,
                 gid=1000,
                 waits_since_unix_seconds=self.now,
@@ -117,18 +136,18 @@ class MovingNode:
         """Start migrating a job."""
         held = self.book.get(job)
         assert held is not None
-        plan = Plan(
+        plan = MigrationPlan(
             job=job,
             epoch=held.epoch,
             to=to,
             decision=f"d{self.trips_total}",
             reason="simulated migration",
-            work=encode_work(held, self.now),
+            work=encode_job(held, self.now),
             stop_seconds=stop_seconds,
         )
-        self._start(Departure(plan))
+        self._start(MigrationSource(plan))
 
-    def receive(self, sent: Sent) -> None:
+    def receive(self, sent: SentMessage) -> None:
         """Handle a message."""
         if isinstance(sent.message, Reply):
             trip = self._trip_of(sent)
@@ -147,11 +166,11 @@ class MovingNode:
         assert record is not None
         try:
             self._put(record)
-        except Contradicted as contradicted:
-            if isinstance(record, Handed):
-                self._turn(trip, NotKept(reason=str(contradicted)))
+        except InvalidJobTransition as contradicted:
+            if isinstance(record, HandedOver):
+                self._turn(trip, PersistFailed(reason=str(contradicted)))
                 return
-        self._turn(trip, Kept(right=trip.given))
+        self._turn(trip, WritePersisted(right=trip.given))
 
     def refuse(self, number: int) -> None:
         """Fail a pending write."""
@@ -160,7 +179,7 @@ class MovingNode:
             return
         trip = self.trips[number]
         trip.writing = None
-        self._turn(trip, NotKept(reason="the disk is full"))
+        self._turn(trip, PersistFailed(reason="the disk is full"))
 
     def pass_time(self, now: float) -> None:
         """Advance the clock and fire due timers."""
@@ -234,8 +253,8 @@ class MovingNode:
         """Persist the exit of a job whose process is gone."""
         held = self.book.get(job)
         assert held is not None
-        end = End(reason="the job exited", is_own=False)
-        self._put(fold_end(held, end, now_unix_seconds=self.now))
+        end = AttemptEnd(reason="the job exited", is_own=False)
+        self._put(attempt_end_record(held, end, now_unix_seconds=self.now))
         self.look()
 
     def look(self) -> None:
@@ -246,14 +265,14 @@ class MovingNode:
                 continue
             trip.is_stopping = False
             if held.phase is Phase.QUEUED:
-                self._turn(trip, Dead(checkpoint=saved_by(held, self.folders.get(held.id))))
+                self._turn(trip, JobStopped(checkpoint=saved_by(held, self.folders.get(held.id))))
             else:
-                self._turn(trip, Dropped(reason="the job exited"))
+                self._turn(trip, MigrationCancelled(reason="the job exited"))
 
-    def obey(self, record: Reclaimed | Overtaken) -> None:
+    def obey(self, record: Reclaimed | ReclaimedByPeer) -> None:
         """Persist a reclaim, then kill the local process if the job was reassigned."""
         self._put(record)
-        if isinstance(record, Overtaken):
+        if isinstance(record, ReclaimedByPeer):
             self.processes.pop(record.job, None)
         for trip in tuple(self.trips.values()):
             plan = trip.departure.plan
@@ -285,7 +304,7 @@ class MovingNode:
             if departure is not None:
                 self._start(departure)
 
-    def copy(self) -> "MovingNode":
+    def copy(self) -> "MigrationNode":
         """Return an independently mutable copy."""
         other = copy.copy(self)
         other.book = copy.copy(self.book)
@@ -303,8 +322,8 @@ class MovingNode:
         other.arrivals._places = dict(places)
         return other
 
-    def _new_arrivals(self) -> Arrivals:
-        return Arrivals(
+    def _new_arrivals(self) -> MigrationDestination:
+        return MigrationDestination(
             own=lambda: self.id,
             rights=self,
             judge=self,
@@ -314,13 +333,13 @@ class MovingNode:
     def _put(self, record: AnyRecord) -> None:
         self.book.apply(record)
 
-    def _answer(self, sent: Sent, answer: Answer) -> None:
+    def _answer(self, sent: SentMessage, answer: InboundResponse) -> None:
         if answer.fetch is not None:
             self.staged.setdefault(answer.fetch.stage.digest, False)
         if answer.record is None:
             self._say(sent.sender, sent.trip, answer.reply)
             return
-        self.answering = Answering(
+        self.answering = PendingReply(
             to=sent.sender,
             trip=sent.trip,
             reply=answer.reply,
@@ -333,55 +352,57 @@ class MovingNode:
         assert answering is not None
         try:
             self._put(answering.record)
-        except Contradicted:
+        except InvalidJobTransition:
             return  # no answer, as in the agent
         self.arrivals.kept(answering.taken)
         self._say(answering.to, answering.trip, answering.reply)
 
-    def _start(self, departure: Departure) -> None:
+    def _start(self, departure: MigrationSource) -> None:
         self.trips_total += 1
-        trip = Trip(number=self.trips_total, departure=departure)
+        trip = SimulatedMigration(number=self.trips_total, departure=departure)
         self.trips[trip.number] = trip
         self._carry_out(trip, departure.start(self.now))
 
-    def _trip_of(self, sent: Sent) -> Trip | None:
+    def _trip_of(self, sent: SentMessage) -> SimulatedMigration | None:
         found = self.trips.get(sent.trip)
         return found if found is not None and found.writing is None else None
 
-    def _turn(self, trip: Trip, came: Input) -> None:
+    def _turn(self, trip: SimulatedMigration, came: Input) -> None:
         self._carry_out(trip, trip.departure.receive(came, self.now))
 
-    def _carry_out(self, trip: Trip, effects: list[Effect]) -> None:
+    def _carry_out(self, trip: SimulatedMigration, effects: list[Effect]) -> None:
         plan = trip.departure.plan
         for effect in effects:
             match effect:
-                case Say(to=to, message=message):
+                case SendRequest(to=to, message=message):
                     self._say(to, trip.number, message)
                 case Stop(reason=reason):
                     self._stop(trip, reason)
-                case Give(data_digest=data_digest):
-                    signed = sign_right(make_right(plan, self.id, data_digest), self.signer)
+                case TransferOwnership(data_digest=data_digest):
+                    signed = sign_ownership_token(
+                        make_right(plan, self.id, data_digest), self.signer
+                    )
                     trip.given = signed
                     trip.writing = handed_record(plan, signed, "", now_unix_seconds=self.now)
-                case Keep(what=what, reason=reason):
+                case PersistOutcome(what=what, reason=reason):
                     trip.given = None
                     trip.writing = end_record(
                         what, JobId(plan.job), plan.epoch, reason, now_unix_seconds=self.now
                     )
-                case Over():
+                case MigrationEnded():
                     self.trips.pop(trip.number, None)
 
-    def _stop(self, trip: Trip, reason: str) -> None:
+    def _stop(self, trip: SimulatedMigration, reason: str) -> None:
         plan = trip.departure.plan
         held = self.book.get(JobId(plan.job))
         if held is not None and held.phase is Phase.RUNNING:
             to, by = plan.to.hex(), "esnode"
-            order = StopOrder(
-                purpose=Purpose.MOVE, by=by, reason=reason, to_node=to, decision=plan.decision
+            order = StopRequest(
+                purpose=StopPurpose.MOVE, by=by, reason=reason, to_node=to, decision=plan.decision
             )
             self._put(stop_record(held, order, self.now))
         trip.is_stopping = True
         self.look()
 
     def _say(self, to: NodeId, trip: int, message: Question | Reply) -> None:
-        self.outbox.append(Sent(sender=self.id, to=to, trip=trip, message=message))
+        self.outbox.append(SentMessage(sender=self.id, to=to, trip=trip, message=message))

@@ -7,11 +7,11 @@ power-capped hosts.
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.migration.policy import Condition, Mover, decide
+from cluster.rack.migration.policy import MigrationCandidate, NodeConditions, decide
 from esnode.workloads.job import Phase
 from simulations.checkers import Violation
-from simulations.migration.chaos import TICK_SECONDS, Hall, Place
-from simulations.migration.node import MovingNode
+from simulations.migration.chaos import TICK_SECONDS, MigrationChaos, MigrationHost
+from simulations.migration.node import MigrationNode
 from simulations.power.node import PowerNode
 from simulations.power.site import Site
 
@@ -28,7 +28,7 @@ STEP_CRASH_RATIO = 0.002
 class _Rack(Site):
     """A rack in which a crash between ledger steps also interrupts migrations."""
 
-    hall: "PoweredHall"
+    hall: "PoweredMigrationChaos"
 
     def _crash_between_steps(self, node: PowerNode) -> None:
         if self.hall.is_storming:
@@ -36,7 +36,7 @@ class _Rack(Site):
 
 
 @dataclass(slots=True, kw_only=True)
-class Trouble:
+class HostConditions:
     """Host conditions that trigger eviction."""
 
     drain_reason: str = ""
@@ -44,15 +44,15 @@ class Trouble:
     short_since_seconds: float | None = None
 
 
-class PoweredHall(Hall):
+class PoweredMigrationChaos(MigrationChaos):
     """A migration chaos run in one rack with a power budget."""
 
-    def __init__(self, nodes: int, seed: int, *, make: type[MovingNode] = MovingNode) -> None:
+    def __init__(self, nodes: int, seed: int, *, make: type[MigrationNode] = MigrationNode) -> None:
         super().__init__(nodes, seed, make=make)
         self.rack = _Rack(nodes, seed, step_crash_ratio=STEP_CRASH_RATIO, world=self.world)
         self.rack.hall = self
         self._power = dict(zip(self.places, self.rack.nodes.values(), strict=True))
-        self._trouble = {node_id: Trouble() for node_id in self.places}
+        self._trouble = {node_id: HostConditions() for node_id in self.places}
         addresses = {
             power.node_id: self.places[node_id].address for node_id, power in self._power.items()
         }
@@ -77,10 +77,10 @@ class PoweredHall(Hall):
                 accused = Violation(at_seconds=one.at_seconds, node="power", what=what)
                 if accused not in self.witness.violations:
                     self.witness.violations.append(accused)
-        return Hall._look(self)
+        return MigrationChaos._look(self)
 
-    def _tick(self, place: Place) -> None:
-        Hall._tick(self, place)
+    def _tick(self, place: MigrationHost) -> None:
+        MigrationChaos._tick(self, place)
         power = self._power[place.node.id]
         ratio = IDLE_RATIO + (1 - IDLE_RATIO) * len(place.node.processes) / place.gpu_count
         demand_watts = int(power.machine.maximum_watts * min(1.0, ratio))
@@ -91,28 +91,28 @@ class PoweredHall(Hall):
             self._note_shortage(place, power)
             self._leave(place)
 
-    def _may_start(self, place: Place) -> bool:
+    def _may_start(self, place: MigrationHost) -> bool:
         machine, trouble = self._power[place.node.id].machine, self._trouble[place.node.id]
         return place.is_cleared and machine.is_gate_open and not trouble.drain_reason
 
-    def _note_shortage(self, place: Place, power: PowerNode) -> None:
+    def _note_shortage(self, place: MigrationHost, power: PowerNode) -> None:
         trouble = self._trouble[place.node.id]
         if power.machine.limit_watts >= power.machine.demand_watts:
             trouble.short_since_seconds = None
         elif trouble.short_since_seconds is None:
             trouble.short_since_seconds = self.world.now
 
-    def _leave(self, place: Place) -> None:
+    def _leave(self, place: MigrationHost) -> None:
         """Migrate the jobs chosen by the eviction policy to random undrained hosts."""
         node, trouble = place.node, self._trouble[place.node.id]
-        if not place.is_cleared or trouble == Trouble():
+        if not place.is_cleared or trouble == HostConditions():
             return
         jobs = [
-            Mover(job=job.id, gpus=("gpu",), moved_at_seconds=job.moved_unix_seconds)
+            MigrationCandidate(job=job.id, gpus=("gpu",), moved_at_seconds=job.moved_unix_seconds)
             for job in node.book.held(Phase.QUEUED, Phase.RUNNING)
             if not node.is_leaving(job.id)
         ]
-        condition = Condition(
+        condition = NodeConditions(
             drain_reason=trouble.drain_reason,
             hot={"gpu": trouble.heat} if trouble.heat else {},
             short_since_seconds=trouble.short_since_seconds,
@@ -131,7 +131,7 @@ class PoweredHall(Hall):
             node.begin(held.id, self._chance.choice(others), stop_seconds=30.0)
         self._settle(place)
 
-    def _misfortune(self, place: Place) -> None:
+    def _misfortune(self, place: MigrationHost) -> None:
         node_id = place.node.id
         if self._falls(BUDGET_RATIO * TICK_SECONDS / len(self.places)):
             self.figures["budgets"] += 1
@@ -145,28 +145,28 @@ class PoweredHall(Hall):
             self.figures["heats"] += 1
             self._trouble[node_id].heat = "hot"
             self.world.after(self._chance.uniform(*LASTS_SECONDS), self._mend, node_id)
-        Hall._misfortune(self, place)
+        MigrationChaos._misfortune(self, place)
 
     def _mend(self, node_id: NodeId) -> None:
-        self._trouble[node_id] = Trouble()
+        self._trouble[node_id] = HostConditions()
 
-    def _die(self, place: Place) -> None:
-        Hall._die(self, place)
+    def _die(self, place: MigrationHost) -> None:
+        MigrationChaos._die(self, place)
         power = self._power[place.node.id]
         if power.is_up:
             power.stop()
         power.machine.power_off()
 
-    def _fall(self, place: Place, away: float, *, is_reboot: bool) -> None:
-        Hall._fall(self, place, away, is_reboot=is_reboot)
+    def _fall(self, place: MigrationHost, away: float, *, is_reboot: bool) -> None:
+        MigrationChaos._fall(self, place, away, is_reboot=is_reboot)
         power = self._power[place.node.id]
         if power.is_up:
             power.stop()
         if is_reboot:
             power.machine.reboot()
 
-    def _come_back(self, place: Place, life: int, is_new_boot: bool) -> None:
-        Hall._come_back(self, place, life, is_new_boot)
+    def _come_back(self, place: MigrationHost, life: int, is_new_boot: bool) -> None:
+        MigrationChaos._come_back(self, place, life, is_new_boot)
         power = self._power[place.node.id]
         if life != place.life or place.is_dead or power.is_up:
             return

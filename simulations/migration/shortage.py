@@ -9,12 +9,12 @@ from dataclasses import field
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.migration.policy import Condition, Mover, decide, why_not_worth
+from cluster.rack.migration.policy import MigrationCandidate, NodeConditions, decide, why_not_worth
 from esnode.migration.node_selection import rank
 from esnode.migration.speeds import speed_there
 from esnode.workloads.scheduler.curves import CURVES
-from esnode.workloads.scheduler.machine import GpuPlace, MachinePlace, PowerPlace, Running
-from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity, PowerCapacity, RunningJob
+from esnode.workloads.scheduler.request import ResourceRequest
 
 MODEL = "NVIDIA H100 80GB HBM3"
 LOWEST_WATTS, HIGHEST_WATTS, IDLE_WATTS = 200.0, 700.0, 70.0
@@ -101,7 +101,7 @@ class Racks:
         ):
             return
         movers = {
-            job.name: Mover(
+            job.name: MigrationCandidate(
                 job=job.name,
                 gpus=tuple(map(str, job.gpus)),
                 moved_at_seconds=job.moved_at,
@@ -109,7 +109,7 @@ class Racks:
             )
             for job in own
         }
-        condition = Condition(
+        condition = NodeConditions(
             short_since_seconds=0.0,
             short_line="short",
             steady_seconds=600.0,
@@ -124,8 +124,8 @@ class Racks:
     def _on_their_way(self) -> list[Job]:
         return [job for job in self.jobs if job.back_at_seconds > self.now]
 
-    def _move(self, job: Job, mover: Mover, moves_at: list[float]) -> None:
-        need = Need(job=job.name, gpu_count=len(job.gpus), load=LOAD)
+    def _move(self, job: Job, mover: MigrationCandidate, moves_at: list[float]) -> None:
+        need = ResourceRequest(job=job.name, gpu_count=len(job.gpus), load=LOAD)
         others = [self.machine(at) for at in range(2 * NODES) if at != job.at]
         best = next(
             (one for one in rank(need, None, others, self.now) if one.score is not None), None
@@ -148,14 +148,14 @@ class Racks:
         job.moved_at = (*job.moved_at, self.now)
         moves_at.append(self.now)
 
-    def machine(self, at: int) -> MachinePlace:
+    def machine(self, at: int) -> NodeCapacity:
         """Return the scheduler's view of a node."""
         here = [job for job in self.jobs if job.at == at]
         holders = {gpu: job.name for job in here for gpu in job.gpus}
         watts = self.gpu_watts(at)
         draw = CHASSIS_WATTS + len(holders) * watts + (GPUS - len(holders)) * IDLE_WATTS
         most = CHASSIS_WATTS + GPUS * watts
-        return MachinePlace(
+        return NodeCapacity(
             node=NodeId(bytes([at]) * 16).hex(),
             name=str(at),
             rack="short" if at < NODES else "rich",
@@ -165,20 +165,21 @@ class Racks:
             cpu_count=64,
             memory_total_bytes=2**40,
             memory_available_bytes=2**40,
-            power=PowerPlace(
+            power=PowerCapacity(
                 cap_watts=most,
                 draw_watts=draw,
                 obtainable_watts=most,
                 supply_efficiency_ratio=1.0,
             ),
             running=tuple(
-                Running(job=job.name, gpus=tuple(f"{at}-{gpu}" for gpu in job.gpus)) for job in here
+                RunningJob(job=job.name, gpus=tuple(f"{at}-{gpu}" for gpu in job.gpus))
+                for job in here
             ),
         )
 
 
-def _gpu(uuid: str, index: int, holder: str, watts: float) -> GpuPlace:
-    return GpuPlace(
+def _gpu(uuid: str, index: int, holder: str, watts: float) -> GpuCapacity:
+    return GpuCapacity(
         uuid=uuid,
         index=index,
         model=MODEL,

@@ -4,11 +4,11 @@ from collections.abc import Callable
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.migration.destination import Record as Taken
+from cluster.rack.migration.destination import InboundRecord as Taken
 from cluster.rack.migration.effects import Checkpoint
 from cluster.rack.migration.messages import Question, Reply
-from cluster.rack.migration.ownership import DIGEST_BYTES, SignedRight
-from cluster.rack.migration.source import Departure
+from cluster.rack.migration.ownership import DIGEST_BYTES, SignedOwnershipToken
+from cluster.rack.migration.source import MigrationSource
 from esnode.workloads.job import Job
 from esnode.workloads.records import AnyRecord
 
@@ -37,20 +37,20 @@ class Folder:
 
 
 @dataclass(slots=True, kw_only=True)
-class Trip:
+class SimulatedMigration:
     """An outbound migration in progress."""
 
     number: int
     """Correlates replies with this migration."""
-    departure: Departure
+    departure: MigrationSource
     writing: AnyRecord | None = None
-    given: SignedRight | None = None
+    given: SignedOwnershipToken | None = None
     """The ownership token being persisted."""
     is_stopping: bool = False
 
 
 @dataclass(slots=True, kw_only=True)
-class Answering:
+class PendingReply:
     """A reply waiting for its record to be persisted."""
 
     to: NodeId
@@ -61,7 +61,7 @@ class Answering:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Sent:
+class SentMessage:
     """A message in flight."""
 
     sender: NodeId
@@ -71,7 +71,7 @@ class Sent:
 
 
 @dataclass(slots=True, kw_only=True)
-class Judgement:
+class AdmissionHooks:
     """Admission callbacks for incoming jobs, set by the scenario."""
 
     why_no_place: Callable[[str], str] = lambda job: ""

@@ -17,9 +17,9 @@ from simulations.driver import (
     explore_plans,
 )
 from simulations.power.explorer import PLANS, STATES_MAX, Explorer
-from simulations.power.mutants import MISTAKES
+from simulations.power.mutants import MUTANTS
 from simulations.power.outcome import SCHEMA, Outcome, Summary
-from simulations.power.runner import Ticket, play_all
+from simulations.power.runner import RunRequest, play_all
 from simulations.power.scenarios import SCENARIOS
 
 NODES_MIN, NODES_MAX = 4, 200
@@ -123,18 +123,18 @@ def _check(options: argparse.Namespace) -> None:
     for name in ("seeds", "jobs", "states"):
         if getattr(options, name) < 1:
             raise ValueError(f"--{name} must be at least 1")
-    if options.mistake and options.mistake not in MISTAKES:
-        raise ValueError(f"unknown mutant {options.mistake!r}; choose from: {', '.join(MISTAKES)}")
+    if options.mistake and options.mistake not in MUTANTS:
+        raise ValueError(f"unknown mutant {options.mistake!r}; choose from: {', '.join(MUTANTS)}")
     if options.plan and options.plan not in PLANS:
         raise ValueError(f"unknown plan {options.plan!r}; choose from: {', '.join(PLANS)}")
 
 
 def _list() -> int:
-    width = max(len(name) for name in (*SCENARIOS, *MISTAKES, *PLANS))
+    width = max(len(name) for name in (*SCENARIOS, *MUTANTS, *PLANS))
     for scenario in SCENARIOS.values():
         sys.stdout.write(f"{scenario.name:<{width}}  {scenario.summary}\n")
     sys.stdout.write("\nmutants, for --mistake:\n")
-    for mistake in MISTAKES.values():
+    for mistake in MUTANTS.values():
         sys.stdout.write(f"{mistake.name:<{width}}  {mistake.summary}\n")
     sys.stdout.write("\nmodel-checking plans, for --plan:\n")
     for plan in PLANS.values():
@@ -148,7 +148,7 @@ def _play(
     mistake = mistake or options.mistake
     seeds = range(options.seed, options.seed + options.seeds)
     tickets = [
-        Ticket(scenario=what, nodes=nodes, seed=seed, loss_ratio=loss, mistake=mistake)
+        RunRequest(scenario=what, nodes=nodes, seed=seed, loss_ratio=loss, mistake=mistake)
         for seed in seeds
     ]
     progress, done = Progress(mistake or what, f"of {len(tickets)} seeds"), count(1)
@@ -170,7 +170,7 @@ def _play(
 def _mistakes(options: argparse.Namespace) -> int:
     """Run the chaos scenario with each mutant and report whether it was detected."""
     is_each_caught = True
-    for mistake in MISTAKES.values():
+    for mistake in MUTANTS.values():
         summary = _play(options, "chaos", options.nodes, options.loss, mistake.name)
         broken = summary.broken
         is_each_caught = is_each_caught and bool(broken)

@@ -8,13 +8,13 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.fair_share import target
 from cluster.rack.ledger.ledger import Ledger
-from cluster.rack.ledger.messages import Message, Told
-from cluster.rack.ledger.state import Book
+from cluster.rack.ledger.messages import AccountUpdate, Message
+from cluster.rack.ledger.state import LedgerState
 from cluster.rack.power import RackPower
-from cluster.rack.power_domain import Part
+from cluster.rack.power_domain import PowerDomain
 from cluster.rack.power_effects import Effect, SendMessage
-from cluster.rack.rows import Row
-from cluster.rack.units import SHARES_TOTAL, CurrencyId, watts_of
+from cluster.rack.rows import AccountReport
+from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
 from simulations.power.machine import MAXIMUM_WATTS
 
 LEASE_SECONDS = 10.0
@@ -44,9 +44,9 @@ class FormulaPower(RackPower):
         return super()._wanted(now) if self._goal_watts is None else self._goal_watts
 
 
-def rows_of(part: Part, now: float) -> dict[NodeId, Row]:
+def rows_of(part: PowerDomain, now: float) -> dict[NodeId, AccountReport]:
     """Return the latest known row of each member, including this node."""
-    rows: dict[NodeId, Row] = {}
+    rows: dict[NodeId, AccountReport] = {}
     for node_id in part.ledger.book.members:
         is_own = node_id == part.ledger.book.node_id
         row = part.ledger.row(now) if is_own else part.market.row(node_id)
@@ -56,7 +56,7 @@ def rows_of(part: Part, now: float) -> dict[NodeId, Row]:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Lease(Told):
+class Lease(AccountUpdate):
     """A cap granted by the leader, valid for `LEASE_SECONDS` after receipt."""
 
     cap_watts: int
@@ -64,7 +64,7 @@ class Lease(Told):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LeaseKept(Told):
+class LeaseKept(AccountUpdate):
     """Confirms that the sender enforces this cap."""
 
     cap_watts: int
@@ -88,7 +88,7 @@ class LeasePower(RackPower):
         self._reports: list[tuple[float, NodeId, int]] = []
         self._is_first = False
 
-    def _open_ledger(self, book: Book) -> Ledger:
+    def _open_ledger(self, book: LedgerState) -> Ledger:
         self._is_first = book.incarnation == 0
         return super()._open_ledger(book)
 
@@ -120,7 +120,9 @@ class LeasePower(RackPower):
             if now - self._leading_since >= LEASE_SECONDS + LEASE_MARGIN_SECONDS:
                 self._assign(currency, part, live, now)
 
-    def _assign(self, currency: CurrencyId, part: Part, live: list[NodeId], now: float) -> None:
+    def _assign(
+        self, currency: PowerDomainId, part: PowerDomain, live: list[NodeId], now: float
+    ) -> None:
         budget = part.ledger.book.version.watts
         rows = {node_id: row for node_id, row in rows_of(part, now).items() if node_id in live}
         aims = target(SHARES_TOTAL, {one: row.wants for one, row in rows.items()}, budget)
@@ -136,7 +138,9 @@ class LeasePower(RackPower):
             self._assigned[node_id] = max(goal, before), now
             self._lease(currency, part, node_id, goal, now)
 
-    def _lease(self, currency: CurrencyId, part: Part, to: NodeId, cap: int, now: float) -> None:
+    def _lease(
+        self, currency: PowerDomainId, part: PowerDomain, to: NodeId, cap: int, now: float
+    ) -> None:
         row = part.ledger.row(now)
         assert row is not None
         lease = Lease(row=row, cap_watts=cap, count=row.stamp)
@@ -146,7 +150,7 @@ class LeasePower(RackPower):
             self._effects.append(SendMessage(to=(to,), currency=currency, message=lease))
 
     def receive(
-        self, sender: NodeId, currency: CurrencyId, message: Message, now: float
+        self, sender: NodeId, currency: PowerDomainId, message: Message, now: float
     ) -> list[Effect]:
         """Handle lease messages, then pass the message to the ledger."""
         if isinstance(message, Lease):

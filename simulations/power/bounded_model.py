@@ -12,19 +12,19 @@ from dataclasses import field
 from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring, Signer
 from cluster.base.structs import dataclass
-from cluster.rack.ledger.account import Effect, Keep, Say
+from cluster.rack.ledger.account import AppendEntry, Effect, SendLedgerMessage
 from cluster.rack.ledger.ledger import Ledger
-from cluster.rack.ledger.state import Book, apply_entry
+from cluster.rack.ledger.state import LedgerState, apply_entry
 from simulations.power.bounded_state import (
     MAXIMUM_WATTS,
-    SmallNode,
-    SmallState,
+    PowerModelNode,
+    PowerModelState,
     fork,
-    print_of,
-    words_of,
+    message_key,
+    node_fingerprint,
 )
 from simulations.power.checker import Account
-from simulations.power.operator import CURRENCY, FLOOR_WATTS, Desk, floor_offset_watts
+from simulations.power.operator import CURRENCY, FLOOR_WATTS, SimulatedOperator, floor_offset_watts
 
 COUNT = 3
 DYNAMIC_WATTS = 1500
@@ -36,7 +36,7 @@ MakeLedger = Callable[..., Ledger]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Gift:
+class PlannedTransfer:
     """A share transfer that may start once."""
 
     giver: int
@@ -50,19 +50,19 @@ class Plan:
 
     name: str
     summary: str
-    gifts: Sequence[Gift]
+    gifts: Sequence[PlannedTransfer]
     crashes: int
     """Maximum crashes across all nodes."""
     reboots: int = 0
     """How many of the crashes may be reboots."""
     refusals: int = 0
-    decrees: Callable[[Desk, Sequence[NodeId]], None] = lambda desk, ids: None
+    decrees: Callable[[SimulatedOperator, Sequence[NodeId]], None] = lambda desk, ids: None
     """Signs the operator commands that follow genesis."""
     off: Mapping[int, int] = field(default_factory=dict)
     """By node: the first operator command that requires the node to be off."""
 
 
-class SmallWorld:
+class PowerModel:
     """State transitions of the power model for one plan."""
 
     def __init__(self, plan: Plan, *, make: MakeLedger = Ledger) -> None:
@@ -80,15 +80,15 @@ class SmallWorld:
             NodeId.of_public_key(one.public_key): one.public_key for one in self._signers
         }
         slots: dict[str, NodeId | None] = {f"u{at}": one for at, one in enumerate(self.ids)}
-        self.desk = Desk(FLOORS_WATTS + DYNAMIC_WATTS, slots)
+        self.desk = SimulatedOperator(FLOORS_WATTS + DYNAMIC_WATTS, slots)
         plan.decrees(self.desk, self.ids)
         self.charters = [
             self.desk.charters(count)[CURRENCY] for count in range(1, self.desk.count + 1)
         ]
 
-    def first(self) -> SmallState:
+    def first(self) -> PowerModelState:
         """Return the initial state: all nodes started and all caps enforced."""
-        state = SmallState(
+        state = PowerModelState(
             nodes=(),
             said={},
             said_bits=0,
@@ -106,14 +106,14 @@ class SmallWorld:
             self._let_settle(state, place)
             while node.waiting:
                 self._write(state, place)
-            node.print_ = print_of(node)
+            node.print_ = node_fingerprint(node)
         return state
 
-    def _born(self, place: int) -> SmallNode:
-        book = Book(node_id=self.ids[place], currency=CURRENCY)
-        return SmallNode(ledger=self._open(place, book), book=book, account=Account())
+    def _born(self, place: int) -> PowerModelNode:
+        book = LedgerState(node_id=self.ids[place], currency=CURRENCY)
+        return PowerModelNode(ledger=self._open(place, book), book=book, account=Account())
 
-    def _open(self, place: int, book: Book) -> Ledger:
+    def _open(self, place: int, book: LedgerState) -> Ledger:
         return self._make(
             book=book,
             signer=self._signers[place],
@@ -122,14 +122,14 @@ class SmallWorld:
             rng=self._rng,
         )
 
-    def _live(self, state: SmallState, place: int) -> None:
+    def _live(self, state: PowerModelState, place: int) -> None:
         """Start a node from its persisted state."""
         node = state.nodes[place]
         self._take(state, place, node.ledger.start(node.now))
         charter = self.charters[node.heard - 1]
         self._take(state, place, node.ledger.hear_charter(charter, node.now))
 
-    def events(self, state: SmallState) -> Iterator[Event]:
+    def events(self, state: PowerModelState) -> Iterator[Event]:
         """Yield the enabled events."""
         for which, (_, to, _) in enumerate(state.said.values()):
             if not state.nodes[to].is_off:
@@ -144,7 +144,7 @@ class SmallWorld:
             if not node.is_off:
                 yield from self._ends(state, place, node)
 
-    def _own(self, state: SmallState, place: int, node: SmallNode) -> Iterator[Event]:
+    def _own(self, state: PowerModelState, place: int, node: PowerModelNode) -> Iterator[Event]:
         if node.ledger.deadline() is not None:
             yield "time", place, 0
         if node.waiting:
@@ -157,7 +157,7 @@ class SmallWorld:
         if node.heard < len(self.charters) and self._may_hear(state, node.heard + 1):
             yield "decree", place, 0
 
-    def _ends(self, state: SmallState, place: int, node: SmallNode) -> Iterator[Event]:
+    def _ends(self, state: PowerModelState, place: int, node: PowerModelNode) -> Iterator[Event]:
         """Yield fault events. They come last, since states with unused faults subsume others."""
         if state.refusals_left and node.ledger.view().reserved_shares:
             yield "refuse", place, 0
@@ -169,7 +169,7 @@ class SmallWorld:
                 if state.reboots_left:
                     yield "reboot", place, written
 
-    def _may_hear(self, state: SmallState, decree: int) -> bool:
+    def _may_hear(self, state: PowerModelState, decree: int) -> bool:
         """Allow a retirement only after power-off, and a commit only after acknowledgement."""
         if self.charters[decree - 2].layout.pending and not self.is_committed(state):
             return False
@@ -177,21 +177,21 @@ class SmallWorld:
             state.nodes[place].is_off for place, needs in self._plan.off.items() if decree >= needs
         )
 
-    def is_committed(self, state: SmallState) -> bool:
+    def is_committed(self, state: PowerModelState) -> bool:
         """Whether the operator may have committed the layout change and plugged in its loads."""
         return all(node.has_acknowledged for node in state.nodes)
 
-    def happen(self, before: SmallState, event: Event) -> SmallState:
+    def happen(self, before: PowerModelState, event: Event) -> PowerModelState:
         """Return the successor without modifying `before`."""
         _, place, _ = event
         state = fork(before, place)
         node = state.nodes[place]
         self._do(state, event)
         node.has_acknowledged |= bool(node.ledger.acknowledged)
-        node.print_ = print_of(node)
+        node.print_ = node_fingerprint(node)
         return state
 
-    def _do(self, state: SmallState, event: Event) -> None:
+    def _do(self, state: PowerModelState, event: Event) -> None:
         what, place, which = event
         node = state.nodes[place]
         match what:
@@ -224,7 +224,7 @@ class SmallWorld:
                 effects = node.ledger.receive(self.ids[sender], message, node.now)
                 self._take(state, place, effects)
 
-    def _hear_decree(self, state: SmallState, place: int) -> None:
+    def _hear_decree(self, state: PowerModelState, place: int) -> None:
         node = state.nodes[place]
         node.heard += 1
         charter = self.charters[node.heard - 1]
@@ -235,7 +235,7 @@ class SmallWorld:
             node.floor_offset_watts = offset
             self._restart(state, place)
 
-    def _write(self, state: SmallState, place: int) -> None:
+    def _write(self, state: PowerModelState, place: int) -> None:
         node = state.nodes[place]
         keep, *rest = node.waiting
         node.waiting = tuple(rest)
@@ -243,11 +243,11 @@ class SmallWorld:
         _, effects = node.ledger.kept(keep.number, node.now)
         self._take(state, place, effects)
 
-    def _put(self, node: SmallNode, keep: Keep) -> None:
+    def _put(self, node: PowerModelNode, keep: AppendEntry) -> None:
         node.book = apply_entry(node.book, keep.entry)
         node.account.read(keep.entry)
 
-    def _crash(self, state: SmallState, place: int, written: int, *, is_reboot: bool) -> None:
+    def _crash(self, state: PowerModelState, place: int, written: int, *, is_reboot: bool) -> None:
         node = state.nodes[place]
         state.crashes_left -= 1
         for keep in node.waiting[:written]:
@@ -258,13 +258,13 @@ class SmallWorld:
             node.is_gate_open = False
         self._restart(state, place)
 
-    def _restart(self, state: SmallState, place: int) -> None:
+    def _restart(self, state: PowerModelState, place: int) -> None:
         node = state.nodes[place]
         node.waiting, node.is_told, node.assumed_watts = (), False, MAXIMUM_WATTS
         node.ledger = self._open(place, node.book)
         self._live(state, place)
 
-    def _set_cap(self, state: SmallState, place: int) -> None:
+    def _set_cap(self, state: PowerModelState, place: int) -> None:
         node = state.nodes[place]
         shown = max(node.showing_watts, node.limit_watts)
         node.limit_watts = _wanted_watts(node)
@@ -272,14 +272,14 @@ class SmallWorld:
         node.is_told = True
         self._tell_bound(state, place)
 
-    def _let_settle(self, state: SmallState, place: int) -> None:
+    def _let_settle(self, state: PowerModelState, place: int) -> None:
         node = state.nodes[place]
         node.showing_watts = 0
         if node.is_told:
             node.assumed_watts = 0
             self._tell_bound(state, place)
 
-    def _tell_bound(self, state: SmallState, place: int) -> None:
+    def _tell_bound(self, state: PowerModelState, place: int) -> None:
         node = state.nodes[place]
         bound = max(node.limit_watts, node.showing_watts, node.assumed_watts)
         bound = max(0, bound - node.floor_offset_watts)
@@ -287,16 +287,16 @@ class SmallWorld:
             node.is_gate_open = True
         self._take(state, place, node.ledger.bounded(bound, node.now))
 
-    def _take(self, state: SmallState, place: int, effects: list[Effect]) -> None:
+    def _take(self, state: PowerModelState, place: int, effects: list[Effect]) -> None:
         node = state.nodes[place]
         for effect in effects:
             match effect:
-                case Keep():
+                case AppendEntry():
                     node.waiting = (*node.waiting, effect)
-                case Say(to=receivers, message=message):
+                case SendLedgerMessage(to=receivers, message=message):
                     for to in receivers:
                         at = self.places[to]
-                        words = repr((place, at, *words_of(message)))
+                        words = repr((place, at, *message_key(message)))
                         number = self._numbers.setdefault(words, len(self._numbers))
                         state.said_bits |= 1 << number
                         state.said[number] = (place, at, message)
@@ -304,5 +304,5 @@ class SmallWorld:
                     pass
 
 
-def _wanted_watts(node: SmallNode) -> int:
+def _wanted_watts(node: PowerModelNode) -> int:
     return min(MAXIMUM_WATTS, node.floor_offset_watts + node.ledger.allowance_watts)

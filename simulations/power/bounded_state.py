@@ -9,18 +9,18 @@ from collections import deque
 from typing import TypeVar
 
 from cluster.base.structs import dataclass, replace
-from cluster.rack.ledger.account import Keep
+from cluster.rack.ledger.account import AppendEntry
 from cluster.rack.ledger.ledger import Ledger
 from cluster.rack.ledger.messages import (
-    Asked,
+    ClosingMessage,
     Grant,
-    HasSwitched,
     Message,
-    Recalled,
     Receipt,
-    Stated,
+    RollbackQuery,
+    RollbackResponse,
+    SwitchMessage,
 )
-from cluster.rack.ledger.state import Book, Summed
+from cluster.rack.ledger.state import LedgerSnapshot, LedgerState
 from cluster.rack.ledger.state_wire import encode_entry
 from simulations.power.checker import Account
 
@@ -32,14 +32,14 @@ _Thing = TypeVar("_Thing")
 
 
 @dataclass(slots=True)
-class SmallNode:
+class PowerModelNode:
     """One ledger, its disk and its machine."""
 
     ledger: Ledger
-    book: Book
+    book: LedgerState
     """State replayed from the persisted log."""
     account: Account
-    waiting: tuple[Keep, ...] = ()
+    waiting: tuple[AppendEntry, ...] = ()
     limit_watts: int = MAXIMUM_WATTS
     showing_watts: int = 0
     """A previous limit that may still affect the draw."""
@@ -66,10 +66,10 @@ class SmallNode:
 
 
 @dataclass(slots=True)
-class SmallState:
+class PowerModelState:
     """A global state of the model."""
 
-    nodes: tuple[SmallNode, ...]
+    nodes: tuple[PowerModelNode, ...]
     said: dict[int, tuple[int, int, Message]]
     """Sent (sender, receiver, message) by message number."""
     said_bits: int
@@ -81,31 +81,31 @@ class SmallState:
     """Bit mask of transfers not yet started."""
 
 
-def words_of(message: Message) -> tuple[object, ...]:
+def message_key(message: Message) -> tuple[object, ...]:
     """Return the message fields that affect a ledger."""
     match message:
         case Grant(epoch=epoch, sequence=sequence, shares=shares, row=row):
             return "grant", epoch, sequence, shares, row.epoch, row.credits
         case Receipt(epoch=epoch, sequence=sequence, row=row):
             return "receipt", epoch, sequence, row.epoch, row.credits
-        case Stated(signed=signed):
+        case ClosingMessage(signed=signed):
             return "stated", signed.payload
-        case HasSwitched(signed=switch):
+        case SwitchMessage(signed=switch):
             return "switched", switch.payload
-        case Asked(row=row):
+        case RollbackQuery(row=row):
             return "ask", row.epoch
-        case Recalled(epoch=epoch, sequence=sequence):
+        case RollbackResponse(epoch=epoch, sequence=sequence):
             return "recall", epoch, sequence
         case _:
             return ("other",)
 
 
-def fingerprint(state: SmallState) -> bytes:
+def fingerprint(state: PowerModelState) -> bytes:
     """Return a key that identifies the state, ignoring `freedom`."""
     return b"".join(node.print_ for node in state.nodes)
 
 
-def freedom(state: SmallState) -> int:
+def freedom(state: PowerModelState) -> int:
     """Return a bit mask of deliverable messages and remaining faults and transfers."""
     bits = state.said_bits << len(_COUNTS) * _COUNT_BITS
     for place, name in enumerate(_COUNTS):
@@ -113,7 +113,7 @@ def freedom(state: SmallState) -> int:
     return bits << _GIFTS_MAX | state.gifts_left
 
 
-def print_of(node: SmallNode) -> bytes:
+def node_fingerprint(node: PowerModelNode) -> bytes:
     """Hash the state that determines a node's behaviour; only its account if it is off."""
     if node.is_off:
         return hashlib.blake2b(repr(node.account).encode(), digest_size=16).digest()
@@ -139,11 +139,11 @@ def print_of(node: SmallNode) -> bytes:
     return hashlib.blake2b(repr(seen).encode(), digest_size=16).digest()
 
 
-def _print_of_book(book: Book) -> bytes:
-    return encode_entry(Summed(book=replace(book, incarnation=0)))
+def _print_of_book(book: LedgerState) -> bytes:
+    return encode_entry(LedgerSnapshot(book=replace(book, incarnation=0)))
 
 
-def fork(state: SmallState, place: int) -> SmallState:
+def fork(state: PowerModelState, place: int) -> PowerModelState:
     """Copy a state so that the node at `place` can be mutated."""
     one = state.nodes[place]
     changed = replace(one, ledger=_fork_ledger(one.ledger), account=_fork_account(one.account))

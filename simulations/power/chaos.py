@@ -18,7 +18,7 @@ REPLACED_RATIO = 0.6
 
 
 @dataclass(slots=True)
-class Storm:
+class PowerChaos:
     """One chaos run on one rack."""
 
     site: Site

@@ -8,22 +8,22 @@ from dataclasses import field
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.state import (
     BudgetTaken,
     Complied,
     Credited,
     Debited,
-    Entry,
+    LedgerEntry,
+    LedgerSnapshot,
     Opened,
     Settled,
-    Summed,
     Switched,
 )
-from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, CurrencyId, Epoch
+from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch, PowerDomainId
 from simulations.power.machine import Machine
 from simulations.power.node import PowerNode
-from simulations.power.operator import CURRENCY, Desk
+from simulations.power.operator import CURRENCY, SimulatedOperator
 
 KEPT_VIOLATIONS_MAX = 20
 
@@ -53,7 +53,7 @@ class Account:
     closed_last_in: dict[Epoch, dict[NodeId, int]] = field(default_factory=dict)
     """Last credited transfer from each sender, by closed epoch."""
 
-    def read(self, entry: Entry) -> None:
+    def read(self, entry: LedgerEntry) -> None:
         """Apply a persisted entry."""
         match entry:
             case Opened():
@@ -82,7 +82,7 @@ class Account:
                     self.closed_last_in[self.epoch] = self.last_in
                 self.epoch, self.own_shares = epoch, shares
                 self.outbox, self.last_in = {}, {}
-            case Summed(book=book):
+            case LedgerSnapshot(book=book):
                 self.epoch, self.own_shares = book.epoch, book.own_shares
                 self.outbox = {to: (debt.sequence, debt.shares) for to, debt in book.outbox.items()}
                 self._take(book.version.sequence, book.version.watts)
@@ -104,7 +104,10 @@ class Checker:
     """Checks the invariants of one power domain."""
 
     def __init__(
-        self, desk: Desk, clock: Callable[[], float], currency: CurrencyId = CURRENCY
+        self,
+        desk: SimulatedOperator,
+        clock: Callable[[], float],
+        currency: PowerDomainId = CURRENCY,
     ) -> None:
         self._desk = desk
         self._currency = currency
@@ -127,7 +130,7 @@ class Checker:
         self.checks_nodes = True
 
     @property
-    def _charter(self) -> Charter:
+    def _charter(self) -> DomainConfig:
         return self._desk.charter_of(self._currency)
 
     def add(self, node: PowerNode) -> None:
@@ -195,12 +198,12 @@ class Checker:
                 "node", f"{owner.name}: {machine.bound_watts} W in force, {worth:.0f} W owned"
             )
 
-    def on_disk(self, node: PowerNode, entry: Entry) -> None:
+    def on_disk(self, node: PowerNode, entry: LedgerEntry) -> None:
         """Record a persisted entry and check that shares are conserved."""
         self.accounts[node.node_id].read(entry)
         self._dirty[id(node.machine)] = node.machine
         self.writes_total += 1
-        if isinstance(entry, Debited | Credited | Settled | Switched | Opened | Summed):
+        if isinstance(entry, Debited | Credited | Settled | Switched | Opened | LedgerSnapshot):
             self.check_shares()
 
     def check_shares(self) -> None:

@@ -19,7 +19,7 @@ from collections.abc import Callable, Sequence
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.fair_share import target
-from cluster.rack.rows import Wants
+from cluster.rack.rows import PowerDemand
 from cluster.rack.units import SHARES_TOTAL, watts_of
 from simulations.power.machine import MAXIMUM_WATTS, Machine
 from simulations.power.node import SETTLE_SECONDS
@@ -63,7 +63,7 @@ class Trace:
         """Return the ideal allocation for these demands."""
         ids = [NodeId(place.to_bytes(16)) for place in range(self.count)]
         wants = {
-            node_id: Wants(demand_watts=demand, maximum_watts=MAXIMUM_WATTS)
+            node_id: PowerDemand(demand_watts=demand, maximum_watts=MAXIMUM_WATTS)
             for node_id, demand in zip(ids, demands, strict=True)
         }
         aims = target(SHARES_TOTAL, wants, self.budget_watts)
@@ -94,7 +94,7 @@ def draw_trace(count: int, seed: int) -> Trace:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Served:
+class PolicyResult:
     """A policy's performance on a trace."""
 
     goodput_ratio: float
@@ -155,9 +155,9 @@ class Meter:
         if sum(machine.bound_watts for machine in self._machines) > budget:
             self._over_seconds += STEP_SECONDS
 
-    def result(self) -> Served:
+    def result(self) -> PolicyResult:
         """Return the measurements."""
-        return Served(
+        return PolicyResult(
             goodput_ratio=round(self._served / max(1.0, self._possible), 4),
             to_90_percent_seconds=tuple(self._to_90),
             over_seconds=round(self._over_seconds, 2),
@@ -169,7 +169,7 @@ class Meter:
 class Rack:
     """Machines that replay a demand trace under one policy."""
 
-    def __init__(self, trace: Trace, seed: int, rule: "type[Rule]") -> None:
+    def __init__(self, trace: Trace, seed: int, rule: "type[AllocationPolicy]") -> None:
         self.trace = trace
         self.world = World(seed)
         self.chance = self.world.chance("contrast")
@@ -205,13 +205,13 @@ class Rack:
         hop = self.chance.uniform(*HOP_SECONDS)
         self.world.after(hop, lambda: self.machines[place].set_limit(watts, done))
 
-    def play(self) -> Served:
+    def play(self) -> PolicyResult:
         """Replay the trace and return the measurements."""
         self.world.run_until(TRACE_SECONDS)
         return self.meter.result()
 
 
-class Rule:
+class AllocationPolicy:
     """Base allocation policy, which never changes limits."""
 
     def __init__(self, rack: Rack) -> None:
@@ -221,7 +221,7 @@ class Rule:
         """Handle a demand change. Policies that poll draw ignore it."""
 
 
-class Central(Rule):
+class Central(AllocationPolicy):
     """An omniscient controller that lowers caps before raising others."""
 
     def __init__(self, rack: Rack) -> None:
@@ -248,7 +248,7 @@ class Central(Rule):
                 self.rack.set_limit(place, aim)
 
 
-class Dynamo(Rule):
+class Dynamo(AllocationPolicy):
     """Polls draw every 3 s and applies Dynamo's three-band algorithm."""
 
     def __init__(self, rack: Rack) -> None:
@@ -284,7 +284,7 @@ def _cut_from_largest(draws: Sequence[int], cut: int) -> list[int]:
     return [min(draw, low) for draw in draws]
 
 
-class Penelope(Rule):
+class Penelope(AllocationPolicy):
     """Nodes pool unused power; a capped node asks one random pool each second."""
 
     def __init__(self, rack: Rack) -> None:
@@ -332,7 +332,7 @@ class Penelope(Rule):
         self.rack.set_limit(place, watts)
 
 
-CONTRASTS: dict[str, Callable[[Trace, int], Served]] = {
+CONTRASTS: dict[str, Callable[[Trace, int], PolicyResult]] = {
     "central": lambda trace, seed: Rack(trace, seed, Central).play(),
     "dynamo": lambda trace, seed: Rack(trace, seed, Dynamo).play(),
     "penelope": lambda trace, seed: Rack(trace, seed, Penelope).play(),

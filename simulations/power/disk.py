@@ -7,9 +7,9 @@ import random
 from collections.abc import Callable
 
 from cluster.base.structs import dataclass
-from cluster.rack.ledger.state import Book, Entry, Started, Summed, replay
+from cluster.rack.ledger.state import LedgerEntry, LedgerSnapshot, LedgerState, Started, replay
 from cluster.rack.ledger.state_wire import decode_entry, encode_entry
-from cluster.rack.units import CurrencyId
+from cluster.rack.units import PowerDomainId
 from simulations.world import World
 
 WRITE_SECONDS = (0.0005, 0.008)
@@ -21,9 +21,9 @@ ENTRIES_MAX = 200
 class Write:
     """A pending write."""
 
-    currency: CurrencyId
+    currency: PowerDomainId
     number: int
-    entry: Entry
+    entry: LedgerEntry
 
 
 class Disk:
@@ -34,24 +34,24 @@ class Disk:
         world: World,
         chance: random.Random,
         *,
-        on_disk: Callable[[CurrencyId, Entry], None],
+        on_disk: Callable[[PowerDomainId, LedgerEntry], None],
     ) -> None:
         """`on_disk` is called when an entry becomes durable."""
         self._world = world
         self._chance = chance
         self._on_disk = on_disk
-        self.logs: dict[CurrencyId, list[bytes]] = {}
+        self.logs: dict[PowerDomainId, list[bytes]] = {}
         self._queue: list[Write] = []
         self._writing: list[Write] = []
         self._life = 0
 
-    def append(self, write: Write, kept: Callable[[CurrencyId, int], None]) -> None:
+    def append(self, write: Write, kept: Callable[[PowerDomainId, int], None]) -> None:
         """Append an entry. Entries queued during a write are committed as one batch."""
         self._queue.append(write)
         if not self._writing:
             self._begin(kept)
 
-    def _begin(self, kept: Callable[[CurrencyId, int], None]) -> None:
+    def _begin(self, kept: Callable[[PowerDomainId, int], None]) -> None:
         self._writing, self._queue = self._queue, []
         life = self._life
 
@@ -93,12 +93,14 @@ class Disk:
         self.logs.setdefault(write.currency, []).append(encode_entry(write.entry))
         self._on_disk(write.currency, write.entry)
 
-    def read(self, empty: Callable[[CurrencyId], Book]) -> dict[CurrencyId, Book]:
+    def read(
+        self, empty: Callable[[PowerDomainId], LedgerState]
+    ) -> dict[PowerDomainId, LedgerState]:
         """Replay the logs and return each domain's state."""
         books = {}
         for currency, log in self.logs.items():
             book = replay(empty(currency), (decode_entry(one) for one in log))
             books[currency] = book
             if len(log) > ENTRIES_MAX:
-                self.logs[currency] = [encode_entry(Summed(book=book))]
+                self.logs[currency] = [encode_entry(LedgerSnapshot(book=book))]
         return books

@@ -7,18 +7,18 @@ from cluster.rack.ledger.commands import ChangePrepared, Slot
 from cluster.rack.ledger.ledger import Ledger
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL
 from simulations import model_checker
-from simulations.model_checker import Explored
+from simulations.model_checker import ModelCheckResult
 from simulations.power.bounded_model import (
     DYNAMIC_WATTS,
     FLOORS_WATTS,
-    Gift,
     MakeLedger,
     Plan,
-    SmallWorld,
+    PlannedTransfer,
+    PowerModel,
 )
-from simulations.power.bounded_state import SmallState, fingerprint, freedom
+from simulations.power.bounded_state import PowerModelState, fingerprint, freedom
 from simulations.power.checker import Account
-from simulations.power.operator import CURRENCY, FLOOR_WATTS, Desk
+from simulations.power.operator import CURRENCY, FLOOR_WATTS, SimulatedOperator
 
 STATES_MAX = 600_000
 
@@ -28,24 +28,24 @@ class Explorer:
 
     def __init__(self, plan: Plan, *, make: MakeLedger = Ledger) -> None:
         self._plan = plan
-        self._world = SmallWorld(plan, make=make)
+        self._world = PowerModel(plan, make=make)
         self.first = self._world.first
         self.events = self._world.events
         self.happen = self._world.happen
 
-    def explore(self, states_max: int = STATES_MAX) -> Explored:
+    def explore(self, states_max: int = STATES_MAX) -> ModelCheckResult:
         """Explore the reachable states, up to `states_max`."""
-        return model_checker.Explorer(self._plan.name, self).explore(states_max)
+        return model_checker.ModelChecker(self._plan.name, self).explore(states_max)
 
-    def fingerprint(self, state: SmallState) -> bytes:
+    def fingerprint(self, state: PowerModelState) -> bytes:
         """Return a key that identifies the state, ignoring `freedom`."""
         return fingerprint(state)
 
-    def freedom(self, state: SmallState) -> int:
+    def freedom(self, state: PowerModelState) -> int:
         """Return the adversary's options as a bit mask."""
         return freedom(state)
 
-    def broken(self, state: SmallState) -> str:
+    def broken(self, state: PowerModelState) -> str:
         """Describe the violated invariant, or return an empty string."""
         accounts = [node.account for node in state.nodes]
         begun = {
@@ -112,31 +112,31 @@ def _has_arrived(taker: Account, giver: Account, giver_id: NodeId, sequence: int
     return taker.last_in.get(giver_id, 0) >= sequence
 
 
-def _cut_in_half(desk: Desk, ids: Sequence[NodeId]) -> None:
+def _cut_in_half(desk: SimulatedOperator, ids: Sequence[NodeId]) -> None:
     desk.set_budget(FLOORS_WATTS + DYNAMIC_WATTS // 2)
 
 
-def _add_load(desk: Desk, ids: Sequence[NodeId]) -> None:
+def _add_load(desk: SimulatedOperator, ids: Sequence[NodeId]) -> None:
     _change_slots(desk, Slot(name="pump", floor_watts=300, is_static=True))
 
 
-def _raise_floor(desk: Desk, ids: Sequence[NodeId]) -> None:
+def _raise_floor(desk: SimulatedOperator, ids: Sequence[NodeId]) -> None:
     _change_slots(desk, Slot(name="u0", floor_watts=FLOOR_WATTS + 200))
 
 
-def _lower_floor(desk: Desk, ids: Sequence[NodeId]) -> None:
+def _lower_floor(desk: SimulatedOperator, ids: Sequence[NodeId]) -> None:
     _change_slots(desk, Slot(name="u0", floor_watts=FLOOR_WATTS - 200))
 
 
-def _change_slots(desk: Desk, *slots: Slot) -> None:
+def _change_slots(desk: SimulatedOperator, *slots: Slot) -> None:
     desk.finish(desk.prepare(ChangePrepared(currency=CURRENCY, slots=slots)), is_committed=True)
 
 
-def _retire_one(desk: Desk, ids: Sequence[NodeId]) -> None:
+def _retire_one(desk: SimulatedOperator, ids: Sequence[NodeId]) -> None:
     desk.retire(FIRST_EPOCH, ids[2], None)
 
 
-def _retire_two(desk: Desk, ids: Sequence[NodeId]) -> None:
+def _retire_two(desk: SimulatedOperator, ids: Sequence[NodeId]) -> None:
     desk.retire(FIRST_EPOCH, ids[2], None)
     desk.retire(FIRST_EPOCH, ids[1], None)
 
@@ -147,28 +147,34 @@ PLANS: Mapping[str, Plan] = {
         Plan(
             name="transfer",
             summary="two chained transfers; one crash or reboot",
-            gifts=(Gift(giver=0, to=1, shares=10**8), Gift(giver=1, to=2, shares=2 * 10**8)),
+            gifts=(
+                PlannedTransfer(giver=0, to=1, shares=10**8),
+                PlannedTransfer(giver=1, to=2, shares=2 * 10**8),
+            ),
             crashes=1,
             reboots=1,
         ),
         Plan(
             name="transfer-twice",
             summary="two transfers between the same nodes; two crashes, one rejected power limit",
-            gifts=(Gift(giver=0, to=1, shares=10**8), Gift(giver=0, to=1, shares=10**8)),
+            gifts=(
+                PlannedTransfer(giver=0, to=1, shares=10**8),
+                PlannedTransfer(giver=0, to=1, shares=10**8),
+            ),
             crashes=2,
             refusals=1,
         ),
         Plan(
             name="budget",
             summary="a transfer while the budget is halved; one crash",
-            gifts=(Gift(giver=0, to=1, shares=10**8),),
+            gifts=(PlannedTransfer(giver=0, to=1, shares=10**8),),
             crashes=1,
             decrees=_cut_in_half,
         ),
         Plan(
             name="add-load",
             summary="a static load is added during a transfer",
-            gifts=(Gift(giver=0, to=1, shares=10**8),),
+            gifts=(PlannedTransfer(giver=0, to=1, shares=10**8),),
             crashes=0,
             decrees=_add_load,
         ),
@@ -189,7 +195,10 @@ PLANS: Mapping[str, Plan] = {
         Plan(
             name="retire",
             summary="a node is retired during transfers to and from it; one crash",
-            gifts=(Gift(giver=0, to=2, shares=10**8), Gift(giver=2, to=1, shares=10**8)),
+            gifts=(
+                PlannedTransfer(giver=0, to=2, shares=10**8),
+                PlannedTransfer(giver=2, to=1, shares=10**8),
+            ),
             crashes=1,
             decrees=_retire_one,
             off={2: 2},
@@ -197,7 +206,7 @@ PLANS: Mapping[str, Plan] = {
         Plan(
             name="retire-two",
             summary="two overlapping retirements; one crash",
-            gifts=(Gift(giver=0, to=1, shares=10**8),),
+            gifts=(PlannedTransfer(giver=0, to=1, shares=10**8),),
             crashes=1,
             decrees=_retire_two,
             off={2: 2, 1: 3},

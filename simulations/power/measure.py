@@ -4,15 +4,15 @@ from collections.abc import Iterable
 
 from cluster.base.ids import NodeId
 from cluster.rack.fair_share import target
-from cluster.rack.rows import Wants
+from cluster.rack.rows import PowerDemand
 from cluster.rack.units import SHARES_TOTAL, watts_of
 from simulations.power.node import PRIORITIES, PowerNode
 from simulations.power.site import Site
 
 
-def wants_of(node: PowerNode) -> Wants:
+def wants_of(node: PowerNode) -> PowerDemand:
     """Return a node's power demand."""
-    return Wants(
+    return PowerDemand(
         demand_watts=max(0, node.machine.demand_watts - node.floor_offset_watts),
         maximum_watts=max(0, node.machine.maximum_watts - node.floor_offset_watts),
         priority=PRIORITIES[node.weight],

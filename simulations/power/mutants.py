@@ -5,13 +5,13 @@ from functools import partial
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
-from cluster.rack.ledger.account import Effect, Keep, Say
+from cluster.rack.ledger.account import AppendEntry, Effect, SendLedgerMessage
 from cluster.rack.ledger.ledger import Ledger
 from cluster.rack.ledger.messages import Grant
-from cluster.rack.ledger.state import Book, Credited, Debited, Entry, Summed
+from cluster.rack.ledger.state import Credited, Debited, LedgerEntry, LedgerSnapshot, LedgerState
 from cluster.rack.power import RackPower
 from cluster.rack.power_effects import Effect as PowerEffect
-from cluster.rack.units import CurrencyId
+from cluster.rack.units import PowerDomainId
 from simulations.power.baselines import FormulaPower, LeasePower
 from simulations.power.runs import MakeSite
 from simulations.power.site import Site
@@ -34,17 +34,17 @@ class HastyLedger(Ledger):
     def _go_on(self, now: float) -> list[Effect]:
         effects: list[Effect] = []
         for effect in super()._go_on(now):
-            if isinstance(effect, Keep) and isinstance(effect.entry, Debited):
+            if isinstance(effect, AppendEntry) and isinstance(effect.entry, Debited):
                 effects.append(self._grant(effect.entry, now))
             effects.append(effect)
         return effects
 
-    def _grant(self, entry: Debited, now: float) -> Say:
+    def _grant(self, entry: Debited, now: float) -> SendLedgerMessage:
         epoch, row = self.book.epoch, self.row(now)
         assert epoch is not None
         assert row is not None
         grant = Grant(epoch=epoch, sequence=entry.sequence, shares=entry.shares, row=row)
-        return Say(to=(entry.to,), message=grant, copies=2)
+        return SendLedgerMessage(to=(entry.to,), message=grant, copies=2)
 
 
 class RefundingLedger(Ledger):
@@ -61,7 +61,9 @@ class RefundingLedger(Ledger):
             if now - since > REFUND_SECONDS and account.is_idle:
                 left = {other: one for other, one in account.ahead.outbox.items() if other != to}
                 own = account.ahead.own_shares + debt.shares
-                account.keep(Summed(book=replace(account.ahead, own_shares=own, outbox=left)))
+                account.keep(
+                    LedgerSnapshot(book=replace(account.ahead, own_shares=own, outbox=left))
+                )
                 break
         return super()._go_on(now)
 
@@ -80,7 +82,7 @@ class EagerPower(RackPower):
 
     ledger_class: type[Ledger] = EagerLedger
 
-    def _open_ledger(self, book: Book) -> Ledger:
+    def _open_ledger(self, book: LedgerState) -> Ledger:
         ledger = super()._open_ledger(book)
         ledger.__class__ = self.ledger_class
         return ledger
@@ -117,7 +119,7 @@ class LazyPower(RackPower):
 
     late: _Late
 
-    def kept(self, currency: CurrencyId, number: int, now: float) -> list[PowerEffect]:
+    def kept(self, currency: PowerDomainId, number: int, now: float) -> list[PowerEffect]:
         """Record the time of each credit."""
         entry = self._in_flight(currency)
         if isinstance(entry, Credited):
@@ -125,7 +127,7 @@ class LazyPower(RackPower):
         self.late.last_seconds = now
         return super().kept(currency, number, now)
 
-    def _in_flight(self, currency: CurrencyId) -> Entry | None:
+    def _in_flight(self, currency: PowerDomainId) -> LedgerEntry | None:
         waiting = self._parts[currency].ledger._account._in_flight
         return waiting[0].entry if waiting else None
 
@@ -133,7 +135,7 @@ class LazyPower(RackPower):
         self.late.last_seconds = now
         return super()._settle(now)
 
-    def _open_ledger(self, book: Book) -> Ledger:
+    def _open_ledger(self, book: LedgerState) -> Ledger:
         last_in, late = dict(book.last_in), self.late
         for giver, (sequence, at) in late.credited.items():
             if late.last_seconds - at < LAZY_SECONDS and last_in.get(giver) == sequence:
@@ -142,7 +144,7 @@ class LazyPower(RackPower):
         forgetful = replace(book, last_in=last_in)
         ledger = super()._open_ledger(forgetful)
         if forgetful != book:
-            ledger._account.keep(Summed(book=forgetful))
+            ledger._account.keep(LedgerSnapshot(book=forgetful))
         return ledger
 
 
@@ -159,14 +161,16 @@ def _lazy_site(count: int, seed: int, **options: object) -> Site:
     return Site(count, seed, make=make, **options)  # type: ignore[arg-type]  # the same
 
 
-def _rival_site(make: Callable[..., RackPower], count: int, seed: int, **options: object) -> Site:
+def _baseline_site(
+    make: Callable[..., RackPower], count: int, seed: int, **options: object
+) -> Site:
     site = Site(count, seed, make=make, **options)  # type: ignore[arg-type]  # passed on
     site.checker.checks_nodes = False
     return site
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Mistake:
+class Mutant:
     """A deliberate bug and the factory that injects it."""
 
     name: str
@@ -174,48 +178,48 @@ class Mistake:
     make: MakeSite
 
 
-MISTAKES: Mapping[str, Mistake] = {
+MUTANTS: Mapping[str, Mutant] = {
     one.name: one
     for one in (
-        Mistake(
+        Mutant(
             name="grant-before-lowering",
             summary="the sender grants shares before its cap is lowered",
             make=partial(Site, make=EagerPower),
         ),
-        Mistake(
+        Mutant(
             name="send-before-persist",
             summary="a grant is sent before its debit is persisted",
             make=partial(Site, make=HastyPower),
         ),
-        Mistake(
+        Mutant(
             name="forgetful-duplicate-check",
             summary="a transfer's sequence number is persisted one second after its credit",
             make=_lazy_site,
         ),
-        Mistake(
+        Mutant(
             name="refund-on-time-out",
             summary="the sender refunds a transfer that has no receipt after 5 s",
             make=partial(Site, make=RefundingPower),
         ),
-        Mistake(
+        Mutant(
             name="admit-before-lowering",
             summary="a node acknowledges a slot or margin change before its cap is lowered",
             make=partial(Site, make=EarlyAckPower),
         ),
-        Mistake(
+        Mutant(
             name="no-boot-gate",
             summary="work runs after a reboot although no cap is set",
             make=partial(Site, ignores_gate=True),
         ),
-        Mistake(
+        Mutant(
             name="formula-on-gossip",
             summary="every node computes its cap from its local gossip view",
-            make=partial(_rival_site, FormulaPower),
+            make=partial(_baseline_site, FormulaPower),
         ),
-        Mistake(
+        Mutant(
             name="leader-lease",
             summary="a leader assigns caps as 10 s leases, whose expiry agents must enforce",
-            make=partial(_rival_site, LeasePower),
+            make=partial(_baseline_site, LeasePower),
         ),
     )
 }

@@ -9,22 +9,30 @@ from cluster.base.signatures import Signer, Verifier
 from cluster.base.structs import dataclass
 from cluster.rack.actuator import Actuator, GateClosed, GateOpened, HardwareRefused
 from cluster.rack.ledger.messages import Message
-from cluster.rack.ledger.state import Book, BudgetTaken, Credited, Debited, Entry, Froze, Switched
+from cluster.rack.ledger.state import (
+    BudgetTaken,
+    Credited,
+    Debited,
+    Froze,
+    LedgerEntry,
+    LedgerState,
+    Switched,
+)
 from cluster.rack.power import RackPower
 from cluster.rack.power_effects import (
     Effect,
     EmergencyChanged,
-    EntryKept,
-    KeepEntry,
+    EntryPersisted,
+    PersistEntry,
     PowerAlarm,
     SendMessage,
     SetCap,
 )
-from cluster.rack.rows import Row, Wants
-from cluster.rack.units import CurrencyId
+from cluster.rack.rows import AccountReport, PowerDemand
+from cluster.rack.units import PowerDomainId
 from simulations.power.disk import Disk, Write
 from simulations.power.machine import Machine
-from simulations.power.operator import CURRENCY, Desk, floor_offset_watts
+from simulations.power.operator import CURRENCY, SimulatedOperator, floor_offset_watts
 from simulations.world import World
 
 GOSSIP_SECONDS = 1.0
@@ -33,21 +41,21 @@ SETTLE_SECONDS = 0.6
 COPY_SECONDS = 0.01
 OPERATOR_LOG_SECONDS = (0.001, 0.05)
 """Time to persist an operator record. Resulting ledger entries may be persisted first."""
-VAIN_WAKES_MAX = 100
+SPIN_WAKES_MAX = 100
 """Maximum wake-ups at one virtual instant."""
 PRIORITIES = {1: 3, 2: 2, 4: 1, 8: 0}
 """Priority class by weight."""
 
 
 @dataclass(frozen=True, slots=True)
-class News:
+class RowGossip:
     """A gossip message: the newest rows and the length of the sender's operator log."""
 
-    rows: tuple[tuple[CurrencyId, Row], ...]
+    rows: tuple[tuple[PowerDomainId, AccountReport], ...]
     records_count: int
 
 
-Datagram = News | tuple[CurrencyId, Message]
+Datagram = RowGossip | tuple[PowerDomainId, Message]
 
 
 class Network(Protocol):
@@ -71,9 +79,9 @@ class PowerNode:
         world: World,
         network: Network,
         machine: Machine,
-        desk: Desk,
+        desk: SimulatedOperator,
         chance: random.Random,
-        on_disk: Callable[["PowerNode", CurrencyId, Entry], None],
+        on_disk: Callable[["PowerNode", PowerDomainId, LedgerEntry], None],
         public_key_of: Callable[[NodeId], bytes | None],
         make: Callable[..., RackPower] = RackPower,
         step_crash_ratio: float = 0.0,
@@ -95,7 +103,7 @@ class PowerNode:
         """Persisted operator records; their log is written independently of the ledger."""
         self.unheard_record: int | None = None
         """Index of an operator record withheld from this node, to simulate a log fork."""
-        self.rows: dict[tuple[CurrencyId, NodeId], Row] = {}
+        self.rows: dict[tuple[PowerDomainId, NodeId], AccountReport] = {}
         self.peers: Callable[[], list[NodeId]] = list
         self._signer, self._verifier = signer, verifier
         self._world, self._network, self._desk, self._chance = world, network, desk, chance
@@ -169,8 +177,8 @@ class PowerNode:
         self.power = None
         self.disk.crash()
 
-    def _empty(self, currency: CurrencyId) -> Book:
-        return Book(node_id=self.node_id, currency=currency)
+    def _empty(self, currency: PowerDomainId) -> LedgerState:
+        return LedgerState(node_id=self.node_id, currency=currency)
 
     @property
     def now(self) -> float:
@@ -189,7 +197,7 @@ class PowerNode:
     def push_wants(self) -> None:
         """Report the machine's demand to the power controller."""
         if self.power is not None:
-            wants = Wants(
+            wants = PowerDemand(
                 demand_watts=self._above_floor(self.machine.demand_watts),
                 maximum_watts=self._above_floor(self.machine.maximum_watts),
                 priority=PRIORITIES[self.weight],
@@ -212,7 +220,7 @@ class PowerNode:
         self._later(self._chance.uniform(*OPERATOR_LOG_SECONDS), self._keep_records)
         if not is_new:
             for peer in self._some_peers(4):
-                self._send(peer, News((), self.records_count))
+                self._send(peer, RowGossip((), self.records_count))
 
     def hear_all_branches(self) -> None:
         """Receive the withheld operator record."""
@@ -238,7 +246,7 @@ class PowerNode:
         """Handle a datagram."""
         if self.power is None:
             return
-        if isinstance(datagram, News):
+        if isinstance(datagram, RowGossip):
             self.hear_records(datagram.records_count)
             if self.power is not None:
                 rows = [one for one in datagram.rows if self._is_newer(*one)]
@@ -246,11 +254,11 @@ class PowerNode:
             return
         currency, message = datagram
         row = getattr(message, "row", None)
-        if isinstance(row, Row):
+        if isinstance(row, AccountReport):
             self._is_newer(currency, row)
         self._carry_out(self.power.receive(sender, currency, message, self.now))
 
-    def _is_newer(self, currency: CurrencyId, row: Row) -> bool:
+    def _is_newer(self, currency: PowerDomainId, row: AccountReport) -> bool:
         known = self.rows.get((currency, row.node_id))
         if row.node_id == self.node_id or (known is not None and known.stamp >= row.stamp):
             return False
@@ -267,7 +275,7 @@ class PowerNode:
         self._look()
         if self.power is not None:
             heard = [(currency, row) for (currency, _), row in self.rows.items()]
-            news = News((*self.power.rows(self.now), *heard), self.records_count)
+            news = RowGossip((*self.power.rows(self.now), *heard), self.records_count)
             for peer in self._some_peers(FANOUT):
                 self._send(peer, news)
         self._later(GOSSIP_SECONDS, self._gossip)
@@ -297,7 +305,7 @@ class PowerNode:
 
     def _do(self, effect: Effect) -> None:
         match effect:
-            case KeepEntry():
+            case PersistEntry():
                 write = Write(currency=effect.currency, number=effect.number, entry=effect.entry)
                 self.disk.append(write, self._kept)
                 self._may_die(effect.entry)
@@ -328,22 +336,22 @@ class PowerNode:
                 self.refused_total += 1
             case EmergencyChanged():
                 self.cuts_total += 1
-            case EntryKept(entry=entry):
+            case EntryPersisted(entry=entry):
                 self._count(entry)
             case PowerAlarm(line=line):
                 self.alarms.append(line)
 
-    def _count(self, entry: Entry) -> None:
+    def _count(self, entry: LedgerEntry) -> None:
         self.credited_total += isinstance(entry, Credited)
         self._may_die(entry)
 
-    def _may_die(self, entry: Entry) -> None:
+    def _may_die(self, entry: LedgerEntry) -> None:
         """Randomly crash during or just after a ledger write."""
         is_step = isinstance(entry, Debited | Credited | Froze | Switched | BudgetTaken)
         if self._crash is not None and is_step and self._chance.random() < self.step_crash_ratio:
             self._crash(self)
 
-    def _kept(self, currency: CurrencyId, number: int) -> None:
+    def _kept(self, currency: PowerDomainId, number: int) -> None:
         if self.power is None:
             return
         self._carry_out(self.power.kept(currency, number, self.now))
@@ -352,7 +360,7 @@ class PowerNode:
         """Detect a deadline that never advances, which would make a real agent spin."""
         at, count = self._vain
         self._vain = (self._world.now, count + 1 if at == self._world.now else 1)
-        if count >= VAIN_WAKES_MAX:
+        if count >= SPIN_WAKES_MAX:
             raise RuntimeError(f"{self.name} is in a busy loop: its deadline does not advance")
 
     def _wake_later(self) -> None:

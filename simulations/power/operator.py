@@ -3,38 +3,38 @@
 from collections.abc import Mapping
 
 from cluster.base.ids import ClusterId, NodeId, OperatorId
-from cluster.identity.operator_records import OperatorRecord, Other, SignedRecord, log_root
+from cluster.identity.operator_records import OpaqueCommand, OperatorRecord, SignedRecord, log_root
 from cluster.rack.ledger.commands import (
     MILLION,
     BudgetSet,
     ChangeFinished,
     ChangePrepared,
-    Decree,
-    Founded,
-    Joined,
-    Retired,
+    GenesisCommand,
+    JoinCommand,
+    PowerCommand,
+    RetireCommand,
     Slot,
-    encode_decree,
+    encode_power_command,
 )
-from cluster.rack.ledger.domain_config import Charter, read_charters
-from cluster.rack.units import SHARES_TOTAL, CurrencyId, Epoch
+from cluster.rack.ledger.domain_config import DomainConfig, read_domain_configs
+from cluster.rack.units import SHARES_TOTAL, Epoch, PowerDomainId
 
 CLUSTER = ClusterId(bytes(16))
 _OPERATOR = OperatorId(b"o" * 16)
-CURRENCY = CurrencyId("rack:r00")
-FEED = CurrencyId("feed-b:r00")
+CURRENCY = PowerDomainId("rack:r00")
+FEED = PowerDomainId("feed-b:r00")
 """The optional second power feed; `CURRENCY` is the first."""
 FLOOR_WATTS = 2000
 """Covers idle, boot and minimum-limit draw. Reserved for every slot and never traded."""
 
 
-def floor_offset_watts(charter: Charter, node_id: NodeId) -> int:
+def floor_offset_watts(charter: DomainConfig, node_id: NodeId) -> int:
     """A node's floor relative to `FLOOR_WATTS`, the zero point of simulated machines."""
     floors = (slot.floor_watts for slot in charter.slots if slot.node_id == node_id)
     return next(floors, FLOOR_WATTS) - FLOOR_WATTS
 
 
-class Desk:
+class SimulatedOperator:
     """An operator log. A node that has received N records applies `charters(N)`."""
 
     def __init__(
@@ -50,7 +50,7 @@ class Desk:
         `static_watts` is reserved for a machine that cannot be capped.
         """
         self.records: list[SignedRecord] = []
-        self._charters: dict[tuple[int, int | None], Mapping[CurrencyId, Charter]] = {}
+        self._charters: dict[tuple[int, int | None], Mapping[PowerDomainId, DomainConfig]] = {}
         self.slots = dict(slots)
         # Independent state for the checkers, which must not rely on the code under test.
         self.added_watts: dict[str, int] = {}
@@ -67,7 +67,7 @@ class Desk:
         if feed_watts is not None:
             budgets[FEED] = feed_watts
         for currency, watts in budgets.items():
-            founded = Founded(
+            founded = GenesisCommand(
                 currency=currency,
                 budget_watts=watts,
                 margin_ppm=0,
@@ -90,23 +90,25 @@ class Desk:
         return len(self.records)
 
     @property
-    def charter(self) -> Charter:
+    def charter(self) -> DomainConfig:
         """The rack's latest domain configuration."""
         return self.charter_of(CURRENCY)
 
-    def charter_of(self, currency: CurrencyId) -> Charter:
+    def charter_of(self, currency: PowerDomainId) -> DomainConfig:
         """Return the latest configuration of a power domain."""
         return self.charters(self.count)[currency]
 
-    def charters(self, count: int, without: int | None = None) -> Mapping[CurrencyId, Charter]:
+    def charters(
+        self, count: int, without: int | None = None
+    ) -> Mapping[PowerDomainId, DomainConfig]:
         """Return the configurations after `count` records, skipping index `without`."""
         key = (count, without)
         if key not in self._charters:
             heard = [one for at, one in enumerate(self.records[:count]) if at != without]
-            self._charters[key] = read_charters(heard)
+            self._charters[key] = read_domain_configs(heard)
         return self._charters[key]
 
-    def set_budget(self, budget_watts: int, currency: CurrencyId = CURRENCY) -> None:
+    def set_budget(self, budget_watts: int, currency: PowerDomainId = CURRENCY) -> None:
         """Sign another budget."""
         self._sign(BudgetSet(currency=currency, budget_watts=budget_watts))
         if currency == CURRENCY:
@@ -157,15 +159,17 @@ class Desk:
 
     def join(self, node_id: NodeId, slot: str, epoch: Epoch) -> None:
         """Assign a node to a slot."""
-        self._sign(Joined(currency=CURRENCY, node_id=node_id, slot=slot, epoch=epoch))
+        self._sign(JoinCommand(currency=CURRENCY, node_id=node_id, slot=slot, epoch=epoch))
 
-    def retire(self, epoch: Epoch, gone: NodeId, newcomer: tuple[NodeId, str] | None) -> Retired:
+    def retire(
+        self, epoch: Epoch, gone: NodeId, newcomer: tuple[NodeId, str] | None
+    ) -> RetireCommand:
         """Retire a powered-off node, extending any pending retirement at the next rank."""
         open_records = self.charter.closings_of(epoch)
         added = () if newcomer is None else (newcomer,)
         if open_records:
             last = open_records[-1]
-            record = Retired(
+            record = RetireCommand(
                 currency=CURRENCY,
                 epoch=epoch,
                 rank=last.rank + 1,
@@ -175,7 +179,7 @@ class Desk:
                 evidence="powered off",
             )
         else:
-            record = Retired(
+            record = RetireCommand(
                 currency=CURRENCY,
                 epoch=epoch,
                 rank=0,
@@ -187,14 +191,14 @@ class Desk:
         self._sign(record)
         return record
 
-    def _sign(self, decree: Decree, *, behind: int = -1) -> None:
-        kind, body = encode_decree(decree)
+    def _sign(self, decree: PowerCommand, *, behind: int = -1) -> None:
+        kind, body = encode_power_command(decree)
         before = self.records[behind].record.sequence if self.records else 0
         record = OperatorRecord(
             cluster_id=CLUSTER,
             sequence=before + 1,
             previous=self.records[behind].hash if self.records else log_root(CLUSTER),
-            statement=Other(kind=kind, body=body),
+            statement=OpaqueCommand(kind=kind, body=body),
             signed_by=_OPERATOR,
             written_unix_seconds=0,
         )

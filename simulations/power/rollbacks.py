@@ -7,8 +7,8 @@ from dataclasses import field
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
-from cluster.rack.ledger.messages import Told
-from cluster.rack.rows import Credit, Wants
+from cluster.rack.ledger.messages import AccountUpdate
+from cluster.rack.rows import Credit, PowerDemand
 from cluster.rack.units import BudgetVersion
 from simulations.power.node import PowerNode
 from simulations.power.operator import CURRENCY
@@ -24,7 +24,7 @@ LIE_SECONDS = 2.0
 
 
 @dataclass(slots=True)
-class SetBacks:
+class DiskRollbacks:
     """Rolls back one disk per round while a member broadcasts false rows."""
 
     site: Site
@@ -67,11 +67,11 @@ class SetBacks:
                 told = replace(
                     row,
                     version=BudgetVersion(sequence=0, watts=2**60),
-                    wants=Wants(demand_watts=2**62, minimum_watts=2**62, maximum_watts=2**62),
+                    wants=PowerDemand(demand_watts=2**62, minimum_watts=2**62, maximum_watts=2**62),
                     credits=(Credit(giver=node.node_id, sequence=10**9),),
                 )
                 if node is not liar:
-                    site.send(liar.node_id, node.node_id, (CURRENCY, Told(row=told)))
+                    site.send(liar.node_id, node.node_id, (CURRENCY, AccountUpdate(row=told)))
         site.world.after(LIE_SECONDS, self._lie, liar)
 
 

@@ -8,7 +8,7 @@ from simulations.driver import (
     run_all,
 )
 from simulations.power.checker import Violation
-from simulations.power.mutants import MISTAKES
+from simulations.power.mutants import MUTANTS
 from simulations.power.outcome import Outcome, Summary
 from simulations.power.runs import Run
 from simulations.power.scenarios import SCENARIOS
@@ -16,7 +16,7 @@ from simulations.power.site import Site
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ticket:
+class RunRequest:
     """Picklable parameters of one run."""
 
     scenario: str
@@ -26,9 +26,9 @@ class Ticket:
     mistake: str = ""
 
 
-def play(ticket: Ticket) -> Outcome:
+def play(ticket: RunRequest) -> Outcome:
     """Run one seed. Exceptions count as violations."""
-    make = MISTAKES[ticket.mistake].make if ticket.mistake else Site
+    make = MUTANTS[ticket.mistake].make if ticket.mistake else Site
     run = Run(nodes=ticket.nodes, seed=ticket.seed, loss_ratio=ticket.loss_ratio, make=make)
     try:
         outcome = SCENARIOS[ticket.scenario].play(run)
@@ -48,7 +48,7 @@ def play(ticket: Ticket) -> Outcome:
 
 
 def play_all(
-    tickets: Sequence[Ticket],
+    tickets: Sequence[RunRequest],
     *,
     jobs: int,
     wall_seconds: Callable[[], float],

@@ -6,7 +6,7 @@ from statistics import median
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
-from simulations.power.chaos import STEP_CRASH_RATIO, Storm
+from simulations.power.chaos import STEP_CRASH_RATIO, PowerChaos
 from simulations.power.comparisons import CONTRASTS, TRACE_SECONDS, Meter, draw_trace
 from simulations.power.gangs import form_gangs, spread_of
 from simulations.power.machine import MAXIMUM_WATTS
@@ -21,7 +21,7 @@ from simulations.power.node import SETTLE_SECONDS, PowerNode
 from simulations.power.operator import FEED, FLOOR_WATTS
 from simulations.power.outcome import Figure, Outcome
 from simulations.power.partition import TwoOperators
-from simulations.power.rollbacks import SetBacks, is_held
+from simulations.power.rollbacks import DiskRollbacks, is_held
 from simulations.power.runs import Played, Run
 from simulations.power.site import Site
 
@@ -65,7 +65,7 @@ class Scenario:
         )
 
 
-def tell_chaos(run: Run, *, is_heavy: bool = False) -> Played:
+def run_chaos(run: Run, *, is_heavy: bool = False) -> Played:
     """Inject random crashes, reboots, partitions and budget changes, then recover."""
     site = run.make(
         run.nodes,
@@ -74,7 +74,7 @@ def tell_chaos(run: Run, *, is_heavy: bool = False) -> Played:
         step_crash_ratio=STEP_CRASH_RATIO,
         empty_slots=1,
     )
-    storm = Storm(site, is_heavy=is_heavy)
+    storm = PowerChaos(site, is_heavy=is_heavy)
     storm.play()
     budget = site.desk.charter.version.watts
     not_owned, not_in_force = unserved_watts(site)
@@ -95,18 +95,18 @@ def tell_chaos(run: Run, *, is_heavy: bool = False) -> Played:
     }
 
 
-def tell_overlap(run: Run) -> Played:
+def run_overlap(run: Run) -> Played:
     """Run chaos with three permanent failures whose retirements overlap."""
-    return tell_chaos(run, is_heavy=True)
+    return run_chaos(run, is_heavy=True)
 
 
-def tell_mixed(run: Run) -> Played:
+def run_mixed(run: Run) -> Played:
     """Run chaos on mixed hardware, including a machine that cannot be capped."""
     make = partial(run.make, maximum_watts=MIXED_WATTS, static_watts=STATIC_WATTS)
-    return tell_chaos(replace(run, make=make))
+    return run_chaos(replace(run, make=make))
 
 
-def tell_two_operators(run: Run) -> Played:
+def run_two_operators(run: Run) -> Played:
     """Sign conflicting budgets during a partition, then resolve the conflict."""
     site = run.calm_site()
     _want_all(site)
@@ -120,7 +120,7 @@ def tell_two_operators(run: Run) -> Played:
     }
 
 
-def tell_two_feeds(run: Run) -> Played:
+def run_two_feeds(run: Run) -> Played:
     """Lower and restore one of two feed budgets; either feed must carry the rack alone."""
     site = run.make(run.nodes, run.seed, loss_ratio=run.loss_ratio, feed_ratio=FEED_RATIO)
     site.run_for(WARM_SECONDS)
@@ -144,7 +144,7 @@ def tell_two_feeds(run: Run) -> Played:
     }
 
 
-def tell_gang(run: Run) -> Played:
+def run_gang(run: Run) -> Played:
     """Run four-node synchronous jobs and measure power wasted on faster members."""
     site = run.calm_site()
     gangs = form_gangs(site, GANG_NODES)
@@ -156,7 +156,7 @@ def tell_gang(run: Run) -> Played:
     }
 
 
-def tell_shift(run: Run) -> Played:
+def run_shift(run: Run) -> Played:
     """Idle half the rack while the other half jumps to full demand."""
     site = run.calm_site()
     site.run_for(WARM_SECONDS)
@@ -190,7 +190,7 @@ def tell_shift(run: Run) -> Played:
     }
 
 
-def tell_cut(run: Run, *, dead: int = 0) -> Played:
+def run_cut(run: Run, *, dead: int = 0) -> Played:
     """Cut the budget of a fully loaded rack by 30%."""
     site = run.calm_site()
     _want_all(site)
@@ -204,12 +204,12 @@ def tell_cut(run: Run, *, dead: int = 0) -> Played:
     }
 
 
-def tell_cut_two_dead(run: Run) -> Played:
+def run_cut_two_dead(run: Run) -> Played:
     """Cut the budget by 30% after two agents die; the others must compensate."""
-    return tell_cut(run, dead=2)
+    return run_cut(run, dead=2)
 
 
-def tell_retire(run: Run, *, is_one_absent: bool = False) -> Played:
+def run_retire(run: Run, *, is_one_absent: bool = False) -> Played:
     """Replace a failed, loaded node and redistribute its shares."""
     site = run.calm_site()
     for node in site.nodes.values():
@@ -238,12 +238,12 @@ def tell_retire(run: Run, *, is_one_absent: bool = False) -> Played:
     }
 
 
-def tell_retire_absent(run: Run) -> Played:
+def run_retire_absent(run: Run) -> Played:
     """Replace a failed node while a required signer is down for 30 s."""
-    return tell_retire(run, is_one_absent=True)
+    return run_retire(run, is_one_absent=True)
 
 
-def tell_partition(run: Run) -> Played:
+def run_partition(run: Run) -> Played:
     """Split the rack in half, shift demand, then heal the partition."""
     site = run.calm_site()
     site.run_for(30.0)
@@ -269,7 +269,7 @@ def tell_partition(run: Run) -> Played:
     return site, {"each_half_to_90_percent_seconds": each_side, "healed_to_90_seconds": healed}
 
 
-def tell_emergency(run: Run) -> Played:
+def run_emergency(run: Run) -> Played:
     """Add uncapped load of 8% of the budget; two nodes poll the rack meter each second."""
     site = run.calm_site()
     _want_all(site)
@@ -290,10 +290,10 @@ def tell_emergency(run: Run) -> Played:
     return site, {"below_the_budget_seconds": is_low}
 
 
-def tell_set_back(run: Run) -> Played:
+def run_rollback(run: Run) -> Played:
     """Roll back disks one at a time while a member broadcasts false data."""
     site = run.calm_site()
-    setbacks = SetBacks(site)
+    setbacks = DiskRollbacks(site)
     setbacks.play()
     held = [node for node in site.living if is_held(node)]
     return site, {
@@ -307,7 +307,7 @@ def tell_set_back(run: Run) -> Played:
     }
 
 
-def tell_contrasts(run: Run) -> Played:
+def run_comparisons(run: Run) -> Played:
     """Compare esnode with three other policies on two minutes of shifting demand."""
     trace = draw_trace(run.nodes, run.seed)
     site = run.calm_site()
@@ -376,20 +376,20 @@ def _scenario(name: str, tell: Callable[[Run], Played]) -> Scenario:
 SCENARIOS: Mapping[str, Scenario] = {
     name: _scenario(name, tell)
     for name, tell in (
-        ("chaos", tell_chaos),
-        ("overlap", tell_overlap),
-        ("shift", tell_shift),
-        ("cut", tell_cut),
-        ("cut-two-dead", tell_cut_two_dead),
-        ("retire", tell_retire),
-        ("retire-absent", tell_retire_absent),
-        ("partition", tell_partition),
-        ("emergency", tell_emergency),
-        ("set-back", tell_set_back),
-        ("mixed", tell_mixed),
-        ("two-operators", tell_two_operators),
-        ("two-feeds", tell_two_feeds),
-        ("gang", tell_gang),
-        ("contrasts", tell_contrasts),
+        ("chaos", run_chaos),
+        ("overlap", run_overlap),
+        ("shift", run_shift),
+        ("cut", run_cut),
+        ("cut-two-dead", run_cut_two_dead),
+        ("retire", run_retire),
+        ("retire-absent", run_retire_absent),
+        ("partition", run_partition),
+        ("emergency", run_emergency),
+        ("set-back", run_rollback),
+        ("mixed", run_mixed),
+        ("two-operators", run_two_operators),
+        ("two-feeds", run_two_feeds),
+        ("gang", run_gang),
+        ("contrasts", run_comparisons),
     )
 }

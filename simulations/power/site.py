@@ -6,13 +6,13 @@ from collections.abc import Callable, Iterable, Sequence
 from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring, Signer
 from cluster.rack.ledger.messages import Grant, decode_message, encode_message
-from cluster.rack.ledger.state import Entry
+from cluster.rack.ledger.state import LedgerEntry
 from cluster.rack.power import RackPower
-from cluster.rack.units import CurrencyId, Epoch
+from cluster.rack.units import Epoch, PowerDomainId
 from simulations.power.checker import Checker
 from simulations.power.machine import MAXIMUM_WATTS, Machine
 from simulations.power.node import Datagram, PowerNode
-from simulations.power.operator import CURRENCY, FLOOR_WATTS, Desk
+from simulations.power.operator import CURRENCY, FLOOR_WATTS, SimulatedOperator
 from simulations.world import World
 
 BUDGET_RATIO = 0.55
@@ -79,7 +79,7 @@ class Site:
         self.dynamic_watts = int(BUDGET_RATIO * sum(kinds))
         floors = FLOOR_WATTS * count + static_watts
         feed_watts = None if feed_ratio is None else int(feed_ratio * self.dynamic_watts) + floors
-        self.desk = Desk(
+        self.desk = SimulatedOperator(
             self.dynamic_watts + floors, slots, static_watts=static_watts, feed_watts=feed_watts
         )
         self.checkers = {
@@ -139,7 +139,7 @@ class Site:
             one.node_id for one in self.nodes.values() if one is not node and not one.is_retired
         ]
 
-    def _on_disk(self, node: PowerNode, currency: CurrencyId, entry: Entry) -> None:
+    def _on_disk(self, node: PowerNode, currency: PowerDomainId, entry: LedgerEntry) -> None:
         self.checkers[currency].on_disk(node, entry)
 
     def _machine_changed(self, machine: Machine) -> None:
@@ -262,7 +262,7 @@ class Site:
         for node in self.chance.sample(up, min(2, len(up))):
             node.hear_records(self.desk.count)
 
-    def set_budget(self, dynamic_watts: float, currency: CurrencyId = CURRENCY) -> None:
+    def set_budget(self, dynamic_watts: float, currency: PowerDomainId = CURRENCY) -> None:
         """Sign a budget and deliver it to two nodes."""
         self.desk.set_budget(int(dynamic_watts) + self.desk.floors_watts, currency)
         self.publish()

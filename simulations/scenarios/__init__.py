@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from cluster.base.structs import dataclass
-from simulations.harness import PAPERS_COUNT, Stage
+from simulations.harness import FULL_PEERS_MAX, ScenarioContext
 from simulations.scenarios import attacks, lifecycle, machines, networks, operators
 
 NODES_MIN = 2
@@ -15,7 +15,7 @@ class Scenario:
     """A named scenario and its supported fleet sizes."""
 
     name: str
-    tell: Callable[[Stage], None]
+    tell: Callable[[ScenarioContext], None]
     nodes_min: int = NODES_MIN
     nodes_max: int = 2_000
     """Memory is quadratic unless the fleet starts from a shared baseline."""
@@ -36,13 +36,13 @@ _ALL = (
     Scenario(name="flapping", tell=machines.flapping, nodes_min=4),
     Scenario(name="rolling-restart", tell=lifecycle.rolling_restart),
     Scenario(name="slow-cpus", tell=machines.slow_cpus, nodes_min=4),
-    Scenario(name="overloaded", tell=machines.overloaded, nodes_min=20, nodes_max=PAPERS_COUNT),
-    Scenario(name="crowded", tell=machines.crowded, nodes_min=4, nodes_max=PAPERS_COUNT),
+    Scenario(name="overloaded", tell=machines.overloaded, nodes_min=20, nodes_max=FULL_PEERS_MAX),
+    Scenario(name="crowded", tell=machines.crowded, nodes_min=4, nodes_max=FULL_PEERS_MAX),
     Scenario(name="forger", tell=attacks.forger, nodes_min=6),
     Scenario(name="replayer", tell=attacks.replayer, nodes_min=4),
     Scenario(name="cloned-node", tell=attacks.cloned_node, nodes_min=4),
-    Scenario(name="revocation", tell=operators.revocation, nodes_min=4, nodes_max=PAPERS_COUNT),
-    Scenario(name="invites", tell=operators.invites, nodes_min=6, nodes_max=PAPERS_COUNT),
+    Scenario(name="revocation", tell=operators.revocation, nodes_min=4, nodes_max=FULL_PEERS_MAX),
+    Scenario(name="invites", tell=operators.invites, nodes_min=6, nodes_max=FULL_PEERS_MAX),
     Scenario(name="one-way-loss", tell=networks.one_way_loss, nodes_min=4),
     Scenario(name="grey-failure", tell=networks.grey_failure, nodes_min=4),
     Scenario(name="states", tell=networks.states),

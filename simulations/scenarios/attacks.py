@@ -2,12 +2,12 @@
 
 from collections.abc import Callable
 
-from cluster.gossip.effects import Status
-from cluster.gossip.envelope import Reason
-from cluster.gossip.messages import Address, Application, Kind, Statement, Version
+from cluster.gossip.effects import MemberStatus
+from cluster.gossip.envelope import DropReason
+from cluster.gossip.messages import Address, Application, Statement, StatementKind, Version
 from simulations import faults
 from simulations.forgery import claim, datagram, forged, member_record
-from simulations.harness import Stage
+from simulations.harness import ScenarioContext
 from simulations.node import Node
 from simulations.observations import AllSee, status_of, view_of
 
@@ -19,7 +19,7 @@ _EPOCHS_MAX = 20
 _HIGH = Version(epoch=2**63, sequence=2**63)
 
 
-def forger(stage: Stage) -> None:
+def forger(stage: ScenarioContext) -> None:
     """A member forges records, inflates versions and reports healthy nodes as failed."""
     fleet = stage.settle()
     liar = stage.pick(1)[0]
@@ -33,8 +33,8 @@ def forger(stage: Stage) -> None:
         lies: list[Statement] = [
             forged(member_record(victim, _HIGH, signer=liar.signer), victim.node_id),
             forged(claim(liar, target, _HIGH), victim.node_id),
-            claim(liar, victim, _HIGH, Kind.FAILED, numbers),
-            claim(liar, victim, _current(stage, liar, victim), Kind.FAILED, numbers + 1),
+            claim(liar, victim, _HIGH, StatementKind.FAILED, numbers),
+            claim(liar, victim, _current(stage, liar, victim), StatementKind.FAILED, numbers + 1),
         ]
         fleet.inject(target, datagram(lies, liar.node_id), source=liar.address)
 
@@ -42,18 +42,18 @@ def forger(stage: Stage) -> None:
     fleet.run_for(8.0)
     took = stage.demand("views converge", AllSee(fleet, others), within_seconds=5.0)
 
-    failed = stage.count_changes(Status.FAILED, began)
+    failed = stage.count_changes(MemberStatus.FAILED, began)
     stage.require(failed == 0, f"forgeries caused {failed} false failures")
     stage.measure(
         failed_total=failed,
-        suspicions_total=stage.count_changes(Status.SUSPECT, began),
-        false_signatures_total=sum(node.told.rejected[Reason.SIGNATURE] for node in others),
-        dropped_unread_total=sum(node.told.rejected[Reason.BUDGET] for node in others),
+        suspicions_total=stage.count_changes(MemberStatus.SUSPECT, began),
+        false_signatures_total=sum(node.told.rejected[DropReason.SIGNATURE] for node in others),
+        dropped_unread_total=sum(node.told.rejected[DropReason.BUDGET] for node in others),
         all_see_all_seconds=took,
     )
 
 
-def replayer(stage: Stage) -> None:
+def replayer(stage: ScenarioContext) -> None:
     """An attacker replays recorded datagrams, including to a restarted node."""
     fleet = stage.settle()
     began = fleet.now
@@ -92,18 +92,20 @@ def replayer(stage: Stage) -> None:
     heard = [one.message.payload for one in receiver.told.delivered]
     heard = heard[1:] if heard[:1] == [opening] else heard
     stage.require(heard == words, f"of {len(words)} messages {len(heard)} were delivered")
-    failed = stage.count_changes(Status.FAILED, began)
+    failed = stage.count_changes(MemberStatus.FAILED, began)
     stage.require(failed == 0, f"replays caused {failed} false failures")
     stage.measure(
         recorded_total=len(recorded),
-        refused_as_replayed_total=sum(one.told.rejected[Reason.REPLAYED] for one in fleet.nodes),
+        refused_as_replayed_total=sum(
+            one.told.rejected[DropReason.REPLAYED] for one in fleet.nodes
+        ),
         delivered_total=len(heard),
-        suspicions_total=stage.count_changes(Status.SUSPECT, began),
+        suspicions_total=stage.count_changes(MemberStatus.SUSPECT, began),
         all_see_all_seconds=took,
     )
 
 
-def cloned_node(stage: Stage) -> None:
+def cloned_node(stage: ScenarioContext) -> None:
     """Two machines run from a cloned disk with the same key and epoch."""
     fleet = stage.settle()
     original = stage.pick(1)[0]
@@ -120,12 +122,12 @@ def cloned_node(stage: Stage) -> None:
     )
     fleet.run_for(20.0)
 
-    well = sum(status_of(fleet, one, original) is Status.ALIVE for one in others)
+    well = sum(status_of(fleet, one, original) is MemberStatus.ALIVE for one in others)
     stage.require(well == 0, f"clone listed as alive by {well} of {len(others)} nodes")
     epoch = max(original.epoch, twin.epoch)
     stage.require(epoch <= _EPOCHS_MAX, f"the clones raised their epoch to {epoch}")
     failed = sum(
-        change.after is Status.FAILED and change.node_id != original.node_id
+        change.after is MemberStatus.FAILED and change.node_id != original.node_id
         for one in others
         for when, change in one.told.changes
         if when >= began
@@ -140,12 +142,12 @@ def cloned_node(stage: Stage) -> None:
     )
 
 
-def _repeat(stage: Stage, attack: Callable[[], None]) -> None:
+def _repeat(stage: ScenarioContext, attack: Callable[[], None]) -> None:
     for _ in range(round(_ATTACK_SECONDS / _EVERY_SECONDS)):
         attack()
         stage.fleet.run_for(_EVERY_SECONDS)
 
 
-def _current(stage: Stage, observer: Node, subject: Node) -> Version:
+def _current(stage: ScenarioContext, observer: Node, subject: Node) -> Version:
     member = view_of(stage.fleet, observer).get(subject.node_id)
     return Version(epoch=1, sequence=1) if member is None else member.version

@@ -1,8 +1,8 @@
 """Join, crash, power loss, restart and idle scenarios."""
 
-from cluster.gossip.effects import Status
+from cluster.gossip.effects import MemberStatus
 from simulations import faults
-from simulations.harness import Stage
+from simulations.harness import ScenarioContext
 from simulations.node import Node
 from simulations.observations import AllSee
 
@@ -10,7 +10,7 @@ SILENT_FIRST_SECONDS_MIN = 5.5
 """A silent host must not be marked failed sooner, since it may only be paused."""
 
 
-def mass_join(stage: Stage) -> None:
+def mass_join(stage: ScenarioContext) -> None:
     """All nodes start within 0.1 s and join through one seed."""
     fleet = stage.build()
 
@@ -23,7 +23,7 @@ def mass_join(stage: Stage) -> None:
     stage.traffic(5.0)
 
 
-def crash(stage: Stage) -> None:
+def crash(stage: ScenarioContext) -> None:
     """One host goes silent; then a process crashes on a host that stays up."""
     stage.settle()
     silent, refused = stage.pick(2) if stage.count > 2 else stage.pick(1) * 2
@@ -33,7 +33,7 @@ def crash(stage: Stage) -> None:
         _fall(stage, [refused], "refused", is_host_up=True, within_seconds=6.0)
 
 
-def rack_power_loss(stage: Stage) -> None:
+def rack_power_loss(stage: ScenarioContext) -> None:
     """20% of nodes lose power and recover; then their processes are killed."""
     fleet = stage.settle()
     dark = fleet.nodes[-max(1, stage.count // 5) :]
@@ -48,7 +48,7 @@ def rack_power_loss(stage: Stage) -> None:
         stage.measure(**{f"{word}_back_seconds": took})
 
 
-def rolling_restart(stage: Stage) -> None:
+def rolling_restart(stage: ScenarioContext) -> None:
     """Nodes restart in turn with 0.5 s of downtime, as in an upgrade."""
     fleet = stage.settle()
     began = fleet.now
@@ -66,30 +66,35 @@ def rolling_restart(stage: Stage) -> None:
         stage.checkers.vouch(*batch)
     took = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=10.0)
 
-    failed = stage.count_changes(Status.FAILED, began)
+    failed = stage.count_changes(MemberStatus.FAILED, began)
     stage.require(failed == 0, f"0.5 s restarts caused {failed} false failures")
     stage.measure(
         failed_total=failed,
         all_see_all_seconds=took,
         epoch_min=min(node.epoch for node in fleet.nodes),
-        suspicions_total=stage.count_changes(Status.SUSPECT, began),
+        suspicions_total=stage.count_changes(MemberStatus.SUSPECT, began),
     )
 
 
-def idle(stage: Stage) -> None:
+def idle(stage: ScenarioContext) -> None:
     """Measure membership traffic for 60 s without faults or state gossip."""
     fleet = stage.settle(has_states=False)
     began = fleet.now
 
     stage.traffic(60.0)
 
-    suspicions = stage.count_changes(Status.SUSPECT, began)
+    suspicions = stage.count_changes(MemberStatus.SUSPECT, began)
     stage.require(suspicions == 0, f"{suspicions} suspicions in an idle cluster")
     stage.measure(suspicions_total=suspicions)
 
 
 def _fall(
-    stage: Stage, victims: list[Node], word: str, *, is_host_up: bool, within_seconds: float
+    stage: ScenarioContext,
+    victims: list[Node],
+    word: str,
+    *,
+    is_host_up: bool,
+    within_seconds: float,
 ) -> None:
     fleet = stage.fleet
     began = fleet.now
@@ -105,8 +110,8 @@ def _fall(
     )
     fleet.run_for(1.0)
 
-    suspect, _, _ = stage.first_and_last(Status.SUSPECT, victims, began)
-    first, last, _ = stage.first_and_last(Status.FAILED, victims, began)
+    suspect, _, _ = stage.first_and_last(MemberStatus.SUSPECT, victims, began)
+    first, last, _ = stage.first_and_last(MemberStatus.FAILED, victims, began)
     if not is_host_up and first is not None:
         stage.require(
             first >= SILENT_FIRST_SECONDS_MIN,
@@ -124,7 +129,7 @@ def _fall(
 class _AllGaveUp:
     """Predicate: all observers have marked all victims as failed."""
 
-    def __init__(self, stage: Stage, observers: list[Node], victims: list[Node]) -> None:
+    def __init__(self, stage: ScenarioContext, observers: list[Node], victims: list[Node]) -> None:
         self._fleet = stage.fleet
         self._pairs = [(one, other.node_id) for one in observers for other in victims]
         self._changes_total = -1
@@ -135,7 +140,7 @@ class _AllGaveUp:
         self._changes_total = self._fleet.changes_total
         while self._pairs:
             observer, victim = self._pairs[-1]
-            if observer.knows_of(victim) is not Status.FAILED:
+            if observer.knows_of(victim) is not MemberStatus.FAILED:
                 return False
             self._pairs.pop()
         return True

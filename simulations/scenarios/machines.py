@@ -1,8 +1,8 @@
 """Scenarios with paused, flapping or slow hosts on a healthy network."""
 
-from cluster.gossip.effects import Status
+from cluster.gossip.effects import MemberStatus
 from simulations import faults
-from simulations.harness import Stage
+from simulations.harness import ScenarioContext
 from simulations.node import Node
 from simulations.observations import AllSee, status_of
 from simulations.streams import joining_work
@@ -16,7 +16,7 @@ _CORES_COUNT = 2
 _OVERLOAD_RATIO = 5.0
 
 
-def pauses(stage: Stage) -> None:
+def pauses(stage: ScenarioContext) -> None:
     """10% of nodes pause for 5, 10 and 20 s, as with SIGSTOP."""
     fleet = stage.settle()
 
@@ -33,7 +33,7 @@ def pauses(stage: Stage) -> None:
         took = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=within)
         fleet.run_for(7.0)
         stage.checkers.vouch(*paused)
-        failed = stage.count_changes(Status.FAILED, began)
+        failed = stage.count_changes(MemberStatus.FAILED, began)
         stage.require(seconds > 5 or failed == 0, f"a 5 s pause caused {failed} false failures")
         accused = _accused(stage, began, paused)
         stage.require(accused == 0, f"{accused} healthy nodes were suspected")
@@ -46,13 +46,13 @@ def pauses(stage: Stage) -> None:
         )
 
 
-def flapping(stage: Stage) -> None:
+def flapping(stage: ScenarioContext) -> None:
     """10% of nodes repeatedly run for 0.5 s and pause for 4 s."""
     fleet = stage.settle()
     bad = stage.share(0.1)
     observer = stage.others(*bad)[0]
     began = fleet.now
-    shown: list[Status | None] = []
+    shown: list[MemberStatus | None] = []
 
     stage.checkers.excuse(*bad)
     for turn in range(8):
@@ -64,8 +64,8 @@ def flapping(stage: Stage) -> None:
         fleet.run_for(0.5)
         if turn >= 3:
             shown.extend(status_of(fleet, observer, node) for node in bad)
-    failed = stage.count_changes(Status.FAILED, began)
-    well = sum(one is Status.ALIVE for one in shown)
+    failed = stage.count_changes(MemberStatus.FAILED, began)
+    well = sum(one is MemberStatus.ALIVE for one in shown)
     stage.require(well == 0, f"flapping nodes listed as alive in {well} of {len(shown)} samples")
     recovered = stage.demand(
         "flapping nodes recover", _LooksWell(stage, observer, bad), within_seconds=240.0
@@ -73,13 +73,13 @@ def flapping(stage: Stage) -> None:
 
     stage.measure(
         failed_total=failed,
-        suspicions_total=stage.count_changes(Status.SUSPECT, began),
+        suspicions_total=stage.count_changes(MemberStatus.SUSPECT, began),
         shown_unwell_ratio=1.0 - well / len(shown),
         looks_well_again_seconds=recovered,
     )
 
 
-def slow_cpus(stage: Stage) -> None:
+def slow_cpus(stage: ScenarioContext) -> None:
     """20% of nodes take up to 140 ms per datagram and overflow their queues."""
     fleet = stage.settle()
     lagging = stage.share(0.2)
@@ -89,7 +89,7 @@ def slow_cpus(stage: Stage) -> None:
     for node in lagging:
         faults.slow(fleet, node, _WORK_SECONDS)
     stage.traffic(30.0)
-    failed = stage.count_changes(Status.FAILED, began)
+    failed = stage.count_changes(MemberStatus.FAILED, began)
     accused = _accused(stage, began, lagging)
     for node in lagging:
         faults.speed_up(fleet, node)
@@ -105,10 +105,10 @@ def slow_cpus(stage: Stage) -> None:
     )
 
 
-def crowded(stage: Stage) -> None:
+def crowded(stage: ScenarioContext) -> None:
     """All nodes join and run on one host that is five times too slow."""
     fleet = stage.build()
-    faults.crowd(fleet, fleet.nodes, _CORES_COUNT, _CROWDED_SECONDS)
+    faults.share_cpu(fleet, fleet.nodes, _CORES_COUNT, _CROWDED_SECONDS)
     # Minimum join cost: one handshake per node, plus reading all membership records.
     join_seconds = stage.count * joining_work(stage.count) * _CROWDED_SECONDS / _CORES_COUNT
 
@@ -116,36 +116,42 @@ def crowded(stage: Stage) -> None:
     limit = 1.0 + 1.5 * join_seconds
     took = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=limit)
     fleet.run_for(30.0)
-    suspected, failed = (stage.count_changes(one, 0.0) for one in (Status.SUSPECT, Status.FAILED))
+    suspected, failed = (
+        stage.count_changes(one, 0.0) for one in (MemberStatus.SUSPECT, MemberStatus.FAILED)
+    )
     stage.require(failed == 0, f"{failed} false failures")
 
     stage.measure(all_see_all_seconds=took, least_seconds=join_seconds, suspected_total=suspected)
 
 
-def overloaded(stage: Stage) -> None:
+def overloaded(stage: ScenarioContext) -> None:
     """All nodes share a host that is overloaded for 10 s, and must then recover."""
     fleet = stage.settle(has_states=False)
-    faults.crowd(fleet, fleet.nodes, _CORES_COUNT, _CROWDED_SECONDS)
+    faults.share_cpu(fleet, fleet.nodes, _CORES_COUNT, _CROWDED_SECONDS)
     fleet.run_for(10.0)
-    faults.crowd(fleet, fleet.nodes, _CORES_COUNT, _OVERLOAD_RATIO * _CROWDED_SECONDS)
+    faults.share_cpu(fleet, fleet.nodes, _CORES_COUNT, _OVERLOAD_RATIO * _CROWDED_SECONDS)
     fleet.run_for(10.0)
-    faults.crowd(fleet, fleet.nodes, _CORES_COUNT, _CROWDED_SECONDS)
+    faults.share_cpu(fleet, fleet.nodes, _CORES_COUNT, _CROWDED_SECONDS)
 
     fleet.run_for(10.0)
     began = fleet.now
     fleet.run_for(20.0)
-    suspected, failed = (stage.count_changes(one, began) for one in (Status.SUSPECT, Status.FAILED))
+    suspected, failed = (
+        stage.count_changes(one, began) for one in (MemberStatus.SUSPECT, MemberStatus.FAILED)
+    )
     stage.require(suspected == 0, f"{suspected} suspicions long after the overload")
 
-    stage.measure(suspected_total=stage.count_changes(Status.SUSPECT, 0.0), failed_total=failed)
+    stage.measure(
+        suspected_total=stage.count_changes(MemberStatus.SUSPECT, 0.0), failed_total=failed
+    )
 
 
-def _accused(stage: Stage, began: float, guilty: list[Node]) -> int:
+def _accused(stage: ScenarioContext, began: float, guilty: list[Node]) -> int:
     """Count suspicions among healthy nodes since `began`."""
     fleet = stage.fleet
     sound = {node.node_id: None for node in stage.others(*guilty)}
     return sum(
-        when >= began and change.after is Status.SUSPECT and change.node_id in sound
+        when >= began and change.after is MemberStatus.SUSPECT and change.node_id in sound
         for node in fleet.nodes
         if node.node_id in sound
         for when, change in node.told.changes
@@ -155,7 +161,7 @@ def _accused(stage: Stage, began: float, guilty: list[Node]) -> int:
 class _LooksWell:
     """Predicate: the observer lists all the nodes as alive. Evaluated once per second."""
 
-    def __init__(self, stage: Stage, observer: Node, nodes: list[Node]) -> None:
+    def __init__(self, stage: ScenarioContext, observer: Node, nodes: list[Node]) -> None:
         self._fleet, self._observer, self._nodes = stage.fleet, observer, nodes
         self._next_seconds = 0.0
 
@@ -164,5 +170,6 @@ class _LooksWell:
             return False
         self._next_seconds = self._fleet.now + 1.0
         return all(
-            status_of(self._fleet, self._observer, node) is Status.ALIVE for node in self._nodes
+            status_of(self._fleet, self._observer, node) is MemberStatus.ALIVE
+            for node in self._nodes
         )

@@ -1,19 +1,19 @@
 """Packet loss and partition scenarios with healthy hosts."""
 
-from cluster.gossip.effects import Status
+from cluster.gossip.effects import MemberStatus
 from simulations import faults
-from simulations.harness import Stage
-from simulations.network import CUT, Way
+from simulations.harness import ScenarioContext
+from simulations.network import CUT, Link
 from simulations.observations import AllSee, status_of, view_of
 
 _LOSS_SECONDS = 60.0
 _CUT_SECONDS = 15.0
 _HEALED_SECONDS = 10.0
-_GREY = Way(loss_ratio=0.4, delay_min_seconds=0.05, delay_max_seconds=0.4)
+_GREY = Link(loss_ratio=0.4, delay_min_seconds=0.05, delay_max_seconds=0.4)
 _APART = 1
 
 
-def loss(stage: Stage) -> None:
+def loss(stage: ScenarioContext) -> None:
     """10%, then 25% packet loss for a minute each, with duplication and reordering."""
     fleet = stage.settle()
 
@@ -24,9 +24,11 @@ def loss(stage: Stage) -> None:
         stage.measure(
             **{
                 f"loss_{percent}_percent_suspicions_total": stage.count_changes(
-                    Status.SUSPECT, began
+                    MemberStatus.SUSPECT, began
                 ),
-                f"loss_{percent}_percent_failed_total": stage.count_changes(Status.FAILED, began),
+                f"loss_{percent}_percent_failed_total": stage.count_changes(
+                    MemberStatus.FAILED, began
+                ),
             }
         )
     fleet.network.change(loss_ratio=0.0, duplicate_ratio=0.0, overtaken_ratio=0.0)
@@ -37,7 +39,7 @@ def loss(stage: Stage) -> None:
     stage.measure(all_see_all_seconds=took)
 
 
-def states(stage: Stage) -> None:
+def states(stage: ScenarioContext) -> None:
     """Measure the age of rack peers' 1 Hz state updates under 5% packet loss."""
     fleet = stage.settle()
     fleet.network.change(loss_ratio=0.05)
@@ -65,7 +67,7 @@ def states(stage: Stage) -> None:
     stage.measure(received_bytes_per_node_per_second=taken / seconds / stage.count)
 
 
-def partition_heal(stage: Stage) -> None:
+def partition_heal(stage: ScenarioContext) -> None:
     """The cluster splits in half for 15 s, then heals."""
     fleet = stage.settle()
     began = fleet.now
@@ -74,7 +76,7 @@ def partition_heal(stage: Stage) -> None:
     faults.cut_off(fleet, there, side=_APART)
     fleet.run_for(_CUT_SECONDS)
     given_up = sum(
-        one.knows_of(other.node_id) is Status.FAILED
+        one.knows_of(other.node_id) is MemberStatus.FAILED
         for side, beyond in ((here, there), (there, here))
         for one in side
         for other in beyond
@@ -89,8 +91,10 @@ def partition_heal(stage: Stage) -> None:
     healed = fleet.now
     fleet.run_for(8.0)
 
-    stage.require(stage.count_changes(Status.FAILED, healed) == 0, "false failure after healing")
-    first, last, _ = stage.first_and_last(Status.FAILED, fleet.nodes, began)
+    stage.require(
+        stage.count_changes(MemberStatus.FAILED, healed) == 0, "false failure after healing"
+    )
+    first, last, _ = stage.first_and_last(MemberStatus.FAILED, fleet.nodes, began)
     stage.measure(
         first_failed_seconds=first,
         last_failed_seconds=last,
@@ -99,7 +103,7 @@ def partition_heal(stage: Stage) -> None:
     )
 
 
-def one_way_loss(stage: Stage) -> None:
+def one_way_loss(stage: ScenarioContext) -> None:
     """5% of nodes lose all inbound traffic, then all outbound traffic."""
     fleet = stage.settle()
     odd = stage.share(0.05)
@@ -111,8 +115,8 @@ def one_way_loss(stage: Stage) -> None:
             fleet.network.put(node.address, _APART)
         fleet.network.lead(sender, receiver, CUT)
         fleet.run_for(20.0)
-        suspect, _, _ = stage.first_and_last(Status.SUSPECT, odd, began)
-        failed, _, _ = stage.first_and_last(Status.FAILED, odd, began)
+        suspect, _, _ = stage.first_and_last(MemberStatus.SUSPECT, odd, began)
+        failed, _, _ = stage.first_and_last(MemberStatus.FAILED, odd, began)
         fleet.network.heal()
         took = stage.demand(
             f"membership converges after one-way loss ({word})",
@@ -130,7 +134,7 @@ def one_way_loss(stage: Stage) -> None:
         )
 
 
-def grey_failure(stage: Stage) -> None:
+def grey_failure(stage: ScenarioContext) -> None:
     """The links of 10% of nodes drop 40% of packets and delay the rest."""
     fleet = stage.settle()
     grey = stage.share(0.1)
@@ -141,12 +145,12 @@ def grey_failure(stage: Stage) -> None:
         fleet.network.put(node.address, _APART)
     for one, other in ((0, _APART), (_APART, 0), (_APART, _APART)):
         fleet.network.lead(one, other, _GREY)
-    shown: list[Status | None] = []
+    shown: list[MemberStatus | None] = []
     for _ in range(6):
         fleet.run_for(5.0)
         observer = stage.others(*grey)[0]
         shown.extend(status_of(fleet, observer, node) for node in grey)
-    failed = stage.count_changes(Status.FAILED, began)
+    failed = stage.count_changes(MemberStatus.FAILED, began)
     stage.traffic(5.0)
     fleet.network.heal()
     took = stage.demand(
@@ -156,8 +160,8 @@ def grey_failure(stage: Stage) -> None:
     stage.checkers.vouch(*grey)
 
     stage.measure(
-        shown_unwell_ratio=sum(one is not Status.ALIVE for one in shown) / len(shown),
+        shown_unwell_ratio=sum(one is not MemberStatus.ALIVE for one in shown) / len(shown),
         failed_total=failed,
-        suspicions_total=stage.count_changes(Status.SUSPECT, began),
+        suspicions_total=stage.count_changes(MemberStatus.SUSPECT, began),
         healed_seconds=took,
     )

@@ -3,13 +3,13 @@
 from collections.abc import Iterable, Iterator, Sequence
 
 from cluster.base.structs import dataclass
-from cluster.gossip.effects import Status
-from cluster.gossip.envelope import Reason
+from cluster.gossip.effects import MemberStatus
+from cluster.gossip.envelope import DropReason
 from cluster.gossip.messages import Version
 from cluster.identity.operator_records import NodeApproved, NodeRevoked
 from simulations import faults
 from simulations.forgery import datagram, member_record
-from simulations.harness import Stage
+from simulations.harness import ScenarioContext
 from simulations.node import Node
 from simulations.observations import HERE, AllSee, status_of
 
@@ -21,7 +21,7 @@ _INSISTED_COUNT = 50
 _INSIST_SECONDS = 0.1
 
 
-def revocation(stage: Stage) -> None:
+def revocation(stage: ScenarioContext) -> None:
     """A revoked key stays in use, with 10% packet loss and one node partitioned."""
     fleet = stage.settle()
     bad, lone = stage.pick(2)
@@ -32,16 +32,16 @@ def revocation(stage: Stage) -> None:
 
     fleet.order(others[0], NodeRevoked(node_id=bad.node_id))
     told = stage.demand(
-        "peers apply the revocation", _Shows(others, bad, Status.REMOVED), within_seconds=1.0
+        "peers apply the revocation", _Shows(others, bad, MemberStatus.REMOVED), within_seconds=1.0
     )
     stage.demand("the revoked node exits", lambda: bad.withdrawn is not None, within_seconds=4.0)
     _insist(stage, bad, others)
-    heard_away = lone.knows_of(bad.node_id) is Status.REMOVED
+    heard_away = lone.knows_of(bad.node_id) is MemberStatus.REMOVED
     stage.require(not heard_away, "the revocation crossed a partition")
     fleet.network.heal()
     back = stage.demand(
         "the reconnected node applies the revocation",
-        _Shows([lone], bad, Status.REMOVED),
+        _Shows([lone], bad, MemberStatus.REMOVED),
         within_seconds=10.0,
     )
     fleet.network.change(loss_ratio=0.0)
@@ -50,11 +50,11 @@ def revocation(stage: Stage) -> None:
     stage.measure(
         all_ignore_it_seconds=told,
         who_was_away_knows_seconds=back,
-        refused_total=sum(one.told.rejected[Reason.EXCLUDED] for one in others),
+        refused_total=sum(one.told.rejected[DropReason.EXCLUDED] for one in others),
     )
 
 
-def _insist(stage: Stage, bad: Node, others: Sequence[Node]) -> None:
+def _insist(stage: ScenarioContext, bad: Node, others: Sequence[Node]) -> None:
     """Keep sending member records signed with the revoked key."""
     for number in range(_INSISTED_COUNT):
         record = member_record(bad, Version(epoch=bad.epoch + 1, sequence=number))
@@ -65,7 +65,7 @@ def _insist(stage: Stage, bad: Node, others: Sequence[Node]) -> None:
     stage.require(shown == 0, f"{shown} nodes list the revoked node as active")
 
 
-def invites(stage: Stage) -> None:
+def invites(stage: ScenarioContext) -> None:
     """Nodes join with an overused invite, an expired invite and one that needs approval."""
     fleet = stage.build()
     office = fleet.office
@@ -126,7 +126,7 @@ class _Rivals:
     took_seconds: float | None
 
 
-def _compete(stage: Stage, members: Sequence[Node], one: Node, other: Node) -> _Rivals:
+def _compete(stage: ScenarioContext, members: Sequence[Node], one: Node, other: Node) -> _Rivals:
     """Join two nodes with one single-use invite, on opposite sides of a partition."""
     fleet, half = stage.fleet, len(members) // 2
     assert fleet.office is not None
@@ -163,7 +163,7 @@ def _compete(stage: Stage, members: Sequence[Node], one: Node, other: Node) -> _
 class _Shows:
     """Predicate: all observers report this status for the subject."""
 
-    def __init__(self, observers: list[Node], subject: Node, status: Status) -> None:
+    def __init__(self, observers: list[Node], subject: Node, status: MemberStatus) -> None:
         self._observers, self._subject, self._status = observers, subject.node_id, status
 
     def __call__(self) -> bool:

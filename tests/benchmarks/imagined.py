@@ -8,7 +8,7 @@ from typing import Any
 
 from esnode.drivers.simulated.clocks import Clocks
 from esnode.drivers.simulated.driver import SimulatedGpus
-from esnode.metrics import AgentStats, View
+from esnode.metrics import AgentStats, MetricsView
 from esnode.readings.sample import Reading, Sample, SourceStatus
 from esnode.telemetry.collectors.cpu import CpuCollector
 from esnode.telemetry.collectors.disk import DiskCollector
@@ -18,7 +18,7 @@ from esnode.telemetry.collectors.memory import MemoryCollector
 from esnode.telemetry.collectors.network import NetworkCollector
 from esnode.telemetry.collectors.numa import NumaCollector
 from esnode.telemetry.collectors.root import HostRoot
-from esnode.telemetry.pipeline import Agent, AgentSettings
+from esnode.telemetry.pipeline import PipelineSettings, TelemetryPipeline
 
 STALE_SECONDS = 17.0
 HOST_INTERVAL_TICKS = 5
@@ -49,7 +49,7 @@ class ImaginedNode:
                 NumaCollector(root),
             )
         }
-        self._agent = Agent(AgentSettings())
+        self._agent = TelemetryPipeline(PipelineSettings())
         self._read_host: dict[str, Any] = {}
         self._mounts: dict[str, Sample[Any]] = {}
         self._details: dict[str, Sample[Any]] = {}
@@ -57,14 +57,14 @@ class ImaginedNode:
         for number, gpu in enumerate(self._driver.discover().gpus):
             self._driver.set_load(gpu.uuid, (number % 10) / 10)
 
-    def tick(self, seconds: float = 1.0) -> View:
+    def tick(self, seconds: float = 1.0) -> MetricsView:
         """Let time go by, read everything, and fold it."""
         self.now_seconds += seconds
         if self._ticks % HOST_INTERVAL_TICKS == 0:
             self._collect_host()
         self._ticks += 1
         tick = self._agent.tick(self._reading(), now=self.now_seconds)
-        return View(
+        return MetricsView(
             snapshot=tick.snapshot,
             agent=AgentStats(version="0", cpu_seconds_total=self.now_seconds / 100),
             hostname="imagined",

@@ -11,7 +11,7 @@ from prometheus_client.metrics_core import Metric as Family
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as parse_openmetrics
 from prometheus_client.parser import text_string_to_metric_families as parse_text
 
-from esnode.metrics import Metric, Renderer, View, served_metrics
+from esnode.metrics import Metric, MetricsView, Renderer, served_metrics
 from tests.benchmarks.imagined import ImaginedNode
 from tests.benchmarks.measuring import Row, count_samples, median, memory_mib, seconds_per_call
 
@@ -65,7 +65,7 @@ def _render(folder: Path, *, calls: int) -> Iterator[Row]:
     _check_meaning(table, views[number % len(views)], renderer)
 
 
-def _check_meaning(table: Iterable[Metric], view: View, renderer: Renderer) -> None:
+def _check_meaning(table: Iterable[Metric], view: MetricsView, renderer: Renderer) -> None:
     """Both formats, read by prometheus_client, hold the samples of the table and no others."""
     wanted: Samples = {}
     for metric in table:

@@ -10,10 +10,14 @@ from collections.abc import Callable
 
 from cluster.base.errors import Malformed, PeerFault
 from cluster.base.ids import NodeId
-from cluster.identity.enrolment import InviteWish, issue_invite, open_invite
+from cluster.identity.enrolment import InviteOptions, issue_invite, open_invite
 from cluster.identity.operator_records import NodeRevoked
-from cluster.identity.tokens import parse_token, print_token
-from cluster.membership.records import decode_papers, decode_request, encode_paper
+from cluster.identity.tokens import format_token, parse_token
+from cluster.membership.records import (
+    decode_membership_records,
+    decode_request,
+    encode_membership_record,
+)
 from cluster.rack.report import decode_report
 from cluster.rack.wire import decode_node_state, decode_rack_state
 from cluster.transport.stream_frames import FrameReader, decode_frame
@@ -38,7 +42,7 @@ def frames(seed: int) -> Step:
         decode_report,
         decode_node_state,
         decode_rack_state,
-        lambda data: decode_papers([data]),
+        lambda data: decode_membership_records([data]),
     )
 
     def read_stream() -> str:
@@ -80,14 +84,16 @@ def papers(seed: int) -> Step:
     club.roster.learn([operators, club.say(NodeRevoked(node_id=NodeId(bytes(16)), note="gone"))])
     other = Club(seed + 1)
     other.admit(other.newcomer("stranger"))
-    foreign = [*other.roster.give(()), encode_paper(other.introduce_operator())]
+    foreign = [*other.roster.give(()), encode_membership_record(other.introduce_operator())]
     good = [*club.roster.give(()), *foreign]
     before = (club.roster.identities(), club.roster.withdrawals(), club.roster.log)
 
     def step() -> str:
         pick = chance.random()
         data = spoil.join(*chance.choices(good, k=2)) if pick < 0.2 else chance.choice(good)
-        learned = club.roster.learn(decode_papers([spoil.spoil(data) if pick < 0.9 else data]))
+        learned = club.roster.learn(
+            decode_membership_records([spoil.spoil(data) if pick < 0.9 else data])
+        )
         after = (club.roster.identities(), club.roster.withdrawals(), club.roster.log)
         if after != before:
             return "VIOLATION: somebody was believed who signed nothing"
@@ -101,7 +107,7 @@ def tokens(seed: int) -> Step:
     chance = random.Random(f"tokens {seed}")
     spoil = Mutator(chance)
     lab = Lab(seed)
-    wish = InviteWish(rack=R01, ttl_seconds=DAY)
+    wish = InviteOptions(rack=R01, ttl_seconds=DAY)
     token = issue_invite(
         lab.keys,
         wish,
@@ -109,7 +115,7 @@ def tokens(seed: int) -> Step:
         now_unix_seconds=lab.now,
         random_bytes=lab.random_bytes,
     )
-    printed = print_token(token)
+    printed = format_token(token)
 
     def step() -> str:
         text = spoil.spoil(printed.encode()).decode("utf-8", "replace")

@@ -11,8 +11,8 @@ from cluster.base.codec import Value, encode_document
 from cluster.base.errors import Misuse
 from cluster.base.ids import ClusterId, NodeId
 from cluster.base.signatures import Signer
-from cluster.gossip.envelope import PAYLOAD_BYTES_MAX, Envelope, Reason, look, seal
-from cluster.gossip.messages import Ack, Address, Kind, Ping, Version
+from cluster.gossip.envelope import PAYLOAD_BYTES_MAX, DropReason, Envelope, parse_envelope, seal
+from cluster.gossip.messages import Ack, Address, Ping, StatementKind, Version
 from cluster.gossip.statements import sign_statement
 from cluster.gossip.wire import decode_payload, encode_message, join_messages
 from cluster.identity.enrolment import NodeKeys
@@ -46,7 +46,7 @@ class Hostile:
         self._addresses = addresses
         self._numbers = itertools.count(1_000)
         self._epoch = 1
-        self._said: dict[Kind, Version] = {}
+        self._said: dict[StatementKind, Version] = {}
         self._overheard: deque[bytes] = deque(maxlen=_KEPT)
         self._asked: deque[Envelope] = deque(maxlen=_KEPT)
         self.made: Counter[str] = Counter()
@@ -66,8 +66,8 @@ class Hostile:
         """Real traffic, to be spoiled or repeated; questions to the bad member, to be answered."""
         self._overheard.append(data)
         if to == self._rogue_address:
-            seen = look(data, self._cluster)
-            if not isinstance(seen, Reason):
+            seen = parse_envelope(data, self._cluster)
+            if not isinstance(seen, DropReason):
                 self._asked.append(seen)
 
     def answers(self) -> Iterator[tuple[NodeId, bytes]]:
@@ -188,7 +188,7 @@ class Hostile:
 
     def _statement(self) -> bytes:
         """A word of the bad member: of any kind, about anybody, in any version."""
-        kind = self._chance.choices(list(Kind), _KIND_WEIGHTS)[0]
+        kind = self._chance.choices(list(StatementKind), _KIND_WEIGHTS)[0]
         version = Version(epoch=self._epoch, sequence=next(self._numbers))
         if kind in self._said and self._chance.random() < 0.1:
             version = self._said[kind]  # another content under a number that it has used
@@ -209,22 +209,22 @@ class Hostile:
             return made[:1] + self._id() + made[17:]  # in the name of another
         return made
 
-    def _body(self, kind: Kind) -> tuple[Value, ...]:
+    def _body(self, kind: StatementKind) -> tuple[Value, ...]:
         if self._chance.random() < 0.15:
             return tuple(self._odd_value(2) for _ in range(self._chance.randint(0, 5)))
         match kind:
-            case Kind.MEMBER:
+            case StatementKind.MEMBER:
                 others = (self._address() for _ in range(self._chance.choice((0, 1, 7))))
                 addresses = (self._rogue_address, *others)
                 if self._chance.random() < 0.05:
                     addresses = addresses[1:]
                 return ("n5", self._chance.choice(("r01", "r01", "r02")), addresses, b"hash")
-            case Kind.SUSPECT | Kind.FAILED:
+            case StatementKind.SUSPECT | StatementKind.FAILED:
                 version = self._chance.choice(((1, 1), (1, 2), (1, 3), (self._number(), 1)))
                 return (self._id(), *version, self._chance.choice((0, 1, 2)))
-            case Kind.SUMMARY:
+            case StatementKind.SUMMARY:
                 return ("r01", self._spoil.noise(200))
-            case Kind.STATE:
+            case StatementKind.STATE:
                 return (self._spoil.noise(400),)
             case _:
                 return ()

@@ -7,15 +7,15 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
-from cluster.gossip.effects import MemberChanged, Rejected, Send, Status
+from cluster.gossip.effects import MemberChanged, MemberStatus, Rejected, Send
 from cluster.gossip.inputs import Datagram
 from cluster.gossip.messages import Address
 from cluster.gossip.settings import GossipSettings
 from cluster.identity.enrolment import NodeKeys
-from cluster.membership.peer import Caller, Effect, Exchange, Peer
-from cluster.membership.records import decode_request, encode_paper, encode_request
+from cluster.membership.peer import Caller, Effect, Peer, StartSync
+from cluster.membership.records import decode_request, encode_membership_record, encode_request
 from cluster.node.factory import chain_of, make_peer
-from cluster.node.state_store import Remembered
+from cluster.node.state_store import PersistedClusterState
 from tests.support.builders.identities import NOW, Lab
 
 DELAY_SECONDS = 0.001
@@ -59,7 +59,7 @@ class Peers:
         address = Address(f"10.0.0.{number + 1}:7947")
         peer = make_peer(
             keys,
-            Remembered(epoch=1, heads={}, addresses={}, papers=()),
+            PersistedClusterState(epoch=1, heads={}, addresses={}, papers=()),
             address=address,
             seeds=tuple(self.nodes)[:1],
             settings=GossipSettings(),
@@ -113,17 +113,17 @@ class Peers:
                         came = Datagram(source=node.address, data=data)
                         at = self.now + DELAY_SECONDS
                         heapq.heappush(self._due, (at, next(self._order), to, came))
-                case Exchange():
+                case StartSync():
                     self._exchange(node, effect)
                 case MemberChanged(after=after):
-                    if after in (Status.FAILED, Status.LEFT, Status.REMOVED):
+                    if after in (MemberStatus.FAILED, MemberStatus.LEFT, MemberStatus.REMOVED):
                         node.gone.append(effect)
                 case Rejected(reason=reason):
                     node.rejected[str(reason)] += 1
                 case _:
                     pass
 
-    def _exchange(self, node: Node, wish: Exchange) -> None:
+    def _exchange(self, node: Node, wish: StartSync) -> None:
         other = self.nodes.get(wish.ask)
         if other is None or other is node:
             return
@@ -132,5 +132,5 @@ class Peers:
         effects, refused = other.peer.meet([caller], self.now, now_unix_seconds=NOW)
         self._obey(other, effects)
         if not refused:
-            parts = (encode_paper(chain_of(other.keys)), *other.peer.give(request))
+            parts = (encode_membership_record(chain_of(other.keys)), *other.peer.give(request))
             self._obey(node, node.peer.hear_papers(parts, wish.ask, self.now))

@@ -5,10 +5,10 @@ from collections.abc import Callable
 import pytest
 
 from cluster.base.signatures import KeyedHashKeyring
-from cluster.gossip.effects import MemberChanged, Send, Status
-from cluster.gossip.messages import Address, Kind, Version
+from cluster.gossip.effects import MemberChanged, MemberStatus, Send
+from cluster.gossip.messages import Address, StatementKind, Version
 from simulations import faults
-from simulations.checkers import Checkers
+from simulations.checkers import MembershipChecker
 from simulations.fleet import Fleet
 from simulations.forgery import datagram, forged, member_record, statement
 from simulations.node import Node
@@ -21,18 +21,18 @@ class Trusting:
         return True
 
 
-def watched(count: int = 6, *, is_trusting: bool = False) -> tuple[Fleet, Checkers]:
+def watched(count: int = 6, *, is_trusting: bool = False) -> tuple[Fleet, MembershipChecker]:
     fleet = Fleet(count, rack_size=3)
     if is_trusting:
         fleet.verifier = Trusting()
-    checkers = Checkers(fleet)
+    checkers = MembershipChecker(fleet)
     fleet.begin_old()
     fleet.run_for(2.0)
     assert checkers.violations == []
     return fleet, checkers
 
 
-def said(checkers: Checkers) -> str:
+def said(checkers: MembershipChecker) -> str:
     return "; ".join(f"{one.node}: {one.what}" for one in checkers.violations)
 
 
@@ -51,7 +51,10 @@ def test_a_healthy_member_that_is_given_up_is_noticed_and_one_that_is_not_well_i
 
     for subject in (well, ill):
         change = MemberChanged(
-            node_id=subject.node_id, before=Status.SUSPECT, after=Status.FAILED, reason="a whim"
+            node_id=subject.node_id,
+            before=MemberStatus.SUSPECT,
+            after=MemberStatus.FAILED,
+            reason="a whim",
         )
         fleet.do(observer, [change])
 
@@ -64,7 +67,7 @@ def test_one_that_is_cut_off_may_be_given_up_by_those_who_cannot_reach_it() -> N
     faults.cut_off(fleet, [fleet.nodes[2]])
     fleet.run_for(20.0)
 
-    assert fleet.nodes[1].knows_of(fleet.nodes[2].node_id) is Status.FAILED
+    assert fleet.nodes[1].knows_of(fleet.nodes[2].node_id) is MemberStatus.FAILED
     assert checkers.violations == []
 
 
@@ -83,7 +86,7 @@ def moved_by_another(victim: Node, liar: Node) -> bytes:
 
 
 def state_by_another(victim: Node, liar: Node) -> bytes:
-    lie = statement(Kind.STATE, Version(epoch=1, sequence=999), (b"0 W",), liar.signer)
+    lie = statement(StatementKind.STATE, Version(epoch=1, sequence=999), (b"0 W",), liar.signer)
     return datagram([forged(lie, victim.node_id)], liar.node_id)
 
 
@@ -121,9 +124,9 @@ def test_a_removed_member_that_is_still_shown_is_noticed() -> None:
     assert said(checkers) == "n001: lists removed node n002 as alive"
 
 
-def peers(count: int = 5) -> tuple[Fleet, Checkers]:
+def peers(count: int = 5) -> tuple[Fleet, MembershipChecker]:
     fleet = Fleet(count, has_papers=True)
-    checkers = Checkers(fleet)
+    checkers = MembershipChecker(fleet)
     fleet.begin_old(fleet.nodes[:-2])
     fleet.run_for(2.0)
     assert checkers.violations == []

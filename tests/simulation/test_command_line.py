@@ -5,18 +5,18 @@ import json
 import pytest
 
 from simulations.__main__ import OK, USAGE, VIOLATED, main
-from simulations.harness import Stage
+from simulations.harness import ScenarioContext
 from simulations.scenarios import SCENARIOS, Scenario
 
 
-def fail(stage: Stage) -> None:
+def fail(stage: ScenarioContext) -> None:
     """Something goes wrong."""
     stage.settle()
     stage.require(False, "the sky has fallen")
     stage.measure(skies=0)
 
 
-def stumble(stage: Stage) -> None:
+def stumble(stage: ScenarioContext) -> None:
     """Our own code has a bug."""
     stage.settle()
     raise KeyError("no such thing")

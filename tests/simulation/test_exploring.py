@@ -1,10 +1,10 @@
 """What the explorer leaves out is stood for by what it visits."""
 
-from simulations.migration.bounded_model import PLANS, SmallState, SmallWorld
-from simulations.model_checker import Explorer
+from simulations.migration.bounded_model import PLANS, MigrationModel, MigrationModelState
+from simulations.model_checker import ModelChecker
 
 
-class _Watched(SmallWorld):
+class _Watched(MigrationModel):
     """Notes what the places ever look like; if `is_whole`, no state stands for another."""
 
     def __init__(self, name: str, *, is_whole: bool) -> None:
@@ -12,20 +12,20 @@ class _Watched(SmallWorld):
         self._is_whole = is_whole
         self.looks: set[bytes] = set()
 
-    def fingerprint(self, state: SmallState) -> bytes:
+    def fingerprint(self, state: MigrationModelState) -> bytes:
         look = super().fingerprint(state)
         self.looks.add(look)
         return look + repr(super().freedom(state)).encode() if self._is_whole else look
 
-    def freedom(self, state: SmallState) -> int:
+    def freedom(self, state: MigrationModelState) -> int:
         return 0 if self._is_whole else super().freedom(state)
 
 
 def test_each_look_of_the_places_is_seen_though_most_states_are_left_out() -> None:
     whole, thinned = _Watched("move", is_whole=True), _Watched("move", is_whole=False)
 
-    every = Explorer("every", whole).explore(100_000)
-    fewer = Explorer("fewer", thinned).explore(100_000)
+    every = ModelChecker("every", whole).explore(100_000)
+    fewer = ModelChecker("fewer", thinned).explore(100_000)
 
     assert every.is_complete
     assert fewer.is_complete

@@ -7,10 +7,10 @@ long here.
 import pytest
 
 from simulations.migration.__main__ import play
-from simulations.migration.bounded_model import PLANS, SmallWorld
-from simulations.migration.mutants import MISTAKES
+from simulations.migration.bounded_model import PLANS, MigrationModel
+from simulations.migration.mutants import MUTANTS
 from simulations.migration.shortage import compare
-from simulations.model_checker import Explorer
+from simulations.model_checker import ModelChecker
 from tests.support.harness.later import later
 
 SEEDS = 30
@@ -46,9 +46,9 @@ def test_a_seed_repeats_a_storm_exactly() -> None:
     assert first.figures == again.figures
 
 
-@pytest.mark.parametrize("name", MISTAKES)
+@pytest.mark.parametrize("name", MUTANTS)
 def test_a_mistake_that_others_have_made_is_caught_by_the_storm(name: str) -> None:
-    assert any(not play(6, seed, MISTAKES[name]).is_ok for seed in range(10))
+    assert any(not play(6, seed, MUTANTS[name]).is_ok for seed in range(10))
 
 
 QUICK = ("move", "move-refused", "move-reboot")
@@ -57,7 +57,7 @@ LONGER = [name for name in PLANS if name not in QUICK]
 
 @pytest.mark.parametrize("name", QUICK)
 def test_no_order_of_events_breaks_a_promise(name: str) -> None:
-    found = Explorer(name, SmallWorld(PLANS[name])).explore(100_000)
+    found = ModelChecker(name, MigrationModel(PLANS[name])).explore(100_000)
 
     assert found.violations == ()
     assert found.is_complete
@@ -66,7 +66,7 @@ def test_no_order_of_events_breaks_a_promise(name: str) -> None:
 
 @pytest.mark.parametrize("name", LONGER)
 def test_the_first_states_of_each_longer_plan_break_nothing(name: str) -> None:
-    found = Explorer(name, SmallWorld(PLANS[name])).explore(2000)
+    found = ModelChecker(name, MigrationModel(PLANS[name])).explore(2000)
 
     assert found.violations == ()
     assert found.states_total >= 2000
@@ -75,7 +75,7 @@ def test_the_first_states_of_each_longer_plan_break_nothing(name: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("name", LONGER)
 def test_the_whole_space_of_each_longer_plan_breaks_nothing(name: str) -> None:
-    found = Explorer(name, SmallWorld(PLANS[name])).explore(2_000_000)
+    found = ModelChecker(name, MigrationModel(PLANS[name])).explore(2_000_000)
 
     assert found.violations == ()
     assert found.is_complete
@@ -90,7 +90,7 @@ def test_the_whole_space_of_each_longer_plan_breaks_nothing(name: str) -> None:
     ],
 )
 def test_a_mistake_is_found_with_the_way_to_it(name: str, words: str) -> None:
-    found = Explorer("move", SmallWorld(PLANS["move"], make=MISTAKES[name])).explore(100_000)
+    found = ModelChecker("move", MigrationModel(PLANS["move"], make=MUTANTS[name])).explore(100_000)
 
     what, events = found.violations[0]
     assert words in what

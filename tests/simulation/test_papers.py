@@ -5,13 +5,13 @@ import random
 import pytest
 
 from cluster.base.errors import Malformed
-from cluster.gossip.effects import Status
+from cluster.gossip.effects import MemberStatus
 from cluster.identity.admission import SignedAdmission
 from cluster.identity.keyring import Ed25519Signer
 from cluster.identity.operator_records import NodeApproved, NodeRemoved, NodeRevoked
 from cluster.membership.records import Chain
 from simulations import faults
-from simulations.authority import Office
+from simulations.authority import SimulatedAuthority
 from simulations.fleet import Fleet
 from simulations.keys import Keys
 from simulations.node import Node
@@ -88,7 +88,7 @@ def test_a_member_whose_disk_is_a_new_one_needs_no_second_invite() -> None:
     node = fleet.nodes[4]
 
     faults.crash(node, is_host_up=True)
-    faults.set_disk_back(node)
+    faults.reset_disk(node)
     fleet.start(node, fleet.nodes[:1])
     before = members_of(node)
     back = fleet.run_for(5.0, until=AllSee(fleet, fleet.nodes))
@@ -122,7 +122,7 @@ def test_whom_an_operator_withdraws_is_told_and_ends(is_key_revoked: bool) -> No
     fleet.order(others[2], statement)
     fleet.run_for(2.0)
 
-    assert {status_of(fleet, node, bad) for node in others} == {Status.REMOVED}
+    assert {status_of(fleet, node, bad) for node in others} == {MemberStatus.REMOVED}
     assert bad.withdrawn is not None
     assert not bad.is_running
     assert [len(node.told.records) for node in others] == [1, 2, 2, 2, 2]
@@ -145,7 +145,7 @@ def test_who_was_withdrawn_is_so_still_after_all_have_restarted() -> None:
 
     assert set(removed) == set(names(fleet.nodes))
     assert AllSee(fleet, others)()
-    assert {node.knows_of(bad.node_id) for node in others} <= {None, Status.REMOVED}
+    assert {node.knows_of(bad.node_id) for node in others} <= {None, MemberStatus.REMOVED}
 
 
 def test_one_that_waits_for_an_operator_is_told_so_and_let_in_by_a_word() -> None:
@@ -197,7 +197,7 @@ def test_one_verifier_knows_hashed_keys_and_real_ones() -> None:
 
 
 def test_certificates_that_no_office_has_made_prove_nothing() -> None:
-    office = Office(random.Random(1).randbytes)
+    office = SimulatedAuthority(random.Random(1).randbytes)
 
     with pytest.raises(Malformed, match="not certificates of this cluster"):
         office.judge(Chain(node_der=b"node", issuer_der=b"invite"))

@@ -2,14 +2,14 @@
 
 import pytest
 
-from esnode.workloads.scheduler.preemption import Policy
+from esnode.workloads.scheduler.preemption import PreemptionPolicy
 from esnode.workloads.scheduler.queueing import AGED_PRIORITY_MAX, AGEING_SECONDS
-from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.request import ResourceRequest
 from tests.support.harness.placing_shifts import STEP_SECONDS, Shift, busy_shift
 
 SEEDS = range(4)
 RUN_SECONDS = 1800.0
-STRICT = Policy(preemptions_per_hour=2)
+STRICT = PreemptionPolicy(preemptions_per_hour=2)
 PREEMPTED_MAX = 2
 """Of one job of these traces: a second time is an hour after its next start, a third two more."""
 
@@ -25,7 +25,7 @@ def test_every_job_ends_and_preemptions_are_bounded(seed: int) -> None:
 
 
 def test_without_budget_and_immunity_the_bounds_are_seen_to_break() -> None:
-    lax = Policy(preemptions_per_hour=1000, immunity_seconds=0.0)
+    lax = PreemptionPolicy(preemptions_per_hour=1000, immunity_seconds=0.0)
 
     shift = busy_shift(2, lax, hours=6, job_count=60)
 
@@ -39,9 +39,11 @@ def test_a_large_job_starts_although_small_ones_keep_coming(seed: int) -> None:
     number = 0
     while shift.now < 6 * 3600:
         if number % 2 == seed % 2 and len(shift.queue) < 10:
-            shift.submit(Need(job=f"small{number}", gpu_count=1, priority=5), RUN_SECONDS)
+            shift.submit(
+                ResourceRequest(job=f"small{number}", gpu_count=1, priority=5), RUN_SECONDS
+            )
         if shift.now == 3600.0:
-            shift.submit(Need(job="large", gpu_count=4, priority=3), RUN_SECONDS)
+            shift.submit(ResourceRequest(job="large", gpu_count=4, priority=3), RUN_SECONDS)
         number += 1
         shift.step()
         if shift.jobs.get("large") and "large" not in shift.queue:
@@ -54,10 +56,14 @@ def test_a_large_job_starts_although_small_ones_keep_coming(seed: int) -> None:
 
 def test_two_jobs_do_not_drive_each_other_out() -> None:
     shift = Shift(node_count=1, gpu_count=4)
-    shift.submit(Need(job="low", gpu_count=4, priority=3, is_preemptible=True), 4 * 3600.0)
+    shift.submit(
+        ResourceRequest(job="low", gpu_count=4, priority=3, is_preemptible=True), 4 * 3600.0
+    )
     for _ in range(20):
         shift.step()
-    shift.submit(Need(job="high", gpu_count=4, priority=4, is_preemptible=True), 4 * 3600.0)
+    shift.submit(
+        ResourceRequest(job="high", gpu_count=4, priority=4, is_preemptible=True), 4 * 3600.0
+    )
 
     while shift.queue or shift.running:
         shift.step()

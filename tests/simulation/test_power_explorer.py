@@ -5,14 +5,14 @@ from dataclasses import replace
 import pytest
 
 from cluster.rack.ledger.ledger import Ledger
-from simulations.power.bounded_model import Gift, Plan
+from simulations.power.bounded_model import Plan, PlannedTransfer
 from simulations.power.explorer import PLANS, Explorer
 from simulations.power.mutants import EagerLedger, EarlyAckLedger, HastyLedger
 
 ONE_TRANSFER = Plan(
     name="one",
     summary="one transfer, one death, perhaps a reboot",
-    gifts=(Gift(giver=0, to=1, shares=10**8),),
+    gifts=(PlannedTransfer(giver=0, to=1, shares=10**8),),
     crashes=1,
     reboots=1,
 )

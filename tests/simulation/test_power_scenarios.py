@@ -7,7 +7,7 @@ import pytest
 from simulations.power.__main__ import OK, USAGE, VIOLATED, main
 from simulations.power.checker import Violation
 from simulations.power.outcome import Outcome, Summary
-from simulations.power.runner import Ticket, play
+from simulations.power.runner import RunRequest, play
 from simulations.power.scenarios import SCENARIOS
 
 SECONDS_MAX = {
@@ -28,7 +28,7 @@ SECONDS_MAX = {
 def test_a_calm_rack_does_it_in_time_and_breaks_nothing(name: str) -> None:
     figure, most = SECONDS_MAX[name]
 
-    outcome = play(Ticket(scenario=name, nodes=8, seed=3, loss_ratio=0.2))
+    outcome = play(RunRequest(scenario=name, nodes=8, seed=3, loss_ratio=0.2))
 
     seconds = outcome.figures[figure]
     assert outcome.violations == ()
@@ -38,7 +38,7 @@ def test_a_calm_rack_does_it_in_time_and_breaks_nothing(name: str) -> None:
 
 @pytest.mark.parametrize("seed", [1, 2])
 def test_machines_of_four_kinds_keep_the_promise_in_the_storm(seed: int) -> None:
-    outcome = play(Ticket(scenario="mixed", nodes=8, seed=seed, loss_ratio=0.2))
+    outcome = play(RunRequest(scenario="mixed", nodes=8, seed=seed, loss_ratio=0.2))
 
     assert outcome.violations == ()
     assert outcome.figures["one_epoch_total"] == 1
@@ -46,7 +46,7 @@ def test_machines_of_four_kinds_keep_the_promise_in_the_storm(seed: int) -> None
 
 
 def test_two_operators_at_once_are_told_to_everybody_and_settled_by_one() -> None:
-    outcome = play(Ticket(scenario="two-operators", nodes=8, seed=5, loss_ratio=0.2))
+    outcome = play(RunRequest(scenario="two-operators", nodes=8, seed=5, loss_ratio=0.2))
 
     assert outcome.violations == ()
     assert outcome.figures["not_alarmed_total"] == 0
@@ -54,7 +54,7 @@ def test_two_operators_at_once_are_told_to_everybody_and_settled_by_one() -> Non
 
 
 def test_one_feed_can_carry_what_both_did() -> None:
-    outcome = play(Ticket(scenario="two-feeds", nodes=8, seed=5, loss_ratio=0.2))
+    outcome = play(RunRequest(scenario="two-feeds", nodes=8, seed=5, loss_ratio=0.2))
 
     carried = outcome.figures["carried_by_one_feed_ratio"]
     assert outcome.violations == ()
@@ -64,7 +64,7 @@ def test_one_feed_can_carry_what_both_did() -> None:
 
 
 def test_siblings_of_a_gang_are_equally_fast() -> None:
-    outcome = play(Ticket(scenario="gang", nodes=8, seed=2, loss_ratio=0.2))
+    outcome = play(RunRequest(scenario="gang", nodes=8, seed=2, loss_ratio=0.2))
 
     spread, wasted = (outcome.figures[name] for name in ("spread_in_a_gang_ratio", "wasted_ratio"))
     assert outcome.violations == ()
@@ -75,7 +75,7 @@ def test_siblings_of_a_gang_are_equally_fast() -> None:
 
 
 def test_watts_are_served_nearly_as_by_an_ideal_controller() -> None:
-    outcome = play(Ticket(scenario="contrasts", nodes=8, seed=1, loss_ratio=0.2))
+    outcome = play(RunRequest(scenario="contrasts", nodes=8, seed=1, loss_ratio=0.2))
 
     ours = outcome.figures["ours_of_central_ratio"]
     assert outcome.violations == ()
@@ -85,7 +85,7 @@ def test_watts_are_served_nearly_as_by_an_ideal_controller() -> None:
 
 
 def test_a_run_is_repeated_exactly_by_its_seed() -> None:
-    ticket = Ticket(scenario="overlap", nodes=8, seed=11, loss_ratio=0.2)
+    ticket = RunRequest(scenario="overlap", nodes=8, seed=11, loss_ratio=0.2)
 
     assert play(ticket) == play(ticket)
 

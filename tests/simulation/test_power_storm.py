@@ -6,8 +6,8 @@ what takes too long here.
 
 import pytest
 
-from simulations.power.mutants import MISTAKES
-from simulations.power.runner import Ticket, play
+from simulations.power.mutants import MUTANTS
+from simulations.power.runner import RunRequest, play
 from tests.support.harness.later import later
 
 NODES = 16
@@ -18,7 +18,7 @@ SEEDS_MAX = 8
 
 @pytest.mark.parametrize("seed", [*range(1, 4), *later((*range(4, 20), 32))])
 def test_the_sum_of_caps_never_exceeds_the_budget_in_the_storm(seed: int) -> None:
-    outcome = play(Ticket(scenario="chaos", nodes=NODES, seed=seed, loss_ratio=0.2))
+    outcome = play(RunRequest(scenario="chaos", nodes=NODES, seed=seed, loss_ratio=0.2))
 
     assert outcome.violations == ()
     assert outcome.figures["one_epoch_total"] == 1
@@ -28,7 +28,7 @@ def test_the_sum_of_caps_never_exceeds_the_budget_in_the_storm(seed: int) -> Non
 
 @pytest.mark.parametrize("seed", [1, *later(range(2, 10))])
 def test_three_overlapping_deaths_end_in_one_epoch(seed: int) -> None:
-    outcome = play(Ticket(scenario="overlap", nodes=NODES, seed=seed, loss_ratio=0.2))
+    outcome = play(RunRequest(scenario="overlap", nodes=NODES, seed=seed, loss_ratio=0.2))
 
     assert outcome.violations == ()
     assert outcome.figures["one_epoch_total"] == 1
@@ -37,7 +37,7 @@ def test_three_overlapping_deaths_end_in_one_epoch(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", [1, *later((3, 4))])
 def test_disks_that_are_set_back_and_a_liar_break_no_budget(seed: int) -> None:
-    outcome = play(Ticket(scenario="set-back", nodes=NODES, seed=seed, loss_ratio=0.2))
+    outcome = play(RunRequest(scenario="set-back", nodes=NODES, seed=seed, loss_ratio=0.2))
 
     assert outcome.violations == ()
     assert outcome.figures["one_epoch_total"] == 1
@@ -46,7 +46,7 @@ def test_disks_that_are_set_back_and_a_liar_break_no_budget(seed: int) -> None:
 
 
 def test_the_chaos_run_commits_layout_changes():
-    outcome = play(Ticket(scenario="chaos", nodes=6, seed=1, loss_ratio=0.2))
+    outcome = play(RunRequest(scenario="chaos", nodes=6, seed=1, loss_ratio=0.2))
 
     assert outcome.violations == ()
     assert outcome.figures["changes_committed_total"] >= 3
@@ -57,12 +57,12 @@ SLOWLY_CAUGHT = ("refund-on-time-out", "send-before-persist")
 
 @pytest.mark.parametrize(
     "mistake",
-    [*(one for one in MISTAKES if one not in SLOWLY_CAUGHT), *later(SLOWLY_CAUGHT)],
+    [*(one for one in MUTANTS if one not in SLOWLY_CAUGHT), *later(SLOWLY_CAUGHT)],
 )
 def test_a_mistake_is_caught(mistake: str) -> None:
     for seed in range(1, SEEDS_MAX + 1):
         outcome = play(
-            Ticket(scenario="chaos", nodes=NODES, seed=seed, loss_ratio=0.2, mistake=mistake)
+            RunRequest(scenario="chaos", nodes=NODES, seed=seed, loss_ratio=0.2, mistake=mistake)
         )
         if outcome.violations:
             break

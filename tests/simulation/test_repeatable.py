@@ -9,7 +9,7 @@ import pytest
 
 from esnode.runtime.clock import monotonic_seconds
 from simulations import faults
-from simulations.checkers import Checkers
+from simulations.checkers import MembershipChecker
 from simulations.fleet import Fleet
 from simulations.runner import play
 from simulations.scenarios import SCENARIOS
@@ -31,7 +31,7 @@ def test_the_same_seed_gives_the_same_trace_and_another_another() -> None:
 def run_crash(*, is_checked: bool, has_papers: bool) -> str:
     fleet = Fleet(8, rack_size=4, drift_ppm=100.0, has_papers=has_papers)
     if is_checked:
-        Checkers(fleet)
+        MembershipChecker(fleet)
     fleet.begin_old()
     fleet.network.change(loss_ratio=0.2)
     faults.crash(fleet.nodes[3], is_host_up=False)

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.control.cooling.policy import Settings
+from esnode.control.cooling.policy import ThermalSettings
 from esnode.drivers.simulated.machine import FaultInjected
 from tests.support.harness.thermal_halls import Hall, weather
 
@@ -20,7 +20,7 @@ WORDS_PER_HOUR_MAX = 16
 
 CALM_SECONDS = 2 * 3600.0
 
-HASTY = Settings(
+HASTY = ThermalSettings(
     reset_celsius=0.0,
     reset_seconds=0.0,
     penalty_min_seconds=0.0,
@@ -191,7 +191,7 @@ def test_without_care_the_devices_have_to_protect_themselves() -> None:
     assert problems(hall, hours=0.5)
 
 
-def shifting_work_in_hot_air(settings: Settings | None) -> list[str]:
+def shifting_work_in_hot_air(settings: ThermalSettings | None) -> list[str]:
     """Two hours of five minutes' work and five minutes' rest, and what there is to complain of."""
     hall = Hall("h100x1", settings=settings, look_seconds=2.0)
     hall.heat(46.0)
@@ -215,5 +215,7 @@ def test_shifting_work_in_hot_air_is_borne() -> None:
         pytest.param(GREEDY, "another state", id="no-patience"),
     ],
 )
-def test_care_without_hysteresis_is_seen_to_swing(settings: Settings, complaint: str) -> None:
+def test_care_without_hysteresis_is_seen_to_swing(
+    settings: ThermalSettings, complaint: str
+) -> None:
     assert any(complaint in problem for problem in shifting_work_in_hot_air(settings))

@@ -4,12 +4,12 @@ import random
 
 import pytest
 
-from cluster.gossip.effects import Status
-from cluster.gossip.envelope import Reason
+from cluster.gossip.effects import MemberStatus
+from cluster.gossip.envelope import DropReason
 from cluster.gossip.messages import Address
 from simulations import faults
 from simulations.fleet import Fleet
-from simulations.network import CUT, Network, Way
+from simulations.network import CUT, Link, Network
 from simulations.node import SOCKET_BUFFER_COUNT, Clock
 from simulations.observations import AllSee, changes_to, view_of
 from simulations.world import World
@@ -96,7 +96,7 @@ def test_some_are_overtaken_by_what_was_sent_later() -> None:
 def test_one_link_can_be_worse_than_all_others() -> None:
     net = network()
 
-    net.link(HERE, THERE, Way(delay_min_seconds=1.0, delay_max_seconds=1.0))
+    net.link(HERE, THERE, Link(delay_min_seconds=1.0, delay_max_seconds=1.0))
 
     assert arrivals(net, HERE, THERE, 1) == [1.0]
     assert arrivals(net, THERE, HERE, 1)[0] < 0.01
@@ -120,7 +120,7 @@ def test_a_fleet_whose_clocks_differ_finds_together_and_notices_a_crash() -> Non
 
     assert together
     assert len({fleet.local(node) for node in fleet.nodes}) == 6
-    assert len(changes_to(fleet, Status.FAILED)) == 5
+    assert len(changes_to(fleet, MemberStatus.FAILED)) == 5
 
 
 def test_what_comes_for_a_stopped_process_waits_as_far_as_there_is_room() -> None:
@@ -148,7 +148,7 @@ def test_a_slow_machine_does_one_thing_after_the_other() -> None:
         fleet.inject(node, bytes(60))
     fleet.run_for(0.05)
     for _ in range(4):
-        done.append(node.told.rejected[Reason.FORMAT])
+        done.append(node.told.rejected[DropReason.FORMAT])
         fleet.run_for(0.1)
 
     assert done == [0, 1, 2, 3]
@@ -169,7 +169,7 @@ def test_a_fleet_that_begins_old_is_one_that_has_joined() -> None:
         assert [member.node_id for member in one.members] == [
             member.node_id for member in other.members
         ]
-        assert {member.status for member in one.members} == {Status.ALIVE}
+        assert {member.status for member in one.members} == {MemberStatus.ALIVE}
         assert [member.state is None for member in one.members] == [
             member.state is None for member in other.members
         ]

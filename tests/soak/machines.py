@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from esnode.api.control_socket import NAME as SOCKET_NAME
-from esnode.client import AgentRefused, AgentUnreachable, ask, socket_door
+from esnode.client import AgentRefused, AgentUnreachable, request_document, socket_endpoint
 from esnode.drivers.simulated.machine import Load, LoadSet, Machine
 from esnode.drivers.simulated.store import Store, StoreFailed
 from tests.soak import disks
@@ -67,9 +67,9 @@ class SoakRack(PowerRack):
 
     def told(self, name: str) -> dict[str, Any] | None:
         """What an agent says of its power; None while it says nothing."""
-        door = socket_door(self.state_dir(name) / SOCKET_NAME)
+        door = socket_endpoint(self.state_dir(name) / SOCKET_NAME)
         try:
-            return ask(door, "/v1/power", schema="esnode.power/", timeout_seconds=2.0)
+            return request_document(door, "/v1/power", schema="esnode.power/", timeout_seconds=2.0)
         except (AgentRefused, AgentUnreachable):
             return None
 

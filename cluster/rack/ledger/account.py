@@ -13,20 +13,20 @@ from cluster.base.errors import Misuse
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.ledger.messages import Message
-from cluster.rack.ledger.state import Book, Debited, Entry, Quarantined, apply_entry
+from cluster.rack.ledger.state import Debited, LedgerEntry, LedgerState, Quarantined, apply_entry
 from cluster.rack.units import BudgetVersion, watts_of
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Keep:
+class AppendEntry:
     """Append an entry in number order, retrying until it is durable, then call `kept`."""
 
     number: int
-    entry: Entry
+    entry: LedgerEntry
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Say:
+class SendLedgerMessage:
     """Send a message; it may be lost."""
 
     to: tuple[NodeId, ...]
@@ -42,13 +42,13 @@ class LedgerAlarm:
     line: str
 
 
-Effect: TypeAlias = Keep | Say | LedgerAlarm
+Effect: TypeAlias = AppendEntry | SendLedgerMessage | LedgerAlarm
 
 
 class Account:
     """The local node's account in one power domain."""
 
-    def __init__(self, book: Book) -> None:
+    def __init__(self, book: LedgerState) -> None:
         self.book = book
         """The durable state."""
         self.ahead = book
@@ -61,7 +61,7 @@ class Account:
         """Reasons, by kind, that spending is suspended. Unlike quarantine, a hold can end."""
         self.has_slot = True
         """Without a slot the node gets nothing above its floor, but can still transfer shares."""
-        self._in_flight: deque[Keep] = deque()
+        self._in_flight: deque[AppendEntry] = deque()
         self._number = 0
         self._effects: list[Effect] = []
         self._alarmed: dict[str, None] = {}
@@ -70,7 +70,7 @@ class Account:
         """Queue a message to each recipient."""
         receivers = tuple(to)
         if receivers:
-            self._effects.append(Say(to=receivers, message=message, copies=copies))
+            self._effects.append(SendLedgerMessage(to=receivers, message=message, copies=copies))
 
     def alarm(self, line: str) -> None:
         """Raise an alert unless it was already raised."""
@@ -88,15 +88,15 @@ class Account:
         effects, self._effects = self._effects, []
         return effects
 
-    def keep(self, entry: Entry) -> None:
+    def keep(self, entry: LedgerEntry) -> None:
         """Queue an entry for persistence."""
         self.ahead = apply_entry(self.ahead, entry)
         self._number += 1
-        keep = Keep(number=self._number, entry=entry)
+        keep = AppendEntry(number=self._number, entry=entry)
         self._in_flight.append(keep)
         self._effects.append(keep)
 
-    def kept(self, number: int) -> Entry:
+    def kept(self, number: int) -> LedgerEntry:
         """Apply an entry that is now durable. Entries must be confirmed in order."""
         if not self._in_flight or self._in_flight[0].number != number:
             raise Misuse(f"entry {number} was persisted out of order")

@@ -24,15 +24,15 @@ from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer, Verifier
 from cluster.base.structs import dataclass
 from cluster.rack.ledger.account import Account
-from cluster.rack.ledger.closing_statements import PublicKeyOf, Words
-from cluster.rack.ledger.commands import Retired
-from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.closing_statements import ClosingStatementStore, PublicKeyOf
+from cluster.rack.ledger.commands import RetireCommand
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.messages import (
-    HasSwitched,
-    SignedStatement,
+    ClosingMessage,
+    ClosingStatement,
+    SignedClosingStatement,
     SignedSwitch,
-    Stated,
-    Statement,
+    SwitchMessage,
     decode_signed_statement,
 )
 from cluster.rack.ledger.state import Froze, Frozen, Switched
@@ -43,7 +43,7 @@ RESTATE_SECONDS = 1.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Outcome:
+class EpochOutcome:
     """Opening balances of the next epoch."""
 
     epoch: Epoch
@@ -55,7 +55,9 @@ class Outcome:
         return tuple(self.own_shares)
 
 
-def settle_epoch(record: Retired, statements: Mapping[NodeId, Statement]) -> Outcome:
+def settle_epoch(
+    record: RetireCommand, statements: Mapping[NodeId, ClosingStatement]
+) -> EpochOutcome:
     """Compute the next epoch's balances from all closing statements.
 
     Raises:
@@ -81,10 +83,10 @@ def settle_epoch(record: Retired, statements: Mapping[NodeId, Statement]) -> Out
         own.update({one: each + (rest if at == 0 else 0) for at, one in enumerate(newcomers)})
     else:
         own[record.survivors[0]] += left
-    return Outcome(epoch=Epoch(record.epoch.number + 1, record.rank), own_shares=own)
+    return EpochOutcome(epoch=Epoch(record.epoch.number + 1, record.rank), own_shares=own)
 
 
-class Closings:
+class EpochCloser:
     """Runs the epoch closing protocol for the local node."""
 
     def __init__(
@@ -98,15 +100,17 @@ class Closings:
     ) -> None:
         self._account = account
         self._rng = rng
-        self._words = Words(account, signer=signer, verifier=verifier, public_key_of=public_key_of)
-        self._records: tuple[Retired, ...] = ()
+        self._words = ClosingStatementStore(
+            account, signer=signer, verifier=verifier, public_key_of=public_key_of
+        )
+        self._records: tuple[RetireCommand, ...] = ()
         self._is_kept = False
         """Whether the records are durable, a precondition for signing."""
         self._restate_seconds: float | None = None
         self._helped_seconds: dict[NodeId, float] = {}
         self._stated: dict[bytes, None] = {}
         """Digests of the records signed since startup."""
-        self._last: SignedStatement | None = None
+        self._last: SignedClosingStatement | None = None
         """The local closing statement of the previous epoch."""
         if account.book.last_statement is not None:
             self._last = decode_signed_statement(account.book.last_statement)
@@ -130,7 +134,7 @@ class Closings:
         """When to resend the closing statement."""
         return self._restate_seconds
 
-    def obey(self, charter: Charter, *, is_kept: bool) -> None:
+    def obey(self, charter: DomainConfig, *, is_kept: bool) -> None:
         """Load the current epoch's retirements. Nothing is signed unless `is_kept`."""
         book = self._account.book
         self._words.named = charter.retired
@@ -151,7 +155,7 @@ class Closings:
             self._account.say((node_id,), words)
         if self._last is not None and self._last.statement.epoch == epoch:
             switch = self._words.switch(self._last.statement)
-            self._account.say((node_id,), HasSwitched(signed=switch))
+            self._account.say((node_id,), SwitchMessage(signed=switch))
 
     def _gone_from(self, epoch: Epoch) -> tuple[NodeId, ...]:
         ended = self._last
@@ -162,17 +166,17 @@ class Closings:
             for gone in one.out
         )
 
-    def hear(self, signed: SignedStatement) -> None:
+    def hear(self, signed: SignedClosingStatement) -> None:
         """Handle a closing statement, relaying it if new."""
         if self._words.hear_stated(signed):
-            self._pass_on(Stated(signed=signed))
+            self._pass_on(ClosingMessage(signed=signed))
 
     def hear_switched(self, signed: SignedSwitch) -> None:
         """Handle an epoch switch notice, relaying it if new."""
         if self._words.hear_switched(signed):
-            self._pass_on(HasSwitched(signed=signed))
+            self._pass_on(SwitchMessage(signed=signed))
 
-    def _pass_on(self, message: Stated | HasSwitched) -> None:
+    def _pass_on(self, message: ClosingMessage | SwitchMessage) -> None:
         if not self._records:
             return
         others = [one for one in self._records[-1].signers if one != self._account.book.node_id]
@@ -200,7 +204,7 @@ class Closings:
             self._state(record, restate_seconds, now)
             self._finish(record)
 
-    def _may_sign(self, record: Retired) -> bool:
+    def _may_sign(self, record: RetireCommand) -> bool:
         """Whether this node may sign the highest-ranked record; alerts if not."""
         account = self._account
         where = f"retirement {record.rank} of epoch {record.epoch.number}"
@@ -222,7 +226,7 @@ class Closings:
             return True
         return False
 
-    def _finished_by_others(self) -> Retired | None:
+    def _finished_by_others(self) -> RetireCommand | None:
         """Return a record that another signer completed and this node may safely follow.
 
         That signer must be required by every higher-ranked record, any of which this node may have
@@ -242,7 +246,7 @@ class Closings:
                     return one
         return None
 
-    def _state(self, record: Retired, restate_seconds: float | None, now: float) -> None:
+    def _state(self, record: RetireCommand, restate_seconds: float | None, now: float) -> None:
         """Freeze once idle and the record is durable; send the statement once the freeze is."""
         account = self._account
         frozen = Frozen(rank=record.rank, digest=record.digest)
@@ -258,7 +262,7 @@ class Closings:
         elif account.book.frozen == frozen:
             self._restate(record, restate_seconds, now)
 
-    def _restate(self, record: Retired, due_seconds: float | None, now: float) -> None:
+    def _restate(self, record: RetireCommand, due_seconds: float | None, now: float) -> None:
         """Send the closing statement, and resend it when `due_seconds` is reached.
 
         The account never changes after its first freeze, so statements for lower ranks can be
@@ -276,9 +280,9 @@ class Closings:
         if word is not None and now >= self._restate_seconds:
             self._restate_seconds = now + RESTATE_SECONDS
             others = (one for one in record.signers if one != account.book.node_id)
-            account.say(others, Stated(signed=word))
+            account.say(others, ClosingMessage(signed=word))
 
-    def _make_word(self, record: Retired) -> bool:
+    def _make_word(self, record: RetireCommand) -> bool:
         """Sign the closing statement. A different one under the local key proves a rollback."""
         account = self._account
         word = self._words.state(record)
@@ -295,14 +299,14 @@ class Closings:
         self._stated[record.digest] = None
         return True
 
-    def _finish(self, record: Retired) -> None:
+    def _finish(self, record: RetireCommand) -> None:
         """Switch epochs if every signer has sent a statement and none has equivocated."""
         account = self._account
         own_id = account.book.node_id
         is_mine = account.book.frozen is not None and own_id in record.signers
         if not (is_mine and account.is_idle) or self._words.is_contradicted(record):
             return
-        statements: dict[NodeId, Statement] = {}
+        statements: dict[NodeId, ClosingStatement] = {}
         for node_id in record.signers:
             signed = self._words.statement_of(record, node_id)
             if signed is None or not _fits(record, signed.statement):
@@ -337,20 +341,20 @@ class Closings:
         switch = self._words.switch(self._last.statement)
         signers = dict.fromkeys(signer for one in records for signer in one.signers)
         others = [one for one in signers if one != book.node_id]
-        self._account.say(others, HasSwitched(signed=switch))
+        self._account.say(others, SwitchMessage(signed=switch))
 
 
-def _is_of(frozen: Frozen, record: Retired) -> bool:
+def _is_of(frozen: Frozen, record: RetireCommand) -> bool:
     """Whether the account was frozen for this record."""
     return (frozen.rank, frozen.digest) == (record.rank, record.digest)
 
 
-def _may_follow(frozen: Frozen, record: Retired) -> bool:
+def _may_follow(frozen: Frozen, record: RetireCommand) -> bool:
     """Whether the record is the one already signed or has a higher rank."""
     return record.rank > frozen.rank or _is_of(frozen, record)
 
 
-def _fits(record: Retired, statement: Statement) -> bool:
+def _fits(record: RetireCommand, statement: ClosingStatement) -> bool:
     """Whether a statement has one sequence number per member and valid member indexes."""
     count = len(record.members)
     return len(statement.last_in) == count and all(place < count for place, *_ in statement.outbox)

@@ -10,18 +10,18 @@ from collections.abc import Callable, Iterator
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Purpose, Signer, Verifier
 from cluster.rack.ledger.account import Account
-from cluster.rack.ledger.commands import Retired
+from cluster.rack.ledger.commands import RetireCommand
 from cluster.rack.ledger.messages import (
-    HasSwitched,
-    SignedStatement,
+    ClosingMessage,
+    ClosingStatement,
+    SignedClosingStatement,
     SignedSwitch,
-    Stated,
-    Statement,
     Switch,
+    SwitchMessage,
     encode_statement,
     encode_switch,
 )
-from cluster.rack.units import CurrencyId, Epoch
+from cluster.rack.units import Epoch, PowerDomainId
 
 UNNAMED_MAX = 16
 """Statements stored per member for unknown records."""
@@ -32,7 +32,7 @@ PublicKeyOf = Callable[[NodeId], bytes | None]
 _Key = tuple[Epoch, int, bytes, NodeId]
 
 
-class Words:
+class ClosingStatementStore:
     """Closing statements and switch notices of the current and previous epoch."""
 
     def __init__(
@@ -42,14 +42,14 @@ class Words:
         self._signer = signer
         self._verifier = verifier
         self._public_key_of = public_key_of
-        self.named: tuple[Retired, ...] = ()
+        self.named: tuple[RetireCommand, ...] = ()
         """All known retirement records."""
-        self._statements: dict[_Key, SignedStatement] = {}
-        self._seconds: dict[_Key, SignedStatement] = {}
+        self._statements: dict[_Key, SignedClosingStatement] = {}
+        self._seconds: dict[_Key, SignedClosingStatement] = {}
         """Second statements, which prove equivocation."""
         self._switches: dict[_Key, SignedSwitch] = {}
 
-    def hear_stated(self, signed: SignedStatement) -> bool:
+    def hear_stated(self, signed: SignedClosingStatement) -> bool:
         """Store a closing statement; return whether it is new and valid."""
         stated = signed.statement
         key = (stated.epoch, stated.rank, stated.digest, stated.node_id)
@@ -100,7 +100,7 @@ class Words:
         unnamed = (one for one in self._statements if self._record_of(one) is None)
         return sum(one[3] == node_id for one in unnamed) < UNNAMED_MAX
 
-    def _record_of(self, key: _Key) -> Retired | None:
+    def _record_of(self, key: _Key) -> RetireCommand | None:
         epoch, rank, digest, _ = key
         return next(
             (
@@ -112,7 +112,7 @@ class Words:
         )
 
     def _is_signed(
-        self, node_id: NodeId, currency: CurrencyId, payload: bytes, signature: bytes
+        self, node_id: NodeId, currency: PowerDomainId, payload: bytes, signature: bytes
     ) -> bool:
         public_key = self._public_key_of(node_id)
         if public_key is None or NodeId.of_public_key(public_key) != node_id:
@@ -126,19 +126,19 @@ class Words:
     def _is_same_end(one: _Key, other: _Key) -> bool:
         return (one[0], one[3]) == (other[0], other[3])
 
-    def remember(self, signed: SignedStatement) -> None:
+    def remember(self, signed: SignedClosingStatement) -> None:
         """Store a locally signed statement without verification."""
         stated = signed.statement
         key = (stated.epoch, stated.rank, stated.digest, stated.node_id)
         self._statements.setdefault(key, signed)
 
-    def state(self, record: Retired) -> SignedStatement | None:
+    def state(self, record: RetireCommand) -> SignedClosingStatement | None:
         """Sign the local closing statement; None if the record omits a transfer recipient."""
         book = self._account.book
         places = {node_id: place for place, node_id in enumerate(record.members)}
         if any(to not in places for to in book.outbox):
             return None
-        statement = Statement(
+        statement = ClosingStatement(
             node_id=book.node_id,
             epoch=record.epoch,
             rank=record.rank,
@@ -151,11 +151,11 @@ class Words:
         )
         payload = encode_statement(book.currency, statement)
         signature = self._signer.sign(Purpose.POWER_STATEMENT.wrap(payload))
-        return SignedStatement(
+        return SignedClosingStatement(
             currency=book.currency, statement=statement, payload=payload, signature=signature
         )
 
-    def switch(self, ended: Statement) -> SignedSwitch:
+    def switch(self, ended: ClosingStatement) -> SignedSwitch:
         """Sign a notice that this node completed the record named in `ended`."""
         book = self._account.book
         switch = Switch(
@@ -167,16 +167,16 @@ class Words:
             currency=book.currency, switch=switch, payload=payload, signature=signature
         )
 
-    def statement_of(self, record: Retired, node_id: NodeId) -> SignedStatement | None:
+    def statement_of(self, record: RetireCommand, node_id: NodeId) -> SignedClosingStatement | None:
         """The statement of a signer, if it is known."""
         return self._statements.get((record.epoch, record.rank, record.digest, node_id))
 
-    def is_contradicted(self, record: Retired) -> bool:
+    def is_contradicted(self, record: RetireCommand) -> bool:
         """Whether any signer equivocated on this record."""
         end = (record.epoch, record.rank, record.digest)
         return any(key[:3] == end for key in self._seconds)
 
-    def finishers(self, record: Retired) -> tuple[NodeId, ...]:
+    def finishers(self, record: RetireCommand) -> tuple[NodeId, ...]:
         """Return the nodes that closed the epoch with this record and no other."""
         end = (record.epoch, record.rank, record.digest)
         return tuple(
@@ -186,15 +186,15 @@ class Words:
             and sum(self._is_same_end(key, other) for other in self._switches) == 1
         )
 
-    def of(self, epoch: Epoch) -> Iterator[Stated | HasSwitched]:
+    def of(self, epoch: Epoch) -> Iterator[ClosingMessage | SwitchMessage]:
         """Yield an epoch's statements and notices for retransmission."""
         for words in (self._statements, self._seconds):
             for key, signed in words.items():
                 if key[0] == epoch:
-                    yield Stated(signed=signed)
+                    yield ClosingMessage(signed=signed)
         for key, switch in self._switches.items():
             if key[0] == epoch:
-                yield HasSwitched(signed=switch)
+                yield SwitchMessage(signed=switch)
 
     def forget_before(self, number: int) -> None:
         """Discard statements and notices of epochs before `number`."""

@@ -10,7 +10,7 @@ from cluster.base.errors import Malformed
 from cluster.base.fields import read_array, read_printable
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
-from cluster.rack.units import SHARES_TOTAL, WATTS_MAX, CurrencyId, Epoch
+from cluster.rack.units import SHARES_TOTAL, WATTS_MAX, Epoch, PowerDomainId
 
 GENESIS = "power-genesis"
 BUDGET = "power-budget"
@@ -47,10 +47,10 @@ class Slot:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Founded:
+class GenesisCommand:
     """The genesis record, which creates a power domain and all its shares."""
 
-    currency: CurrencyId
+    currency: PowerDomainId
     budget_watts: int
     margin_ppm: int
     """Parts per million of the budget reserved for measurement error."""
@@ -68,27 +68,27 @@ class Founded:
 class BudgetSet:
     """Changes a power domain's budget."""
 
-    currency: CurrencyId
+    currency: PowerDomainId
     budget_watts: int
     settles: tuple[bytes, ...] = field(default=(), repr=False)
     """Head hashes of the log branches that this record overrides."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Joined:
+class JoinCommand:
     """Adds a member with no shares."""
 
-    currency: CurrencyId
+    currency: PowerDomainId
     node_id: NodeId
     slot: str
     epoch: Epoch
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Retired:
+class RetireCommand:
     """Closes an epoch and reclaims the shares of nodes confirmed to be powered off."""
 
-    currency: CurrencyId
+    currency: PowerDomainId
     epoch: Epoch
     """The epoch to close."""
     rank: int
@@ -123,7 +123,7 @@ class Retired:
 class ChangePrepared:
     """First phase of a change to slots or margin: nodes lower their caps (see `layout`)."""
 
-    currency: CurrencyId
+    currency: PowerDomainId
     slots: tuple[Slot, ...] = ()
     """Slots to add, and existing slots with a new floor."""
     removed: tuple[str, ...] = ()
@@ -135,46 +135,48 @@ class ChangePrepared:
 class ChangeFinished:
     """Second phase: a prepared change is committed or cancelled."""
 
-    currency: CurrencyId
+    currency: PowerDomainId
     change_id: str
     """The first hexadecimal digits of the hash of the record that prepared the change."""
     is_committed: bool
 
 
-Decree: TypeAlias = Founded | BudgetSet | Joined | Retired | ChangePrepared | ChangeFinished
+PowerCommand: TypeAlias = (
+    GenesisCommand | BudgetSet | JoinCommand | RetireCommand | ChangePrepared | ChangeFinished
+)
 
 
 @functools.lru_cache(maxsize=256)
-def _digest(decree: Founded | Retired) -> bytes:
+def _digest(decree: GenesisCommand | RetireCommand) -> bytes:
     """Cached, because every step of epoch closing needs the digest."""
-    return hashlib.sha256(encode_decree(decree)[1]).digest()[:DIGEST_BYTES]
+    return hashlib.sha256(encode_power_command(decree)[1]).digest()[:DIGEST_BYTES]
 
 
-def dynamic_watts(founded: Founded, budget_watts: int) -> int:
+def dynamic_watts(founded: GenesisCommand, budget_watts: int) -> int:
     """Return the budget minus margin and floors, at least 0."""
     return max(0, _above_floors(founded, budget_watts))
 
 
-def is_below_floors(founded: Founded, budget_watts: int) -> bool:
+def is_below_floors(founded: GenesisCommand, budget_watts: int) -> bool:
     """Whether the budget minus its margin does not cover the floors."""
     return _above_floors(founded, budget_watts) < 0
 
 
-def _above_floors(founded: Founded, budget_watts: int) -> int:
+def _above_floors(founded: GenesisCommand, budget_watts: int) -> int:
     floors = sum(slot.floor_watts for slot in founded.slots)
     return budget_watts * (MILLION - founded.margin_ppm) // MILLION - floors
 
 
-def check_decree(decree: Decree) -> None:
+def check_power_command(decree: PowerCommand) -> None:
     """Raise `Malformed` if a power command is invalid."""
     match decree:
-        case Founded():
+        case GenesisCommand():
             _check_founded(decree)
         case BudgetSet(budget_watts=watts):
             _check_watts(watts, "the budget")
-        case Joined(epoch=epoch):
+        case JoinCommand(epoch=epoch):
             _check_epoch(epoch)
-        case Retired():
+        case RetireCommand():
             _check_retired(decree)
         case ChangePrepared():
             _check_change(decree)
@@ -200,7 +202,7 @@ def _check_change(change: ChangePrepared) -> None:
             raise Malformed(f"slot {slot.name}: only a join can assign a node to the slot")
 
 
-def _check_founded(decree: Founded) -> None:
+def _check_founded(decree: GenesisCommand) -> None:
     _check_watts(decree.budget_watts, "the budget")
     if not 0 <= decree.margin_ppm <= MARGIN_PPM_MAX:
         raise Malformed("the margin must be 0 to 50 % of the budget")
@@ -229,7 +231,7 @@ def _check_founded(decree: Founded) -> None:
         )
 
 
-def _check_retired(decree: Retired) -> None:
+def _check_retired(decree: RetireCommand) -> None:
     _check_epoch(decree.epoch)
     if not 0 <= decree.rank <= 1000:
         raise Malformed("the retirement rank must be 0 to 1000")
@@ -253,20 +255,20 @@ def _check_epoch(epoch: Epoch) -> None:
         raise Malformed("invalid epoch")
 
 
-def encode_decree(decree: Decree) -> tuple[str, bytes]:
+def encode_power_command(decree: PowerCommand) -> tuple[str, bytes]:
     """Return a command's operator log kind and body, or raise `Malformed`."""
-    check_decree(decree)
+    check_power_command(decree)
     match decree:
-        case Founded():
+        case GenesisCommand():
             slots = _encode_slots(decree.slots)
             body: Document = (decree.currency, decree.budget_watts, decree.margin_ppm, slots)
             return GENESIS, encode_document((*body, decree.shares))
         case BudgetSet():
             return BUDGET, encode_document((decree.currency, decree.budget_watts, decree.settles))
-        case Joined():
+        case JoinCommand():
             body = (decree.currency, decree.node_id, decree.slot, decree.epoch)
             return JOIN, encode_document(body)
-        case Retired():
+        case RetireCommand():
             body = (decree.currency, decree.epoch, decree.rank, decree.members, decree.out)
             return RETIRE, encode_document((*body, decree.added, decree.evidence))
         case ChangePrepared():
@@ -280,18 +282,18 @@ def _encode_slots(slots: tuple[Slot, ...]) -> Document:
     return tuple((slot.name, slot.floor_watts, slot.node_id, slot.is_static) for slot in slots)
 
 
-def decode_decree(kind: str, body: bytes) -> Decree:
+def decode_power_command(kind: str, body: bytes) -> PowerCommand:
     """Decode and validate a power command, or raise `Malformed`."""
     decree = _decode(kind, decode_document(body))
-    check_decree(decree)
+    check_power_command(decree)
     return decree
 
 
-def _decode(kind: str, document: Document) -> Decree:
+def _decode(kind: str, document: Document) -> PowerCommand:
     match kind, document:
         case "power-genesis", (str() as name, int() as budget, int() as margin, slots, shares):
-            return Founded(
-                currency=read_currency(name),
+            return GenesisCommand(
+                currency=read_domain_id(name),
                 budget_watts=budget,
                 margin_ppm=margin,
                 slots=tuple(_read_slot(one) for one in read_array(slots)),
@@ -299,17 +301,17 @@ def _decode(kind: str, document: Document) -> Decree:
             )
         case "power-budget", (str() as name, int() as budget, settles):
             hashes = tuple(_read_hash(one) for one in read_array(settles))
-            return BudgetSet(currency=read_currency(name), budget_watts=budget, settles=hashes)
+            return BudgetSet(currency=read_domain_id(name), budget_watts=budget, settles=hashes)
         case "power-join", (str() as name, bytes() as node_id, str() as slot, epoch):
-            return Joined(
-                currency=read_currency(name),
+            return JoinCommand(
+                currency=read_domain_id(name),
                 node_id=NodeId.from_wire(node_id),
                 slot=read_printable(slot, NAME_CHARACTERS_MAX),
                 epoch=read_epoch(epoch),
             )
         case "power-retire", (str() as name, epoch, int() as rank, members, out, added, evidence):
-            return Retired(
-                currency=read_currency(name),
+            return RetireCommand(
+                currency=read_domain_id(name),
                 epoch=read_epoch(epoch),
                 rank=rank,
                 members=tuple(NodeId.from_wire(one) for one in read_array(members)),
@@ -319,7 +321,7 @@ def _decode(kind: str, document: Document) -> Decree:
             )
         case "power-prepare", (str() as name, slots, removed, int() | None as new_margin):
             return ChangePrepared(
-                currency=read_currency(name),
+                currency=read_domain_id(name),
                 slots=tuple(_read_slot(one) for one in read_array(slots)),
                 removed=tuple(
                     read_printable(one, NAME_CHARACTERS_MAX) for one in read_array(removed)
@@ -328,15 +330,15 @@ def _decode(kind: str, document: Document) -> Decree:
             )
         case "power-finish", (str() as name, str() as change_id, bool() as is_committed):
             return ChangeFinished(
-                currency=read_currency(name), change_id=change_id, is_committed=is_committed
+                currency=read_domain_id(name), change_id=change_id, is_committed=is_committed
             )
         case _:
             raise Malformed(f"this version cannot read an operator record of kind {kind}")
 
 
-def read_currency(value: Value) -> CurrencyId:
+def read_domain_id(value: Value) -> PowerDomainId:
     """Read a power domain name, or raise `Malformed`."""
-    return CurrencyId(read_printable(value, NAME_CHARACTERS_MAX))
+    return PowerDomainId(read_printable(value, NAME_CHARACTERS_MAX))
 
 
 def read_epoch(value: Value) -> Epoch:

@@ -21,37 +21,37 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.identity.operator_log import OperatorLog
-from cluster.identity.operator_records import Other, SignedRecord
+from cluster.identity.operator_records import OpaqueCommand, SignedRecord
 from cluster.rack.ledger.commands import (
     CHANGE_ID_CHARACTERS,
     KINDS,
     BudgetSet,
     ChangeFinished,
     ChangePrepared,
-    Decree,
-    Founded,
-    Joined,
-    Retired,
+    GenesisCommand,
+    JoinCommand,
+    PowerCommand,
+    RetireCommand,
     Slot,
-    decode_decree,
+    decode_power_command,
 )
 from cluster.rack.ledger.layout import Layout
-from cluster.rack.units import FIRST_EPOCH, BudgetVersion, CurrencyId, Epoch
+from cluster.rack.units import FIRST_EPOCH, BudgetVersion, Epoch, PowerDomainId
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Charter:
+class DomainConfig:
     """A power domain's configuration according to the operator log."""
 
-    founded: Founded
+    founded: GenesisCommand
     version: BudgetVersion
     """The current budget's dynamic part."""
     budget_watts: int
     """The total budget, including margin and floors."""
     budgets: tuple[BudgetVersion, ...]
     """Every budget so far; an unreachable node may still enforce any of them."""
-    joined: tuple[Joined, ...] = ()
-    retired: tuple[Retired, ...] = ()
+    joined: tuple[JoinCommand, ...] = ()
+    retired: tuple[RetireCommand, ...] = ()
     """In the order of the log."""
     alarms: tuple[str, ...] = ()
     is_contested: bool = False
@@ -83,7 +83,7 @@ class Charter:
         return tuple(one for one in self.holders if change_id not in acknowledged.get(one, ()))
 
     @property
-    def currency(self) -> CurrencyId:
+    def currency(self) -> PowerDomainId:
         """The power domain's ID."""
         return self.founded.currency
 
@@ -97,12 +97,12 @@ class Charter:
         later = (one.node_id for one in self.joined if one.epoch == epoch)
         return tuple(dict.fromkeys((*founders, *later)))
 
-    def closings_of(self, epoch: Epoch) -> tuple[Retired, ...]:
+    def closings_of(self, epoch: Epoch) -> tuple[RetireCommand, ...]:
         """The records that close an epoch, the highest rank last."""
         found = [one for one in self.retired if one.epoch == epoch]
         return tuple(sorted(found, key=lambda one: one.rank))
 
-    def closing_of_newcomer(self, node_id: NodeId) -> Retired | None:
+    def closing_of_newcomer(self, node_id: NodeId) -> RetireCommand | None:
         """Return the latest retirement record that adds this node, if any."""
         found = [one for one in self.retired if node_id in (who for who, _ in one.added)]
         return max(found, key=lambda one: (one.epoch, one.rank), default=None)
@@ -121,43 +121,43 @@ class Charter:
         return any(slot.node_id == node_id for slot in self.slots)
 
 
-def charters_of(log: OperatorLog) -> Mapping[CurrencyId, Charter]:
+def domain_configs_of(log: OperatorLog) -> Mapping[PowerDomainId, DomainConfig]:
     """Return the power domain configurations in an operator log."""
-    return read_charters(log.records, log.links)
+    return read_domain_configs(log.records, log.links)
 
 
-def read_charters(
+def read_domain_configs(
     records: Iterable[SignedRecord], links: Iterable[SignedRecord] = ()
-) -> Mapping[CurrencyId, Charter]:
+) -> Mapping[PowerDomainId, DomainConfig]:
     """Build domain configurations from valid records in log order.
 
     `links` are the void records between them, without which the log would appear forked.
     """
     standing = tuple(records)
-    decreed: dict[CurrencyId, list[tuple[SignedRecord, Decree]]] = {}
-    alarms: dict[CurrencyId, list[str]] = {}
+    decreed: dict[PowerDomainId, list[tuple[SignedRecord, PowerCommand]]] = {}
+    alarms: dict[PowerDomainId, list[str]] = {}
     for signed in standing:
         statement = signed.record.statement
-        if not isinstance(statement, Other) or statement.kind not in KINDS:
+        if not isinstance(statement, OpaqueCommand) or statement.kind not in KINDS:
             continue
         try:
-            decree = decode_decree(statement.kind, statement.body)
+            decree = decode_power_command(statement.kind, statement.body)
         except Malformed:
             continue  # every node skips it, and submission already reported the error
         decreed.setdefault(decree.currency, []).append((signed, decree))
     branches = _Branches((*standing, *links))
     charters = {}
     for currency, several in sorted(decreed.items()):
-        charter = _read_charter(several, branches, alarms.setdefault(currency, []))
+        charter = _read_domain_config(several, branches, alarms.setdefault(currency, []))
         if charter is not None:
             charters[currency] = charter
     return charters
 
 
-def _read_charter(
-    decreed: list[tuple[SignedRecord, Decree]], branches: "_Branches", alarms: list[str]
-) -> Charter | None:
-    genesis = [(signed, one) for signed, one in decreed if isinstance(one, Founded)]
+def _read_domain_config(
+    decreed: list[tuple[SignedRecord, PowerCommand]], branches: "_Branches", alarms: list[str]
+) -> DomainConfig | None:
+    genesis = [(signed, one) for signed, one in decreed if isinstance(one, GenesisCommand)]
     if not genesis:
         return None
     settles = {signed.hash: one.settles for signed, one in decreed if isinstance(one, BudgetSet)}
@@ -173,7 +173,7 @@ def _read_charter(
             "opened until `esnode power budget set` resolves the fork; shares from any genesis "
             "but the first are void"
         )
-    places = _Places(founded, alarms)
+    places = _SlotAssignments(founded, alarms)
     layouts: dict[bytes, Layout] = {}
     for signed, one in decreed:
         places.read(signed, one)
@@ -187,7 +187,7 @@ def _read_charter(
             "the slots: no power can be allocated, and the rack may exceed its budget"
         )
     is_changed = any(isinstance(one, ChangePrepared) for _, one in decreed)
-    return Charter(
+    return DomainConfig(
         founded=founded,
         version=budgets.in_force,
         budget_watts=budgets.budget_watts,
@@ -201,7 +201,7 @@ def _read_charter(
     )
 
 
-def _first_layout(founded: Founded) -> Layout:
+def _first_layout(founded: GenesisCommand) -> Layout:
     return Layout(margin_ppm=founded.margin_ppm, slots=founded.slots)
 
 
@@ -214,10 +214,10 @@ def _founders(genesis: list[bytes], standing: list[bytes], branches: "_Branches"
     return [hash_ for hash_ in genesis if hash_ in firsts] or genesis[:1]
 
 
-class _Places:
+class _SlotAssignments:
     """Replays the log to find the slots and the node in each."""
 
-    def __init__(self, founded: Founded, alarms: list[str]) -> None:
+    def __init__(self, founded: GenesisCommand, alarms: list[str]) -> None:
         self.layout = _first_layout(founded)
         self._uncommitted: dict[str, ChangePrepared] = {}
         self._names = {slot.name for slot in founded.slots}
@@ -225,10 +225,10 @@ class _Places:
         self._alarms = alarms
         self._free = {slot.name: None for slot in founded.slots if slot.node_id is None}
         self.placed: dict[str, NodeId] = {}
-        self.joined: list[Joined] = []
-        self.retired: list[Retired] = []
+        self.joined: list[JoinCommand] = []
+        self.retired: list[RetireCommand] = []
 
-    def read(self, signed: SignedRecord, decree: Decree) -> None:
+    def read(self, signed: SignedRecord, decree: PowerCommand) -> None:
         """Apply the next record of the log."""
         sequence = signed.record.sequence
         match decree:
@@ -242,9 +242,9 @@ class _Places:
                 self.layout = replace(self.layout, pending=pending)
                 if decree.is_committed and change_id in self._uncommitted:
                     self._commit(self._uncommitted.pop(change_id))
-            case Joined():
+            case JoinCommand():
                 self._join(sequence, decree)
-            case Retired():
+            case RetireCommand():
                 self._retire(sequence, decree)
             case _:
                 pass
@@ -264,7 +264,7 @@ class _Places:
                 self._free[slot.name] = None
         self.layout = self.layout.applying(replace(change, removed=removed))
 
-    def _join(self, sequence: int, one: Joined) -> None:
+    def _join(self, sequence: int, one: JoinCommand) -> None:
         where = f"operator record {sequence}"
         if one.slot not in self._names:
             self._alarms.append(f"{where}: this rack has no slot {one.slot}")
@@ -274,7 +274,7 @@ class _Places:
             self.joined.append(one)
             self._place(sequence, one.slot, one.node_id)
 
-    def _retire(self, sequence: int, one: Retired) -> None:
+    def _retire(self, sequence: int, one: RetireCommand) -> None:
         coming = [node_id for node_id, _ in one.added]
         replaced = [
             node_id
@@ -312,8 +312,8 @@ class _Budgets:
     def __init__(
         self,
         founding: SignedRecord,
-        founded: Founded,
-        decreed: list[tuple[SignedRecord, Decree]],
+        founded: GenesisCommand,
+        decreed: list[tuple[SignedRecord, PowerCommand]],
         branches: "_Branches",
         layouts: Mapping[bytes, Layout],
     ) -> None:
@@ -368,7 +368,7 @@ class _Budgets:
         return max(self._branches.sequence_of(hash_), *ends, 0)
 
 
-def _follows(epoch: Epoch, closing: Retired) -> bool:
+def _follows(epoch: Epoch, closing: RetireCommand) -> bool:
     return (closing.epoch.number + 1, closing.rank) == epoch
 
 

@@ -37,35 +37,35 @@ from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer, Verifier
 from cluster.base.structs import dataclass
 from cluster.rack.ledger.account import Account, Effect
-from cluster.rack.ledger.closing import Closings
+from cluster.rack.ledger.closing import EpochCloser
 from cluster.rack.ledger.closing_statements import PublicKeyOf
-from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.messages import (
-    Asked,
+    AccountUpdate,
+    ClosingMessage,
     Grant,
-    HasSwitched,
     Message,
-    Recalled,
     Receipt,
-    Stated,
-    Told,
+    RollbackQuery,
+    RollbackResponse,
+    SwitchMessage,
 )
 from cluster.rack.ledger.opening import opening_of
-from cluster.rack.ledger.rollback_detection import Recollections
+from cluster.rack.ledger.rollback_detection import RollbackDetector
 from cluster.rack.ledger.state import (
-    Book,
     BudgetTaken,
     Complied,
-    Debt,
-    Entry,
+    LedgerEntry,
+    LedgerState,
     MemberAdded,
     Opened,
+    OutboxTransfer,
     Started,
     Switched,
 )
 from cluster.rack.ledger.transfers import Transfers
-from cluster.rack.rows import NOTHING_WANTED, STAMP_BITS, Row, Wants
-from cluster.rack.units import FIRST_EPOCH, BudgetVersion, CurrencyId, Epoch, watts_of
+from cluster.rack.rows import NO_DEMAND, STAMP_BITS, AccountReport, PowerDemand
+from cluster.rack.units import FIRST_EPOCH, BudgetVersion, Epoch, PowerDomainId, watts_of
 
 _GENESIS = "genesis"
 
@@ -74,12 +74,12 @@ _GENESIS = "genesis"
 class LedgerView:
     """A snapshot of the local account."""
 
-    currency: CurrencyId
+    currency: PowerDomainId
     epoch: Epoch | None
     members: tuple[NodeId, ...]
     own_shares: int
     reserved_shares: int
-    sent: tuple[tuple[NodeId, Debt], ...]
+    sent: tuple[tuple[NodeId, OutboxTransfer], ...]
     allowance_watts: int
     own_watts: int
     version: BudgetVersion
@@ -100,7 +100,7 @@ class Ledger:
     def __init__(
         self,
         *,
-        book: Book,
+        book: LedgerState,
         signer: Signer,
         verifier: Verifier,
         public_key_of: PublicKeyOf,
@@ -109,9 +109,9 @@ class Ledger:
     ) -> None:
         """Start from replayed state. `may_found` is False if an expected log is missing."""
         self._account = Account(book)
-        self._recollections = Recollections(self._account)
+        self._recollections = RollbackDetector(self._account)
         self._transfers = Transfers(self._account, self._recollections)
-        self._closings = Closings(
+        self._closings = EpochCloser(
             self._account,
             signer=signer,
             verifier=verifier,
@@ -119,14 +119,14 @@ class Ledger:
             rng=rng,
         )
         self._may_found = may_found
-        self._charter: Charter | None = None
+        self._charter: DomainConfig | None = None
         self._is_charter_kept = False
         self._bound_watts: int | None = None
         self._is_known_low = False
         """Whether the hardware has complied since startup. Until then, earlier grants are not
         resent, because a reboot may have reset the cap that backed them.
         """
-        self._wants: Wants = NOTHING_WANTED
+        self._wants: PowerDemand = NO_DEMAND
         self._count = 0
         self.acknowledged: tuple[str, ...] = ()
         """IDs of the pending layout changes for which this node has lowered its cap."""
@@ -141,7 +141,7 @@ class Ledger:
     def receive(self, sender: NodeId, message: Message, now: float) -> list[Effect]:
         """Handle a message from an authenticated sender."""
         match message:
-            case Told(row=row) if row.node_id == sender:
+            case AccountUpdate(row=row) if row.node_id == sender:
                 self.hear_row(row, now)
             case Grant(row=row) if row.node_id == sender:
                 self.hear_row(row, now)
@@ -150,15 +150,15 @@ class Ledger:
             case Receipt(row=row) if row.node_id == sender:
                 self.hear_row(row, now)
                 self._transfers.hear_receipt(sender, message)
-            case Asked(row=row) if row.node_id == sender:
+            case RollbackQuery(row=row) if row.node_id == sender:
                 self._recollections.hear_asked(sender, message, self._row(now))
                 self.hear_row(row, now)
-            case Recalled(row=row) if row.node_id == sender:
+            case RollbackResponse(row=row) if row.node_id == sender:
                 self._recollections.hear_recalled(sender, message)
                 self.hear_row(row, now)
-            case Stated(signed=signed):
+            case ClosingMessage(signed=signed):
                 self._closings.hear(signed)
-            case HasSwitched(signed=switched):
+            case SwitchMessage(signed=switched):
                 self._closings.hear_switched(switched)
             case _:
                 pass
@@ -198,7 +198,7 @@ class Ledger:
         )
 
     @property
-    def book(self) -> Book:
+    def book(self) -> LedgerState:
         """The durable state."""
         return self._account.book
 
@@ -219,11 +219,11 @@ class Ledger:
         """Whether the rollback check is pending, during which the cap must not rise."""
         return self._recollections.is_asking
 
-    def want(self, wants: Wants) -> None:
+    def want(self, wants: PowerDemand) -> None:
         """Set the demand included in account reports."""
         self._wants = wants
 
-    def row(self, now: float) -> Row | None:
+    def row(self, now: float) -> AccountReport | None:
         """Return the account report for peers; None before the account is opened."""
         return None if self._account.book.epoch is None else self._row(now)
 
@@ -254,7 +254,7 @@ class Ledger:
         """Clear the refusal flag when no decrease is needed, so peers do not starve this node."""
         self._transfers.is_refusing = False
 
-    def hear_row(self, row: Row, now: float) -> None:
+    def hear_row(self, row: AccountReport, now: float) -> None:
         """Handle a peer's account report, which may reveal a local rollback."""
         book = self._account.book
         if row.node_id == book.node_id:
@@ -268,7 +268,9 @@ class Ledger:
             self._recollections.doubt(now)
         return self._go_on(now)
 
-    def hear_charter(self, charter: Charter, now: float, *, is_kept: bool = True) -> list[Effect]:
+    def hear_charter(
+        self, charter: DomainConfig, now: float, *, is_kept: bool = True
+    ) -> list[Effect]:
         """Apply the current domain configuration.
 
         `is_kept` means that its records are durable. No retirement is signed before that, because
@@ -278,7 +280,7 @@ class Ledger:
         self._obey()
         return self._go_on(now)
 
-    def kept(self, number: int, now: float) -> tuple[Entry, list[Effect]]:
+    def kept(self, number: int, now: float) -> tuple[LedgerEntry, list[Effect]]:
         """Confirm that an entry is durable; return it and the resulting effects."""
         entry = self._account.kept(number)
         self._transfers.kept(entry, self._row(now), now)
@@ -353,7 +355,7 @@ class Ledger:
                 if is_due and joined.node_id not in account.ahead.members:
                     account.keep(MemberAdded(node_id=joined.node_id))
 
-    def _judge_genesis(self, charter: Charter) -> None:
+    def _judge_genesis(self, charter: DomainConfig) -> None:
         """Hold the account while its genesis is not the effective one."""
         account = self._account
         opened_by = account.ahead.founded
@@ -366,7 +368,7 @@ class Ledger:
         else:
             account.release(_GENESIS)
 
-    def _open(self, charter: Charter) -> None:
+    def _open(self, charter: DomainConfig) -> None:
         """Open the account from the newest record that names this node."""
         account = self._account
         own = account.book.node_id
@@ -384,10 +386,10 @@ class Ledger:
         account.decreed = charter.version
         account.keep(found)
 
-    def _row(self, now: float) -> Row:
+    def _row(self, now: float) -> AccountReport:
         account, book = self._account, self._account.book
         self._count += 1
-        return Row(
+        return AccountReport(
             node_id=book.node_id,
             stamp=book.incarnation << STAMP_BITS | self._count,
             epoch=book.epoch or FIRST_EPOCH,

@@ -12,20 +12,20 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.signatures import SIGNATURE_BYTES
 from cluster.base.structs import base_dataclass, dataclass
-from cluster.rack.ledger.commands import read_currency, read_epoch
+from cluster.rack.ledger.commands import read_domain_id, read_epoch
 from cluster.rack.ledger.row_wire import decode_row, encode_row, read_number, read_shares
-from cluster.rack.rows import Row
-from cluster.rack.units import CurrencyId, Epoch
+from cluster.rack.rows import AccountReport
+from cluster.rack.units import Epoch, PowerDomainId
 
 MESSAGE_BYTES_MAX = 1200
 _FORMAT = 1
 
 
 @base_dataclass(frozen=True, slots=True, kw_only=True)
-class Told:
+class AccountUpdate:
     """Announces the sender's account report."""
 
-    row: Row
+    row: AccountReport
     is_urgent: bool = False
     """Set after a demand change, to trigger immediate rebalancing."""
 
@@ -37,7 +37,7 @@ class Grant:
     epoch: Epoch
     sequence: int
     shares: int
-    row: Row
+    row: AccountReport
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,11 +46,11 @@ class Receipt:
 
     epoch: Epoch
     sequence: int
-    row: Row
+    row: AccountReport
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Statement:
+class ClosingStatement:
     """A node's final account state in an epoch, for one retirement record."""
 
     node_id: NodeId
@@ -66,11 +66,11 @@ class Statement:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SignedStatement:
+class SignedClosingStatement:
     """A closing statement with its signed bytes and signature."""
 
-    currency: CurrencyId
-    statement: Statement
+    currency: PowerDomainId
+    statement: ClosingStatement
     payload: bytes = field(repr=False)
     signature: bytes = field(repr=False)
 
@@ -81,10 +81,10 @@ class SignedStatement:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Stated:
+class ClosingMessage:
     """Carries a closing statement; any node may relay it."""
 
-    signed: SignedStatement
+    signed: SignedClosingStatement
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,29 +102,29 @@ class Switch:
 class SignedSwitch:
     """A switch notice with its signed bytes and signature."""
 
-    currency: CurrencyId
+    currency: PowerDomainId
     switch: Switch
     payload: bytes = field(repr=False)
     signature: bytes = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HasSwitched:
+class SwitchMessage:
     """Carries a switch notice; any node may relay it."""
 
     signed: SignedSwitch
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Asked:
+class RollbackQuery:
     """A restarted node's request for a peer's record of its transfers."""
 
     life: int
-    row: Row
+    row: AccountReport
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Recalled:
+class RollbackResponse:
     """The response to a rollback check."""
 
     epoch: Epoch
@@ -135,11 +135,11 @@ class Recalled:
     """The requester's highest incarnation known to the responder."""
     sequence: int
     """The last sequence credited from the requester; 0 for none."""
-    row: Row
+    row: AccountReport
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Excess:
+class OverloadReport:
     """Requests emergency throttling because the rack is over budget."""
 
     stamp: int
@@ -148,42 +148,51 @@ class Excess:
     """The cut, relative to the watts above the floors."""
 
 
-Message: TypeAlias = Told | Grant | Receipt | Stated | HasSwitched | Asked | Recalled | Excess
+Message: TypeAlias = (
+    AccountUpdate
+    | Grant
+    | Receipt
+    | ClosingMessage
+    | SwitchMessage
+    | RollbackQuery
+    | RollbackResponse
+    | OverloadReport
+)
 
 
-def encode_message(currency: CurrencyId, message: Message) -> bytes:
+def encode_message(currency: PowerDomainId, message: Message) -> bytes:
     """Encode a ledger message canonically."""
     return encode_document((_FORMAT, currency, *_encode(message)))
 
 
 def _encode(message: Message) -> Document:
     match message:
-        case Told(row=row, is_urgent=is_urgent):
+        case AccountUpdate(row=row, is_urgent=is_urgent):
             return "row", encode_row(row), is_urgent
         case Grant():
             given = (message.epoch, message.sequence, message.shares)
             return "grant", *given, encode_row(message.row)
         case Receipt():
             return "receipt", message.epoch, message.sequence, encode_row(message.row)
-        case Stated(signed=signed):
+        case ClosingMessage(signed=signed):
             return "stated", signed.payload, signed.signature
-        case HasSwitched(signed=switch):
+        case SwitchMessage(signed=switch):
             return "switched", switch.payload, switch.signature
-        case Asked(life=life, row=row):
+        case RollbackQuery(life=life, row=row):
             return "ask", life, encode_row(row)
-        case Recalled():
+        case RollbackResponse():
             fields = (message.epoch, message.life, message.known_life, message.sequence)
             return "recall", *fields, encode_row(message.row)
-        case Excess(stamp=stamp, cut_ppm=cut_ppm):
+        case OverloadReport(stamp=stamp, cut_ppm=cut_ppm):
             return "excess", stamp, cut_ppm
 
 
-def decode_message(data: bytes) -> tuple[CurrencyId, Message]:
+def decode_message(data: bytes) -> tuple[PowerDomainId, Message]:
     """Decode a ledger message and its power domain, or raise `Malformed`."""
     document = decode_document(data)
     match document:
         case (1, str() as currency, *rest):
-            return read_currency(currency), _decode(tuple(rest))
+            return read_domain_id(currency), _decode(tuple(rest))
         case _:
             raise Malformed("invalid power ledger message")
 
@@ -191,7 +200,7 @@ def decode_message(data: bytes) -> tuple[CurrencyId, Message]:
 def _decode(document: Document) -> Message:
     match document:
         case "row", tuple() as row, bool() as is_urgent:
-            return Told(row=decode_row(row), is_urgent=is_urgent)
+            return AccountUpdate(row=decode_row(row), is_urgent=is_urgent)
         case "grant", epoch, sequence, shares, tuple() as row:
             return Grant(
                 epoch=read_epoch(epoch),
@@ -204,13 +213,13 @@ def _decode(document: Document) -> Message:
                 epoch=read_epoch(epoch), sequence=read_number(sequence), row=decode_row(row)
             )
         case "stated", bytes() as payload, bytes() as signature:
-            return Stated(signed=read_statement(payload, signature))
+            return ClosingMessage(signed=read_statement(payload, signature))
         case "switched", bytes() as payload, bytes() as signature:
-            return HasSwitched(signed=read_switch(payload, signature))
+            return SwitchMessage(signed=read_switch(payload, signature))
         case "ask", life, tuple() as row:
-            return Asked(life=read_number(life), row=decode_row(row))
+            return RollbackQuery(life=read_number(life), row=decode_row(row))
         case "recall", epoch, life, known_life, sequence, tuple() as row:
-            return Recalled(
+            return RollbackResponse(
                 epoch=read_epoch(epoch),
                 life=read_number(life),
                 known_life=read_number(known_life),
@@ -218,12 +227,12 @@ def _decode(document: Document) -> Message:
                 row=decode_row(row),
             )
         case "excess", stamp, cut_ppm:
-            return Excess(stamp=read_number(stamp), cut_ppm=read_number(cut_ppm))
+            return OverloadReport(stamp=read_number(stamp), cut_ppm=read_number(cut_ppm))
         case _:
             raise Malformed("unsupported power ledger message")
 
 
-def encode_statement(currency: CurrencyId, statement: Statement) -> bytes:
+def encode_statement(currency: PowerDomainId, statement: ClosingStatement) -> bytes:
     """Return a closing statement's signed payload, bound to its power domain."""
     return encode_document(
         (
@@ -241,7 +250,7 @@ def encode_statement(currency: CurrencyId, statement: Statement) -> bytes:
     )
 
 
-def read_statement(payload: bytes, signature: bytes) -> SignedStatement:
+def read_statement(payload: bytes, signature: bytes) -> SignedClosingStatement:
     """Parse a closing statement without verifying its signature, or raise `Malformed`."""
     if len(signature) != SIGNATURE_BYTES:
         raise Malformed("closing statement has an invalid signature length")
@@ -258,7 +267,7 @@ def read_statement(payload: bytes, signature: bytes) -> SignedStatement:
             tuple() as outbox,
             tuple() as last_in,
         ):
-            statement = Statement(
+            statement = ClosingStatement(
                 node_id=NodeId.from_wire(node_id),
                 epoch=read_epoch(epoch),
                 rank=read_number(rank),
@@ -267,8 +276,8 @@ def read_statement(payload: bytes, signature: bytes) -> SignedStatement:
                 outbox=tuple(_debt(one) for one in outbox),
                 last_in=tuple(read_number(one) for one in last_in),
             )
-            return SignedStatement(
-                currency=read_currency(name),
+            return SignedClosingStatement(
+                currency=read_domain_id(name),
                 statement=statement,
                 payload=payload,
                 signature=signature,
@@ -277,7 +286,7 @@ def read_statement(payload: bytes, signature: bytes) -> SignedStatement:
             raise Malformed("invalid closing statement")
 
 
-def encode_switch(currency: CurrencyId, switch: Switch) -> bytes:
+def encode_switch(currency: PowerDomainId, switch: Switch) -> bytes:
     """Return a switch notice's signed payload, bound to its power domain."""
     fields = (switch.node_id, switch.epoch, switch.rank, switch.digest)
     return encode_document((_FORMAT, "closing-switch", currency, *fields))
@@ -304,13 +313,13 @@ def read_switch(payload: bytes, signature: bytes) -> SignedSwitch:
                 digest=digest,
             )
             return SignedSwitch(
-                currency=read_currency(name), switch=switch, payload=payload, signature=signature
+                currency=read_domain_id(name), switch=switch, payload=payload, signature=signature
             )
         case _:
             raise Malformed("invalid epoch switch notice")
 
 
-def decode_signed_statement(encoded: bytes) -> SignedStatement:
+def decode_signed_statement(encoded: bytes) -> SignedClosingStatement:
     """Decode a stored closing statement, or raise `Malformed`."""
     match decode_document(encoded):
         case (bytes() as payload, bytes() as signature):

@@ -2,12 +2,12 @@
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
-from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.state import Opened
 from cluster.rack.units import FIRST_EPOCH, Epoch
 
 
-def opening_of(charter: Charter, own: NodeId) -> Opened | None:
+def opening_of(charter: DomainConfig, own: NodeId) -> Opened | None:
     """Return the entry that opens a node's account, or None if it is not a member."""
     openings: list[Opened] = []
     if own in (gone for record in charter.retired for gone in record.out):
@@ -25,7 +25,7 @@ def opening_of(charter: Charter, own: NodeId) -> Opened | None:
     return max(openings, key=lambda one: one.epoch, default=None)
 
 
-def _opened(charter: Charter, epoch: Epoch, shares: int) -> Opened:
+def _opened(charter: DomainConfig, epoch: Epoch, shares: int) -> Opened:
     return Opened(
         epoch=epoch,
         members=charter.members_of(epoch),

@@ -21,8 +21,8 @@ from collections.abc import Callable, Iterable, Mapping
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.rack.ledger.account import Account
-from cluster.rack.ledger.messages import Asked, Recalled
-from cluster.rack.rows import Credit, Row
+from cluster.rack.ledger.messages import RollbackQuery, RollbackResponse
+from cluster.rack.rows import AccountReport, Credit
 
 ASK_SECONDS = 0.25
 ASK_SECONDS_MIN = 1.0
@@ -33,7 +33,7 @@ WITNESSES = 2
 _HOLD = "witness"
 
 
-class Recollections:
+class RollbackDetector:
     """Runs the local rollback check and answers those of peers."""
 
     def __init__(self, account: Account) -> None:
@@ -103,7 +103,7 @@ class Recollections:
             return None
         return self._due_seconds
 
-    def advance(self, row: Callable[[], Row], now: float) -> None:
+    def advance(self, row: Callable[[], AccountReport], now: float) -> None:
         """Resend due queries, and stop waiting for unreachable members."""
         account = self._account
         missing = self._missing()
@@ -115,7 +115,7 @@ class Recollections:
         asked = missing if self.is_asking else tuple(dict.fromkeys((*self.claims, *self._late())))
         wait_seconds = ASK_SECONDS if self.is_asking else DOUBTFUL_ASK_SECONDS
         self._due_seconds = now + wait_seconds
-        account.say(asked, Asked(life=account.book.incarnation, row=row()))
+        account.say(asked, RollbackQuery(life=account.book.incarnation, row=row()))
 
     def _has_waited(self, missing: tuple[NodeId, ...], now: float) -> bool:
         """Whether no further responses can be expected."""
@@ -147,7 +147,7 @@ class Recollections:
             if one not in confirmed and one not in gone and one != book.node_id
         )
 
-    def hear_row(self, row: Row) -> None:
+    def hear_row(self, row: AccountReport) -> None:
         """Record that a peer is live, and check its reported credits from this node."""
         account = self._account
         self._heard[row.node_id] = None
@@ -158,7 +158,7 @@ class Recollections:
             if credit.giver == account.book.node_id:
                 self.hear_credit(row.node_id, credit.sequence)
 
-    def hear_asked(self, asker: NodeId, asked: Asked, row: Row) -> None:
+    def hear_asked(self, asker: NodeId, asked: RollbackQuery, row: AccountReport) -> None:
         """Reply with the requester's last credited transfer and highest known incarnation."""
         account = self._account
         book = account.book
@@ -168,12 +168,12 @@ class Recollections:
         number = max(number, book.last_in.get(asker, 0))
         told = replace(row, credits=(Credit(giver=asker, sequence=number),))
         known_life = self._lives.get(asker, 0)
-        recalled = Recalled(
+        recalled = RollbackResponse(
             epoch=book.epoch, life=asked.life, known_life=known_life, sequence=number, row=told
         )
         account.say((asker,), recalled)
 
-    def hear_recalled(self, witness: NodeId, recalled: Recalled) -> None:
+    def hear_recalled(self, witness: NodeId, recalled: RollbackResponse) -> None:
         """Treat a response as a confirmation or as evidence of rollback."""
         account = self._account
         book = account.book
@@ -193,7 +193,7 @@ class Recollections:
         else:
             self.hear_credit(witness, recalled.sequence)
 
-    def _has_forgotten_its_word(self, recalled: Recalled) -> bool:
+    def _has_forgotten_its_word(self, recalled: RollbackResponse) -> bool:
         """Whether a peer's later epoch implies that local history was lost.
 
         Closing needs every survivor's statement. A frozen node one epoch behind is merely late,

@@ -6,7 +6,7 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.rack.ledger.commands import read_epoch
 from cluster.rack.ledger.state_wire import read_version
-from cluster.rack.rows import Credit, Promise, Row, Wants
+from cluster.rack.rows import AccountReport, Credit, PendingTransfer, PowerDemand
 from cluster.rack.units import SHARES_TOTAL
 
 PROMISES_MAX = 24
@@ -17,7 +17,7 @@ _NUMBER_MAX = 2**63
 _TEXT_MAX = 40
 
 
-def encode_row(row: Row) -> Document:
+def encode_row(row: AccountReport) -> Document:
     """Convert an account report to a document."""
     wants = row.wants
     return (
@@ -41,7 +41,7 @@ def encode_row(row: Row) -> Document:
     )
 
 
-def decode_row(document: Document) -> Row:
+def decode_row(document: Document) -> AccountReport:
     """Decode an account report, or raise `Malformed`."""
     match document:
         case (
@@ -56,7 +56,7 @@ def decode_row(document: Document) -> Row:
             tuple() as promises,
             tuple() as credits,
         ):
-            return Row(
+            return AccountReport(
                 node_id=NodeId.from_wire(node_id),
                 stamp=read_number(stamp),
                 epoch=read_epoch(epoch),
@@ -72,10 +72,10 @@ def decode_row(document: Document) -> Row:
             raise Malformed("invalid power account report")
 
 
-def _wants(document: Document) -> Wants:
+def _wants(document: Document) -> PowerDemand:
     match document:
         case (demand, minimum, maximum, priority, gain, str() as gang) if len(gang) <= _TEXT_MAX:
-            return Wants(
+            return PowerDemand(
                 demand_watts=read_number(demand),
                 minimum_watts=read_number(minimum),
                 maximum_watts=read_number(maximum),
@@ -87,10 +87,10 @@ def _wants(document: Document) -> Wants:
             raise Malformed("invalid demand in power account report")
 
 
-def _promise(value: Value) -> Promise:
+def _promise(value: Value) -> PendingTransfer:
     match value:
         case (bytes() as to, sequence, shares):
-            return Promise(
+            return PendingTransfer(
                 to=NodeId.from_wire(to), sequence=read_number(sequence), shares=read_shares(shares)
             )
         case _:

@@ -11,13 +11,13 @@ from typing import TypeAlias
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
-from cluster.rack.units import SHARES_TOTAL, BudgetVersion, CurrencyId, Epoch
+from cluster.rack.units import SHARES_TOTAL, BudgetVersion, Epoch, PowerDomainId
 
 NO_VERSION = BudgetVersion(sequence=0, watts=0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Debt:
+class OutboxTransfer:
     """A debited transfer awaiting its receipt."""
 
     sequence: int
@@ -33,11 +33,11 @@ class Frozen:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Book:
+class LedgerState:
     """A node's account state in one power domain."""
 
     node_id: NodeId
-    currency: CurrencyId
+    currency: PowerDomainId
     incarnation: int = 0
     """The number of agent starts with this ledger."""
     epoch: Epoch | None = None
@@ -48,7 +48,7 @@ class Book:
     """The newest persisted budget."""
     complied: BudgetVersion = NO_VERSION
     """The newest budget that the hardware is known to enforce."""
-    outbox: Mapping[NodeId, Debt] = field(default_factory=dict)
+    outbox: Mapping[NodeId, OutboxTransfer] = field(default_factory=dict)
     out_sequences: Mapping[NodeId, int] = field(default_factory=dict)
     last_in: Mapping[NodeId, int] = field(default_factory=dict)
     frozen: Frozen | None = None
@@ -166,13 +166,13 @@ class Quarantined:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Summed:
+class LedgerSnapshot:
     """A snapshot that replaces all earlier entries."""
 
-    book: Book
+    book: LedgerState
 
 
-Entry: TypeAlias = (
+LedgerEntry: TypeAlias = (
     Started
     | Opened
     | Debited
@@ -184,11 +184,11 @@ Entry: TypeAlias = (
     | Froze
     | Switched
     | Quarantined
-    | Summed
+    | LedgerSnapshot
 )
 
 
-def apply_entry(book: Book, entry: Entry) -> Book:
+def apply_entry(book: LedgerState, entry: LedgerEntry) -> LedgerState:
     """Return the state after an entry. Raises `Malformed` if they are inconsistent."""
     match entry:
         case Started(incarnation=incarnation) if incarnation > book.incarnation:
@@ -234,7 +234,7 @@ def apply_entry(book: Book, entry: Entry) -> Book:
             return _switch(book, entry)
         case Quarantined(reason=reason):
             return replace(book, quarantine=reason)
-        case Summed(book=whole) if (whole.node_id, whole.currency) == (
+        case LedgerSnapshot(book=whole) if (whole.node_id, whole.currency) == (
             book.node_id,
             book.currency,
         ):
@@ -243,12 +243,12 @@ def apply_entry(book: Book, entry: Entry) -> Book:
             raise Malformed(f"unexpected ledger entry: {type(entry).__name__}")
 
 
-def _can_open(book: Book, entry: Opened) -> bool:
+def _can_open(book: LedgerState, entry: Opened) -> bool:
     is_later = book.epoch is None or entry.epoch > book.epoch
     return book.is_blank and is_later and 0 <= entry.own_shares <= SHARES_TOTAL
 
 
-def _debit(book: Book, entry: Debited) -> Book:
+def _debit(book: LedgerState, entry: Debited) -> LedgerState:
     to = entry.to
     if entry.sequence != book.out_sequences.get(to, 0) + 1 or to in book.outbox:
         raise Malformed(f"debit for {to.short} is out of sequence")
@@ -259,12 +259,12 @@ def _debit(book: Book, entry: Debited) -> Book:
     return replace(
         book,
         own_shares=book.own_shares - entry.shares,
-        outbox={**book.outbox, to: Debt(sequence=entry.sequence, shares=entry.shares)},
+        outbox={**book.outbox, to: OutboxTransfer(sequence=entry.sequence, shares=entry.shares)},
         out_sequences={**book.out_sequences, to: entry.sequence},
     )
 
 
-def _switch(book: Book, entry: Switched) -> Book:
+def _switch(book: LedgerState, entry: Switched) -> LedgerState:
     if book.epoch is None or entry.epoch.number != book.epoch.number + 1:
         raise Malformed("epoch is out of sequence")
     return replace(
@@ -280,7 +280,7 @@ def _switch(book: Book, entry: Switched) -> Book:
     )
 
 
-def replay(book: Book, entries: Iterable[Entry]) -> Book:
+def replay(book: LedgerState, entries: Iterable[LedgerEntry]) -> LedgerState:
     """Apply entries in order. Raises `Malformed` if they are inconsistent."""
     for entry in entries:
         book = apply_entry(book, entry)

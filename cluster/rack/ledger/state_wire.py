@@ -9,23 +9,23 @@ from collections.abc import Mapping, Sequence
 from cluster.base.codec import Document, Value, decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
-from cluster.rack.ledger.commands import read_currency, read_epoch
+from cluster.rack.ledger.commands import read_domain_id, read_epoch
 from cluster.rack.ledger.state import (
-    Book,
     BudgetTaken,
     Complied,
     Credited,
     Debited,
-    Debt,
-    Entry,
     Froze,
     Frozen,
+    LedgerEntry,
+    LedgerSnapshot,
+    LedgerState,
     MemberAdded,
     Opened,
+    OutboxTransfer,
     Quarantined,
     Settled,
     Started,
-    Summed,
     Switched,
 )
 from cluster.rack.units import BudgetVersion
@@ -33,12 +33,12 @@ from cluster.rack.units import BudgetVersion
 _FORMAT = 1
 
 
-def encode_entry(entry: Entry) -> bytes:
+def encode_entry(entry: LedgerEntry) -> bytes:
     """Encode a ledger entry canonically."""
     return encode_document((_FORMAT, *_encode(entry)))
 
 
-def _encode(entry: Entry) -> Document:
+def _encode(entry: LedgerEntry) -> Document:
     match entry:
         case Started(incarnation=incarnation):
             return "started", incarnation
@@ -64,11 +64,11 @@ def _encode(entry: Entry) -> Document:
             return "switched", entry.epoch, entry.members, entry.own_shares, entry.statement
         case Quarantined(reason=reason):
             return "quarantined", reason
-        case Summed(book=book):
-            return "summed", _encode_book(book)
+        case LedgerSnapshot(book=book):
+            return "summed", _encode_state(book)
 
 
-def _encode_book(book: Book) -> Document:
+def _encode_state(book: LedgerState) -> Document:
     frozen = book.frozen
     later = (book.founded,) if book.founded else ()
     return (
@@ -90,7 +90,7 @@ def _encode_book(book: Book) -> Document:
     )
 
 
-def decode_entry(data: bytes) -> Entry:
+def decode_entry(data: bytes) -> LedgerEntry:
     """Decode a ledger entry, or raise `Malformed`."""
     document = decode_document(data)
     if document[:1] != (_FORMAT,):
@@ -98,7 +98,7 @@ def decode_entry(data: bytes) -> Entry:
     return _decode(document[1:])
 
 
-def _decode(document: Document) -> Entry:
+def _decode(document: Document) -> LedgerEntry:
     match document:
         case "started", int() as incarnation:
             return Started(incarnation=incarnation)
@@ -134,12 +134,12 @@ def _decode(document: Document) -> Entry:
         case "quarantined", str() as reason:
             return Quarantined(reason=reason)
         case "summed", tuple() as book:
-            return Summed(book=_decode_book(book))
+            return LedgerSnapshot(book=_decode_state(book))
         case _:
             raise Malformed("this version cannot read a ledger entry")
 
 
-def _decode_book(document: Document) -> Book:
+def _decode_state(document: Document) -> LedgerState:
     match document:
         case (
             bytes() as node_id,
@@ -158,9 +158,9 @@ def _decode_book(document: Document) -> Book:
             str() as quarantine,
             *later,
         ):
-            return Book(
+            return LedgerState(
                 node_id=NodeId.from_wire(node_id),
-                currency=read_currency(currency),
+                currency=read_domain_id(currency),
                 incarnation=incarnation,
                 epoch=None if epoch is None else read_epoch(epoch),
                 members=_nodes(members),
@@ -200,10 +200,10 @@ def _frozen(value: Value) -> Frozen | None:
             raise Malformed("invalid freeze: expected a rank and a digest")
 
 
-def _debt(value: Value) -> tuple[NodeId, Debt]:
+def _debt(value: Value) -> tuple[NodeId, OutboxTransfer]:
     match value:
         case (bytes() as to, int() as sequence, int() as shares):
-            return NodeId.from_wire(to), Debt(sequence=sequence, shares=shares)
+            return NodeId.from_wire(to), OutboxTransfer(sequence=sequence, shares=shares)
         case _:
             raise Malformed("invalid pending transfer: expected a node, a sequence and shares")
 

@@ -15,9 +15,9 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.rack.ledger.account import Account
 from cluster.rack.ledger.messages import Grant, Receipt
-from cluster.rack.ledger.rollback_detection import Recollections
-from cluster.rack.ledger.state import Credited, Debited, Entry, Settled
-from cluster.rack.rows import Credit, Promise, Row
+from cluster.rack.ledger.rollback_detection import RollbackDetector
+from cluster.rack.ledger.state import Credited, Debited, LedgerEntry, Settled
+from cluster.rack.rows import AccountReport, Credit, PendingTransfer
 from cluster.rack.units import SHARES_TOTAL
 
 RESEND_FIRST_SECONDS = 0.15
@@ -35,7 +35,7 @@ GRANT_COPIES = 2
 class Transfers:
     """The local node's transfers in one power domain."""
 
-    def __init__(self, account: Account, recollections: Recollections) -> None:
+    def __init__(self, account: Account, recollections: RollbackDetector) -> None:
         self._account = account
         self._recollections = recollections
         self._resends: dict[NodeId, tuple[float, float]] = {}
@@ -85,7 +85,7 @@ class Transfers:
         self._account.reserved.clear()
         self.is_refusing = True
 
-    def send_due(self, row: Callable[[], Row], now: float) -> None:
+    def send_due(self, row: Callable[[], AccountReport], now: float) -> None:
         """Resend unacknowledged grants, indefinitely, while the account is trusted."""
         if not self._account.is_believed:
             return
@@ -96,7 +96,7 @@ class Transfers:
                 wait_seconds = min(RESEND_SECONDS_MAX, wait_seconds * RESEND_GROWTH_RATIO)
                 self._resends[to] = (now + wait_seconds, wait_seconds)
 
-    def _send(self, to: NodeId, row: Row, *, copies: int) -> bool:
+    def _send(self, to: NodeId, row: AccountReport, *, copies: int) -> bool:
         book = self._account.book
         debt = book.outbox.get(to)
         if debt is None or book.epoch is None:
@@ -115,7 +115,9 @@ class Transfers:
             return None
         return min((due for due, _ in self._resends.values()), default=None)
 
-    def hear_grant(self, giver: NodeId, grant: Grant, row: Row, *, is_closing: bool) -> None:
+    def hear_grant(
+        self, giver: NodeId, grant: Grant, row: AccountReport, *, is_closing: bool
+    ) -> None:
         """Credit a valid grant, or acknowledge it again if it is already durable."""
         account = self._account
         book = account.book
@@ -144,7 +146,7 @@ class Transfers:
         """
         account, own = self._account, self._account.ahead.own_shares
         to, row = account.book.node_id, grant.row
-        promise = Promise(to=to, sequence=grant.sequence, shares=grant.shares)
+        promise = PendingTransfer(to=to, sequence=grant.sequence, shares=grant.shares)
         if promise not in row.promises or grant.shares + own > SHARES_TOTAL:
             account.alarm(
                 f"{giver.short} granted more shares than its account or the power domain holds; "
@@ -153,7 +155,7 @@ class Transfers:
             return False
         return row.shares + sum(one.shares for one in row.promises) + own <= SHARES_TOTAL
 
-    def _acknowledge(self, giver: NodeId, row: Row) -> None:
+    def _acknowledge(self, giver: NodeId, row: AccountReport) -> None:
         """Acknowledge the last credited sequence, which also reveals a sender's rollback."""
         book = self._account.book
         last = book.last_in.get(giver, 0)
@@ -173,7 +175,7 @@ class Transfers:
         if debt is not None and is_on_disk and debt.sequence == receipt.sequence:
             account.keep(Settled(to=taker, sequence=receipt.sequence))
 
-    def kept(self, entry: Entry, row: Row, now: float) -> None:
+    def kept(self, entry: LedgerEntry, row: AccountReport, now: float) -> None:
         """Continue a transfer once its entry is durable."""
         match entry:
             case Debited(to=to):
@@ -192,15 +194,15 @@ class Transfers:
         self._resends.clear()
         self._credited_seconds.clear()
 
-    def promises(self) -> tuple[Promise, ...]:
+    def promises(self) -> tuple[PendingTransfer, ...]:
         """Return reserved and unacknowledged outgoing transfers."""
         ahead = self._account.ahead
         prepared = (
-            Promise(to=to, sequence=ahead.out_sequences.get(to, 0) + 1, shares=shares)
+            PendingTransfer(to=to, sequence=ahead.out_sequences.get(to, 0) + 1, shares=shares)
             for to, shares in self._account.reserved.items()
         )
         sent = (
-            Promise(to=to, sequence=debt.sequence, shares=debt.shares)
+            PendingTransfer(to=to, sequence=debt.sequence, shares=debt.shares)
             for to, debt in ahead.outbox.items()
         )
         return (*prepared, *sent)

@@ -8,7 +8,7 @@ from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import KEY_ID_BYTES, NodeId
 from cluster.base.structs import dataclass
-from cluster.identity.operator_records import Other, SignedRecord
+from cluster.identity.operator_records import OpaqueCommand, SignedRecord
 from cluster.rack.migration.ownership import read_epoch, read_job
 
 DRAIN = "work-drain"
@@ -40,11 +40,11 @@ class Reclaim:
     """How the operator knows that the owner's machine is off."""
 
 
-WorkDecree: TypeAlias = Drain | Reclaim
+WorkloadCommand: TypeAlias = Drain | Reclaim
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WorkDecrees:
+class WorkloadCommands:
     """The drains and reclaims in effect."""
 
     drained: Mapping[NodeId, str] = field(default_factory=dict)
@@ -55,17 +55,17 @@ class WorkDecrees:
     """An error message for each unreadable record."""
 
 
-def read_decrees(records: Iterable[SignedRecord]) -> WorkDecrees:
+def read_workload_commands(records: Iterable[SignedRecord]) -> WorkloadCommands:
     """Replay drain and reclaim records, given in log order."""
     drained: dict[NodeId, str] = {}
     reclaimed: dict[str, Reclaim] = {}
     unread: list[str] = []
     for signed in records:
         statement = signed.record.statement
-        if not isinstance(statement, Other) or statement.kind not in KINDS:
+        if not isinstance(statement, OpaqueCommand) or statement.kind not in KINDS:
             continue
         try:
-            decree = decode_decree(statement.kind, statement.body)
+            decree = decode_workload_command(statement.kind, statement.body)
         except Malformed as malformed:
             unread.append(f"record {signed.record.sequence}: {malformed}")
             continue
@@ -78,10 +78,10 @@ def read_decrees(records: Iterable[SignedRecord]) -> WorkDecrees:
                 known = reclaimed.get(job)
                 if known is None or epoch > known.epoch:
                     reclaimed[job] = decree
-    return WorkDecrees(drained=drained, reclaimed=reclaimed, unread=tuple(unread))
+    return WorkloadCommands(drained=drained, reclaimed=reclaimed, unread=tuple(unread))
 
 
-def encode_decree(decree: WorkDecree) -> tuple[str, bytes]:
+def encode_workload_command(decree: WorkloadCommand) -> tuple[str, bytes]:
     """Return a command's operator log kind and body."""
     match decree:
         case Drain():
@@ -99,7 +99,7 @@ def encode_decree(decree: WorkDecree) -> tuple[str, bytes]:
             return RECLAIM, encode_document(fields)
 
 
-def decode_decree(kind: str, body: bytes) -> WorkDecree:
+def decode_workload_command(kind: str, body: bytes) -> WorkloadCommand:
     """Decode a drain or reclaim command, or raise `Malformed`."""
     match kind, decode_document(body):
         case "work-drain", (1, bytes() as node_id, bool() as is_on, str() as reason):

@@ -29,14 +29,14 @@ from cluster.rack.migration.messages import (
     Staging,
     Superseded,
 )
-from cluster.rack.migration.ownership import SignedRight, digest_of
+from cluster.rack.migration.ownership import SignedOwnershipToken, digest_of
 
 TTL_SECONDS = 120
 """Lifetime of a reservation that is not renewed."""
-PLACES_MAX = 64
+RESERVATIONS_MAX = 64
 
 
-class Standing(StrEnum):
+class OwnershipStatus(StrEnum):
     """The local node's durable ownership status for a job."""
 
     HELD = "held"
@@ -48,10 +48,10 @@ class Standing(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Known:
+class JobOwnership:
     """The journal's ownership record for a job."""
 
-    standing: Standing
+    standing: OwnershipStatus
     epoch: int
     came_epoch: int
     """The epoch at which the job arrived or was submitted."""
@@ -63,10 +63,10 @@ class Known:
     """The destination of an unacknowledged outbound migration."""
 
 
-class Rights(Protocol):
+class OwnershipJournal(Protocol):
     """The journal queries that migration needs."""
 
-    def known(self, job: str) -> Known | None:
+    def known(self, job: str) -> JobOwnership | None:
         """Return a job's durable ownership record, if any."""
         ...
 
@@ -75,7 +75,7 @@ class Rights(Protocol):
         ...
 
 
-class Judge(Protocol):
+class AdmissionPolicy(Protocol):
     """Admission checks and resource reservations for incoming jobs."""
 
     def why_no_place(self, job: str, giver: NodeId, work: bytes) -> str:
@@ -91,7 +91,7 @@ class Judge(Protocol):
         ...
 
 
-class Kind(StrEnum):
+class InboundRecordKind(StrEnum):
     """The types of record that the destination persists."""
 
     ACCEPTED = "accepted"
@@ -100,21 +100,21 @@ class Kind(StrEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Record:
+class InboundRecord:
     """A record to persist before replying. If the write fails, no reply is sent."""
 
-    kind: Kind
+    kind: InboundRecordKind
     job: str
     epoch: int
     """The epoch accepted or declined."""
     giver: NodeId
     reason: str = ""
-    right: SignedRight | None = None
+    right: SignedOwnershipToken | None = None
     work: bytes = field(default=b"", repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Fetch:
+class FetchCheckpoint:
     """Fetch a checkpoint, unless it is already being fetched."""
 
     giver: NodeId
@@ -122,12 +122,12 @@ class Fetch:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Answer:
+class InboundResponse:
     """A reply, and any record that must be persisted before sending it."""
 
     reply: Reply
-    record: Record | None = None
-    fetch: Fetch | None = None
+    record: InboundRecord | None = None
+    fetch: FetchCheckpoint | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -140,7 +140,7 @@ class Progress:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Place:
+class InboundReservation:
     """A resource reservation for an incoming job."""
 
     job: str
@@ -153,15 +153,15 @@ ProgressOf: TypeAlias = Callable[[bytes], Progress]
 """Looks up transfer progress by checkpoint digest."""
 
 
-class Arrivals:
+class MigrationDestination:
     """Handles inbound migration requests."""
 
     def __init__(
         self,
         *,
         own: Callable[[], NodeId | None],
-        rights: Rights,
-        judge: Judge,
+        rights: OwnershipJournal,
+        judge: AdmissionPolicy,
         progress_of: ProgressOf,
     ) -> None:
         """`own` returns the current node ID, which can change on rejoining."""
@@ -169,14 +169,14 @@ class Arrivals:
         self._rights = rights
         self._judge = judge
         self._progress_of = progress_of
-        self._places: dict[str, Place] = {}
+        self._places: dict[str, InboundReservation] = {}
 
     @property
-    def places(self) -> Mapping[str, Place]:
+    def places(self) -> Mapping[str, InboundReservation]:
         """Current reservations by job."""
         return dict(self._places)
 
-    def receive(self, question: Question, giver: NodeId, now: float) -> Answer:
+    def receive(self, question: Question, giver: NodeId, now: float) -> InboundResponse:
         """Handle a request. Ownership changes only when the returned record is persisted."""
         match question:
             case Reserve():
@@ -185,7 +185,7 @@ class Arrivals:
                 place = self._places.get(question.job)
                 if place is not None and (place.giver, place.epoch) == (giver, question.epoch):
                     self._drop(question.job)
-                return Answer(reply=Done(job=question.job, epoch=question.epoch))
+                return InboundResponse(reply=Done(job=question.job, epoch=question.epoch))
             case Stage():
                 return self._stage(question, giver, now)
             case Commit():
@@ -210,51 +210,53 @@ class Arrivals:
         """Return when the next reservation expires."""
         return min((one.until_seconds for one in self._places.values()), default=None)
 
-    def kept(self, record: Record) -> None:
+    def kept(self, record: InboundRecord) -> None:
         """Confirm that a record is durable."""
-        if record.kind is not Kind.SETTLED:
+        if record.kind is not InboundRecordKind.SETTLED:
             self._drop(record.job)
 
-    def _reserve(self, asked: Reserve, giver: NodeId, now: float) -> Answer:
+    def _reserve(self, asked: Reserve, giver: NodeId, now: float) -> InboundResponse:
         known = self._rights.known(asked.job)
         place = self._places.get(asked.job)
         if known is not None and known.epoch > asked.epoch:
             reason = f"the destination has the job at epoch {known.epoch}, not {asked.epoch}"
-        elif known is not None and known.standing is Standing.HELD:
+        elif known is not None and known.standing is OwnershipStatus.HELD:
             reason = "the destination already owns the job"
         elif place is not None and (place.giver, place.epoch) != (giver, asked.epoch):
             reason = "another node holds a reservation for the job"
-        elif place is None and len(self._places) >= PLACES_MAX:
-            reason = f"the limit of {PLACES_MAX} reservations is reached"
+        elif place is None and len(self._places) >= RESERVATIONS_MAX:
+            reason = f"the limit of {RESERVATIONS_MAX} reservations is reached"
         elif place is not None:
             reason = ""
         else:
             reason = self._judge.why_no_place(asked.job, giver, asked.work)
         if reason:
             return _refuse(asked, reason)
-        self._places[asked.job] = Place(
+        self._places[asked.job] = InboundReservation(
             job=asked.job, epoch=asked.epoch, giver=giver, until_seconds=now + TTL_SECONDS
         )
-        return Answer(reply=Reserved(job=asked.job, epoch=asked.epoch, ttl_seconds=TTL_SECONDS))
+        return InboundResponse(
+            reply=Reserved(job=asked.job, epoch=asked.epoch, ttl_seconds=TTL_SECONDS)
+        )
 
-    def _stage(self, asked: Stage, giver: NodeId, now: float) -> Answer:
+    def _stage(self, asked: Stage, giver: NodeId, now: float) -> InboundResponse:
         place = self._places.get(asked.job)
         if place is None or (place.giver, place.epoch) != (giver, asked.epoch):
             return _refuse(asked, "the job has no reservation")
-        self._places[asked.job] = Place(
+        self._places[asked.job] = InboundReservation(
             job=asked.job, epoch=asked.epoch, giver=giver, until_seconds=now + TTL_SECONDS
         )
         progress = self._progress_of(asked.digest)
         if progress.trouble:
             return _refuse(asked, progress.trouble)
         if progress.is_whole:
-            return Answer(reply=Staged(job=asked.job, epoch=asked.epoch))
-        return Answer(
+            return InboundResponse(reply=Staged(job=asked.job, epoch=asked.epoch))
+        return InboundResponse(
             reply=Staging(job=asked.job, epoch=asked.epoch, verified_bytes=progress.verified_bytes),
-            fetch=Fetch(giver=giver, stage=asked),
+            fetch=FetchCheckpoint(giver=giver, stage=asked),
         )
 
-    def _commit(self, asked: Commit, giver: NodeId) -> Answer:
+    def _commit(self, asked: Commit, giver: NodeId) -> InboundResponse:
         right = asked.right.right
         named = (right.job, right.epoch, right.giver, right.taker)
         if named != (asked.job, asked.epoch + 1, giver, self._own()):
@@ -263,28 +265,28 @@ class Arrivals:
             return _refuse(asked, "the ownership token is for a different job specification")
         known = self._rights.known(asked.job)
         if known is not None and known.epoch >= right.epoch:
-            return Answer(reply=self._said_before(asked, known, giver))
+            return InboundResponse(reply=self._said_before(asked, known, giver))
         reason = self._why_not_by(asked.job, known, giver)
         if reason:
             return _refuse(asked, reason)
         decreed = self._rights.decreed_epoch(asked.job)
         if decreed >= right.epoch:
             later = Superseded(job=asked.job, epoch=asked.epoch, later_epoch=decreed)
-            return Answer(reply=later)
-        if known is not None and known.standing is Standing.HELD:
+            return InboundResponse(reply=later)
+        if known is not None and known.standing is OwnershipStatus.HELD:
             return _refuse(asked, f"the destination already owns the job at epoch {known.epoch}")
         reason = self._judge.why_never(giver, asked.work)
         if not reason and right.data_digest:
             progress = self._progress_of(right.data_digest)
             if not progress.is_whole:
                 reason = "the checkpoint is missing on the destination"
-        kind = Kind.DECLINED if reason else Kind.ACCEPTED
+        kind = InboundRecordKind.DECLINED if reason else InboundRecordKind.ACCEPTED
         reply: Reply = (
             Declined(job=asked.job, epoch=asked.epoch, reason=reason)
             if reason
             else Accepted(job=asked.job, epoch=asked.epoch)
         )
-        record = Record(
+        record = InboundRecord(
             kind=kind,
             job=asked.job,
             epoch=right.epoch,
@@ -293,9 +295,9 @@ class Arrivals:
             right=asked.right,
             work=b"" if reason else asked.work,
         )
-        return Answer(reply=reply, record=record)
+        return InboundResponse(reply=reply, record=record)
 
-    def _why_not_by(self, job: str, known: Known | None, giver: NodeId) -> str:
+    def _why_not_by(self, job: str, known: JobOwnership | None, giver: NodeId) -> str:
         """Return why this source cannot commit the job yet, or an empty string."""
         place = self._places.get(job)
         if place is not None and place.giver != giver:
@@ -304,11 +306,11 @@ class Arrivals:
             return "the destination is migrating the job to another node"
         return ""
 
-    def _said_before(self, asked: Commit, known: Known, giver: NodeId) -> Reply:
+    def _said_before(self, asked: Commit, known: JobOwnership, giver: NodeId) -> Reply:
         """Repeat the earlier response to a token, or report it as superseded or conflicting."""
         epoch = asked.right.right.epoch
         if known.came_epoch == epoch and known.giver == giver:
-            if known.standing is Standing.DECLINED:
+            if known.standing is OwnershipStatus.DECLINED:
                 return Declined(job=asked.job, epoch=asked.epoch, reason="declined before")
             return Accepted(job=asked.job, epoch=asked.epoch)
         if known.epoch > epoch:
@@ -319,21 +321,23 @@ class Arrivals:
             reason=f"another source issued a conflicting ownership token for epoch {known.epoch}",
         )
 
-    def _settle(self, asked: Settle, giver: NodeId) -> Answer:
+    def _settle(self, asked: Settle, giver: NodeId) -> InboundResponse:
         known = self._rights.known(asked.job)
         done = Done(job=asked.job, epoch=asked.epoch)
         came_by_it = (
             known is not None and known.came_epoch == asked.epoch + 1 and known.giver == giver
         )
         if not came_by_it or known is None or known.is_settled:
-            return Answer(reply=done)
-        record = Record(kind=Kind.SETTLED, job=asked.job, epoch=asked.epoch + 1, giver=giver)
-        return Answer(reply=done, record=record)
+            return InboundResponse(reply=done)
+        record = InboundRecord(
+            kind=InboundRecordKind.SETTLED, job=asked.job, epoch=asked.epoch + 1, giver=giver
+        )
+        return InboundResponse(reply=done, record=record)
 
     def _drop(self, job: str) -> None:
         if self._places.pop(job, None) is not None:
             self._judge.drop_place(job)
 
 
-def _refuse(asked: Question, reason: str) -> Answer:
-    return Answer(reply=Refused(job=asked.job, epoch=asked.epoch, reason=reason))
+def _refuse(asked: Question, reason: str) -> InboundResponse:
+    return InboundResponse(reply=Refused(job=asked.job, epoch=asked.epoch, reason=reason))

@@ -7,10 +7,10 @@ from typing import TypeAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.migration.messages import Question, Reply
-from cluster.rack.migration.ownership import SignedRight
+from cluster.rack.migration.ownership import SignedOwnershipToken
 
 
-class Step(StrEnum):
+class MigrationStep(StrEnum):
     """The phase of an outbound migration."""
 
     RESERVING = "reserving"
@@ -27,7 +27,7 @@ class Step(StrEnum):
     ABORTED = "aborted"
 
 
-class Keeping(StrEnum):
+class OutboundRecordKind(StrEnum):
     """The types of record that the source persists."""
 
     HANDED = "handed"
@@ -48,7 +48,7 @@ class Checkpoint:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class MigrationPlan:
     """The parameters of one migration."""
 
     job: str
@@ -63,7 +63,7 @@ class Plan:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Say:
+class SendRequest:
     """Send a request to the destination; the reply returns as an input."""
 
     to: NodeId
@@ -72,63 +72,63 @@ class Say:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Stop:
-    """Checkpoint and stop the job if it is running, then report `Dead`."""
+    """Checkpoint and stop the job if it is running, then report `JobStopped`."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Give:
-    """Sign the ownership token, persist the transfer, then report `Kept` with the token."""
+class TransferOwnership:
+    """Sign the ownership token, persist the transfer, then report `WritePersisted` with it."""
 
     data_digest: bytes = field(repr=False)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Keep:
-    """Persist the outcome, then report `Kept`. Repeated until confirmed."""
+class PersistOutcome:
+    """Persist the outcome, then report `WritePersisted`. Repeated until confirmed."""
 
-    what: Keeping
+    what: OutboundRecordKind
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Over:
+class MigrationEnded:
     """The migration ended."""
 
-    step: Step
+    step: MigrationStep
     reason: str
 
 
-Effect: TypeAlias = Say | Stop | Give | Keep | Over
+Effect: TypeAlias = SendRequest | Stop | TransferOwnership | PersistOutcome | MigrationEnded
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Dead:
+class JobStopped:
     """All of the job's processes have exited."""
 
     checkpoint: Checkpoint | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Kept:
-    """The requested write is durable. After `Give`, carries the signed token."""
+class WritePersisted:
+    """The requested write is durable. After `TransferOwnership`, carries the signed token."""
 
-    right: SignedRight | None = None
+    right: SignedOwnershipToken | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class NotKept:
+class PersistFailed:
     """The write failed and changed nothing."""
 
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Dropped:
+class MigrationCancelled:
     """The migration was cancelled."""
 
     reason: str
 
 
-Input: TypeAlias = Reply | Dead | Kept | NotKept | Dropped
+Input: TypeAlias = Reply | JobStopped | WritePersisted | PersistFailed | MigrationCancelled

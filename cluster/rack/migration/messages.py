@@ -15,11 +15,11 @@ from cluster.base.fields import (
 from cluster.base.structs import base_dataclass, dataclass
 from cluster.rack.migration.ownership import (
     DIGEST_BYTES,
-    SignedRight,
+    SignedOwnershipToken,
     read_decision,
     read_epoch,
     read_job,
-    read_right,
+    read_ownership_token,
 )
 
 WORK_BYTES_MAX = 48 * 1024
@@ -69,7 +69,7 @@ class Stage(About):
 class Commit(About):
     """Transfer ownership; repeated until durably accepted or declined."""
 
-    right: SignedRight
+    right: SignedOwnershipToken
     work: bytes = field(repr=False)
 
 
@@ -198,7 +198,9 @@ def _read(tag: int, job: str, epoch: int, fields: list[Value]) -> Message:
         case 3, [bytes() as digest, *_] if len(digest) == DIGEST_BYTES:
             return _read_stage(job, epoch, digest, fields)
         case 4, [bytes() as right, bytes() as work, *_]:
-            return Commit(job=job, epoch=epoch, right=read_right(right), work=_read_work(work))
+            return Commit(
+                job=job, epoch=epoch, right=read_ownership_token(right), work=_read_work(work)
+            )
         case 5, _:
             return Settle(job=job, epoch=epoch)
         case 11, [int() as ttl_seconds, *_]:

@@ -20,7 +20,7 @@ _FORMAT = 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Right:
+class OwnershipToken:
     """Transfers ownership of a job from `giver` to `taker`."""
 
     job: str
@@ -37,10 +37,10 @@ class Right:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SignedRight:
+class SignedOwnershipToken:
     """An ownership token with its signed bytes and the source's signature."""
 
-    right: Right
+    right: OwnershipToken
     payload: bytes = field(repr=False)
     signature: bytes = field(repr=False)
 
@@ -57,7 +57,7 @@ class SignedRight:
         )
 
 
-def sign_right(right: Right, signer: Signer) -> SignedRight:
+def sign_ownership_token(right: OwnershipToken, signer: Signer) -> SignedOwnershipToken:
     """Sign a token with the source's key."""
     payload = encode_document(
         (
@@ -72,14 +72,14 @@ def sign_right(right: Right, signer: Signer) -> SignedRight:
         )
     )
     signature = signer.sign(Purpose.RUN_RIGHT.wrap(payload))
-    return SignedRight(right=right, payload=payload, signature=signature)
+    return SignedOwnershipToken(right=right, payload=payload, signature=signature)
 
 
-def read_right(data: bytes) -> SignedRight:
+def read_ownership_token(data: bytes) -> SignedOwnershipToken:
     """Parse a token without verifying its signature, or raise `Malformed`."""
     match decode_document(data):
         case (bytes() as payload, bytes() as signature) if len(signature) == SIGNATURE_BYTES:
-            return SignedRight(right=_read(payload), payload=payload, signature=signature)
+            return SignedOwnershipToken(right=_read(payload), payload=payload, signature=signature)
     raise Malformed("not a signed ownership token")
 
 
@@ -88,7 +88,7 @@ def digest_of(work: bytes) -> bytes:
     return hashlib.sha256(work).digest()
 
 
-def _read(payload: bytes) -> Right:
+def _read(payload: bytes) -> OwnershipToken:
     match decode_document(payload):
         case (
             1,
@@ -100,7 +100,7 @@ def _read(payload: bytes) -> Right:
             bytes() as work_digest,
             bytes() as data_digest,
         ):
-            return Right(
+            return OwnershipToken(
                 job=read_job(job),
                 epoch=read_epoch(epoch),
                 giver=_read_node(giver),

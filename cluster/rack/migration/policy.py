@@ -32,7 +32,7 @@ HORIZON_SECONDS = 1800.0
 """Assumed remaining duration of a shortfall; an estimate."""
 
 
-class Cause(IntEnum):
+class MigrationCause(IntEnum):
     """Reasons to migrate, most urgent first."""
 
     DRAIN = 1
@@ -47,7 +47,7 @@ class Cause(IntEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Condition:
+class NodeConditions:
     """Node conditions that affect migration."""
 
     drain_reason: str = ""
@@ -68,7 +68,7 @@ class Condition:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Mover:
+class MigrationCandidate:
     """A job considered for migration."""
 
     job: str
@@ -86,30 +86,30 @@ class Mover:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Proposal:
+class MigrationProposal:
     """A job to migrate now."""
 
     job: str
-    cause: Cause
+    cause: MigrationCause
     evidence: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Held:
+class BlockedMigration:
     """A job that should migrate but is blocked."""
 
     job: str
-    cause: Cause
+    cause: MigrationCause
     reason: str
 
 
 def decide(
-    condition: Condition,
-    jobs: Sequence[Mover],
+    condition: NodeConditions,
+    jobs: Sequence[MigrationCandidate],
     moves_at_seconds: Sequence[float],
     outgoing_count: int,
     now: float,
-) -> tuple[tuple[Proposal, ...], tuple[Held, ...]]:
+) -> tuple[tuple[MigrationProposal, ...], tuple[BlockedMigration, ...]]:
     """Return the migrations to start and those that are blocked.
 
     `moves_at_seconds` has the times of past automatic migrations; `outgoing_count` counts active
@@ -117,8 +117,8 @@ def decide(
     """
     wanted = [(cause, evidence, job) for job in jobs for cause, evidence in _causes(condition, job)]
     wanted.sort(key=lambda one: (one[0], not one[2].is_running, _lost(one[2]), one[2].job))
-    proposals: list[Proposal] = []
-    held: list[Held] = []
+    proposals: list[MigrationProposal] = []
+    held: list[BlockedMigration] = []
     room = OUTGOING_MAX - outgoing_count
     for cause, evidence, job in _first_of_each(wanted):
         reason = (
@@ -128,14 +128,18 @@ def decide(
             or ("" if room > len(proposals) else "another job is migrating from this node")
         )
         if reason:
-            held.append(Held(job=job.job, cause=cause, reason=reason))
+            held.append(BlockedMigration(job=job.job, cause=cause, reason=reason))
         else:
-            proposals.append(Proposal(job=job.job, cause=cause, evidence=evidence))
+            proposals.append(MigrationProposal(job=job.job, cause=cause, evidence=evidence))
     return tuple(proposals), tuple(held)
 
 
 def why_not_worth(
-    *, speed_here: float | None, speed_there: float | None, job: Mover, short_seconds: float
+    *,
+    speed_here: float | None,
+    speed_there: float | None,
+    job: MigrationCandidate,
+    short_seconds: float,
 ) -> str:
     """Return why migrating for more power is not worthwhile, or an empty string.
 
@@ -156,37 +160,39 @@ def why_not_worth(
     return ""
 
 
-def _causes(condition: Condition, job: Mover) -> list[tuple[Cause, str]]:
-    found: list[tuple[Cause, str]] = []
+def _causes(condition: NodeConditions, job: MigrationCandidate) -> list[tuple[MigrationCause, str]]:
+    found: list[tuple[MigrationCause, str]] = []
     if condition.drain_reason:
-        found.append((Cause.DRAIN, condition.drain_reason))
+        found.append((MigrationCause.DRAIN, condition.drain_reason))
     found += [
-        (Cause.FAILING, condition.failing[gpu]) for gpu in job.gpus if gpu in condition.failing
+        (MigrationCause.FAILING, condition.failing[gpu])
+        for gpu in job.gpus
+        if gpu in condition.failing
     ]
-    found += [(Cause.HOT, condition.hot[gpu]) for gpu in job.gpus if gpu in condition.hot]
+    found += [(MigrationCause.HOT, condition.hot[gpu]) for gpu in job.gpus if gpu in condition.hot]
     if condition.short_since_seconds is not None and job.is_running and job.gpus:
-        found.append((Cause.SHORT, condition.short_line))
+        found.append((MigrationCause.SHORT, condition.short_line))
     return found
 
 
 def _first_of_each(
-    wanted: Sequence[tuple[Cause, str, Mover]],
-) -> list[tuple[Cause, str, Mover]]:
+    wanted: Sequence[tuple[MigrationCause, str, MigrationCandidate]],
+) -> list[tuple[MigrationCause, str, MigrationCandidate]]:
     """Keep only the most urgent cause of each job."""
-    seen: dict[str, tuple[Cause, str, Mover]] = {}
+    seen: dict[str, tuple[MigrationCause, str, MigrationCandidate]] = {}
     for one in wanted:
         seen.setdefault(one[2].job, one)
     return list(seen.values())
 
 
-def _lost(job: Mover) -> tuple[float, int]:
+def _lost(job: MigrationCandidate) -> tuple[float, int]:
     return job.work_seconds_lost * max(1, len(job.gpus)), job.priority
 
 
-def _why_not_now(condition: Condition, cause: Cause) -> str:
+def _why_not_now(condition: NodeConditions, cause: MigrationCause) -> str:
     if condition.why_alone:
         return condition.why_alone
-    if condition.steady_seconds < STEADY_SECONDS and cause is not Cause.DRAIN:
+    if condition.steady_seconds < STEADY_SECONDS and cause is not MigrationCause.DRAIN:
         return f"cluster membership changed {condition.steady_seconds:.0f} s ago"
     if condition.mates_moving_count >= RACK_OUTGOING_MAX:
         return f"{condition.mates_moving_count} other nodes of the rack are moving jobs"
@@ -194,19 +200,23 @@ def _why_not_now(condition: Condition, cause: Cause) -> str:
 
 
 def _why_damped(
-    job: Mover, cause: Cause, moves_at_seconds: Sequence[float], jobs_count: int, now: float
+    job: MigrationCandidate,
+    cause: MigrationCause,
+    moves_at_seconds: Sequence[float],
+    jobs_count: int,
+    now: float,
 ) -> str:
     """Which rate limit holds a migration back; empty if none does.
 
     A drain has no limit. Leaving a hot or failing GPU has only the daily limit, which stops a job
     that overheats every GPU from touring the cluster.
     """
-    if cause is Cause.DRAIN:
+    if cause is MigrationCause.DRAIN:
         return ""
     today = sum(1 for at in job.moved_at_seconds if now - at < DAY_SECONDS)
     if today >= DAY_MAX:
         return f"the job was moved {today} times within a day, which is the limit"
-    if cause in (Cause.HOT, Cause.FAILING):
+    if cause in (MigrationCause.HOT, MigrationCause.FAILING):
         return ""
     last = max(job.moved_at_seconds, default=None)
     if last is not None and now - last < COOL_DOWN_SECONDS:

@@ -10,20 +10,20 @@ from enum import StrEnum
 
 from cluster.rack.migration.effects import (
     Checkpoint,
-    Dead,
-    Dropped,
     Effect,
-    Give,
     Input,
-    Keep,
-    Keeping,
-    Kept,
-    NotKept,
-    Over,
-    Plan,
-    Say,
-    Step,
+    JobStopped,
+    MigrationCancelled,
+    MigrationEnded,
+    MigrationPlan,
+    MigrationStep,
+    OutboundRecordKind,
+    PersistFailed,
+    PersistOutcome,
+    SendRequest,
     Stop,
+    TransferOwnership,
+    WritePersisted,
 )
 from cluster.rack.migration.messages import (
     Accepted,
@@ -42,10 +42,10 @@ from cluster.rack.migration.messages import (
     Staging,
     Superseded,
 )
-from cluster.rack.migration.ownership import SignedRight
+from cluster.rack.migration.ownership import SignedOwnershipToken
 
-SAY_SECONDS = 1.0
-SAY_SECONDS_MAX = 30.0
+RETRY_SECONDS = 1.0
+RETRY_SECONDS_MAX = 30.0
 STAGE_SECONDS = 0.2
 """Poll interval for checkpoint transfer progress."""
 RENEW_SECONDS = 20.0
@@ -76,70 +76,70 @@ class Event(StrEnum):
     """The migration was cancelled or the job finished."""
 
 
-TABLE: Mapping[tuple[Step, Event], Step] = {
-    (Step.RESERVING, Event.PLACE): Step.STOPPING,
-    (Step.RESERVING, Event.NO): Step.ABORTED,
-    (Step.RESERVING, Event.LATE): Step.ABORTED,
-    (Step.RESERVING, Event.DROPPED): Step.ABORTED,
-    (Step.STOPPING, Event.DEAD): Step.STAGING,
-    (Step.STOPPING, Event.NO): Step.ABORTED,
-    (Step.STOPPING, Event.LATE): Step.ABORTED,
-    (Step.STOPPING, Event.DROPPED): Step.ABORTED,
-    (Step.STAGING, Event.STAGED): Step.HANDING,
-    (Step.STAGING, Event.NO): Step.ABORTED,
-    (Step.STAGING, Event.LATE): Step.ABORTED,
-    (Step.STAGING, Event.DROPPED): Step.ABORTED,
-    (Step.HANDING, Event.KEPT): Step.COMMITTING,
-    (Step.HANDING, Event.NOT_KEPT): Step.ABORTED,
-    (Step.COMMITTING, Event.ACCEPTED): Step.RELEASING,
-    (Step.COMMITTING, Event.SUPERSEDED): Step.RELEASING,
-    (Step.COMMITTING, Event.DECLINED): Step.RETAKING,
-    (Step.RELEASING, Event.KEPT): Step.SETTLING,
-    (Step.RETAKING, Event.KEPT): Step.SETTLING,
-    (Step.SETTLING, Event.DONE): Step.RELEASED,
-    (Step.SETTLING, Event.LATE): Step.RELEASED,
+TABLE: Mapping[tuple[MigrationStep, Event], MigrationStep] = {
+    (MigrationStep.RESERVING, Event.PLACE): MigrationStep.STOPPING,
+    (MigrationStep.RESERVING, Event.NO): MigrationStep.ABORTED,
+    (MigrationStep.RESERVING, Event.LATE): MigrationStep.ABORTED,
+    (MigrationStep.RESERVING, Event.DROPPED): MigrationStep.ABORTED,
+    (MigrationStep.STOPPING, Event.DEAD): MigrationStep.STAGING,
+    (MigrationStep.STOPPING, Event.NO): MigrationStep.ABORTED,
+    (MigrationStep.STOPPING, Event.LATE): MigrationStep.ABORTED,
+    (MigrationStep.STOPPING, Event.DROPPED): MigrationStep.ABORTED,
+    (MigrationStep.STAGING, Event.STAGED): MigrationStep.HANDING,
+    (MigrationStep.STAGING, Event.NO): MigrationStep.ABORTED,
+    (MigrationStep.STAGING, Event.LATE): MigrationStep.ABORTED,
+    (MigrationStep.STAGING, Event.DROPPED): MigrationStep.ABORTED,
+    (MigrationStep.HANDING, Event.KEPT): MigrationStep.COMMITTING,
+    (MigrationStep.HANDING, Event.NOT_KEPT): MigrationStep.ABORTED,
+    (MigrationStep.COMMITTING, Event.ACCEPTED): MigrationStep.RELEASING,
+    (MigrationStep.COMMITTING, Event.SUPERSEDED): MigrationStep.RELEASING,
+    (MigrationStep.COMMITTING, Event.DECLINED): MigrationStep.RETAKING,
+    (MigrationStep.RELEASING, Event.KEPT): MigrationStep.SETTLING,
+    (MigrationStep.RETAKING, Event.KEPT): MigrationStep.SETTLING,
+    (MigrationStep.SETTLING, Event.DONE): MigrationStep.RELEASED,
+    (MigrationStep.SETTLING, Event.LATE): MigrationStep.RELEASED,
 }
 """Unlisted pairs, such as late or duplicate replies, are ignored."""
 
-OVER = (Step.RELEASED, Step.REOWNED, Step.ABORTED)
-MAY_BE_GIVEN_UP = (Step.RESERVING, Step.STOPPING, Step.STAGING)
+FINAL_STEPS = (MigrationStep.RELEASED, MigrationStep.REOWNED, MigrationStep.ABORTED)
+ABORTABLE_STEPS = (MigrationStep.RESERVING, MigrationStep.STOPPING, MigrationStep.STAGING)
 
 
-class Departure:
+class MigrationSource:
     """One outbound migration."""
 
-    def __init__(self, plan: Plan, *, right: SignedRight | None = None) -> None:
+    def __init__(self, plan: MigrationPlan, *, right: SignedOwnershipToken | None = None) -> None:
         """Prepare a migration, or resume committing the persisted token `right`."""
         self.plan = plan
-        self.step = Step.RESERVING if right is None else Step.COMMITTING
+        self.step = MigrationStep.RESERVING if right is None else MigrationStep.COMMITTING
         self.reason = ""
         """Why the migration ended or is waiting."""
         self.verified_bytes: int | None = None
         """Checkpoint bytes verified by the destination."""
         self.checkpoint: Checkpoint | None = None
         self._right = right
-        self._ends_as = Step.RELEASED
+        self._ends_as = MigrationStep.RELEASED
         self._say_at = 0.0
-        self._wait_seconds = SAY_SECONDS
+        self._wait_seconds = RETRY_SECONDS
         self._late_at: float | None = None
         self._effects: list[Effect] = []
 
     @property
     def is_over(self) -> bool:
         """Whether the migration has reached a final state."""
-        return self.step in OVER
+        return self.step in FINAL_STEPS
 
     @property
-    def outcome(self) -> Step | None:
+    def outcome(self) -> MigrationStep | None:
         """The final state once it is durable, otherwise None."""
-        if self.step is Step.SETTLING:
+        if self.step is MigrationStep.SETTLING:
             return self._ends_as
         return self.step if self.is_over else None
 
     @property
     def may_be_given_up(self) -> bool:
         """Whether the migration can still be aborted."""
-        return self.step in MAY_BE_GIVEN_UP
+        return self.step in ABORTABLE_STEPS
 
     def start(self, now: float) -> list[Effect]:
         """Send the first request."""
@@ -153,11 +153,15 @@ class Departure:
         match came:
             case Refused(reason=reason):
                 self.reason = reason
-            case Declined(reason=reason) | NotKept(reason=reason) | Dropped(reason=reason):
+            case (
+                Declined(reason=reason)
+                | PersistFailed(reason=reason)
+                | MigrationCancelled(reason=reason)
+            ):
                 self.reason = reason
-            case Dead(checkpoint=checkpoint):
+            case JobStopped(checkpoint=checkpoint):
                 self.checkpoint = checkpoint
-            case Kept(right=right):
+            case WritePersisted(right=right):
                 self._right = right or self._right
             case Staging(verified_bytes=verified_bytes):
                 self._note_progress(verified_bytes, now)
@@ -194,75 +198,91 @@ class Departure:
             return
         if event is Event.LATE and not self.reason:
             self.reason = _LATE[self.step]
-        if after is Step.SETTLING and self.step is Step.RETAKING:
-            self._ends_as = Step.REOWNED
+        if after is MigrationStep.SETTLING and self.step is MigrationStep.RETAKING:
+            self._ends_as = MigrationStep.REOWNED
         before, self.step = self.step, after
-        if self.step is Step.STAGING and self.checkpoint is None:
-            self.step = Step.HANDING
-        if self.step is Step.RELEASED:
+        if self.step is MigrationStep.STAGING and self.checkpoint is None:
+            self.step = MigrationStep.HANDING
+        if self.step is MigrationStep.RELEASED:
             self.step = self._ends_as
-        if self.step is Step.ABORTED and (before, event) != (Step.RESERVING, Event.NO):
+        if self.step is MigrationStep.ABORTED and (before, event) != (
+            MigrationStep.RESERVING,
+            Event.NO,
+        ):
             self._say(Cancel(job=self.plan.job, epoch=self.plan.epoch))
         self._enter(now)
 
     def _enter(self, now: float) -> None:
         """Run the current step's entry actions."""
-        self._wait_seconds, self._late_at = SAY_SECONDS, None
-        self._say_at = now + SAY_SECONDS
+        self._wait_seconds, self._late_at = RETRY_SECONDS, None
+        self._say_at = now + RETRY_SECONDS
         match self.step:
-            case Step.RESERVING:
+            case MigrationStep.RESERVING:
                 self._late_at = now + RESERVE_SECONDS
                 self._say(self._reserve())
-            case Step.STOPPING:
+            case MigrationStep.STOPPING:
                 self._late_at = now + self.plan.stop_seconds
                 self._say_at = now + RENEW_SECONDS
                 self._effects.append(Stop(reason=self.plan.reason))
-            case Step.STAGING:
+            case MigrationStep.STAGING:
                 self._late_at = now + STALL_SECONDS
                 self._say_at = now + STAGE_SECONDS
                 self._say(self._stage())
-            case Step.HANDING:
+            case MigrationStep.HANDING:
                 self._say_at = float("inf")  # no retry: wait for the write's result or a restart
                 digest = b"" if self.checkpoint is None else self.checkpoint.digest
-                self._effects.append(Give(data_digest=digest))
-            case Step.COMMITTING:
+                self._effects.append(TransferOwnership(data_digest=digest))
+            case MigrationStep.COMMITTING:
                 self._say(self._commit())
-            case Step.RELEASING:
-                self._effects.append(Keep(what=Keeping.RELEASED, reason=self.reason))
-            case Step.RETAKING:
-                self._effects.append(Keep(what=Keeping.REOWNED, reason=self.reason))
-            case Step.SETTLING:
+            case MigrationStep.RELEASING:
+                self._effects.append(
+                    PersistOutcome(what=OutboundRecordKind.RELEASED, reason=self.reason)
+                )
+            case MigrationStep.RETAKING:
+                self._effects.append(
+                    PersistOutcome(what=OutboundRecordKind.REOWNED, reason=self.reason)
+                )
+            case MigrationStep.SETTLING:
                 self._late_at = now + SETTLE_SECONDS
                 self._say(Settle(job=self.plan.job, epoch=self.plan.epoch))
-            case Step.RELEASED | Step.REOWNED | Step.ABORTED:
-                self._effects.append(Over(step=self.step, reason=self.reason))
+            case MigrationStep.RELEASED | MigrationStep.REOWNED | MigrationStep.ABORTED:
+                self._effects.append(MigrationEnded(step=self.step, reason=self.reason))
 
     def _say_again(self, now: float) -> None:
-        self._wait_seconds = min(2 * self._wait_seconds, SAY_SECONDS_MAX)
+        self._wait_seconds = min(2 * self._wait_seconds, RETRY_SECONDS_MAX)
         self._say_at = now + self._wait_seconds
         match self.step:
-            case Step.RESERVING:
-                self._say_at = now + SAY_SECONDS
+            case MigrationStep.RESERVING:
+                self._say_at = now + RETRY_SECONDS
                 self._say(self._reserve())
-            case Step.STOPPING:
+            case MigrationStep.STOPPING:
                 self._say_at = now + RENEW_SECONDS
                 self._say(self._reserve())
-            case Step.STAGING:
+            case MigrationStep.STAGING:
                 self._say_at = now + STAGE_SECONDS
                 self._say(self._stage())
-            case Step.COMMITTING:
+            case MigrationStep.COMMITTING:
                 self._say(self._commit())
-            case Step.RELEASING:
-                self._effects.append(Keep(what=Keeping.RELEASED, reason=self.reason))
-            case Step.RETAKING:
-                self._effects.append(Keep(what=Keeping.REOWNED, reason=self.reason))
-            case Step.SETTLING:
+            case MigrationStep.RELEASING:
+                self._effects.append(
+                    PersistOutcome(what=OutboundRecordKind.RELEASED, reason=self.reason)
+                )
+            case MigrationStep.RETAKING:
+                self._effects.append(
+                    PersistOutcome(what=OutboundRecordKind.REOWNED, reason=self.reason)
+                )
+            case MigrationStep.SETTLING:
                 self._say(Settle(job=self.plan.job, epoch=self.plan.epoch))
-            case Step.HANDING | Step.RELEASED | Step.REOWNED | Step.ABORTED:
+            case (
+                MigrationStep.HANDING
+                | MigrationStep.RELEASED
+                | MigrationStep.REOWNED
+                | MigrationStep.ABORTED
+            ):
                 pass
 
     def _note_progress(self, verified_bytes: int, now: float) -> None:
-        if self.step is not Step.STAGING:
+        if self.step is not MigrationStep.STAGING:
             return
         if self.verified_bytes is None or verified_bytes > self.verified_bytes:
             self.verified_bytes = verified_bytes
@@ -293,7 +313,7 @@ class Departure:
         )
 
     def _say(self, message: Question) -> None:
-        self._effects.append(Say(to=self.plan.to, message=message))
+        self._effects.append(SendRequest(to=self.plan.to, message=message))
 
     def _drain(self) -> list[Effect]:
         effects, self._effects = self._effects, []
@@ -303,19 +323,19 @@ class Departure:
 _EVENTS: Mapping[type[Input], Event] = {
     Reserved: Event.PLACE,
     Refused: Event.NO,
-    Dead: Event.DEAD,
+    JobStopped: Event.DEAD,
     Staged: Event.STAGED,
-    Kept: Event.KEPT,
-    NotKept: Event.NOT_KEPT,
+    WritePersisted: Event.KEPT,
+    PersistFailed: Event.NOT_KEPT,
     Accepted: Event.ACCEPTED,
     Declined: Event.DECLINED,
     Superseded: Event.SUPERSEDED,
     Done: Event.DONE,
-    Dropped: Event.DROPPED,
+    MigrationCancelled: Event.DROPPED,
 }
-_LATE: Mapping[Step, str] = {
-    Step.RESERVING: "the other node did not answer",
-    Step.STOPPING: "the job did not stop in time",
-    Step.STAGING: "the checkpoint transfer stalled",
-    Step.SETTLING: "",
+_LATE: Mapping[MigrationStep, str] = {
+    MigrationStep.RESERVING: "the other node did not answer",
+    MigrationStep.STOPPING: "the job did not stop in time",
+    MigrationStep.STAGING: "the checkpoint transfer stalled",
+    MigrationStep.SETTLING: "",
 }

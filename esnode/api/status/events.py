@@ -2,14 +2,14 @@
 
 from esnode.runtime.documents import Document
 from esnode.runtime.times import utc_text
-from esnode.telemetry.events.remedies import Meaning
-from esnode.telemetry.events.state import Event, title_of
+from esnode.telemetry.events.remedies import EventExplanation
+from esnode.telemetry.events.state import HardwareEvent, title_of
 
 SCHEMA = "esnode.events/1"
 XID_SCHEMA = "esnode.xid/1"
 
 
-def describe_meaning(meaning: Meaning) -> Document:
+def describe_meaning(meaning: EventExplanation) -> Document:
     """Describe an error code and its remedy."""
     return {
         "code": meaning.code,
@@ -21,7 +21,7 @@ def describe_meaning(meaning: Meaning) -> Document:
     }
 
 
-def describe_event(event: Event) -> Document:
+def describe_event(event: HardwareEvent) -> Document:
     """Describe an event."""
     meaning = event.meaning
     return {

@@ -22,24 +22,24 @@ from esnode.cli.shared.node_lookup import (
     serial_of,
 )
 from esnode.cli.shared.options import (
-    ask_first,
-    control_door,
+    confirm,
+    control_endpoint,
+    exits_on_error,
     load_operator_folder,
     note,
     now_unix_seconds,
-    reading_what,
-    tells_errors_in_one_line,
+    parsing_response,
     with_operator_folder,
     with_socket,
     with_yes,
 )
 from esnode.cli.shared.params import folded
-from esnode.cli.shared.text import say
+from esnode.cli.shared.text import echo
 
 if TYPE_CHECKING:
-    from cluster.identity.credentials import OperatorFolder
-    from cluster.identity.operator_records import Statement
-    from esnode.client import Door
+    from cluster.identity.credentials import OperatorCredentials
+    from cluster.identity.operator_records import OperatorStatement
+    from esnode.client import AgentEndpoint
 
 Command = TypeVar("Command", bound=Callable[..., Any])
 
@@ -47,7 +47,7 @@ _SERIALS = ("serial", "invite")
 """Keys of the status document that hold certificate serials."""
 
 
-def with_orders(command: Command) -> Command:
+def with_signing_options(command: Command) -> Command:
     """Add the options of a command that signs an operator record."""
     json_option = click.option(
         "--json", "as_json", is_flag=True, help="As JSON (esnode.operator_record/1)."
@@ -56,20 +56,20 @@ def with_orders(command: Command) -> Command:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Speaker:
+class OperatorSession:
     """An operator's keys, and the agent that relays signed records to the cluster."""
 
-    door: "Door"
+    door: "AgentEndpoint"
     path: Path
-    folder: "OperatorFolder"
+    folder: "OperatorCredentials"
 
     def status(self) -> dict[str, Any]:
         """Fetch the cluster status and check that the keys belong to that cluster."""
         from esnode.cli.shared.operator_log import check_cluster
-        from esnode.client import ask
+        from esnode.client import request_document
 
-        document = ask(self.door, "/v1/cluster", schema="esnode.cluster_status/")
-        with reading_what(self.door.shown):
+        document = request_document(self.door, "/v1/cluster", schema="esnode.cluster_status/")
+        with parsing_response(self.door.shown):
             check_cluster(document, self.folder.authority, self.path)
             # Validate the fields that callers rely on.
             _ = [(one["id"], one["name"], one["rack"], one["state"]) for one in document["nodes"]]
@@ -81,25 +81,25 @@ class Speaker:
         An operator who has never signed a record is not in the log. Only a certificate presented by
         a node is certain not to be an operator's.
         """
-        from esnode.cli.shared.operator_log import fetch_log, read_said
+        from esnode.cli.shared.operator_log import fetch_log, verify_log
 
         shown = (find(node, "certificate", key) for node in status["nodes"] for key in _SERIALS)
         if f"{serial:x}" in shown:
             return False
         if self.folder.authority_keys is not None:
             return True
-        said = read_said(fetch_log(self.door), self.folder.authority)
+        said = verify_log(fetch_log(self.door), self.folder.authority)
         if any(one.serial == serial for one in said.log.operators.values()):
             return True
         note(f"note: no node has presented certificate {serial:x}; if it is an operator's, this "
 "has no effect: only the authority key can revoke operators")  # fmt: skip
         return False
 
-    def say(self, statement: "Statement", *, by_authority: bool = False) -> list[str]:
+    def say(self, statement: "OperatorStatement", *, by_authority: bool = False) -> list[str]:
         """Sign a statement as the next log record and submit it."""
-        from esnode.cli.shared.operator_log import fetch_log, next_records, post_records, read_said
+        from esnode.cli.shared.operator_log import fetch_log, next_records, post_records, verify_log
 
-        said = read_said(fetch_log(self.door), self.folder.authority)
+        said = verify_log(fetch_log(self.door), self.folder.authority)
         for fork in said.log.forks:
             note(f"note: {fork.line}")
         if said.waiting:
@@ -117,26 +117,26 @@ class Speaker:
         return post_records(self.door, records)
 
 
-def speaker(
+def operator_session(
     ctx: click.Context,
     operator_dir: str | None,
     cluster_name: str | None,
     socket_path: str | None,
-) -> Speaker:
+) -> OperatorSession:
     """Load the operator's keys and locate the control socket."""
     path, folder = load_operator_folder(operator_dir, cluster_name)
-    return Speaker(door=control_door(ctx, socket_path), path=path, folder=folder)
+    return OperatorSession(door=control_endpoint(ctx, socket_path), path=path, folder=folder)
 
 
-def tell(lines: list[str], *, as_json: bool) -> None:
+def print_accepted(lines: list[str], *, as_json: bool) -> None:
     """Print the agent's summaries of the accepted records."""
     for line in lines[:-1]:
         note(line)
     if as_json:
         document = {"schema": "esnode.operator_record/1", "accepted": True, "line": lines[-1]}
-        say(json.dumps(document, indent=2))
+        echo(json.dumps(document, indent=2))
     else:
-        say(lines[-1])
+        echo(lines[-1])
 
 
 @click.command()
@@ -144,9 +144,9 @@ def tell(lines: list[str], *, as_json: bool) -> None:
 @click.option(
     "--invite", "invite", metavar="SERIAL", help="Serial of the invite that the node used."
 )
-@with_orders
+@with_signing_options
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def approve(
     ctx: click.Context,
     node: str,
@@ -167,7 +167,7 @@ def approve(
     """
     from cluster.identity.operator_records import NodeApproved
 
-    speaks = speaker(ctx, operator_dir, cluster_name, socket_path)
+    speaks = operator_session(ctx, operator_dir, cluster_name, socket_path)
     found = find_node(
         speaks.status(),
         node,
@@ -176,15 +176,15 @@ def approve(
     )
     serial = parse_serial(invite) if invite is not None else invite_serial_of(found)
     statement = NodeApproved(node_id=node_id_of(found), invite_serial=serial)
-    tell(speaks.say(statement), as_json=as_json)
+    print_accepted(speaks.say(statement), as_json=as_json)
 
 
 @click.command()
 @click.argument("node")
-@with_orders
+@with_signing_options
 @with_yes
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def remove(
     ctx: click.Context,
     node: str,
@@ -205,23 +205,23 @@ def remove(
     """
     from cluster.identity.operator_records import NodeRemoved
 
-    speaks = speaker(ctx, operator_dir, cluster_name, socket_path)
+    speaks = operator_session(ctx, operator_dir, cluster_name, socket_path)
     found = find_node(speaks.status(), node)
     statement = NodeRemoved(node_id=node_id_of(found), serial=serial_of(found))
-    works = " (prefer `esnode cluster leave` on that node)" if _works(found) else ""
-    question = f"{_shown(found)} is {found['state']}{works}. Remove it from the cluster?"
+    works = " (prefer `esnode cluster leave` on that node)" if _is_alive(found) else ""
+    question = f"{_node_label(found)} is {found['state']}{works}. Remove it from the cluster?"
     _note_reserved_power(speaks, found)
-    ask_first(question, is_sure=is_sure)
-    tell(speaks.say(statement), as_json=as_json)
+    confirm(question, is_sure=is_sure)
+    print_accepted(speaks.say(statement), as_json=as_json)
 
 
-def _note_reserved_power(speaks: Speaker, node: dict[str, Any]) -> None:
+def _note_reserved_power(speaks: OperatorSession, node: dict[str, Any]) -> None:
     """Warn that leaving the cluster does not release a node's part of a power budget."""
-    from cluster.rack.ledger.domain_config import charters_of
-    from esnode.cli.shared.operator_log import fetch_log, read_said
+    from cluster.rack.ledger.domain_config import domain_configs_of
+    from esnode.cli.shared.operator_log import fetch_log, verify_log
 
-    said = read_said(fetch_log(speaks.door), speaks.folder.authority)
-    for currency, charter in charters_of(said.log).items():
+    said = verify_log(fetch_log(speaks.door), speaks.folder.authority)
+    for currency, charter in domain_configs_of(said.log).items():
         if node_id_of(node) in charter.holders:
             option = "" if currency == f"rack:{node['rack']}" else f" --currency {currency}"
             note(
@@ -234,10 +234,10 @@ def _note_reserved_power(speaks: Speaker, node: dict[str, Any]) -> None:
 @click.command()
 @click.argument("name", callback=folded)
 @click.option("--id", "old_id", metavar="ID", help="Id of the old node, if several share the name.")
-@with_orders
+@with_signing_options
 @with_yes
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def forget(
     ctx: click.Context,
     name: str,
@@ -261,20 +261,20 @@ def forget(
     from cluster.identity.operator_records import NameForgotten
 
     wanted = parse_node_name(name)
-    speaks = speaker(ctx, operator_dir, cluster_name, socket_path)
-    found = _old_one(speaks.status(), wanted, old_id)
+    speaks = operator_session(ctx, operator_dir, cluster_name, socket_path)
+    found = _find_old_node(speaks.status(), wanted, old_id)
     statement = NameForgotten(name=wanted, node_id=node_id_of(found))
-    ask_first(f"Take the name {wanted} from {_shown(found)}, {found['state']}?", is_sure=is_sure)
-    tell(speaks.say(statement), as_json=as_json)
+    confirm(f"Take the name {wanted} from {_node_label(found)}, {found['state']}?", is_sure=is_sure)
+    print_accepted(speaks.say(statement), as_json=as_json)
 
 
-def _old_one(status: dict[str, Any], name: str, old_id: str | None) -> dict[str, Any]:
+def _find_old_node(status: dict[str, Any], name: str, old_id: str | None) -> dict[str, Any]:
     candidates = named_nodes(status, name)
     if not candidates:
         fail(f"no node is called {name}; `esnode cluster members` lists them", code=EXIT_USAGE)
     if old_id is not None:
         return find_node({"nodes": candidates}, old_id)
-    silent = [one for one in candidates if not _works(one)]
+    silent = [one for one in candidates if not _is_alive(one)]
     if len(candidates) == 1 and not silent:
         only = str(candidates[0]["id"])
         fail(
@@ -291,10 +291,10 @@ def _old_one(status: dict[str, Any], name: str, old_id: str | None) -> dict[str,
 @click.argument("node", required=False)
 @click.option("--certificate", metavar="SERIAL", help="Node, invite or operator certificate.")
 @click.option("--note", "reason", default="", metavar="TEXT", help="Recorded in the operator log.")
-@with_orders
+@with_signing_options
 @with_yes
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def revoke(
     ctx: click.Context,
     node: str | None,
@@ -321,22 +321,22 @@ def revoke(
     if (node is None) == (certificate is None):
         fail("pass either NODE or --certificate SERIAL", code=EXIT_USAGE)
     _check_note(reason)
-    speaks = speaker(ctx, operator_dir, cluster_name, socket_path)
-    statement: Statement
+    speaks = operator_session(ctx, operator_dir, cluster_name, socket_path)
+    statement: OperatorStatement
     status = speaks.status()
     by_authority = False
     if node is not None:
         found = find_node(status, node)
         statement = NodeRevoked(node_id=node_id_of(found), note=reason)
         _note_reserved_power(speaks, found)
-        question = f"Permanently revoke the key of {_shown(found)}?"
+        question = f"Permanently revoke the key of {_node_label(found)}?"
     else:
         serial = parse_serial(certificate or "")
         statement = CertificateRevoked(serial=serial, note=reason)
         by_authority = speaks.needs_authority(status, serial)
         question = f"Revoke certificate {serial:x}?"
-    ask_first(question, is_sure=is_sure)
-    tell(speaks.say(statement, by_authority=by_authority), as_json=as_json)
+    confirm(question, is_sure=is_sure)
+    print_accepted(speaks.say(statement, by_authority=by_authority), as_json=as_json)
 
 
 def _check_note(reason: str) -> None:
@@ -348,9 +348,9 @@ def _check_note(reason: str) -> None:
         )
 
 
-def _works(node: dict[str, Any]) -> bool:
+def _is_alive(node: dict[str, Any]) -> bool:
     return node["state"] in ("alive", "degraded")
 
 
-def _shown(node: dict[str, Any]) -> str:
+def _node_label(node: dict[str, Any]) -> str:
     return f"{node['name']} ({str(node['id'])[:8]}, rack {node['rack']})"

@@ -16,37 +16,37 @@ import click
 from esnode.cli.cluster.enrolment import (
     check_no_node,
     default_node_name,
-    order_join,
+    request_join,
     save_stopped_node,
 )
-from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail, options_again
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, agent_options, fail
 from esnode.cli.shared.options import (
     config_home,
-    control_door,
-    held_state_folder,
+    control_endpoint,
+    exits_on_error,
     identity_folder,
     load_operator_folder,
+    locked_state_folder,
     note,
     now_unix_seconds,
+    parsing_response,
+    query_endpoint,
     random_bytes,
-    reading_door,
-    reading_what,
-    tells_errors_in_one_line,
     with_operator_folder,
 )
 from esnode.cli.shared.params import folded
-from esnode.cli.shared.text import say
+from esnode.cli.shared.text import echo
 
 if TYPE_CHECKING:
     from cluster.base.ids import ClusterName, NodeName, RackId
-    from cluster.identity.credentials import OperatorFolder
+    from cluster.identity.credentials import OperatorCredentials
     from cluster.identity.enrolment import AuthorityKeys
     from cluster.identity.tokens import InviteToken
     from esnode.client import AgentRefused
 
 FIRST_OPERATOR = "first"
 FOUNDING_TTL_SECONDS = 900
-SEEDS_OF_A_TOKEN = 5
+TOKEN_SEEDS_MAX = 5
 """A joining node tries every seed; one response is enough."""
 _TTL_SECONDS_MAX = 3650 * 86_400
 _LOOPBACK = ("127.", "[::1]:", "localhost:", "0.0.0.0:", "[::]:")
@@ -61,7 +61,7 @@ _LOOPBACK = ("127.", "[::1]:", "localhost:", "0.0.0.0:", "[::]:")
 @click.option("--operator-dir", metavar="DIR", help="Where to put the operator's keys.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_init/1).")
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def init(
     ctx: click.Context,
     name: str,
@@ -101,7 +101,9 @@ def init(
         keys = _make_keys(folder, cluster)
     joined: dict[str, Any] = {}
     if node_name is not None:
-        joined = _found(ctx, keys, rack_id, node_name, made=None if found_again else folder)
+        joined = _enrol_first_node(
+            ctx, keys, rack_id, node_name, made=None if found_again else folder
+        )
     document = {
         "schema": "esnode.cluster_init/1",
         "cluster": {"id": str(keys.authority.cluster_id), "name": cluster},
@@ -110,19 +112,19 @@ def init(
         "detail": joined.get("detail"),
     }
     keys_again = f" --operator-dir {shlex.quote(operator_dir)}" if operator_dir else ""
-    told = _told(document, rack_id, keys_again=keys_again, agent_again=options_again(ctx))
-    say(json.dumps(document, indent=2) if as_json else told)
+    told = _init_summary(document, rack_id, keys_again=keys_again, agent_again=agent_options(ctx))
+    echo(json.dumps(document, indent=2) if as_json else told)
 
 
 def _make_keys(folder: Path, cluster: "ClusterName") -> "AuthorityKeys":
     from cluster.base.ids import parse_node_name
     from cluster.identity.credentials import save_operator
-    from cluster.identity.enrolment import add_operator, found_cluster
+    from cluster.identity.enrolment import add_operator, create_authority
 
     if os.path.lexists(folder):
         fail(_existing(folder, cluster), code=EXIT_DEGRADED)
     now = now_unix_seconds()
-    keys = found_cluster(cluster, now_unix_seconds=now, random_bytes=random_bytes)
+    keys = create_authority(cluster, now_unix_seconds=now, random_bytes=random_bytes)
     operator = add_operator(
         keys, parse_node_name(FIRST_OPERATOR), now_unix_seconds=now, random_bytes=random_bytes
     )
@@ -131,12 +133,12 @@ def _make_keys(folder: Path, cluster: "ClusterName") -> "AuthorityKeys":
 
 
 def _existing(folder: Path, cluster: str) -> str:
-    from cluster.base.files import IdentityUnusable
+    from cluster.base.files import CredentialsError
     from cluster.identity.credentials import load_operator
 
     try:
         authority = load_operator(folder).authority
-    except IdentityUnusable as error:
+    except CredentialsError as error:
         return f"{folder} already exists and is not a key directory ({error}); move it away first"
     return (
         f"cluster {authority.name} ({authority.cluster_id.short}) already has keys in {folder}; "
@@ -145,7 +147,7 @@ def _existing(folder: Path, cluster: str) -> str:
     )
 
 
-def _found(
+def _enrol_first_node(
     ctx: click.Context,
     keys: "AuthorityKeys",
     rack: "RackId",
@@ -155,23 +157,23 @@ def _found(
 ) -> dict[str, Any]:
     """Enrol the first node. Delete the new key directory `made` if that certainly failed."""
     from cluster.base.errors import PeerFault
-    from cluster.base.files import IdentityUnusable
+    from cluster.base.files import CredentialsError
     from esnode.client import AgentForbids, AgentRefused, AgentStopped, AgentUnreachable
     from esnode.runtime.state_dir import StateUnusable
 
     token = _issue(keys, rack, ttl_seconds=FOUNDING_TTL_SECONDS, uses=1, may_found=True)
     try:
         try:
-            return order_join(control_door(ctx), token, node)
+            return request_join(control_endpoint(ctx), token, node)
         except AgentStopped:
-            with held_state_folder(ctx):
+            with locked_state_folder(ctx):
                 return save_stopped_node(identity_folder(ctx), token, node)
-    except (AgentForbids, PeerFault, IdentityUnusable, StateUnusable, SystemExit):
-        _take_back(made)
+    except (AgentForbids, PeerFault, CredentialsError, StateUnusable, SystemExit):
+        _delete_keys(made)
         raise
     except (AgentRefused, AgentUnreachable) as error:
         if isinstance(error, AgentRefused) and _is_certain(error):
-            _take_back(made)
+            _delete_keys(made)
             raise
         # The node may have joined, so keep the keys.
         fail(
@@ -186,26 +188,26 @@ def _is_certain(error: "AgentRefused") -> bool:
     return 400 <= error.status < 500 or error.code == "identity-unusable"
 
 
-def _take_back(made: Path | None) -> None:
+def _delete_keys(made: Path | None) -> None:
     """Delete a key directory that was never used."""
     if made is not None:
         shutil.rmtree(made, ignore_errors=True)
 
 
 def _issue(keys: "AuthorityKeys", rack: "RackId", **wish: Any) -> "InviteToken":
-    from cluster.identity.enrolment import InviteWish, issue_invite
+    from cluster.identity.enrolment import InviteOptions, issue_invite
 
     seeds = wish.pop("seeds", ())
     return issue_invite(
         keys,
-        InviteWish(rack=rack, **wish),
+        InviteOptions(rack=rack, **wish),
         seeds=seeds,
         now_unix_seconds=now_unix_seconds(),
         random_bytes=random_bytes,
     )
 
 
-def _told(document: dict[str, Any], rack: str, *, keys_again: str, agent_again: str) -> str:
+def _init_summary(document: dict[str, Any], rack: str, *, keys_again: str, agent_again: str) -> str:
     """Format the result of `init` and the next commands to run."""
     cluster, node = document["cluster"], document["node"]
     lines = [
@@ -248,7 +250,7 @@ def _told(document: dict[str, Any], rack: str, *, keys_again: str, agent_again: 
 )
 @with_operator_folder
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def invite(
     ctx: click.Context,
     rack: str,
@@ -274,7 +276,7 @@ def invite(
     esnode cluster invite --rack r01 | ssh gpu-02 sudo esnode cluster join
     """
     from cluster.base.ids import parse_name_prefix, parse_rack
-    from cluster.identity.tokens import parse_seed, print_token
+    from cluster.identity.tokens import format_token, parse_seed
     from esnode.config.values import BadValue, parse_duration_seconds
 
     try:
@@ -298,15 +300,15 @@ def invite(
         keys, rack_id, ttl_seconds=ttl_seconds, uses=1 if founding else uses, name_prefix=prefix,
         needs_approval=approve, may_found=founding, seeds=known,
     )  # fmt: skip
-    note(_terms(keys, token, rack_id, ttl, uses=1 if founding else uses, prefix=prefix))
+    note(_invite_summary(keys, token, rack_id, ttl, uses=1 if founding else uses, prefix=prefix))
     if any(seed.startswith(_LOOPBACK) for seed in known):
         note(
             "note: the token contains a loopback address; for other machines, pass --seed HOST:PORT"
         )
-    say(print_token(token))
+    echo(format_token(token))
 
 
-def _authority_of(path: Path, folder: "OperatorFolder") -> "AuthorityKeys":
+def _authority_of(path: Path, folder: "OperatorCredentials") -> "AuthorityKeys":
     if folder.authority_keys is None:
         fail(
             f"{path}: authority.key is missing; restore it, or pass --operator-dir",
@@ -315,19 +317,19 @@ def _authority_of(path: Path, folder: "OperatorFolder") -> "AuthorityKeys":
     return folder.authority_keys
 
 
-def _known_seeds(ctx: click.Context, folder: "OperatorFolder") -> tuple[str, ...]:
+def _known_seeds(ctx: click.Context, folder: "OperatorCredentials") -> tuple[str, ...]:
     """Return the addresses of live members: the local agent first, then by name."""
     from cluster.base.errors import Malformed
     from cluster.identity.tokens import parse_seed
-    from esnode.client import AgentRefused, AgentUnreachable, ask
+    from esnode.client import AgentRefused, AgentUnreachable, request_document
 
     hint = "pass the agent's --state-dir, or a member's address with --seed HOST:PORT"
-    door = reading_door(ctx)
+    door = query_endpoint(ctx)
     try:
-        document = ask(door, "/v1/cluster", schema="esnode.cluster_status/")
+        document = request_document(door, "/v1/cluster", schema="esnode.cluster_status/")
     except (AgentRefused, AgentUnreachable) as error:
         fail(f"no members are known: {error}; {hint}", code=EXIT_USAGE)
-    with reading_what(door.shown):
+    with parsing_response(door.shown):
         cluster = document["cluster"]
         if cluster["id"] != str(folder.authority.cluster_id):
             fail(
@@ -343,10 +345,10 @@ def _known_seeds(ctx: click.Context, folder: "OperatorFolder") -> tuple[str, ...
             addresses.append(parse_seed(str(node.get("address"))))
     if not addresses:
         fail(f"the agent knows no member's address; {hint}", code=EXIT_USAGE)
-    return tuple(addresses[:SEEDS_OF_A_TOKEN])
+    return tuple(addresses[:TOKEN_SEEDS_MAX])
 
 
-def _terms(
+def _invite_summary(
     keys: "AuthorityKeys",
     token: "InviteToken",
     rack: str,

@@ -10,29 +10,29 @@ from esnode.cli.shared.cluster_text import utc_time
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import (
     as_owner_of,
+    exits_on_error,
     identity_folder,
     load_operator_folder,
     now_unix_seconds,
     state_folder,
-    tells_errors_in_one_line,
     with_operator_folder,
 )
-from esnode.cli.shared.text import labelled, say
+from esnode.cli.shared.text import echo, labelled
 
 if TYPE_CHECKING:
-    from cluster.identity.certificates import CertificateFacts
+    from cluster.identity.certificates import ParsedCertificate
 
 _DAY_SECONDS = 86_400
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Shown:
+class CertificateView:
     """A certificate chain and the fields to display."""
 
     kind: str
     path: str
     facts: tuple[tuple[str, str], ...]
-    chain: tuple["CertificateFacts", ...]
+    chain: tuple["ParsedCertificate", ...]
 
 
 @click.command("show-certificate")
@@ -45,7 +45,7 @@ class Shown:
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.certificate/1).")
 @with_operator_folder
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def show_certificate(
     ctx: click.Context,
     which: str,
@@ -66,7 +66,7 @@ def show_certificate(
     if pem:
         from cluster.identity.keyring import write_certificates_pem
 
-        say(write_certificates_pem(*shown.chain).decode(), nl=False)
+        echo(write_certificates_pem(*shown.chain).decode(), nl=False)
         return
     certificate = shown.chain[0]
     window = certificate.window
@@ -81,7 +81,7 @@ def show_certificate(
             "validity": _validity(certificate),
             "path": shown.path,
         }
-        say(json.dumps(document, indent=2))
+        echo(json.dumps(document, indent=2))
         return
     rows = [
         ("certificate", f"of the {shown.kind}, {shown.path}"),
@@ -90,10 +90,10 @@ def show_certificate(
         ("valid from", utc_time(window.begin_unix_seconds)),
         ("expires", _ends(certificate)),
     ]
-    say(labelled(rows))
+    echo(labelled(rows))
 
 
-def _node(ctx: click.Context) -> Shown:
+def _node(ctx: click.Context) -> CertificateView:
     from cluster.base.files import NODE_CHAIN
     from cluster.identity.credentials import load_node
 
@@ -112,10 +112,12 @@ def _node(ctx: click.Context) -> Shown:
         ("cluster", f"{node.authority.name} {node.authority.cluster_id}"),
         ("issuer", f"{identity.rights.kind} {identity.rights.serial:x}"),
     )
-    return Shown(kind="node", path=str(folder / NODE_CHAIN), facts=facts, chain=node.chain)
+    return CertificateView(
+        kind="node", path=str(folder / NODE_CHAIN), facts=facts, chain=node.chain
+    )
 
 
-def _of_operator(which: str, operator_dir: str | None, cluster_name: str | None) -> Shown:
+def _of_operator(which: str, operator_dir: str | None, cluster_name: str | None) -> CertificateView:
     from cluster.base.files import AUTHORITY_CERTIFICATE, OPERATOR_CERTIFICATE
 
     path, folder = load_operator_folder(operator_dir, cluster_name)
@@ -123,7 +125,7 @@ def _of_operator(which: str, operator_dir: str | None, cluster_name: str | None)
     cluster = f"{authority.name} {authority.cluster_id}"
     if which == "authority":
         has_key = "here" if folder.authority_keys else "not here (offline)"
-        return Shown(
+        return CertificateView(
             kind="authority",
             path=str(path / AUTHORITY_CERTIFICATE),
             facts=(("cluster", cluster), ("key", has_key)),
@@ -132,7 +134,7 @@ def _of_operator(which: str, operator_dir: str | None, cluster_name: str | None)
     own = folder.operator_keys
     if own is None:
         fail(f"{path}: operator.key is missing", code=EXIT_USAGE)
-    return Shown(
+    return CertificateView(
         kind="operator",
         path=str(path / OPERATOR_CERTIFICATE),
         facts=(
@@ -144,13 +146,13 @@ def _of_operator(which: str, operator_dir: str | None, cluster_name: str | None)
     )
 
 
-def _validity(certificate: "CertificateFacts") -> str:
-    from cluster.identity.validity import judge_validity
+def _validity(certificate: "ParsedCertificate") -> str:
+    from cluster.identity.validity import validity_at
 
-    return str(judge_validity(certificate.window, now_unix_seconds()))
+    return str(validity_at(certificate.window, now_unix_seconds()))
 
 
-def _ends(certificate: "CertificateFacts") -> str:
+def _ends(certificate: "ParsedCertificate") -> str:
     seconds = certificate.window.end_unix_seconds - now_unix_seconds()
     days = abs(seconds) // _DAY_SECONDS
     when = f"in {days} days" if seconds >= 0 else f"{days} days ago"

@@ -7,13 +7,13 @@ from cluster.base.structs import dataclass, replace
 from esnode.cli.cluster.measures import CELSIUS, NUMBER, PART, PERCENT, SECONDS, WATTS, Measure
 from esnode.cli.shared.cluster_text import (
     Units,
+    cell_text,
     celsius,
     count,
     figure,
     find,
     of_total,
     percent,
-    printable,
     quantity,
     short_duration,
     watts,
@@ -54,7 +54,7 @@ def _text(name: str, *path: str, **options: Any) -> Column:
         value = find(row, *path)
         return None if value is None or value == "" else str(value)
 
-    return Column(name=name, write=lambda row, _: printable(find(row, *path)), read=read, **options)
+    return Column(name=name, write=lambda row, _: cell_text(find(row, *path)), read=read, **options)
 
 
 def _number(
@@ -74,7 +74,7 @@ def _number(
     )
 
 
-def _told(name: str, write: Callable[[object], str], *path: str, **options: Any) -> Column:
+def _reported(name: str, write: Callable[[object], str], *path: str, **options: Any) -> Column:
     """A column of a self-reported number, marked stale if the node is unresponsive."""
     column = _number(name, write, *path, **options)
     return replace(column, write=lambda row, units: _as_last_known(row, column.write(row, units)))
@@ -148,7 +148,7 @@ def _flags(row: Row) -> list[str]:
     ended = [f"certificate-{validity}"] if validity in ("ending", "ended", "not-yet") else []
     accusers = row.get("accusers") or []
     accused = [f"accused-by-{len(accusers)}"] if accusers else []
-    return [printable(flag) for flag in row.get("flags") or []] + accused + ended
+    return [cell_text(flag) for flag in row.get("flags") or []] + accused + ended
 
 
 def _share(row: Row) -> float | None:
@@ -157,7 +157,7 @@ def _share(row: Row) -> float | None:
     return None if draw is None or not cap else draw / cap
 
 
-_BELONGING = ("alive", "degraded", "suspect", "failed")
+_MEMBER_STATES = ("alive", "degraded", "suspect", "failed")
 
 
 def _present(row: Row) -> float | None:
@@ -168,7 +168,7 @@ def _present(row: Row) -> float | None:
 
 def _expected(row: Row) -> float | None:
     """Count the nodes that have neither left nor been removed."""
-    parts = [figure(find(row, "nodes", state)) for state in _BELONGING]
+    parts = [figure(find(row, "nodes", state)) for state in _MEMBER_STATES]
     known = [part for part in parts if part is not None]
     return sum(known) if known else None
 
@@ -184,7 +184,7 @@ def _source(row: Row) -> str:
     if source in (None, "none"):
         return UNKNOWN
     age = short_duration(row.get("age_seconds"))
-    return f"{printable(source)} {age}" if age != UNKNOWN else printable(source)
+    return f"{cell_text(source)} {age}" if age != UNKNOWN else cell_text(source)
 
 
 NODE_COLUMNS: tuple[Column, ...] = (
@@ -215,8 +215,8 @@ NODE_COLUMNS: tuple[Column, ...] = (
     _quantity("UTIL", percent, "gpus", "utilization_ratio", scale=100.0, keeps=10),
     _quantity("VRAM", percent, "gpus", "memory_used_ratio", scale=100.0, keeps=7),
     _quantity("TMAX", celsius, "gpus", "temperature_max_celsius", keeps=11),
-    _told("JOBS", count, "jobs", "running", keeps=9),
-    _told("SCORE", _points, "score", keeps=5),
+    _reported("JOBS", count, "jobs", "running", keeps=9),
+    _reported("SCORE", _points, "score", keeps=5),
     Column(
         name="FLAGS",
         write=lambda row, _: ",".join(_flags(row)) or UNKNOWN,
@@ -243,7 +243,7 @@ NODE_COLUMNS: tuple[Column, ...] = (
     _text("SOURCE", "power", "draw_watts", "source", is_wide=True, keeps=2),
     Column(
         name="ENDS",
-        write=lambda row, _: printable(find(row, "certificate", "ends_at"))[:10],
+        write=lambda row, _: cell_text(find(row, "certificate", "ends_at"))[:10],
         read=lambda row: find(row, "certificate", "ends_at"),
         is_wide=True,
         keeps=2,

@@ -9,16 +9,21 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli.cluster.admission import Speaker, speaker, tell, with_orders
+from esnode.cli.cluster.admission import (
+    OperatorSession,
+    operator_session,
+    print_accepted,
+    with_signing_options,
+)
 from esnode.cli.cluster.status import seconds_of
 from esnode.cli.shared.context import EXIT_DEGRADED
-from esnode.cli.shared.interrupts import saying_what_goes_on
+from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.node_lookup import find_node, node_id_of
-from esnode.cli.shared.options import control_door, note, tells_errors_in_one_line
+from esnode.cli.shared.options import control_endpoint, exits_on_error, note
 from esnode.runtime.clock import monotonic_seconds
 
 if TYPE_CHECKING:
-    from esnode.client import Door
+    from esnode.client import AgentEndpoint
 
 FOLLOW_SECONDS = 1.0
 STAYING_SCHEMA = "esnode.jobs_that_stay/"
@@ -48,9 +53,9 @@ _accepts_yes = click.option(
     help="How long to wait for the node to empty; 0s returns at once.",
 )
 @_accepts_yes
-@with_orders
+@with_signing_options
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def drain(
     ctx: click.Context,
     /,
@@ -77,24 +82,26 @@ def drain(
     if dry_run:
         from esnode.cli.cluster.drain_plan import preview_drain
 
-        can_empty = preview_drain(control_door(ctx, keys["socket_path"]), node, as_json=as_json)
+        can_empty = preview_drain(control_endpoint(ctx, keys["socket_path"]), node, as_json=as_json)
         ctx.exit(0 if can_empty else EXIT_DEGRADED)
     if node is None:
         raise click.UsageError("Name the NODE to drain, or use --dry-run to check every node.")
     wait_seconds = seconds_of("--wait", wait)  # reject a bad value before the drain is signed
-    speaks = speaker(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    speaks = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
     cluster = speaks.status()
     found = find_node(cluster, node)
-    tell(_say(speaks, found, is_on=True, reason=reason), as_json=as_json)
-    with saying_what_goes_on(
+    print_accepted(_submit_drain(speaks, found, is_on=True, reason=reason), as_json=as_json)
+    with message_on_interrupt(
         f"{found['name']} is still draining; follow it with `esnode migrations` on that node, or "
         f"cancel with `esnode cluster undrain {found['name']}`"
     ):
         is_empty = _follow(speaks, found, wait)
     if wait_seconds:
-        from esnode.cli.shared.forwarding import door_to
+        from esnode.cli.shared.forwarding import endpoint_for_node
 
-        _report_lost_progress(door_to(ctx, speaks.door, via=cluster["asked"]["id"], to=found["id"]))
+        _report_lost_progress(
+            endpoint_for_node(ctx, speaks.door, via=cluster["asked"]["id"], to=found["id"])
+        )
     if not is_empty:
         ctx.exit(EXIT_DEGRADED)
 
@@ -102,30 +109,32 @@ def drain(
 @click.command()
 @click.argument("node")
 @_accepts_yes
-@with_orders
+@with_signing_options
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def undrain(ctx: click.Context, /, node: str, as_json: bool, **keys: str | None) -> None:
     """Allow NODE to run jobs again. Migrated jobs do not move back.
 
     \b
       esnode cluster undrain gpu-07
     """
-    speaks = speaker(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    speaks = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
     found = find_node(speaks.status(), node)
-    tell(_say(speaks, found, is_on=False, reason=""), as_json=as_json)
+    print_accepted(_submit_drain(speaks, found, is_on=False, reason=""), as_json=as_json)
 
 
-def _say(speaks: Speaker, node: dict[str, Any], *, is_on: bool, reason: str) -> list[str]:
-    from cluster.identity.operator_records import Other
-    from cluster.rack.migration.commands import Drain, encode_decree
+def _submit_drain(
+    speaks: OperatorSession, node: dict[str, Any], *, is_on: bool, reason: str
+) -> list[str]:
+    from cluster.identity.operator_records import OpaqueCommand
+    from cluster.rack.migration.commands import Drain, encode_workload_command
 
     decree = Drain(node_id=node_id_of(node), is_on=is_on, reason=reason)
-    kind, body = encode_decree(decree)
-    return speaks.say(Other(kind=kind, body=body))
+    kind, body = encode_workload_command(decree)
+    return speaks.say(OpaqueCommand(kind=kind, body=body))
 
 
-def _follow(speaks: Speaker, node: dict[str, Any], wait: str) -> bool:
+def _follow(speaks: OperatorSession, node: dict[str, Any], wait: str) -> bool:
     """Wait until the node reports that it is drained; return False on timeout."""
     ends = monotonic_seconds() + seconds_of("--wait", wait)
     if monotonic_seconds() >= ends:
@@ -140,14 +149,14 @@ def _follow(speaks: Speaker, node: dict[str, Any], wait: str) -> bool:
             return True
         is_heard = DRAINING in flags
         line = (
-            f"{name} has {_counted(found)}"
+            f"{name} has {_job_counts(found)}"
             if is_heard
             else f"{name} has not acknowledged the drain yet"
         )
         if line != told:
             note(line)
             told = line
-        for job, reason in _staying(speaks.door, found) if is_heard else ():
+        for job, reason in _blocked_jobs(speaks.door, found) if is_heard else ():
             words = _FIGURES.sub("", reason)  # ignore changes in countdowns
             if told_jobs.get(job) != words:
                 note(f"  {job} is still there: {reason}")
@@ -158,12 +167,14 @@ def _follow(speaks: Speaker, node: dict[str, Any], wait: str) -> bool:
         time.sleep(FOLLOW_SECONDS)
 
 
-def _report_lost_progress(door: "Door") -> None:
+def _report_lost_progress(door: "AgentEndpoint") -> None:
     """Name the jobs that lost progress in recent drains of a node."""
-    from esnode.client import AgentRefused, AgentUnreachable, ask
+    from esnode.client import AgentRefused, AgentUnreachable, request_document
 
     try:
-        migrations = ask(door, "/v1/migrations", schema="esnode.migrations/")["migrations"]
+        migrations = request_document(door, "/v1/migrations", schema="esnode.migrations/")[
+            "migrations"
+        ]
     except (AgentRefused, AgentUnreachable) as error:
         note(f"Could not check whether jobs lost progress: {error}")
         return
@@ -172,19 +183,21 @@ def _report_lost_progress(door: "Door") -> None:
             note(f"  {move['name']} ({move['job'][-8:]}), {move['began_at']}: {move['loss']}")
 
 
-def _counted(node: dict[str, Any]) -> str:
+def _job_counts(node: dict[str, Any]) -> str:
     """Format a node's job counts by state."""
     jobs = node["jobs"]
     parts = [f"{jobs[key]} {word}" for key, word in COUNTED if jobs[key]]
     return f"jobs: {', '.join(parts)}" if parts else "jobs that are not counted yet"
 
 
-def _staying(door: "Door", node: dict[str, Any]) -> list[tuple[str, str]]:
+def _blocked_jobs(door: "AgentEndpoint", node: dict[str, Any]) -> list[tuple[str, str]]:
     """Return the jobs that cannot leave and their reasons; empty if the request fails."""
-    from esnode.client import AgentRefused, AgentUnreachable, ask
+    from esnode.client import AgentRefused, AgentUnreachable, request_document
 
     try:
-        document = ask(door, f"/v1/migrations/held/{node['id']}", schema=STAYING_SCHEMA)
+        document = request_document(
+            door, f"/v1/migrations/held/{node['id']}", schema=STAYING_SCHEMA
+        )
     except (AgentRefused, AgentUnreachable):
         return []
     return [(f"{one['name']} ({one['job'][-8:]})", one["reason"]) for one in document["jobs"]]

@@ -6,8 +6,8 @@ from functools import partial
 from typing import Any
 
 from esnode.cli.shared.node_lookup import find_node
-from esnode.cli.shared.text import fitted, one_line, say
-from esnode.client import AgentRefused, Door, ask
+from esnode.cli.shared.text import echo, fitted, one_line
+from esnode.client import AgentEndpoint, AgentRefused, request_document
 
 SCHEMA = "esnode.drain_preview/1"
 TIMEOUT_SECONDS = 15.0
@@ -22,9 +22,9 @@ _VERDICTS = {
 }
 
 
-def preview_drain(door: Door, node: str | None, *, as_json: bool) -> bool:
+def preview_drain(door: AgentEndpoint, node: str | None, *, as_json: bool) -> bool:
     """Print the drain plan of one node or of each node; True if all of them can be emptied."""
-    cluster = ask(door, "/v1/cluster", schema="esnode.cluster_status/")
+    cluster = request_document(door, "/v1/cluster", schema="esnode.cluster_status/")
     members = [row for row in cluster["nodes"] if row["state"] not in ("left", "removed")]
     nodes = members if node is None else [find_node(cluster, node)]
     plans = []
@@ -34,20 +34,22 @@ def preview_drain(door: Door, node: str | None, *, as_json: bool) -> bool:
             if not as_json:
                 _print_plan(plan)
     if as_json:
-        say(json.dumps({"schema": SCHEMA, "nodes": plans}, indent=2))
+        echo(json.dumps({"schema": SCHEMA, "nodes": plans}, indent=2))
     else:
         caveat = " Each result assumes that the other nodes stay up." if len(plans) > 1 else ""
-        say(f"Dry run: nothing was changed.{caveat}")
+        echo(f"Dry run: nothing was changed.{caveat}")
     return all(plan["verdict"] not in ("blocked", "unknown") for plan in plans)
 
 
-def _fetch_plan(door: Door, node: dict[str, Any]) -> dict[str, Any]:
+def _fetch_plan(door: AgentEndpoint, node: dict[str, Any]) -> dict[str, Any]:
     plan = {"id": node["id"], "name": node["name"], "verdict": "unknown", "jobs": None, "error": ""}
     if node["state"] in ("failed", "left", "removed"):
         return plan | {"error": f"the node is {node['state']}, and jobs may still be running on it"}
     path = f"/v1/cluster/drain-plan/{node['id']}"
     try:
-        jobs = ask(door, path, schema="esnode.drain_plan/", timeout_seconds=TIMEOUT_SECONDS)["jobs"]
+        jobs = request_document(
+            door, path, schema="esnode.drain_plan/", timeout_seconds=TIMEOUT_SECONDS
+        )["jobs"]
     except AgentRefused as error:
         return plan | {"error": f"{error}. Check that the agent is reachable and up to date."}
     if jobs:
@@ -64,4 +66,4 @@ def _print_plan(plan: dict[str, Any]) -> None:
         action = f"would move to {job['destination']}" if job["destination"] else "blocks the drain"
         lines.append(f"  {name} {action}: {job['detail']}")
     for line in lines:
-        say(fitted(one_line(line), indent=4))
+        echo(fitted(one_line(line), indent=4))

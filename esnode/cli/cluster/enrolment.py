@@ -16,10 +16,10 @@ if TYPE_CHECKING:
     from cluster.base.ids import NodeName
     from cluster.identity.enrolment import NodeKeys
     from cluster.identity.tokens import InviteToken
-    from esnode.client import Door
+    from esnode.client import AgentEndpoint
 
 JOIN_SCHEMA = "esnode.cluster_join/"
-ORDER_SECONDS = 30.0
+REQUEST_TIMEOUT_SECONDS = 30.0
 """Joining, leaving and renewing wait for peers."""
 
 
@@ -51,35 +51,35 @@ def default_node_name(given: str | None) -> "NodeName":
     return parsed
 
 
-def order_join(door: "Door", token: "InviteToken", name: "NodeName") -> dict[str, Any]:
+def request_join(door: "AgentEndpoint", token: "InviteToken", name: "NodeName") -> dict[str, Any]:
     """Ask the running agent to join.
 
     Raises:
         AgentStopped: no agent is running.
         AgentUnreachable, AgentRefused: the join was not confirmed.
     """
-    from cluster.identity.tokens import print_token
-    from esnode.client import ask
+    from cluster.identity.tokens import format_token
+    from esnode.client import request_document
 
-    return ask(
+    return request_document(
         door,
         "/v1/control/cluster/join",
         schema=JOIN_SCHEMA,
-        order={"token": print_token(token), "name": name},
-        timeout_seconds=ORDER_SECONDS,
+        order={"token": format_token(token), "name": name},
+        timeout_seconds=REQUEST_TIMEOUT_SECONDS,
     )
 
 
-def order_rejoin(door: "Door") -> dict[str, Any]:
-    """Ask the running agent to rejoin with its stored identity. Raises as `order_join` does."""
-    from esnode.client import ask
+def request_rejoin(door: "AgentEndpoint") -> dict[str, Any]:
+    """Ask the running agent to rejoin with its stored identity. Raises as `request_join` does."""
+    from esnode.client import request_document
 
-    return ask(
+    return request_document(
         door,
         "/v1/control/cluster/rejoin",
         schema=JOIN_SCHEMA,
         order={},
-        timeout_seconds=ORDER_SECONDS,
+        timeout_seconds=REQUEST_TIMEOUT_SECONDS,
     )
 
 
@@ -88,12 +88,12 @@ def save_stopped_node(folder: Path, token: "InviteToken", name: "NodeName") -> d
 
     Raises:
         PeerFault: the token is invalid, or this machine is already a node.
-        IdentityUnusable: the identity cannot be read or written.
+        CredentialsError: the identity cannot be read or written.
     """
     from cluster.identity.enrolment import open_invite
-    from cluster.node.lifecycle import enter
+    from cluster.node.lifecycle import enrol_node
 
-    node = enter(
+    node = enrol_node(
         folder,
         open_invite(token),
         name,
@@ -107,7 +107,7 @@ def save_stopped_return(folder: Path) -> dict[str, Any]:
     """Make a node that left rejoin at its agent's next start.
 
     Raises:
-        IdentityUnusable: the identity cannot be read or written.
+        CredentialsError: the identity cannot be read or written.
     """
     from cluster.identity.credentials import load_node
     from cluster.node.lifecycle import has_left, is_node, unmark_left
@@ -116,7 +116,7 @@ def save_stopped_return(folder: Path) -> dict[str, Any]:
         fail("this machine has no cluster to rejoin; join needs a TOKEN", code=EXIT_USAGE)
     node = load_node(folder)
     if not has_left(folder):
-        fail(_already(node, folder), code=EXIT_USAGE)
+        fail(_already_member_message(node, folder), code=EXIT_USAGE)
     unmark_left(folder)
     return joined_document(node)
 
@@ -126,17 +126,17 @@ def renew_stopped_node(folder: Path, token: "InviteToken") -> dict[str, Any]:
 
     Raises:
         PeerFault: the token is invalid.
-        IdentityUnusable: the identity cannot be read or written.
+        CredentialsError: the identity cannot be read or written.
     """
     from cluster.identity.enrolment import open_invite
-    from cluster.node.lifecycle import is_node, renew_here
+    from cluster.node.lifecycle import is_node, renew_local_node
 
     if not is_node(folder):
         fail(
             "this machine is not in a cluster; use the token with `esnode cluster join`",
             code=EXIT_USAGE,
         )
-    node = renew_here(
+    node = renew_local_node(
         folder,
         open_invite(token),
         now_unix_seconds=now_unix_seconds(),
@@ -151,11 +151,11 @@ def renew_stopped_node(folder: Path, token: "InviteToken") -> dict[str, Any]:
     }
 
 
-def kept_name(folder: Path) -> str | None:
+def previous_name(folder: Path) -> str | None:
     """Return this node's name if it has left its cluster, else None.
 
     Raises:
-        IdentityUnusable: the identity cannot be read.
+        CredentialsError: the identity cannot be read.
     """
     from cluster.identity.credentials import load_node
     from cluster.node.lifecycle import has_left
@@ -167,9 +167,9 @@ def check_no_node(folder: Path) -> None:
     """Exit with an error if this machine is already a node.
 
     Raises:
-        IdentityUnusable: an identity exists but cannot be read.
+        CredentialsError: an identity exists but cannot be read.
     """
-    from cluster.base.files import IdentityUnusable
+    from cluster.base.files import CredentialsError
     from cluster.identity.credentials import load_node
     from cluster.node.lifecycle import is_node
 
@@ -177,10 +177,10 @@ def check_no_node(folder: Path) -> None:
         return
     try:
         node = load_node(folder)
-    except IdentityUnusable as error:
+    except CredentialsError as error:
         line = f"this machine may be a node already, but {error}"
-        raise IdentityUnusable(line) from error.__context__
-    fail(_already(node, folder), code=EXIT_USAGE)
+        raise CredentialsError(line) from error.__context__
+    fail(_already_member_message(node, folder), code=EXIT_USAGE)
 
 
 def joined_document(node: "NodeKeys") -> dict[str, Any]:
@@ -195,7 +195,7 @@ def joined_document(node: "NodeKeys") -> dict[str, Any]:
     }
 
 
-def waiting_line(token: "InviteToken", joined: dict[str, Any]) -> str | None:
+def approval_hint(token: "InviteToken", joined: dict[str, Any]) -> str | None:
     """Return the approval command for a pending node, or None if none is needed."""
     from cluster.identity.enrolment import open_invite
 
@@ -208,7 +208,7 @@ def waiting_line(token: "InviteToken", joined: dict[str, Any]) -> str | None:
     )
 
 
-def _already(node: "NodeKeys", folder: Path) -> str:
+def _already_member_message(node: "NodeKeys", folder: Path) -> str:
     from cluster.node.lifecycle import has_left
 
     left = (

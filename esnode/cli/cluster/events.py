@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli.shared.cluster_text import Painter, colored, cut, figure, plain, printable
+from esnode.cli.shared.cluster_text import Painter, cell_text, colored, cut, figure, plain
 from esnode.cli.shared.context import wants_color
-from esnode.cli.shared.options import note, reading_door, reading_what, tells_errors_in_one_line
+from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
 from esnode.cli.shared.since import is_since, parse_since
-from esnode.cli.shared.text import UNKNOWN, say, say_painted, table_row, terminal_width
+from esnode.cli.shared.text import UNKNOWN, echo, echo_colored, table_row, terminal_width
 
 if TYPE_CHECKING:
-    from esnode.client import Door, ServedEvent
+    from esnode.client import AgentEndpoint, ServerSentEvent
 
 PATH = "/v1/cluster/events"
 SCHEMA = "esnode.cluster_events/"
@@ -32,7 +32,7 @@ RECONNECT_SECONDS = (0.5, 1.0, 2.0, 5.0)
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_events/1); with "
               "--follow one event a line.")  # fmt: skip
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def events(ctx: click.Context, follow: bool, since: str | None, as_json: bool) -> None:
     """List or follow cluster events.
 
@@ -51,11 +51,13 @@ def events(ctx: click.Context, follow: bool, since: str | None, as_json: bool) -
             start = parse_since(since)
     if after is not None and after < 0:
         raise click.BadParameter("an event id cannot be negative", param_hint="'--since'")
-    door = reading_door(ctx)
+    door = query_endpoint(ctx)
     rows = EventLines(colored if wants_color(ctx) else plain, terminal_width())
     if follow:
         try:
-            _follow(lambda: reading_door(ctx, known=door), after, start, None if as_json else rows)
+            _follow(
+                lambda: query_endpoint(ctx, known=door), after, start, None if as_json else rows
+            )
         except KeyboardInterrupt:
             return
     else:
@@ -94,32 +96,37 @@ class EventLines:
 
 
 def _cells(event: Mapping[str, Any]) -> tuple[str, str, str, str]:
-    at = printable(event.get("at"))
+    at = cell_text(event.get("at"))
     when = f"{at[:10]} {at[11:19]}" if len(at) >= 19 else at
     what, why = _what_and_why(event)
-    return when, printable(event.get("node", event.get("subject"))), what, why
+    return when, cell_text(event.get("node", event.get("subject"))), what, why
 
 
 def _what_and_why(event: Mapping[str, Any]) -> tuple[str, str]:
-    kind, reason = printable(event.get("kind")), printable(event.get("reason"))
+    kind, reason = cell_text(event.get("kind")), cell_text(event.get("reason"))
     if kind == "job":
         step, _, why = reason.partition(": ")
-        return f"job {printable(event.get('subject'))} {step}", why
+        return f"job {cell_text(event.get('subject'))} {step}", why
     why = "" if reason == UNKNOWN else reason
     before, after = event.get("before"), event.get("after")
     if after is None:
         return kind, why
-    change = printable(after) if before is None else f"{printable(before)} -> {printable(after)}"
+    change = cell_text(after) if before is None else f"{cell_text(before)} -> {cell_text(after)}"
     return change if kind in ("member", "self") else f"{kind} {change}", why
 
 
 def _list(
-    door: "Door", after: int | None, start: float | None, rows: EventLines, *, as_json: bool
+    door: "AgentEndpoint",
+    after: int | None,
+    start: float | None,
+    rows: EventLines,
+    *,
+    as_json: bool,
 ) -> None:
-    from esnode.client import ask
+    from esnode.client import request_document
 
-    document = ask(door, PATH, schema=SCHEMA)
-    with reading_what(door.shown):
+    document = request_document(door, PATH, schema=SCHEMA)
+    with parsing_response(door.shown):
         shown = [
             one
             for one in document["events"]
@@ -128,9 +135,9 @@ def _list(
         rows.make_room(shown)
         lines = [rows.header, *map(rows.line, shown)]
     if as_json:
-        say(json.dumps(document | {"events": shown}, indent=2))
+        echo(json.dumps(document | {"events": shown}, indent=2))
     elif shown:
-        say_painted("\n".join(lines))
+        echo_colored("\n".join(lines))
     elif start is not None:
         note("no events in that period")
     else:
@@ -138,7 +145,7 @@ def _list(
 
 
 def _follow(
-    current_door: Callable[[], "Door"],
+    current_door: Callable[[], "AgentEndpoint"],
     after: int | None,
     start: float | None,
     rows: EventLines | None,
@@ -160,7 +167,7 @@ def _follow(
                 has_answered, tries = True, 0
                 last_id = served.event_id or last_id
                 if (line := _line(served, start, rows)) is not None:
-                    say_painted(line if header is None else f"{header}\n{line}")
+                    echo_colored(line if header is None else f"{header}\n{line}")
                     header = None
             has_answered = True
         except client.AgentUnreachable as error:
@@ -177,7 +184,7 @@ def _follow(
         tries += 1
 
 
-def _line(served: "ServedEvent", start: float | None, rows: EventLines | None) -> str | None:
+def _line(served: "ServerSentEvent", start: float | None, rows: EventLines | None) -> str | None:
     """Format a streamed event; None if it is malformed or older than `start`."""
     try:
         event = json.loads(served.data)

@@ -28,7 +28,7 @@ class BadExpression(Exception):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Order:
+class SortOrder:
     """A sort column and direction."""
 
     column: Column
@@ -48,20 +48,20 @@ def find_column(name: str, columns: Sequence[Column]) -> Column:
     raise BadExpression(f"no column {name.strip()!r}; there are {known}")
 
 
-def parse_order(text: str, columns: Sequence[Column]) -> Order:
+def parse_order(text: str, columns: Sequence[Column]) -> SortOrder:
     """Parse ``COLUMN``, or ``-COLUMN`` for descending order.
 
     Raises:
         BadExpression: there is no such column.
     """
     written = text.strip()
-    return Order(
+    return SortOrder(
         column=find_column(written.removeprefix("-"), columns),
         is_descending=written.startswith("-"),
     )
 
 
-def sort_rows(rows: Sequence[Row], order: Order | None) -> list[Row]:
+def sort_rows(rows: Sequence[Row], order: SortOrder | None) -> list[Row]:
     """Sort rows; unknown values come last in both directions."""
     if order is None:
         return list(rows)
@@ -88,7 +88,7 @@ def parse_filter(text: str, columns: Sequence[Column]) -> Condition:
     while text[at:].strip():
         word = _WORD.match(text, at)
         if word is None:
-            raise BadExpression(_misread(text, at))
+            raise BadExpression(_syntax_error(text, at))
         joint = (word["joint"] or "").lower()
         if joint == "not" and wants_condition:
             is_negated = not is_negated
@@ -102,10 +102,10 @@ def parse_filter(text: str, columns: Sequence[Column]) -> Condition:
             alternatives[-1].append(_negated(condition) if is_negated else condition)
             is_negated, wants_condition = False, False
         else:
-            raise BadExpression(_misread(text, at))
+            raise BadExpression(_syntax_error(text, at))
         at = word.end()
     if wants_condition:
-        raise BadExpression(_misread(text, at))
+        raise BadExpression(_syntax_error(text, at))
     return lambda row: any(all(one(row) for one in all_of) for all_of in alternatives)
 
 
@@ -113,7 +113,7 @@ def _negated(condition: Condition) -> Condition:
     return lambda row: not condition(row)
 
 
-def _misread(text: str, at: int) -> str:
+def _syntax_error(text: str, at: int) -> str:
     where = text[at:].strip()[:30]
     before = f"at {where!r}" if where else "at its end"
     return f"--filter {before}: write e.g. 'rack=r01 and state!=alive', 'draw>3k or flags~stale'"

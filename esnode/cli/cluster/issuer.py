@@ -9,15 +9,15 @@ from esnode.cli.shared.cluster_text import utc_time
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import (
-    control_door,
+    control_endpoint,
+    exits_on_error,
     load_operator_folder,
     note,
     now_unix_seconds,
     random_bytes,
-    tells_errors_in_one_line,
     with_operator_folder,
 )
-from esnode.cli.shared.text import say
+from esnode.cli.shared.text import echo
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import read_file
 
@@ -43,7 +43,7 @@ def issuer() -> None:
 )
 @with_operator_folder
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def make(
     ctx: click.Context, racks: tuple[str, ...], operator_dir: str | None, cluster_name: str | None
 ) -> None:
@@ -56,7 +56,7 @@ def make(
     esnode cluster issuer make --rack r01 --rack r02 > issuer.pem
     """
     from cluster.base.ids import parse_rack
-    from cluster.identity.credentials import print_issuer
+    from cluster.identity.credentials import serialize_issuer
     from cluster.identity.enrolment import delegate_issuer
 
     path, folder = load_operator_folder(operator_dir, cluster_name)
@@ -73,21 +73,21 @@ def make(
     ends = utc_time(made.rights.window.end_unix_seconds)
     note(f"renews members of {', '.join(made.rights.racks)}, until {ends}; serial "
          f"{made.rights.serial:x}")  # fmt: skip
-    say(print_issuer(made).decode(), nl=False)
+    echo(serialize_issuer(made).decode(), nl=False)
 
 
 @issuer.command()
 @click.argument("file", metavar="[FILE]", default="-")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_issuer/1).")
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def install(ctx: click.Context, file: str, as_json: bool) -> None:
     """Install the output of `issuer make` in the local agent.
 
     \b
     esnode cluster issuer install issuer.pem
     """
-    from esnode.client import ask
+    from esnode.client import request_document
 
     if file == "-" and sys.stdin.isatty():
         fail("give the FILE that `esnode cluster issuer make` printed", code=EXIT_USAGE)
@@ -98,14 +98,14 @@ def install(ctx: click.Context, file: str, as_json: bool) -> None:
         fail(f"{source}: {error}", code=EXIT_USAGE)
     if not text.strip():
         fail(f"{source}: is empty", code=EXIT_USAGE)
-    installed = ask(
-        control_door(ctx),
+    installed = request_document(
+        control_endpoint(ctx),
         "/v1/control/cluster/issuer",
         schema="esnode.cluster_issuer/",
         order={"issuer": text},
     )
     if as_json:
-        say(json.dumps(installed, indent=2))
+        echo(json.dumps(installed, indent=2))
         return
-    say(f"this machine renews members of {', '.join(installed['racks'])} until "
+    echo(f"this machine renews members of {', '.join(installed['racks'])} until "
                f"{installed['ends_at']}")  # fmt: skip

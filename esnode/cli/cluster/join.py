@@ -7,30 +7,30 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from esnode.cli.cluster.enrolment import (
-    ORDER_SECONDS,
+    REQUEST_TIMEOUT_SECONDS,
+    approval_hint,
     default_node_name,
-    kept_name,
-    order_join,
-    order_rejoin,
+    previous_name,
     renew_stopped_node,
+    request_join,
+    request_rejoin,
     save_stopped_node,
     save_stopped_return,
-    waiting_line,
 )
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.options import (
     as_owner_of,
-    ask_first,
-    control_door,
-    held_state_folder,
+    confirm,
+    control_endpoint,
+    exits_on_error,
     identity_folder,
+    locked_state_folder,
     note,
     state_folder,
-    tells_errors_in_one_line,
     with_yes,
 )
-from esnode.cli.shared.slot_advice import ask_for_place
-from esnode.cli.shared.text import say
+from esnode.cli.shared.slot_advice import fetch_slot_hint
+from esnode.cli.shared.text import echo
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import read_file
 
@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 @click.option("--token-file", metavar="FILE", help="Read the token from a file.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_join/1).")
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def join(
     ctx: click.Context,
     token: str | None,
@@ -67,20 +67,20 @@ def join(
     esnode cluster join
     """
     text = _read_token(token, token_file)
-    joined, is_running = _come_back(ctx, node) if text is None else _come(ctx, text, node)
+    joined, is_running = _rejoin(ctx, node) if text is None else _join_with_token(ctx, text, node)
     is_in = joined.get("admitted") is not False
     if is_running and is_in:
-        joined = _with_more(joined, ask_for_place(control_door(ctx), joined["node"]))
+        joined = _with_detail(joined, fetch_slot_hint(control_endpoint(ctx), joined["node"]))
     if as_json:
-        say(json.dumps(joined, indent=2))
+        echo(json.dumps(joined, indent=2))
     else:
         cluster, own = joined["cluster"], joined["node"]
-        say(
+        echo(
             f"this machine is node {own['name']} ({own['id'][:8]}) in rack {own['rack']} of "
             f"cluster {cluster['name']} ({cluster['id'][:8]})"
         )
         if joined["detail"]:
-            say(joined["detail"])
+            echo(joined["detail"])
     if is_running and not is_in:
         if "`esnode cluster" not in joined["detail"]:  # otherwise it already gives advice
             note("check that a seed in the token is running and reachable over TCP and UDP; "
@@ -88,7 +88,9 @@ def join(
         ctx.exit(EXIT_DEGRADED)
 
 
-def _come(ctx: click.Context, text: str, node: str | None) -> tuple[dict[str, Any], bool]:
+def _join_with_token(
+    ctx: click.Context, text: str, node: str | None
+) -> tuple[dict[str, Any], bool]:
     """Join with a token. Return the response and whether an agent is running."""
     from cluster.identity.tokens import parse_token
     from esnode.client import AgentStopped
@@ -96,27 +98,27 @@ def _come(ctx: click.Context, text: str, node: str | None) -> tuple[dict[str, An
     opened = parse_token(text)
     folder = identity_folder(ctx)
     with as_owner_of(state_folder(ctx)):
-        name = default_node_name(node or kept_name(folder))
+        name = default_node_name(node or previous_name(folder))
     try:
-        joined, is_running = order_join(control_door(ctx), opened, name), True
+        joined, is_running = request_join(control_endpoint(ctx), opened, name), True
     except AgentStopped:
-        with held_state_folder(ctx):
+        with locked_state_folder(ctx):
             joined, is_running = save_stopped_node(folder, opened, name), False
     return _with_waiting(joined, opened), is_running
 
 
 def _with_waiting(joined: dict[str, Any], token: "InviteToken") -> dict[str, Any]:
-    return _with_more(joined, waiting_line(token, joined))
+    return _with_detail(joined, approval_hint(token, joined))
 
 
-def _with_more(joined: dict[str, Any], line: str | None) -> dict[str, Any]:
+def _with_detail(joined: dict[str, Any], line: str | None) -> dict[str, Any]:
     """Append a line to the response's `detail`."""
     if not line:
         return joined
     return joined | {"detail": f"{joined['detail']}\n{line}" if joined["detail"] else line}
 
 
-def _come_back(ctx: click.Context, node: str | None) -> tuple[dict[str, Any], bool]:
+def _rejoin(ctx: click.Context, node: str | None) -> tuple[dict[str, Any], bool]:
     from esnode.client import AgentStopped
 
     if node is not None:
@@ -126,9 +128,9 @@ def _come_back(ctx: click.Context, node: str | None) -> tuple[dict[str, Any], bo
             code=EXIT_USAGE,
         )
     try:
-        return order_rejoin(control_door(ctx)), True
+        return request_rejoin(control_endpoint(ctx)), True
     except AgentStopped:
-        with held_state_folder(ctx):
+        with locked_state_folder(ctx):
             return save_stopped_return(identity_folder(ctx)), False
 
 
@@ -159,7 +161,7 @@ def _read_token(token: str | None, token_file: str | None) -> str | None:
 @with_yes
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_leave/1).")
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def leave(ctx: click.Context, is_sure: bool, as_json: bool) -> None:
     """Leave the cluster gracefully.
 
@@ -170,17 +172,17 @@ def leave(ctx: click.Context, is_sure: bool, as_json: bool) -> None:
     esnode cluster leave
     esnode cluster leave --yes
     """
-    from esnode.client import AgentStopped, ask
+    from esnode.client import AgentStopped, request_document
 
-    door = control_door(ctx)
-    ask_first("Take this machine out of its cluster?", is_sure=is_sure)
+    door = control_endpoint(ctx)
+    confirm("Take this machine out of its cluster?", is_sure=is_sure)
     try:
-        left = ask(
+        left = request_document(
             door,
             "/v1/control/cluster/leave",
             schema="esnode.cluster_leave/",
             order={},
-            timeout_seconds=ORDER_SECONDS,
+            timeout_seconds=REQUEST_TIMEOUT_SECONDS,
         )
     except AgentStopped as error:
         raise AgentStopped(
@@ -188,10 +190,10 @@ def leave(ctx: click.Context, is_sure: bool, as_json: bool) -> None:
             "remove NODE`"
         ) from None
     if as_json:
-        say(json.dumps(left, indent=2))
+        echo(json.dumps(left, indent=2))
         return
     informed = left["informed"]
-    say(
+    echo(
         f"this machine has left; {informed} member{'s' * (informed != 1)} confirmed it. `esnode "
         "cluster join` brings it back"
     )
@@ -202,7 +204,7 @@ def leave(ctx: click.Context, is_sure: bool, as_json: bool) -> None:
 @click.option("--token-file", metavar="FILE", help="Read the token from a file.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_renew/1).")
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def renew(ctx: click.Context, token: str | None, token_file: str | None, as_json: bool) -> None:
     """Renew this node's certificate, keeping its key.
 
@@ -215,18 +217,18 @@ def renew(ctx: click.Context, token: str | None, token_file: str | None, as_json
     esnode cluster renew
     esnode cluster invite --rack r01 --uses 1 | ssh gpu-02 sudo esnode cluster renew
     """
-    from cluster.identity.tokens import parse_token, print_token
-    from esnode.client import AgentStopped, ask
+    from cluster.identity.tokens import format_token, parse_token
+    from esnode.client import AgentStopped, request_document
 
     text = _read_token(token, token_file)
     opened = None if text is None else parse_token(text)
     try:
-        renewed = ask(
-            control_door(ctx),
+        renewed = request_document(
+            control_endpoint(ctx),
             "/v1/control/cluster/renew",
             schema="esnode.cluster_renew/",
-            order={} if opened is None else {"token": print_token(opened)},
-            timeout_seconds=ORDER_SECONDS,
+            order={} if opened is None else {"token": format_token(opened)},
+            timeout_seconds=REQUEST_TIMEOUT_SECONDS,
         )
         is_refused = renewed.get("admitted") is False
     except AgentStopped as error:
@@ -234,15 +236,15 @@ def renew(ctx: click.Context, token: str | None, token_file: str | None, as_json
             raise AgentStopped(f"{error}: only a running agent can contact an issuer; "
 "alternatively, pass the TOKEN of an invite") from None  # fmt: skip
         is_refused = False  # unknown until the agent starts
-        with held_state_folder(ctx):
+        with locked_state_folder(ctx):
             renewed = renew_stopped_node(identity_folder(ctx), opened)
     if opened is not None and "node" in renewed and "admitted" in renewed:
         renewed = _with_waiting(renewed, opened)  # older agents omit both keys
     if as_json:
-        say(json.dumps(renewed, indent=2))
+        echo(json.dumps(renewed, indent=2))
     else:
-        say(f"renewed until {renewed['ends_at']}")
+        echo(f"renewed until {renewed['ends_at']}")
         if detail := renewed.get("detail"):
-            say(detail)
+            echo(detail)
     if is_refused:
         ctx.exit(EXIT_DEGRADED)

@@ -10,13 +10,13 @@ import click
 
 from esnode.cli.cluster.columns import MEMBER_COLUMNS, NODE_COLUMNS, RACK_COLUMNS
 from esnode.cli.cluster.health import exit_code
-from esnode.cli.cluster.screen import Wish, selected_rows, table_of, warnings
-from esnode.cli.cluster.status import SCHEMA, usage_errors, wish_of, with_looks
-from esnode.cli.cluster.table import Look, lay_out
+from esnode.cli.cluster.screen import StatusOptions, selected_rows, table_of, warnings
+from esnode.cli.cluster.status import SCHEMA, parse_status_options, usage_errors, with_table_options
+from esnode.cli.cluster.table import TableStyle, lay_out
 from esnode.cli.shared.cluster_text import colored, plain
 from esnode.cli.shared.context import EXIT_DEGRADED, wants_color
-from esnode.cli.shared.options import reading_door, reading_what, tells_errors_in_one_line
-from esnode.cli.shared.text import say, say_painted, terminal_width
+from esnode.cli.shared.options import exits_on_error, parsing_response, query_endpoint
+from esnode.cli.shared.text import echo, echo_colored, terminal_width
 
 MEMBER_KEYS = (
     "id", "name", "rack", "state", "address", "version", "last_heard_seconds", "is_asked",
@@ -26,7 +26,7 @@ MEMBER_KEYS = (
 @click.command()
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_members/1).")
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def members(ctx: click.Context, as_json: bool) -> None:
     """List the members with their addresses.
 
@@ -36,11 +36,11 @@ def members(ctx: click.Context, as_json: bool) -> None:
 
     Exit codes are those of `esnode cluster status`.
     """
-    from esnode.client import ask
+    from esnode.client import request_document
 
-    door = reading_door(ctx)
-    document = ask(door, "/v1/cluster", schema=SCHEMA)
-    with reading_what(door.shown):
+    door = query_endpoint(ctx)
+    document = request_document(door, "/v1/cluster", schema=SCHEMA)
+    with parsing_response(door.shown):
         rows = sorted(document["nodes"], key=lambda node: (str(node["rack"]), str(node["name"])))
         code = exit_code(document, None)
     if as_json:
@@ -48,20 +48,20 @@ def members(ctx: click.Context, as_json: bool) -> None:
             "schema": "esnode.cluster_members/1",
             "members": [{key: node.get(key) for key in MEMBER_KEYS} for node in rows],
         }
-        say(json.dumps(shown, indent=2))
+        echo(json.dumps(shown, indent=2))
     else:
         paint = colored if wants_color(ctx) else plain
-        look = Look(width=terminal_width(), paint=paint)
-        say_painted(lay_out(rows, MEMBER_COLUMNS, look).text)
+        look = TableStyle(width=terminal_width(), paint=paint)
+        echo_colored(lay_out(rows, MEMBER_COLUMNS, look).text)
     sys.exit(code)
 
 
 @click.command()
 @click.argument("rack_id", metavar="ID")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.rack_status/1).")
-@with_looks
+@with_table_options
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def rack(ctx: click.Context, /, rack_id: str, as_json: bool, **looks: Any) -> None:
     """Show any rack of the cluster and its nodes.
 
@@ -72,22 +72,22 @@ def rack(ctx: click.Context, /, rack_id: str, as_json: bool, **looks: Any) -> No
     Exit code 1: the rack is not ok.
     """
     from cluster.base.ids import parse_rack
-    from esnode.client import ask
+    from esnode.client import request_document
 
     with usage_errors():
-        wish = wish_of(ctx, "nodes", **looks)
+        wish = parse_status_options(ctx, "nodes", **looks)
     path = f"/v1/racks/{quote(parse_rack(rack_id))}"
-    door = reading_door(ctx)
-    document = ask(door, path, schema="esnode.rack_status/")
-    with reading_what(door.shown):
+    door = query_endpoint(ctx)
+    document = request_document(door, path, schema="esnode.rack_status/")
+    with parsing_response(door.shown):
         document = document | {"nodes": selected_rows(document["nodes"], wish)}
         screen, state = _render(document, wish), document["rack"]["state"]
-    say(json.dumps(document, indent=2) if as_json else screen)
+    echo(json.dumps(document, indent=2) if as_json else screen)
     if state != "ok":
         sys.exit(EXIT_DEGRADED)
 
 
-def _render(document: dict[str, Any], wish: Wish) -> str:
+def _render(document: dict[str, Any], wish: StatusOptions) -> str:
     wish = dataclasses.replace(wish, look=dataclasses.replace(wish.look, width=terminal_width()))
     head = dataclasses.replace(wish, columns=None, condition=None, order=None)
     blocks = [

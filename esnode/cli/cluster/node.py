@@ -6,6 +6,7 @@ from typing import Any
 from esnode.cli.shared.cluster_text import (
     Painter,
     Units,
+    cell_text,
     celsius,
     count,
     figure,
@@ -13,7 +14,6 @@ from esnode.cli.shared.cluster_text import (
     long_watts,
     of_total,
     percent,
-    printable,
     quantity,
     short_duration,
 )
@@ -22,24 +22,24 @@ from esnode.cli.shared.text import UNKNOWN, labelled
 
 def render_node(node: Mapping[str, Any], *, units: Units, paint: Painter) -> str:
     """Format all known fields of a node."""
-    state = printable(node["state"])
+    state = cell_text(node["state"])
     since = short_duration(node.get("state_seconds"))
     rows = [
-        ("node", f"{printable(node['name'])}{'  (asked)' if node.get('is_asked') else ''}"),
-        ("id", printable(node["id"])),
-        ("rack", printable(node["rack"])),
+        ("node", f"{cell_text(node['name'])}{'  (asked)' if node.get('is_asked') else ''}"),
+        ("id", cell_text(node["id"])),
+        ("rack", cell_text(node["rack"])),
         ("state", paint(state, state) + (f" for {since}" if since != UNKNOWN else "")),
         ("last seen", _ago(node.get("last_heard_seconds"))),
         ("address", _address(node)),
         ("round trip", _milliseconds(node.get("round_trip_seconds"))),
-        ("version", printable(node.get("version"))),
+        ("version", cell_text(node.get("version"))),
         ("epoch", f"{count(node.get('epoch'))}, record {count(node.get('sequence'))}"),
         *((f"{what}", _watts(node, name, units)) for what, name in _POWERS),
         ("gpus", _gpus(node)),
         ("jobs", count(find(node, "jobs", "running"))),
         ("score", _plain_number(node.get("score"))),
-        ("flags", ", ".join(map(printable, node.get("flags") or [])) or UNKNOWN),
-        ("reported by", ", ".join(map(printable, node.get("accusers") or [])) or "none"),
+        ("flags", ", ".join(map(cell_text, node.get("flags") or [])) or UNKNOWN),
+        ("reported by", ", ".join(map(cell_text, node.get("accusers") or [])) or "none"),
         ("flaps", _plain_number(node.get("flaps_ratio"))),
         ("certificate", _certificate(node)),
     ]
@@ -55,7 +55,7 @@ def _watts(node: Mapping[str, Any], name: str, units: Units) -> str:
     if text == UNKNOWN:
         return text
     source, age = find(given, "source"), short_duration(find(given, "age_seconds"))
-    parts = [printable(source)] if source else []
+    parts = [cell_text(source)] if source else []
     parts += [f"{age} old"] if age != UNKNOWN else []
     parts += ["estimated"] if find(given, "estimated") is True else []
     return f"{text}  ({', '.join(parts)})" if parts else text
@@ -84,18 +84,18 @@ def _gpus(node: Mapping[str, Any]) -> str:
 def _address(node: Mapping[str, Any]) -> str:
     told, observed = node.get("address"), node.get("observed_address")
     if observed and told and observed != told:
-        return f"{printable(told)} announced, {printable(observed)} observed"
-    return printable(told or observed)
+        return f"{cell_text(told)} announced, {cell_text(observed)} observed"
+    return cell_text(told or observed)
 
 
 def _certificate(node: Mapping[str, Any]) -> str:
     certificate = node.get("certificate") or {}
     if not certificate:
         return UNKNOWN
-    roles = ",".join(map(printable, certificate.get("roles") or [])) or "none"
+    roles = ",".join(map(cell_text, certificate.get("roles") or [])) or "none"
     return (
-        f"{printable(certificate.get('serial'))}, {printable(certificate.get('validity'))} until "
-        f"{printable(certificate.get('ends_at'))}, roles {roles}"
+        f"{cell_text(certificate.get('serial'))}, {cell_text(certificate.get('validity'))} until "
+        f"{cell_text(certificate.get('ends_at'))}, roles {roles}"
     )
 
 

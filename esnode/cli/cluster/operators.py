@@ -10,30 +10,30 @@ from typing import TYPE_CHECKING
 
 import click
 
-from esnode.cli.cluster.admission import speaker, tell, with_orders
-from esnode.cli.shared.cluster_text import printable, utc_time
+from esnode.cli.cluster.admission import operator_session, print_accepted, with_signing_options
+from esnode.cli.shared.cluster_text import cell_text, utc_time
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import (
-    ask_first,
+    confirm,
+    exits_on_error,
     note,
     now_unix_seconds,
+    parsing_response,
+    query_endpoint,
     random_bytes,
-    reading_door,
-    reading_what,
-    tells_errors_in_one_line,
     with_operator_folder,
     with_socket,
     with_yes,
 )
 from esnode.cli.shared.params import folded
-from esnode.cli.shared.text import say, table
+from esnode.cli.shared.text import echo, table
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeName
     from cluster.identity.chains import TrustedAuthority
     from cluster.identity.enrolment import OperatorKeys
-    from esnode.cli.cluster.admission import Speaker
+    from esnode.cli.cluster.admission import OperatorSession
 
 
 @click.group(cls=CommandGroup)
@@ -52,9 +52,9 @@ def operator() -> None:
 @operator.command()
 @click.argument("name", callback=folded)
 @click.option("--to", "folder", metavar="DIR", help="Output directory; default: ./CLUSTER-NAME.")
-@with_orders
+@with_signing_options
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def add(
     ctx: click.Context,
     name: str,
@@ -79,7 +79,7 @@ def add(
     from esnode.client import AgentUnreachable
 
     wanted = parse_node_name(name)
-    speaks = speaker(ctx, operator_dir, cluster_name, socket_path)
+    speaks = operator_session(ctx, operator_dir, cluster_name, socket_path)
     authority = speaks.folder.authority_keys
     if authority is None:
         fail(
@@ -101,18 +101,18 @@ f"store them as ~/.config/esnode/{authority.authority.name}")  # fmt: skip
         lines = [
             f"operator {wanted} created; its first signed command registers it with the cluster"
         ]
-    tell(lines, as_json=as_json)
+    print_accepted(lines, as_json=as_json)
 
 
-def _check_new(speaks: "Speaker", name: "NodeName") -> None:
+def _check_new(speaks: "OperatorSession", name: "NodeName") -> None:
     """Exit if an operator of this name is known."""
-    from esnode.cli.shared.operator_log import fetch_log, read_said
+    from esnode.cli.shared.operator_log import fetch_log, verify_log
     from esnode.client import AgentUnreachable
 
     own = speaks.folder.operator_keys
     standing = {} if own is None else {own.operator.name: own.operator.serial}
     with contextlib.suppress(AgentUnreachable):  # reported later, by `add`
-        said = read_said(fetch_log(speaks.door), speaks.folder.authority)
+        said = verify_log(fetch_log(speaks.door), speaks.folder.authority)
         standing |= {one.name: one.serial for one in said.log.operators.values()}
     if name in standing:
         fail(
@@ -144,10 +144,10 @@ def _save(path: Path, authority: "TrustedAuthority", keys: "OperatorKeys") -> No
 @operator.command("remove")
 @click.argument("name", callback=folded)
 @click.option("--note", "reason", default="", metavar="TEXT", help="Recorded in the operator log.")
-@with_orders
+@with_signing_options
 @with_yes
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def remove_operator(
     ctx: click.Context,
     name: str,
@@ -164,10 +164,10 @@ def remove_operator(
     esnode cluster operator remove ada --note "left the company"
     """
     from cluster.identity.operator_records import CertificateRevoked
-    from esnode.cli.shared.operator_log import fetch_log, read_said
+    from esnode.cli.shared.operator_log import fetch_log, verify_log
 
-    speaks = speaker(ctx, operator_dir, cluster_name, socket_path)
-    said = read_said(fetch_log(speaks.door), speaks.folder.authority)
+    speaks = operator_session(ctx, operator_dir, cluster_name, socket_path)
+    said = verify_log(fetch_log(speaks.door), speaks.folder.authority)
     found = [
         one
         for one in said.log.operators.values()
@@ -181,9 +181,9 @@ def remove_operator(
             "run `esnode cluster revoke --certificate SERIAL`",
             code=EXIT_USAGE,
         )
-    ask_first(f"Revoke operator {found[0].name} ({found[0].operator_id.short})?", is_sure=is_sure)
+    confirm(f"Revoke operator {found[0].name} ({found[0].operator_id.short})?", is_sure=is_sure)
     statement = CertificateRevoked(serial=found[0].serial, note=reason)
-    tell(speaks.say(statement, by_authority=True), as_json=as_json)
+    print_accepted(speaks.say(statement, by_authority=True), as_json=as_json)
 
 
 @operator.command("list")
@@ -191,7 +191,7 @@ def remove_operator(
 @with_socket
 @with_operator_folder
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def list_(
     ctx: click.Context,
     as_json: bool,
@@ -204,10 +204,10 @@ def list_(
     \b
     esnode cluster operator list
     """
-    from esnode.cli.shared.operator_log import fetch_log, read_said
+    from esnode.cli.shared.operator_log import fetch_log, verify_log
 
-    speaks = speaker(ctx, operator_dir, cluster_name, socket_path)
-    said = read_said(fetch_log(speaks.door), speaks.folder.authority)
+    speaks = operator_session(ctx, operator_dir, cluster_name, socket_path)
+    said = verify_log(fetch_log(speaks.door), speaks.folder.authority)
     own = speaks.folder.operator_keys
     rows = [
         {
@@ -225,7 +225,7 @@ def list_(
     rows.sort(key=lambda row: str(row["name"]))
     if as_json:
         document = {"schema": "esnode.cluster_operators/1", "operators": rows}
-        say(json.dumps(document, indent=2))
+        echo(json.dumps(document, indent=2))
         return
     if own is not None and not any(row["is_own"] for row in rows):
         note("note: your key is not in the log yet; your first signed command registers it")
@@ -234,13 +234,13 @@ def list_(
          str(row["records"]), "you" if row["is_own"] else ""]
         for row in rows
     ]  # fmt: skip
-    say(table(["OPERATOR", "ID", "SERIAL", "EXPIRES", "RECORDS", ""], cells, right=(4,)))
+    echo(table(["OPERATOR", "ID", "SERIAL", "EXPIRES", "RECORDS", ""], cells, right=(4,)))
 
 
 @click.command()
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.operator_log/1).")
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def log(ctx: click.Context, as_json: bool) -> None:
     """Show the log of signed operator commands.
 
@@ -253,15 +253,15 @@ def log(ctx: click.Context, as_json: bool) -> None:
     """
     from esnode.cli.shared.operator_log import fetch_log
 
-    door = reading_door(ctx)
+    door = query_endpoint(ctx)
     document = fetch_log(door)
-    with reading_what(door.shown):
-        lines = [printable(record["line"]) for record in document["records"]]
-        forks = [printable(fork) for fork in document.get("forks") or ()]
+    with parsing_response(door.shown):
+        lines = [cell_text(record["line"]) for record in document["records"]]
+        forks = [cell_text(fork) for fork in document.get("forks") or ()]
     if as_json:
-        say(json.dumps(document, indent=2))
+        echo(json.dumps(document, indent=2))
     else:
-        say("\n".join(lines) if lines else "the operator log is empty")
+        echo("\n".join(lines) if lines else "the operator log is empty")
         for fork in forks:
             note(f"! {fork}")
         if waiting := document.get("waiting"):

@@ -7,15 +7,15 @@ from typing import Any
 
 from cluster.base.structs import dataclass
 from esnode.cli.cluster.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
-from esnode.cli.cluster.filter import Condition, Order, sort_rows
-from esnode.cli.cluster.table import Look, choose_columns, lay_out, with_left_out
+from esnode.cli.cluster.filter import Condition, SortOrder, sort_rows
+from esnode.cli.cluster.table import TableStyle, choose_columns, lay_out, with_left_out
 from esnode.cli.shared.cluster_text import (
+    cell_text,
     count,
     figure,
     find,
     long_watts,
     percent,
-    printable,
     quantity,
     short_duration,
     whole_figure,
@@ -28,15 +28,15 @@ _SEVERITIES = {"critical": 0, "warning": 1, "info": 2}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Wish:
+class StatusOptions:
     """Display options of the status screen."""
 
     parts: tuple[str, ...] = ("summary", "racks", "nodes")
-    look: Look = field(default_factory=Look)
+    look: TableStyle = field(default_factory=TableStyle)
     is_wide: bool = False
     columns: tuple[Column, ...] | None = None
     condition: Condition | None = None
-    order: Order | None = None
+    order: SortOrder | None = None
 
     @property
     def table_columns(self) -> tuple[Column, ...]:
@@ -44,7 +44,7 @@ class Wish:
         return RACK_COLUMNS if self.parts == ("racks",) else NODE_COLUMNS
 
 
-def render(document: dict[str, Any], wish: Wish) -> str:
+def render(document: dict[str, Any], wish: StatusOptions) -> str:
     """Render the status screen."""
     blocks = []
     if "summary" in wish.parts:
@@ -62,14 +62,16 @@ def render(document: dict[str, Any], wish: Wish) -> str:
     return "\n\n".join(block for block in blocks if block)
 
 
-def selected_rows(rows: Sequence[Row], wish: Wish) -> list[Row]:
+def selected_rows(rows: Sequence[Row], wish: StatusOptions) -> list[Row]:
     """Filter and sort rows."""
     condition = wish.condition
     kept = [row for row in rows if condition is None or condition(row)]
     return sort_rows(kept, wish.order)
 
 
-def table_of(rows: Sequence[Row], columns: Sequence[Column], wish: Wish, *, is_asked: bool) -> str:
+def table_of(
+    rows: Sequence[Row], columns: Sequence[Column], wish: StatusOptions, *, is_asked: bool
+) -> str:
     """Render a table; apply --filter, --sort and --columns only if `is_asked`."""
     shown = selected_rows(rows, wish) if is_asked else list(rows)
     chosen = choose_columns(columns, wish.columns if is_asked else None, is_wide=wish.is_wide)
@@ -79,17 +81,17 @@ def table_of(rows: Sequence[Row], columns: Sequence[Column], wish: Wish, *, is_a
     return with_left_out(table, wish.look)
 
 
-def summary(document: dict[str, Any], look: Look) -> str:
+def summary(document: dict[str, Any], look: TableStyle) -> str:
     """Render the cluster summary."""
     cluster = document["cluster"]
-    state = printable(cluster["state"])
+    state = cell_text(cluster["state"])
     head = (
-        f"CLUSTER {printable(cluster.get('name'))} ({printable(cluster.get('id'))[:8]})  "
+        f"CLUSTER {cell_text(cluster.get('name'))} ({cell_text(cluster.get('id'))[:8]})  "
         f"{look.paint(state.upper() if state == 'isolated' else state, state)}"
     )
     asked = document.get("asked") or {}
-    time = printable(document.get("generated_at"))[11:]
-    parts = [f"{head}  {_view(cluster)}", f"asked {printable(asked.get('name'))}  {time}".rstrip()]
+    time = cell_text(document.get("generated_at"))[11:]
+    parts = [f"{head}  {_view(cluster)}", f"asked {cell_text(asked.get('name'))}  {time}".rstrip()]
     plain_length = len(parts[0]) - (len(look.paint(state, state)) - len(state)) + len(parts[1]) + 3
     is_narrow = look.width is not None and plain_length > look.width
     lines = ["\n ".join(parts) if is_narrow else "   ".join(parts), f" nodes  {_nodes(cluster)}"]
@@ -104,7 +106,7 @@ def summary(document: dict[str, Any], look: Look) -> str:
 
 
 def _view(cluster: dict[str, Any]) -> str:
-    digest = printable(find(cluster, "view", "digest"))[:8]
+    digest = cell_text(find(cluster, "view", "digest"))[:8]
     agreeing, asked = find(cluster, "view", "agreeing"), find(cluster, "view", "asked")
     if figure(asked) is None or figure(agreeing) is None:
         return f"view {digest}"
@@ -120,10 +122,10 @@ def _nodes(cluster: dict[str, Any]) -> str:
 def _versions(cluster: dict[str, Any]) -> str:
     known = cluster.get("versions") or {}
     most_first = sorted(known.items(), key=lambda item: (-(figure(item[1]) or 0.0), item[0]))
-    return ", ".join(f"{printable(version)} ×{count(nodes)}" for version, nodes in most_first)  # noqa: RUF001
+    return ", ".join(f"{cell_text(version)} ×{count(nodes)}" for version, nodes in most_first)  # noqa: RUF001
 
 
-def _power(document: dict[str, Any], look: Look) -> str:
+def _power(document: dict[str, Any], look: TableStyle) -> str:
     power = document["cluster"].get("power") or {}
 
     def shown(name: str) -> str:
@@ -157,7 +159,7 @@ def _power(document: dict[str, Any], look: Look) -> str:
     return _folded(parts, look.width)
 
 
-def _capped_racks(document: dict[str, Any], look: Look) -> str:
+def _capped_racks(document: dict[str, Any], look: TableStyle) -> str:
     """Draw against caps over the racks in which every cap is known; empty if there are none."""
     racks = [
         (draw, cap, find(rack, "power", "draw_watts", "estimated"))
@@ -204,7 +206,7 @@ def _work(cluster: dict[str, Any]) -> str:
     return ", ".join(f"{count(jobs.get(name))} {name}" for name in names)
 
 
-def warnings(given: Sequence[dict[str, Any]], look: Look) -> str:
+def warnings(given: Sequence[dict[str, Any]], look: TableStyle) -> str:
     """Render the warnings, most severe first."""
 
     def order(warning: dict[str, Any]) -> tuple[int, str]:
@@ -212,23 +214,23 @@ def warnings(given: Sequence[dict[str, Any]], look: Look) -> str:
 
     lines = []
     for warning in sorted(given, key=order):
-        severity = printable(warning.get("severity"))
+        severity = cell_text(warning.get("severity"))
         since = short_duration(warning.get("since_seconds"))
         age = f" (for {since})" if since != UNKNOWN else ""
         mark = "-" if severity == "info" else "!"
-        subject = printable(warning.get("subject"))
-        text = printable(warning.get("text"))
+        subject = cell_text(warning.get("subject"))
+        text = cell_text(warning.get("text"))
         is_named = re.search(rf"(?<![\w-]){re.escape(subject)}(?![\w-])", text)
         named = "" if subject in (UNKNOWN, "cluster") or is_named else f"{subject}: "
         lines.append(look.paint(f"{mark} {severity}: {named}{text}{age}", severity))
     return at_width("\n".join(lines), look.width)
 
 
-def views(document: dict[str, Any], look: Look) -> str:
+def views(document: dict[str, Any], look: TableStyle) -> str:
     """Render the differences between each member's view and the local one."""
     given = document["views"]
     answered = [view for view in given if view.get("answered")]
-    own = printable(find(document, "cluster", "view", "digest"))
+    own = cell_text(find(document, "cluster", "view", "digest"))
     same = [view for view in answered if view.get("agrees", view.get("digest") == own)]
     left = [view for view in given if view.get("asked") is False]
     lines = [f"VIEWS  {len(answered)} of {len(given)} members answered, {len(same)} see the same"]
@@ -237,22 +239,22 @@ def views(document: dict[str, Any], look: Look) -> str:
     for view in given:
         if view in left:
             continue
-        name = printable(view.get("name"))
+        name = cell_text(view.get("name"))
         if not view.get("answered"):
             lines.append(look.paint(f" {name}: no answer", "warning"))
             continue
         if view in same and not view.get("disagreements"):
             continue
         sees = ", ".join(
-            f"{count(number)} {printable(state)}"
+            f"{count(number)} {cell_text(state)}"
             for state, number in (view.get("sees") or {}).items()
             if figure(number)
         )
-        lines.append(look.paint(f" {name}: view {printable(view.get('digest'))[:8]}, sees {sees}",
+        lines.append(look.paint(f" {name}: view {cell_text(view.get('digest'))[:8]}, sees {sees}",
                                 "warning"))  # fmt: skip
         lines += [
-            f"   {printable(one.get('subject'))} is {printable(one.get('state'))} there, "
-            f"{printable(one.get('here'))} here"
+            f"   {cell_text(one.get('subject'))} is {cell_text(one.get('state'))} there, "
+            f"{cell_text(one.get('here'))} here"
             for one in view.get("disagreements") or []
         ]
     return at_width("\n".join(lines), look.width)

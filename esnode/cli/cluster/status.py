@@ -13,19 +13,19 @@ import click
 from esnode.cli.cluster.filter import BadExpression, find_column, parse_filter, parse_order
 from esnode.cli.cluster.health import exit_code, parse_conditions
 from esnode.cli.cluster.node import render_node
-from esnode.cli.cluster.screen import Wish, render, selected_rows
-from esnode.cli.cluster.table import Look
+from esnode.cli.cluster.screen import StatusOptions, render, selected_rows
+from esnode.cli.cluster.table import TableStyle
 from esnode.cli.shared.cluster_text import Units, colored, plain
 from esnode.cli.shared.context import EXIT_USAGE, fail, wants_color
 from esnode.cli.shared.node_lookup import find_node
-from esnode.cli.shared.options import note, reading_door, reading_what, tells_errors_in_one_line
-from esnode.cli.shared.text import say, say_painted, terminal_width
+from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
+from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.inputs.errors import BadValue
 from esnode.inputs.quantities import parse_seconds
 from esnode.runtime.clock import monotonic_seconds
 
 if TYPE_CHECKING:
-    from esnode.client import Door
+    from esnode.client import AgentEndpoint
 
 SCHEMA = "esnode.cluster_status/"
 WATCH_SECONDS_MIN = 0.2
@@ -41,7 +41,7 @@ def seconds_of(option: str, text: str) -> float:
         fail(f"{option}: {text!r} {error}", code=EXIT_USAGE)
 
 
-def with_looks(command: Command) -> Command:
+def with_table_options(command: Command) -> Command:
     """Add the options that select rows and columns."""
     for option in reversed(
         (
@@ -76,13 +76,13 @@ def with_looks(command: Command) -> Command:
 @click.option("--racks", "part", flag_value="racks", help="Only the table of racks.")
 @click.option("--summary", "part", flag_value="summary", help="Only the cluster summary.")
 @click.option("--node", "node", metavar="NODE", help="One node in full, by name or id.")
-@with_looks
+@with_table_options
 @click.option("--fail-on", metavar="LIST",
               help="Conditions that cause exit code 1: failed, suspect, degraded, overcap, "
 "stale, gpus, views, warning, critical, warning codes, or none.")  # fmt: skip
 @click.option("--timeout", default="3s", show_default=True, help="Request timeout.")
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def status(
     ctx: click.Context,
     /,
@@ -112,7 +112,7 @@ def status(
     """
     with usage_errors():
         conditions = parse_conditions(fail_on)
-        wish = wish_of(ctx, part, **looks)
+        wish = parse_status_options(ctx, part, **looks)
     path = "/v1/cluster" if view == "local" else "/v1/cluster?view=all"
     read = _reader(ctx, path, seconds_of("--timeout", timeout), wish)
 
@@ -130,13 +130,13 @@ def status(
         return
     document = read()
     if as_json:
-        say(json.dumps(document, indent=2))
+        echo(json.dumps(document, indent=2))
     else:
-        say_painted(show(document, terminal_width()))
+        echo_colored(show(document, terminal_width()))
     sys.exit(exit_code(document, conditions))
 
 
-def wish_of(
+def parse_status_options(
     ctx: click.Context,
     part: str | None,
     *,
@@ -146,16 +146,16 @@ def wish_of(
     expression: str | None,
     no_header: bool,
     units: str,
-) -> Wish:
+) -> StatusOptions:
     """Parse the display options.
 
     Raises:
         BadExpression: an option is invalid.
     """
     paint = colored if wants_color(ctx) else plain
-    wish = Wish(
+    wish = StatusOptions(
         parts=("summary", "racks", "nodes") if part is None else _PARTS[part],
-        look=Look(units=Units(units), has_header=not no_header, paint=paint),
+        look=TableStyle(units=Units(units), has_header=not no_header, paint=paint),
         is_wide=is_wide,
     )
     known = wish.table_columns
@@ -178,35 +178,35 @@ def usage_errors() -> Iterator[None]:
         fail(str(error), code=EXIT_USAGE)
 
 
-def _at_width(wish: Wish, width: int | None) -> Wish:
+def _at_width(wish: StatusOptions, width: int | None) -> StatusOptions:
     return dataclasses.replace(wish, look=dataclasses.replace(wish.look, width=width))
 
 
 def _reader(
-    ctx: click.Context, path: str, seconds: float, wish: Wish
+    ctx: click.Context, path: str, seconds: float, wish: StatusOptions
 ) -> Callable[[], dict[str, Any]]:
     """Return a function that fetches the status, and resolves the agent again after a failure."""
     from esnode.client import AgentUnreachable
 
-    door = reading_door(ctx)
+    door = query_endpoint(ctx)
 
     def read() -> dict[str, Any]:
         nonlocal door
         try:
             return _read(door, path, seconds, wish)
         except AgentUnreachable:
-            door = reading_door(ctx, known=door)
+            door = query_endpoint(ctx, known=door)
             raise
 
     return read
 
 
-def _read(door: "Door", path: str, seconds: float, wish: Wish) -> dict[str, Any]:
+def _read(door: "AgentEndpoint", path: str, seconds: float, wish: StatusOptions) -> dict[str, Any]:
     """Fetch the status document, with its rows filtered and sorted."""
-    from esnode.client import ask
+    from esnode.client import request_document
 
-    document = ask(door, path, schema=SCHEMA, timeout_seconds=seconds)
-    with reading_what(door.shown):
+    document = request_document(door, path, schema=SCHEMA, timeout_seconds=seconds)
+    with parsing_response(door.shown):
         # Validate the fields that rendering relies on.
         _ = document["cluster"]["state"], document["cluster"]["nodes"], document["warnings"]
         name = "racks" if wish.parts == ("racks",) else "nodes"
@@ -239,26 +239,26 @@ def _watch(
             except AgentUnreachable as error:
                 if sequence == 1:
                     raise
-                _tell_silence(screen, str(error), last, sequence, is_terminal, as_json)
+                _report_unreachable(screen, str(error), last, sequence, is_terminal, as_json)
             else:
                 document = {**document, "seq": sequence} if as_json else document
                 last = show(document, terminal_width())
                 if is_terminal:
                     screen.draw("esnode cluster status   Ctrl-C to exit", last)
                 else:
-                    say_painted(last if as_json else f"{last}\n")
+                    echo_colored(last if as_json else f"{last}\n")
             next_at = max(next_at + interval_seconds, monotonic_seconds())
             time.sleep(max(0.0, next_at - monotonic_seconds()))
     except KeyboardInterrupt:
         if is_terminal:
-            say()
+            echo()
 
 
-def _tell_silence(
+def _report_unreachable(
     screen: Any, line: str, last: str, sequence: int, is_terminal: bool, as_json: bool
 ) -> None:
     if as_json:
-        say(json.dumps({"schema": "esnode.error/1", "seq": sequence, "error": line}))
+        echo(json.dumps({"schema": "esnode.error/1", "seq": sequence, "error": line}))
     elif is_terminal:
         screen.draw(f"AGENT UNREACHABLE, showing stale data: {line}", last)
     else:

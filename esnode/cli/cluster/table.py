@@ -15,7 +15,7 @@ _NAME_CHARACTERS_MIN = 8
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Look:
+class TableStyle:
     """Table display settings."""
 
     width: int | None = None
@@ -33,7 +33,7 @@ class Table:
     left_out: tuple[str, ...] = ()
 
 
-def with_left_out(table: Table, look: Look) -> str:
+def with_left_out(table: Table, look: TableStyle) -> str:
     """Return the table with a footer that lists the hidden columns."""
     if not table.left_out or not look.has_header:
         return table.text
@@ -51,7 +51,7 @@ def choose_columns(
 
 
 def lay_out(
-    rows: Sequence[Row], columns: Sequence[Column], look: Look, *, is_fixed: bool = False
+    rows: Sequence[Row], columns: Sequence[Column], look: TableStyle, *, is_fixed: bool = False
 ) -> Table:
     """Render a table. If `is_fixed`, no column is hidden."""
     cells = {column.name: [column.write(row, look.units) for row in rows] for column in columns}

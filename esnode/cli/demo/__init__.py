@@ -17,11 +17,11 @@ import click
 from click.core import ParameterSource
 
 from cluster.base.structs import dataclass
-from esnode.cli.demo.load import SCENES, play
+from esnode.cli.demo.load import SCENES, apply_load
 from esnode.cli.live import Screen
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail, wants_color
 from esnode.cli.shared.params import SECONDS
-from esnode.cli.shared.text import say, say_painted
+from esnode.cli.shared.text import echo, echo_colored
 from esnode.cli.status import render
 from esnode.runtime.clock import monotonic_seconds
 
@@ -104,21 +104,21 @@ def demo(
         run_tour(folder, keep_running=keep_running)
         return
     if is_cluster:
-        from esnode.cli.demo.screen import ClusterWish, show_cluster
+        from esnode.cli.demo.screen import ClusterDemoOptions, show_cluster
 
-        wished = ClusterWish(
+        wished = ClusterDemoOptions(
             nodes=max(nodes, racks, 2), racks=racks, hardware=spec, budget_watts=watts,
             has_budget=not no_budget, is_once=once, as_json=as_json, seconds=seconds,
             has_chaos=chaos,
         )  # fmt: skip
         show_cluster(ctx, folder, wished)
         return
-    wish = OneWish(hardware=spec, is_once=once, as_json=as_json, seconds=seconds)
+    wish = SingleNodeOptions(hardware=spec, is_once=once, as_json=as_json, seconds=seconds)
     _show_one(ctx, folder, wish)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class OneWish:
+class SingleNodeOptions:
     """Options of the single-node demo."""
 
     hardware: str
@@ -127,9 +127,9 @@ class OneWish:
     seconds: float | None
 
 
-def _show_one(ctx: click.Context, folder: Path, wish: OneWish) -> None:
+def _show_one(ctx: click.Context, folder: Path, wish: SingleNodeOptions) -> None:
     try:
-        with running_agent(folder, wish.hardware) as url, told_in_one_line():
+        with running_agent(folder, wish.hardware) as url, exit_on_demo_error():
             if wish.is_once:
                 _show_once(ctx, folder, url, as_json=wish.as_json)
             else:
@@ -191,7 +191,7 @@ def running_agent(folder: Path, hardware: str) -> Iterator[str]:
 
 
 @contextmanager
-def told_in_one_line() -> Iterator[None]:
+def exit_on_demo_error() -> Iterator[None]:
     """Exit with a one-line error if the agent or the simulated hardware fails."""
     from esnode.client import AgentRefused, AgentUnreachable
     from esnode.drivers.simulated.store import StoreFailed
@@ -206,14 +206,14 @@ def _show_once(ctx: click.Context, folder: Path, url: str, *, as_json: bool) -> 
     from esnode.client import fetch_status
 
     if sys.stderr.isatty():
-        say(f"agent at {url}; putting load on its GPUs ...", err=True)
-    play(folder, SCENES[2][1])
+        echo(f"agent at {url}; putting load on its GPUs ...", err=True)
+    apply_load(folder, SCENES[2][1])
     time.sleep(SETTLE_SECONDS)
     document = fetch_status(url)
     if as_json:
-        say(json.dumps(document, indent=2))
+        echo(json.dumps(document, indent=2))
     else:
-        say_painted(render(document, is_colored=wants_color(ctx)))
+        echo_colored(render(document, is_colored=wants_color(ctx)))
 
 
 def _show_live(ctx: click.Context, folder: Path, url: str, seconds: float | None) -> None:
@@ -229,7 +229,7 @@ def _show_live(ctx: click.Context, folder: Path, url: str, seconds: float | None
         wanted = int(passed / SCENE_SECONDS) % len(SCENES)
         if wanted != scene:
             scene = wanted
-            play(folder, SCENES[scene][1])
+            apply_load(folder, SCENES[scene][1])
         text = render(fetch_status(url), is_colored=wants_color(ctx))
         head = f"esnode demo  {url}  {SCENES[scene][0]}  (Ctrl-C to exit)"
         screen.draw(head, text)

@@ -24,7 +24,7 @@ OVER_WATTS = 1e-6
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Board:
+class GpuPowerSpec:
     """Power characteristics of a GPU model."""
 
     maximum_watts: int
@@ -34,20 +34,20 @@ class Board:
     """Non-GPU power per GPU."""
 
 
-BOARDS: Mapping[str, Board] = {
-    "h100": Board(maximum_watts=700, settle_seconds=1.2, chassis_watts=300.0),
-    "h200": Board(maximum_watts=700, settle_seconds=1.2, chassis_watts=300.0),
-    "b200": Board(maximum_watts=1000, settle_seconds=1.2, chassis_watts=450.0),
-    "a100": Board(maximum_watts=400, settle_seconds=1.2, chassis_watts=260.0),
-    "l40s": Board(maximum_watts=350, settle_seconds=1.2, chassis_watts=180.0),
+BOARDS: Mapping[str, GpuPowerSpec] = {
+    "h100": GpuPowerSpec(maximum_watts=700, settle_seconds=1.2, chassis_watts=300.0),
+    "h200": GpuPowerSpec(maximum_watts=700, settle_seconds=1.2, chassis_watts=300.0),
+    "b200": GpuPowerSpec(maximum_watts=1000, settle_seconds=1.2, chassis_watts=450.0),
+    "a100": GpuPowerSpec(maximum_watts=400, settle_seconds=1.2, chassis_watts=260.0),
+    "l40s": GpuPowerSpec(maximum_watts=350, settle_seconds=1.2, chassis_watts=180.0),
 }
 
 
 @dataclass(slots=True, kw_only=True)
-class Gpu:
+class GpuLimitHistory:
     """The power limit history of one GPU."""
 
-    board: Board
+    board: GpuPowerSpec
     limits: list[tuple[float, int]] = field(default_factory=list)
     """Pairs of request time and watts."""
 
@@ -68,7 +68,7 @@ class MachineHistory:
         self._path = path
         self._history_path = path.with_name(path.name + ".history")
         self._offset_bytes = 0
-        self.gpus: dict[str, Gpu] = {}
+        self.gpus: dict[str, GpuLimitHistory] = {}
 
     @property
     def chassis_watts(self) -> float:
@@ -95,7 +95,9 @@ class MachineHistory:
 
     def _read_boards(self) -> None:
         machine = json.loads(self._path.read_bytes())["state"]["machine"]
-        self.gpus = {str(one["uuid"]): Gpu(board=BOARDS[one["part"]]) for one in machine["gpus"]}
+        self.gpus = {
+            str(one["uuid"]): GpuLimitHistory(board=BOARDS[one["part"]]) for one in machine["gpus"]
+        }
 
     def _take(self, line: dict[str, object]) -> int:
         at, event = line["at_seconds"], line["event"]
@@ -122,7 +124,7 @@ class MachineHistory:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Over:
+class BudgetViolation:
     """An instant at which the limits exceeded the budget."""
 
     at_seconds: float
@@ -130,7 +132,7 @@ class Over:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Verdict:
+class BudgetCheckResult:
     """The results of the check so far."""
 
     instants: int
@@ -138,11 +140,11 @@ class Verdict:
     over: int
     worst_watts: float | None
     now_watts: float | None
-    overs: tuple[Over, ...] = ()
+    overs: tuple[BudgetViolation, ...] = ()
     """The first violations."""
 
 
-class Witness:
+class BudgetChecker:
     """Checks that the power limits of a rack never exceed its budget."""
 
     def __init__(
@@ -160,10 +162,10 @@ class Witness:
         self._has_begun = False
         self._instants = 0
         self._over = 0
-        self._overs: list[Over] = []
+        self._overs: list[BudgetViolation] = []
         self._worst_watts: float | None = None
 
-    def look(self, now_seconds: float) -> Verdict:
+    def look(self, now_seconds: float) -> BudgetCheckResult:
         """Read new history and check every instant older than `LATE_SECONDS`.
 
         Raises:
@@ -173,9 +175,11 @@ class Witness:
         self._judge(now_seconds - LATE_SECONDS)
         return self._verdict()
 
-    def conclude(self) -> Verdict:
+    def conclude(self) -> BudgetCheckResult:
         """Recheck the complete history, after all writers have stopped."""
-        whole = Witness([], allowed_watts=self.allowed_watts, since_seconds=self.since_seconds)
+        whole = BudgetChecker(
+            [], allowed_watts=self.allowed_watts, since_seconds=self.since_seconds
+        )
         self._read()
         whole.machines = self.machines
         whole._take_limits()
@@ -241,15 +245,15 @@ class Witness:
         if watts > self.allowed_watts + OVER_WATTS:
             self._over += 1
             if len(self._overs) < OVER_KEPT_MAX:
-                self._overs.append(Over(at_seconds=at_seconds, watts=watts))
+                self._overs.append(BudgetViolation(at_seconds=at_seconds, watts=watts))
 
     def _watts(self) -> float:
         """Return the total possible inlet power."""
         chassis = sum(machine.chassis_watts for machine in self.machines)
         return (self._sum_watts + chassis) / SUPPLY_RATIO
 
-    def _verdict(self) -> Verdict:
-        return Verdict(
+    def _verdict(self) -> BudgetCheckResult:
+        return BudgetCheckResult(
             instants=self._instants,
             over=self._over,
             worst_watts=self._worst_watts,
@@ -258,6 +262,6 @@ class Witness:
         )
 
 
-def total(verdicts: Sequence[Verdict]) -> tuple[int, int]:
+def total(verdicts: Sequence[BudgetCheckResult]) -> tuple[int, int]:
     """Return the numbers of checks and violations over all racks."""
     return sum(one.instants for one in verdicts), sum(one.over for one in verdicts)

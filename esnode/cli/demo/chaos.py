@@ -3,7 +3,7 @@
 import random
 
 from cluster.base.structs import dataclass
-from esnode.cli.demo.cluster import Machine
+from esnode.cli.demo.cluster import DemoNode
 
 DOWN_SECONDS = 15.0
 """Long enough to be declared failed, which takes about 3 s on loopback."""
@@ -15,14 +15,14 @@ FREEZE_RATIO = 0.4
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _Victim:
-    machine: Machine
+    machine: DemoNode
     until_seconds: float
 
 
 class Chaos:
     """Kills or freezes one agent at a time, then restores it."""
 
-    def __init__(self, machines: list[Machine], rng: random.Random) -> None:
+    def __init__(self, machines: list[DemoNode], rng: random.Random) -> None:
         self._machines = machines
         self._rng = rng
         self._victim: _Victim | None = None
@@ -62,7 +62,7 @@ class Chaos:
         self.events.append(f"{machine.name} is killed with -9")
         return _Victim(machine=machine, until_seconds=now + DOWN_SECONDS)
 
-    def _mend(self, machine: Machine) -> None:
+    def _mend(self, machine: DemoNode) -> None:
         if machine.is_frozen:
             machine.thaw()
             self.events.append(f"{machine.name} is resumed")

@@ -20,16 +20,22 @@ from cluster.base.structs import dataclass
 from cluster.identity.credentials import save_operator
 from cluster.identity.enrolment import (
     AuthorityKeys,
-    InviteWish,
+    InviteOptions,
     add_operator,
-    found_cluster,
+    create_authority,
     issue_invite,
     open_invite,
 )
-from cluster.node.lifecycle import enter
+from cluster.node.lifecycle import enrol_node
 from esnode.api.control_socket import NAME as SOCKET_NAME
-from esnode.cli.demo.load import MACHINE_FILE, SCENES, play
-from esnode.client import AgentRefused, AgentUnreachable, Door, ask, socket_door
+from esnode.cli.demo.load import MACHINE_FILE, SCENES, apply_load
+from esnode.client import (
+    AgentEndpoint,
+    AgentRefused,
+    AgentUnreachable,
+    request_document,
+    socket_endpoint,
+)
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 
 START_SECONDS = 30.0
@@ -37,7 +43,7 @@ STOP_SECONDS = 5.0
 SETTLE_SECONDS = 60.0
 INVITE_SECONDS = 3600
 SCHEMA = "esnode.cluster_status/"
-_MET = ("alive", "degraded")
+_LIVE_STATES = ("alive", "degraded")
 """A node that was suspected during start-up stays degraded for a while."""
 
 
@@ -46,7 +52,7 @@ class DemoFailed(Exception):
 
 
 @dataclass(slots=True, kw_only=True)
-class Machine:
+class DemoNode:
     """One agent of the demo."""
 
     name: str
@@ -64,9 +70,9 @@ class Machine:
         return self.process is not None and self.process.poll() is None
 
     @property
-    def door(self) -> Door:
+    def door(self) -> AgentEndpoint:
         """The agent's control socket."""
-        return socket_door(self.folder / SOCKET_NAME)
+        return socket_endpoint(self.folder / SOCKET_NAME)
 
     @property
     def hardware_path(self) -> Path:
@@ -129,7 +135,7 @@ class Machine:
         if self.is_frozen:
             return None
         try:
-            return ask(self.door, path, schema=schema)
+            return request_document(self.door, path, schema=schema)
         except (AgentUnreachable, AgentRefused):
             return None
 
@@ -142,12 +148,12 @@ class Machine:
         return lines[-1] if lines else "its log is empty"
 
 
-class Demo:
+class DemoCluster:
     """The nodes of a demo cluster."""
 
     def __init__(self, folder: Path, *, nodes: int, racks: int, hardware: str) -> None:
         self.machines = [
-            Machine(
+            DemoNode(
                 name=f"n{number + 1}",
                 rack=f"r{number % racks + 1:02}",
                 folder=folder / f"n{number + 1}",
@@ -165,7 +171,7 @@ class Demo:
             DemoFailed: an agent does not start.
         """
         now = int(unix_seconds())
-        keys = found_cluster(
+        keys = create_authority(
             ClusterName("demo"), now_unix_seconds=now, random_bytes=secrets.token_bytes
         )
         operator = add_operator(
@@ -185,9 +191,9 @@ class Demo:
             tell(f"{machine.name} is joining rack {machine.rack} through {address}")
         for number, machine in enumerate(self.machines):
             self._address_of(machine)
-            play(machine.folder, SCENES[1 + number % 3][1])
+            apply_load(machine.folder, SCENES[1 + number % 3][1])
 
-    def _address_of(self, machine: Machine) -> str:
+    def _address_of(self, machine: DemoNode) -> str:
         """Wait for the agent to start and return its gossip address."""
 
         def asked() -> dict[str, Any] | None:
@@ -220,7 +226,7 @@ class Demo:
     def _is_complete(self, document: dict[str, Any]) -> bool:
         nodes = document["nodes"]
         return len(nodes) == len(self.machines) and all(
-            node["state"] in _MET and node["power"]["draw_watts"]["value"] is not None
+            node["state"] in _LIVE_STATES and node["power"]["draw_watts"]["value"] is not None
             for node in nodes
         )
 
@@ -231,9 +237,9 @@ class Demo:
                 return machine.name, document
         return None
 
-    def racks(self) -> dict[str, list[Machine]]:
+    def racks(self) -> dict[str, list[DemoNode]]:
         """The machines of each rack."""
-        racks: dict[str, list[Machine]] = {}
+        racks: dict[str, list[DemoNode]] = {}
         for machine in self.machines:
             racks.setdefault(machine.rack, []).append(machine)
         return racks
@@ -256,7 +262,7 @@ def end_jobs(folder: Path) -> None:
                 os.kill(int(document["supervisor"]["pid"]), signal.SIGQUIT)
 
 
-def _clear_away(folder: Path) -> None:
+def _remove_folder(folder: Path) -> None:
     """Remove a folder in which jobs that are ending may still write."""
     until = monotonic_seconds() + STOP_SECONDS
     shutil.rmtree(folder, ignore_errors=True)
@@ -268,9 +274,9 @@ def _clear_away(folder: Path) -> None:
 @contextmanager
 def running_demo(
     folder: Path, *, nodes: int, racks: int, hardware: str, tell: Callable[[str], None]
-) -> Iterator[Demo]:
+) -> Iterator[DemoCluster]:
     """Run a cluster in `folder`, and delete the folder on exit."""
-    demo = Demo(folder, nodes=nodes, racks=racks, hardware=hardware)
+    demo = DemoCluster(folder, nodes=nodes, racks=racks, hardware=hardware)
     try:
         demo.begin(tell)
         yield demo
@@ -278,17 +284,17 @@ def running_demo(
         # a second Ctrl-C must not abort cleanup
         before = signal.signal(signal.SIGINT, signal.SIG_IGN)
         demo.end()
-        _clear_away(folder)
+        _remove_folder(folder)
         signal.signal(signal.SIGINT, before)
 
 
 def _enrol(
-    keys: AuthorityKeys, machine: Machine, *, seeds: tuple[str, ...], may_found: bool
+    keys: AuthorityKeys, machine: DemoNode, *, seeds: tuple[str, ...], may_found: bool
 ) -> None:
     now = int(unix_seconds())
     token = issue_invite(
         keys,
-        InviteWish(
+        InviteOptions(
             rack=RackId(machine.rack),
             ttl_seconds=INVITE_SECONDS,
             may_found=may_found,
@@ -298,7 +304,7 @@ def _enrol(
         now_unix_seconds=now,
         random_bytes=secrets.token_bytes,
     )
-    enter(
+    enrol_node(
         node_folder(machine.folder),
         open_invite(token),
         NodeName(machine.name),

@@ -7,10 +7,10 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from esnode.cli.demo.cluster import Machine
+from esnode.cli.demo.cluster import DemoNode
 from esnode.cli.demo.load import MACHINE_FILE
 from esnode.cli.job.client import JOB_SCHEMA, JOBS_SCHEMA, PATH
-from esnode.client import AgentRefused, AgentUnreachable, ask
+from esnode.client import AgentRefused, AgentUnreachable, request_document
 from esnode.runtime.clock import unix_seconds
 from esnode.workloads.ids import make_job_id
 
@@ -38,18 +38,18 @@ while True:
 """
 
 
-class Traveller:
+class MigrationScenario:
     """Submits a job and repeatedly overheats the node that runs it."""
 
-    def __init__(self, machines: list[Machine], folder: Path) -> None:
+    def __init__(self, machines: list[DemoNode], folder: Path) -> None:
         self._machines = machines
         self._program = folder / "counter.py"
         self._job = make_job_id(unix_seconds(), random.Random(secrets.randbits(64)))
         self._is_handed_in = False
-        self._at: Machine | None = None
+        self._at: DemoNode | None = None
         self._since_seconds = 0.0
         """When the job started on its current node."""
-        self._hot: Machine | None = None
+        self._hot: DemoNode | None = None
         self.events: list[str] = []
 
     def play(self, now: float) -> None:
@@ -72,7 +72,7 @@ class Traveller:
             self.events.append(f"the fans of {at.name} fail, where job counter runs")
             self._hot = at
 
-    def _arrive(self, at: Machine, document: dict[str, Any], now: float) -> None:
+    def _arrive(self, at: DemoNode, document: dict[str, Any], now: float) -> None:
         epoch = document["epoch"]
         if self._at is None:
             self.events.append(f"job counter is running on {at.name}")
@@ -84,7 +84,7 @@ class Traveller:
             )
         self._at, self._since_seconds = at, now
 
-    def _hand_in(self, machine: Machine) -> bool:
+    def _hand_in(self, machine: DemoNode) -> bool:
         self._program.write_text(PROGRAM)
         spec = {
             "name": "counter",
@@ -94,11 +94,13 @@ class Traveller:
             "stop": {"grace": "2s"},
         }
         with contextlib.suppress(AgentRefused, AgentUnreachable):
-            ask(machine.door, PATH, schema=JOB_SCHEMA, order={"job": self._job, "spec": spec})
+            request_document(
+                machine.door, PATH, schema=JOB_SCHEMA, order={"job": self._job, "spec": spec}
+            )
             return True
         return False
 
-    def _find(self) -> tuple[Machine | None, dict[str, Any]]:
+    def _find(self) -> tuple[DemoNode | None, dict[str, Any]]:
         for machine in self._machines:
             document = machine.ask(PATH, JOBS_SCHEMA) if machine.is_running else None
             for one in () if document is None else document["jobs"]:
@@ -107,7 +109,7 @@ class Traveller:
         return None, {}
 
 
-def _first_step(machine: Machine, job: str) -> str:
+def _first_step(machine: DemoNode, job: str) -> str:
     """Read the step at which the job resumed from its log."""
     try:
         lines = (machine.folder / "jobs" / job / "output.log").read_text().splitlines()
@@ -116,7 +118,7 @@ def _first_step(machine: Machine, job: str) -> str:
     return lines[0] if lines else "?"
 
 
-def _cool(machine: Machine, ratio: float) -> None:
+def _cool(machine: DemoNode, ratio: float) -> None:
     from esnode.drivers.simulated.machine import CoolingSet
     from esnode.drivers.simulated.store import Store
 

@@ -15,7 +15,7 @@ MACHINE_FILE = "simulated-hardware.json"
 IDLE, FULL = SCENES[0][1], SCENES[3][1]
 
 
-def play(folder: Path, scene: dict[str, tuple[str, float]]) -> None:
+def apply_load(folder: Path, scene: dict[str, tuple[str, float]]) -> None:
     """Put the simulated GPUs under the load of one scene."""
     from esnode.drivers.simulated.machine import Load, LoadSet
     from esnode.drivers.simulated.store import Store

@@ -6,15 +6,15 @@ from typing import TYPE_CHECKING, Any
 
 from cluster.base.structs import dataclass
 from cluster.identity.credentials import load_operator
-from esnode.cli.cluster.admission import Speaker
-from esnode.cli.demo.budget_checker import Verdict, Witness
-from esnode.cli.demo.cluster import Demo, DemoFailed, Machine, wait_for
-from esnode.cli.demo.load import FULL, IDLE, play
-from esnode.cli.power.client import look_around, sign
-from esnode.power.admin.errors import CannotOrder
+from esnode.cli.cluster.admission import OperatorSession
+from esnode.cli.demo.budget_checker import BudgetChecker, BudgetCheckResult
+from esnode.cli.demo.cluster import DemoCluster, DemoFailed, DemoNode, wait_for
+from esnode.cli.demo.load import FULL, IDLE, apply_load
+from esnode.cli.power.client import fetch_power_context, sign
+from esnode.power.admin.errors import PowerCommandError
 
 if TYPE_CHECKING:
-    from esnode.power.admin.genesis_file import Wish
+    from esnode.power.admin.genesis_file import RackSpec
 
 SHIFT_SECONDS = 12.0
 PROTECTED_SECONDS = 60.0
@@ -25,24 +25,24 @@ ROUND_WATTS = 10
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class RackNow:
+class DemoRackState:
     """The current power state of a rack."""
 
     rack: str
     budget_watts: int
     document: dict[str, Any] | None
     """From the first agent that responds."""
-    verdict: Verdict
+    verdict: BudgetCheckResult
 
 
-class Racks:
+class DemoRacks:
     """All racks of a demo, each under the same budget."""
 
-    def __init__(self, demo: Demo, budget_watts: int | None) -> None:
+    def __init__(self, demo: DemoCluster, budget_watts: int | None) -> None:
         """`budget_watts` is per rack; None selects a default by `DYNAMIC_RATIO`."""
         self._demo = demo
         self._wanted_watts = budget_watts
-        self._witnesses: dict[str, Witness] = {}
+        self._witnesses: dict[str, BudgetChecker] = {}
         self._budgets_watts: dict[str, int] = {}
         self._turn = -1
         self._shift_seconds: float | None = None
@@ -59,23 +59,25 @@ class Racks:
         )
         lowest, highest = power["cap"]["lowest_watts"], power["cap"]["highest_watts"]
         folder = self._demo.operator_folder
-        speaks = Speaker(door=first.door, path=folder, folder=load_operator(folder))
+        speaks = OperatorSession(door=first.door, path=folder, folder=load_operator(folder))
         for rack, machines in self._demo.racks().items():
-            wish = _wish(rack, machines, (lowest, highest), self._wanted_watts)
+            wish = _rack_spec(rack, machines, (lowest, highest), self._wanted_watts)
             _sign_genesis(speaks, wish)
             self._budgets_watts[rack] = wish.budget_watts
             tell(f"rack {rack} has a budget of {wish.budget_watts:,} W")
         for rack, machines in self._demo.racks().items():
             for machine in machines:
                 self._wait_protected(rack, machine)
-            margin = 1.0 - _wish(rack, machines, (lowest, highest), None).margin_ppm / 1_000_000
-            self._witnesses[rack] = Witness(
+            margin = (
+                1.0 - _rack_spec(rack, machines, (lowest, highest), None).margin_ppm / 1_000_000
+            )
+            self._witnesses[rack] = BudgetChecker(
                 [machine.hardware_path for machine in machines],
                 allowed_watts=self._budgets_watts[rack] * margin,
                 since_seconds=_boottime_seconds(),
             )
 
-    def _wait_protected(self, rack: str, machine: Machine) -> None:
+    def _wait_protected(self, rack: str, machine: DemoNode) -> None:
         """Wait until this agent reports that the budget is enforced."""
 
         def asked() -> dict[str, Any] | None:
@@ -103,14 +105,14 @@ class Racks:
         for machines in self._demo.racks().values():
             for place, machine in enumerate(machines):
                 is_busy = (place - self._turn) % len(machines) < (len(machines) + 1) // 2
-                _let_work(machine, is_busy=is_busy)
+                _set_load(machine, is_busy=is_busy)
                 working += [machine.name] if is_busy else []
         return f"load moves to {', '.join(working)}"
 
-    def look(self) -> list[RackNow]:
+    def look(self) -> list[DemoRackState]:
         """Return the current state of every rack."""
         return [
-            RackNow(
+            DemoRackState(
                 rack=rack,
                 budget_watts=self._budgets_watts[rack],
                 document=next(filter(None, map(_power, machines)), None),
@@ -119,7 +121,7 @@ class Racks:
             for rack, machines in self._demo.racks().items()
         ]
 
-    def conclude(self) -> dict[str, Verdict]:
+    def conclude(self) -> dict[str, BudgetCheckResult]:
         """Recheck the complete hardware history of every rack."""
         return {rack: witness.conclude() for rack, witness in self._witnesses.items()}
 
@@ -128,48 +130,48 @@ class Racks:
         return self._witnesses[rack].allowed_watts
 
 
-def _wish(
-    rack: str, machines: list[Machine], range_watts: tuple[int, int], budget_watts: int | None
-) -> "Wish":
+def _rack_spec(
+    rack: str, machines: list[DemoNode], range_watts: tuple[int, int], budget_watts: int | None
+) -> "RackSpec":
     """Build the rack's configuration. All machines share one power range."""
-    from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT, Wish, WishedSlot
+    from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT, RackSpec, SlotSpec
 
     lowest, highest = range_watts
     if budget_watts is None:
         each = lowest + DYNAMIC_RATIO * (highest - lowest)
         margin = 1.0 - MARGIN_PPM_DEFAULT / 1_000_000
         budget_watts = round(len(machines) * each / margin / ROUND_WATTS) * ROUND_WATTS
-    return Wish(
+    return RackSpec(
         currency=f"rack:{rack}",
         budget_watts=budget_watts,
         margin_ppm=MARGIN_PPM_DEFAULT,
         slots=tuple(
-            WishedSlot(name=f"u{place:02}", node=machine.name, floor_watts=lowest)
+            SlotSpec(name=f"u{place:02}", node=machine.name, floor_watts=lowest)
             for place, machine in enumerate(machines, start=1)
         ),
     )
 
 
-def _sign_genesis(speaks: Speaker, wish: "Wish") -> None:
+def _sign_genesis(speaks: OperatorSession, wish: "RackSpec") -> None:
     from esnode.power.admin.genesis import plan_genesis
 
     try:
-        look = look_around(speaks)
+        look = fetch_power_context(speaks)
         sign(speaks, look, plan_genesis(wish, look.machines, look.charters).founded)
-    except CannotOrder as refused:
+    except PowerCommandError as refused:
         raise DemoFailed("; ".join(refused.lines)) from None
 
 
-def _power(machine: Machine) -> dict[str, Any] | None:
+def _power(machine: DemoNode) -> dict[str, Any] | None:
     return machine.ask("/v1/power", SCHEMA) if machine.is_running else None
 
 
-def _let_work(machine: Machine, *, is_busy: bool) -> None:
+def _set_load(machine: DemoNode, *, is_busy: bool) -> None:
     """Set a machine's load, unless a frozen agent holds the lock on its state file."""
     from esnode.drivers.simulated.store import StoreFailed
 
     try:
-        play(machine.folder, FULL if is_busy else IDLE)
+        apply_load(machine.folder, FULL if is_busy else IDLE)
     except StoreFailed:
         return
 

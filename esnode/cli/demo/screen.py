@@ -12,16 +12,16 @@ import click
 
 from cluster.base.structs import dataclass, replace
 from esnode.cli.cluster.health import exit_code
-from esnode.cli.cluster.screen import Wish, render
-from esnode.cli.cluster.table import Look
+from esnode.cli.cluster.screen import StatusOptions, render
+from esnode.cli.cluster.table import TableStyle
 from esnode.cli.demo.chaos import Chaos
-from esnode.cli.demo.cluster import Demo, DemoFailed, running_demo
-from esnode.cli.demo.job import Traveller
-from esnode.cli.demo.power import RackNow, Racks
+from esnode.cli.demo.cluster import DemoCluster, DemoFailed, running_demo
+from esnode.cli.demo.job import MigrationScenario
+from esnode.cli.demo.power import DemoRacks, DemoRackState
 from esnode.cli.live import Screen
 from esnode.cli.shared.cluster_text import colored, plain
 from esnode.cli.shared.context import EXIT_DEGRADED, fail, wants_color
-from esnode.cli.shared.text import say, say_painted, terminal_width
+from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.runtime.clock import monotonic_seconds
 
 EVENTS_SHOWN = 8
@@ -30,7 +30,7 @@ FOLLOW_SECONDS = 8.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ClusterWish:
+class ClusterDemoOptions:
     """Options of the cluster demo."""
 
     nodes: int
@@ -44,16 +44,16 @@ class ClusterWish:
     has_chaos: bool = False
 
 
-def show_cluster(ctx: click.Context, folder: Path, wish: ClusterWish) -> None:
+def show_cluster(ctx: click.Context, folder: Path, wish: ClusterDemoOptions) -> None:
     """Run the demo: settled once, or live until Ctrl-C."""
     is_colored = wants_color(ctx)
-    look = Look(paint=colored if is_colored else plain, width=terminal_width())
+    look = TableStyle(paint=colored if is_colored else plain, width=terminal_width())
     code = 0
     try:
         with running_demo(
-            folder, nodes=wish.nodes, racks=wish.racks, hardware=wish.hardware, tell=_tell
+            folder, nodes=wish.nodes, racks=wish.racks, hardware=wish.hardware, tell=_report
         ) as demo:
-            racks = _found(demo, wish)
+            racks = _create_budgets(demo, wish)
             if wish.is_once:
                 code = _show_once(demo, racks, look, wish)
             else:
@@ -66,42 +66,49 @@ def show_cluster(ctx: click.Context, folder: Path, wish: ClusterWish) -> None:
     sys.exit(code)
 
 
-def _found(demo: Demo, wish: ClusterWish) -> Racks | None:
+def _create_budgets(demo: DemoCluster, wish: ClusterDemoOptions) -> DemoRacks | None:
     if not wish.has_budget:
         return None
     demo.settled()
-    racks = Racks(demo, wish.budget_watts)
-    racks.found(_tell)
+    racks = DemoRacks(demo, wish.budget_watts)
+    racks.found(_report)
     return racks
 
 
-def _tell(line: str) -> None:
-    say(line, err=True)
+def _report(line: str) -> None:
+    echo(line, err=True)
 
 
-def _show_once(demo: Demo, racks: Racks | None, look: Look, wish: ClusterWish) -> int:
+def _show_once(
+    demo: DemoCluster, racks: DemoRacks | None, look: TableStyle, wish: ClusterDemoOptions
+) -> int:
     """Print the cluster once, after caps have followed the load."""
-    seen: list[RackNow] = []
+    seen: list[DemoRackState] = []
     if racks is not None:
         racks.shift(monotonic_seconds())
         time.sleep(FOLLOW_SECONDS)
         seen = racks.look()
     document = demo.settled(has_budget=racks is not None)
     if wish.as_json:
-        say(json.dumps(document, indent=2))
+        echo(json.dumps(document, indent=2))
         return exit_code(document, None)
-    say_painted(render(document, Wish(look=look)))
+    echo_colored(render(document, StatusOptions(look=look)))
     for one in seen:
-        say_painted(f"\n{_rack_text(one, look)}\n{_verdict_text(one, look)}")
+        echo_colored(f"\n{_rack_text(one, look)}\n{_verdict_text(one, look)}")
     is_over = racks is not None and _conclude(racks)
     return EXIT_DEGRADED if is_over else exit_code(document, None)
 
 
 def _show_live(
-    demo: Demo, racks: Racks | None, screen: Screen, look: Look, wish: ClusterWish, folder: Path
+    demo: DemoCluster,
+    racks: DemoRacks | None,
+    screen: Screen,
+    look: TableStyle,
+    wish: ClusterDemoOptions,
+    folder: Path,
 ) -> int:
     chaos = Chaos(demo.machines, random.Random(secrets.randbits(64)))
-    traveller = Traveller(demo.machines, folder)
+    traveller = MigrationScenario(demo.machines, folder)
     events: list[str] = []
     started = monotonic_seconds()
     try:
@@ -123,11 +130,13 @@ def _show_live(
         chaos.end()
     if wish.has_chaos:
         were = "agent was" if chaos.faults == 1 else "agents were"
-        _tell(f"{chaos.faults} {were} killed or stopped")
+        _report(f"{chaos.faults} {were} killed or stopped")
     return EXIT_DEGRADED if racks is not None and _conclude(racks) else 0
 
 
-def _draw(demo: Demo, racks: Racks | None, screen: Screen, look: Look, events: list[str]) -> None:
+def _draw(
+    demo: DemoCluster, racks: DemoRacks | None, screen: Screen, look: TableStyle, events: list[str]
+) -> None:
     seen = demo.document()
     if seen is None:
         return
@@ -147,13 +156,13 @@ def _draw(demo: Demo, racks: Racks | None, screen: Screen, look: Look, events: l
     screen.draw(head, "\n\n".join(block for block in blocks if block))
 
 
-def _cluster_text(document: dict[str, Any], look: Look, *, has_budget: bool) -> str:
+def _cluster_text(document: dict[str, Any], look: TableStyle, *, has_budget: bool) -> str:
     """Render the cluster status, without the node table if rack tables show the nodes."""
-    wish = Wish(look=look)
+    wish = StatusOptions(look=look)
     return render(document, replace(wish, parts=("summary",)) if has_budget else wish)
 
 
-def _rack_text(one: RackNow, look: Look) -> str:
+def _rack_text(one: DemoRackState, look: TableStyle) -> str:
     from esnode.cli.power.screen import render as render_power
 
     return (
@@ -163,7 +172,7 @@ def _rack_text(one: RackNow, look: Look) -> str:
     )
 
 
-def _verdict_text(one: RackNow, look: Look) -> str:
+def _verdict_text(one: DemoRackState, look: TableStyle) -> str:
     verdict = one.verdict
     now = "-" if verdict.now_watts is None else f"{verdict.now_watts:,.0f} W"
     over = look.paint(f"{verdict.over} over", "critical" if verdict.over else "ok")
@@ -173,13 +182,13 @@ def _verdict_text(one: RackNow, look: Look) -> str:
     )
 
 
-def _conclude(racks: Racks) -> bool:
+def _conclude(racks: DemoRacks) -> bool:
     """Print each rack's final result; return whether any budget was exceeded."""
     is_over = False
     for rack, verdict in racks.conclude().items():
         allowed = racks.allowed_watts(rack)
         worst = "-" if verdict.worst_watts is None else f"{verdict.worst_watts:,.0f} W"
-        _tell(
+        _report(
             f"rack {rack}: power limits peaked at {worst} of {allowed:,.0f} W (budget less "
             f"margin); {verdict.over} of {verdict.instants:,} checks were over"
         )

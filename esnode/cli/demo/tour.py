@@ -16,14 +16,14 @@ from typing import Any
 
 from cluster.rack.migration.policy import STEADY_SECONDS
 from esnode.cli.cluster.screen import warnings
-from esnode.cli.cluster.table import Look
-from esnode.cli.demo.cluster import Demo, DemoFailed, Machine, running_demo, wait_for
-from esnode.cli.demo.load import IDLE, play
-from esnode.cli.demo.power import Racks
+from esnode.cli.cluster.table import TableStyle
+from esnode.cli.demo.cluster import DemoCluster, DemoFailed, DemoNode, running_demo, wait_for
+from esnode.cli.demo.load import IDLE, apply_load
+from esnode.cli.demo.power import DemoRacks
 from esnode.cli.job.client import JOB_SCHEMA, JOBS_SCHEMA, PATH
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
-from esnode.cli.shared.text import fitted, number, say, table, terminal_width
-from esnode.client import AgentRefused, AgentUnreachable, ask
+from esnode.cli.shared.text import echo, fitted, number, table, terminal_width
+from esnode.client import AgentRefused, AgentUnreachable, request_document
 from esnode.drivers.simulated.machine import CoolingSet
 from esnode.drivers.simulated.store import Store, StoreFailed
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
@@ -62,20 +62,20 @@ while True:
 def run_tour(folder: Path, *, keep_running: bool) -> None:
     """Run the demo in `folder`, then delete it. Exits non-zero unless every check passed."""
     started = monotonic_seconds()
-    say("esnode demo: 3 real agents on this machine, each with 2 simulated H100 GPUs.")
-    say("It takes about a minute and leaves nothing behind. Ctrl-C stops it.\n")
+    echo("esnode demo: 3 real agents on this machine, each with 2 simulated H100 GPUs.")
+    echo("It takes about a minute and leaves nothing behind. Ctrl-C stops it.\n")
     has_passed = False
     try:
         with running_demo(folder, nodes=3, racks=1, hardware="h100x2", tell=lambda _: None) as demo:
             _Tour(demo, folder, started).run()
             has_passed = True
             if keep_running:
-                say("\nThe cluster runs until Ctrl-C. In another terminal, try:")
-                say(f"  export ESNODE_STATE_DIR={shlex.quote(str(demo.machines[0].folder))}")
-                say("  esnode cluster status\n  esnode power status\n  esnode cluster jobs")
+                echo("\nThe cluster runs until Ctrl-C. In another terminal, try:")
+                echo(f"  export ESNODE_STATE_DIR={shlex.quote(str(demo.machines[0].folder))}")
+                echo("  esnode cluster status\n  esnode power status\n  esnode cluster jobs")
                 signal.pause()
             else:
-                say("\nTo try commands on such a cluster, run `esnode demo --keep-running`.")
+                echo("\nTo try commands on such a cluster, run `esnode demo --keep-running`.")
     except (DemoFailed, AgentRefused, AgentUnreachable, StoreFailed) as error:
         fail(f"demo failed: {error}", code=EXIT_DEGRADED)
     except KeyboardInterrupt:
@@ -103,16 +103,16 @@ def resumed_step(progress: list[tuple[str, int]]) -> int:
 class _Tour:
     """The steps of the demo, on a cluster whose agents have started."""
 
-    def __init__(self, demo: Demo, folder: Path, started: float) -> None:
+    def __init__(self, demo: DemoCluster, folder: Path, started: float) -> None:
         self._demo = demo
         self._folder = folder
         self._started = started
-        self._racks = Racks(demo, None)
+        self._racks = DemoRacks(demo, None)
 
     def run(self) -> None:
         machines = self._demo.machines
         for machine in machines:
-            play(machine.folder, IDLE)
+            apply_load(machine.folder, IDLE)
         nodes = self._demo.settled()["nodes"]
         stable_at = monotonic_seconds() + STEADY_SECONDS
         self._say(f"Nodes {', '.join(node['name'] for node in nodes)} formed a cluster.")
@@ -150,13 +150,13 @@ class _Tour:
         peak = number(verdict.worst_watts, " W")
         if verdict.over or not verdict.instants:
             raise DemoFailed(f"power limits allowed {peak}, not within the budget less its margin")
-        say("Demo passed.")
-        say(f"  Migration  train left the hot GPU and resumed on {target.name} at step {step}.")
-        say(
+        echo("Demo passed.")
+        echo(f"  Migration  train left the hot GPU and resumed on {target.name} at step {step}.")
+        echo(
             f"  Power      Hardware limits peaked at {peak}; the budget is {rack.budget_watts:,} W."
         )
 
-    def _submit(self, name: str, machine: Machine, *, gpus: int) -> dict[str, Any]:
+    def _submit(self, name: str, machine: DemoNode, *, gpus: int) -> dict[str, Any]:
         program = self._folder / f"{name}.py"
         program.write_text(PROGRAM)
         program.with_suffix(".log").touch()
@@ -168,12 +168,12 @@ class _Tour:
             "stop": {"grace": "2s"},
         }
         job_id = make_job_id(unix_seconds(), random.Random(secrets.randbits(64)))
-        ask(machine.door, PATH, schema=JOB_SCHEMA, order={"job": job_id, "spec": spec})
+        request_document(machine.door, PATH, schema=JOB_SCHEMA, order={"job": job_id, "spec": spec})
         job = self._wait(lambda: self._running_jobs().get(name), f"job {name} did not start")
         self._say(f"Job {name} is running on {job['machine'].name}, on {gpus} of its GPUs.")
         return job
 
-    def _overheat(self, machine: Machine, gpu: str) -> None:
+    def _overheat(self, machine: DemoNode, gpu: str) -> None:
         failure = CoolingSet(gpu=gpu, cooling_ratio=FAILED_FAN_RATIO)
         Store(machine.hardware_path).change(lambda _: [failure], cause="demo")
         self._say(f"Simulating a fan failure on {machine.name}, under job train.")
@@ -184,7 +184,7 @@ class _Tour:
 
         reported = self._wait(warning, "the GPU did not overheat")
         self._say("`esnode cluster status` reports:")
-        say(f"\n{warnings([reported], Look(width=terminal_width()))}\n")
+        echo(f"\n{warnings([reported], TableStyle(width=terminal_width()))}\n")
 
     def _show_nodes(self, title: str) -> None:
         time.sleep(REBALANCE_SECONDS)
@@ -206,7 +206,7 @@ class _Tour:
             for node in self._demo.settled()["nodes"]
         ]
         self._say(title)
-        say(f"\n{table(['NODE', 'DRAW', 'CAP', 'GPU TEMP', 'JOBS'], rows, right=(1, 2, 3))}\n")
+        echo(f"\n{table(['NODE', 'DRAW', 'CAP', 'GPU TEMP', 'JOBS'], rows, right=(1, 2, 3))}\n")
 
     def _running_jobs(self) -> dict[str, dict[str, Any]]:
         return {
@@ -230,4 +230,4 @@ class _Tour:
         return wait_for(checked, STEP_TIMEOUT_SECONDS, failure)
 
     def _say(self, text: str) -> None:
-        say(fitted(f"[{monotonic_seconds() - self._started:3.0f}s] {text}", indent=7))
+        echo(fitted(f"[{monotonic_seconds() - self._started:3.0f}s] {text}", indent=7))

@@ -6,14 +6,14 @@ from typing import TYPE_CHECKING, Any
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, EXIT_USAGE, fail
 
 if TYPE_CHECKING:
-    from esnode.client import Door
+    from esnode.client import AgentEndpoint
 
 JOB_SCHEMA = "esnode.job/"
 JOBS_SCHEMA = "esnode.jobs/"
 PATH = "/v1/jobs"
 LIVE_STATES = ("starting", "running", "restarting", "draining", "saving", "stopping")
 
-LETTERS_MIN = 3
+ID_CHARACTERS_MIN = 3
 """Shortest accepted id prefix or suffix."""
 _OVER = ("ended", "gone", "declined")
 
@@ -22,22 +22,22 @@ def _is_over(one: dict[str, Any], word: str, _: str) -> bool:
     return bool(one["name"] == word and one["phase"] in _OVER)
 
 
-_MEANINGS: tuple[Callable[[dict[str, Any], str, str], bool], ...] = (
+_MATCHERS: tuple[Callable[[dict[str, Any], str, str], bool], ...] = (
     lambda one, _, wanted: one["id"] == wanted,
     lambda one, word, _: one["name"] == word and one["phase"] not in _OVER,
     _is_over,
-    lambda one, _, wanted: len(wanted) >= LETTERS_MIN and one["id"].endswith(wanted),
-    lambda one, _, wanted: len(wanted) >= LETTERS_MIN and one["id"].startswith(wanted),
+    lambda one, _, wanted: len(wanted) >= ID_CHARACTERS_MIN and one["id"].endswith(wanted),
+    lambda one, _, wanted: len(wanted) >= ID_CHARACTERS_MIN and one["id"].startswith(wanted),
 )
 """Matchers in order of precedence."""
 
 
-def fetch_jobs(door: "Door") -> dict[str, Any]:
+def fetch_jobs(door: "AgentEndpoint") -> dict[str, Any]:
     """Fetch all jobs of the agent's node."""
-    from esnode.client import AgentRefused, ask
+    from esnode.client import AgentRefused, request_document
 
     try:
-        return ask(door, PATH, schema=JOBS_SCHEMA)
+        return request_document(door, PATH, schema=JOBS_SCHEMA)
     except AgentRefused as error:
         if error.status == 404 and not error.code:
             fail(
@@ -50,7 +50,7 @@ def fetch_jobs(door: "Door") -> dict[str, Any]:
 def matching_jobs(jobs: Sequence[dict[str, Any]], text: str) -> list[dict[str, Any]]:
     """Return the jobs that a name, an id or part of an id most likely refers to."""
     text = text.lower()
-    for matches in _MEANINGS:
+    for matches in _MATCHERS:
         if found := [job for job in jobs if matches(job, text, text)]:
             # Ids begin with their time: of ended jobs with one name, the latest is meant.
             return [max(found, key=lambda job: job["id"])] if matches is _is_over else found
@@ -65,7 +65,7 @@ def only_job(text: str, ids: Sequence[str]) -> str:
     return ids[0]
 
 
-def find_job(door: "Door", word: str) -> str:
+def find_job(door: "AgentEndpoint", word: str) -> str:
     """Return the id of a job that this node has or had; exit unless exactly one matches."""
     found = matching_jobs(fetch_jobs(door)["jobs"], word)
     if not found:
@@ -73,8 +73,8 @@ def find_job(door: "Door", word: str) -> str:
     return only_job(word, [job["id"] for job in found])
 
 
-def fetch_job(door: "Door", job_id: str) -> dict[str, Any]:
+def fetch_job(door: "AgentEndpoint", job_id: str) -> dict[str, Any]:
     """Fetch the full document of a job."""
-    from esnode.client import ask
+    from esnode.client import request_document
 
-    return ask(door, f"{PATH}/{job_id}", schema=JOB_SCHEMA)
+    return request_document(door, f"{PATH}/{job_id}", schema=JOB_SCHEMA)

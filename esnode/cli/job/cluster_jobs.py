@@ -8,8 +8,8 @@ import click
 
 from esnode.cli.job.views import HEADER, RIGHT, job_row
 from esnode.cli.shared.cluster_text import cut
-from esnode.cli.shared.options import note, reading_door, reading_what, tells_errors_in_one_line
-from esnode.cli.shared.text import say, table, terminal_width
+from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
+from esnode.cli.shared.text import echo, table, terminal_width
 
 PATH = "/v1/cluster/jobs"
 SCHEMA = "esnode.cluster_jobs/"
@@ -22,7 +22,7 @@ NODE_COLUMN = 2
 @click.option("--all", "-a", "is_all", is_flag=True, help="Include finished jobs.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_jobs/1).")
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def jobs(ctx: click.Context, *, is_all: bool, as_json: bool) -> None:
     """List the jobs of all nodes.
 
@@ -33,18 +33,18 @@ def jobs(ctx: click.Context, *, is_all: bool, as_json: bool) -> None:
     esnode cluster jobs
     esnode cluster jobs --all --json | jq -r '.jobs[] | select(.user == "ada") | .id'
     """
-    from esnode.client import ask
+    from esnode.client import request_document
 
-    door = reading_door(ctx)
+    door = query_endpoint(ctx)
     path = f"{PATH}?all=1" if is_all else PATH
-    document = ask(door, path, schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS)
-    with reading_what(door.shown):
+    document = request_document(door, path, schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS)
+    with parsing_response(door.shown):
         screen = _table(document["jobs"])
         missing = list(_missing(document["nodes"]))
     if as_json:
-        say(json.dumps(document, indent=2))
+        echo(json.dumps(document, indent=2))
     else:
-        say(
+        echo(
             screen
             or ("no jobs" if is_all else "no queued or running jobs (--all includes finished jobs)")
         )

@@ -10,11 +10,11 @@ from esnode.cli.job.placement_table import places_table, term_value
 from esnode.cli.job.routing import locate_job, with_routing
 from esnode.cli.job.trace import fetch_trace
 from esnode.cli.shared.gpu_names import named_gpus
-from esnode.cli.shared.options import tells_errors_in_one_line
-from esnode.cli.shared.text import duration, readable, say, table
+from esnode.cli.shared.options import exits_on_error
+from esnode.cli.shared.text import duration, echo, sanitize_document, table
 
 if TYPE_CHECKING:
-    from esnode.client import Door
+    from esnode.client import AgentEndpoint
 
 EXPLAINED_SCHEMA = "esnode.job_explained/"
 OPTIONS_SCHEMA = "esnode.migration_options/"
@@ -34,7 +34,7 @@ LIVE = ("running", "stopping")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @with_routing
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool) -> None:
     """Explain why JOB is waiting or how it was placed, with its score breakdown.
 
@@ -49,21 +49,27 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
     if document["phase"] == "gone" and document["to_node"]:
         document["to_node"] = fetch_trace(door, document["id"])["node_name"]
     explained = _explained(door, document)
-    places = _places(door, document)
+    places = _fetch_candidates(door, document)
     for node in located.nodes[:-1]:
         if not node.is_remote:  # the node that placed the job knows why
-            places = places or _places(node.door, document)
+            places = places or _fetch_candidates(node.door, document)
     decisions, indices = _decisions(door, document["id"])
     if as_json:
-        say(json.dumps({**explained, "job": document, "places": places, "decisions": decisions}))
+        echo(json.dumps({**explained, "job": document, "places": places, "decisions": decisions}))
         return
     # For a finished job, show only the actions that were executed.
     meant = [one for one in decisions if one["ticket"] or document["phase"] in HELD]
-    told = dict.fromkeys(named_gpus(_decided(one, document["id"]), indices) for one in meant)
-    found = _found(places)
+    told = dict.fromkeys(named_gpus(_decision_line(one, document["id"]), indices) for one in meant)
+    found = _candidate_lines(places)
     power = [f"  {power_cap_line(explained['power_cap'])}"] if explained.get("power_cap") else []
-    for line in (*_story(document), *power, *_placing(document, explained), *found, *told):
-        say(line)
+    for line in (
+        *_state_lines(document),
+        *power,
+        *_placement_lines(document, explained),
+        *found,
+        *told,
+    ):
+        echo(line)
 
 
 def power_cap_line(cap: dict[str, int]) -> str:
@@ -74,23 +80,23 @@ def power_cap_line(cap: dict[str, int]) -> str:
     )
 
 
-def _explained(door: "Door", document: dict[str, Any]) -> dict[str, Any]:
-    from esnode.client import ask
+def _explained(door: "AgentEndpoint", document: dict[str, Any]) -> dict[str, Any]:
+    from esnode.client import request_document
 
     if document["phase"] not in HELD:
         return {"schema": f"{EXPLAINED_SCHEMA}1", "terms": [], "filters": [], "gpus": []}
-    return ask(door, f"{PATH}/{document['id']}/explain", schema=EXPLAINED_SCHEMA)
+    return request_document(door, f"{PATH}/{document['id']}/explain", schema=EXPLAINED_SCHEMA)
 
 
-def _places(door: "Door", document: dict[str, Any]) -> dict[str, Any] | None:
+def _fetch_candidates(door: "AgentEndpoint", document: dict[str, Any]) -> dict[str, Any] | None:
     """Fetch the results of the last cluster placement attempt; None if there was none."""
-    from esnode.client import ask
+    from esnode.client import request_document
 
-    found = ask(door, f"{PATH}/{document['id']}/options", schema=OPTIONS_SCHEMA)
+    found = request_document(door, f"{PATH}/{document['id']}/options", schema=OPTIONS_SCHEMA)
     return found if found["options"] else None
 
 
-def _found(places: dict[str, Any] | None) -> list[str]:
+def _candidate_lines(places: dict[str, Any] | None) -> list[str]:
     """Format the placement candidates."""
     if places is None:
         return []
@@ -103,19 +109,21 @@ def _found(places: dict[str, Any] | None) -> list[str]:
     return [head, *lines]
 
 
-def _decisions(door: "Door", job: str) -> tuple[list[dict[str, Any]], dict[str, int | None]]:
+def _decisions(
+    door: "AgentEndpoint", job: str
+) -> tuple[list[dict[str, Any]], dict[str, int | None]]:
     """Fetch recent guardrail decisions about the job, and GPU indices by UUID."""
     from esnode.cli.control import PATH as RULES
     from esnode.cli.control import SCHEMA
-    from esnode.client import ask
+    from esnode.client import request_document
 
-    document = ask(door, RULES, schema=SCHEMA)
+    document = request_document(door, RULES, schema=SCHEMA)
     about = [one for one in document["decisions"] if job in (*one["about"], *one["target"].split())]
     return about, document.get("gpu_indices", {})
 
 
-def _story(document: dict[str, Any]) -> list[str]:
-    document = readable(document)
+def _state_lines(document: dict[str, Any]) -> list[str]:
+    document = sanitize_document(document)
     name = f"{document['name']} ({document['id']})"
     if document["phase"] == "gone" and document["to_node"]:
         command = f"`esnode job explain {document['id']}`"
@@ -137,7 +145,7 @@ def _story(document: dict[str, Any]) -> list[str]:
     return lines
 
 
-def _placing(document: dict[str, Any], explained: dict[str, Any]) -> list[str]:
+def _placement_lines(document: dict[str, Any], explained: dict[str, Any]) -> list[str]:
     """Format the failed placement filters, GPU availability and score terms."""
     told = " ".join(document["waits"])
     filters = [one for one in explained["filters"] if one["line"] not in told]
@@ -187,8 +195,8 @@ def _gpus(explained: dict[str, Any]) -> list[str]:
     return lines + ([f"  its GPUs {shared}"] if shared else [])
 
 
-def _decided(one: dict[str, Any], job: str) -> str:
-    from esnode.cli.control import word_line
+def _decision_line(one: dict[str, Any], job: str) -> str:
+    from esnode.cli.control import verdict_line
 
     to_whom = "" if one["target"] == f"job {job}" else f": {one['target']}"
-    return f"  rules: {one['feature']}: {one['action']}{to_whom}  {word_line(one)}"
+    return f"  rules: {one['feature']}: {one['action']}{to_whom}  {verdict_line(one)}"

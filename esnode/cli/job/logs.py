@@ -10,9 +10,9 @@ import click
 
 from esnode.cli.job.client import PATH
 from esnode.cli.job.routing import JobNode, locate_job, with_routing
-from esnode.cli.job.trace import fetch_trace, there
+from esnode.cli.job.trace import fetch_trace, location_hint
 from esnode.cli.shared.interrupts import until_interrupted
-from esnode.cli.shared.options import note, tells_errors_in_one_line
+from esnode.cli.shared.options import exits_on_error, note
 from esnode.cli.shared.params import SIZE
 from esnode.workloads.output import split_epochs
 
@@ -50,7 +50,7 @@ def _line_count(ctx: click.Context, option: click.Parameter, text: str | None) -
 )
 @with_routing
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def logs(
     ctx: click.Context,
     job: str,
@@ -90,7 +90,9 @@ def logs(
             if found.owner.record == before.owner.record and found.owner.record["phase"] == "gone":
                 break  # no other node knows the job
         if reader.last.get("phase") == "gone" and reader.last["to_node"]:
-            where = there(fetch_trace(found.owner.door, found.id), f"esnode job logs {found.id}")
+            where = location_hint(
+                fetch_trace(found.owner.door, found.id), f"esnode job logs {found.id}"
+            )
             note(f"the job {where}; each node stores only its own part of the log")
         elif reader.last.get("phase") == "queued" and not any(reader.cursors.values()):
             note("The job is queued and has no output yet.")
@@ -133,14 +135,14 @@ class _Reader:
             window *= 8
 
     def _read_node(self, node: JobNode, tail_bytes: int) -> list[tuple[int, str]]:
-        from esnode.client import ask
+        from esnode.client import request_document
 
         key = node.record["node"] if node.is_remote else "local"
         texts = []
         while True:
             cursor = self.cursors.get(key)
             query = f"cursor={quote(cursor)}" if cursor else f"tail={tail_bytes}"
-            self.last = ask(node.door, f"{self._path}?{query}", schema=SCHEMA)
+            self.last = request_document(node.door, f"{self._path}?{query}", schema=SCHEMA)
             self.cursors[key] = self.last["cursor"]
             texts.append(self.last["text"])
             if self.last["has_gap"]:  # the job writes faster than its log is read

@@ -12,25 +12,25 @@ import click
 from esnode.cli.job.client import PATH, find_job
 from esnode.cli.job.placement_table import options_text
 from esnode.cli.job.routing import locate_job, with_routing
-from esnode.cli.job.trace import saying_where
+from esnode.cli.job.trace import explain_if_migrated
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
-from esnode.cli.shared.interrupts import saying_what_goes_on
-from esnode.cli.shared.options import control_door, tells_errors_in_one_line, with_socket
-from esnode.cli.shared.text import UNKNOWN, duration, say, size, table
+from esnode.cli.shared.interrupts import message_on_interrupt
+from esnode.cli.shared.options import control_endpoint, exits_on_error, with_socket
+from esnode.cli.shared.text import UNKNOWN, duration, echo, size, table
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 
 if TYPE_CHECKING:
-    from esnode.client import Door
+    from esnode.client import AgentEndpoint
 
 MOVES_PATH = "/v1/migrations"
 MOVES_SCHEMA = "esnode.migrations/"
 OPTIONS_SCHEMA = "esnode.migration_options/"
 PLACE_SECONDS = 60.0
 """The agent tries up to three destinations in turn, each with a timeout."""
-LOOK_SECONDS = 0.3
+POLL_SECONDS = 0.3
 FOLLOW_SECONDS = 30.0
 SHORT = 8
-HELD_UP = {
+STALL_MESSAGES = {
     "reserving": "has not reserved resources yet", "stopping": "is not responding",
     "staging": "is not fetching the checkpoint", "committing": "has not accepted the job yet",
 }  # fmt: skip
@@ -47,7 +47,7 @@ COPY_OVER = ("replaced", "given up")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @with_routing
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def migrate(
     ctx: click.Context,
     job: str,
@@ -73,33 +73,35 @@ def migrate(
     Exit codes: 0 migrated (or --no-wait), 1 not migrated or the job failed to write a checkpoint,
     2 usage, 3 agent unreachable, 4 not allowed.
     """
-    from esnode.client import ask
+    from esnode.client import request_document
 
     found = locate_job(ctx, socket_path, job)
     door, job_id = found.owner.door, found.id
     order = {"dry_run": dry_run, **({"to": to} if to else {})}
-    send = partial(ask, door, f"{PATH}/{job_id}/move", order=order, timeout_seconds=PLACE_SECONDS)
+    send = partial(
+        request_document, door, f"{PATH}/{job_id}/move", order=order, timeout_seconds=PLACE_SECONDS
+    )
     if dry_run:
         document = send(schema=OPTIONS_SCHEMA)
-        say(json.dumps(document) if as_json else options_text(document))
+        echo(json.dumps(document) if as_json else options_text(document))
         return
     again = f"esnode migrate {job_id}" + (f" --to {shlex.quote(to)}" if to else "")
-    with saying_where(door, job_id, again, to=to):
+    with explain_if_migrated(door, job_id, again, to=to):
         document = send(schema=MOVES_SCHEMA)
     trip = document["migrations"][0]
-    with saying_what_goes_on(
+    with message_on_interrupt(
         f"{trip['name']} is still migrating to {trip['to_name']}; see `esnode migrations`"
     ):
         if not no_wait:
             # For a replicated server, the migration steps belong to the replacement job.
             trip = _follow(door, trip, is_shown=not as_json and trip["job"] == job_id)
         if trip["job"] != job_id:
-            _end_of_copy(ctx, door, trip, is_waiting=not no_wait, as_json=as_json)
+            _wait_for_replacement(ctx, door, trip, is_waiting=not no_wait, as_json=as_json)
             return
     if as_json:
-        say(json.dumps({"schema": document["schema"], "migrations": [trip]}))
+        echo(json.dumps({"schema": document["schema"], "migrations": [trip]}))
     else:
-        say(_ending(trip))
+        echo(_outcome_line(trip))
     if trip["outcome"] not in ("released", None) or trip.get("is_save_failed"):
         ctx.exit(EXIT_DEGRADED)
 
@@ -109,7 +111,7 @@ def migrate(
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @with_socket
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def migrations(
     ctx: click.Context, job: str | None, socket_path: str | None, *, as_json: bool
 ) -> None:
@@ -119,10 +121,10 @@ def migrations(
       esnode migrations
       esnode migrations ticker
     """
-    from esnode.client import ask
+    from esnode.client import request_document
 
-    door = control_door(ctx, socket_path)
-    document = ask(door, MOVES_PATH, schema=MOVES_SCHEMA)
+    door = control_endpoint(ctx, socket_path)
+    document = request_document(door, MOVES_PATH, schema=MOVES_SCHEMA)
     if job is not None:
         job_id = find_job(door, job)
         document["migrations"] = [one for one in document["migrations"] if one["job"] == job_id]
@@ -132,27 +134,27 @@ def migrations(
             one for one in document.get("replacements", ()) if job_id in (one["job"], one["copy"])
         ]
     if as_json:
-        say(json.dumps(document))
+        echo(json.dumps(document))
         return
     replacements = document.get("replacements", ())
     if not replacements and not any(document[one] for one in ("migrations", "places", "held")):
-        say("no migrations from this node since the agent started")
+        echo("no migrations from this node since the agent started")
         return
     if document["migrations"]:
         rows = [_row(one) for one in document["migrations"]]
-        say(table(("JOB", "NAME", "TO", "STEP", "TOOK", "DATA", "REASON"), rows, right=(4, 5)))
+        echo(table(("JOB", "NAME", "TO", "STEP", "TOOK", "DATA", "REASON"), rows, right=(4, 5)))
     for one in replacements:
-        say(_copy_line(one))
+        echo(_copy_line(one))
     for one in document["held"]:
-        say(f"job {one['job'][-SHORT:]} should leave ({one['cause']}): {one['reason']}")
+        echo(f"job {one['job'][-SHORT:]} should leave ({one['cause']}): {one['reason']}")
     for one in document["places"]:
-        say(
+        echo(
             f"resources are reserved for job {one['job'][-SHORT:]} from {one['from_name']} (for "
             f"{one['left_seconds']:.0f} s more)"
         )
 
 
-def _follow(door: "Door", trip: dict[str, Any], *, is_shown: bool) -> dict[str, Any]:
+def _follow(door: "AgentEndpoint", trip: dict[str, Any], *, is_shown: bool) -> dict[str, Any]:
     """Poll a migration until it ends, printing its progress."""
     told = ""
     began: tuple[float, int] | None = None
@@ -163,12 +165,12 @@ def _follow(door: "Door", trip: dict[str, Any], *, is_shown: bool) -> dict[str, 
             began = began or (now, verified)
             line += _rate(verified - began[1], trip["checkpoint_bytes"] - verified, now - began[0])
         if is_shown and line != told:
-            say(line, err=True)
+            echo(line, err=True)
             told = line
         if trip["outcome"] is not None:
             return trip
-        time.sleep(LOOK_SECONDS)
-        found = _look(door)["migrations"]
+        time.sleep(POLL_SECONDS)
+        found = _fetch_migrations(door)["migrations"]
         same = [one for one in found if one["decision"] == trip["decision"]]
         if not same:
             fail(
@@ -178,35 +180,40 @@ def _follow(door: "Door", trip: dict[str, Any], *, is_shown: bool) -> dict[str, 
         trip = same[0]
 
 
-def _look(door: "Door") -> dict[str, Any]:
+def _fetch_migrations(door: "AgentEndpoint") -> dict[str, Any]:
     """Fetch the migrations, with a long timeout in case the agent is busy."""
-    from esnode.client import ask
+    from esnode.client import request_document
 
-    return ask(door, MOVES_PATH, schema=MOVES_SCHEMA, timeout_seconds=FOLLOW_SECONDS)
+    return request_document(door, MOVES_PATH, schema=MOVES_SCHEMA, timeout_seconds=FOLLOW_SECONDS)
 
 
-def _end_of_copy(
-    ctx: click.Context, door: "Door", trip: dict[str, Any], *, is_waiting: bool, as_json: bool
+def _wait_for_replacement(
+    ctx: click.Context,
+    door: "AgentEndpoint",
+    trip: dict[str, Any],
+    *,
+    is_waiting: bool,
+    as_json: bool,
 ) -> None:
     """Wait until the replacement of a replicated server takes over or fails."""
     told = ""
     is_given = trip["outcome"] in ("released", None)
     while True:
-        document = _look(door)
+        document = _fetch_migrations(door)
         found = [one for one in document.get("replacements", ()) if one["copy"] == trip["job"]]
         line = _copy_line(found[0]) if found else f"{trip['name']}: its replacement is scheduled"
         is_over = bool(found) and found[0]["stage"] in COPY_OVER
         if is_over or not is_given or not is_waiting:
             break
         if line != told and not as_json:
-            say(line, err=True)
+            echo(line, err=True)
             told = line
-        time.sleep(LOOK_SECONDS)
+        time.sleep(POLL_SECONDS)
     if as_json:
         document = {"schema": document["schema"], "migrations": [trip], "replacements": found}
-        say(json.dumps(document))
+        echo(json.dumps(document))
     else:
-        say(line if is_given else f"{trip['name']} was not migrated: {trip['detail']}")
+        echo(line if is_given else f"{trip['name']} was not migrated: {trip['detail']}")
     if not is_given or (is_over and found[0]["stage"] != COPY_OVER[0]):
         ctx.exit(EXIT_DEGRADED)
 
@@ -241,8 +248,8 @@ def _progress(trip: dict[str, Any]) -> str:
         line += f"{share} of {size(total)}"
     if trip.get("waiting_for"):
         line += f": {trip['waiting_for']}"
-    if trip["detail"] and trip["step"] in HELD_UP:
-        line += f": {trip['to_name']} {HELD_UP[trip['step']]}: {trip['detail']}"
+    if trip["detail"] and trip["step"] in STALL_MESSAGES:
+        line += f": {trip['to_name']} {STALL_MESSAGES[trip['step']]}: {trip['detail']}"
     return line
 
 
@@ -254,7 +261,7 @@ def _rate(done_bytes: int, left_bytes: int, seconds: float) -> str:
     return f", {size(rate)}/s, {duration(left_bytes / rate)} left"
 
 
-def _ending(trip: dict[str, Any]) -> str:
+def _outcome_line(trip: dict[str, Any]) -> str:
     job, to = f"job {trip['job']} ({trip['name']})", trip["to_name"]
     match trip["outcome"]:
         case "released":

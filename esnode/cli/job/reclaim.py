@@ -10,20 +10,20 @@ from typing import Any
 
 import click
 
-from esnode.cli.cluster.admission import speaker, tell, with_orders
+from esnode.cli.cluster.admission import operator_session, print_accepted, with_signing_options
 from esnode.cli.job.client import PATH, fetch_job, find_job
 from esnode.cli.job.routing import locate_job, with_routing
 from esnode.cli.job.trace import TIMEOUT_SECONDS
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
-from esnode.cli.shared.options import ask_first, note, tells_errors_in_one_line, with_yes
-from esnode.cli.shared.text import UNKNOWN, say, table
+from esnode.cli.shared.options import confirm, exits_on_error, note, with_yes
+from esnode.cli.shared.text import UNKNOWN, echo, table
 from esnode.runtime.clock import monotonic_seconds
 
 SCHEMA = "esnode.job_whereabouts/"
 EPOCHS_AHEAD = 1000
 """Added to the highest known epoch, in case offline nodes migrated the job further."""
 FOLLOW_SECONDS = 10.0
-HAVING = ("queued", "running", "stopping", "handed")
+OWNING_PHASES = ("queued", "running", "stopping", "handed")
 
 
 @click.command()
@@ -31,28 +31,28 @@ HAVING = ("queued", "running", "stopping", "handed")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @with_routing
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def where(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool) -> None:
     """Show the state of JOB on every node of the cluster.
 
     \b
       esnode job where ticker
     """
-    from esnode.client import ask
+    from esnode.client import request_document
 
     found = locate_job(ctx, socket_path, job)
     # Any node that knows the job can query the others, also while the owner is down.
     reachable = [node for node in found.nodes if not node.record.get("is_unreachable")]
     node = next((node for node in reachable if not node.is_remote), reachable[-1])
     path = f"{PATH}/{found.id}/whereabouts"
-    document = ask(node.door, path, schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS)
+    document = request_document(node.door, path, schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS)
     if as_json:
-        say(json.dumps(document))
+        echo(json.dumps(document))
         return
     moved = f"migrated to {document['to_name']}" if document["to_name"] else ""
     own = (node.name or "this node", document["phase"], str(document["epoch"]), moved)
     rows = [own, *map(_row, document["others"])]
-    say(table(("NODE", "STATE", "EPOCH", "REASON"), rows, right=(2,)))
+    echo(table(("NODE", "STATE", "EPOCH", "REASON"), rows, right=(2,)))
 
 
 @click.command()
@@ -65,10 +65,10 @@ def where(ctx: click.Context, job: str, socket_path: str | None, *, as_json: boo
     help="Confirm that NODE is powered off. Repeatable.",
 )
 @click.option("--evidence", default="", metavar="TEXT", help="How you verified it; logged.")
-@with_orders
+@with_signing_options
 @with_yes
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def reclaim(
     ctx: click.Context,
     /,
@@ -92,13 +92,13 @@ def reclaim(
     Exit codes: 0 queued on this node, 1 rejected, 2 usage error, 4 permission denied.
     """
     from cluster.base.ids import NodeId
-    from cluster.identity.operator_records import Other
-    from cluster.rack.migration.commands import Reclaim, encode_decree
-    from esnode.client import ask
+    from cluster.identity.operator_records import OpaqueCommand
+    from cluster.rack.migration.commands import Reclaim, encode_workload_command
+    from esnode.client import request_document
 
-    speaks = speaker(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    speaks = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
     job_id = find_job(speaks.door, job)
-    document = ask(
+    document = request_document(
         speaks.door, f"{PATH}/{job_id}/whereabouts", schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS
     )
     _check(document, off)
@@ -109,7 +109,7 @@ def reclaim(
         f"{name}: migrated to {document['to_name']} as epoch {document['epoch']}; no "
         "responding node owns it"
     )
-    ask_first(
+    confirm(
         f"Confirm that {', '.join(off)} is powered off, and resume {name} here?", is_sure=is_sure
     )
     decree = Reclaim(
@@ -119,8 +119,8 @@ def reclaim(
         to_node=NodeId.parse(document["node"]),
         evidence=evidence,
     )
-    kind, body = encode_decree(decree)
-    tell(speaks.say(Other(kind=kind, body=body)), as_json=as_json)
+    kind, body = encode_workload_command(decree)
+    print_accepted(speaks.say(OpaqueCommand(kind=kind, body=body)), as_json=as_json)
     ends = monotonic_seconds() + FOLLOW_SECONDS
     while monotonic_seconds() < ends:
         if fetch_job(speaks.door, job_id)["epoch"] >= epoch:
@@ -143,7 +143,7 @@ def _check(document: dict[str, Any], off: tuple[str, ...]) -> None:
         if name not in names:
             fail(f"no node {name!r}; `esnode cluster members` lists them", code=EXIT_USAGE)
     for one in others:
-        if one["phase"] in HAVING:
+        if one["phase"] in OWNING_PHASES:
             line = f"{one['name']} owns the job ({one['phase']}, epoch {one['epoch']})"
             fail(f"{line}; nothing to reclaim", code=EXIT_DEGRADED)
         if one["phase"] == "ended":

@@ -9,11 +9,11 @@ import click
 from cluster.base.structs import dataclass
 from esnode.cli.job.client import fetch_jobs, matching_jobs, only_job
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, fail
-from esnode.cli.shared.forwarding import OPERATOR_DIR, door_to
-from esnode.cli.shared.options import Command, control_door, with_socket
+from esnode.cli.shared.forwarding import OPERATOR_DIR, endpoint_for_node
+from esnode.cli.shared.options import Command, control_endpoint, with_socket
 
 if TYPE_CHECKING:
-    from esnode.client import Door
+    from esnode.client import AgentEndpoint
 
 LOCATE_SECONDS = 30.0
 OWNED_PHASES = ("queued", "running", "stopping")
@@ -25,7 +25,7 @@ class JobNode:
 
     name: str
     """Empty if only the local agent was queried."""
-    door: "Door"
+    door: "AgentEndpoint"
     record: Mapping[str, Any]
 
     @property
@@ -88,9 +88,9 @@ def search_jobs(
     An active job of the local node takes precedence, and needs no other node unless `with_history`
     asks for the nodes that had it before.
     """
-    from esnode.client import AgentRefused, ask
+    from esnode.client import AgentRefused, request_document
 
-    door = control_door(ctx, socket_path)
+    door = control_endpoint(ctx, socket_path)
     records = matching_jobs(fetch_jobs(door)["jobs"], text)
     local = [
         LocatedJob(id=record["id"], nodes=(JobNode(name="", door=door, record=record),))
@@ -102,7 +102,9 @@ def search_jobs(
         text = records[0]["id"]
     path = f"/v1/control/jobs/locate?job={quote(text, errors='replace')}"
     try:
-        found = ask(door, path, schema="esnode.job_locations/", timeout_seconds=LOCATE_SECONDS)
+        found = request_document(
+            door, path, schema="esnode.job_locations/", timeout_seconds=LOCATE_SECONDS
+        )
     except AgentRefused as refused:
         if refused.status == 404 or refused.code == "no-cluster":  # 404: an older agent
             return local, ""
@@ -111,7 +113,7 @@ def search_jobs(
     histories = _histories(found["jobs"], found["unreachable"])
 
     def node_of(record: Mapping[str, Any]) -> JobNode:
-        routed = door_to(ctx, door, via=found["node"], to=record["node"])
+        routed = endpoint_for_node(ctx, door, via=found["node"], to=record["node"])
         return JobNode(name=record["node_name"], door=routed, record=record)
 
     return [

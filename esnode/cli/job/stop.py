@@ -10,11 +10,11 @@ import click
 
 from esnode.cli.job.client import JOB_SCHEMA, PATH, fetch_job
 from esnode.cli.job.routing import LocatedJob, locate_job, with_routing
-from esnode.cli.job.trace import saying_where
+from esnode.cli.job.trace import explain_if_migrated
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_NOT_ALLOWED, EXIT_UNREACHABLE
-from esnode.cli.shared.interrupts import saying_what_goes_on
-from esnode.cli.shared.options import note, tells_errors_in_one_line
-from esnode.cli.shared.text import one_line, say
+from esnode.cli.shared.interrupts import message_on_interrupt
+from esnode.cli.shared.options import exits_on_error, note
+from esnode.cli.shared.text import echo, one_line
 
 POLL_SECONDS = 0.3
 
@@ -35,7 +35,7 @@ _json = click.option("--json", "as_json", is_flag=True, help="Print one JSON doc
 @_json
 @with_routing
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def stop(
     ctx: click.Context,
     jobs: tuple[str, ...],
@@ -66,7 +66,7 @@ def stop(
 @_json
 @with_routing
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def cancel(
     ctx: click.Context,
     jobs: tuple[str, ...],
@@ -95,7 +95,7 @@ def cancel(
 @_json
 @with_routing
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def resume(
     ctx: click.Context,
     jobs: tuple[str, ...],
@@ -112,23 +112,25 @@ def resume(
     \b
       esnode job resume train
     """
-    from esnode.client import ask
+    from esnode.client import request_document
 
     def send(job: LocatedJob) -> dict[str, Any]:
         _wait_until_stopped(job, fetch_job(job.owner.door, job.id))
         path = f"{PATH}/{job.id}/resume"
-        return ask(job.owner.door, path, schema=JOB_SCHEMA, order={"restart": restart})
+        return request_document(job.owner.door, path, schema=JOB_SCHEMA, order={"restart": restart})
 
     _for_each(ctx, socket_path, jobs, send, as_json=as_json)
 
 
 def _send_stop(purpose: str, reason: str | None, job: LocatedJob) -> dict[str, Any]:
-    from esnode.client import ask
+    from esnode.client import request_document
 
     order = {"purpose": purpose, **({"reason": reason} if reason else {})}
     command = {"cancel": "cancel", "requeue": "stop --requeue"}.get(purpose, "stop")
-    with saying_where(job.owner.door, job.id, f"esnode job {command} {job.id}"):
-        return ask(job.owner.door, f"{PATH}/{job.id}/stop", schema=JOB_SCHEMA, order=order)
+    with explain_if_migrated(job.owner.door, job.id, f"esnode job {command} {job.id}"):
+        return request_document(
+            job.owner.door, f"{PATH}/{job.id}/stop", schema=JOB_SCHEMA, order=order
+        )
 
 
 def _for_each(
@@ -161,13 +163,13 @@ def _for_each(
             line += f": {last['trouble']}"
         if last.get("progress_lost_at") != first.get("progress_lost_at"):
             line += f"; {last['progress_lost']}"
-        say(json.dumps(last) if as_json else one_line(line))
+        echo(json.dumps(last) if as_json else one_line(line))
     ctx.exit(code)
 
 
 def _wait_until_stopped(job: LocatedJob, document: dict[str, Any]) -> dict[str, Any]:
     shown = ""
-    with saying_what_goes_on(f"Job {job.id} is still stopping; see `esnode job show {job.id}`."):
+    with message_on_interrupt(f"Job {job.id} is still stopping; see `esnode job show {job.id}`."):
         while document["phase"] == "stopping":
             details = [document["name"], document["state"], *document["waits"], document["trouble"]]
             if (line := ": ".join(filter(None, details))) != shown:

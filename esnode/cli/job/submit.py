@@ -10,17 +10,17 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from esnode.cli.job.client import JOB_SCHEMA, PATH, fetch_job
-from esnode.cli.job.trace import OVER, fetch_trace, trace_line
-from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail, options_again
-from esnode.cli.shared.interrupts import saying_what_goes_on
-from esnode.cli.shared.options import control_door, tells_errors_in_one_line, with_socket
-from esnode.cli.shared.text import one_line, say, table
+from esnode.cli.job.trace import TERMINAL_PHASES, fetch_trace, trace_line
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, agent_options, fail
+from esnode.cli.shared.interrupts import message_on_interrupt
+from esnode.cli.shared.options import control_endpoint, exits_on_error, with_socket
+from esnode.cli.shared.text import echo, one_line, table
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import read_file
 from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
-    from esnode.client import Door
+    from esnode.client import AgentEndpoint
     from esnode.workloads.spec import JobSpec
 
 TRIES = 3
@@ -70,7 +70,7 @@ STANDARD_INPUT = "-"
 @click.option("--json", "as_json", is_flag=True, help="Print the job as JSON.")
 @with_socket
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def submit(
     ctx: click.Context,
     /,
@@ -93,25 +93,25 @@ def submit(
 
     words = _after_dashes(file, command)
     spec = _spec_of_command(words, given) if words else _spec_of_file(file, given)
-    door = control_door(ctx, socket_path)
-    document = _hand_in(door, spec)
+    door = control_endpoint(ctx, socket_path)
+    document = _submit_spec(door, spec)
     job_id = str(document["id"])
     for note in () if as_json else spec_notes(spec):
-        say(f"note: {note}", err=True)
+        echo(f"note: {note}", err=True)
     if is_waiting:
-        again = f"{job_id}{options_again(ctx)}"
-        with saying_what_goes_on(
+        again = f"{job_id}{agent_options(ctx)}"
+        with message_on_interrupt(
             f"job {job_id} ({document['name']}) continues: follow it with `esnode job logs -f "
             f"{again}`, or stop it with `esnode job stop {again}`"
         ):
             document = _wait(door, job_id)
     if as_json:
-        say(json.dumps(document))
+        echo(json.dumps(document))
     elif is_waiting:
         outcome = one_line(f"{document['state']}, {document['reason']}")
-        say(f"{document['name']} ({job_id}): {outcome}")
+        echo(f"{document['name']} ({job_id}): {outcome}")
     else:
-        say(f"job {job_id} ({document['name']}) is {document['state']}")
+        echo(f"job {job_id} ({document['name']}) is {document['state']}")
     if is_waiting and document["result"] != "succeeded":
         sys.exit(EXIT_DEGRADED)
 
@@ -136,13 +136,13 @@ def lint(files: tuple[str, ...], *, is_explained: bool) -> None:
         except SpecRefused as refused:
             is_bad = True
             for line in refused.lines:
-                say(f"{file}: {line}", err=True)
+                echo(f"{file}: {line}", err=True)
             continue
         for note in spec_notes(spec):
-            say(f"{file}: note: {note}", err=True)
-        say(f"{file}: is valid")
+            echo(f"{file}: note: {note}", err=True)
+        echo(f"{file}: is valid")
         if is_explained:
-            say(_explained(spec))
+            echo(_explained(spec))
     if is_bad:
         sys.exit(EXIT_DEGRADED)
 
@@ -172,7 +172,7 @@ def _after_dashes(file: str | None, command: tuple[str, ...]) -> tuple[str, ...]
 def _spec_of_command(words: tuple[str, ...], given: dict[str, Any]) -> "JobSpec":
     from esnode.cli.job.options import command_document
 
-    return _built(command_document(words, given), given, "command line")
+    return _build_spec(command_document(words, given), given, "command line")
 
 
 def _spec_of_file(file: str | None, given: dict[str, Any]) -> "JobSpec":
@@ -184,10 +184,10 @@ def _spec_of_file(file: str | None, given: dict[str, Any]) -> "JobSpec":
         document = document_of(read_spec(_text_of(file)))
     except SpecRefused as refused:
         fail(*(f"{file}: {line}" for line in refused.lines), code=EXIT_USAGE)
-    return _built(document, given, file)
+    return _build_spec(document, given, file)
 
 
-def _built(document: dict[str, Any], given: dict[str, Any], where: str) -> "JobSpec":
+def _build_spec(document: dict[str, Any], given: dict[str, Any], where: str) -> "JobSpec":
     from esnode.cli.job.options import apply_options
     from esnode.workloads.spec_parser import SpecRefused, spec_of
 
@@ -209,8 +209,8 @@ def _text_of(file: str) -> str:
         raise SpecRefused((str(error),)) from None
 
 
-def _hand_in(door: "Door", spec: "JobSpec") -> dict[str, Any]:
-    from esnode.client import AgentStopped, AgentUnreachable, ask
+def _submit_spec(door: "AgentEndpoint", spec: "JobSpec") -> dict[str, Any]:
+    from esnode.client import AgentStopped, AgentUnreachable, request_document
     from esnode.workloads.ids import make_job_id
     from esnode.workloads.spec_parser import document_of
 
@@ -219,8 +219,8 @@ def _hand_in(door: "Door", spec: "JobSpec") -> dict[str, Any]:
     unknown = f"job {job_id} may or may not have been submitted: check `esnode job list`"
     for number in range(1, TRIES + 1):
         try:
-            with saying_what_goes_on(unknown):
-                return ask(door, PATH, schema=JOB_SCHEMA, order=order)
+            with message_on_interrupt(unknown):
+                return request_document(door, PATH, schema=JOB_SCHEMA, order=order)
         except AgentUnreachable as error:
             is_stopped = isinstance(error, AgentStopped)
             if is_stopped and number == 1:
@@ -231,7 +231,7 @@ def _hand_in(door: "Door", spec: "JobSpec") -> dict[str, Any]:
     raise AssertionError("the last attempt returns or raises")
 
 
-def _wait(door: "Door", job_id: str) -> dict[str, Any]:
+def _wait(door: "AgentEndpoint", job_id: str) -> dict[str, Any]:
     """Wait until the job ends, on any node, and return its document."""
     from esnode.client import AgentUnreachable
 
@@ -256,9 +256,9 @@ def _wait(door: "Door", job_id: str) -> dict[str, Any]:
         except AgentUnreachable:  # jobs survive an agent restart
             line = "the agent does not answer"
         else:
-            if document["phase"] in OVER:
+            if document["phase"] in TERMINAL_PHASES:
                 return document
         if line != told:
-            say(f"{line} ...", err=True)
+            echo(f"{line} ...", err=True)
             told = line
         time.sleep(pause_seconds)

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any
 from esnode.cli.job.client import PATH, fetch_job
 
 if TYPE_CHECKING:
-    from esnode.client import Door
+    from esnode.client import AgentEndpoint
 
 SCHEMA = "esnode.job_trace/"
 TIMEOUT_SECONDS = 30.0
 """The agent queries nodes in turn and waits for unresponsive ones."""
-OVER = ("ended", "forgotten")
+TERMINAL_PHASES = ("ended", "forgotten")
 """Terminal phases."""
 _WORDS = {
     "queued": "is queued on",
@@ -23,12 +23,12 @@ _WORDS = {
 }
 
 
-def fetch_trace(door: "Door", job_id: str) -> dict[str, Any]:
+def fetch_trace(door: "AgentEndpoint", job_id: str) -> dict[str, Any]:
     """Fetch the last known node and state of a job."""
-    from esnode.client import ask
+    from esnode.client import request_document
 
     path = f"{PATH}/{job_id}/trace"
-    return ask(door, path, schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS)
+    return request_document(door, path, schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS)
 
 
 def trace_line(found: dict[str, Any]) -> str:
@@ -39,14 +39,14 @@ def trace_line(found: dict[str, Any]) -> str:
     return f"{_WORDS.get(found['phase'], 'migrated away from')} {node}"
 
 
-def there(found: dict[str, Any], command: str) -> str:
+def location_hint(found: dict[str, Any], command: str) -> str:
     """Describe a job's location and, if the trace succeeded, the command to run there."""
     return trace_line(found) + ("" if found["trouble"] else f": run `{command}` there")
 
 
 @contextlib.contextmanager
-def saying_where(
-    door: "Door", job_id: str, command: str, *, to: str | None = None
+def explain_if_migrated(
+    door: "AgentEndpoint", job_id: str, command: str, *, to: str | None = None
 ) -> Iterator[None]:
     """Add the job's location to the error if a request fails because the job migrated.
 
@@ -62,7 +62,7 @@ def saying_where(
         if refused.status != 409 or fetch_job(door, job_id)["phase"] != "gone":
             raise
         found = fetch_trace(door, job_id)
-        is_obeyed = found["phase"] in OVER or to == found["node_name"]
-        where = trace_line(found) if is_obeyed else there(found, command)
+        is_obeyed = found["phase"] in TERMINAL_PHASES or to == found["node_name"]
+        where = trace_line(found) if is_obeyed else location_hint(found, command)
         line = f"job {job_id} ({found['name']}) {where}"
         raise AgentRefused(line, status=refused.status, code=refused.code) from None

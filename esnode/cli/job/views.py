@@ -12,15 +12,24 @@ import click
 
 from esnode.cli.job.client import LIVE_STATES, fetch_job, fetch_jobs
 from esnode.cli.job.routing import locate_job, with_routing
-from esnode.cli.job.trace import fetch_trace, there
+from esnode.cli.job.trace import fetch_trace, location_hint
 from esnode.cli.shared.cluster_text import cut
 from esnode.cli.shared.interrupts import until_interrupted
-from esnode.cli.shared.options import control_door, note, tells_errors_in_one_line, with_socket
-from esnode.cli.shared.text import UNKNOWN, duration, number, one_line, say, say_afresh, size, table
+from esnode.cli.shared.options import control_endpoint, exits_on_error, note, with_socket
+from esnode.cli.shared.text import (
+    UNKNOWN,
+    duration,
+    echo,
+    echo_screen,
+    number,
+    one_line,
+    size,
+    table,
+)
 from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
-    from esnode.client import Door
+    from esnode.client import AgentEndpoint
 
 HEADER = ("JOB", "NAME", "STATE", "USER", "PRIO", "GPUS", "AGE", "REASON")
 RIGHT = (4, 5)
@@ -34,7 +43,7 @@ TOP_SECONDS = 2.0
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @with_socket
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_json: bool) -> None:
     """List the queued and running jobs of this node.
 
@@ -43,22 +52,22 @@ def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_j
     \b
       esnode job list --all
     """
-    document = fetch_jobs(control_door(ctx, socket_path))
+    document = fetch_jobs(control_endpoint(ctx, socket_path))
     if as_json:
-        say(json.dumps(document))
+        echo(json.dumps(document))
         return
     if document["trouble"]:
-        say(f"esnode: jobs cannot start: {document['trouble']}", err=True)
+        echo(f"esnode: jobs cannot start: {document['trouble']}", err=True)
     jobs = [one for one in document["jobs"] if is_all or _is_open(one)]
     if not jobs:
         others = len(document["jobs"])
         hint = f"; {others} finished or migrated (--all)" if others else ""
-        say(f"no jobs{hint}")
+        echo(f"no jobs{hint}")
         return
     width = None if not sys.stdout.isatty() else shutil.get_terminal_size().columns
     text = table(HEADER, [job_row(one, _why(one)) for one in jobs], right=RIGHT)
     for line in text.split("\n"):
-        say(line if width is None else cut(line, width))
+        echo(line if width is None else cut(line, width))
     left = [one for one in document["jobs"] if one["phase"] == "gone"]
     if left and not is_all and width is not None:
         are = "1 more has" if len(left) == 1 else f"{len(left)} more have"
@@ -70,7 +79,7 @@ def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_j
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 @with_routing
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool) -> None:
     """Show the state, resource use and spec of JOB, on any node.
 
@@ -85,13 +94,13 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
     latest = max(records, key=lambda record: record.get("progress_lost_at") or "")
     document |= {key: latest.get(key) for key in ("progress_lost", "progress_lost_at")}
     if as_json:
-        say(json.dumps(document))
+        echo(json.dumps(document))
         return
     for name, value in _facts(document):
-        say(f"{name:<12}{one_line(value)}")
+        echo(f"{name:<12}{one_line(value)}")
     if document["phase"] == "gone" and document["to_node"]:
         command = f"esnode job show {document['id']}"
-        note(f"the job {there(fetch_trace(door, document['id']), command)}")
+        note(f"the job {location_hint(fetch_trace(door, document['id']), command)}")
 
 
 @click.command()
@@ -115,19 +124,19 @@ def status(ctx: click.Context, /, job: str | None, **options: Any) -> None:
 @click.option("--once", is_flag=True, help="Print once and exit.")
 @with_socket
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def top(ctx: click.Context, socket_path: str | None, *, once: bool) -> None:
     """Watch CPU, memory, power, energy and tokens of running jobs. Ctrl-C exits.
 
     \b
       esnode job top
     """
-    door = control_door(ctx, socket_path)
+    door = control_endpoint(ctx, socket_path)
     with until_interrupted():
         _top(door, is_live=sys.stdout.isatty() and not once)
 
 
-def _top(door: "Door", *, is_live: bool) -> None:
+def _top(door: "AgentEndpoint", *, is_live: bool) -> None:
     before: dict[str, tuple[float, float]] = {}
     while True:
         now = unix_seconds()
@@ -143,9 +152,9 @@ def _top(door: "Door", *, is_live: bool) -> None:
         text = table(header, rows, right=(3, 4, 5, 6, 7, 8, 9)) if rows else "no running jobs"
         text += _others_text(document.get("others", ()))
         if not is_live:
-            say(text)
+            echo(text)
             return
-        say_afresh(text)
+        echo_screen(text)
         time.sleep(TOP_SECONDS)
 
 

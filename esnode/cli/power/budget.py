@@ -4,21 +4,26 @@ from typing import Any
 
 import click
 
-from esnode.cli.cluster.admission import Speaker, speaker, tell, with_orders
+from esnode.cli.cluster.admission import (
+    OperatorSession,
+    operator_session,
+    print_accepted,
+    with_signing_options,
+)
 from esnode.cli.power.client import (
-    Look,
+    PowerContext,
+    exits_on_rejection,
+    fetch_power_context,
     follow,
-    look_around,
-    look_until,
+    poll_power_context,
     sign,
-    tells_refusals,
     watts_option,
     with_wait,
 )
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.groups import CommandGroup
-from esnode.cli.shared.options import ask_first, note, tells_errors_in_one_line, with_yes
-from esnode.cli.shared.text import say
+from esnode.cli.shared.options import confirm, exits_on_error, note, with_yes
+from esnode.cli.shared.text import echo
 
 
 @click.group(cls=CommandGroup)
@@ -34,12 +39,12 @@ def budget() -> None:
 @click.argument("rack")
 @click.argument("watts")
 @click.option("--dry-run", is_flag=True, help="Preview only; change nothing.")
-@with_orders
+@with_signing_options
 @with_yes
 @with_wait
 @click.pass_context
-@tells_errors_in_one_line
-@tells_refusals
+@exits_on_error
+@exits_on_rejection
 def set_(
     ctx: click.Context,
     /,
@@ -64,44 +69,44 @@ def set_(
     esnode power budget set r01 48kW --dry-run
     """
     from esnode.cli.power.previews import preview_budget
-    from esnode.power.admin.budgets import find_charter, plan_budget
-    from esnode.power.admin.inventory import currency_of
+    from esnode.power.admin.budgets import find_domain_config, plan_budget
+    from esnode.power.admin.inventory import find_domain
 
     wanted = watts_option("WATTS", watts)
-    speaks = speaker(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    look = look_around(speaks)
+    speaks = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    look = fetch_power_context(speaks)
     name = rack.removeprefix("rack:")
     if name in look.racks and f"rack:{name}" not in look.charters:
         _create(
             speaks, look, name, wanted, dry_run=dry_run, is_sure=is_sure, as_json=as_json, wait=wait
         )
         return
-    charter = find_charter(rack, look.charters, look.racks)
+    charter = find_domain_config(rack, look.charters, look.racks)
     plan = plan_budget(
         charter,
         wanted,
-        known=currency_of(look.currencies, charter.currency),
+        known=find_domain(look.currencies, charter.currency),
         machines=look.machines,
         settles=look.other_ends,
     )
-    say(preview_budget(plan, look.names), err=as_json or not dry_run)
+    echo(preview_budget(plan, look.names), err=as_json or not dry_run)
     if dry_run:
         return
     parks = f", which parks {len(plan.parked)} nodes" if plan.parked else ""
     question = f"Set the budget of {charter.currency} to {plan.new_watts:,} W{parks}?"
-    ask_first(question, is_sure=is_sure)
-    tell(sign(speaks, look, plan.decree), as_json=as_json)
-    if currency_of(look.currencies, charter.currency) is None:
+    confirm(question, is_sure=is_sure)
+    print_accepted(sign(speaks, look, plan.decree), as_json=as_json)
+    if find_domain(look.currencies, charter.currency) is None:
         note("note: this node is not in that power domain; check progress on one of its nodes")
         return
     currency, version = charter.currency, charter.version.sequence
-    if not follow(speaks.door, wait, lambda power: obedience(power, currency, version)):
+    if not follow(speaks.door, wait, lambda power: budget_progress(power, currency, version)):
         note("note: not every node enforces the new budget yet; see `esnode power status`")
 
 
 def _create(
-    speaks: Speaker,
-    look: Look,
+    speaks: OperatorSession,
+    look: PowerContext,
     rack: str,
     watts: int,
     *,
@@ -115,16 +120,16 @@ def _create(
     from esnode.cli.power.genesis import enforcement
     from esnode.cli.power.previews import preview_genesis
     from esnode.power.admin.genesis import plan_genesis
-    from esnode.power.admin.proposal import propose, read_own
+    from esnode.power.admin.proposal import propose, read_local_bounds
 
-    look = look_until(
+    look = poll_power_context(
         speaks,
         look,
         lambda now: all(
             one.lowest_watts for one in now.machines if one.rack == rack and one.is_heard
         ),
     )
-    proposal = propose(rack, look.machines, read_own(look.power), budget_watts=watts)
+    proposal = propose(rack, look.machines, read_local_bounds(look.power), budget_watts=watts)
     guessed = [one for one in proposal.slots if one.machine.lowest_watts is None]
     if unknown := [one.machine.name for one in guessed if one.machine.gpu_limit_watts is None]:
         fail(
@@ -135,18 +140,18 @@ def _create(
         )
     plan = plan_genesis(proposal.wish, look.machines, look.charters)
     notes = [f"the floor of {one.machine.name} is an estimate: {one.reason}" for one in guessed]
-    say(preview_genesis(replace(plan, notes=(*plan.notes, *notes))), err=as_json or not dry_run)
+    echo(preview_genesis(replace(plan, notes=(*plan.notes, *notes))), err=as_json or not dry_run)
     note(f"note: add switches and other loads with `esnode power slot add {rack} NAME --static W`")
     if dry_run:
         return
-    ask_first(f"Create a budget of {watts:,} W for rack {rack}?", is_sure=is_sure)
-    tell(sign(speaks, look, plan.founded), as_json=as_json)
+    confirm(f"Create a budget of {watts:,} W for rack {rack}?", is_sure=is_sure)
+    print_accepted(sign(speaks, look, plan.founded), as_json=as_json)
     currency, is_local = plan.founded.currency, look.power["rack"] == rack
     if not (is_local and follow(speaks.door, wait, lambda power: enforcement(power, currency))):
         note(f"note: enforcement is not confirmed yet; see `esnode power status --rack {rack}`")
 
 
-def obedience(power: dict[str, Any], currency: str, before: int) -> tuple[bool, str]:
+def budget_progress(power: dict[str, Any], currency: str, before: int) -> tuple[bool, str]:
     """Return whether all nodes enforce a budget newer than `before`, and a progress line."""
     for one in power["currencies"]:
         if one["currency"] != currency:

@@ -4,9 +4,9 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli.cluster.admission import Speaker
+from esnode.cli.cluster.admission import OperatorSession
 from esnode.cli.cluster.status import seconds_of
-from esnode.cli.power.client import Command, Look, follow, look_around, sign
+from esnode.cli.power.client import Command, PowerContext, fetch_power_context, follow, sign
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.options import note
 
@@ -29,7 +29,9 @@ def with_change_options(command: Command) -> Command:
     return dry_run(timeout(command))
 
 
-def apply_change(speaks: Speaker, look: Look, change: "ChangePrepared", timeout: str) -> list[str]:
+def apply_change(
+    speaks: OperatorSession, look: PowerContext, change: "ChangePrepared", timeout: str
+) -> list[str]:
     """Apply a validated change, or resume it if it is pending. Returns the commit's log lines."""
     from cluster.rack.ledger.commands import ChangeFinished
     from esnode.power.admin.layout_changes import check_room, rack_argument
@@ -39,10 +41,10 @@ def apply_change(speaks: Speaker, look: Look, change: "ChangePrepared", timeout:
     if change not in look.charters[currency].layout.pending.values():
         for line in sign(speaks, look, change):
             note(line)
-        look = look_around(speaks)
+        look = fetch_power_context(speaks)
     change_id = _pending_id(look, change)
     follow(speaks.door, timeout, lambda power: _progress(power, change_id))
-    look = look_around(speaks)
+    look = fetch_power_context(speaks)
     change_id, charter = _pending_id(look, change), look.charters[currency]
     is_acknowledged, line = _progress(look.power, change_id)
     if not is_acknowledged:
@@ -56,7 +58,7 @@ def apply_change(speaks: Speaker, look: Look, change: "ChangePrepared", timeout:
     return sign(speaks, look, commit)
 
 
-def _pending_id(look: Look, change: "ChangePrepared") -> str:
+def _pending_id(look: PowerContext, change: "ChangePrepared") -> str:
     pending = look.charters[change.currency].layout.pending
     change_id = next((key for key, one in pending.items() if one == change), None)
     if change_id is None:

@@ -12,44 +12,44 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 import click
 
 from cluster.base.structs import dataclass
-from esnode.cli.cluster.admission import Speaker
+from esnode.cli.cluster.admission import OperatorSession
 from esnode.cli.cluster.status import seconds_of
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, EXIT_USAGE, fail
-from esnode.cli.shared.interrupts import saying_what_goes_on
-from esnode.cli.shared.options import note, now_unix_seconds, reading_what
+from esnode.cli.shared.interrupts import message_on_interrupt
+from esnode.cli.shared.options import note, now_unix_seconds, parsing_response
 from esnode.cli.shared.slot_advice import PATH, SCHEMA
-from esnode.cli.shared.text import say, say_over
+from esnode.cli.shared.text import echo, echo_progress
 from esnode.runtime.clock import monotonic_seconds
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeId
-    from cluster.rack.ledger.commands import Decree
-    from cluster.rack.ledger.domain_config import Charter
-    from cluster.rack.units import CurrencyId
-    from esnode.cli.shared.operator_log import SaidSoFar
-    from esnode.client import Door
-    from esnode.power.admin.inventory import CurrencyKnown, Machine
+    from cluster.rack.ledger.commands import PowerCommand
+    from cluster.rack.ledger.domain_config import DomainConfig
+    from cluster.rack.units import PowerDomainId
+    from esnode.cli.shared.operator_log import VerifiedLog
+    from esnode.client import AgentEndpoint
+    from esnode.power.admin.inventory import InventoryDomain, InventoryNode
 
 FOLLOW_SECONDS = 0.5
 REPORT_SECONDS = 5.0
 """How long to wait for the first report of a node that has just joined the cluster."""
-TOLD_SECONDS = 1.0
+PROGRESS_DELAY_SECONDS = 1.0
 """Delay before progress is printed."""
 Command = TypeVar("Command", bound=Callable[..., Any])
 P = ParamSpec("P")
 R = TypeVar("R")
 
 
-def tells_refusals(command: Callable[P, R]) -> Callable[P, R]:
+def exits_on_rejection(command: Callable[P, R]) -> Callable[P, R]:
     """Print the reasons for a rejected power command and exit with 1 or 2."""
 
     @functools.wraps(command)
     def run(*arguments: P.args, **options: P.kwargs) -> R:
-        from esnode.power.admin.errors import CannotOrder
+        from esnode.power.admin.errors import PowerCommandError
 
         try:
             return command(*arguments, **options)
-        except CannotOrder as refused:
+        except PowerCommandError as refused:
             fail(*refused.lines, code=EXIT_USAGE if refused.is_usage else EXIT_DEGRADED)
 
     return run
@@ -83,12 +83,12 @@ def watts_option(name: str, text: str) -> int:
         fail(f"{name} {bad}", code=EXIT_USAGE)
 
 
-def read_power(door: "Door") -> dict[str, Any]:
+def read_power(door: "AgentEndpoint") -> dict[str, Any]:
     """Fetch the agent's power document; exit if the agent is too old."""
-    from esnode.client import AgentRefused, ask
+    from esnode.client import AgentRefused, request_document
 
     try:
-        document = ask(door, PATH, schema=SCHEMA)
+        document = request_document(door, PATH, schema=SCHEMA)
     except AgentRefused as error:
         if error.status == 404 and not error.code:
             fail(
@@ -96,20 +96,20 @@ def read_power(door: "Door") -> dict[str, Any]:
                 code=EXIT_UNREACHABLE,
             )
         raise
-    with reading_what(door.shown):
+    with parsing_response(door.shown):
         _ = document["node"], document["rack"], document["state"], document["gate"]["is_open"]
         _ = [(one["currency"], one["grade"], one["slots"]) for one in document["currencies"]]
     return document
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Look:
+class PowerContext:
     """A snapshot of the cluster state against which a power command is validated."""
 
-    said: "SaidSoFar"
-    charters: "Mapping[CurrencyId, Charter]"
-    machines: "tuple[Machine, ...]"
-    currencies: "tuple[CurrencyKnown, ...]"
+    said: "VerifiedLog"
+    charters: "Mapping[PowerDomainId, DomainConfig]"
+    machines: "tuple[InventoryNode, ...]"
+    currencies: "tuple[InventoryDomain, ...]"
     power: dict[str, Any]
 
     @property
@@ -130,11 +130,11 @@ class Look:
         last = last_record(self.said)
         return tuple(one.hash for one in self.said.log.heads if one is not last)
 
-    def known_of(self, currency: "CurrencyId") -> "CurrencyKnown":
+    def known_of(self, currency: "PowerDomainId") -> "InventoryDomain":
         """Return the state of a power domain; exit if the agent is not a member."""
-        from esnode.power.admin.inventory import currency_of
+        from esnode.power.admin.inventory import find_domain
 
-        found = currency_of(self.currencies, currency)
+        found = find_domain(self.currencies, currency)
         if found is None:
             fail(
                 f"this node is not a member of {currency}: run the command on a member, or select "
@@ -144,66 +144,70 @@ class Look:
         return found
 
 
-def look_around(speaks: Speaker) -> Look:
+def fetch_power_context(speaks: OperatorSession) -> PowerContext:
     """Fetch a snapshot. The cluster status comes first, to detect keys of another cluster."""
     from cluster.base.errors import Malformed
-    from cluster.rack.ledger.domain_config import charters_of
-    from esnode.cli.shared.operator_log import fetch_log, read_said
+    from cluster.rack.ledger.domain_config import domain_configs_of
+    from esnode.cli.shared.operator_log import fetch_log, verify_log
     from esnode.client import AgentRefused
-    from esnode.power.admin.inventory import read_currencies, read_machines
+    from esnode.power.admin.inventory import read_domains, read_machines
 
     cluster = speaks.status()
     power = read_power(speaks.door)
-    said = read_said(fetch_log(speaks.door), speaks.folder.authority)
+    said = verify_log(fetch_log(speaks.door), speaks.folder.authority)
     try:
-        with reading_what(speaks.door.shown):
-            machines, currencies = read_machines(cluster), read_currencies(power)
+        with parsing_response(speaks.door.shown):
+            machines, currencies = read_machines(cluster), read_domains(power)
     except Malformed as error:
         raise AgentRefused(f"cannot parse the agent's response: {error}") from None
-    charters = charters_of(said.log)
+    charters = domain_configs_of(said.log)
     for fork in said.log.forks:
         note(f"note: {fork.line}")
-    return Look(said=said, charters=charters, machines=machines, currencies=currencies, power=power)
+    return PowerContext(
+        said=said, charters=charters, machines=machines, currencies=currencies, power=power
+    )
 
 
-def look_until(speaks: Speaker, look: Look, is_ready: Callable[[Look], bool]) -> Look:
+def poll_power_context(
+    speaks: OperatorSession, look: PowerContext, is_ready: Callable[[PowerContext], bool]
+) -> PowerContext:
     """Poll the agent for a few seconds until `is_ready`; returns the latest state either way."""
     deadline = monotonic_seconds() + REPORT_SECONDS
     if not is_ready(look):
         note("waiting for nodes to report their power range")
     while not is_ready(look) and monotonic_seconds() < deadline:
         time.sleep(FOLLOW_SECONDS)
-        look = look_around(speaks)
+        look = fetch_power_context(speaks)
     return look
 
 
-def sign(speaks: Speaker, look: Look, decree: "Decree") -> list[str]:
+def sign(speaks: OperatorSession, look: PowerContext, decree: "PowerCommand") -> list[str]:
     """Sign and submit a command; exit if the log has changed since the snapshot."""
-    from cluster.identity.operator_records import Other
-    from cluster.rack.ledger.commands import encode_decree
-    from esnode.cli.shared.operator_log import fetch_log, next_records, post_records, read_said
+    from cluster.identity.operator_records import OpaqueCommand
+    from cluster.rack.ledger.commands import encode_power_command
+    from esnode.cli.shared.operator_log import fetch_log, next_records, post_records, verify_log
 
-    said = read_said(fetch_log(speaks.door), speaks.folder.authority)
+    said = verify_log(fetch_log(speaks.door), speaks.folder.authority)
     if {one.hash for one in said.log.heads} != {one.hash for one in look.said.log.heads}:
         fail(
             "the operator log changed since the preview; this command was not applied, run it "
             "again",
             code=EXIT_DEGRADED,
         )
-    kind, body = encode_decree(decree)
+    kind, body = encode_power_command(decree)
     records = next_records(
         said,
         speaks.folder,
-        Other(kind=kind, body=body),
+        OpaqueCommand(kind=kind, body=body),
         by_authority=False,
         now_unix_seconds=now_unix_seconds(),
     )
     return post_records(speaks.door, records)
 
 
-@saying_what_goes_on("the signed change still applies; follow it with `esnode power status`")
+@message_on_interrupt("the signed change still applies; follow it with `esnode power status`")
 def follow(
-    door: "Door",
+    door: "AgentEndpoint",
     wait: str,
     progress: Callable[[dict[str, Any]], tuple[bool, str]],
 ) -> bool:
@@ -222,14 +226,14 @@ def follow(
             is_done, line = progress(read_power(door))
         except AgentUnreachable as error:
             line = str(error)
-        if line != told and (is_terminal or is_done or now - began > TOLD_SECONDS):
+        if line != told and (is_terminal or is_done or now - began > PROGRESS_DELAY_SECONDS):
             if is_terminal:
-                say_over(line)
+                echo_progress(line)
             else:
                 note(line)
             told = line
         if not is_done:
             time.sleep(min(FOLLOW_SECONDS, max(0.0, ends - monotonic_seconds())))
     if is_terminal and told:
-        say(err=True)
+        echo(err=True)
     return is_done

@@ -5,10 +5,10 @@ import textwrap
 
 import click
 
-from esnode.cli.power.client import read_power, tells_refusals
-from esnode.cli.shared.cluster_text import printable
-from esnode.cli.shared.options import reading_door, reading_what, tells_errors_in_one_line
-from esnode.cli.shared.text import say, terminal_width
+from esnode.cli.power.client import exits_on_rejection, read_power
+from esnode.cli.shared.cluster_text import cell_text
+from esnode.cli.shared.options import exits_on_error, parsing_response, query_endpoint
+from esnode.cli.shared.text import echo, terminal_width
 
 LINE_CHARACTERS = 100
 
@@ -17,8 +17,8 @@ LINE_CHARACTERS = 100
 @click.argument("node", required=False)
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.power_explanation/1).")
 @click.pass_context
-@tells_errors_in_one_line
-@tells_refusals
+@exits_on_error
+@exits_on_rejection
 def explain(ctx: click.Context, node: str | None, as_json: bool) -> None:
     """Explain the power cap of NODE.
 
@@ -32,15 +32,15 @@ def explain(ctx: click.Context, node: str | None, as_json: bool) -> None:
     """
     from esnode.power.admin.explanation import explain as sentences_of
 
-    door = reading_door(ctx)
+    door = query_endpoint(ctx)
     document = read_power(door)
-    with reading_what(door.shown):
+    with parsing_response(door.shown):
         name = node or str(document["node"])
-        sentences = [printable(one) for one in sentences_of(document, name)]
+        sentences = [cell_text(one) for one in sentences_of(document, name)]
     if as_json:
         shown = {"schema": "esnode.power_explanation/1", "node": name, "sentences": sentences}
-        say(json.dumps(shown, indent=2))
+        echo(json.dumps(shown, indent=2))
         return
     width = min(LINE_CHARACTERS, terminal_width() or LINE_CHARACTERS)
     for one in sentences:
-        say(textwrap.fill(one, width, break_on_hyphens=False, break_long_words=False))
+        echo(textwrap.fill(one, width, break_on_hyphens=False, break_long_words=False))

@@ -8,15 +8,15 @@ import click
 
 from esnode.cli.cluster.status import seconds_of
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
-from esnode.cli.shared.options import control_door, note, with_socket
-from esnode.cli.shared.text import say
+from esnode.cli.shared.options import control_endpoint, note, with_socket
+from esnode.cli.shared.text import echo
 from esnode.runtime.clock import monotonic_seconds
 
 if TYPE_CHECKING:
-    from esnode.client import Door
+    from esnode.client import AgentEndpoint
 
-ASK_SECONDS = 0.25
-TOLD_SECONDS = 1.0
+POLL_SECONDS = 0.25
+PROGRESS_DELAY_SECONDS = 1.0
 FREE_STATES = ("ungoverned", "observing", "static")
 """States without a cap that would have to settle."""
 UNSURE_STATES = ("starting", "unavailable")
@@ -45,31 +45,33 @@ def gate(ctx: click.Context, timeout: str, as_json: bool, socket_path: str | Non
     """
     ends = monotonic_seconds() + seconds_of("--timeout", timeout)
     began = monotonic_seconds()
-    door = control_door(ctx, socket_path)
+    door = control_endpoint(ctx, socket_path)
     told = ""
     while True:
-        is_open, line = look(door, max(0.1, ends - monotonic_seconds()))
+        is_open, line = query_gate(door, max(0.1, ends - monotonic_seconds()))
         if is_open:
             break
         now = monotonic_seconds()
-        if line != told and now - began > TOLD_SECONDS:
+        if line != told and now - began > PROGRESS_DELAY_SECONDS:
             note(f"waiting: {line}")
             told = line
         if now >= ends:
             _say(False, line, as_json=as_json)
             fail(f"the power gate is closed: {line}", code=EXIT_DEGRADED)
-        time.sleep(min(ASK_SECONDS, max(0.0, ends - now)))
+        time.sleep(min(POLL_SECONDS, max(0.0, ends - now)))
     _say(True, line, as_json=as_json)
 
 
-def look(door: "Door", seconds: float) -> tuple[bool, str]:
+def query_gate(door: "AgentEndpoint", seconds: float) -> tuple[bool, str]:
     """Query the gate and return its state and reason. Any error counts as closed."""
     from esnode.cli.shared.slot_advice import PATH, SCHEMA
-    from esnode.client import TIMEOUT_SECONDS, AgentRefused, AgentUnreachable, ask
+    from esnode.client import TIMEOUT_SECONDS, AgentRefused, AgentUnreachable, request_document
 
     try:
-        document = ask(door, PATH, schema=SCHEMA, timeout_seconds=min(TIMEOUT_SECONDS, seconds))
-        return judge(document)
+        document = request_document(
+            door, PATH, schema=SCHEMA, timeout_seconds=min(TIMEOUT_SECONDS, seconds)
+        )
+        return evaluate_gate(document)
     except (AgentUnreachable, AgentRefused) as error:
         return False, str(error)
     except (KeyError, TypeError, AttributeError):
@@ -78,7 +80,7 @@ def look(door: "Door", seconds: float) -> tuple[bool, str]:
         )
 
 
-def judge(document: dict[str, Any]) -> tuple[bool, str]:
+def evaluate_gate(document: dict[str, Any]) -> tuple[bool, str]:
     """Return whether a power document shows an open gate, and the reason."""
     from esnode.power.admin.inventory import is_outside
 
@@ -99,6 +101,6 @@ def judge(document: dict[str, Any]) -> tuple[bool, str]:
 
 def _say(is_open: bool, line: str, *, as_json: bool) -> None:
     if as_json:
-        say(json.dumps({"schema": "esnode.power_gate/1", "is_open": is_open, "line": line}))
+        echo(json.dumps({"schema": "esnode.power_gate/1", "is_open": is_open, "line": line}))
     elif is_open:
-        say(line)
+        echo(line)

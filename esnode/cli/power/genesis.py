@@ -5,35 +5,35 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli.cluster.admission import speaker, tell, with_orders
+from esnode.cli.cluster.admission import operator_session, print_accepted, with_signing_options
 from esnode.cli.power.client import (
-    Look,
+    PowerContext,
+    exits_on_rejection,
+    fetch_power_context,
     follow,
-    look_around,
     read_power,
     sign,
-    tells_refusals,
     with_wait,
 )
 from esnode.cli.power.text import ENFORCED
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import (
-    ask_first,
+    confirm,
+    exits_on_error,
     note,
-    reading_door,
-    reading_what,
-    tells_errors_in_one_line,
+    parsing_response,
+    query_endpoint,
     with_yes,
 )
-from esnode.cli.shared.text import say
+from esnode.cli.shared.text import echo
 from esnode.inputs import limits
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import load_document
 
 if TYPE_CHECKING:
-    from cluster.rack.units import CurrencyId
-    from esnode.cli.cluster.admission import Speaker
-    from esnode.power.admin.genesis_file import Wish
+    from cluster.rack.units import PowerDomainId
+    from esnode.cli.cluster.admission import OperatorSession
+    from esnode.power.admin.genesis_file import RackSpec
 
 FILE_BYTES_MAX = limits.FILE_BYTES_MAX
 
@@ -45,12 +45,12 @@ FILE_BYTES_MAX = limits.FILE_BYTES_MAX
 @click.option("--rack", metavar="RACK", help="For --wizard and --propose; default: the local rack.")
 @click.option("--budget", "budget", metavar="WATTS", help="For --propose: 52000, 52kW.")
 @click.option("--dry-run", is_flag=True, help="Preview only; change nothing.")
-@with_orders
+@with_signing_options
 @with_yes
 @with_wait
 @click.pass_context
-@tells_errors_in_one_line
-@tells_refusals
+@exits_on_error
+@exits_on_rejection
 def genesis(
     ctx: click.Context,
     /,
@@ -88,22 +88,22 @@ def genesis(
             "--budget requires --propose, and --rack cannot be combined with --file",
             code=EXIT_USAGE,
         )
-    from esnode.power.admin.genesis_file import read_wish
+    from esnode.power.admin.genesis_file import read_rack_spec
 
-    wish = None if file is None else read_wish(load_mapping(Path(file)))
-    speaks = speaker(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    look = look_around(speaks)
+    wish = None if file is None else read_rack_spec(load_mapping(Path(file)))
+    speaks = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    look = fetch_power_context(speaks)
     if wish is None:
-        from esnode.cli.power.wizard import ask_wish
+        from esnode.cli.power.wizard import run_wizard
 
-        wish = ask_wish(look, rack)
-    _found(speaks, look, wish, dry_run=dry_run, is_sure=is_sure, as_json=as_json, wait=wait)
+        wish = run_wizard(look, rack)
+    _create_budget(speaks, look, wish, dry_run=dry_run, is_sure=is_sure, as_json=as_json, wait=wait)
 
 
-def _found(
-    speaks: "Speaker",
-    look: Look,
-    wish: "Wish",
+def _create_budget(
+    speaks: "OperatorSession",
+    look: PowerContext,
+    wish: "RackSpec",
     *,
     dry_run: bool,
     is_sure: bool,
@@ -115,17 +115,17 @@ def _found(
     from esnode.power.admin.genesis import plan_genesis
 
     plan = plan_genesis(wish, look.machines, look.charters)
-    say(preview_genesis(plan), err=as_json or not dry_run)
+    echo(preview_genesis(plan), err=as_json or not dry_run)
     if dry_run:
         return
-    ask_first(f"Create the power budget of {plan.founded.currency}?", is_sure=is_sure)
-    tell(sign(speaks, look, plan.founded), as_json=as_json)
+    confirm(f"Create the power budget of {plan.founded.currency}?", is_sure=is_sure)
+    print_accepted(sign(speaks, look, plan.founded), as_json=as_json)
     currency = plan.founded.currency
     if not follow(speaks.door, wait, lambda power: enforcement(power, currency)):
         note("note: not every slot is enforced yet; see `esnode power status --watch`")
 
 
-def enforcement(power: dict[str, Any], currency: "CurrencyId") -> tuple[bool, str]:
+def enforcement(power: dict[str, Any], currency: "PowerDomainId") -> tuple[bool, str]:
     """Return whether every slot is enforced, and a progress line."""
     for one in power["currencies"]:
         if one["currency"] == currency:
@@ -154,20 +154,20 @@ def load_mapping(path: Path) -> dict[str, object]:
 
 
 def _print_proposal(ctx: click.Context, rack: str | None, budget: str | None) -> None:
-    from esnode.client import ask
+    from esnode.client import request_document
     from esnode.power.admin.genesis_text import write_proposal
     from esnode.power.admin.inventory import read_machines
-    from esnode.power.admin.proposal import propose, read_own
+    from esnode.power.admin.proposal import propose, read_local_bounds
     from esnode.power.admin.quantities import BadQuantity, read_watts
 
     try:
         watts = None if budget is None else read_watts(budget)
     except BadQuantity as bad:
         fail(f"--budget {bad}", code=EXIT_USAGE)
-    door = reading_door(ctx)
-    cluster = ask(door, "/v1/cluster", schema="esnode.cluster_status/")
+    door = query_endpoint(ctx)
+    cluster = request_document(door, "/v1/cluster", schema="esnode.cluster_status/")
     power = read_power(door)
-    with reading_what(door.shown):
-        machines, own = read_machines(cluster), read_own(power)
+    with parsing_response(door.shown):
+        machines, own = read_machines(cluster), read_local_bounds(power)
     proposal = propose(rack or str(power["rack"]), machines, own, budget_watts=watts)
-    say(write_proposal(proposal), nl=False)
+    echo(write_proposal(proposal), nl=False)

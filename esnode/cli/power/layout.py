@@ -6,28 +6,34 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli.cluster.admission import speaker, tell, with_orders
+from esnode.cli.cluster.admission import operator_session, print_accepted, with_signing_options
 from esnode.cli.power.changes import apply_change, with_change_options
-from esnode.cli.power.client import Look, look_around, sign, tells_refusals, watts_option
+from esnode.cli.power.client import (
+    PowerContext,
+    exits_on_rejection,
+    fetch_power_context,
+    sign,
+    watts_option,
+)
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.groups import CommandGroup
-from esnode.cli.shared.options import ask_first, tells_errors_in_one_line, with_yes
-from esnode.cli.shared.text import say
+from esnode.cli.shared.options import confirm, exits_on_error, with_yes
+from esnode.cli.shared.text import echo
 
 if TYPE_CHECKING:
     from cluster.rack.ledger.commands import ChangePrepared
-    from cluster.rack.ledger.domain_config import Charter
+    from cluster.rack.ledger.domain_config import DomainConfig
 
 
 def _change_command(build: "Callable[..., ChangePrepared]") -> Callable[..., None]:
     """Turn a function that builds a change into a command that previews and applies it."""
 
     @with_change_options
-    @with_orders
+    @with_signing_options
     @with_yes
     @click.pass_context
-    @tells_errors_in_one_line
-    @tells_refusals
+    @exits_on_error
+    @exits_on_rejection
     @functools.wraps(build)
     def run(
         ctx: click.Context,
@@ -43,19 +49,19 @@ def _change_command(build: "Callable[..., ChangePrepared]") -> Callable[..., Non
         **arguments: Any,
     ) -> None:
         from esnode.cli.power.previews import preview_change
-        from esnode.power.admin.budgets import find_charter
+        from esnode.power.admin.budgets import find_domain_config
         from esnode.power.admin.layout_changes import plan_change
 
-        speaks = speaker(ctx, operator_dir, cluster_name, socket_path)
-        look = look_around(speaks)
-        charter = find_charter(rack, look.charters, look.racks)
+        speaks = operator_session(ctx, operator_dir, cluster_name, socket_path)
+        look = fetch_power_context(speaks)
+        charter = find_domain_config(rack, look.charters, look.racks)
         change = build(look, charter, **arguments)
         known = look.known_of(charter.currency)
         plan = plan_change(charter, change, known=known, machines=look.machines)
-        say(preview_change(plan, look.names), err=as_json or not dry_run)
+        echo(preview_change(plan, look.names), err=as_json or not dry_run)
         if not dry_run:
-            ask_first(f"Apply this change to {charter.currency}?", is_sure=is_sure)
-            tell(apply_change(speaks, look, change, timeout), as_json=as_json)
+            confirm(f"Apply this change to {charter.currency}?", is_sure=is_sure)
+            print_accepted(apply_change(speaks, look, change, timeout), as_json=as_json)
 
     return run
 
@@ -84,8 +90,8 @@ def slot() -> None:
 @click.option("--node", metavar="NODE", help="With --static: the uncapped node in the slot.")
 @_change_command
 def add(
-    look: Look,
-    charter: "Charter",
+    look: PowerContext,
+    charter: "DomainConfig",
     name: str,
     floor: str | None,
     static: str | None,
@@ -100,7 +106,7 @@ def add(
     esnode power slot add r01 switch --static 400W
     """
     from cluster.rack.ledger.commands import ChangePrepared, Slot
-    from esnode.power.admin.errors import check_none
+    from esnode.power.admin.errors import raise_if_any
     from esnode.power.admin.layout_changes import slot_name
     from esnode.power.admin.node_lookup import check_rack, find_machine
 
@@ -111,7 +117,7 @@ def add(
         if static is None:
             fail("--node needs --static; add a capped node with `power join`", code=EXIT_USAGE)
         machine = find_machine(look.machines, node)
-        check_none(check_rack(machine, charter.currency, look.racks))
+        raise_if_any(check_rack(machine, charter.currency, look.racks))
         node_id = machine.node_id
         if charter.has_slot(node_id):
             fail(f"{machine.name} already has a slot in {charter.currency}", code=EXIT_DEGRADED)
@@ -126,7 +132,7 @@ def add(
 @_static
 @_change_command
 def set_slot(
-    look: Look, charter: "Charter", name: str, floor: str | None, static: str | None
+    look: PowerContext, charter: "DomainConfig", name: str, floor: str | None, static: str | None
 ) -> "ChangePrepared":
     """Change the floor of a slot or the watts of a static load.
 
@@ -152,7 +158,7 @@ def set_slot(
 @click.argument("rack")
 @click.argument("name", metavar="SLOT")
 @_change_command
-def remove(look: Look, charter: "Charter", name: str) -> "ChangePrepared":
+def remove(look: PowerContext, charter: "DomainConfig", name: str) -> "ChangePrepared":
     """Remove an empty slot or a static load, and release its watts.
 
     Unplug a static load first. Retire a node with `esnode power retire` first.
@@ -181,7 +187,7 @@ def margin() -> None:
 @click.argument("rack")
 @click.argument("value", metavar="MARGIN")
 @_change_command
-def set_margin(look: Look, charter: "Charter", value: str) -> "ChangePrepared":
+def set_margin(look: PowerContext, charter: "DomainConfig", value: str) -> "ChangePrepared":
     """Set the part of the budget that is never allocated: 5% or 0.05.
 
     The margin covers meter error and short peaks. It is at most 50%.
@@ -200,11 +206,11 @@ def set_margin(look: Look, charter: "Charter", value: str) -> "ChangePrepared":
 
 @click.command()
 @click.argument("rack")
-@with_orders
+@with_signing_options
 @with_yes
 @click.pass_context
-@tells_errors_in_one_line
-@tells_refusals
+@exits_on_error
+@exits_on_rejection
 def cancel(
     ctx: click.Context, /, rack: str, is_sure: bool, as_json: bool, **keys: str | None
 ) -> None:
@@ -217,17 +223,17 @@ def cancel(
     """
     from cluster.rack.ledger.commands import ChangeFinished
     from cluster.rack.ledger.layout import change_text
-    from esnode.power.admin.budgets import find_charter
+    from esnode.power.admin.budgets import find_domain_config
 
-    speaks = speaker(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    look = look_around(speaks)
-    charter = find_charter(rack, look.charters, look.racks)
+    speaks = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    look = fetch_power_context(speaks)
+    charter = find_domain_config(rack, look.charters, look.racks)
     if not charter.layout.pending:
         fail(f"{charter.currency} has no pending change", code=EXIT_DEGRADED)
     change_id, change = list(charter.layout.pending.items())[-1]
-    ask_first(f"Cancel the pending change ({change_text(change)})?", is_sure=is_sure)
+    confirm(f"Cancel the pending change ({change_text(change)})?", is_sure=is_sure)
     record = ChangeFinished(currency=charter.currency, change_id=change_id, is_committed=False)
-    tell(sign(speaks, look, record), as_json=as_json)
+    print_accepted(sign(speaks, look, record), as_json=as_json)
 
 
 def _watts(floor: str | None, static: str | None) -> int:

@@ -4,27 +4,27 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli.cluster.admission import speaker, tell, with_orders
+from esnode.cli.cluster.admission import operator_session, print_accepted, with_signing_options
 from esnode.cli.power.changes import TIMEOUT, apply_change, with_change_options
 from esnode.cli.power.client import (
-    Look,
+    PowerContext,
+    exits_on_rejection,
+    fetch_power_context,
     follow,
-    look_around,
-    look_until,
+    poll_power_context,
     sign,
-    tells_refusals,
     watts_option,
     with_wait,
 )
 from esnode.cli.shared.context import EXIT_USAGE, fail
-from esnode.cli.shared.options import ask_first, note, tells_errors_in_one_line, with_yes
-from esnode.cli.shared.text import say
+from esnode.cli.shared.options import confirm, exits_on_error, note, with_yes
+from esnode.cli.shared.text import echo
 
 if TYPE_CHECKING:
-    from cluster.rack.ledger.commands import ChangePrepared, Joined
-    from cluster.rack.ledger.domain_config import Charter
-    from esnode.power.admin.inventory import Machine
-    from esnode.power.admin.memberships import Newcomer
+    from cluster.rack.ledger.commands import ChangePrepared, JoinCommand
+    from cluster.rack.ledger.domain_config import DomainConfig
+    from esnode.power.admin.inventory import InventoryNode
+    from esnode.power.admin.memberships import SlotAssignment
 
 
 @click.command()
@@ -35,12 +35,12 @@ if TYPE_CHECKING:
 @click.option("--floor", metavar="WATTS", help="Floor of the slot [new slot: the lowest cap].")
 @with_change_options
 @click.option("--currency", metavar="NAME", help="Power domain; default: the node's rack.")
-@with_orders
+@with_signing_options
 @with_yes
 @with_wait
 @click.pass_context
-@tells_errors_in_one_line
-@tells_refusals
+@exits_on_error
+@exits_on_rejection
 def join(
     ctx: click.Context,
     /,
@@ -65,41 +65,43 @@ def join(
     esnode power join gpu-17 --slot u07
     """
     from esnode.cli.power.previews import preview_change, preview_join
-    from esnode.power.admin.budgets import find_charter
+    from esnode.power.admin.budgets import find_domain_config
     from esnode.power.admin.layout_changes import plan_change, slot_name
     from esnode.power.admin.node_lookup import find_machine
 
     floor_watts = None if floor is None else watts_option("--floor", floor)
-    speaks = speaker(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    look = look_around(speaks)
+    speaks = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    look = fetch_power_context(speaks)
     machine = find_machine(look.machines, node)
-    charter = find_charter(currency or machine.rack, look.charters, look.racks)
+    charter = find_domain_config(currency or machine.rack, look.charters, look.racks)
     slot = slot_name(charter, slot)
     if charter.layout.slot(slot) is None or charter.changed_layout is not None:
-        look = look_until(speaks, look, lambda now: _has_reported(now, charter, node))
+        look = poll_power_context(speaks, look, lambda now: _has_reported(now, charter, node))
         machine, charter = find_machine(look.machines, node), look.charters[charter.currency]
     decree = _plan_join(look, charter, machine, slot, creates_slot=True)
     change = _slot_change(charter, machine, slot, floor_watts)
     if change is not None:
         known = look.known_of(charter.currency)
         plan = plan_change(charter, change, known=known, machines=look.machines)
-        say(preview_change(plan, look.names), err=as_json or not dry_run)
-    say(preview_join(decree, machine.name), err=as_json or not dry_run)
+        echo(preview_change(plan, look.names), err=as_json or not dry_run)
+    echo(preview_join(decree, machine.name), err=as_json or not dry_run)
     if dry_run:
         return
-    ask_first(f"Add {machine.name} to slot {slot}?", is_sure=is_sure)
+    confirm(f"Add {machine.name} to slot {slot}?", is_sure=is_sure)
     if change is not None:
         for line in apply_change(speaks, look, change, timeout):
             note(line)
-        look = look_around(speaks)
+        look = fetch_power_context(speaks)
         decree = _plan_join(look, look.charters[charter.currency], machine, slot)
-    tell(sign(speaks, look, decree), as_json=as_json)
+    print_accepted(sign(speaks, look, decree), as_json=as_json)
     wanted, name = str(machine.node_id), machine.name
-    if not follow(speaks.door, wait, lambda power: entry(power, charter.currency, wanted, name)):
+    if not follow(
+        speaks.door, wait, lambda power: join_progress(power, charter.currency, wanted, name)
+    ):
         note(f"note: {name} does not enforce a cap yet; `esnode power explain {name}` says why")
 
 
-def _has_reported(look: Look, charter: "Charter", node: str) -> bool:
+def _has_reported(look: PowerContext, charter: "DomainConfig", node: str) -> bool:
     """Whether the agent has the node's first report, or waiting for it would be pointless."""
     from esnode.power.admin.node_lookup import find_machine
 
@@ -111,13 +113,18 @@ def _has_reported(look: Look, charter: "Charter", node: str) -> bool:
 
 
 def _plan_join(
-    look: Look, charter: "Charter", machine: "Machine", slot: str, *, creates_slot: bool = False
-) -> "Joined":
-    from esnode.power.admin.memberships import Newcomer, plan_join
+    look: PowerContext,
+    charter: "DomainConfig",
+    machine: "InventoryNode",
+    slot: str,
+    *,
+    creates_slot: bool = False,
+) -> "JoinCommand":
+    from esnode.power.admin.memberships import SlotAssignment, plan_join
 
     return plan_join(
         charter,
-        Newcomer(machine=machine, slot=slot),
+        SlotAssignment(machine=machine, slot=slot),
         known=look.known_of(charter.currency),
         machines=look.machines,
         creates_slot=creates_slot,
@@ -125,7 +132,7 @@ def _plan_join(
 
 
 def _slot_change(
-    charter: "Charter", machine: "Machine", name: str, floor_watts: int | None
+    charter: "DomainConfig", machine: "InventoryNode", name: str, floor_watts: int | None
 ) -> "ChangePrepared | None":
     """The change that creates or resizes the slot; None if the slot is used as it is."""
     from cluster.rack.ledger.commands import ChangePrepared, Slot
@@ -143,7 +150,9 @@ def _slot_change(
     return ChangePrepared(currency=charter.currency, slots=(slot,))
 
 
-def entry(power: dict[str, Any], currency: str, node_id: str, name: str) -> tuple[bool, str]:
+def join_progress(
+    power: dict[str, Any], currency: str, node_id: str, name: str
+) -> tuple[bool, str]:
     """Return whether a new member enforces a cap, and a progress line."""
     for one in power["currencies"]:
         for slot in one["slots"] if one["currency"] == currency else ():
@@ -161,12 +170,12 @@ def entry(power: dict[str, Any], currency: str, node_id: str, name: str) -> tupl
 @click.option("--slot", metavar="SLOT", help="Slot of the replacement; default: the same slot.")
 @click.option("--insist", is_flag=True, help="Proceed even if remaining nodes are unreachable.")
 @click.option("--currency", metavar="NAME", help="Power domain; default: the node's rack.")
-@with_orders
+@with_signing_options
 @with_yes
 @with_wait
 @click.pass_context
-@tells_errors_in_one_line
-@tells_refusals
+@exits_on_error
+@exits_on_rejection
 def retire(
     ctx: click.Context,
     /,
@@ -193,7 +202,7 @@ def retire(
     esnode power retire gpu-07 --powered-off --replace-with gpu-17
     """
     from esnode.cli.power.previews import preview_retire
-    from esnode.power.admin.budgets import find_charter
+    from esnode.power.admin.budgets import find_domain_config
     from esnode.power.admin.memberships import plan_retire
 
     if not powered_off:
@@ -204,10 +213,10 @@ def retire(
         )
     if slot is not None and replace_with is None:
         fail("--slot requires --replace-with", code=EXIT_USAGE)
-    speaks = speaker(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    look = look_around(speaks)
-    machine, rack = _who_goes(look, node)
-    charter = find_charter(currency or rack, look.charters, look.racks)
+    speaks = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    look = fetch_power_context(speaks)
+    machine, rack = _find_retiring_node(look, node)
+    charter = find_domain_config(currency or rack, look.charters, look.racks)
     newcomer = _newcomer(look, charter, machine, replace_with, slot)
     plan = plan_retire(
         charter,
@@ -221,16 +230,18 @@ def retire(
     names = {one.node_id: one.name for one in look.machines}
     comes = {names.get(one, one.short): where for one, where in plan.decree.added}
     note(preview_retire(plan, comes))
-    ask_first(
+    confirm(
         f"Confirm that {machine.name} is powered off, and redistribute its power?", is_sure=is_sure
     )
-    tell(sign(speaks, look, plan.decree), as_json=as_json)
+    print_accepted(sign(speaks, look, plan.decree), as_json=as_json)
     number = plan.decree.epoch.number
-    if not follow(speaks.door, wait, lambda power: closing(power, charter.currency, number)):
+    if not follow(
+        speaks.door, wait, lambda power: retire_progress(power, charter.currency, number)
+    ):
         note("note: not every node has acknowledged yet; see `esnode power status`")
 
 
-def closing(power: dict[str, Any], currency: str, before: int) -> tuple[bool, str]:
+def retire_progress(power: dict[str, Any], currency: str, before: int) -> tuple[bool, str]:
     """Return whether epoch `before` has ended, and a progress line."""
     for one in power["currencies"]:
         if one["currency"] == currency:
@@ -250,14 +261,14 @@ def closing(power: dict[str, Any], currency: str, before: int) -> tuple[bool, st
     return False, "this node is no longer in the power domain"
 
 
-def _who_goes(look: Look, text: str) -> "tuple[Machine, str]":
+def _find_retiring_node(look: PowerContext, text: str) -> "tuple[InventoryNode, str]":
     """Find the node to retire and its rack, even if gossip no longer knows the node."""
-    from esnode.power.admin.inventory import Machine
+    from esnode.power.admin.inventory import InventoryNode
     from esnode.power.admin.node_lookup import find_machine
 
     met = {one.node_id for one in look.machines}
     forgotten = [
-        Machine(
+        InventoryNode(
             node_id=slot.node_id,
             name=slot.node_id.short,
             rack=charter.currency.partition(":")[2],
@@ -272,9 +283,13 @@ def _who_goes(look: Look, text: str) -> "tuple[Machine, str]":
 
 
 def _newcomer(
-    look: Look, charter: "Charter", gone: "Machine", text: str | None, slot: str | None
-) -> "Newcomer | None":
-    from esnode.power.admin.memberships import Newcomer
+    look: PowerContext,
+    charter: "DomainConfig",
+    gone: "InventoryNode",
+    text: str | None,
+    slot: str | None,
+) -> "SlotAssignment | None":
+    from esnode.power.admin.memberships import SlotAssignment
     from esnode.power.admin.node_lookup import find_machine
 
     if text is None:
@@ -283,4 +298,4 @@ def _newcomer(
     where = slot or old
     if where is None:
         fail(f"{gone.name} has no slot; pass --slot SLOT", code=EXIT_USAGE)
-    return Newcomer(machine=find_machine(look.machines, text), slot=where)
+    return SlotAssignment(machine=find_machine(look.machines, text), slot=where)

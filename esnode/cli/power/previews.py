@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from fractions import Fraction
 from typing import TYPE_CHECKING
 
-from cluster.rack.ledger.commands import MILLION, Joined
+from cluster.rack.ledger.commands import MILLION, JoinCommand
 from cluster.rack.ledger.layout import change_text
 from esnode.cli.power.text import change_of, figures, name_or, sentence_list, whole_watts
 from esnode.cli.shared.text import UNKNOWN, table
@@ -13,14 +13,14 @@ from esnode.power.admin.quantities import percent_text, watts_text
 if TYPE_CHECKING:
     from cluster.base.ids import NodeId
     from esnode.power.admin.budgets import BudgetPlan, CapChange
-    from esnode.power.admin.genesis import FoundedSlot, Founding
+    from esnode.power.admin.genesis import GenesisPlan, GenesisSlot
     from esnode.power.admin.layout_changes import ChangePlan
     from esnode.power.admin.memberships import RetirePlan
 
 _CAPS_LEGEND = "CAP THEN assumes the current shares; nodes keep trading them as load changes."
 
 
-def preview_genesis(plan: "Founding") -> str:
+def preview_genesis(plan: "GenesisPlan") -> str:
     """Preview the initial cap of each slot and the budget breakdown."""
     founded = plan.founded
     rows = [
@@ -55,7 +55,7 @@ def preview_genesis(plan: "Founding") -> str:
     )
 
 
-def _emptiness(slot: "FoundedSlot") -> str:
+def _emptiness(slot: "GenesisSlot") -> str:
     if slot.machine is not None:
         return slot.machine.name
     return "static load" if slot.is_static else "empty"
@@ -150,7 +150,7 @@ def preview_retire(plan: "RetirePlan", newcomers: Mapping[str, str]) -> str:
     )
 
 
-def preview_join(decree: Joined, name: str) -> str:
+def preview_join(decree: JoinCommand, name: str) -> str:
     """Preview a node joining a power domain."""
     return (
         f"JOIN {decree.currency}: {name} ({decree.node_id.short}) into slot {decree.slot}, "

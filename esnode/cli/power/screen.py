@@ -4,16 +4,16 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from esnode.cli.cluster.columns import ALWAYS, Column, Row
-from esnode.cli.cluster.table import Look, lay_out, with_left_out
+from esnode.cli.cluster.table import TableStyle, lay_out, with_left_out
 from esnode.cli.power.text import figures, name_or
 from esnode.cli.shared.cluster_text import (
     Units,
+    cell_text,
     count,
     figure,
     find,
     long_watts,
     percent,
-    printable,
     quantity,
     short_duration,
     watts,
@@ -32,7 +32,7 @@ UNSURE_STATES = ("starting", "unavailable")
 EMPTY_WORDS = {"static": "static load", "empty": "empty"}
 
 
-def render(document: Mapping[str, Any], look: Look, *, has_gpus: bool = False) -> str:
+def render(document: Mapping[str, Any], look: TableStyle, *, has_gpus: bool = False) -> str:
     """Render the power status screen."""
     blocks = [_own(document, look)]
     for one in document["currencies"]:
@@ -41,14 +41,14 @@ def render(document: Mapping[str, Any], look: Look, *, has_gpus: bool = False) -
         blocks += [_devices(document["devices"], look), _settle(document.get("cap") or {})]
     if not document["currencies"] and document["state"] not in UNSURE_STATES:
         blocks.append(
-            f"rack {printable(document['rack'])} has no power budget: nothing is written to the "
+            f"rack {cell_text(document['rack'])} has no power budget: nothing is written to the "
             "hardware.\nCreate one with `esnode power budget set RACK WATTS`."
         )
     blocks.append(_alarms(document, look))
     return at_width("\n\n".join(block for block in blocks if block), look.width)
 
 
-def _own(document: Mapping[str, Any], look: Look) -> str:
+def _own(document: Mapping[str, Any], look: TableStyle) -> str:
     """Render the state of the queried node."""
     cap = document.get("cap") or {}
     state = str(document["state"])
@@ -57,26 +57,26 @@ def _own(document: Mapping[str, Any], look: Look) -> str:
     if state == "enforcing" and not gate["is_open"]:
         state = "not enforcing"  # the node has shares, but its cap is not confirmed
     parts = [
-        f"NODE {printable(document['node'])}  {look.paint(state, STATE_WORDS.get(state, state))}",
+        f"NODE {cell_text(document['node'])}  {look.paint(state, STATE_WORDS.get(state, state))}",
     ]
     if is_governed:
         draw, in_force = (_watts(cap.get(key), look) for key in ("draw_watts", "in_force_watts"))
-        reason = f" ({printable(cap['reason'])})" if cap.get("reason") else ""
+        reason = f" ({cell_text(cap['reason'])})" if cap.get("reason") else ""
         parts.append(f"draws {draw} of {in_force}{reason}")
         parts.append(
-            "gate open" if gate["is_open"] else f"gate closed: {printable(gate['reason'])}"
+            "gate open" if gate["is_open"] else f"gate closed: {cell_text(gate['reason'])}"
         )
     detail = document.get("detail")
     if state == "unavailable" and not gate["is_open"] and gate["reason"] != detail:
-        parts.append(f"gate closed: {printable(gate['reason'])}")
+        parts.append(f"gate closed: {cell_text(gate['reason'])}")
     line = "   ".join(parts)
     if look.width is not None and len(line) > look.width:
         line = "\n ".join(parts)
     is_news = detail and detail != cap.get("reason")
-    return f"{line}\n {printable(detail)}" if is_news else line
+    return f"{line}\n {cell_text(detail)}" if is_news else line
 
 
-def _summary(one: Mapping[str, Any], look: Look) -> str:
+def _summary(one: Mapping[str, Any], look: TableStyle) -> str:
     """Render the budget and totals of a power domain."""
     grade = str(one["grade"])
     shown = look.paint(f"grade {grade}", GRADE_WORDS.get(grade, "warning"))
@@ -94,7 +94,7 @@ def _summary(one: Mapping[str, Any], look: Look) -> str:
         else "; CONTESTED: the log forked, the lowest budget applies"
     )
     head = (
-        f"{printable(one['currency']).upper()}  {shown}: {printable(one.get('grade_reason'))}   "
+        f"{cell_text(one['currency']).upper()}  {shown}: {cell_text(one.get('grade_reason'))}   "
         f"{when}"
     )
     facts = [
@@ -126,12 +126,12 @@ def _summary(one: Mapping[str, Any], look: Look) -> str:
         ),
     ]
     lines = [head, figures(facts, right=(), indent=" ")]
-    missing = [printable(name) for name in one.get("missing_slots") or ()]
-    missing += [f"a slot for {printable(name)}" for name in one.get("outside_nodes") or ()]
+    missing = [cell_text(name) for name in one.get("missing_slots") or ()]
+    missing += [f"a slot for {cell_text(name)}" for name in one.get("outside_nodes") or ()]
     if missing:
         lines.append(f" missing   {', '.join(missing)}")
     if closing := one.get("closing"):
-        absent = ", ".join(printable(name) for name in closing.get("absent") or ())
+        absent = ", ".join(cell_text(name) for name in closing.get("absent") or ())
         lines.append(
             f" closing   decommissioning in progress (rank {count(closing.get('rank'))})"
             + (f"; waiting for acknowledgement from {absent}" if absent else "")
@@ -139,7 +139,7 @@ def _summary(one: Mapping[str, Any], look: Look) -> str:
     return "\n".join(lines)
 
 
-def _draw(draw: float | None, budget: float | None, look: Look, *, is_part: bool) -> str:
+def _draw(draw: float | None, budget: float | None, look: TableStyle, *, is_part: bool) -> str:
     if draw is None:
         return UNKNOWN
     mark = "~" if is_part else ""
@@ -148,7 +148,12 @@ def _draw(draw: float | None, budget: float | None, look: Look, *, is_part: bool
 
 
 def _headroom(
-    draw: float | None, budget: float | None, slots: Sequence[Row], look: Look, *, is_part: bool
+    draw: float | None,
+    budget: float | None,
+    slots: Sequence[Row],
+    look: TableStyle,
+    *,
+    is_part: bool,
 ) -> str:
     """Format the remaining budget. Unmetered static loads count in full."""
     if draw is None or budget is None:
@@ -161,7 +166,7 @@ def _headroom(
     return f"{'at most ' if is_part else ''}{_watts(budget - draw - sum(unmeasured), look)}"
 
 
-def _watts(value: object, look: Look) -> str:
+def _watts(value: object, look: TableStyle) -> str:
     amount = figure(value)
     return UNKNOWN if amount is None else long_watts(amount, look.units)
 
@@ -192,14 +197,14 @@ def _share(row: Row) -> float | None:
 
 
 def _state(row: Row) -> str:
-    state = printable(row.get("state"))
+    state = cell_text(row.get("state"))
     return f"{state}, behind" if row.get("is_behind") is True else state
 
 
 SLOT_COLUMNS: tuple[Column, ...] = (
     Column(
         name="SLOT",
-        write=lambda row, _: printable(row.get("slot")),
+        write=lambda row, _: cell_text(row.get("slot")),
         read=lambda row: str(row.get("slot")),
         keeps=ALWAYS,
     ),
@@ -233,8 +238,8 @@ SLOT_COLUMNS: tuple[Column, ...] = (
 )
 
 
-def _slots(one: Mapping[str, Any], look: Look) -> str:
-    painted = Look(
+def _slots(one: Mapping[str, Any], look: TableStyle) -> str:
+    painted = TableStyle(
         width=look.width,
         units=look.units,
         paint=lambda text, word: look.paint(text, STATE_WORDS.get(word.partition(",")[0], word)),
@@ -248,21 +253,21 @@ def _reasons(slots: Sequence[Row]) -> list[str]:
     names: dict[str, list[str]] = {}
     for slot in slots:
         if slot.get("why"):
-            names.setdefault(printable(slot["why"]), []).append(printable(slot.get("slot")))
+            names.setdefault(cell_text(slot["why"]), []).append(cell_text(slot.get("slot")))
     return [f" {', '.join(slots)}: {why}" for why, slots in names.items()]
 
 
 def _set_by(row: Row) -> str:
     if row.get("is_given_up"):
         return "given up"
-    said = printable(row.get("set_by"))
+    said = cell_text(row.get("set_by"))
     return f"{said}, refusing" if row.get("is_refusing") is True else said
 
 
 DEVICE_COLUMNS: tuple[Column, ...] = (
     Column(
         name="DEVICE",
-        write=lambda row, _: f"{printable(row.get('kind'))} {count(row.get('index'))}",
+        write=lambda row, _: f"{cell_text(row.get('kind'))} {count(row.get('index'))}",
         read=lambda row: figure(row.get("index")),
         keeps=ALWAYS,
     ),
@@ -278,7 +283,7 @@ DEVICE_COLUMNS: tuple[Column, ...] = (
     ),
     Column(
         name="ID",
-        write=lambda row, _: printable(row.get("device")),
+        write=lambda row, _: cell_text(row.get("device")),
         read=lambda row: str(row.get("device")),
         is_flexible=True,
         keeps=5,
@@ -286,7 +291,7 @@ DEVICE_COLUMNS: tuple[Column, ...] = (
 )
 
 
-def _devices(devices: Sequence[Row], look: Look) -> str:
+def _devices(devices: Sequence[Row], look: TableStyle) -> str:
     if not devices:
         return "no device on this node supports power limits"
     return with_left_out(lay_out(devices, DEVICE_COLUMNS, look), look)
@@ -303,19 +308,19 @@ def _settle(cap: Mapping[str, Any]) -> str:
     )
 
 
-def _alarms(document: Mapping[str, Any], look: Look) -> str:
+def _alarms(document: Mapping[str, Any], look: TableStyle) -> str:
     lines = [str(line) for line in document.get("alarms") or ()]
     for one in document["currencies"]:
         lines += [f"{one['currency']}: {line}" for line in one.get("alarms") or ()]
-    return "\n".join(f"! {look.paint(printable(line), 'warning')}" for line in dict.fromkeys(lines))
+    return "\n".join(f"! {look.paint(cell_text(line), 'warning')}" for line in dict.fromkeys(lines))
 
 
-def render_other_rack(rack: Mapping[str, Any], asked: str, look: Look) -> str:
+def render_other_rack(rack: Mapping[str, Any], asked: str, look: TableStyle) -> str:
     """Render a remote rack: its slots if available, otherwise its totals."""
-    name = printable(rack["id"])
+    name = cell_text(rack["id"])
     power = rack.get("power") or {}
     if power.get("currencies"):
-        blocks = [f"RACK {name}, as reported to rack {printable(asked)}"]
+        blocks = [f"RACK {name}, as reported to rack {cell_text(asked)}"]
         for one in power["currencies"]:
             blocks += [_summary(one, look), _slots(one, look)]
         blocks.append(_alarms({"currencies": power["currencies"]}, look))
@@ -331,7 +336,7 @@ def render_other_rack(rack: Mapping[str, Any], asked: str, look: Look) -> str:
 
     return "\n".join(
         [
-            f"RACK {name}, as seen from rack {printable(asked)}: totals only; {why}",
+            f"RACK {name}, as seen from rack {cell_text(asked)}: totals only; {why}",
             f" budget    {total('budget_watts')}",
             f" caps      {total('cap_watts')}",
             f" draw      {total('draw_watts')}",

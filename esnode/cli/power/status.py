@@ -11,17 +11,17 @@ from urllib.parse import quote
 import click
 
 from esnode.cli.cluster.status import WATCH_SECONDS_MIN, seconds_of
-from esnode.cli.cluster.table import Look
+from esnode.cli.cluster.table import TableStyle
 from esnode.cli.power.client import read_power
 from esnode.cli.power.screen import render, render_other_rack
 from esnode.cli.shared.cluster_text import Units, colored, plain
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail, wants_color
-from esnode.cli.shared.options import note, reading_door, reading_what, tells_errors_in_one_line
-from esnode.cli.shared.text import say, say_painted, terminal_width
+from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
+from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.runtime.clock import monotonic_seconds
 
 if TYPE_CHECKING:
-    from esnode.client import Door
+    from esnode.client import AgentEndpoint
 
 BAD_STATES = ("parked", "quarantined", "unavailable")
 
@@ -35,7 +35,7 @@ BAD_STATES = ("parked", "quarantined", "unavailable")
 @click.option("--units", type=click.Choice([unit.value for unit in Units]),
               default=Units.AUTO.value, help="Unit of power values.")  # fmt: skip
 @click.pass_context
-@tells_errors_in_one_line
+@exits_on_error
 def status(
     ctx: click.Context,
     rack: str | None,
@@ -58,12 +58,12 @@ def status(
     cannot set its cap; 3 agent not reachable.
     """
     paint = colored if wants_color(ctx) else plain
-    door = reading_door(ctx)
+    door = query_endpoint(ctx)
     read = partial(_read_rack, door, rack)
 
     def show(document: dict[str, Any]) -> str:
-        look = Look(width=terminal_width(), units=Units(units), paint=paint)
-        with reading_what(door.shown):
+        look = TableStyle(width=terminal_width(), units=Units(units), paint=paint)
+        with parsing_response(door.shown):
             if "asked_rack" in document:
                 return render_other_rack(document["rack"], str(document["asked_rack"]), look)
             return render(document, look, has_gpus=has_gpus)
@@ -73,7 +73,7 @@ def status(
         _watch(read, show, interval, as_json=as_json)
         return
     document = read()
-    say_painted(json.dumps(document, indent=2) if as_json else show(document))
+    echo_colored(json.dumps(document, indent=2) if as_json else show(document))
     sys.exit(exit_code(document))
 
 
@@ -90,14 +90,14 @@ def exit_code(document: dict[str, Any]) -> int:
     return EXIT_DEGRADED if is_bad else 0
 
 
-def _read_rack(door: "Door", rack: str | None) -> dict[str, Any]:
+def _read_rack(door: "AgentEndpoint", rack: str | None) -> dict[str, Any]:
     """Fetch the power document of the local rack, or the totals and slots of another."""
-    from esnode.client import AgentRefused, ask
+    from esnode.client import AgentRefused, request_document
 
     if rack is None:
         return read_power(door)
-    document = ask(door, "/v1/cluster", schema="esnode.cluster_status/")
-    with reading_what(door.shown):
+    document = request_document(door, "/v1/cluster", schema="esnode.cluster_status/")
+    with parsing_response(door.shown):
         asked = str(document["asked"]["rack"])
         if asked == rack:
             return read_power(door)
@@ -107,7 +107,9 @@ def _read_rack(door: "Door", rack: str | None) -> dict[str, Any]:
             fail(f"unknown rack {rack}; known racks: {known}", code=EXIT_USAGE)
         shown = {"schema": "esnode.power_rack/1", "asked_rack": asked, "rack": found}
     try:
-        detail = ask(door, f"/v1/racks/{quote(rack)}/power", schema="esnode.power_rack/")
+        detail = request_document(
+            door, f"/v1/racks/{quote(rack)}/power", schema="esnode.power_rack/"
+        )
     except AgentRefused as error:
         if error.status != 404:  # 404: an older agent, which only has totals
             raise
@@ -138,7 +140,7 @@ def _watch(
                 if is_terminal:
                     screen.draw("esnode power status   Ctrl-C to exit", last)
                 else:
-                    say_painted(last if as_json else f"{last}\n")
+                    echo_colored(last if as_json else f"{last}\n")
             except AgentUnreachable as error:
                 if not last:
                     raise
@@ -149,4 +151,4 @@ def _watch(
             time.sleep(max(0.0, began + interval_seconds - monotonic_seconds()))
     except KeyboardInterrupt:
         if is_terminal:
-            say()
+            echo()

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from esnode.cli.shared.cluster_text import printable
+from esnode.cli.shared.cluster_text import cell_text
 from esnode.cli.shared.text import UNKNOWN, table
 
 ENFORCED = ("enforcing", "static", "off", "empty")
@@ -21,7 +21,7 @@ def change_of(before: int | None, after: int | None) -> str:
 
 def name_or(name: object, otherwise: str) -> str:
     """Return a node's name, or a placeholder in parentheses."""
-    return f"({otherwise})" if name in (None, "") else printable(name)
+    return f"({otherwise})" if name in (None, "") else cell_text(name)
 
 
 def figures(

@@ -9,12 +9,12 @@ import click
 
 from cluster.base.structs import replace
 from cluster.rack.ledger.commands import MILLION, NAME_CHARACTERS_MAX
-from cluster.rack.units import CurrencyId
+from cluster.rack.units import PowerDomainId
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import note
 from esnode.power.admin.genesis import check_new
-from esnode.power.admin.genesis_file import Wish, WishedSlot
-from esnode.power.admin.proposal import propose, read_own
+from esnode.power.admin.genesis_file import RackSpec, SlotSpec
+from esnode.power.admin.proposal import propose, read_local_bounds
 from esnode.power.admin.quantities import (
     BadQuantity,
     percent_text,
@@ -24,23 +24,23 @@ from esnode.power.admin.quantities import (
 )
 
 if TYPE_CHECKING:
-    from esnode.cli.power.client import Look
+    from esnode.cli.power.client import PowerContext
 
 T = TypeVar("T")
 
 
-def ask_wish(look: "Look", rack: str | None) -> Wish:
+def run_wizard(look: "PowerContext", rack: str | None) -> RackSpec:
     """Run the wizard; exit if there is no terminal."""
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
         fail("--wizard needs a terminal; use --propose and --file instead", code=EXIT_USAGE)
-    return ask_all(look, rack)
+    return prompt_rack_spec(look, rack)
 
 
-def ask_all(look: "Look", rack: str | None) -> Wish:
+def prompt_rack_spec(look: "PowerContext", rack: str | None) -> RackSpec:
     """Prompt for every field of a rack file."""
     wanted = rack or _ask("Rack", _text, str(look.power["rack"]))
-    check_new(CurrencyId(f"rack:{wanted}"), look.charters, look.racks)
-    proposal = propose(wanted, look.machines, read_own(look.power))
+    check_new(PowerDomainId(f"rack:{wanted}"), look.charters, look.racks)
+    proposal = propose(wanted, look.machines, read_local_bounds(look.power))
     highest = proposal.wish.budget_watts
     note(
         "\nEnter the capacity of the rack's feed, in watts. Its nodes could draw "
@@ -63,7 +63,7 @@ def ask_all(look: "Look", rack: str | None) -> Wish:
     slots = _weighed(slots)
     slots += _others("static load (switch, pump, a machine that cannot be capped)", is_static=True)
     slots += _others("empty slot to reserve for a future machine", is_static=False)
-    return Wish(
+    return RackSpec(
         currency=f"rack:{wanted}",
         budget_watts=budget,
         margin_ppm=int(margin * MILLION),
@@ -71,7 +71,7 @@ def ask_all(look: "Look", rack: str | None) -> Wish:
     )
 
 
-def _weighed(slots: list[WishedSlot]) -> list[WishedSlot]:
+def _weighed(slots: list[SlotSpec]) -> list[SlotSpec]:
     """Prompt for the initial share weights."""
     if len(slots) < 2 or click.confirm("\nBegin with equal shares?", default=True, err=True):
         return slots
@@ -80,14 +80,14 @@ def _weighed(slots: list[WishedSlot]) -> list[WishedSlot]:
     ]
 
 
-def _others(what: str, *, is_static: bool) -> list[WishedSlot]:
+def _others(what: str, *, is_static: bool) -> list[SlotSpec]:
     """Prompt for any number of slots without a node."""
-    slots: list[WishedSlot] = []
+    slots: list[SlotSpec] = []
     question = f"\nIs there one more {what}?"
     while click.confirm(question, default=False, err=True):
         name = _ask("  Slot", _slot_name, None)
         watts = _ask("  Watts, at most" if is_static else "  Floor", read_watts, None)
-        slots.append(WishedSlot(name=name, floor_watts=watts, is_static=is_static))
+        slots.append(SlotSpec(name=name, floor_watts=watts, is_static=is_static))
     return slots
 
 

@@ -41,7 +41,7 @@ def colored(text: str, word: str) -> str:
     return click.style(text, fg=color) if color else text
 
 
-def printable(value: object) -> str:
+def cell_text(value: object) -> str:
     """Format an untrusted value on one line; ``-`` if it is missing or empty."""
     return UNKNOWN if value is None or value == "" else one_line(str(value))
 

@@ -11,7 +11,7 @@ from typing import Any
 import click
 from click.shell_completion import CompletionItem
 
-from esnode.cli.shared.text import pass_on
+from esnode.cli.shared.text import echo_document
 
 VARIABLE = "_ESNODE_COMPLETE"
 """Set by the completion script."""
@@ -35,10 +35,10 @@ def completion(shell: str) -> None:
 
     kind = get_completion_class(shell)
     assert kind is not None
-    pass_on(kind(cli, {}, "esnode", VARIABLE).source() + "\n")
+    echo_document(kind(cli, {}, "esnode", VARIABLE).source() + "\n")
 
 
-class Names(click.types.StringParamType):
+class NameCompleter(click.types.StringParamType):
     """A string parameter that completes to job or node names."""
 
     def __init__(self, what: str) -> None:
@@ -62,35 +62,43 @@ class Names(click.types.StringParamType):
         ]
 
 
-TYPES = {"job": Names("jobs"), "jobs": Names("jobs"), "node": Names("nodes")}
+TYPES = {
+    "job": NameCompleter("jobs"),
+    "jobs": NameCompleter("jobs"),
+    "node": NameCompleter("nodes"),
+}
 """By argument name."""
-STANDING_FOR = {"NODE": Names("nodes"), "FILE": click.Path(), "DIR": click.Path(file_okay=False)}
+METAVAR_TYPES = {
+    "NODE": NameCompleter("nodes"),
+    "FILE": click.Path(),
+    "DIR": click.Path(file_okay=False),
+}
 """By metavar."""
 
 
-def offer_names(command: click.Command) -> None:
+def attach_completers(command: click.Command) -> None:
     """Attach completers to a command's parameters."""
     for param in command.params:
         if isinstance(param, click.Argument) and param.name in TYPES:
             param.type = TYPES[param.name]
         elif param.type is click.STRING:
-            param.type = STANDING_FOR.get((param.metavar or "").strip("[.]"), param.type)
+            param.type = METAVAR_TYPES.get((param.metavar or "").strip("[.]"), param.type)
 
 
 def _ask(ctx: click.Context, what: str) -> list[dict[str, Any]]:
     from esnode.cli.shared.context import remember_options
-    from esnode.cli.shared.options import control_door, reading_door
-    from esnode.client import ask
+    from esnode.cli.shared.options import control_endpoint, query_endpoint
+    from esnode.client import request_document
 
     root = ctx.find_root()
     remember_options(root, root.params)  # the root callback does not run during completion
     if what == "jobs":
-        document = ask(
-            control_door(ctx), "/v1/jobs", schema="esnode.jobs/", timeout_seconds=ANSWER_SECONDS
+        document = request_document(
+            control_endpoint(ctx), "/v1/jobs", schema="esnode.jobs/", timeout_seconds=ANSWER_SECONDS
         )
     else:
-        document = ask(
-            reading_door(ctx),
+        document = request_document(
+            query_endpoint(ctx),
             "/v1/cluster",
             schema="esnode.cluster_status/",
             timeout_seconds=ANSWER_SECONDS,

@@ -9,7 +9,7 @@ from typing import Any, NoReturn, TypeVar
 
 import click
 
-from esnode.cli.shared.text import say
+from esnode.cli.shared.text import echo
 from esnode.config.keys import KEYS
 from esnode.config.load import (
     ConfigError,
@@ -26,7 +26,7 @@ EXIT_UNREACHABLE = 3
 EXIT_NOT_ALLOWED = 4
 EXIT_ISOLATED = 5
 
-_TOLD = "esnode.config-told"
+_ERRORS_REPORTED = "esnode.config-told"
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -89,7 +89,7 @@ def config_or_exit(ctx: click.Context) -> LoadedConfig:
         fail(*error.problems, code=EXIT_USAGE)
 
 
-def config_of_asker(ctx: click.Context) -> LoadedConfig:
+def client_config(ctx: click.Context) -> LoadedConfig:
     """Load the configuration for a client command, reporting invalid keys once and skipping them.
 
     A running agent rejects such a file on reload, and must stay reachable.
@@ -99,21 +99,21 @@ def config_of_asker(ctx: click.Context) -> LoadedConfig:
     except ConfigError as error:
         if error.rest is None:
             fail(*error.problems, code=EXIT_USAGE)
-        if not ctx.meta.setdefault(_TOLD, False):
-            ctx.meta[_TOLD] = True
+        if not ctx.meta.setdefault(_ERRORS_REPORTED, False):
+            ctx.meta[_ERRORS_REPORTED] = True
             for problem in error.problems:
-                say(f"esnode: ignored: {problem}", err=True)
+                echo(f"esnode: ignored: {problem}", err=True)
         return error.rest
 
 
 def fail(*lines: str, code: int) -> NoReturn:
     """Print error lines and exit."""
     for line in lines:
-        say(f"esnode: {line}", err=True)
+        echo(f"esnode: {line}", err=True)
     sys.exit(code)
 
 
-def options_again(ctx: click.Context) -> str:
+def agent_options(ctx: click.Context) -> str:
     """Return the shell-quoted options that a suggested command needs to reach the same agent."""
     folder = flags_given(ctx).get("state_dir")
     return "" if folder is None else f" --state-dir {shlex.quote(folder)}"
@@ -124,7 +124,7 @@ def simulated_hardware_path(ctx: click.Context) -> Path:
     return simulated_hardware_file(config_or_exit(ctx).config, os.environ)
 
 
-class NoAgentThere(Exception):
+class AgentNotFound(Exception):
     """No reachable agent uses the given state directory."""
 
 
@@ -132,7 +132,7 @@ def agent_url(ctx: click.Context, *, known: str | None = None) -> str:
     """Return the result of `find_agent`, or exit if there is no agent."""
     try:
         return find_agent(ctx, known=known)
-    except NoAgentThere as error:
+    except AgentNotFound as error:
         fail(str(error), code=EXIT_UNREACHABLE)
 
 
@@ -142,14 +142,14 @@ def find_agent(ctx: click.Context, *, known: str | None = None) -> str:
     `known` is the previous URL, used while an agent with a dynamic port restarts.
 
     Raises:
-        NoAgentThere: no agent has announced an address in the given state directory.
+        AgentNotFound: no agent has announced an address in the given state directory.
     """
     kept: dict[str, Any] = ctx.find_root().obj or {}
     named = kept.get("agent_url") or os.environ.get("ESNODE_AGENT")
     if named:
         text = str(named)
         return text.rstrip("/") if "://" in text else f"http://{text}".rstrip("/")
-    loaded = config_of_asker(ctx)
+    loaded = client_config(ctx)
     config = loaded.config
     if loaded.origins["state_dir"].source != "default" or config.listen_address.port == 0:
         from esnode.runtime.state_dir import announced_address, has_agent
@@ -162,11 +162,11 @@ def find_agent(ctx: click.Context, *, known: str | None = None) -> str:
         if loaded.origins["state_dir"].source == "flag":
             folder = state_directory(config, os.environ)
             if has_agent(folder):
-                raise NoAgentThere(
+                raise AgentNotFound(
                     f"the agent in {folder} has not written its address: it is still starting, or "
                     "the disk is full; pass --agent URL"
                 )
-            raise NoAgentThere(
+            raise AgentNotFound(
                 f"no agent runs in {folder}; start one with `esnode agent --state-dir {folder}`, "
                 "or name another with --agent URL"
             )

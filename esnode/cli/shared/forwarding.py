@@ -15,7 +15,7 @@ from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
     from cluster.identity.enrolment import OperatorKeys
-    from esnode.client import Door
+    from esnode.client import AgentEndpoint
 
 STATUS_SECONDS = 30.0
 OPERATOR_DIR = "esnode.operator_dir"
@@ -23,14 +23,16 @@ OPERATOR_DIR = "esnode.operator_dir"
 _OPERATOR_KEYS = "esnode.operator_keys"
 
 
-def door_to(ctx: click.Context, door: "Door", *, via: str, to: str) -> "Door":
+def endpoint_for_node(
+    ctx: click.Context, door: "AgentEndpoint", *, via: str, to: str
+) -> "AgentEndpoint":
     """Return an endpoint for node `to`, reached through the local agent, which is node `via`."""
     return door if via == to else replace(door, wrap=partial(_wrap, ctx, door, via, to))
 
 
 def _wrap(
     ctx: click.Context,
-    door: "Door",
+    door: "AgentEndpoint",
     via: str,
     to: str,
     path: str,
@@ -53,20 +55,20 @@ def _wrap(
     return dict(msgspec.to_builtins(seal(request, ctx.meta[_OPERATOR_KEYS])))
 
 
-def _operator_keys(folder: str | None, door: "Door") -> "OperatorKeys | None":
+def _operator_keys(folder: str | None, door: "AgentEndpoint") -> "OperatorKeys | None":
     """Load the named operator key, or the caller's key for this cluster if there is one."""
-    from cluster.base.files import IdentityUnusable, authority_folder
+    from cluster.base.files import CredentialsError, authority_folder
     from cluster.identity.credentials import load_operator
-    from esnode.client import ask
+    from esnode.client import request_document
 
     if folder is not None:
         return load_operator(Path(folder)).operator_keys
-    status = ask(
+    status = request_document(
         door, "/v1/cluster", schema="esnode.cluster_status/", timeout_seconds=STATUS_SECONDS
     )
     path = authority_folder(config_home(), status["cluster"]["name"])
     try:
         return load_operator(path).operator_keys if path.exists() else None
-    except (IdentityUnusable, OSError) as error:
+    except (CredentialsError, OSError) as error:
         note(f"note: continuing without the operator key: {error}")
         return None

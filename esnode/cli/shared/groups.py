@@ -5,7 +5,7 @@ from typing import Any
 
 import click
 
-from esnode.cli.shared.text import say
+from esnode.cli.shared.text import echo
 
 SAFE_TO_SUGGEST = frozenset({
     "audit", "budget", "cluster", "completion", "config", "control", "demo", "diagnostics",
@@ -77,4 +77,4 @@ def help_command(ctx: click.Context, names: tuple[str, ...]) -> None:
             break
         command = target.command.require_command(target, name)
         target = click.Context(command, info_name=name, parent=target)
-    say(target.get_help())
+    echo(target.get_help())

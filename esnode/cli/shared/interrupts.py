@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
-from esnode.cli.shared.text import say
+from esnode.cli.shared.text import echo
 
 
 @contextmanager
@@ -18,7 +18,7 @@ def until_interrupted() -> Iterator[None]:
 
 
 @contextmanager
-def saying_what_goes_on(line: str) -> Iterator[None]:
+def message_on_interrupt(line: str) -> Iterator[None]:
     """On Ctrl-C, print `line`, which says that the operation continues, and exit with 1."""
     try:
         yield
@@ -30,4 +30,4 @@ def saying_what_goes_on(line: str) -> Iterator[None]:
 def _end_line() -> None:
     """Start a new line after the terminal's ^C."""
     if sys.stderr.isatty():
-        say(err=True)
+        echo(err=True)

@@ -41,9 +41,9 @@ class LazyCommands(CommandGroup):
         fold_name_parameters(command)
         add_output_option(command)
         if ctx.resilient_parsing:  # shell completion
-            from esnode.cli.shared.completion import offer_names
+            from esnode.cli.shared.completion import attach_completers
 
-            offer_names(command)
+            attach_completers(command)
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:

@@ -3,7 +3,7 @@
 import re
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from esnode.cli.shared.cluster_text import find, printable
+from esnode.cli.shared.cluster_text import cell_text, find
 from esnode.cli.shared.context import EXIT_USAGE, fail
 
 if TYPE_CHECKING:
@@ -33,7 +33,7 @@ def find_node(
     if found:
         listed = "; ".join(_described(node) for node in found[:_LISTED_MAX])
         more = f"; and {len(found) - _LISTED_MAX} more" if len(found) > _LISTED_MAX else ""
-        fail(f"{printable(text)!r} is ambiguous, use the id: {listed}{more}", code=EXIT_USAGE)
+        fail(f"{cell_text(text)!r} is ambiguous, use the id: {listed}{more}", code=EXIT_USAGE)
     if not (allows_unknown and is_id and len(written) == _ID_DIGITS):
         _unknown(text, hint, is_short=is_id and len(written) < PREFIX_DIGITS_MIN)
     return {"id": written, "name": written, "rack": None, "state": "unknown"}
@@ -42,7 +42,7 @@ def find_node(
 def _unknown(text: str, hint: str, *, is_short: bool) -> NoReturn:
     of_id = f" (an id prefix needs at least {PREFIX_DIGITS_MIN} digits)" if is_short else ""
     lists = hint or "`esnode cluster members` lists them"
-    fail(f"no node {printable(text)!r}{of_id}; {lists}", code=EXIT_USAGE)
+    fail(f"no node {cell_text(text)!r}{of_id}; {lists}", code=EXIT_USAGE)
 
 
 def node_id_of(node: dict[str, Any]) -> "NodeId":
@@ -82,10 +82,10 @@ def parse_serial(text: str) -> int:
     """Parse a hexadecimal certificate serial, with optional colons."""
     digits = text.strip().lower().removeprefix("0x").replace(":", "")
     if not re.fullmatch(r"[0-9a-f]{1,40}", digits) or int(digits, 16) == 0:
-        fail(f"{printable(text)!r} is not a serial: expected hexadecimal digits, as printed by "
+        fail(f"{cell_text(text)!r} is not a serial: expected hexadecimal digits, as printed by "
 "`esnode cluster show-certificate`", code=EXIT_USAGE)  # fmt: skip
     return int(digits, 16)
 
 
 def _described(node: dict[str, Any]) -> str:
-    return f"{node['id']} {printable(node['name'])} {node['state']} in {node['rack']}"
+    return f"{node['id']} {cell_text(node['name'])} {node['state']} in {node['rack']}"

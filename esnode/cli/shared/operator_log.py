@@ -18,17 +18,17 @@ from cluster.identity.operator_log import OperatorLog, read_log
 from cluster.identity.operator_records import (
     OperatorAdded,
     OperatorRecord,
+    OperatorStatement,
     SignedRecord,
-    Statement,
     log_root,
     read_signed_record,
     sign_record,
 )
-from esnode.client import AgentRefused, Door, ask
+from esnode.client import AgentEndpoint, AgentRefused, request_document
 
 if TYPE_CHECKING:
     from cluster.identity.chains import TrustedAuthority
-    from cluster.identity.credentials import OperatorFolder
+    from cluster.identity.credentials import OperatorCredentials
     from cluster.identity.enrolment import AuthorityKeys, OperatorKeys
 
 LOG_PATH = "/v1/cluster/operator-log"
@@ -40,7 +40,7 @@ class CannotSign(PeerFault):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SaidSoFar:
+class VerifiedLog:
     """The agent's operator log, verified against the authority certificate."""
 
     signed: tuple[SignedRecord, ...]
@@ -49,12 +49,12 @@ class SaidSoFar:
     """Number of records whose predecessor is missing."""
 
 
-def fetch_log(door: Door) -> dict[str, Any]:
+def fetch_log(door: AgentEndpoint) -> dict[str, Any]:
     """Fetch the operator log. Raises as `esnode.client.ask` does."""
-    return ask(door, LOG_PATH, schema="esnode.operator_log/")
+    return request_document(door, LOG_PATH, schema="esnode.operator_log/")
 
 
-def read_said(document: dict[str, Any], authority: "TrustedAuthority") -> SaidSoFar:
+def verify_log(document: dict[str, Any], authority: "TrustedAuthority") -> VerifiedLog:
     """Parse and verify the operator log.
 
     Raises:
@@ -74,19 +74,19 @@ def read_said(document: dict[str, Any], authority: "TrustedAuthority") -> SaidSo
                 f"the agent is in cluster {one.record.cluster_id.short}, but the keys belong to "
                 f"{authority.name} ({authority.cluster_id.short})"
             )
-    log = _judged(signed, authority)
-    return SaidSoFar(signed=signed, log=log, waiting=max(len(log.waiting), _waiting(document)))
+    log = _verify(signed, authority)
+    return VerifiedLog(signed=signed, log=log, waiting=max(len(log.waiting), _waiting(document)))
 
 
-def last_record(said: SaidSoFar) -> SignedRecord | None:
+def last_record(said: VerifiedLog) -> SignedRecord | None:
     """Return the head of the longest branch, so that only one branch of a fork grows."""
     return max(said.log.heads, key=lambda one: one.record.sequence, default=None)
 
 
 def next_records(
-    said: SaidSoFar,
-    folder: "OperatorFolder",
-    statement: Statement,
+    said: VerifiedLog,
+    folder: "OperatorCredentials",
+    statement: OperatorStatement,
     *,
     by_authority: bool,
     now_unix_seconds: int,
@@ -97,7 +97,7 @@ def next_records(
         CannotSign: the key is missing, or members would reject the record.
     """
     authority = folder.authority
-    statements: list[tuple[Statement, OperatorKeys | AuthorityKeys]] = []
+    statements: list[tuple[OperatorStatement, OperatorKeys | AuthorityKeys]] = []
     if by_authority or folder.operator_keys is None:
         if folder.authority_keys is None:
             what = (
@@ -125,11 +125,11 @@ def next_records(
         )
         before = sign_record(record, keys.signer)
         made.append(before)
-    _check_stands(said, made, authority)
+    _check_accepted(said, made, authority)
     return tuple(made)
 
 
-def post_records(door: Door, records: Sequence[SignedRecord]) -> list[str]:
+def post_records(door: AgentEndpoint, records: Sequence[SignedRecord]) -> list[str]:
     """Submit records in order and return the agent's summary of each.
 
     Raises:
@@ -137,7 +137,7 @@ def post_records(door: Door, records: Sequence[SignedRecord]) -> list[str]:
     """
     lines = []
     for signed in records:
-        answer = ask(
+        answer = request_document(
             door,
             POST_PATH,
             schema="esnode.operator_record/",
@@ -160,11 +160,11 @@ def check_cluster(status: dict[str, Any], authority: "TrustedAuthority", folder:
         )
 
 
-def _check_stands(
-    said: SaidSoFar, made: Sequence[SignedRecord], authority: "TrustedAuthority"
+def _check_accepted(
+    said: VerifiedLog, made: Sequence[SignedRecord], authority: "TrustedAuthority"
 ) -> None:
     """Verify the new records as every member will."""
-    log = _judged((*said.signed, *made), authority)
+    log = _verify((*said.signed, *made), authority)
     mine = {one.hash for one in made}
     for signed, refused in log.refused:
         if signed.hash in mine:
@@ -173,7 +173,7 @@ def _check_stands(
         raise CannotSign("cannot append the record: the agent's log has a gap; try again later")
 
 
-def _judged(signed: Sequence[SignedRecord], authority: "TrustedAuthority") -> OperatorLog:
+def _verify(signed: Sequence[SignedRecord], authority: "TrustedAuthority") -> OperatorLog:
     return read_log(
         signed, authority, verifier=Ed25519Verifier(), read_certificate=read_certificate
     )

@@ -20,19 +20,19 @@ from esnode.cli.shared.context import (
     EXIT_NOT_ALLOWED,
     EXIT_UNREACHABLE,
     EXIT_USAGE,
+    agent_options,
     agent_url,
-    config_of_asker,
+    client_config,
     config_or_exit,
     fail,
-    options_again,
 )
-from esnode.cli.shared.text import say
+from esnode.cli.shared.text import echo
 from esnode.config.load import LoadedConfig, state_directory
 from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
-    from cluster.identity.credentials import OperatorFolder
-    from esnode.client import AgentRefused, Door
+    from cluster.identity.credentials import OperatorCredentials
+    from esnode.client import AgentEndpoint, AgentRefused
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -69,13 +69,13 @@ def with_yes(command: Command) -> Command:
     return click.option("--yes", "is_sure", is_flag=True, help="Skip confirmation.")(command)
 
 
-def tells_errors_in_one_line(command: Callable[P, R]) -> Callable[P, R]:
+def exits_on_error(command: Callable[P, R]) -> Callable[P, R]:
     """Turn expected errors into a one-line message and the matching exit code."""
 
     @functools.wraps(command)
     def run(*arguments: P.args, **options: P.kwargs) -> R:
         from cluster.base.errors import PeerFault
-        from cluster.base.files import IdentityUnusable
+        from cluster.base.files import CredentialsError
         from esnode.client import AgentForbids, AgentRefused, AgentUnreachable
         from esnode.runtime.state_dir import StateUnusable
 
@@ -89,7 +89,7 @@ def tells_errors_in_one_line(command: Callable[P, R]) -> Callable[P, R]:
             fail(str(error), code=EXIT_UNREACHABLE)
         except PeerFault as error:
             fail(str(error), code=EXIT_USAGE)
-        except (IdentityUnusable, StateUnusable) as error:
+        except (CredentialsError, StateUnusable) as error:
             is_forbidden = isinstance(error.__context__, PermissionError)
             fail(str(error), code=EXIT_NOT_ALLOWED if is_forbidden else EXIT_DEGRADED)
 
@@ -115,7 +115,7 @@ def _exit_code(error: "AgentRefused") -> int:
 
 
 @contextlib.contextmanager
-def reading_what(shown: str) -> Iterator[None]:
+def parsing_response(shown: str) -> Iterator[None]:
     """Turn a missing or mistyped field of a response into `AgentRefused`."""
     from esnode.client import AgentRefused
 
@@ -136,17 +136,17 @@ random_bytes = secrets.token_bytes
 """Entropy source for keys."""
 
 
-def reading_door(ctx: click.Context, *, known: "Door | None" = None) -> "Door":
+def query_endpoint(ctx: click.Context, *, known: "AgentEndpoint | None" = None) -> "AgentEndpoint":
     """Return the endpoint for read-only requests; `known` is the previous one."""
-    from esnode.client import url_door
+    from esnode.client import url_endpoint
 
-    return url_door(agent_url(ctx, known=None if known is None else known.base_url))
+    return url_endpoint(agent_url(ctx, known=None if known is None else known.base_url))
 
 
-def control_door(ctx: click.Context, socket_path: str | None = None) -> "Door":
+def control_endpoint(ctx: click.Context, socket_path: str | None = None) -> "AgentEndpoint":
     """Return the local agent's control socket."""
     from esnode.api.control_socket import NAME as SOCKET
-    from esnode.client import socket_door
+    from esnode.client import socket_endpoint
 
     kept: dict[str, Any] = ctx.find_root().obj or {}
     if kept.get("agent_url"):
@@ -156,13 +156,13 @@ def control_door(ctx: click.Context, socket_path: str | None = None) -> "Door":
             code=EXIT_USAGE,
         )
     if socket_path is not None:
-        return socket_door(Path(socket_path))
-    return socket_door(folder_of_agent(ctx) / SOCKET, options=options_again(ctx))
+        return socket_endpoint(Path(socket_path))
+    return socket_endpoint(folder_of_agent(ctx) / SOCKET, options=agent_options(ctx))
 
 
 def folder_of_agent(ctx: click.Context) -> Path:
     """Return the state directory for reading; configuration errors are only reported."""
-    return _state_folder(config_of_asker(ctx))
+    return _state_folder(client_config(ctx))
 
 
 def state_folder(ctx: click.Context) -> Path:
@@ -206,18 +206,18 @@ def as_owner_of(folder: Path) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def held_state_folder(ctx: click.Context) -> Iterator[Path]:
+def locked_state_folder(ctx: click.Context) -> Iterator[Path]:
     """Lock the state directory, so that no agent can start.
 
     Raises:
         StateUnusable: the directory cannot be created or written.
     """
-    from esnode.runtime.state_dir import StateFolder, StateInUse
+    from esnode.runtime.state_dir import StateDirectory, StateInUse
 
     path = state_folder(ctx)
     with as_owner_of(path):
         try:
-            held = StateFolder(path)
+            held = StateDirectory(path)
         except StateInUse:
             fail(
                 f"the agent in {path} has no control socket: it is still starting, or is an older "
@@ -244,11 +244,11 @@ def config_home() -> Path:
 
 def load_operator_folder(
     operator_dir: str | None, cluster_name: str | None
-) -> "tuple[Path, OperatorFolder]":
+) -> "tuple[Path, OperatorCredentials]":
     """Load the selected operator keys, or the only ones present.
 
     Raises:
-        IdentityUnusable: a file is missing, corrupt, foreign or accessible to other users.
+        CredentialsError: a file is missing, corrupt, foreign or accessible to other users.
     """
     from cluster.identity.credentials import load_operator
 
@@ -263,7 +263,7 @@ def load_operator_folder(
 
 
 def _find_operator_folder(cluster_name: str | None) -> Path:
-    from cluster.base.files import AUTHORITY_CERTIFICATE, IdentityUnusable, authority_folder
+    from cluster.base.files import AUTHORITY_CERTIFICATE, CredentialsError, authority_folder
     from cluster.base.ids import parse_cluster_name
 
     home = config_home()
@@ -279,7 +279,7 @@ def _find_operator_folder(cluster_name: str | None) -> Path:
     except FileNotFoundError:
         found = []
     except OSError as error:
-        raise IdentityUnusable(f"{above}: {error.strerror}") from error
+        raise CredentialsError(f"{above}: {error.strerror}") from error
     if not found:
         fail(
             f"no operator keys in {above}; create a cluster with `esnode cluster init NAME`, or "
@@ -294,21 +294,21 @@ def _find_operator_folder(cluster_name: str | None) -> Path:
     return found[0]
 
 
-def ask_first(question: str, *, is_sure: bool) -> None:
+def confirm(question: str, *, is_sure: bool) -> None:
     """Ask for confirmation. Without a terminal, `--yes` is required."""
     if is_sure:
         return
     if not (sys.stdin.isatty() and sys.stderr.isatty()):
         fail(f"{question} No terminal to confirm on: pass --yes", code=EXIT_USAGE)
     if not click.confirm(question, err=True):
-        not_done()
+        exit_cancelled()
 
 
-def not_done() -> NoReturn:
+def exit_cancelled() -> NoReturn:
     """Exit after a declined confirmation."""
     fail("cancelled; nothing was changed", code=EXIT_DEGRADED)
 
 
 def note(line: str) -> None:
     """Print a line to standard error."""
-    say(line, err=True)
+    echo(line, err=True)

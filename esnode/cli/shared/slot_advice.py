@@ -5,7 +5,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from esnode.client import Door
+    from esnode.client import AgentEndpoint
 
 PATH = "/v1/power"
 
@@ -17,17 +17,17 @@ FREE = ("empty", "off")
 """States of available slots."""
 
 
-def ask_for_place(door: "Door", node: Mapping[str, Any]) -> str:
-    """Return `place_line` for the agent's rack; empty if the request fails."""
-    from esnode.client import AgentRefused, AgentUnreachable, ask
+def fetch_slot_hint(door: "AgentEndpoint", node: Mapping[str, Any]) -> str:
+    """Return `slot_hint` for the agent's rack; empty if the request fails."""
+    from esnode.client import AgentRefused, AgentUnreachable, request_document
 
     try:
-        return place_line(ask(door, PATH, schema=SCHEMA), node)
+        return slot_hint(request_document(door, PATH, schema=SCHEMA), node)
     except (AgentRefused, AgentUnreachable, KeyError, TypeError):
         return ""
 
 
-def place_line(power: Mapping[str, Any], node: Mapping[str, Any]) -> str:
+def slot_hint(power: Mapping[str, Any], node: Mapping[str, Any]) -> str:
     """Suggest the `power join` command for a node without a slot; otherwise empty."""
     name = node["name"]
     for one in power["currencies"]:

@@ -128,38 +128,40 @@ def one_line(text: str) -> str:
     return printable(text).replace("\n", "?")
 
 
-def readable(document: Any) -> Any:
+def sanitize_document(document: Any) -> Any:
     """Apply `one_line` to every string of a JSON document."""
     if isinstance(document, str):
         return one_line(document)
     if isinstance(document, Mapping):
-        return {readable(name): readable(value) for name, value in document.items()}
+        return {
+            sanitize_document(name): sanitize_document(value) for name, value in document.items()
+        }
     if isinstance(document, list | tuple):
-        return [readable(one) for one in document]
+        return [sanitize_document(one) for one in document]
     return document
 
 
-def say(text: str = "", *, err: bool = False, nl: bool = True) -> None:
+def echo(text: str = "", *, err: bool = False, nl: bool = True) -> None:
     """Print untrusted text."""
     click.echo(printable(text), err=err, nl=nl)
 
 
-def say_painted(screen: str) -> None:
+def echo_colored(screen: str) -> None:
     """Print text with colour codes. Untrusted parts must already be sanitized."""
     parts = _COLOR.split(screen)
     click.echo("".join(one if i % 2 else printable(one) for i, one in enumerate(parts)))
 
 
-def say_over(line: str) -> None:
+def echo_progress(line: str) -> None:
     """Overwrite the progress line on the terminal."""
     click.echo(f"\r{printable(line)}\x1b[K", err=True, nl=False)
 
 
-def say_afresh(screen: str) -> None:
+def echo_screen(screen: str) -> None:
     """Clear the terminal and print a screen."""
     click.echo(f"\x1b[H\x1b[2J{printable(screen)}")
 
 
-def pass_on(document: str) -> None:
+def echo_document(document: str) -> None:
     """Print a document verbatim to a file or pipe, or sanitized to a terminal."""
     click.echo(printable(document) if sys.stdout.isatty() else document, nl=False)

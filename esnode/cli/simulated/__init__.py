@@ -12,16 +12,16 @@ from pathlib import Path
 import click
 
 from esnode.cli.shared.groups import CommandGroup
-from esnode.cli.shared.text import fitted, say, terminal_width
+from esnode.cli.shared.text import echo, fitted, terminal_width
 from esnode.cli.simulated.render import history_document, history_rows, show_document, show_text
 from esnode.cli.simulated.selection import (
     ALL,
     change,
     choose_gpus,
+    exit_on_store_error,
     for_each_gpu,
     open_store,
     path_option,
-    told_in_one_line,
 )
 from esnode.drivers.simulated.changes import boot_id
 from esnode.drivers.simulated.machine import (
@@ -141,7 +141,7 @@ def check_gate(store: Store) -> None:
     """Exit with an error if the power gate is closed."""
     from esnode.power.gate import FILE, FOLDER, closed_line
 
-    with told_in_one_line():
+    with exit_on_store_error():
         boot = boot_id(store.read_now())
     line = closed_line(store.path.parent / FOLDER / FILE, boot_id=boot)
     if line is not None:
@@ -319,12 +319,12 @@ def reboot_command(context: click.Context, keep_limits: bool | None, path: Path 
 def show_command(context: click.Context, as_json: bool, path: Path | None) -> None:
     """Show the true state of each GPU, regardless of sensor faults."""
     store = open_store(context, path)
-    with told_in_one_line():
+    with exit_on_store_error():
         machine = store.read_now()
     if as_json:
-        say(json.dumps(show_document(machine, store.path), indent=2))
+        echo(json.dumps(show_document(machine, store.path), indent=2))
     else:
-        say(show_text(machine, terminal_width()))
+        echo(show_text(machine, terminal_width()))
 
 
 @simulated.command("history", epilog=HISTORY_EXAMPLES)
@@ -337,13 +337,13 @@ def history_command(
 ) -> None:
     """List every change to the machine: when, by which process, why."""
     store = open_store(context, path)
-    with told_in_one_line():
+    with exit_on_store_error():
         lines = store.history()
         machine = store.read()
     chosen = [one.uuid for one in choose_gpus(machine, gpu)] if gpu is not None else None
     if chosen is not None:
         lines = tuple(line for line in lines if getattr(line.event, "gpu", chosen[0]) in chosen)
     if as_json:
-        say(json.dumps(history_document(lines, store.path), indent=2))
+        echo(json.dumps(history_document(lines, store.path), indent=2))
     else:
-        say(fitted("\n".join(history_rows(lines, machine))))
+        echo(fitted("\n".join(history_rows(lines, machine))))

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from esnode.cli.cluster.columns import ALWAYS, Column
-from esnode.cli.cluster.table import Look, lay_out, with_left_out
+from esnode.cli.cluster.table import TableStyle, lay_out, with_left_out
 from esnode.cli.shared.text import at_width, table
 from esnode.drivers.simulated.changes import boot_id
 from esnode.drivers.simulated.codec import HistoryLine, describe_event
@@ -50,7 +50,7 @@ def show_text(machine: Machine, width: int | None) -> str:
     rows = [
         dict(zip(SHOW_COLUMNS, _show_row(gpu, truth.at_seconds), strict=True)) for gpu in truth.gpus
     ]
-    look = Look(width=width)
+    look = TableStyle(width=width)
     gpus = lay_out(rows, [_column(name) for name in SHOW_COLUMNS], look)
     return f"{at_width(head, width)}\n{with_left_out(gpus, look)}"
 

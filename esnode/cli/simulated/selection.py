@@ -7,7 +7,7 @@ from typing import TypeVar
 
 import click
 
-from esnode.cli.shared.text import say
+from esnode.cli.shared.text import echo
 from esnode.drivers.simulated.machine import ChangeRefused, Event, Gpu, Machine
 from esnode.drivers.simulated.store import Plan, Store, StoreFailed
 
@@ -36,7 +36,7 @@ def open_store(context: click.Context, path: Path | None) -> Store:
 
 
 @contextmanager
-def told_in_one_line() -> Iterator[None]:
+def exit_on_store_error() -> Iterator[None]:
     """Turn store errors and rejected changes into one-line errors."""
     try:
         yield
@@ -46,10 +46,10 @@ def told_in_one_line() -> Iterator[None]:
 
 def change(store: Store, plan: Plan, cause: str) -> Machine:
     """Apply a change and report any repairs to the machine's files."""
-    with told_in_one_line():
+    with exit_on_store_error():
         machine = store.change(plan, cause=f"esnode simulated {cause}")
     for repair in store.repairs:
-        say(f"note: {repair}", err=True)
+        echo(f"note: {repair}", err=True)
     return machine
 
 

@@ -1,6 +1,6 @@
 """Hash-chained audit log of this node's automatic actions."""
 
 from esnode.control.audit.journal import AuditFailed, AuditJournal
-from esnode.control.audit.reader import Entry, is_about, read_entries, verify
+from esnode.control.audit.reader import AuditEntry, is_about, read_entries, verify
 
-__all__ = ["AuditFailed", "AuditJournal", "Entry", "is_about", "read_entries", "verify"]
+__all__ = ["AuditEntry", "AuditFailed", "AuditJournal", "is_about", "read_entries", "verify"]

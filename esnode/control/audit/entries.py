@@ -1,23 +1,28 @@
 """Audit record formats. Fields may be added, but never renamed or removed."""
 
-from esnode.control.guardrails.types import Mode, Proposal, Result, Ticket, Would
+from esnode.control.guardrails.types import ActionResult, DryRun, Mode, Proposal, Ticket
 
 Fields = dict[str, object]
 
 
 def entry_before(ticket: Ticket, *, by: str) -> Fields:
     """Build the record written before an action."""
-    return {"id": ticket.id, "phase": "before", "by": by, **_of(ticket.proposal, Mode.ENFORCE)}
+    return {
+        "id": ticket.id,
+        "phase": "before",
+        "by": by,
+        **_proposal_fields(ticket.proposal, Mode.ENFORCE),
+    }
 
 
-def entry_would(proposal: Proposal, verdict: Would) -> Fields:
+def entry_dry_run(proposal: Proposal, verdict: DryRun) -> Fields:
     """Build the record of a dry run in observe mode."""
-    return {"phase": "would", "line": verdict.line, **_of(proposal, Mode.OBSERVE)}
+    return {"phase": "would", "line": verdict.line, **_proposal_fields(proposal, Mode.OBSERVE)}
 
 
 def entry_after(
     ticket: Ticket,
-    result: Result,
+    result: ActionResult,
     *,
     read_back: str,
     effect: str,
@@ -46,7 +51,7 @@ def entry_note(line: str, **fields: object) -> Fields:
     return {"phase": "note", "line": line, **fields}
 
 
-def _of(proposal: Proposal, mode: Mode) -> Fields:
+def _proposal_fields(proposal: Proposal, mode: Mode) -> Fields:
     return {
         "feature": proposal.feature,
         "mode": mode.value,

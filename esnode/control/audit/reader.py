@@ -15,7 +15,7 @@ KINDS = ("gpu", "job", "pid", "unit", "started", "boot")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Entry:
+class AuditEntry:
     """One audit log record."""
 
     file: str
@@ -29,7 +29,7 @@ class Entry:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Verified:
+class AuditVerification:
     """Result of `verify`."""
 
     line_count: int
@@ -42,7 +42,7 @@ class Verified:
     """Location and cause of the first error; empty if the chain is intact."""
 
 
-def read_entries(folder: Path) -> Iterator[Entry]:
+def read_entries(folder: Path) -> Iterator[AuditEntry]:
     """Yield all entries, oldest first, skipping malformed lines.
 
     Raises:
@@ -52,17 +52,17 @@ def read_entries(folder: Path) -> Iterator[Entry]:
         for line_number, line in enumerate(lines_of(path.read_bytes()), 1):
             fields = read_line(line)
             if fields is not None:
-                yield Entry(file=path.name, line_number=line_number, fields=fields)
+                yield AuditEntry(file=path.name, line_number=line_number, fields=fields)
 
 
-def entries_about(folder: Path, subjects: Sequence[str], count: int) -> list[Entry]:
+def entries_about(folder: Path, subjects: Sequence[str], count: int) -> list[AuditEntry]:
     """Return the latest entries about any of the subjects, with the results of those actions.
 
     Raises:
         OSError: a file cannot be read.
     """
 
-    def matches(entry: Entry) -> bool:
+    def matches(entry: AuditEntry) -> bool:
         return any(is_about(entry, subject) for subject in subjects)
 
     # Two passes, so that the whole log is never in memory.
@@ -73,7 +73,7 @@ def entries_about(folder: Path, subjects: Sequence[str], count: int) -> list[Ent
     return list(deque(found, maxlen=count))
 
 
-def verify(folder: Path) -> Verified:
+def verify(folder: Path) -> AuditVerification:
     """Verify the hash chain, stopping at the first error.
 
     Raises:
@@ -94,16 +94,16 @@ def verify(folder: Path) -> Verified:
                 break
             if previous is None and file_number == 1:
                 previous = FIRST
-            broken = _wrong(fields, previous=previous, number=number, where=where)
+            broken = _chain_error(fields, previous=previous, number=number, where=where)
             if broken:
                 break
-            number = _whole(fields["number"])
+            number = _as_int(fields["number"])
             first = number if first is None else first
             previous = hash_of(line)
             count += 1
         if broken:
             break
-    return Verified(
+    return AuditVerification(
         line_count=count,
         file_count=len(files),
         first_number=first,
@@ -112,7 +112,9 @@ def verify(folder: Path) -> Verified:
     )
 
 
-def _wrong(fields: Mapping[str, object], *, previous: str | None, number: int, where: str) -> str:
+def _chain_error(
+    fields: Mapping[str, object], *, previous: str | None, number: int, where: str
+) -> str:
     """Return the line's chain error, or "". `previous` is None after a rotated-away line."""
     if previous is None:
         return ""
@@ -123,17 +125,17 @@ def _wrong(fields: Mapping[str, object], *, previous: str | None, number: int, w
     return ""
 
 
-def _whole(value: object) -> int:
+def _as_int(value: object) -> int:
     return value if isinstance(value, int) else 0
 
 
-def is_about(entry: Entry, what: str) -> bool:
+def is_about(entry: AuditEntry, what: str) -> bool:
     """Whether an entry mentions the given job, GPU, PID, unit, controller or ticket."""
     wanted = what.lower()
-    return any(_is_named(word.lower(), wanted) for word in _words(entry.fields))
+    return any(_is_named(word.lower(), wanted) for word in _search_terms(entry.fields))
 
 
-def _words(fields: Mapping[str, object]) -> Iterator[str]:
+def _search_terms(fields: Mapping[str, object]) -> Iterator[str]:
     for name in ("id", "feature", "rule", "target"):
         value = fields.get(name)
         if isinstance(value, str):

@@ -12,37 +12,42 @@ from functools import partial
 import structlog
 import trio
 
-from cluster.base.files import IdentityUnusable
+from cluster.base.files import CredentialsError
 from cluster.base.structs import dataclass
 from esnode.control.cooling import proposals as orders
-from esnode.control.cooling.limits import HeldLimits
-from esnode.control.cooling.monitor import HeatWatch
-from esnode.control.cooling.policy import Care
+from esnode.control.cooling.limits import ThermalLimits
+from esnode.control.cooling.monitor import ThermalMonitor
+from esnode.control.cooling.policy import ThermalDecision
 from esnode.control.cooling.proposals import HotJob
-from esnode.control.cooling.state_store import BadHeatMemory, keep_heat, read_heat, set_aside
-from esnode.control.executor import Acting
-from esnode.control.guardrails.types import Do, Evidence, Proposal, Result, Ticket
-from esnode.runtime.timer import sleep_to_beat
+from esnode.control.cooling.state_store import (
+    InvalidThermalState,
+    load_thermal_state,
+    save_thermal_state,
+    set_aside,
+)
+from esnode.control.executor import ActionExecutor
+from esnode.control.guardrails.types import ActionResult, Evidence, Execute, Proposal, Ticket
+from esnode.runtime.timer import sleep_aligned
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.job import Job, Phase
-from esnode.workloads.manager import Workloads
-from esnode.workloads.process_checks import why_untouchable
-from esnode.workloads.records import Purpose
+from esnode.workloads.manager import WorkloadManager
+from esnode.workloads.process_checks import why_protected
+from esnode.workloads.records import StopPurpose
 
 log = structlog.get_logger("esnode.heat")
 
 FEATURE = "thermal"
-LOOK_SECONDS = 1.0
+POLL_SECONDS = 1.0
 EFFECT_SECONDS = 30.0
 """A heat sink's time constant: a power reduction is measurable by then."""
 STOP_SECONDS = 120.0
 """Extra wait beyond a job's drain, checkpoint and stop timeouts before the result is unknown."""
-KEEP_SECONDS = 30.0
+PERSIST_SECONDS = 30.0
 """Interval between state writes when only timers have changed."""
 
 
 @dataclass(slots=True, eq=False)
-class _Open:
+class _Episode:
     """Thermal actions in progress on one GPU."""
 
     rules: dict[str, None] = field(default_factory=dict)
@@ -50,16 +55,16 @@ class _Open:
     """Warnings already emitted in this episode."""
 
 
-class Cooling:
+class CoolingController:
     """Applies the thermal policy to this node's GPUs and jobs."""
 
     def __init__(
         self,
         *,
-        acting: Acting,
-        heat: HeatWatch,
-        limits: HeldLimits,
-        work: Workloads,
+        acting: ActionExecutor,
+        heat: ThermalMonitor,
+        limits: ThermalLimits,
+        work: WorkloadManager,
         interval_seconds: float,
         unix_clock: Callable[[], float],
         tell: Callable[[str], None],
@@ -73,7 +78,7 @@ class Cooling:
         self._unix_clock = unix_clock
         self._tell = tell
         self._folder = acting.folder
-        self._open: dict[str, _Open] = {}
+        self._open: dict[str, _Episode] = {}
         self._kept_at = 0.0
         self._kept: object = None
         self._nursery: trio.Nursery | None = None
@@ -112,7 +117,7 @@ class Cooling:
             self._nursery = nursery
             task_status.started()
             while True:
-                await sleep_to_beat(LOOK_SECONDS)
+                await sleep_aligned(POLL_SECONDS)
                 for care in self._heat.cares:
                     await self._look_after(care)
                 # Persist first, or after a restart the reduction would look like an external write.
@@ -124,8 +129,10 @@ class Cooling:
 
     async def _begin(self) -> None:
         try:
-            memory = await trio.to_thread.run_sync(read_heat, self._folder, self._unix_clock())
-        except (BadHeatMemory, OSError) as error:
+            memory = await trio.to_thread.run_sync(
+                load_thermal_state, self._folder, self._unix_clock()
+            )
+        except (InvalidThermalState, OSError) as error:
             line = (
                 f"cannot read the saved thermal state ({error}): GPUs get no new jobs until they "
                 "report a temperature, and lowered power limits stay in place"
@@ -142,7 +149,7 @@ class Cooling:
                 self._opened(one.gpu).rules[orders.LESS_POWER] = None
                 log.info("heat_ceiling_held", gpu=one.gpu, ceiling_watts=one.ceiling_watts)
 
-    async def _look_after(self, care: Care) -> None:
+    async def _look_after(self, care: ThermalDecision) -> None:
         opened = self._opened(care.gpu)
         facts = orders.evidence_of(
             care, now=self._heat.now or 0.0, interval_seconds=self._interval_seconds
@@ -152,7 +159,7 @@ class Cooling:
                 await self._acting.note(f"GPU {care.gpu} accepts new jobs again", target=care.gpu)
             opened.told.clear()
         elif orders.NO_NEW_WORK not in opened.rules and facts:
-            await self._ask(opened, orders.keep_away(care, facts), self._keep_away)
+            await self._ask(opened, orders.exclude_gpu(care, facts), self._keep_away)
         await self._look_after_power(care, opened, facts)
         jobs = self._jobs_on(care.gpu)
         if not care.must_drain:
@@ -164,15 +171,15 @@ class Cooling:
             for job in jobs:
                 await self._send_away(care, opened, facts, job)
 
-    def _opened(self, gpu: str) -> _Open:
-        return self._open.setdefault(gpu, _Open())
+    def _opened(self, gpu: str) -> _Episode:
+        return self._open.setdefault(gpu, _Episode())
 
     async def _ask(
-        self, opened: _Open, proposal: Proposal, do: Callable[[Ticket], Awaitable[None]]
+        self, opened: _Episode, proposal: Proposal, do: Callable[[Ticket], Awaitable[None]]
     ) -> bool:
         """Run the action if the guardrails allow it; return whether they did."""
         verdict = await self._acting.judge(proposal)
-        if not isinstance(verdict, Do):
+        if not isinstance(verdict, Execute):
             return False
         opened.rules[proposal.rule] = None
         await do(verdict.ticket)
@@ -180,11 +187,11 @@ class Cooling:
 
     async def _keep_away(self, ticket: Ticket) -> None:
         await self._acting.done(
-            ticket, Result.DONE, read_back="excluded from scheduling", has_effect=True
+            ticket, ActionResult.DONE, read_back="excluded from scheduling", has_effect=True
         )
 
     async def _look_after_power(
-        self, care: Care, opened: _Open, facts: tuple[Evidence, ...]
+        self, care: ThermalDecision, opened: _Episode, facts: tuple[Evidence, ...]
     ) -> None:
         gpu, wished = care.gpu, care.ceiling_watts
         if self._is_frozen and self.limits.freeze(gpu):
@@ -204,7 +211,7 @@ class Cooling:
             self._say_once(opened, f"GPU {gpu}: cannot set a power limit: {why_not}")
             return
         before = await self.limits.look(gpu)
-        proposal = orders.less_power(
+        proposal = orders.lower_power_limit(
             care,
             facts,
             in_force=orders.limit_evidence(
@@ -215,7 +222,7 @@ class Cooling:
         if not await self._ask(opened, proposal, partial(self._lower, care, before)):
             self._heat.settle(gpu, None)
 
-    async def _lower(self, care: Care, before_watts: int | None, ticket: Ticket) -> None:
+    async def _lower(self, care: ThermalDecision, before_watts: int | None, ticket: Ticket) -> None:
         gpu, wished = care.gpu, care.ceiling_watts
         assert wished is not None
         assert before_watts is not None  # the guardrails reject unknown evidence
@@ -224,11 +231,11 @@ class Cooling:
             self.limits.forget(gpu)
             self._heat.settle(gpu, None)
             self._opened(gpu).rules.pop(orders.LESS_POWER, None)
-            await self._acting.done(ticket, Result.FAILED, read_back=self.trouble)
+            await self._acting.done(ticket, ActionResult.FAILED, read_back=self.trouble)
             return
         self._nursery_of().start_soon(self._see_effect, ticket, care, before_watts)
 
-    async def _see_effect(self, ticket: Ticket, care: Care, before_watts: int) -> None:
+    async def _see_effect(self, ticket: Ticket, care: ThermalDecision, before_watts: int) -> None:
         await trio.sleep(EFFECT_SECONDS)
         after = next((one for one in self._heat.cares if one.gpu == care.gpu), None)
         in_force = self.limits.in_force_watts(care.gpu)
@@ -237,7 +244,11 @@ class Cooling:
         shown = "unknown" if in_force is None else f"{in_force} W"
         await self._acting.done(
             ticket,
-            Result.UNKNOWN if is_lower is None else Result.DONE if is_lower else Result.FAILED,
+            ActionResult.UNKNOWN
+            if is_lower is None
+            else ActionResult.DONE
+            if is_lower
+            else ActionResult.FAILED,
             read_back=f"power limit {shown}, was {before_watts} W"
             + (f"; {refusal}" if refusal else ""),
             effect=orders.effect_line(care, after),
@@ -287,16 +298,14 @@ class Cooling:
             for job in jobs:
                 nursery.start_soon(ask, job)
         lines = "; ".join(f"{name} {line}" for name, line in sorted(said.items()))
-        await self._acting.done(ticket, Result.DONE, read_back=lines, has_effect=None)
+        await self._acting.done(ticket, ActionResult.DONE, read_back=lines, has_effect=None)
 
     async def _send_away(
-        self, care: Care, opened: _Open, facts: tuple[Evidence, ...], job: Job
+        self, care: ThermalDecision, opened: _Episode, facts: tuple[Evidence, ...], job: Job
     ) -> None:
         hot = self._hot_job(job)
         pids = self._work.pids_of(job.id)
-        why = hot.why_it_stays or await trio.to_thread.run_sync(
-            why_untouchable, pids, job.owner.uid
-        )
+        why = hot.why_it_stays or await trio.to_thread.run_sync(why_protected, pids, job.owner.uid)
         if why:
             line = (
                 f"GPU {care.gpu} is {care.word} but {hot.shown} cannot be evicted: {why}; "
@@ -305,21 +314,21 @@ class Cooling:
             self._say_once(opened, line)
             return
         verdict = await self._acting.judge(orders.stop(care, facts, hot))
-        if isinstance(verdict, Do):
+        if isinstance(verdict, Execute):
             await self._stop(care, job, verdict.ticket)
 
-    async def _stop(self, care: Care, job: Job, ticket: Ticket) -> None:
+    async def _stop(self, care: ThermalDecision, job: Job, ticket: Ticket) -> None:
         line = f"GPU {care.gpu} is {care.word}: {'; '.join(care.lines[:1])} ({ticket.id})"
         try:
             await self._work.stop(
                 job.id,
-                Purpose.REQUEUE,
+                StopPurpose.REQUEUE,
                 by=FEATURE,
                 reason=line,
-                promised_by_unix_seconds=self._unix_clock() + orders.PROMISE_SECONDS,
+                promised_by_unix_seconds=self._unix_clock() + orders.RESTART_DEADLINE_SECONDS,
             )
         except JobRefused as refused:
-            await self._acting.done(ticket, Result.FAILED, read_back=str(refused))
+            await self._acting.done(ticket, ActionResult.FAILED, read_back=str(refused))
             return
         self._nursery_of().start_soon(self._see_stopped, job, ticket)
 
@@ -331,13 +340,13 @@ class Cooling:
             while True:
                 if self._has_gone(job):
                     break
-                await trio.sleep(LOOK_SECONDS)
+                await trio.sleep(POLL_SECONDS)
         now, is_gone = self._work.book.get(job.id), self._has_gone(job)
         again = now is not None and now.is_live and is_gone
         where = "" if now is None or not again else f" again, on {', '.join(now.gpus) or 'no GPU'}"
         await self._acting.done(
             ticket,
-            Result.DONE if is_gone else Result.UNKNOWN,
+            ActionResult.DONE if is_gone else ActionResult.UNKNOWN,
             read_back="forgotten" if now is None else f"the job is {now.phase}{where}",
             effect=f"{', '.join(job.gpus)} released" if is_gone else "the job has not stopped yet",
             has_effect=is_gone,
@@ -354,16 +363,16 @@ class Cooling:
         kept = self.limits.dress(kept)
         said = [(one.gpu, one.level, one.ceiling_watts, one.flap_count) for one in kept]
         fact, now = (said, dict(befores)), self._acting.now
-        is_due = bool(kept) and now - self._kept_at >= KEEP_SECONDS
+        is_due = bool(kept) and now - self._kept_at >= PERSIST_SECONDS
         if fact == self._kept and not is_due and not is_urgent:
             return True
         if self._kept is None and not kept:
             return True
         try:
             await trio.to_thread.run_sync(
-                keep_heat, self._folder, kept, dict(befores), self._unix_clock()
+                save_thermal_state, self._folder, kept, dict(befores), self._unix_clock()
             )
-        except (IdentityUnusable, OSError) as error:
+        except (CredentialsError, OSError) as error:
             if not self.trouble:
                 self._say(f"cannot save the thermal state: {error}")
             self.trouble = str(error)
@@ -376,7 +385,7 @@ class Cooling:
         log.warning("heat", detail=line)
         self._tell(line)
 
-    def _say_once(self, opened: _Open, line: str) -> None:
+    def _say_once(self, opened: _Episode, line: str) -> None:
         if line not in opened.told:
             opened.told[line] = None
             self._say(line)

@@ -8,16 +8,16 @@ case applies. A restored claim never raises a limit that was found lower.
 from collections.abc import Iterable, Mapping
 
 from cluster.base.structs import dataclass, replace
-from esnode.control.cooling.policy import Kept
-from esnode.power.cap_writer import PowerHardware
-from esnode.power.controller import Powering
-from esnode.power.limits.arbiter import Claim, Source
+from esnode.control.cooling.policy import SavedGpuThermalState
+from esnode.power.cap_writer import CapWriter
+from esnode.power.controller import PowerController
+from esnode.power.limits.arbiter import ClaimSource, LimitClaim
 
 REASON = "GPU is overheating"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Hold:
+class ThermalLimit:
     """The thermal power limit of one GPU."""
 
     watts: int
@@ -29,16 +29,16 @@ class Hold:
     """The limit persisted before a restart, until it is compared with the device's."""
 
 
-class HeldLimits:
+class ThermalLimits:
     """The thermal power limits of this node."""
 
-    def __init__(self, power: Powering) -> None:
+    def __init__(self, power: PowerController) -> None:
         self._power = power
-        self._holds: dict[str, Hold] = {}
+        self._holds: dict[str, ThermalLimit] = {}
         self._is_claimed = False
 
     @property
-    def holds(self) -> Mapping[str, Hold]:
+    def holds(self) -> Mapping[str, ThermalLimit]:
         """Active limits by GPU."""
         return self._holds
 
@@ -61,7 +61,7 @@ class HeldLimits:
         hardware = self._power.hardware
         if self._power.static_reason:
             return self._power.static_reason
-        if not isinstance(hardware, PowerHardware):
+        if not isinstance(hardware, CapWriter):
             return hardware.reason
         is_any = any(view.range.kind == "gpu" for view in hardware.devices.views())
         return hardware.trouble or ("" if is_any else "no GPU on this node supports power limits")
@@ -69,7 +69,7 @@ class HeldLimits:
     def why_not(self, gpu: str) -> str:
         """Return why this GPU cannot be power-limited, or "" if it can."""
         hardware = self._power.hardware
-        if (why := self.why_none()) or not isinstance(hardware, PowerHardware):
+        if (why := self.why_none()) or not isinstance(hardware, CapWriter):
             return why
         is_known = any(view.range.device == gpu for view in hardware.devices.views())
         return "" if is_known else "the GPU does not support power limits"
@@ -77,7 +77,7 @@ class HeldLimits:
     def in_force_watts(self, gpu: str) -> int | None:
         """Return the enforced limit at the last poll, or None if unknown."""
         hardware = self._power.hardware
-        if not isinstance(hardware, PowerHardware):
+        if not isinstance(hardware, CapWriter):
             return None
         views = (view for view in hardware.devices.views() if view.range.device == gpu)
         return next((view.enforced_watts for view in views), None)
@@ -85,14 +85,14 @@ class HeldLimits:
     async def look(self, gpu: str) -> int | None:
         """Poll the devices and return the enforced limit, or None if unknown."""
         hardware = self._power.hardware
-        if isinstance(hardware, PowerHardware):
+        if isinstance(hardware, CapWriter):
             await hardware.look()
         return self.in_force_watts(gpu)
 
     def refusal(self, gpu: str) -> str:
         """Return the error from the GPU's last rejected write."""
         hardware = self._power.hardware
-        if not isinstance(hardware, PowerHardware):
+        if not isinstance(hardware, CapWriter):
             return ""
         views = (view for view in hardware.devices.views() if view.range.device == gpu)
         return next((view.refusal for view in views), "")
@@ -101,11 +101,11 @@ class HeldLimits:
         """Set a thermal limit, keeping the earliest original limit."""
         known = self._holds.get(gpu)
         before = before_watts if known is None else known.before_watts
-        self._holds[gpu] = Hold(watts=watts, before_watts=before)
+        self._holds[gpu] = ThermalLimit(watts=watts, before_watts=before)
 
     def resume(self, gpu: str, watts: int, before_watts: int | None) -> None:
         """Restore a limit that was persisted before a restart."""
-        self._holds[gpu] = Hold(watts=watts, before_watts=before_watts, resumed_watts=watts)
+        self._holds[gpu] = ThermalLimit(watts=watts, before_watts=before_watts, resumed_watts=watts)
 
     def follow(self, gpu: str, watts: int | None) -> bool:
         """Update the target (None lifts it); return whether the episode is over."""
@@ -134,12 +134,12 @@ class HeldLimits:
         """Drop a limit that was never applied."""
         self._holds.pop(gpu, None)
 
-    def dress(self, kept: Iterable[Kept]) -> tuple[Kept, ...]:
+    def dress(self, kept: Iterable[SavedGpuThermalState]) -> tuple[SavedGpuThermalState, ...]:
         """Return the state to persist, with applied limits in place of the policy's targets."""
         watts = {gpu: self._kept_watts(gpu, hold) for gpu, hold in self._holds.items()}
         return tuple(replace(one, ceiling_watts=watts.get(one.gpu)) for one in kept)
 
-    def _kept_watts(self, gpu: str, hold: Hold) -> int:
+    def _kept_watts(self, gpu: str, hold: ThermalLimit) -> int:
         """Return a lower bound on the device's limit, so a restart can detect external writes.
 
         A raise counts only once the device has accepted it.
@@ -147,7 +147,7 @@ class HeldLimits:
         hardware = self._power.hardware
         if hold.resumed_watts is not None:
             return min(hold.watts, hold.resumed_watts)
-        if not isinstance(hardware, PowerHardware) or not self._is_free(hardware):
+        if not isinstance(hardware, CapWriter) or not self._is_free(hardware):
             return hold.watts
         shows = hardware.devices.may_show(gpu)
         if shows is None or hardware.devices.foreign.ceiling_watts(gpu) is not None:
@@ -160,15 +160,15 @@ class HeldLimits:
         Returns (GPU, description of its limit) for each thermal limit that was lifted.
         """
         hardware = self._power.hardware
-        if not isinstance(hardware, PowerHardware) or not (self._holds or self._is_claimed):
+        if not isinstance(hardware, CapWriter) or not (self._holds or self._is_claimed):
             return ()
         if self._holds and self._is_writer(hardware):
             await hardware.look()
             self._respect_lower(hardware)
-        hardware.devices.claim(Source.THERMAL, self._claims(hardware))
+        hardware.devices.claim(ClaimSource.THERMAL, self._claims(hardware))
         self._is_claimed = bool(self._holds)
         if self._holds and self._is_writer(hardware):
-            await hardware.arrange(REASON, Source.THERMAL.text)
+            await hardware.arrange(REASON, ClaimSource.THERMAL.text)
         ended = {
             gpu: line
             for gpu, hold in self._holds.items()
@@ -178,7 +178,7 @@ class HeldLimits:
             del self._holds[gpu]
         return tuple(ended.items())
 
-    def _end_of(self, gpu: str, hold: Hold, hardware: PowerHardware) -> str:
+    def _end_of(self, gpu: str, hold: ThermalLimit, hardware: CapWriter) -> str:
         """Describe the limit once the restore is complete; otherwise return an empty string.
 
         A rejected raise is retried indefinitely.
@@ -199,7 +199,7 @@ class HeldLimits:
         """Whether the rack power governor writes this node's limits."""
         return self._power.governed is not None
 
-    def _is_writer(self, hardware: PowerHardware) -> bool:
+    def _is_writer(self, hardware: CapWriter) -> bool:
         """Whether this object writes the limits.
 
         False until rack power has set a cap or reported that no share applies: the current limits
@@ -209,7 +209,7 @@ class HeldLimits:
             return False
         return self._power.means.gate.is_open or hardware.devices.cap_watts is not None
 
-    def _respect_lower(self, hardware: PowerHardware) -> None:
+    def _respect_lower(self, hardware: CapWriter) -> None:
         """Adopt as the original any lower limit that was set while the agent was down."""
         if not self._is_free(hardware):
             return
@@ -221,11 +221,11 @@ class HeldLimits:
                 hold = replace(hold, watts=min(hold.watts, found), before_watts=found)
             self._holds[gpu] = replace(hold, resumed_watts=None)
 
-    def _is_free(self, hardware: PowerHardware) -> bool:
+    def _is_free(self, hardware: CapWriter) -> bool:
         """Whether this object writes the limits and no node cap applies."""
         return self._is_writer(hardware) and hardware.devices.cap_watts is None
 
-    def _claims(self, hardware: PowerHardware) -> dict[str, Claim]:
+    def _claims(self, hardware: CapWriter) -> dict[str, LimitClaim]:
         lowest = {view.range.device: view.range.minimum_watts for view in hardware.devices.views()}
         found = {}
         for gpu, hold in self._holds.items():
@@ -234,5 +234,5 @@ class HeldLimits:
             watts = max(hold.watts, lowest.get(gpu, 0))
             if hold.before_watts is not None and not self._is_governed:
                 watts = min(watts, hold.before_watts)
-            found[gpu] = Claim(source=Source.THERMAL, watts=watts)
+            found[gpu] = LimitClaim(source=ClaimSource.THERMAL, watts=watts)
         return found

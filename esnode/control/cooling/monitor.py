@@ -7,36 +7,41 @@ from collections.abc import Callable, Iterable, Mapping
 
 import structlog
 
-from esnode.control.cooling.policy import Care, Kept, Settings, ThermalCare
+from esnode.control.cooling.policy import (
+    SavedGpuThermalState,
+    ThermalDecision,
+    ThermalPolicy,
+    ThermalSettings,
+)
 from esnode.readings.snapshot import Snapshot
-from esnode.readings.thermal_severity import look_of
+from esnode.readings.thermal_severity import thermal_sample
 
 log = structlog.get_logger("esnode.heat")
 
 
-class HeatWatch:
+class ThermalMonitor:
     """Tracks the thermal state of this node's GPUs."""
 
     def __init__(
         self,
         rules_line: Callable[[str], str],
         tell: Callable[[str], None],
-        settings: Settings | None = None,
+        settings: ThermalSettings | None = None,
     ) -> None:
         """`rules_line` returns why a controller cannot act; `tell` receives state changes."""
-        self._care = ThermalCare(settings)
+        self._care = ThermalPolicy(settings)
         self._rules_line = rules_line
         self._tell = tell
         self._words: dict[str, str] = {}
-        self.cares: tuple[Care, ...] = ()
+        self.cares: tuple[ThermalDecision, ...] = ()
         """One per GPU seen or restored from disk."""
         self.now: float | None = None
         """When `cares` was computed; None before the first tick."""
-        self._kept: tuple[Kept, ...] = ()
+        self._kept: tuple[SavedGpuThermalState, ...] = ()
         self._evacuated: set[str] = set()
         """GPUs that became hot enough to evacuate and have not recovered since."""
 
-    def begin(self, kept: Iterable[Kept] | None) -> None:
+    def begin(self, kept: Iterable[SavedGpuThermalState] | None) -> None:
         """Restore persisted state. None means that the state was lost."""
         if kept is None:
             self._care.distrust()
@@ -51,7 +56,7 @@ class HeatWatch:
             self._care.begin(self._kept, now)
             self._kept = ()
         looks = [
-            look_of(gpu.reading, at_seconds=now - (gpu.age_seconds or 0.0))
+            thermal_sample(gpu.reading, at_seconds=now - (gpu.age_seconds or 0.0))
             for gpu in snapshot.gpus
             if gpu.is_up and gpu.reading is not None
         ]
@@ -75,7 +80,7 @@ class HeatWatch:
         """Record the applied limit when it differs from the policy's target."""
         self._care.settle(gpu, ceiling_watts)
 
-    def keep(self) -> tuple[Kept, ...]:
+    def keep(self) -> tuple[SavedGpuThermalState, ...]:
         """Return the state to persist."""
         return self._kept if self._kept or self.now is None else self._care.keep(self.now)
 

@@ -1,4 +1,4 @@
-"""Thermal policy: an I/O-free state machine per GPU. The figures are in `Settings`.
+"""Thermal policy: an I/O-free state machine per GPU. The figures are in `ThermalSettings`.
 
 1. A level is entered when three of the last four samples, or all for ten seconds, reach it. Thermal
   slowdown is severe immediately. A level is left when every sensor has been 5 C below it for two
@@ -21,13 +21,13 @@ from dataclasses import field
 
 from cluster.base.structs import dataclass
 from esnode.readings.limits import round_up
-from esnode.readings.thermal_severity import RISING, Level, Look, worst_of
+from esnode.readings.thermal_severity import RISING, ThermalLevel, ThermalSample, worst_of
 
 NEVER = float("-inf")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Settings:
+class ThermalSettings:
     """Thresholds and timers of the thermal policy."""
 
     look_count: int = 4
@@ -57,7 +57,7 @@ class Settings:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Care:
+class ThermalDecision:
     """The thermal policy's decision for one GPU."""
 
     gpu: str
@@ -76,15 +76,15 @@ class Care:
     """Stop preemptible jobs: the GPU is critical, or reducing power did not help."""
     is_degraded: bool
     """Thermal slowdown occurred since the level was last OK."""
-    level: Level
-    look: Look | None
+    level: ThermalLevel
+    look: ThermalSample | None
     """The latest sample, possibly stale."""
     lines: tuple[str, ...]
     """Evidence and consequences, for display."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Kept:
+class SavedGpuThermalState:
     """Persisted thermal state of one GPU. Times are relative because clocks reset on reboot."""
 
     gpu: str
@@ -98,16 +98,16 @@ class Kept:
 
 
 @dataclass(slots=True, eq=False)
-class _Gpu:
-    level: Level = Level.OK
-    newest: Level = Level.OK
+class _GpuState:
+    level: ThermalLevel = ThermalLevel.OK
+    newest: ThermalLevel = ThermalLevel.OK
     """Level of the latest sample alone."""
-    look: Look | None = None
+    look: ThermalSample | None = None
     core_at_seconds: float = NEVER
-    levels: deque[tuple[float, Level]] = field(default_factory=deque)
+    levels: deque[tuple[float, ThermalLevel]] = field(default_factory=deque)
     draws: deque[float] = field(default_factory=deque)
-    above_since: dict[Level, float] = field(default_factory=dict)
-    clear_since: dict[Level, float] = field(default_factory=dict)
+    above_since: dict[ThermalLevel, float] = field(default_factory=dict)
+    clear_since: dict[ThermalLevel, float] = field(default_factory=dict)
     ceiling_watts: int | None = None
     lowered_at_seconds: float = NEVER
     cut_at_seconds: float = NEVER
@@ -119,28 +119,28 @@ class _Gpu:
     severe_since: float | None = None
 
 
-class ThermalCare:
+class ThermalPolicy:
     """Thermal state machine for all GPUs of a node."""
 
-    def __init__(self, settings: Settings | None = None) -> None:
-        self._settings = settings or Settings()
-        self._gpus: dict[str, _Gpu] = {}
+    def __init__(self, settings: ThermalSettings | None = None) -> None:
+        self._settings = settings or ThermalSettings()
+        self._gpus: dict[str, _GpuState] = {}
         self._is_distrusting = False
 
-    def take(self, looks: Iterable[Look], now: float) -> tuple[Care, ...]:
+    def take(self, looks: Iterable[ThermalSample], now: float) -> tuple[ThermalDecision, ...]:
         """Process samples, ignoring repeats, and return a decision per GPU."""
         for look in looks:
-            gpu = self._gpus.setdefault(look.gpu, _Gpu())
+            gpu = self._gpus.setdefault(look.gpu, _GpuState())
             if gpu.look is None or look.at_seconds > gpu.look.at_seconds:
                 self._take_look(gpu, look)
         for gpu in self._gpus.values():
             self._act(gpu, now)
         return tuple(self._describe(uuid, gpu, now) for uuid, gpu in self._gpus.items())
 
-    def keep(self, now: float) -> tuple[Kept, ...]:
+    def keep(self, now: float) -> tuple[SavedGpuThermalState, ...]:
         """Return the state to pass to `begin` after a restart."""
         return tuple(
-            Kept(
+            SavedGpuThermalState(
                 gpu=uuid,
                 level=gpu.level.name.lower(),
                 ceiling_watts=gpu.ceiling_watts,
@@ -152,16 +152,16 @@ class ThermalCare:
             if gpu.flap_count or gpu.ceiling_watts is not None
         )
 
-    def begin(self, kept: Iterable[Kept], now: float) -> None:
+    def begin(self, kept: Iterable[SavedGpuThermalState], now: float) -> None:
         """Restore persisted state."""
         for one in kept:
-            gpu = self._gpus.setdefault(one.gpu, _Gpu())
-            gpu.level = Level.__members__.get(one.level.upper(), Level.WARM)
+            gpu = self._gpus.setdefault(one.gpu, _GpuState())
+            gpu.level = ThermalLevel.__members__.get(one.level.upper(), ThermalLevel.WARM)
             gpu.ceiling_watts = one.ceiling_watts
             gpu.flap_count = one.flap_count
             gpu.left_at_seconds = now - one.left_age_seconds
             gpu.penalty_until_seconds = now + one.penalty_seconds
-            gpu.severe_since = now if gpu.level >= Level.SEVERE else None
+            gpu.severe_since = now if gpu.level >= ThermalLevel.SEVERE else None
 
     def distrust(self) -> None:
         """After state loss, exclude each GPU until it reports a temperature."""
@@ -178,7 +178,7 @@ class ThermalCare:
         if known is not None:
             known.ceiling_watts = ceiling_watts
 
-    def _take_look(self, gpu: _Gpu, look: Look) -> None:
+    def _take_look(self, gpu: _GpuState, look: ThermalSample) -> None:
         gpu.look = look
         at = look.at_seconds
         if look.draw_watts is not None:
@@ -187,8 +187,8 @@ class ThermalCare:
                 gpu.draws.popleft()
         if not look.has_core:
             if look.is_slowed_by_heat:
-                gpu.newest = max(gpu.newest, Level.SEVERE)
-                self._rise(gpu, Level.SEVERE, at)
+                gpu.newest = max(gpu.newest, ThermalLevel.SEVERE)
+                self._rise(gpu, ThermalLevel.SEVERE, at)
             gpu.clear_since.clear()
             return
         if at - gpu.core_at_seconds > self._settings.stale_seconds:
@@ -198,16 +198,16 @@ class ThermalCare:
             gpu.clear_since.clear()
         gpu.core_at_seconds = at
         worst = worst_of(look.warmths)
-        gpu.newest = Level.OK if worst is None else worst.level
+        gpu.newest = ThermalLevel.OK if worst is None else worst.level
         self._remember(gpu, at)
         if look.is_slowed_by_heat:
-            gpu.newest = max(gpu.newest, Level.SEVERE)
+            gpu.newest = max(gpu.newest, ThermalLevel.SEVERE)
             gpu.clear_since.clear()
-            self._rise(gpu, Level.SEVERE, at)
+            self._rise(gpu, ThermalLevel.SEVERE, at)
         self._rise(gpu, self._confirmed(gpu, at), at)
         self._fall(gpu, look, at)
 
-    def _remember(self, gpu: _Gpu, at: float) -> None:
+    def _remember(self, gpu: _GpuState, at: float) -> None:
         gpu.levels.append((at, gpu.newest))
         if len(gpu.levels) > self._settings.look_count:
             gpu.levels.popleft()
@@ -217,7 +217,7 @@ class ThermalCare:
             else:
                 gpu.above_since.setdefault(level, at)
 
-    def _confirmed(self, gpu: _Gpu, at: float) -> Level:
+    def _confirmed(self, gpu: _GpuState, at: float) -> ThermalLevel:
         """Return the highest level that recent samples confirm."""
         for level in reversed(RISING):
             agreeing = sum(seen >= level for _, seen in gpu.levels)
@@ -226,25 +226,25 @@ class ThermalCare:
                 return level
             if at - since >= self._settings.insistence_seconds:
                 return level
-        return Level.OK
+        return ThermalLevel.OK
 
-    def _rise(self, gpu: _Gpu, level: Level, at: float) -> None:
+    def _rise(self, gpu: _GpuState, level: ThermalLevel, at: float) -> None:
         if level <= gpu.level:
             return
-        if gpu.level is Level.OK:
+        if gpu.level is ThermalLevel.OK:
             if at - gpu.left_at_seconds > self._settings.flaps_forgotten_seconds:
                 gpu.flap_count = 0
             gpu.flap_count += 1
             gpu.left_at_seconds = at
         gpu.level = level
         gpu.clear_since.clear()
-        if level >= Level.SEVERE and gpu.severe_since is None:
+        if level >= ThermalLevel.SEVERE and gpu.severe_since is None:
             gpu.severe_since = at
 
-    def _fall(self, gpu: _Gpu, look: Look, at: float) -> None:
-        if look.is_slowed_by_heat or gpu.level is Level.OK:
+    def _fall(self, gpu: _GpuState, look: ThermalSample, at: float) -> None:
+        if look.is_slowed_by_heat or gpu.level is ThermalLevel.OK:
             return
-        lowest = Level.OK
+        lowest = ThermalLevel.OK
         for level in RISING:
             is_clear = all(
                 warmth.is_clear_of(level, reset_celsius=self._settings.reset_celsius)
@@ -258,9 +258,9 @@ class ThermalCare:
         if lowest >= gpu.level:
             return
         gpu.level = lowest
-        if lowest < Level.SEVERE:
+        if lowest < ThermalLevel.SEVERE:
             gpu.severe_since = None
-        if lowest is Level.OK:
+        if lowest is ThermalLevel.OK:
             gpu.is_degraded = False
             until = at + self._penalty_seconds(gpu.flap_count)
             gpu.penalty_until_seconds = max(gpu.penalty_until_seconds, until)
@@ -270,7 +270,7 @@ class ThermalCare:
         seconds = self._settings.penalty_min_seconds * 2.0**doublings
         return min(seconds, self._settings.penalty_max_seconds)
 
-    def _act(self, gpu: _Gpu, now: float) -> None:
+    def _act(self, gpu: _GpuState, now: float) -> None:
         look = gpu.look
         if look is None or now - look.at_seconds > self._settings.stale_seconds:
             return
@@ -281,20 +281,20 @@ class ThermalCare:
         if is_blind and not look.is_slowed_by_heat:
             return
         judged = min(gpu.level, gpu.newest)
-        if judged >= Level.SEVERE and now - gpu.cut_at_seconds >= settings.cut_seconds:
+        if judged >= ThermalLevel.SEVERE and now - gpu.cut_at_seconds >= settings.cut_seconds:
             gpu.cut_at_seconds = now
             self._lower(gpu, look, settings.cut_ratio, now)
-        elif judged >= Level.HOT and now - gpu.lowered_at_seconds >= settings.lower_seconds:
+        elif judged >= ThermalLevel.HOT and now - gpu.lowered_at_seconds >= settings.lower_seconds:
             self._lower(gpu, look, settings.lower_ratio, now)
         elif (
             not is_blind
-            and gpu.level is Level.OK
+            and gpu.level is ThermalLevel.OK
             and now >= gpu.penalty_until_seconds
             and now - gpu.raised_at_seconds >= settings.raise_seconds
         ):
             self._raise(gpu, look, now)
 
-    def _lower(self, gpu: _Gpu, look: Look, ratio: float, now: float) -> None:
+    def _lower(self, gpu: _GpuState, look: ThermalSample, ratio: float, now: float) -> None:
         gpu.lowered_at_seconds = now
         most, least = look.maximum_watts, look.minimum_watts
         if most is None or least is None:
@@ -308,7 +308,7 @@ class ThermalCare:
         lower = max(least, present - int(ratio * most))
         gpu.ceiling_watts = lower if gpu.ceiling_watts is None else min(gpu.ceiling_watts, lower)
 
-    def _raise(self, gpu: _Gpu, look: Look, now: float) -> None:
+    def _raise(self, gpu: _GpuState, look: ThermalSample, now: float) -> None:
         if gpu.ceiling_watts is None or look.maximum_watts is None:
             return
         gpu.raised_at_seconds = now
@@ -316,20 +316,20 @@ class ThermalCare:
         higher = gpu.ceiling_watts + step
         gpu.ceiling_watts = None if higher >= look.maximum_watts else higher
 
-    def _describe(self, uuid: str, gpu: _Gpu, now: float) -> Care:
+    def _describe(self, uuid: str, gpu: _GpuState, now: float) -> ThermalDecision:
         was_ever_known = gpu.core_at_seconds > NEVER or gpu.flap_count > 0
         is_known = now - gpu.core_at_seconds <= self._settings.stale_seconds
         is_punished = now < gpu.penalty_until_seconds
-        is_well = gpu.level is Level.OK and not is_punished
-        must_stop = is_known and min(gpu.level, gpu.newest) is Level.CRITICAL
+        is_well = gpu.level is ThermalLevel.OK and not is_punished
+        must_stop = is_known and min(gpu.level, gpu.newest) is ThermalLevel.CRITICAL
         is_taking_work = is_well and (is_known or not (was_ever_known or self._is_distrusting))
-        return Care(
+        return ThermalDecision(
             gpu=uuid,
             word=gpu.level.word if is_known else "unknown",
             is_taking_work=is_taking_work,
-            away_line="" if is_taking_work else _away_line(gpu, now, is_known=is_known),
+            away_line="" if is_taking_work else _exclusion_reason(gpu, now, is_known=is_known),
             ceiling_watts=gpu.ceiling_watts,
-            must_drain=gpu.level >= Level.SEVERE,
+            must_drain=gpu.level >= ThermalLevel.SEVERE,
             must_stop=must_stop,
             must_leave=must_stop or self._is_beyond_help(gpu, now),
             is_degraded=gpu.is_degraded,
@@ -338,10 +338,10 @@ class ThermalCare:
             lines=tuple(self._lines(gpu, now, is_known=is_known)),
         )
 
-    def _is_beyond_help(self, gpu: _Gpu, now: float) -> bool:
+    def _is_beyond_help(self, gpu: _GpuState, now: float) -> bool:
         """Whether the GPU has long been severe, is still hot, and its limit can go no lower."""
         since, look = gpu.severe_since, gpu.look
-        if since is None or look is None or gpu.newest < Level.HOT:
+        if since is None or look is None or gpu.newest < ThermalLevel.HOT:
             return False
         is_fresh = now - look.at_seconds <= self._settings.stale_seconds
         least, ceiling = look.minimum_watts, gpu.ceiling_watts
@@ -350,7 +350,7 @@ class ThermalCare:
             is_at_least = True  # draw is already below the minimum limit
         return is_fresh and is_at_least and now - since >= self._settings.leave_seconds
 
-    def _lines(self, gpu: _Gpu, now: float, *, is_known: bool) -> list[str]:
+    def _lines(self, gpu: _GpuState, now: float, *, is_known: bool) -> list[str]:
         look = gpu.look
         lines: list[str] = []
         if look is not None and is_known:
@@ -366,7 +366,7 @@ class ThermalCare:
             lines.append("thermal slowdown active")
         if gpu.ceiling_watts is not None:
             lines.append(f"thermal power target {gpu.ceiling_watts} W")
-        elif gpu.level >= Level.HOT and (look is None or look.minimum_watts is None):
+        elif gpu.level >= ThermalLevel.HOT and (look is None or look.minimum_watts is None):
             lines.append("power limits are not supported")
         left = gpu.penalty_until_seconds - now
         if left > 0:
@@ -374,11 +374,11 @@ class ThermalCare:
         return lines
 
 
-def _away_line(gpu: _Gpu, now: float, *, is_known: bool) -> str:
+def _exclusion_reason(gpu: _GpuState, now: float, *, is_known: bool) -> str:
     """Return why the GPU is excluded from scheduling."""
     if not is_known:
         return "temperature unknown"
-    if gpu.level is Level.OK:
+    if gpu.level is ThermalLevel.OK:
         return f"recently overheated, excluded for another {gpu.penalty_until_seconds - now:.0f} s"
     if gpu.newest < gpu.level:
         return f"cooling down, was {gpu.level.word}"

@@ -4,16 +4,16 @@ Each step is a separate rule with its own cooldown and audit record.
 """
 
 from cluster.base.structs import dataclass
-from esnode.control.cooling.policy import Care
+from esnode.control.cooling.policy import ThermalDecision
 from esnode.control.guardrails.types import THERMAL, Evidence, Proposal
-from esnode.readings.thermal_severity import Look
+from esnode.readings.thermal_severity import ThermalSample
 
 NO_NEW_WORK = "no-new-work"
 LESS_POWER = "less-power"
 DRAIN = "drain"
 STOP = "stop"
 
-PROMISE_SECONDS = 7200.0
+RESTART_DEADLINE_SECONDS = 7200.0
 """Restart deadline for a stopped job, after which it gets the maximum aging bonus."""
 
 
@@ -35,7 +35,9 @@ class HotJob:
         return f"{self.name} ({self.id[-8:]})"
 
 
-def evidence_of(care: Care, *, now: float, interval_seconds: float) -> tuple[Evidence, ...]:
+def evidence_of(
+    care: ThermalDecision, *, now: float, interval_seconds: float
+) -> tuple[Evidence, ...]:
     """Return the GPU's available sensor readings as evidence."""
     look = care.look
     if look is None:
@@ -65,7 +67,7 @@ def evidence_of(care: Care, *, now: float, interval_seconds: float) -> tuple[Evi
     return tuple(found)
 
 
-def keep_away(care: Care, facts: tuple[Evidence, ...]) -> Proposal:
+def exclude_gpu(care: ThermalDecision, facts: tuple[Evidence, ...]) -> Proposal:
     """Propose excluding the GPU from scheduling."""
     return Proposal(
         feature=THERMAL.name,
@@ -78,8 +80,12 @@ def keep_away(care: Care, facts: tuple[Evidence, ...]) -> Proposal:
     )
 
 
-def less_power(
-    care: Care, facts: tuple[Evidence, ...], *, in_force: Evidence, jobs: tuple[HotJob, ...]
+def lower_power_limit(
+    care: ThermalDecision,
+    facts: tuple[Evidence, ...],
+    *,
+    in_force: Evidence,
+    jobs: tuple[HotJob, ...],
 ) -> Proposal:
     """Propose lowering the power limit until the GPU recovers."""
     return Proposal(
@@ -94,7 +100,7 @@ def less_power(
     )
 
 
-def drain(care: Care, facts: tuple[Evidence, ...], jobs: tuple[HotJob, ...]) -> Proposal:
+def drain(care: ThermalDecision, facts: tuple[Evidence, ...], jobs: tuple[HotJob, ...]) -> Proposal:
     """Propose checkpointing the GPU's jobs without stopping them."""
     who = ", ".join(job.shown for job in jobs)
     return Proposal(
@@ -108,7 +114,7 @@ def drain(care: Care, facts: tuple[Evidence, ...], jobs: tuple[HotJob, ...]) -> 
     )
 
 
-def stop(care: Care, facts: tuple[Evidence, ...], job: HotJob) -> Proposal:
+def stop(care: ThermalDecision, facts: tuple[Evidence, ...], job: HotJob) -> Proposal:
     """Propose stopping and requeueing a job, with a checkpoint if supported."""
     how = (
         "L4: checkpoint and stop the job"
@@ -122,7 +128,8 @@ def stop(care: Care, facts: tuple[Evidence, ...], job: HotJob) -> Proposal:
         action=f"{how}, then requeue it",
         evidence=facts,
         expects=(
-            f"GPU {care.gpu} cools; the job restarts elsewhere within {PROMISE_SECONDS / 3600:g} h"
+            f"GPU {care.gpu} cools; the job restarts elsewhere "
+            f"within {RESTART_DEADLINE_SECONDS / 3600:g} h"
         ),
         about=(care.gpu, job.name),
         gpu_owners=(job.owner,),
@@ -148,7 +155,7 @@ def limit_evidence(
     )
 
 
-def effect_line(before: Care, after: Care | None) -> str:
+def effect_line(before: ThermalDecision, after: ThermalDecision | None) -> str:
     """Format draw and temperatures before and after, with a dash for unknown values."""
     then, now = _figures(before.look), _figures(None if after is None else after.look)
     named = zip(("draw", "core", "margin"), then, now, ("W", "C", "C"), strict=True)
@@ -157,7 +164,7 @@ def effect_line(before: Care, after: Care | None) -> str:
     )
 
 
-def _figures(look: Look | None) -> tuple[float | None, float | None, float | None]:
+def _figures(look: ThermalSample | None) -> tuple[float | None, float | None, float | None]:
     if look is None:
         return None, None, None
     return look.draw_watts, look.core_celsius, look.margin_celsius

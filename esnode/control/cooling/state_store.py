@@ -13,7 +13,7 @@ import msgspec
 
 from cluster.base.files import replace_file
 from cluster.base.structs import dataclass
-from esnode.control.cooling.policy import Kept
+from esnode.control.cooling.policy import SavedGpuThermalState
 from esnode.runtime.decoding import convert, parse_object
 
 FILE = "heat.json"
@@ -21,37 +21,37 @@ FILE = "heat.json"
 SCHEMA = "esnode.heat/1"
 
 
-class BadHeatMemory(ValueError):
+class InvalidThermalState(ValueError):
     """The thermal state file is invalid."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class HeatMemory:
+class SavedThermalState:
     """Contents of the thermal state file."""
 
-    kept: tuple[Kept, ...] = ()
+    kept: tuple[SavedGpuThermalState, ...] = ()
     befores: tuple[tuple[str, int], ...] = ()
     """(GPU, its limit before this agent lowered it, in watts)."""
 
 
-def read_heat(folder: Path, unix_seconds: float) -> HeatMemory:
+def load_thermal_state(folder: Path, unix_seconds: float) -> SavedThermalState:
     """Load the thermal state; empty if there is no file.
 
     Raises:
-        BadHeatMemory: the file is corrupt or from a later version.
+        InvalidThermalState: the file is corrupt or from a later version.
         OSError: the read failed.
     """
     try:
         text = (folder / FILE).read_bytes()
     except FileNotFoundError:
-        return HeatMemory()
-    document = parse_object(text, BadHeatMemory)
+        return SavedThermalState()
+    document = parse_object(text, InvalidThermalState)
     if document.get("schema") != SCHEMA:
-        raise BadHeatMemory(f"schema: expected {SCHEMA}")
-    stored = convert(document, _StoredState, BadHeatMemory)
+        raise InvalidThermalState(f"schema: expected {SCHEMA}")
+    stored = convert(document, _StoredState, InvalidThermalState)
     elapsed = max(0.0, unix_seconds - stored.saved_at_unix_seconds)
-    return HeatMemory(
-        kept=tuple(_kept(gpu, elapsed) for gpu in stored.gpus),
+    return SavedThermalState(
+        kept=tuple(_restore_gpu(gpu, elapsed) for gpu in stored.gpus),
         befores=tuple(
             (gpu.gpu, int(gpu.before_watts)) for gpu in stored.gpus if gpu.before_watts is not None
         ),
@@ -64,13 +64,16 @@ def set_aside(folder: Path) -> None:
         (folder / FILE).replace(folder / f"{FILE}.unreadable")
 
 
-def keep_heat(
-    folder: Path, kept: Iterable[Kept], befores: Mapping[str, int], unix_seconds: float
+def save_thermal_state(
+    folder: Path,
+    kept: Iterable[SavedGpuThermalState],
+    befores: Mapping[str, int],
+    unix_seconds: float,
 ) -> None:
     """Write the thermal state atomically, with mode 0600.
 
     Raises:
-        IdentityUnusable: the write failed; the old file is unchanged.
+        CredentialsError: the write failed; the old file is unchanged.
         OSError: the directory cannot be created.
     """
     document = {
@@ -112,8 +115,8 @@ class _StoredState(msgspec.Struct):
     gpus: list[_StoredGpu]
 
 
-def _kept(stored: _StoredGpu, elapsed_seconds: float) -> Kept:
-    return Kept(
+def _restore_gpu(stored: _StoredGpu, elapsed_seconds: float) -> SavedGpuThermalState:
+    return SavedGpuThermalState(
         gpu=stored.gpu,
         level=stored.level,
         ceiling_watts=None if stored.ceiling_watts is None else int(stored.ceiling_watts),

@@ -11,12 +11,12 @@
 - dwell: the condition has not lasted long enough
 - cooldown: the rule recently acted (or would have) on this target
 - no-effect: three consecutive actions on this target had no effect
-- (observe mode returns `Would` here, at no cost to the budget)
+- (observe mode returns `DryRun` here, at no cost to the budget)
 - paused: this controller or all are paused
 - owner: more than one owner would lose GPUs on this node within ten minutes
 - budget: the hourly limit is reached; switch to observe mode and raise an alarm
 
-The budget and no-effect states survive restarts and last until an operator resumes. On `Do`, the
+The budget and no-effect states survive restarts, until an operator resumes. On `Execute`, the
 caller must write the audit record first, and call `cancel` if that fails.
 """
 
@@ -26,16 +26,16 @@ from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
 from esnode.control.guardrails.types import (
-    Do,
+    ActionResult,
+    DryRun,
     Evidence,
+    Execute,
     Feature,
     Mode,
     Proposal,
-    Result,
     Skip,
     Ticket,
     Verdict,
-    Would,
 )
 
 SETTLING_SECONDS = 60.0
@@ -45,7 +45,7 @@ OWNER_SECONDS = 600.0
 INEFFECTIVE_MAX = 3
 GAP_SECONDS = 30.0
 """A longer gap between proposals restarts the dwell timer."""
-STANDING_SECONDS = 60.0
+VERDICT_TTL_SECONDS = 60.0
 """How long a verdict is reported as current."""
 REMEMBERED_MAX = 1000
 
@@ -63,13 +63,13 @@ class Pause:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Standing:
+class RecentVerdict:
     """The latest verdict on a proposal."""
 
     proposal: Proposal
     verdict: Verdict
     at_seconds: float
-    result: Result | None = None
+    result: ActionResult | None = None
     """Set once the action has finished."""
 
     @property
@@ -78,16 +78,16 @@ class Standing:
         if self.result is not None:
             return self.result.value
         match self.verdict:
-            case Do():
+            case Execute():
                 return "do"
-            case Would():
+            case DryRun():
                 return "would"
             case Skip(reason=reason):
                 return reason
 
 
 @dataclass(slots=True, eq=False)
-class Condition:
+class RuleState:
     """State of one rule on one target."""
 
     since_seconds: float
@@ -100,7 +100,7 @@ class Condition:
 
 
 @dataclass(slots=True, eq=False)
-class Memory:
+class GuardrailState:
     """Guardrail state that survives restarts; see `state_store`."""
 
     pauses: dict[str, Pause] = field(default_factory=dict)
@@ -108,13 +108,13 @@ class Memory:
     """Why each rate-limited controller switched to observe mode."""
     spent: dict[str, list[float]] = field(default_factory=dict)
     """Action times within the last hour, by controller."""
-    conditions: dict[tuple[str, str, str], Condition] = field(default_factory=dict)
+    conditions: dict[tuple[str, str, str], RuleState] = field(default_factory=dict)
     owner: str = ""
     owner_at_seconds: float | None = None
     last_number: int = 0
 
 
-class Rules:
+class Guardrails:
     """Decides whether proposed actions may run."""
 
     def __init__(
@@ -123,17 +123,17 @@ class Rules:
         modes: Mapping[str, Mode] | None = None,
         *,
         now: float,
-        memory: Memory | None = None,
+        memory: GuardrailState | None = None,
         settling_seconds: float = SETTLING_SECONDS,
     ) -> None:
         self.features = {feature.name: feature for feature in features}
         self._modes = dict(modes or {})
-        self.memory = memory or Memory()
+        self.memory = memory or GuardrailState()
         self.actions: Counter[tuple[str, str, str]] = Counter()
         """Keyed by (feature, mode, result), since agent start."""
         self.skipped: Counter[tuple[str, str]] = Counter()
         """(feature, reason)."""
-        self._standing: dict[tuple[str, str, str], Standing] = {}
+        self._standing: dict[tuple[str, str, str], RecentVerdict] = {}
         self._tickets: dict[str, Ticket] = {}
         self._settling_seconds = settling_seconds
         self._quiet_until = now + settling_seconds
@@ -194,33 +194,33 @@ class Rules:
         verdict = self._judge(feature, proposal, condition, now)
         if isinstance(verdict, Skip):
             self.skipped[proposal.feature, verdict.reason] += 1
-        elif isinstance(verdict, Would):
+        elif isinstance(verdict, DryRun):
             condition.acted_at_seconds = now
             self.actions[proposal.feature, "observe", "would"] += 1
         shown = self._shown(key, proposal, verdict)
-        self._stand(key, Standing(proposal=proposal, verdict=shown, at_seconds=now))
+        self._stand(key, RecentVerdict(proposal=proposal, verdict=shown, at_seconds=now))
         return verdict
 
     def _shown(self, key: tuple[str, str, str], proposal: Proposal, verdict: Verdict) -> Verdict:
         """Return the verdict to display. A dry run stays visible during its cooldown."""
         before = self._standing.get(key)
         is_between = isinstance(verdict, Skip) and verdict.reason == "cooldown"
-        if is_between and before is not None and isinstance(before.verdict, Would):
-            return _would(proposal)  # use the current proposal
+        if is_between and before is not None and isinstance(before.verdict, DryRun):
+            return _dry_run(proposal)  # use the current proposal
         return verdict
 
     def _judge(
-        self, feature: Feature, proposal: Proposal, condition: Condition, now: float
+        self, feature: Feature, proposal: Proposal, condition: RuleState, now: float
     ) -> Verdict:
         mode = self.mode(feature.name)
         if mode is Mode.OFF:
             return Skip(reason="off", line=f"{feature.name} is off")
-        refused = self._too_early(now) or _doubt(proposal.evidence)
+        refused = self._too_early(now) or _check_evidence(proposal.evidence)
         refused = refused or self._too_soon(feature, condition, now)
         if refused is not None:
             return refused
         if mode is Mode.OBSERVE:
-            return _would(proposal)
+            return _dry_run(proposal)
         refused = self._stopped(feature) or self._owner_limit(proposal, now)
         refused = refused or self._over_budget(feature, now)
         return refused or self._give_ticket(proposal, condition, now)
@@ -232,7 +232,7 @@ class Rules:
         line = f"waiting another {left:.0f} s after an agent start, system resume or clock step"
         return Skip(reason="settling", line=line)
 
-    def _too_soon(self, feature: Feature, condition: Condition, now: float) -> Skip | None:
+    def _too_soon(self, feature: Feature, condition: RuleState, now: float) -> Skip | None:
         if condition.ticket:
             return Skip(reason="in-progress", line=f"already in progress ({condition.ticket})")
         lasted = now - condition.since_seconds
@@ -284,7 +284,7 @@ class Rules:
         self.memory.tripped[feature.name] = alarm
         return Skip(reason="budget", line="hourly action limit reached", alarm=alarm)
 
-    def _give_ticket(self, proposal: Proposal, condition: Condition, now: float) -> Do:
+    def _give_ticket(self, proposal: Proposal, condition: RuleState, now: float) -> Execute:
         self.memory.last_number += 1
         ticket = Ticket(id=f"act-{self.memory.last_number}", proposal=proposal, at_seconds=now)
         condition.ticket = ticket.id
@@ -293,9 +293,11 @@ class Rules:
         for owner in proposal.gpu_owners:
             self.memory.owner, self.memory.owner_at_seconds = owner, now
         self._tickets[ticket.id] = ticket
-        return Do(ticket=ticket)
+        return Execute(ticket=ticket)
 
-    def done(self, ticket: Ticket, result: Result, *, has_effect: bool | None, now: float) -> str:
+    def done(
+        self, ticket: Ticket, result: ActionResult, *, has_effect: bool | None, now: float
+    ) -> str:
         """Record a result and return an alarm or "". `has_effect` is None if unknown."""
         condition = self._release(ticket)
         self._settle_standing(ticket, result, now)
@@ -305,7 +307,7 @@ class Rules:
         condition.seen_at_seconds = max(condition.seen_at_seconds, now)
         if has_effect is True:
             condition.ineffective_count = 0
-        elif has_effect is False or result is Result.FAILED:
+        elif has_effect is False or result is ActionResult.FAILED:
             condition.ineffective_count += 1
             if condition.ineffective_count == INEFFECTIVE_MAX:
                 proposal = ticket.proposal
@@ -325,7 +327,7 @@ class Rules:
             spent.remove(ticket.at_seconds)
         self.skipped[feature, "no-audit"] += 1
 
-    def _release(self, ticket: Ticket) -> Condition | None:
+    def _release(self, ticket: Ticket) -> RuleState | None:
         self._tickets.pop(ticket.id, None)
         proposal = ticket.proposal
         condition = self.memory.conditions.get((proposal.feature, proposal.rule, proposal.target))
@@ -339,22 +341,24 @@ class Rules:
         self.memory.spent[feature] = spent
         return max(0, self.features[feature].per_hour_count - len(spent))
 
-    def standing(self, now: float, *, age_seconds: float = STANDING_SECONDS) -> list[Standing]:
+    def standing(
+        self, now: float, *, age_seconds: float = VERDICT_TTL_SECONDS
+    ) -> list[RecentVerdict]:
         """Return the latest verdict on each recent proposal, oldest first."""
         return [one for one in self._standing.values() if now - one.at_seconds <= age_seconds]
 
-    def _settle_standing(self, ticket: Ticket, result: Result, now: float) -> None:
+    def _settle_standing(self, ticket: Ticket, result: ActionResult, now: float) -> None:
         proposal = ticket.proposal
         key = (proposal.feature, proposal.rule, proposal.target)
         standing = self._standing.get(key)
-        if standing is not None and standing.verdict == Do(ticket=ticket):
+        if standing is not None and standing.verdict == Execute(ticket=ticket):
             self._stand(key, replace(standing, result=result, at_seconds=now))
 
-    def _touch(self, key: tuple[str, str, str], now: float) -> Condition:
+    def _touch(self, key: tuple[str, str, str], now: float) -> RuleState:
         conditions = self.memory.conditions
         condition = conditions.pop(key, None)
         if condition is None:
-            condition = Condition(since_seconds=now, seen_at_seconds=now)
+            condition = RuleState(since_seconds=now, seen_at_seconds=now)
         elif now - condition.seen_at_seconds > GAP_SECONDS:
             condition.since_seconds = now
         condition.seen_at_seconds = now
@@ -364,18 +368,18 @@ class Rules:
             del conditions[forgotten]
         return condition
 
-    def _stand(self, key: tuple[str, str, str], standing: Standing) -> None:
+    def _stand(self, key: tuple[str, str, str], standing: RecentVerdict) -> None:
         self._standing.pop(key, None)
         self._standing[key] = standing
         if len(self._standing) > REMEMBERED_MAX:
             del self._standing[next(iter(self._standing))]
 
 
-def _would(proposal: Proposal) -> Would:
-    return Would(line=f"would {proposal.action}: {proposal.target}")
+def _dry_run(proposal: Proposal) -> DryRun:
+    return DryRun(line=f"would {proposal.action}: {proposal.target}")
 
 
-def _doubt(evidence: tuple[Evidence, ...]) -> Skip | None:
+def _check_evidence(evidence: tuple[Evidence, ...]) -> Skip | None:
     """Return a `Skip` if the evidence is insufficient."""
     if not evidence:
         return Skip(reason="no-evidence", line="the proposal has no evidence")

@@ -8,7 +8,13 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from esnode.control.guardrails.leases import Lease, LeaseKind
-from esnode.control.guardrails.rules import HOUR_SECONDS, OWNER_SECONDS, Condition, Memory, Pause
+from esnode.control.guardrails.rules import (
+    HOUR_SECONDS,
+    OWNER_SECONDS,
+    GuardrailState,
+    Pause,
+    RuleState,
+)
 from esnode.runtime.decoding import Finite, convert
 
 SCHEMA = "esnode.control_memory/1"
@@ -16,11 +22,11 @@ SCHEMA = "esnode.control_memory/1"
 Document = dict[str, object]
 
 
-class BadMemory(ValueError):
+class InvalidGuardrailState(ValueError):
     """The stored guardrail state is invalid."""
 
 
-def encode_memory(memory: Memory, leases: Sequence[Lease], now: float) -> Document:
+def encode_guardrail_state(memory: GuardrailState, leases: Sequence[Lease], now: float) -> Document:
     """Encode guardrail state and leases."""
     owner_at = memory.owner_at_seconds
     return {
@@ -63,19 +69,21 @@ def encode_memory(memory: Memory, leases: Sequence[Lease], now: float) -> Docume
     }
 
 
-def decode_memory(
+def decode_guardrail_state(
     document: object, *, now: float, elapsed_seconds: float
-) -> tuple[Memory, tuple[Lease, ...]]:
+) -> tuple[GuardrailState, tuple[Lease, ...]]:
     """Decode state that was saved `elapsed_seconds` ago.
 
     Raises:
-        BadMemory: the document is invalid.
+        InvalidGuardrailState: the document is invalid.
     """
     if not isinstance(document, Mapping) or document.get("schema") != SCHEMA:
-        raise BadMemory(f"schema: expected {SCHEMA}")
-    stored = convert(document, _StoredState, BadMemory)
+        raise InvalidGuardrailState(f"schema: expected {SCHEMA}")
+    stored = convert(document, _StoredState, InvalidGuardrailState)
     then = now - max(0.0, elapsed_seconds)
-    memory = Memory(last_number=stored.last_number, tripped=stored.tripped, owner=stored.owner)
+    memory = GuardrailState(
+        last_number=stored.last_number, tripped=stored.tripped, owner=stored.owner
+    )
     for name, pause in stored.pauses.items():
         memory.pauses[name] = Pause(**msgspec.structs.asdict(pause))
     for name, ages in stored.spent_ages_seconds.items():
@@ -84,7 +92,7 @@ def decode_memory(
         at = then - stored.owner_age_seconds
         memory.owner_at_seconds = at if now - at < OWNER_SECONDS else None
     for condition in stored.conditions:
-        memory.conditions[condition.feature, condition.rule, condition.target] = Condition(
+        memory.conditions[condition.feature, condition.rule, condition.target] = RuleState(
             since_seconds=now,
             seen_at_seconds=now,
             acted_at_seconds=then - condition.acted_age_seconds,

@@ -14,7 +14,7 @@ class Mode(StrEnum):
     ENFORCE = "enforce"
 
 
-class Result(StrEnum):
+class ActionResult(StrEnum):
     """Outcome of an action."""
 
     DONE = "done"
@@ -125,8 +125,8 @@ class Ticket:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Do:
-    """Verdict: write the audit record, act, then call `Rules.done`."""
+class Execute:
+    """Verdict: write the audit record, act, then call `Guardrails.done`."""
 
     ticket: Ticket
 
@@ -138,7 +138,7 @@ class Do:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Would:
+class DryRun:
     """Verdict: the action would run in enforce mode."""
 
     line: str
@@ -155,4 +155,4 @@ class Skip:
     """Operator alert, set only on the first occurrence."""
 
 
-Verdict = Do | Would | Skip
+Verdict = Execute | DryRun | Skip

@@ -11,7 +11,7 @@ from pathlib import Path
 from cluster.base.structs import replace
 from esnode.drivers.drm.amd_metrics import AmdMetrics, parse_metrics
 from esnode.drivers.drm.cards import Card, joined_id, numa_node
-from esnode.drivers.drm.fields import Fields, explained, hwmon_folder, labelled
+from esnode.drivers.drm.fields import SysfsFieldReader, hwmon_folder, labelled, with_absence_reasons
 from esnode.drivers.drm.kfd import (
     KfdNode,
     KfdPart,
@@ -99,7 +99,7 @@ class Amd:
 
     def read(self, card: Card, gpu: GpuIdentity) -> GpuReading:
         """Read the card's inexpensive metrics."""
-        fields = Fields(self._read)
+        fields = SysfsFieldReader(self._read)
         device = card.device
         total = fields.count("memory_total_bytes", f"{device}/mem_info_vram_total")
         used = fields.count("memory_used_bytes", f"{device}/mem_info_vram_used")
@@ -130,7 +130,7 @@ class Amd:
             processes=self._processes(card, fields),
         )
         reading = self._with_sensors(card, reading, fields)
-        return explained(reading, fields.absent, "not exposed by amdgpu")
+        return with_absence_reasons(reading, fields.absent, "not exposed by amdgpu")
 
     def read_instances(self, card: Card) -> tuple[GpuInstance, ...] | Absence | None:
         """Return the card's KFD partitions, or None if it is not partitioned."""
@@ -159,7 +159,7 @@ class Amd:
         folder = hwmon_folder(card.device, self._read, self.name)
         if folder is None:
             return Absence(what="power_limit", reason=f"{card.device}/hwmon holds no sensors")
-        fields = Fields(self._read)
+        fields = SysfsFieldReader(self._read)
         path = f"{folder}/power1_cap"
         watts = fields.watts("power_limit", path)
         if fields.absent:
@@ -176,14 +176,16 @@ class Amd:
     def read_draw(self, card: Card) -> float | None:
         """Read the draw from `power1_input`, or else `power1_average`."""
         folder = hwmon_folder(card.device, self._read, self.name)
-        fields = Fields(self._read)
+        fields = SysfsFieldReader(self._read)
         for file in ("power1_input", "power1_average") if folder else ():
             watts = fields.watts("", f"{folder}/{file}", is_draw=True)
             if watts is not None:
                 return watts
         return None
 
-    def _with_sensors(self, card: Card, reading: GpuReading, fields: Fields) -> GpuReading:
+    def _with_sensors(
+        self, card: Card, reading: GpuReading, fields: SysfsFieldReader
+    ) -> GpuReading:
         folder = hwmon_folder(card.device, self._read, self.name)
         cap = self.read_cap(card)
         if isinstance(cap, Absence):
@@ -194,7 +196,7 @@ class Amd:
         sensors = labelled(folder, "temp", self._read)
         # Like amdgpu, use the junction temperature if there is no edge sensor.
         core = sensors.get("edge") or sensors.get("junction") or f"{folder}/temp1"
-        quiet = Fields(self._read)
+        quiet = SysfsFieldReader(self._read)
         clocks = labelled(folder, "freq", self._read)
         fan = quiet.count("", f"{folder}/pwm1")
         is_instant = not isinstance(self._read(f"{folder}/power1_input"), Unreadable)
@@ -223,7 +225,7 @@ class Amd:
             fan_speed_ratios=() if fan is None else (min(fan, 255) / 255,),
         )
 
-    def _metrics(self, card: Card, fields: Fields) -> AmdMetrics | None:
+    def _metrics(self, card: Card, fields: SysfsFieldReader) -> AmdMetrics | None:
         path = f"{card.device}/gpu_metrics"
         try:
             metrics = parse_metrics(Path(path).read_bytes())
@@ -239,7 +241,7 @@ class Amd:
             fields.leave_out("throttle_reasons", reason)
         return metrics
 
-    def _processes(self, card: Card, fields: Fields) -> tuple[GpuProcess, ...] | None:
+    def _processes(self, card: Card, fields: SysfsFieldReader) -> tuple[GpuProcess, ...] | None:
         node = self._nodes.get(slot_of(card.address))
         if node is None:
             fields.leave_out("processes", UNKNOWN_TO_KFD)
@@ -285,11 +287,11 @@ class Amd:
         return "" if isinstance(text, Unreadable) else text.strip()
 
 
-def _clock(clocks: Mapping[str, str], label: str, quiet: Fields) -> float | None:
+def _clock(clocks: Mapping[str, str], label: str, quiet: SysfsFieldReader) -> float | None:
     return quiet.hertz("", f"{clocks[label]}_input") if label in clocks else None
 
 
-def _margin(sensors: Iterable[str], quiet: Fields) -> float | None:
+def _margin(sensors: Iterable[str], quiet: SysfsFieldReader) -> float | None:
     """Return the smallest margin between a sensor and its critical temperature."""
     found = []
     for sensor in sensors:

@@ -1,6 +1,6 @@
 """Per-process GPU usage from DRM fdinfo, the only source of utilization for Intel GPUs.
 
-Scanning all processes is expensive and needs root. It runs every `LOOK_SECONDS`; in between, only
+Scanning all processes is expensive and needs root. It runs every `SCAN_SECONDS`; in between, only
 known descriptors are read. Source: kernel documentation, gpu/drm-usage-stats.
 """
 
@@ -13,14 +13,14 @@ from pathlib import Path
 from cluster.base.structs import dataclass
 from esnode.drivers.files import ReadFile, Unreadable, list_folder
 
-LOOK_SECONDS = 30.0
+SCAN_SECONDS = 30.0
 _SIZES = {"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 _MEMORIES = ("vram", "local")
 """Prefixes of device memory regions in xe and i915."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Client:
+class DrmClient:
     """A process's open handle to a card."""
 
     id: str
@@ -30,7 +30,7 @@ class Client:
     """(busy, total) per engine, in seconds or cycles."""
 
 
-class Clients:
+class DrmClients:
     """Tracks the DRM clients of all cards. Thread-safe."""
 
     def __init__(self, procfs: Path, read: ReadFile, clock: Callable[[], float]) -> None:
@@ -39,17 +39,17 @@ class Clients:
         self._looked_at = float("-inf")
         self._files: tuple[tuple[int, str], ...] | Unreadable = ()
 
-    def of(self, address: str) -> tuple[Client, ...] | Unreadable:
+    def of(self, address: str) -> tuple[DrmClient, ...] | Unreadable:
         """Return a card's clients, deduplicated by client ID."""
         with self._lock:
-            if self._clock() - self._looked_at >= LOOK_SECONDS:
+            if self._clock() - self._looked_at >= SCAN_SECONDS:
                 self._looked_at = self._clock()
                 self._files = self._look()
             files = self._files
         if isinstance(files, Unreadable):
             return files
         now = self._clock()
-        found: dict[str, Client] = {}
+        found: dict[str, DrmClient] = {}
         for pid, path in files:
             text = self._read(path)
             if isinstance(text, Unreadable):
@@ -83,7 +83,7 @@ def _pairs(text: str) -> list[tuple[str, str, str]]:
     return [line.partition(":") for line in text.splitlines() if line.startswith("drm-")]
 
 
-def _client(pid: int, told: Mapping[str, str], now: float) -> Client:
+def _client(pid: int, told: Mapping[str, str], now: float) -> DrmClient:
     engines: dict[str, tuple[float, float]] = {}
     memory = 0
     for name, value in told.items():
@@ -99,10 +99,10 @@ def _client(pid: int, told: Mapping[str, str], now: float) -> Client:
                 engines[engine] = float(number), float(total)
         elif name.removeprefix("drm-resident-").startswith(_MEMORIES):
             memory += int(number) * _SIZES.get(unit, 1)
-    return Client(id=told["drm-client-id"], pid=pid, memory_used_bytes=memory, engines=engines)
+    return DrmClient(id=told["drm-client-id"], pid=pid, memory_used_bytes=memory, engines=engines)
 
 
-def busiest_ratio(before: Iterable[Client], after: Iterable[Client]) -> float:
+def busiest_ratio(before: Iterable[DrmClient], after: Iterable[DrmClient]) -> float:
     """Return the busiest engine's utilization, counting clients present in both samples."""
     earlier = {client.id: client.engines for client in before}
     shares: dict[str, float] = {}

@@ -22,11 +22,11 @@ from esnode.readings.host import Absence
 
 Number = TypeVar("Number", int, float)
 
-_UNTOLD = ("performance_state", "is_mig_enabled", "is_persistence_enabled", "board_id")
+_NVIDIA_ONLY = ("performance_state", "is_mig_enabled", "is_persistence_enabled", "board_id")
 """NVIDIA-only fields, not reported as missing for other vendors."""
 
 
-class Fields:
+class SysfsFieldReader:
     """Reads one card's attributes and collects the reasons for missing values."""
 
     def __init__(self, read: ReadFile) -> None:
@@ -113,12 +113,12 @@ def labelled(folder: str, kind: str, read: ReadFile) -> Mapping[str, str]:
     return found
 
 
-def explained(reading: GpuReading, absent: list[Absence], why: str) -> GpuReading:
+def with_absence_reasons(reading: GpuReading, absent: list[Absence], why: str) -> GpuReading:
     """Attach a reason to every missing value, with `why` as the default."""
     told = {one.what for one in absent}
     rest = [
         Absence(what=field.name, reason=why)
         for field in fields(reading)
-        if getattr(reading, field.name) is None and field.name not in {*told, *_UNTOLD}
+        if getattr(reading, field.name) is None and field.name not in {*told, *_NVIDIA_ONLY}
     ]
     return replace(reading, absent=(*absent, *rest))

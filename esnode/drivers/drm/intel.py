@@ -11,8 +11,8 @@ from pathlib import Path
 
 from cluster.base.structs import replace
 from esnode.drivers.drm.cards import Card, joined_id, numa_node
-from esnode.drivers.drm.clients import Client, Clients, busiest_ratio
-from esnode.drivers.drm.fields import Fields, explained, hwmon_folder, labelled
+from esnode.drivers.drm.clients import DrmClient, DrmClients, busiest_ratio
+from esnode.drivers.drm.fields import SysfsFieldReader, hwmon_folder, labelled, with_absence_reasons
 from esnode.drivers.drm.vendor import Cap
 from esnode.drivers.files import ReadFile, Unreadable, list_folder, read_text
 from esnode.drivers.pci import read_link
@@ -50,11 +50,11 @@ class Intel:
         clock: Callable[[], float] = monotonic_seconds,
     ) -> None:
         self._procfs, self._read, self._clock = procfs, read, clock
-        self._clients = Clients(procfs, read, clock)
+        self._clients = DrmClients(procfs, read, clock)
         self._lock = threading.Lock()
         self._energy: dict[str, tuple[float, float, float | None]] = {}
         """(time, joules, watts since the previous sample) by PCI address."""
-        self._users: dict[str, tuple[Client, ...]] = {}
+        self._users: dict[str, tuple[DrmClient, ...]] = {}
         """Clients at the previous reading, by PCI address."""
 
     def is_integrated(self, card: Card) -> bool:
@@ -76,7 +76,7 @@ class Intel:
 
     def read(self, card: Card, gpu: GpuIdentity) -> GpuReading:
         """Read the card's inexpensive metrics."""
-        fields = Fields(self._read)
+        fields = SysfsFieldReader(self._read)
         tiles = [f"{card.device}/{name}" for name in self._names(card.device, "tile")]
         sizes = [
             fields.count("memory_total_bytes", f"{one}/physical_vram_size_bytes") for one in tiles
@@ -97,7 +97,7 @@ class Intel:
             pcie_link_width_max=width_max,
         )
         reading = self._with_sensors(card, self._with_clients(card, reading, fields), fields)
-        return explained(reading, fields.absent, f"not exposed by {card.driver}")
+        return with_absence_reasons(reading, fields.absent, f"not exposed by {card.driver}")
 
     def read_instances(self, card: Card) -> tuple[GpuInstance, ...] | Absence | None:
         """Return an absence: these drivers expose partitions as separate cards."""
@@ -109,7 +109,7 @@ class Intel:
         if folder is None:
             return Absence(what="power_limit", reason=f"{card.device}/hwmon holds no sensors")
         for channel in ("power1", "power2"):  # card, then package
-            fields = Fields(self._read)
+            fields = SysfsFieldReader(self._read)
             watts = fields.watts("power_limit", f"{folder}/{channel}_max")
             if not fields.absent:
                 rated = fields.watts("power_limit", f"{folder}/{channel}_rated_max")
@@ -126,9 +126,9 @@ class Intel:
 
     def read_draw(self, card: Card) -> float | None:
         """Return the average draw since the previous call; None on the first."""
-        return self._draw(card, Fields(self._read))[1]
+        return self._draw(card, SysfsFieldReader(self._read))[1]
 
-    def _draw(self, card: Card, fields: Fields) -> tuple[float | None, float | None]:
+    def _draw(self, card: Card, fields: SysfsFieldReader) -> tuple[float | None, float | None]:
         """Return (total joules, watts)."""
         folder = hwmon_folder(card.device, self._read, card.driver)
         if folder is None:
@@ -147,7 +147,9 @@ class Intel:
                 self._energy[card.address] = now, joules, watts or None
             return joules, self._energy[card.address][2]
 
-    def _with_sensors(self, card: Card, reading: GpuReading, fields: Fields) -> GpuReading:
+    def _with_sensors(
+        self, card: Card, reading: GpuReading, fields: SysfsFieldReader
+    ) -> GpuReading:
         joules, watts = self._draw(card, fields)
         cap = self.read_cap(card)
         if isinstance(cap, Absence):
@@ -156,7 +158,7 @@ class Intel:
         folder = hwmon_folder(card.device, self._read, card.driver)
         sensors = {} if folder is None else labelled(folder, "temp", self._read)
         core = sensors.get("pkg") or (folder and f"{folder}/temp1")
-        quiet = Fields(self._read)
+        quiet = SysfsFieldReader(self._read)
         return replace(
             reading,
             energy_joules_total=joules,
@@ -176,7 +178,9 @@ class Intel:
             ),
         )
 
-    def _with_clients(self, card: Card, reading: GpuReading, fields: Fields) -> GpuReading:
+    def _with_clients(
+        self, card: Card, reading: GpuReading, fields: SysfsFieldReader
+    ) -> GpuReading:
         """Add utilization, memory use and processes from DRM clients."""
         clients = self._clients.of(card.address)
         if isinstance(clients, Unreadable):
@@ -222,12 +226,12 @@ class Intel:
         return found
 
     def _highest(self, folders: list[str], *names: str) -> float | None:
-        quiet = Fields(self._read)
+        quiet = SysfsFieldReader(self._read)
         found = [quiet.count("", f"{folder}/{name}") for folder in folders for name in names]
         return max((mhz * 1e6 for mhz in found if mhz is not None), default=None)
 
-    def _throttle(self, folders: list[str], fields: Fields) -> tuple[str, ...] | None:
-        quiet = Fields(self._read)
+    def _throttle(self, folders: list[str], fields: SysfsFieldReader) -> tuple[str, ...] | None:
+        quiet = SysfsFieldReader(self._read)
         active: set[str] = set()
         is_told = False
         for folder in folders:

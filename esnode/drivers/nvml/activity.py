@@ -7,7 +7,14 @@ from collections.abc import Callable, Mapping
 
 import pynvml
 
-from esnode.drivers.nvml.fields import FieldId, Fields, Values, from_milli, to_float, to_hertz
+from esnode.drivers.nvml.fields import (
+    FieldId,
+    NvmlFieldReader,
+    Values,
+    from_milli,
+    to_float,
+    to_hertz,
+)
 from esnode.drivers.nvml.identity import is_power_usage_averaged
 from esnode.readings.gpu import THROTTLE_REASONS, GpuIdentity
 
@@ -57,7 +64,7 @@ def violation_fields(driver_version: str | None) -> dict[str, FieldId]:
     return _POLICY_FIELDS | reasons
 
 
-def read_utilization(identity: GpuIdentity, fields: Fields) -> Values:
+def read_utilization(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read engine utilization ratios."""
     rates = fields.take("utilization_ratio", pynvml.nvmlDeviceGetUtilizationRates, fields.handle)
     if rates is None:
@@ -84,7 +91,7 @@ def read_utilization(identity: GpuIdentity, fields: Fields) -> Values:
     }
 
 
-def read_memory(identity: GpuIdentity, fields: Fields) -> Values:
+def read_memory(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read device memory usage."""
     reserved: int | None = None
     memory: pynvml.c_nvmlMemory_t | pynvml.c_nvmlMemory_v2_t | None = fields.take(
@@ -116,7 +123,7 @@ def read_memory(identity: GpuIdentity, fields: Fields) -> Values:
     }
 
 
-def read_bar1(identity: GpuIdentity, fields: Fields) -> Values:
+def read_bar1(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read BAR1 memory usage."""
     bar1 = fields.take("bar1_total_bytes", pynvml.nvmlDeviceGetBAR1MemoryInfo, fields.handle)
     return {
@@ -125,7 +132,7 @@ def read_bar1(identity: GpuIdentity, fields: Fields) -> Values:
     }
 
 
-def read_temperatures(identity: GpuIdentity, fields: Fields) -> Values:
+def read_temperatures(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read the core temperature and its margin to the limit."""
     margin: int | None = None
     if hasattr(pynvml, "nvmlDeviceGetMarginTemperature"):
@@ -143,7 +150,7 @@ def read_temperatures(identity: GpuIdentity, fields: Fields) -> Values:
     }
 
 
-def read_draw(identity: GpuIdentity, fields: Fields) -> Values:
+def read_draw(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read power draw and memory temperature, in one call if supported."""
     values = fields.take_field_values(_DRAW_FIELDS)
     memory_celsius = values.get("memory_temperature_celsius")
@@ -164,7 +171,7 @@ def read_draw(identity: GpuIdentity, fields: Fields) -> Values:
     return dict(memory_temperature_celsius=to_float(memory_celsius), **draw)
 
 
-def read_violations(fields: Fields, violations: Mapping[str, FieldId]) -> Values:
+def read_violations(fields: NvmlFieldReader, violations: Mapping[str, FieldId]) -> Values:
     """Read the cumulative throttle time per policy."""
     key_of = {name: f"violation_seconds_total.{name}" for name in violations}
     values = fields.take_field_values({key_of[name]: violations[name] for name in violations})
@@ -181,14 +188,14 @@ def read_violations(fields: Fields, violations: Mapping[str, FieldId]) -> Values
     }
 
 
-def read_energy(identity: GpuIdentity, fields: Fields) -> Values:
+def read_energy(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read the energy used since the driver was loaded."""
     function = pynvml.nvmlDeviceGetTotalEnergyConsumption
     millijoules = fields.take("energy_joules_total", function, fields.handle)
     return {"energy_joules_total": from_milli(millijoules)}
 
 
-def read_limits_in_force(identity: GpuIdentity, fields: Fields) -> Values:
+def read_limits_in_force(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read the requested and enforced power limits."""
 
     def take(what: str, function: Callable[[pynvml.c_nvmlDevice_t], int]) -> float | None:
@@ -204,7 +211,7 @@ def read_limits_in_force(identity: GpuIdentity, fields: Fields) -> Values:
     }
 
 
-def read_draw_now(identity: GpuIdentity, fields: Fields) -> Values:
+def read_draw_now(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read instantaneous draw and throttle reasons."""
     instant: FieldId = (pynvml.NVML_FI_DEV_POWER_INSTANT, pynvml.NVML_POWER_SCOPE_GPU)
     milliwatts = fields.take_field_values({"power_instant_watts": instant}).get(
@@ -220,7 +227,7 @@ def read_draw_now(identity: GpuIdentity, fields: Fields) -> Values:
     }
 
 
-def read_clocks(identity: GpuIdentity, fields: Fields) -> Values:
+def read_clocks(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read clocks, performance state and throttle reasons."""
 
     def take(what: str, clock: int) -> float | None:
@@ -237,7 +244,7 @@ def read_clocks(identity: GpuIdentity, fields: Fields) -> Values:
     }
 
 
-def read_fans(identity: GpuIdentity, fields: Fields) -> Values:
+def read_fans(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read all fan speeds or none, because fans are identified by position."""
     count = fields.take("fan_speed_ratios", pynvml.nvmlDeviceGetNumFans, fields.handle)
     speeds: list[float] = []
@@ -261,7 +268,7 @@ def name_throttle_reasons(bits: int) -> tuple[str, ...]:
     )
 
 
-def _take_core_temperature(fields: Fields) -> int | None:
+def _take_core_temperature(fields: NvmlFieldReader) -> int | None:
     what = "temperature_celsius"
     if hasattr(pynvml, "nvmlDeviceGetTemperatureV"):
         celsius = fields.take(
@@ -279,7 +286,7 @@ def _take_core_temperature(fields: Fields) -> int | None:
     )
 
 
-def _take_performance_state(fields: Fields) -> int | None:
+def _take_performance_state(fields: NvmlFieldReader) -> int | None:
     state = fields.take("performance_state", pynvml.nvmlDeviceGetPerformanceState, fields.handle)
     if state is None or state in _PERFORMANCE_STATES:
         return state
@@ -287,14 +294,14 @@ def _take_performance_state(fields: Fields) -> int | None:
     return None
 
 
-def _take_throttle_reasons(fields: Fields) -> tuple[str, ...] | None:
+def _take_throttle_reasons(fields: NvmlFieldReader) -> tuple[str, ...] | None:
     bits = fields.take(
         "throttle_reasons", pynvml.nvmlDeviceGetCurrentClocksEventReasons, fields.handle
     )
     return None if bits is None else name_throttle_reasons(bits)
 
 
-def _to_ratio(what: str, percent: int | None, fields: Fields) -> float | None:
+def _to_ratio(what: str, percent: int | None, fields: NvmlFieldReader) -> float | None:
     """Convert a percentage to a ratio, rejecting values above 100."""
     if percent is None:
         return None

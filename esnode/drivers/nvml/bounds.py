@@ -2,11 +2,11 @@
 
 import pynvml
 
-from esnode.drivers.nvml.fields import Fields, Values, from_milli, to_float, to_hertz
+from esnode.drivers.nvml.fields import NvmlFieldReader, Values, from_milli, to_float, to_hertz
 from esnode.readings.gpu import GpuIdentity
 
 
-def read_thresholds(identity: GpuIdentity, fields: Fields) -> Values:
+def read_thresholds(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read the slowdown and shutdown temperatures."""
 
     def take(what: str, threshold: int) -> float | None:
@@ -19,7 +19,7 @@ def read_thresholds(identity: GpuIdentity, fields: Fields) -> Values:
     }
 
 
-def read_highest_clocks(identity: GpuIdentity, fields: Fields) -> Values:
+def read_highest_clocks(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read the maximum clocks."""
 
     def take(what: str, clock: int) -> float | None:
@@ -33,7 +33,7 @@ def read_highest_clocks(identity: GpuIdentity, fields: Fields) -> Values:
     }
 
 
-def read_limit_range(identity: GpuIdentity, fields: Fields) -> Values:
+def read_limit_range(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read the minimum, maximum and default power limits."""
     limits = fields.take(
         "power_limit_min_watts",

@@ -9,10 +9,10 @@ import pynvml
 
 from cluster.base.structs import dataclass
 from esnode.drivers.nvml.faults import name_code
-from esnode.drivers.nvml.fields import FieldId, Fields, UnsupportedFields
+from esnode.drivers.nvml.fields import FieldId, NvmlFieldReader, UnsupportedFields
 from esnode.drivers.nvml.gpm import Sampler, activity_of
 from esnode.drivers.nvml.identity import MODULE_POWER
-from esnode.drivers.nvml.links import LinkMemory, read_links
+from esnode.drivers.nvml.links import LinkCache, read_links
 from esnode.drivers.nvml.mig import read_instances
 from esnode.readings.gpu_detail import GpuDetail, GpuFabric, GpuNeighbour, PcieErrors
 
@@ -49,11 +49,11 @@ _REMAP_BANKS = ("max", "high", "partial", "low", "none")
 
 
 @dataclass(slots=True)
-class DetailMemory:
+class DetailCache:
     """Per-device state between detail reads. Not thread-safe."""
 
     unsupported: UnsupportedFields = field(default_factory=UnsupportedFields)
-    links: LinkMemory = field(default_factory=LinkMemory)
+    links: LinkCache = field(default_factory=LinkCache)
     samplers: dict[int | None, Sampler] = field(default_factory=dict)
     """By GPU instance; the whole device is ``None``."""
     answer: pynvml.c_nvmlGpmMetricsGet_t = field(default_factory=pynvml.c_nvmlGpmMetricsGet_t)
@@ -78,7 +78,7 @@ class DetailMemory:
 def read_detail(
     uuid: str,
     handle: pynvml.c_nvmlDevice_t,
-    memory: DetailMemory,
+    memory: DetailCache,
     *,
     others: Mapping[str, pynvml.c_nvmlDevice_t],
     has_instances: bool,
@@ -88,7 +88,7 @@ def read_detail(
     Raises:
         DeviceGone: the device or the session is invalid.
     """
-    fields = Fields(handle, memory.unsupported)
+    fields = NvmlFieldReader(handle, memory.unsupported)
     gpm = memory.sampler(None).read(fields)
     transmit, receive = _read_pcie_traffic(fields, gpm)
     links = read_links(fields, memory.links)
@@ -127,7 +127,7 @@ def read_detail(
 
 
 def _read_pcie_traffic(
-    fields: Fields, gpm: Mapping[str, float]
+    fields: NvmlFieldReader, gpm: Mapping[str, float]
 ) -> tuple[float | None, float | None]:
     """Return (TX, RX) rates from GPM, or else from a 20 ms sample per direction."""
     if "pcie_transmit" in gpm and "pcie_receive" in gpm:
@@ -143,7 +143,7 @@ def _read_pcie_traffic(
     return transmit, receive
 
 
-def _read_fabric(fields: Fields) -> GpuFabric | None:
+def _read_fabric(fields: NvmlFieldReader) -> GpuFabric | None:
     info = pynvml.c_nvmlGpuFabricInfo_v2_t()
     # Pass a pointer: the binding forwards it unchanged, and a struct would crash the process.
     function = pynvml.nvmlDeviceGetGpuFabricInfoV
@@ -177,14 +177,14 @@ def _name_status(code: int) -> str:
     return "success" if code == pynvml.NVML_SUCCESS else name_code(code)
 
 
-def _read_retirement(fields: Fields) -> bool | None:
+def _read_retirement(fields: NvmlFieldReader) -> bool | None:
     pending = fields.take(
         "is_retirement_pending", pynvml.nvmlDeviceGetRetiredPagesPendingStatus, fields.handle
     )
     return None if pending is None else bool(pending)
 
 
-def _read_remap_banks(fields: Fields) -> tuple[tuple[str, int], ...]:
+def _read_remap_banks(fields: NvmlFieldReader) -> tuple[tuple[str, int], ...]:
     histogram = fields.take("remap_banks", pynvml.nvmlDeviceGetRowRemapperHistogram, fields.handle)
     if histogram is None:
         return ()
@@ -192,7 +192,7 @@ def _read_remap_banks(fields: Fields) -> tuple[tuple[str, int], ...]:
 
 
 def _read_neighbours(
-    fields: Fields, memory: DetailMemory, others: Mapping[str, pynvml.c_nvmlDevice_t]
+    fields: NvmlFieldReader, memory: DetailCache, others: Mapping[str, pynvml.c_nvmlDevice_t]
 ) -> tuple[GpuNeighbour, ...]:
     """Return paths to other GPUs, refreshed periodically or when their number changes."""
     memory.neighbour_reads_left -= 1

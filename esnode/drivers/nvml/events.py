@@ -14,7 +14,7 @@ from esnode.drivers.nvml.errors import DeviceGone
 from esnode.drivers.nvml.faults import UNSUPPORTED_CODES, describe, raise_if_gone
 from esnode.readings.events import RECOVERY_ACTION, XID, GpuEvent
 
-AT_ONCE = 256
+BATCH_MAX = 256
 """Maximum events per call, so that a flood cannot hold the session open."""
 
 _KINDS = {
@@ -65,7 +65,7 @@ class EventSet:
         """
         refusal: DriverUnavailable | None = None
         for uuid, handle in handles.items():
-            place = _place(handle)
+            place = _address(handle)
             if place in self._uuids:
                 continue
             try:
@@ -90,7 +90,7 @@ class EventSet:
         function = "nvmlEventSetWait_v2"
         events: list[GpuEvent] = []
         milliseconds = round(timeout_seconds * 1000)
-        while len(events) < AT_ONCE:
+        while len(events) < BATCH_MAX:
             try:
                 data = pynvml.nvmlEventSetWait_v2(self._set, milliseconds)
             except pynvml.NVMLError as error:
@@ -113,7 +113,7 @@ class EventSet:
             return
 
     def _name(self, handle: pynvml.c_nvmlDevice_t) -> str:
-        known = self._uuids.get(_place(handle))
+        known = self._uuids.get(_address(handle))
         if known is not None:
             return known
         try:
@@ -122,7 +122,7 @@ class EventSet:
             return ""
 
 
-def _place(handle: pynvml.c_nvmlDevice_t) -> int | None:
+def _address(handle: pynvml.c_nvmlDevice_t) -> int | None:
     """Return the handle's address, since one device can have several handle objects."""
     return ctypes.cast(handle, ctypes.c_void_p).value  # type: ignore[arg-type]  # a pointer
 

@@ -68,7 +68,7 @@ class _NeverSkipped(UnsupportedFields):
         """Do nothing."""
 
 
-class Fields:
+class NvmlFieldReader:
     """Reads one device's values and collects the reasons for missing ones."""
 
     def __init__(self, handle: pynvml.c_nvmlDevice_t, unsupported: UnsupportedFields) -> None:
@@ -77,9 +77,9 @@ class Fields:
         self._unsupported = unsupported
         unsupported.start_read()
 
-    def of_parts(self) -> "Fields":
+    def of_parts(self) -> "NvmlFieldReader":
         """Return an uncached reader for MIG instances or peers, whose support may differ."""
-        parts = Fields(self.handle, _NeverSkipped())
+        parts = NvmlFieldReader(self.handle, _NeverSkipped())
         parts.absent = self.absent
         return parts
 

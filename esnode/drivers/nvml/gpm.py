@@ -8,7 +8,7 @@ from contextlib import suppress
 
 import pynvml
 
-from esnode.drivers.nvml.fields import Fields
+from esnode.drivers.nvml.fields import NvmlFieldReader
 from esnode.readings.gpu_detail import Activity
 
 _RATIOS = {
@@ -44,7 +44,7 @@ class Sampler:
         self._before: pynvml.c_nvmlGpmSample_t | None = None
         self._spare: pynvml.c_nvmlGpmSample_t | None = None
 
-    def read(self, fields: Fields) -> dict[str, float]:
+    def read(self, fields: NvmlFieldReader) -> dict[str, float]:
         """Return ratios and byte rates since the previous call, by metric name."""
         sample = self._spare or fields.take(self._name, pynvml.nvmlGpmSampleAlloc)
         if sample is None:
@@ -74,7 +74,7 @@ class Sampler:
 
     def _compare(
         self,
-        fields: Fields,
+        fields: NvmlFieldReader,
         before: pynvml.c_nvmlGpmSample_t,
         after: pynvml.c_nvmlGpmSample_t,
     ) -> dict[str, float]:
@@ -111,7 +111,7 @@ def activity_of(values: dict[str, float]) -> Activity:
     return tuple((name, values[name]) for name in _RATIOS if name in values)
 
 
-def _to_ratio(what: str, percent: float, fields: Fields) -> float:
+def _to_ratio(what: str, percent: float, fields: NvmlFieldReader) -> float:
     """Convert to a ratio, clamping the values above 100% seen on MIG (DCGM issue 152)."""
     if percent > 100:
         if percent > 101:

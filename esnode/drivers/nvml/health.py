@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pynvml
 
 from cluster.base.structs import replace
-from esnode.drivers.nvml.fields import Fields, Values
+from esnode.drivers.nvml.fields import NvmlFieldReader, Values
 from esnode.drivers.nvml.identity import PRE_AMPERE
 from esnode.readings.gpu import EccCount, GpuIdentity
 
@@ -33,7 +33,7 @@ _RETIRED_PAGE_FIELDS = {
 }
 
 
-def read_ecc(identity: GpuIdentity, fields: Fields) -> Values:
+def read_ecc(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read total ECC error counts."""
     mode = fields.take("is_ecc_enabled", pynvml.nvmlDeviceGetEccMode, fields.handle)
     return {
@@ -42,7 +42,7 @@ def read_ecc(identity: GpuIdentity, fields: Fields) -> Values:
     }
 
 
-def read_ecc_by_location(identity: GpuIdentity, fields: Fields) -> Values:
+def read_ecc_by_location(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read ECC error counts by location, which takes 28 calls."""
     counts: list[EccCount] = []
     for location, location_type in _LOCATIONS:
@@ -50,7 +50,9 @@ def read_ecc_by_location(identity: GpuIdentity, fields: Fields) -> Values:
     return {"ecc": tuple(counts)}
 
 
-def _count_errors(fields: Fields, location: str, location_type: int | None) -> list[EccCount]:
+def _count_errors(
+    fields: NvmlFieldReader, location: str, location_type: int | None
+) -> list[EccCount]:
     """Read a location's four counters, recording one absence if all fail alike."""
     counts: list[EccCount] = []
     first_absent = len(fields.absent)
@@ -84,7 +86,7 @@ def _count_errors(fields: Fields, location: str, location_type: int | None) -> l
     return counts
 
 
-def read_lost_memory(identity: GpuIdentity, fields: Fields) -> Values:
+def read_lost_memory(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read retired pages (before Ampere) or remapped rows."""
     if identity.architecture in PRE_AMPERE:
         values = fields.take_field_values(_RETIRED_PAGE_FIELDS)
@@ -106,7 +108,7 @@ def read_lost_memory(identity: GpuIdentity, fields: Fields) -> Values:
     }
 
 
-def read_pcie(identity: GpuIdentity, fields: Fields) -> Values:
+def read_pcie(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read PCIe link state, but not throughput, which blocks for 20 ms."""
     return _take_numbers(
         fields,
@@ -116,7 +118,7 @@ def read_pcie(identity: GpuIdentity, fields: Fields) -> Values:
     )
 
 
-def read_best_pcie(identity: GpuIdentity, fields: Fields) -> Values:
+def read_best_pcie(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read the maximum PCIe generation and width."""
     return _take_numbers(
         fields,
@@ -125,11 +127,13 @@ def read_best_pcie(identity: GpuIdentity, fields: Fields) -> Values:
     )
 
 
-def _take_numbers(fields: Fields, **functions: Callable[[pynvml.c_nvmlDevice_t], int]) -> Values:
+def _take_numbers(
+    fields: NvmlFieldReader, **functions: Callable[[pynvml.c_nvmlDevice_t], int]
+) -> Values:
     return {what: fields.take(what, ask, fields.handle) for what, ask in functions.items()}
 
 
-def read_modes(identity: GpuIdentity, fields: Fields) -> Values:
+def read_modes(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read persistence mode and MIG mode."""
     persistence = fields.take(
         "is_persistence_enabled", pynvml.nvmlDeviceGetPersistenceMode, fields.handle

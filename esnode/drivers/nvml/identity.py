@@ -2,7 +2,7 @@
 
 import pynvml
 
-from esnode.drivers.nvml.fields import FieldId, Fields, UnsupportedFields
+from esnode.drivers.nvml.fields import FieldId, NvmlFieldReader, UnsupportedFields
 from esnode.readings.gpu import GpuIdentity
 
 _ARCHITECTURE_NAMES = {
@@ -38,7 +38,7 @@ def read_identity(handle: pynvml.c_nvmlDevice_t, *, uuid: str, index: int) -> Gp
     Raises:
         DeviceGone: the device or the session is invalid.
     """
-    fields = Fields(handle, UnsupportedFields())
+    fields = NvmlFieldReader(handle, UnsupportedFields())
     pci = fields.take("pci", pynvml.nvmlDeviceGetPciInfo_v3, handle)
     return GpuIdentity(
         uuid=uuid,
@@ -74,20 +74,20 @@ def is_power_usage_averaged(identity: GpuIdentity) -> bool:
     return (int(identity.pci_device_id, 16) >> 16) not in _GA100_DEVICE_IDS
 
 
-def _take_serial(fields: Fields) -> str | None:
+def _take_serial(fields: NvmlFieldReader) -> str | None:
     serial = fields.take("serial", pynvml.nvmlDeviceGetSerial, fields.handle)
     # Boards without a serial number say "0" or nothing.
     return serial if serial is not None and serial.strip("0 ") else None
 
 
-def _take_architecture(fields: Fields) -> str | None:
+def _take_architecture(fields: NvmlFieldReader) -> str | None:
     number = fields.take("architecture", pynvml.nvmlDeviceGetArchitecture, fields.handle)
     if number is None or number == _NOT_AVAILABLE:
         return None
     return _ARCHITECTURE_NAMES.get(number, f"architecture {number}")
 
 
-def _take_numa_node(fields: Fields) -> int | None:
+def _take_numa_node(fields: NvmlFieldReader) -> int | None:
     """Return the nearest NUMA node, if there is exactly one.
 
     nvmlDeviceGetNumaNodeId is different: it returns the node of CPU-coherent GPU memory.
@@ -108,7 +108,7 @@ def _take_numa_node(fields: Fields) -> int | None:
     return nodes[0] if len(nodes) == 1 else None
 
 
-def _take_mig_support(fields: Fields) -> bool | None:
+def _take_mig_support(fields: NvmlFieldReader) -> bool | None:
     mode = fields.take("mig", pynvml.nvmlDeviceGetMigMode, fields.handle)
     if mode is not None:
         return True

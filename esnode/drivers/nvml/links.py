@@ -10,7 +10,7 @@ from typing import TypeVar
 import pynvml
 
 from cluster.base.structs import dataclass
-from esnode.drivers.nvml.fields import FieldId, Fields
+from esnode.drivers.nvml.fields import FieldId, NvmlFieldReader
 from esnode.readings.gpu_detail import ACTIVE, SWITCH, GpuLink
 from esnode.readings.host import Absence
 
@@ -60,7 +60,7 @@ _PEER_KINDS = {0: "gpu", 1: "npu", 2: SWITCH}
 
 
 @dataclass(slots=True)
-class LinkMemory:
+class LinkCache:
     """Cached NVLink information of one device."""
 
     facts: tuple[GpuLink, ...] = ()
@@ -71,7 +71,7 @@ class LinkMemory:
     reads_left: int = 0
 
 
-def read_links(fields: Fields, memory: LinkMemory) -> tuple[GpuLink, ...]:
+def read_links(fields: NvmlFieldReader, memory: LinkCache) -> tuple[GpuLink, ...]:
     """Read every link of the device; ``()`` where it has none."""
     memory.reads_left -= 1
     if memory.reads_left < 0:
@@ -89,11 +89,11 @@ def read_links(fields: Fields, memory: LinkMemory) -> tuple[GpuLink, ...]:
     _sum_up_absent(fields, first_absent, len(memory.facts))
     fields.absent += memory.absent
     if not memory.absent:
-        _ask_less(fields, memory, first_absent)
+        _drop_unsupported(fields, memory, first_absent)
     return tuple(_with_counters(fields, link, values) for link in memory.facts)
 
 
-def _count_links(fields: Fields) -> int:
+def _count_links(fields: NvmlFieldReader) -> int:
     """Return the reported link count, or else probe the links one by one."""
     first_absent = len(fields.absent)
     told = fields.take_field_values({"links": (_LINK_COUNT, 0)}).get("links")
@@ -111,7 +111,7 @@ def _count_links(fields: Fields) -> int:
     return count
 
 
-def _ask_less(fields: Fields, memory: LinkMemory, first_absent: int) -> None:
+def _drop_unsupported(fields: NvmlFieldReader, memory: LinkCache, first_absent: int) -> None:
     """Stop requesting unsupported fields, typically more than half."""
     skipped = {what for what in memory.wanted if fields.is_skipped(what)}
     names = {what.rpartition(".")[0] for what in skipped}
@@ -138,7 +138,7 @@ def _wanted_fields(count: int) -> dict[str, FieldId]:
     return wanted
 
 
-def _read_facts(fields: Fields, link: int) -> GpuLink:
+def _read_facts(fields: NvmlFieldReader, link: int) -> GpuLink:
     """Read a link's static fields, which may be missing while it is down."""
 
     def take(what: str, function: Callable[[pynvml.c_nvmlDevice_t, int], T]) -> T | None:
@@ -155,7 +155,7 @@ def _read_facts(fields: Fields, link: int) -> GpuLink:
     )
 
 
-def _sum_up_absent(fields: Fields, first: int, count: int) -> None:
+def _sum_up_absent(fields: NvmlFieldReader, first: int, count: int) -> None:
     """Merge per-link absences into one per value."""
     absent = fields.absent[first:]
     by_name: dict[str, list[str]] = {}
@@ -172,7 +172,7 @@ def _sum_up_absent(fields: Fields, first: int, count: int) -> None:
         fields.leave_out(name, reasons[0] + suffix)
 
 
-def _with_counters(fields: Fields, fact: GpuLink, values: dict[str, float]) -> GpuLink:
+def _with_counters(fields: NvmlFieldReader, fact: GpuLink, values: dict[str, float]) -> GpuLink:
     number = fact.link
 
     def get(name: str) -> float | None:

@@ -8,7 +8,7 @@ import pynvml
 
 from cluster.base.structs import replace
 from esnode.drivers.nvml.faults import describe, raise_if_gone
-from esnode.drivers.nvml.fields import Fields
+from esnode.drivers.nvml.fields import NvmlFieldReader
 from esnode.readings.gpu import EccCount
 from esnode.readings.gpu_detail import ComputeInstance, GpuInstance
 
@@ -18,11 +18,13 @@ _MEMORY_SLICES = 8
 _PROFILE = re.compile(r"\bMIG (\S+)$")
 _GPU_INSTANCE_PROFILE = re.compile(r"^\d+c\.")
 
-ReadActivity = Callable[[Fields, int], tuple[tuple[str, float], ...]]
+ReadActivity = Callable[[NvmlFieldReader, int], tuple[tuple[str, float], ...]]
 """Reads the activity of a GPU instance, by ID."""
 
 
-def read_instances(fields: Fields, read_activity: ReadActivity) -> tuple[GpuInstance, ...] | None:
+def read_instances(
+    fields: NvmlFieldReader, read_activity: ReadActivity
+) -> tuple[GpuInstance, ...] | None:
     """Read the MIG instances; None if MIG is disabled."""
     mode = fields.take("instances", pynvml.nvmlDeviceGetMigMode, fields.handle)
     if mode is None or not mode[0]:
@@ -46,7 +48,7 @@ def read_instances(fields: Fields, read_activity: ReadActivity) -> tuple[GpuInst
     return tuple(found[number] for number in sorted(found))
 
 
-def _open(fields: Fields, index: int) -> pynvml.c_nvmlDevice_t | None:
+def _open(fields: NvmlFieldReader, index: int) -> pynvml.c_nvmlDevice_t | None:
     """Return the MIG device at an index, or None; most indices are unused."""
     try:
         return pynvml.nvmlDeviceGetMigDeviceHandleByIndex(fields.handle, index)
@@ -59,7 +61,7 @@ def _open(fields: Fields, index: int) -> pynvml.c_nvmlDevice_t | None:
 
 
 def _read_gpu_instance(
-    fields: Fields,
+    fields: NvmlFieldReader,
     device: pynvml.c_nvmlDevice_t,
     number: int,
     profile: str,
@@ -98,7 +100,7 @@ def _read_gpu_instance(
 
 
 def _read_compute_instance(
-    fields: Fields, device: pynvml.c_nvmlDevice_t, gpu_instance: int
+    fields: NvmlFieldReader, device: pynvml.c_nvmlDevice_t, gpu_instance: int
 ) -> ComputeInstance:
     number = fields.take("instances.compute_id", pynvml.nvmlDeviceGetComputeInstanceId, device)
     uuid = fields.take("instances.uuid", pynvml.nvmlDeviceGetUUID, device)
@@ -112,7 +114,7 @@ def _read_compute_instance(
     )
 
 
-def _read_placement(fields: Fields, gpu_instance: int, number: int) -> str | None:
+def _read_placement(fields: NvmlFieldReader, gpu_instance: int, number: int) -> str | None:
     what = "instances.compute_placement"
     parent = fields.take(what, pynvml.nvmlDeviceGetGpuInstanceById, fields.handle, gpu_instance)
     if parent is None:
@@ -123,7 +125,7 @@ def _read_placement(fields: Fields, gpu_instance: int, number: int) -> str | Non
 
 
 def _read_profile(
-    fields: Fields,
+    fields: NvmlFieldReader,
     device: pynvml.c_nvmlDevice_t,
     attributes: pynvml.c_nvmlDeviceAttributes | None,
 ) -> str:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 
 import pynvml
 
-from esnode.drivers.nvml.fields import Fields
+from esnode.drivers.nvml.fields import NvmlFieldReader
 from esnode.readings.gpu import GpuProcess
 
 ReadName = Callable[[int], str | None]
@@ -15,14 +15,14 @@ ReadName = Callable[[int], str | None]
 
 
 def read_processes(
-    fields: Fields, read_name: ReadName, memory_total_bytes: int | None
+    fields: NvmlFieldReader, read_name: ReadName, memory_total_bytes: int | None
 ) -> tuple[GpuProcess, ...] | None:
     """List processes by PID. A process in both lists counts as compute.
 
     Returns None without the compute list, rather than a misleading partial result.
 
     Raises:
-        DeviceGone: as `Fields.take`.
+        DeviceGone: as `NvmlFieldReader.take`.
     """
     compute = fields.take(
         "processes.compute", pynvml.nvmlDeviceGetComputeRunningProcesses_v3, fields.handle

@@ -10,7 +10,7 @@ import pynvml
 
 from cluster.base.structs import dataclass, replace
 from esnode.drivers.base import DeviceFault, PowerLimitRefused
-from esnode.drivers.calls import CallHangs, DeviceCalls
+from esnode.drivers.calls import DeviceCalls, DeviceCallTimeout
 from esnode.drivers.nvml.activity import (
     read_clocks,
     read_draw,
@@ -22,7 +22,7 @@ from esnode.drivers.nvml.activity import (
     read_utilization,
     violation_fields,
 )
-from esnode.drivers.nvml.detail import DetailMemory, read_detail
+from esnode.drivers.nvml.detail import DetailCache, read_detail
 from esnode.drivers.nvml.errors import DeviceGone
 from esnode.drivers.nvml.events import EventSet
 from esnode.drivers.nvml.faults import (
@@ -31,11 +31,11 @@ from esnode.drivers.nvml.faults import (
     explain_unavailable,
     raise_if_gone,
 )
-from esnode.drivers.nvml.fields import Fields, UnsupportedFields
+from esnode.drivers.nvml.fields import NvmlFieldReader, UnsupportedFields
 from esnode.drivers.nvml.identity import read_identity
 from esnode.drivers.nvml.library import begin_session, end_session, take_replacement
 from esnode.drivers.nvml.processes import ReadName, read_processes
-from esnode.drivers.nvml.slow_fields import Seldom
+from esnode.drivers.nvml.slow_fields import SlowFieldCache
 from esnode.readings.events import GpuEvent
 from esnode.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuInventory, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
@@ -76,7 +76,7 @@ class Device:
     unsupported: UnsupportedFields = field(default_factory=UnsupportedFields)
     is_mig_enabled: bool | None = None
     """As last read."""
-    seldom: Seldom
+    seldom: SlowFieldCache
 
 
 def open_session(module_version: Callable[[], str | None]) -> "Session":
@@ -92,7 +92,7 @@ def open_session(module_version: Callable[[], str | None]) -> "Session":
         end_session(ticket)
         details = ""
         if error.value == pynvml.NVML_ERROR_LIB_RM_VERSION_MISMATCH:
-            library = _ask(pynvml.nvmlSystemGetNVMLVersion)
+            library = _try_call(pynvml.nvmlSystemGetNVMLVersion)
             details = f"; library {library or 'unknown'}, module {module_version() or 'unknown'}"
         raise explain_unavailable("nvmlInit_v2", error.value, details) from error
     return Session(ticket)
@@ -118,12 +118,14 @@ class Session:
         """A device was lost at the last discovery: only another session may find it again."""
         self._devices: dict[str, Device] = {}
         self._events: EventSet | None = None
-        self._details: dict[str, DetailMemory] = {}
+        self._details: dict[str, DetailCache] = {}
         """Kept for the whole session because they hold memory allocated by NVML."""
-        self._driver_version = _ask(pynvml.nvmlSystemGetDriverVersion)
+        self._driver_version = _try_call(pynvml.nvmlSystemGetDriverVersion)
         self._violation_fields = violation_fields(self._driver_version)
-        self._library_version = _ask(pynvml.nvmlSystemGetNVMLVersion)
-        self._cuda_version = _word_cuda_version(_ask(pynvml.nvmlSystemGetCudaDriverVersion_v2))
+        self._library_version = _try_call(pynvml.nvmlSystemGetNVMLVersion)
+        self._cuda_version = _format_cuda_version(
+            _try_call(pynvml.nvmlSystemGetCudaDriverVersion_v2)
+        )
 
     def discover(self, calls: DeviceCalls, counted: Counted) -> GpuInventory:
         """List the devices, reporting unresponsive ones in `lost`.
@@ -152,7 +154,7 @@ class Session:
         for what, answer in answers.items():
             if isinstance(answer, Device):
                 found[answer.identity.uuid] = answer
-            elif isinstance(answer, CallHangs):
+            elif isinstance(answer, DeviceCallTimeout):
                 lost.append(Absence(what=what, reason=str(answer)))
             elif isinstance(answer, DeviceGone) and not answer.is_session_void:
                 self.has_void_handles = True
@@ -177,7 +179,7 @@ class Session:
             DeviceGone: the device or the session is invalid.
         """
         device = self._recall(gpu)
-        fields = Fields(device.handle, device.unsupported)
+        fields = NvmlFieldReader(device.handle, device.unsupported)
         values = device.seldom.recall(device.identity, fields)
         device.is_mig_enabled = values["is_mig_enabled"]
         device.unsupported.take_mode(device.is_mig_enabled)
@@ -193,7 +195,7 @@ class Session:
             DeviceGone: the device or the session is invalid.
         """
         device = self._recall(gpu)
-        memory = self._details.setdefault(gpu.uuid, DetailMemory())
+        memory = self._details.setdefault(gpu.uuid, DetailCache())
         memory.unsupported.take_mode(device.is_mig_enabled)
         return read_detail(
             gpu.uuid,
@@ -214,7 +216,7 @@ class Session:
             DeviceGone: the device or the session is invalid.
         """
         device = self._recall(gpu)
-        fields = Fields(device.handle, device.unsupported)
+        fields = NvmlFieldReader(device.handle, device.unsupported)
         limits = read_limits_in_force(device.identity, fields)
         draw = read_draw_now(device.identity, fields)
         reasons = draw["throttle_reasons"]
@@ -245,7 +247,7 @@ class Session:
             raise_if_gone(function, error.value)
             said = describe(function, error.value)
             if error.value == pynvml.NVML_ERROR_INVALID_ARGUMENT:
-                bounds = _word_bounds(device.handle)
+                bounds = _format_bounds(device.handle)
                 raise PowerLimitRefused(f"{watts} W is {bounds} [{said}]") from error
             if error.value == pynvml.NVML_ERROR_NO_PERMISSION:
                 raise PowerLimitRefused(
@@ -285,7 +287,7 @@ class Session:
         details, self._details = self._details, {}
         for detail in details.values():
             detail.keep()
-        _ask(pynvml.nvmlShutdown)
+        _try_call(pynvml.nvmlShutdown)
         end_session(self._ticket)
 
     def forget(self) -> None:
@@ -313,7 +315,9 @@ class Session:
         return device
 
     def _device(self, handle: pynvml.c_nvmlDevice_t, identity: GpuIdentity) -> Device:
-        return Device(handle=handle, identity=identity, seldom=Seldom(self._violation_fields))
+        return Device(
+            handle=handle, identity=identity, seldom=SlowFieldCache(self._violation_fields)
+        )
 
     def _find(self, index: int) -> Device:
         """Open a device and read its identity unless cached. Raises `DeviceGone` on failure."""
@@ -339,7 +343,7 @@ class Session:
         )
 
 
-def _ask(function: Callable[[], T]) -> T | None:
+def _try_call(function: Callable[[], T]) -> T | None:
     """Call an optional NVML function, returning None on failure."""
     try:
         return function()
@@ -347,12 +351,12 @@ def _ask(function: Callable[[], T]) -> T | None:
         return None
 
 
-def _word_cuda_version(number: int | None) -> str | None:
+def _format_cuda_version(number: int | None) -> str | None:
     """Write CUDA's 13010 as 13.1."""
     return None if number is None else f"{number // 1000}.{number % 1000 // 10}"
 
 
-def _word_bounds(handle: pynvml.c_nvmlDevice_t) -> str:
+def _format_bounds(handle: pynvml.c_nvmlDevice_t) -> str:
     try:
         minimum, maximum = pynvml.nvmlDeviceGetPowerManagementLimitConstraints(handle)
     except pynvml.NVMLError:

@@ -6,7 +6,7 @@ from dataclasses import field
 from cluster.base.structs import dataclass
 from esnode.drivers.nvml.activity import read_bar1, read_fans, read_violations
 from esnode.drivers.nvml.bounds import read_highest_clocks, read_limit_range, read_thresholds
-from esnode.drivers.nvml.fields import FieldId, Fields, Values
+from esnode.drivers.nvml.fields import FieldId, NvmlFieldReader, Values
 from esnode.drivers.nvml.health import (
     read_best_pcie,
     read_ecc,
@@ -19,23 +19,23 @@ from esnode.readings.gpu import GpuIdentity
 from esnode.readings.host import Absence
 from esnode.runtime.clock import monotonic_seconds
 
-SELDOM_SECONDS = 4.5
+CACHE_SECONDS = 4.5
 """Cache lifetime, just under the default collection interval.
 
 Faults also arrive immediately as events, and counters lose nothing by a late read.
 """
 
-HARDLY_EVER = 12
+STATIC_CACHE_FACTOR = 12
 """Lifetime multiplier for values that change only with hardware, firmware or configuration.
 
 After a transient error it restarts at 1 and doubles, since such errors persist on some models.
 """
 
-Step = Callable[[GpuIdentity, Fields], Values]
+Step = Callable[[GpuIdentity, NvmlFieldReader], Values]
 
 
 @dataclass(slots=True)
-class _Kept:
+class _CachedGroup:
     """Cached results of a group of reads."""
 
     steps: Sequence[Step]
@@ -46,7 +46,7 @@ class _Kept:
     """Consecutive refreshes with a transient error."""
     asked_at_seconds: float | None = None
 
-    def recall(self, identity: GpuIdentity, fields: Fields) -> Values:
+    def recall(self, identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
         """Return the values, refreshing them if expired.
 
         Raises:
@@ -55,7 +55,7 @@ class _Kept:
         now = monotonic_seconds()
         asked = self.asked_at_seconds
         times = min(self.times, 1 << (self.errors - 1)) if self.errors else self.times
-        if asked is not None and now - asked < SELDOM_SECONDS * times:
+        if asked is not None and now - asked < CACHE_SECONDS * times:
             fields.absent.extend(self.absent)
             return self.values
         values: Values = {}
@@ -69,12 +69,12 @@ class _Kept:
         return values
 
 
-class Seldom:
+class SlowFieldCache:
     """Cache of one device's slowly changing values."""
 
     def __init__(self, violations: dict[str, FieldId]) -> None:
         """`violations` maps throttle policies to their counters' field IDs."""
-        self._changing = _Kept(
+        self._changing = _CachedGroup(
             (
                 read_bar1,
                 read_fans,
@@ -85,7 +85,7 @@ class Seldom:
                 read_modes,
             )
         )
-        self._lasting = _Kept(
+        self._lasting = _CachedGroup(
             (
                 read_thresholds,
                 read_highest_clocks,
@@ -93,11 +93,11 @@ class Seldom:
                 read_best_pcie,
                 read_ecc_by_location,
             ),
-            times=HARDLY_EVER,
+            times=STATIC_CACHE_FACTOR,
         )
         self._errors: object = None
 
-    def recall(self, identity: GpuIdentity, fields: Fields) -> Values:
+    def recall(self, identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
         """Return the values, refreshing them if expired.
 
         Raises:

@@ -36,7 +36,7 @@ from esnode.drivers.simulated.machine import (
     StuckSensors,
     Xid,
 )
-from esnode.drivers.simulated.parts import CURVES, PARTS, Part, individual, parse_spec
+from esnode.drivers.simulated.parts import CURVES, PARTS, GpuModel, board_variation, parse_spec
 from esnode.drivers.simulated.physics import advance, idle_celsius, operate
 from esnode.drivers.simulated.slices import check_split
 
@@ -83,7 +83,7 @@ def create(event: Created, now_seconds: float) -> Machine:
     )
 
 
-def _new_gpu(uuid: str, index: int, part: Part, inlet_celsius: float) -> Gpu:
+def _new_gpu(uuid: str, index: int, part: GpuModel, inlet_celsius: float) -> Gpu:
     return Gpu(
         uuid=uuid,
         index=index,
@@ -91,11 +91,11 @@ def _new_gpu(uuid: str, index: int, part: Part, inlet_celsius: float) -> Gpu:
         limit_requested_watts=part.limit_default_watts,
         limit_in_force_watts=part.limit_default_watts,
         temperature_celsius=idle_celsius(part, uuid, inlet_celsius),
-        power_average_watts=individual(part.key, uuid).idle_watts,
+        power_average_watts=board_variation(part.key, uuid).idle_watts,
     )
 
 
-def follow(machine: Machine | None, event: Event, now_seconds: float) -> Machine:
+def apply_event(machine: Machine | None, event: Event, now_seconds: float) -> Machine:
     """Advance the machine to `now_seconds` and apply the event.
 
     Raises:
@@ -119,7 +119,7 @@ def as_of(machine: Machine, now_seconds: float, host_boot_id: str) -> Machine:
     """
     if machine.host_boot_id != host_boot_id:
         event = Rebooted(host_boot_id=host_boot_id, is_host_reboot=True)
-        machine = follow(machine, event, 0.0)
+        machine = apply_event(machine, event, 0.0)
     return advance(machine, now_seconds)
 
 
@@ -159,7 +159,7 @@ def _apply(machine: Machine, event: Event) -> Machine:
             check_split(gpu, event.profiles)
             return _with_gpu(machine, replace(gpu, mig_profiles=event.profiles))
         case FaultInjected():
-            return _with_gpu(machine, _break(machine, find_gpu(machine, event.gpu), event))
+            return _with_gpu(machine, _inject_fault(machine, find_gpu(machine, event.gpu), event))
         case Rebooted():
             return _reboot(machine, event, machine.at_seconds)
         case Repaired():
@@ -208,7 +208,7 @@ def _limit_at_once(gpu: Gpu, watts: int) -> Gpu:
     return replace(gpu, limit_requested_watts=watts, limit_in_force_watts=watts, limits_pending=())
 
 
-def _break(machine: Machine, gpu: Gpu, event: FaultInjected) -> Gpu:
+def _inject_fault(machine: Machine, gpu: Gpu, event: FaultInjected) -> Gpu:
     if event.kind not in FAULT_KINDS:
         raise ChangeRefused(f"unknown fault {event.kind!r} (faults: {', '.join(FAULT_KINDS)})")
     if event.kind in COUNTED_FAULTS:

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from functools import lru_cache
 
 from esnode.drivers.simulated.machine import Gpu, Machine
-from esnode.drivers.simulated.parts import CURVES, PARTS, Part
+from esnode.drivers.simulated.parts import CURVES, PARTS, GpuModel
 from esnode.drivers.simulated.physics import (
     link_bytes_per_second,
     memory_used_bytes,
@@ -78,7 +78,7 @@ def read_detail(gpu: Gpu, machine: Machine, *, has_instances: bool) -> GpuDetail
     )
 
 
-def _activity(gpu: Gpu, part: Part, done_ratio: float) -> Activity:
+def _activity(gpu: Gpu, part: GpuModel, done_ratio: float) -> Activity:
     if not part.has_activity:
         return ()
     busy_ratio = gpu.load.ratio if done_ratio else 0.0
@@ -132,14 +132,14 @@ def _neighbours(gpu: Gpu, machine: Machine) -> Iterable[GpuNeighbour]:
             )
 
 
-def _instances(gpu: Gpu, part: Part, done_ratio: float) -> tuple[GpuInstance, ...]:
+def _instances(gpu: Gpu, part: GpuModel, done_ratio: float) -> tuple[GpuInstance, ...]:
     """Return the MIG instances, all equally loaded."""
     activity = _activity(gpu, part, done_ratio)
     used = memory_used_bytes(gpu)
     return tuple(_instance(one, part, activity, used) for one in slices_of(gpu))
 
 
-def _instance(one: Slice, part: Part, activity: Activity, used_bytes: int) -> GpuInstance:
+def _instance(one: Slice, part: GpuModel, activity: Activity, used_bytes: int) -> GpuInstance:
     usable = part.memory_total_bytes - part.memory_reserved_bytes
     return GpuInstance(
         gpu_instance=one.gpu_instance,

@@ -27,7 +27,7 @@ from esnode.drivers.simulated.physics import (
     performance_ratio,
 )
 from esnode.drivers.simulated.readout import identify, read_limit, read_out
-from esnode.drivers.simulated.reports import Reports
+from esnode.drivers.simulated.reports import EventDetector
 from esnode.drivers.simulated.store import NoMachine, Store, StoreFailed
 from esnode.readings.events import GpuEvent
 from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
@@ -77,7 +77,7 @@ class SimulatedGpus:
         self._process_name = process_name
         self._sleep = sleep
         self._identities: dict[str, GpuIdentity] = {}
-        self._reports = Reports()
+        self._reports = EventDetector()
 
     @property
     def repairs(self) -> tuple[str, ...]:

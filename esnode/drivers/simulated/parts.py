@@ -77,7 +77,7 @@ CURVES = {curve.kind: curve for curve in (COMPUTE, MIXED, DECODE)}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Part:
+class GpuModel:
     """Specification of a GPU model."""
 
     key: str
@@ -121,7 +121,7 @@ class Part:
     """This GPU's share of everything else in the machine: CPUs, memory, fans, network cards."""
 
 
-H100 = Part(
+H100 = GpuModel(
     key="h100",
     name="NVIDIA H100 80GB HBM3",
     architecture="hopper",
@@ -285,7 +285,7 @@ MIXED_SPEC = "h100x4+l40sx2"
 _GROUP = re.compile(r"(?P<part>[a-z][a-z0-9]*?)x(?P<count>[0-9]+)")
 
 
-def parse_spec(text: str) -> tuple[Part, ...]:
+def parse_spec(text: str) -> tuple[GpuModel, ...]:
     """Expand ``h100x8``, ``h100x4+l40sx2`` or ``mixed`` to one model per GPU.
 
     Raises:
@@ -293,7 +293,7 @@ def parse_spec(text: str) -> tuple[Part, ...]:
     """
     spec = text.strip().lower()
     known = ", ".join(sorted(PARTS))
-    parts: list[Part] = []
+    parts: list[GpuModel] = []
     for group in (MIXED_SPEC if spec == "mixed" else spec).split("+"):
         match = _GROUP.fullmatch(group)
         if match is None:
@@ -327,7 +327,7 @@ def canonical_spec(text: str) -> str:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Individual:
+class BoardVariation:
     """One board's deviation from its model's data sheet."""
 
     idle_watts: float
@@ -337,7 +337,7 @@ class Individual:
 
 
 @lru_cache(maxsize=4 * GPUS_MAX)
-def individual(part_key: str, uuid: str) -> Individual:
+def board_variation(part_key: str, uuid: str) -> BoardVariation:
     """Derive a board's deviation deterministically from its UUID.
 
     Real boards differ in idle draw and cooling. The assumed spreads of a few percent keep each
@@ -346,7 +346,7 @@ def individual(part_key: str, uuid: str) -> Individual:
     part = PARTS[part_key]
     digest = hashlib.sha256(uuid.encode()).digest()
     idle, demand, cooling = (byte / 255 for byte in digest[:3])
-    return Individual(
+    return BoardVariation(
         idle_watts=part.idle_watts * (0.95 + 0.1 * idle),
         demand_ratio=0.97 + 0.03 * demand,
         thermal_resistance_celsius_per_watt=part.thermal_resistance_celsius_per_watt

@@ -21,9 +21,9 @@ from esnode.drivers.simulated.parts import (
     CURVES,
     PARTS,
     SUPPLY_EFFICIENCY_RATIO,
-    Individual,
-    Part,
-    individual,
+    BoardVariation,
+    GpuModel,
+    board_variation,
 )
 
 POWER_AVERAGE_SECONDS = 1.0
@@ -34,7 +34,7 @@ HELD_CELSIUS = 1e-6
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Operation:
+class OperatingPoint:
     """A GPU's operating point during one segment."""
 
     demanded_watts: float
@@ -46,9 +46,9 @@ class Operation:
     """Steady-state temperature at this draw."""
 
 
-def board(gpu: Gpu) -> tuple[Part, Individual]:
+def board(gpu: Gpu) -> tuple[GpuModel, BoardVariation]:
     """Return a GPU's model and its individual deviation."""
-    return PARTS[gpu.part], individual(gpu.part, gpu.uuid)
+    return PARTS[gpu.part], board_variation(gpu.part, gpu.uuid)
 
 
 def full_demand_watts(gpu: Gpu, kind: str) -> float:
@@ -68,7 +68,7 @@ def demanded_watts(gpu: Gpu) -> float:
     return own.idle_watts + gpu.load.ratio * (full - own.idle_watts)
 
 
-def operate(gpu: Gpu, inlet_celsius: float) -> Operation:
+def operate(gpu: Gpu, inlet_celsius: float) -> OperatingPoint:
     """Compute the operating point from demand, cap and temperature."""
     part, own = board(gpu)
     resistance = own.thermal_resistance_celsius_per_watt / gpu.cooling_ratio
@@ -82,7 +82,7 @@ def operate(gpu: Gpu, inlet_celsius: float) -> Operation:
         sustainable = (part.slowdown_celsius - inlet_celsius) / resistance
         draw = max(min(capped, own.idle_watts), min(capped, sustainable))
         settling = inlet_celsius + draw * resistance
-    return Operation(
+    return OperatingPoint(
         demanded_watts=demanded,
         draw_watts=draw,
         is_power_capped=demanded > gpu.limit_in_force_watts,
@@ -91,7 +91,9 @@ def operate(gpu: Gpu, inlet_celsius: float) -> Operation:
     )
 
 
-def _seconds_until(celsius: float, gpu: Gpu, operation: Operation, time_constant: float) -> float:
+def _seconds_until(
+    celsius: float, gpu: Gpu, operation: OperatingPoint, time_constant: float
+) -> float:
     """When a rising temperature reaches a threshold; infinity if it never does."""
     settling = operation.settling_celsius
     if gpu.temperature_celsius >= celsius - HELD_CELSIUS or settling <= celsius + HELD_CELSIUS:
@@ -99,7 +101,7 @@ def _seconds_until(celsius: float, gpu: Gpu, operation: Operation, time_constant
     return time_constant * math.log((settling - gpu.temperature_celsius) / (settling - celsius))
 
 
-def _pass(gpu: Gpu, operation: Operation, duration_seconds: float) -> Gpu:
+def _pass(gpu: Gpu, operation: OperatingPoint, duration_seconds: float) -> Gpu:
     """Advance a GPU through one segment of constant draw."""
     part = PARTS[gpu.part]
     settling = operation.settling_celsius
@@ -162,13 +164,13 @@ def advance(machine: Machine, now_seconds: float) -> Machine:
     return replace(machine, at_seconds=now_seconds, gpus=gpus)
 
 
-def idle_celsius(part: Part, uuid: str, inlet_celsius: float) -> float:
+def idle_celsius(part: GpuModel, uuid: str, inlet_celsius: float) -> float:
     """Return the steady-state idle temperature."""
-    own = individual(part.key, uuid)
+    own = board_variation(part.key, uuid)
     return inlet_celsius + own.idle_watts * own.thermal_resistance_celsius_per_watt
 
 
-def throttle_reasons(gpu: Gpu, operation: Operation) -> tuple[str, ...]:
+def throttle_reasons(gpu: Gpu, operation: OperatingPoint) -> tuple[str, ...]:
     """Return the active throttle reasons, in `THROTTLE_REASONS` order."""
     reasons: list[str] = []
     if utilization_ratio(gpu) == 0.0:
@@ -195,7 +197,7 @@ def _busy_power_ratio(gpu: Gpu, draw_watts: float) -> float:
     return busy_watts / (part.limit_max_watts * own.demand_ratio)
 
 
-def performance_ratio(gpu: Gpu, operation: Operation) -> float | None:
+def performance_ratio(gpu: Gpu, operation: OperatingPoint) -> float | None:
     """Return throughput relative to unthrottled; None if idle."""
     if utilization_ratio(gpu) == 0.0:
         return None
@@ -205,13 +207,13 @@ def performance_ratio(gpu: Gpu, operation: Operation) -> float | None:
     return curve.throughput_ratio(_busy_power_ratio(gpu, operation.draw_watts))
 
 
-def link_bytes_per_second(gpu: Gpu, operation: Operation) -> float:
+def link_bytes_per_second(gpu: Gpu, operation: OperatingPoint) -> float:
     """Return traffic per NVLink and direction, proportional to throughput."""
     done_ratio = gpu.load.ratio * (performance_ratio(gpu, operation) or 0.0)
     return PARTS[gpu.part].link_bytes_per_second * CURVES[gpu.load.kind].link_ratio * done_ratio
 
 
-def clock_sm_hertz(gpu: Gpu, operation: Operation) -> float:
+def clock_sm_hertz(gpu: Gpu, operation: OperatingPoint) -> float:
     """The SM clock: compute-bound throughput follows it, so it follows the compute curve."""
     part, own = board(gpu)
     if utilization_ratio(gpu) == 0.0:

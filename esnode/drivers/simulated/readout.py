@@ -9,9 +9,9 @@ from functools import lru_cache
 
 from cluster.base.structs import replace
 from esnode.drivers.simulated.machine import Gpu, Machine
-from esnode.drivers.simulated.parts import CURVES, PARTS, Part
+from esnode.drivers.simulated.parts import CURVES, PARTS, GpuModel
 from esnode.drivers.simulated.physics import (
-    Operation,
+    OperatingPoint,
     clock_sm_hertz,
     memory_used_bytes,
     operate,
@@ -175,7 +175,7 @@ def _as_split(reading: GpuReading) -> GpuReading:
     )
 
 
-def _sensors(gpu: Gpu, operation: Operation) -> tuple[float, float, float]:
+def _sensors(gpu: Gpu, operation: OperatingPoint) -> tuple[float, float, float]:
     """Temperature, average and instantaneous power, as the sensors give them."""
     if gpu.stuck is not None:
         temperature = gpu.stuck.temperature_celsius
@@ -186,14 +186,14 @@ def _sensors(gpu: Gpu, operation: Operation) -> tuple[float, float, float]:
     return float(round(temperature)), round(average, 3), round(instant, 3)
 
 
-def _memory_celsius(part: Part, celsius: float, memory_busy_ratio: float) -> float | None:
+def _memory_celsius(part: GpuModel, celsius: float, memory_busy_ratio: float) -> float | None:
     offset = part.memory_temperature_offset_celsius
     if offset is None:
         return None
     return float(round(celsius + offset + MEMORY_LOAD_CELSIUS * memory_busy_ratio))
 
 
-def _absent(part: Part) -> tuple[Absence, ...]:
+def _absent(part: GpuModel) -> tuple[Absence, ...]:
     absent = [NO_FAN]
     if part.memory_temperature_offset_celsius is None:
         absent.append(NO_MEMORY_SENSOR)

@@ -7,7 +7,7 @@ from esnode.drivers.simulated.machine import Gpu, Machine
 from esnode.readings.events import RECOVERY_ACTION, XID, GpuEvent
 
 
-class Reports:
+class EventDetector:
     """Emits each event once, starting from the first poll."""
 
     def __init__(self) -> None:

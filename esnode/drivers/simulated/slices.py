@@ -7,7 +7,7 @@ import hashlib
 
 from cluster.base.structs import dataclass
 from esnode.drivers.simulated.machine import ChangeRefused, Gpu
-from esnode.drivers.simulated.parts import PARTS, Part
+from esnode.drivers.simulated.parts import PARTS, GpuModel
 
 MEMORY_SLICES = 8
 COMPUTE_SLICES = 7
@@ -39,7 +39,7 @@ class Slice:
         return self.memory_slices / MEMORY_SLICES
 
 
-def profiles(part: Part) -> dict[str, int]:
+def profiles(part: GpuModel) -> dict[str, int]:
     """Map a model's MIG profiles to their compute slice counts."""
     if not part.is_mig_supported:
         return {}

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from cluster.base.structs import dataclass
-from esnode.drivers.simulated.changes import INLET_DEFAULT_CELSIUS, as_of, follow
+from esnode.drivers.simulated.changes import INLET_DEFAULT_CELSIUS, apply_event, as_of
 from esnode.drivers.simulated.clocks import Clocks
 from esnode.drivers.simulated.codec import (
     HistoryLine,
@@ -232,7 +232,7 @@ class Store:
         is_rebuilt = machine is None
         for line in lines:
             try:
-                machine = follow(machine, line.event, line.at_seconds)
+                machine = apply_event(machine, line.event, line.at_seconds)
             except ChangeRefused as error:
                 raise StoreFailed(
                     f"{self.history_path} change {line.sequence} cannot be replayed: {error}"
@@ -288,7 +288,7 @@ class Store:
         text = b""
         for remaining, event in zip(range(len(events) - 1, -1, -1), events, strict=True):
             at = self._instant_of(machine, event)
-            machine = follow(machine, event, at)
+            machine = apply_event(machine, event, at)
             sequence += 1
             line = HistoryLine(
                 sequence=sequence,

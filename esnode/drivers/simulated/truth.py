@@ -8,7 +8,7 @@ import bisect
 from collections.abc import Sequence
 
 from cluster.base.structs import dataclass
-from esnode.drivers.simulated.changes import as_of, follow
+from esnode.drivers.simulated.changes import apply_event, as_of
 from esnode.drivers.simulated.codec import HistoryLine
 from esnode.drivers.simulated.machine import Gpu, Load, Machine, PendingLimit
 from esnode.drivers.simulated.parts import PARTS
@@ -108,7 +108,7 @@ class PhysicalTruth:
         self._machines: list[Machine] = []
         machine: Machine | None = None
         for line in lines:
-            machine = follow(machine, line.event, line.at_seconds)
+            machine = apply_event(machine, line.event, line.at_seconds)
             if machine.host_boot_id == host_boot_id:
                 self._machines.append(machine)
         if machine is not None and not self._machines:

@@ -16,11 +16,11 @@ THREADS_COUNT = 3
 DISK_SECONDS = 60.0
 
 
-class DiskSilent(CheckpointRefused):
+class DiskTimeout(CheckpointRefused):
     """A disk operation timed out; it may still complete."""
 
 
-class Threads:
+class DiskThreadPool:
     """Runs blocking calls with a concurrency limit and a timeout."""
 
     def __init__(self, *, count: int = THREADS_COUNT, seconds: float = DISK_SECONDS) -> None:
@@ -30,7 +30,7 @@ class Threads:
     async def run(
         self, what: object, work: Callable[[], Result], *, seconds: float | None = None
     ) -> Result:
-        """Run `work` in a thread. Raises `DiskSilent` on timeout."""
+        """Run `work` in a thread. Raises `DiskTimeout` on timeout."""
         limit_seconds = self._seconds if seconds is None else seconds
         try:
             with trio.fail_after(limit_seconds):
@@ -39,10 +39,10 @@ class Threads:
                 )
         except trio.TooSlowError:
             line = f"{what}: disk I/O timed out after {limit_seconds:g} s; see the kernel's log"
-            raise DiskSilent(line) from None
+            raise DiskTimeout(line) from None
 
 
-async def side_by_side(work: Callable[[], Awaitable[None]], *, count: int) -> None:
+async def run_workers(work: Callable[[], Awaitable[None]], *, count: int) -> None:
     """Run `count` workers; the first `CheckpointRefused` cancels all and is raised unwrapped."""
     refused: list[CheckpointRefused] = []
 

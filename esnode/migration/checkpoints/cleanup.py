@@ -11,10 +11,10 @@ import stat
 from collections.abc import Callable
 from pathlib import Path
 
-from esnode.migration.checkpoints.errors import lines_for
-from esnode.migration.checkpoints.safe_open import FOLDER_MODE, Place, opened_folder
+from esnode.migration.checkpoints.errors import translate_os_errors
+from esnode.migration.checkpoints.safe_open import FOLDER_MODE, TreeLocation, opened_folder
 
-HEAP = ".gone"
+TRASH = ".gone"
 """The trash directory. Leftovers from a crash are deleted by the next removal."""
 
 
@@ -24,8 +24,8 @@ def remove_tree(path: Path) -> None:
     Raises:
         OSError: part of the tree remains in the trash directory.
     """
-    _set_aside(path)
-    _empty(path.with_name(HEAP))
+    _move_to_trash(path)
+    _empty(path.with_name(TRASH))
 
 
 def remove_folders(
@@ -39,22 +39,22 @@ def remove_folders(
         CheckpointRefused: an entry could not be removed; the others were.
     """
     gone = []
-    with lines_for(folder):
+    with translate_os_errors(folder):
         for name in sorted(os.listdir(folder)):
             if not is_forgotten(name):
                 continue
             status = os.stat(folder / name, follow_symlinks=False)
             is_old = status.st_mtime < unchanged_since_unix_seconds
             if stat.S_ISDIR(status.st_mode) and is_old:
-                _set_aside(folder / name)
+                _move_to_trash(folder / name)
                 gone.append(name)
-        _empty(folder / HEAP)
+        _empty(folder / TRASH)
     return tuple(gone)
 
 
-def _set_aside(path: Path) -> None:
+def _move_to_trash(path: Path) -> None:
     if os.path.lexists(path):
-        heap = path.with_name(HEAP)
+        heap = path.with_name(TRASH)
         heap.mkdir(mode=FOLDER_MODE, exist_ok=True)
         if os.geteuid() != 0 and path.is_dir() and not path.is_symlink():
             path.chmod(FOLDER_MODE)  # without root, moving a directory needs write access
@@ -64,11 +64,11 @@ def _set_aside(path: Path) -> None:
 def _empty(heap: Path) -> None:
     refused: OSError | None = None
     try:
-        with opened_folder(Place(base=heap.parent), heap.name) as top:
+        with opened_folder(TreeLocation(base=heap.parent), heap.name) as top:
             waiting = os.listdir(top)
             while waiting:
                 try:
-                    waiting += _take_apart(waiting.pop(), top)
+                    waiting += _remove_entry(waiting.pop(), top)
                 except FileNotFoundError:
                     continue  # already removed by an abandoned thread
                 except OSError as error:
@@ -80,7 +80,7 @@ def _empty(heap: Path) -> None:
         raise refused or error from None
 
 
-def _take_apart(name: str, heap: int) -> list[str]:
+def _remove_entry(name: str, heap: int) -> list[str]:
     """Remove one entry, moving its subdirectories into the trash; return their new names."""
     if not stat.S_ISDIR(os.stat(name, dir_fd=heap, follow_symlinks=False).st_mode):
         os.unlink(name, dir_fd=heap)

@@ -9,59 +9,68 @@ import trio
 
 from cluster.base.errors import Malformed
 from cluster.base.structs import dataclass
-from esnode.migration.checkpoints.blocking import Threads, side_by_side
+from esnode.migration.checkpoints.blocking import DiskThreadPool, run_workers
 from esnode.migration.checkpoints.errors import CheckpointRefused
 from esnode.migration.checkpoints.fetch_state import (
-    Ask,
     Chunk,
-    Fetching,
+    FetchAborted,
+    FetchRequest,
     FetchSettings,
+    FetchState,
     Finished,
-    GivenUp,
     Wait,
 )
 from esnode.migration.checkpoints.manifest import Manifest, decode_manifest, digest_of
-from esnode.migration.checkpoints.progress import Progress
+from esnode.migration.checkpoints.progress import TransferProgress
 from esnode.migration.checkpoints.requests import (
+    CheckpointRequest,
     ManifestRange,
-    Passage,
     Pieces,
-    Question,
-    encode_question,
+    TransferId,
+    encode_checkpoint_request,
 )
-from esnode.migration.checkpoints.staging import Claim, Staged, Staging, check_claim
-from esnode.migration.checkpoints.transport import Carrier, CarryFailed, CarryRefused
+from esnode.migration.checkpoints.staging import (
+    DeclaredSize,
+    StagedCheckpoint,
+    StagingArea,
+    check_claim,
+)
+from esnode.migration.checkpoints.transport import (
+    CheckpointTransport,
+    TransferFailed,
+    TransferRefused,
+)
 from esnode.migration.checkpoints.tree import hash_all
-from esnode.migration.checkpoints.writer import Filling
+from esnode.migration.checkpoints.writer import CheckpointWriter
 
 MANIFEST_RANGE_BYTES = 1024 * 1024
 WHOLE_TREE_SECONDS = 600.0
 """Timeout for creating, scanning or syncing a whole tree."""
 
 
-class PullFailed(CheckpointRefused):
+class DownloadFailed(CheckpointRefused):
     """The download failed. A retry resumes from the data already on disk."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ticket:
+class DownloadTicket:
     """The identity, size and access token of a checkpoint offered by the source."""
 
-    passage: Passage
-    claim: Claim
+    passage: TransferId
+    claim: DeclaredSize
     token: bytes = field(repr=False)
 
 
-class Pull:
+class CheckpointDownload:
     """One checkpoint download."""
 
     def __init__(
         self,
-        ticket: Ticket,
+        ticket: DownloadTicket,
         *,
-        carrier: Carrier,
-        staging: Staging,
-        threads: Threads,
+        carrier: CheckpointTransport,
+        staging: StagingArea,
+        threads: DiskThreadPool,
         clock: Callable[[], float],
         rng: random.Random,
         settings: FetchSettings | None = None,
@@ -73,10 +82,10 @@ class Pull:
         self._clock = clock
         self._rng = rng
         self._settings = settings or FetchSettings()
-        self._fetching: Fetching | None = None
+        self._fetching: FetchState | None = None
         self._changed = trio.Event()
 
-    def progress(self) -> Progress | None:
+    def progress(self) -> TransferProgress | None:
         """Return progress; None until the manifest is fetched and existing chunks are verified."""
         return None if self._fetching is None else self._fetching.progress(self._clock())
 
@@ -84,18 +93,18 @@ class Pull:
         """Fetch only the manifest, for a checkpoint on shared storage.
 
         Raises:
-            PullFailed: the fetch failed or the digest does not match.
+            DownloadFailed: the fetch failed or the digest does not match.
             CheckpointRefused: the declared size exceeds the limits.
         """
         check_claim(self._ticket.claim)
         return await self._fetch_manifest()
 
-    async def run(self) -> Staged:
+    async def run(self) -> StagedCheckpoint:
         """Download and verify the checkpoint.
 
         Raises:
-            NoRoom: not enough disk space.
-            PullFailed: the source is unreachable or its data does not match the manifest.
+            NoDiskSpace: not enough disk space.
+            DownloadFailed: the source is unreachable or its data does not match the manifest.
             CheckpointRefused: disk error or invalid manifest.
         """
         folder = self._staging.folder
@@ -103,10 +112,10 @@ class Pull:
         staged = await self._threads.run(folder, partial(self._staging.claim, claim))
         if staged.is_whole:
             return staged
-        filling = Filling(staged, await self._fetch_manifest())
+        filling = CheckpointWriter(staged, await self._fetch_manifest())
         await self._in_thread(filling.prepare)
         verified = await self._verify_written(filling)
-        self._fetching = Fetching(
+        self._fetching = FetchState(
             filling.manifest,
             verified,
             settings=self._settings,
@@ -114,7 +123,7 @@ class Pull:
             now=self._clock(),
         )
         fetch = partial(self._fetch, self._fetching, filling)
-        await side_by_side(fetch, count=self._settings.window_count)
+        await run_workers(fetch, count=self._settings.window_count)
         await self._in_thread(filling.finish)
         return await self._threads.run(folder, partial(self._staging.settle, staged))
 
@@ -131,25 +140,25 @@ class Pull:
             wanted = ManifestRange(offset_bytes=len(gathered), size_bytes=size)
             try:
                 parts = await self._ask(wanted, size)
-            except CarryFailed as error:
+            except TransferFailed as error:
                 line, failures_count = str(error), failures_count + 1
-                is_over = isinstance(error, CarryRefused) and (
+                is_over = isinstance(error, TransferRefused) and (
                     failures_count >= self._settings.refusals_max
                 )
                 if is_over or self._clock() >= deadline:
-                    raise PullFailed(f"cannot fetch the manifest: {line}") from None
+                    raise DownloadFailed(f"cannot fetch the manifest: {line}") from None
                 await trio.sleep(self._wait_seconds(failures_count))
                 continue
             gathered += b"".join(parts)
             failures_count, deadline = 0, self._clock() + self._settings.stall_seconds
         if digest_of(bytes(gathered)) != claim.digest:
-            raise PullFailed(
+            raise DownloadFailed(
                 "the received manifest does not match the checkpoint digest; retry the migration"
             )
         try:
             return decode_manifest(bytes(gathered))
         except Malformed as error:
-            raise PullFailed(f"the received manifest is invalid: {error}") from None
+            raise DownloadFailed(f"the received manifest is invalid: {error}") from None
 
     def _wait_seconds(self, failures_count: int) -> float:
         seconds = self._settings.retry_seconds_min * 2.0 ** min(failures_count - 1, 16)
@@ -157,13 +166,13 @@ class Pull:
 
     async def _ask(self, wanted: ManifestRange | Pieces, size_bytes: int) -> tuple[bytes, ...]:
         ticket = self._ticket
-        question = Question(passage=ticket.passage, token=ticket.token, wanted=wanted)
-        parts = await self._carrier.ask(encode_question(question))
+        question = CheckpointRequest(passage=ticket.passage, token=ticket.token, wanted=wanted)
+        parts = await self._carrier.ask(encode_checkpoint_request(question))
         if sum(map(len, parts)) != size_bytes:
-            raise CarryFailed(f"received {sum(map(len, parts))} bytes, expected {size_bytes}")
+            raise TransferFailed(f"received {sum(map(len, parts))} bytes, expected {size_bytes}")
         return parts
 
-    async def _verify_written(self, filling: Filling) -> list[Chunk]:
+    async def _verify_written(self, filling: CheckpointWriter) -> list[Chunk]:
         """Return the valid chunks left by an earlier attempt."""
         folder = filling.staged.folder
         written = await self._threads.run(
@@ -175,27 +184,29 @@ class Pull:
             chunk_of[of] for of, found in hashes.items() if filling.hash_of(chunk_of[of]) == found
         ]
 
-    async def _fetch(self, fetching: Fetching, filling: Filling) -> None:
+    async def _fetch(self, fetching: FetchState, filling: CheckpointWriter) -> None:
         while True:
             match fetching.next(self._clock()):
                 case Finished():
                     return
-                case GivenUp(line=line):
-                    raise PullFailed(line)
+                case FetchAborted(line=line):
+                    raise DownloadFailed(line)
                 case Wait(until_seconds=until):
                     with trio.move_on_after(max(until - self._clock(), 0.0)):
                         await self._changed.wait()
-                case Ask() as ask:
+                case FetchRequest() as ask:
                     await self._carry_out(ask, fetching, filling)
                     self._changed.set()
                     self._changed = trio.Event()
 
-    async def _carry_out(self, ask: Ask, fetching: Fetching, filling: Filling) -> None:
+    async def _carry_out(
+        self, ask: FetchRequest, fetching: FetchState, filling: CheckpointWriter
+    ) -> None:
         began = self._clock()
         try:
             parts = await self._ask(Pieces(pieces=ask.pieces), ask.size_bytes)
-        except CarryFailed as error:
-            is_refused = isinstance(error, CarryRefused)
+        except TransferFailed as error:
+            is_refused = isinstance(error, TransferRefused)
             fetching.failed(ask.number, str(error), self._clock(), is_refused=is_refused)
             return
         fetching.arrived(self._clock() - began)

@@ -4,8 +4,8 @@ import ctypes
 import os
 from pathlib import Path
 
-from esnode.migration.checkpoints.errors import lines_for
-from esnode.migration.checkpoints.safe_open import Place, opened_folder
+from esnode.migration.checkpoints.errors import translate_os_errors
+from esnode.migration.checkpoints.safe_open import TreeLocation, opened_folder
 
 
 def free_bytes(folder: Path) -> int:
@@ -14,9 +14,9 @@ def free_bytes(folder: Path) -> int:
     return status.f_bavail * status.f_frsize
 
 
-def sync_file_system(place: Place) -> None:
+def sync_file_system(place: TreeLocation) -> None:
     """Flush the file system of `place` with syncfs(2), which reports errors since Linux 5.8."""
-    with lines_for(place), opened_folder(place) as folder:
+    with translate_os_errors(place), opened_folder(place) as folder:
         library = ctypes.CDLL(None, use_errno=True)
         if int(library.syncfs(folder)) != 0:
             number = ctypes.get_errno()

@@ -11,15 +11,15 @@ class CheckpointRefused(Exception):
     """A checkpoint operation failed and was not partially applied."""
 
 
-class NoRoom(CheckpointRefused):
+class NoDiskSpace(CheckpointRefused):
     """The checkpoint exceeds the free disk space or the staging quota."""
 
 
-class NotTheSame(CheckpointRefused):
+class ManifestMismatch(CheckpointRefused):
     """The files do not match the manifest."""
 
 
-def shown(text: str) -> str:
+def escape_name(text: str) -> str:
     """Escape an untrusted name for display, eliding the middle if it is long."""
     half = SHOWN_CHARACTERS_MAX // 2
     cut = text if len(text) <= SHOWN_CHARACTERS_MAX else f"{text[:half]}...{text[-half:]}"
@@ -30,12 +30,12 @@ def shown(text: str) -> str:
 
 
 @contextlib.contextmanager
-def lines_for(what: object) -> Iterator[None]:
+def translate_os_errors(what: object) -> Iterator[None]:
     """Convert `OSError` into a checkpoint error that names the path."""
     try:
         yield
     except OSError as error:
         reason = error.strerror or "cannot be used"
         if error.errno in (errno.ENOSPC, errno.EDQUOT):
-            raise NoRoom(f"{shown(str(what))}: {reason}; free some disk space") from None
-        raise CheckpointRefused(f"{shown(str(what))}: {reason}") from None
+            raise NoDiskSpace(f"{escape_name(str(what))}: {reason}; free some disk space") from None
+        raise CheckpointRefused(f"{escape_name(str(what))}: {reason}") from None

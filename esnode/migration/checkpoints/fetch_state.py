@@ -12,9 +12,9 @@ from dataclasses import field
 from typing import TypeAlias
 
 from cluster.base.structs import dataclass
-from esnode.migration.checkpoints.errors import shown
+from esnode.migration.checkpoints.errors import escape_name
 from esnode.migration.checkpoints.manifest import Manifest
-from esnode.migration.checkpoints.progress import Meter, Progress
+from esnode.migration.checkpoints.progress import TransferMeter, TransferProgress
 from esnode.migration.checkpoints.requests import PIECES_MAX, RANGE_BYTES_MAX, Piece
 
 Chunk: TypeAlias = tuple[int, int]
@@ -49,7 +49,7 @@ class FetchSettings:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Ask:
+class FetchRequest:
     """Send a numbered request for these pieces."""
 
     number: int
@@ -74,17 +74,17 @@ class Finished:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GivenUp:
+class FetchAborted:
     """The download failed; `line` is the reason."""
 
     line: str
 
 
-Step: TypeAlias = Ask | Wait | Finished | GivenUp
+FetchAction: TypeAlias = FetchRequest | Wait | Finished | FetchAborted
 
 
 @dataclass(slots=True, kw_only=True)
-class _Begun:
+class _PartialChunk:
     """A chunk that is being fetched."""
 
     size_bytes: int
@@ -112,7 +112,7 @@ class _Begun:
 
 
 @dataclass(slots=True, kw_only=True)
-class _Troubles:
+class _Failures:
     failures_count: int = 0
     refusals_count: int = 0
     line: str = ""
@@ -121,7 +121,7 @@ class _Troubles:
     spoils: Counter[Chunk] = field(default_factory=Counter)
 
 
-class Fetching:
+class FetchState:
     """The state of one download."""
 
     def __init__(
@@ -145,27 +145,27 @@ class Fetching:
             if (entry, chunk) not in have
         )
         self._next_fresh = next(self._fresh, None)
-        self._begun: dict[Chunk, _Begun] = {}
+        self._begun: dict[Chunk, _PartialChunk] = {}
         """Chunks started but not yet verified."""
         self._open: dict[Chunk, None] = {}
         """Started chunks with ranges left to request."""
-        self._under_way: dict[int, Ask] = {}
+        self._under_way: dict[int, FetchRequest] = {}
         self._number = 0
         self._range_bytes = RANGE_BYTES_FIRST
         self._paced_until_seconds = now
         self._verified_at_seconds = now
-        self._troubles = _Troubles()
-        self._meter = Meter(
+        self._troubles = _Failures()
+        self._meter = TransferMeter(
             total_bytes=manifest.content_bytes,
             verified_bytes=sum(self._size_of(one) for one in have),
             now=now,
         )
 
-    def next(self, now: float) -> Step:
+    def next(self, now: float) -> FetchAction:
         """Return the next action. A returned request counts as in flight."""
         troubles = self._troubles
         if troubles.end is not None:
-            return GivenUp(line=troubles.end)
+            return FetchAborted(line=troubles.end)
         if self._next_fresh is None and not self._begun:
             return Finished()
         stalled_at = self._verified_at_seconds + self._settings.stall_seconds
@@ -184,7 +184,7 @@ class Fetching:
         if not pieces:
             return Wait(until_seconds=stalled_at)
         self._number += 1
-        ask = Ask(number=self._number, pieces=pieces)
+        ask = FetchRequest(number=self._number, pieces=pieces)
         self._under_way[ask.number] = ask
         self._pay(ask.size_bytes, now)
         return ask
@@ -213,7 +213,7 @@ class Fetching:
         if fresh is None or not (is_first or self._size_of(fresh) <= left_bytes):
             return None
         self._next_fresh = next(self._fresh, None)
-        self._begun[fresh] = _Begun(size_bytes=self._size_of(fresh))
+        self._begun[fresh] = _PartialChunk(size_bytes=self._size_of(fresh))
         self._open[fresh] = None
         return fresh
 
@@ -284,21 +284,21 @@ class Fetching:
 
     def _spoil(self, chunk: Chunk) -> None:
         self._troubles.spoils[chunk] += 1
-        self._begun[chunk] = _Begun(size_bytes=self._size_of(chunk))
+        self._begun[chunk] = _PartialChunk(size_bytes=self._size_of(chunk))
         self._open[chunk] = None
         if self._troubles.spoils[chunk] >= self._settings.spoils_max:
             file = self._manifest.file(chunk[0])
-            path = "" if file is None else shown(file.path)
+            path = "" if file is None else escape_name(file.path)
             times = self._settings.spoils_max
             self._give_up(
                 f"{path}: chunk {chunk[1]} failed its checksum {times} times; the file has "
                 "changed, or its disk is faulty"
             )
 
-    def _give_up(self, line: str) -> GivenUp:
+    def _give_up(self, line: str) -> FetchAborted:
         self._troubles.end = self._troubles.end or line
-        return GivenUp(line=self._troubles.end)
+        return FetchAborted(line=self._troubles.end)
 
-    def progress(self, now: float) -> Progress:
+    def progress(self, now: float) -> TransferProgress:
         """Return the current progress."""
         return self._meter.progress(now)

@@ -18,7 +18,7 @@ from cluster.base.codec import DOCUMENT_BYTES_MAX, Document, decode_document, en
 from cluster.base.errors import Malformed
 from cluster.base.fields import read_bytes, read_number, read_text
 from cluster.base.structs import dataclass
-from esnode.migration.checkpoints.errors import shown
+from esnode.migration.checkpoints.errors import escape_name
 from esnode.migration.checkpoints.paths import fault_of_link, fault_of_path, parent_of
 
 Digest = NewType("Digest", bytes)
@@ -154,12 +154,12 @@ def check_entries(entries: Sequence[Entry]) -> None:
     for entry in entries:
         fault = _fault_of(entry)
         if fault is not None:
-            raise Malformed(f"{shown(entry.path)}: {fault}")
+            raise Malformed(f"{escape_name(entry.path)}: {fault}")
         if parent_of(entry.path) not in folders:
-            raise Malformed(f"{shown(entry.path)}: parent directory is not in the manifest")
+            raise Malformed(f"{escape_name(entry.path)}: parent directory is not in the manifest")
         encoded = entry.path.encode()
         if encoded <= before:
-            raise Malformed(f"{shown(entry.path)}: duplicate or out of order")
+            raise Malformed(f"{escape_name(entry.path)}: duplicate or out of order")
         before = encoded
         if isinstance(entry, FolderEntry):
             folders.add(entry.path)

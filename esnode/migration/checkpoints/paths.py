@@ -4,7 +4,7 @@ Paths are relative and normalized. A link target may contain `..` only at its st
 inside the tree: in `name/..`, `name` could itself be a link that escapes.
 """
 
-from esnode.migration.checkpoints.errors import shown
+from esnode.migration.checkpoints.errors import escape_name
 
 PATH_BYTES_MAX = 1024
 NAME_BYTES_MAX = 255
@@ -42,7 +42,7 @@ def fault_of_path(path: str) -> str | None:
 
 def fault_of_link(path: str, target: str) -> str | None:
     """Return why a symlink target is invalid; None if it is valid."""
-    where = shown(target)
+    where = escape_name(target)
     if target.startswith("/"):
         return f"the link leads to {where}, an absolute path; make it relative"
     names = target.split("/")

@@ -10,7 +10,7 @@ _RATE_SECONDS_MIN = 1.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Progress:
+class TransferProgress:
     """A snapshot of a transfer's progress."""
 
     verified_bytes: int
@@ -25,7 +25,7 @@ class Progress:
         return self.verified_bytes / self.total_bytes if self.total_bytes else 1.0
 
 
-class Meter:
+class TransferMeter:
     """Measures transfer rate over a sliding window of `RATE_SECONDS`."""
 
     def __init__(self, *, total_bytes: int, verified_bytes: int, now: float) -> None:
@@ -44,7 +44,7 @@ class Meter:
         while len(self._seen) > 1 and self._seen[1][0] <= now - RATE_SECONDS:
             self._seen.popleft()
 
-    def progress(self, now: float) -> Progress:
+    def progress(self, now: float) -> TransferProgress:
         """Return the current progress."""
         self._forget(now)
         begin_seconds, begin_bytes = self._seen[0]
@@ -54,7 +54,7 @@ class Meter:
         if passed_seconds >= _RATE_SECONDS_MIN:
             rate = (self.verified_bytes - begin_bytes) / passed_seconds
         left_seconds = left_bytes / rate if rate else None
-        return Progress(
+        return TransferProgress(
             verified_bytes=self.verified_bytes,
             total_bytes=self._total_bytes,
             rate_bytes_per_second=rate,

@@ -24,7 +24,7 @@ from esnode.migration.checkpoints.manifest import (
     Digest,
 )
 
-QUESTION = "checkpoint"
+CHECKPOINT_RPC = "checkpoint"
 """The peer RPC kind."""
 FORMAT = 1
 TOKEN_BYTES = 32
@@ -38,7 +38,7 @@ _TOKEN_LABEL = "esnode checkpoint 1"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Passage:
+class TransferId:
     """Identifies a transfer by job, ownership epoch and checkpoint digest."""
 
     job: str
@@ -78,30 +78,30 @@ class Pieces:
         return sum(one.size_bytes for one in self.pieces)
 
 
-Wanted: TypeAlias = ManifestRange | Pieces
+RequestedRanges: TypeAlias = ManifestRange | Pieces
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Question:
+class CheckpointRequest:
     """A request for checkpoint data."""
 
-    passage: Passage
+    passage: TransferId
     token: bytes = field(repr=False)
-    wanted: Wanted
+    wanted: RequestedRanges
 
 
-def make_token(secret: bytes, passage: Passage, taker_id: bytes) -> bytes:
+def make_token(secret: bytes, passage: TransferId, taker_id: bytes) -> bytes:
     """Return a token valid for one destination and one transfer (HMAC-SHA-256, RFC 2104)."""
     said = (_TOKEN_LABEL, passage.job, passage.epoch, taker_id, passage.digest)
     return hmac.digest(secret, encode_document(said), hashlib.sha256)
 
 
-def is_token(token: bytes, secret: bytes, passage: Passage, taker_id: bytes) -> bool:
+def is_token(token: bytes, secret: bytes, passage: TransferId, taker_id: bytes) -> bool:
     """Verify a token in constant time."""
     return hmac.compare_digest(token, make_token(secret, passage, taker_id))
 
 
-def encode_question(question: Question) -> bytes:
+def encode_checkpoint_request(question: CheckpointRequest) -> bytes:
     """Encode a checkpoint request."""
     passage = question.passage
     head = (FORMAT, passage.job, passage.epoch, passage.digest, question.token)
@@ -116,7 +116,7 @@ def encode_question(question: Question) -> bytes:
     return encode_document((*head, *rest))
 
 
-def decode_question(data: bytes) -> Question:
+def decode_checkpoint_request(data: bytes) -> CheckpointRequest:
     """Decode a checkpoint request. Raises `Malformed`."""
     document = decode_document(data)
     if len(document) < 7 or document[0] is True or document[0] != FORMAT:
@@ -128,14 +128,14 @@ def decode_question(data: bytes) -> Question:
         raise Malformed("checkpoint request without its digest")
     if not isinstance(token, bytes) or len(token) != TOKEN_BYTES:
         raise Malformed("checkpoint request without a token")
-    return Question(
-        passage=Passage(job=job, epoch=read_number(epoch, EPOCH_MAX), digest=Digest(digest)),
+    return CheckpointRequest(
+        passage=TransferId(job=job, epoch=read_number(epoch, EPOCH_MAX), digest=Digest(digest)),
         token=token,
         wanted=_read_wanted(kind, rest),
     )
 
 
-def _read_wanted(kind: Value, fields: Sequence[Value]) -> Wanted:
+def _read_wanted(kind: Value, fields: Sequence[Value]) -> RequestedRanges:
     match kind, fields:
         case "manifest", [offset, size, *_]:
             return ManifestRange(

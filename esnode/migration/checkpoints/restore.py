@@ -12,10 +12,15 @@ from pathlib import Path
 from cluster.base.errors import Malformed
 from cluster.base.files import sync_folder
 from cluster.base.structs import dataclass
-from esnode.migration.checkpoints.blocking import Threads
+from esnode.migration.checkpoints.blocking import DiskThreadPool
 from esnode.migration.checkpoints.cleanup import remove_tree
 from esnode.migration.checkpoints.disks import sync_file_system
-from esnode.migration.checkpoints.errors import CheckpointRefused, NotTheSame, lines_for, shown
+from esnode.migration.checkpoints.errors import (
+    CheckpointRefused,
+    ManifestMismatch,
+    escape_name,
+    translate_os_errors,
+)
 from esnode.migration.checkpoints.manifest import (
     CHUNK_BYTES,
     FileEntry,
@@ -27,30 +32,30 @@ from esnode.migration.checkpoints.manifest import (
 )
 from esnode.migration.checkpoints.safe_open import (
     FOLDER_MODE,
-    Place,
+    TreeLocation,
     opened_file,
     opened_folder,
     read_range,
     write_range,
 )
-from esnode.migration.checkpoints.staging import MANIFEST, Staged
-from esnode.migration.checkpoints.tree import ChunkOf, batches, chunks
+from esnode.migration.checkpoints.staging import MANIFEST, StagedCheckpoint
+from esnode.migration.checkpoints.tree import FileChunk, batches, chunks
 
 WHOLE_TREE_SECONDS = 600.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Owner:
+class FileOwner:
     """The uid and gid of restored files."""
 
     user_id: int
     group_id: int
 
 
-def manifest_of(staged: Staged) -> Manifest:
+def manifest_of(staged: StagedCheckpoint) -> Manifest:
     """Read a staged manifest. Raises `CheckpointRefused` if it is missing or corrupt."""
     path = staged.folder / MANIFEST
-    with lines_for(path):
+    with translate_os_errors(path):
         encoded = path.read_bytes()
     if digest_of(encoded) != staged.claim.digest:
         raise CheckpointRefused(f"{path}: is damaged; remove {staged.folder} and transfer it again")
@@ -60,8 +65,13 @@ def manifest_of(staged: Staged) -> Manifest:
         raise CheckpointRefused(f"{path}: {error}") from None
 
 
-async def lay_out(
-    staged: Staged, folder: Path, owner: Owner | None, threads: Threads, *, within: str = ""
+async def restore_checkpoint(
+    staged: StagedCheckpoint,
+    folder: Path,
+    owner: FileOwner | None,
+    threads: DiskThreadPool,
+    *,
+    within: str = "",
 ) -> None:
     """Copy a complete checkpoint to `folder/within`.
 
@@ -70,10 +80,10 @@ async def lay_out(
 
     Raises:
         CheckpointRefused: `folder` exists, or a disk error prevented its creation.
-        NotTheSame: the staged files are corrupt.
+        ManifestMismatch: the staged files are corrupt.
     """
     manifest = await threads.run(staged.folder, partial(manifest_of, staged))
-    aside = Place(base=folder.with_name(f".{folder.name}.new"), within=within)
+    aside = TreeLocation(base=folder.with_name(f".{folder.name}.new"), within=within)
     run_tree = partial(threads.run, folder, seconds=WHOLE_TREE_SECONDS)
     await run_tree(partial(_begin, folder, aside, manifest))
     every = (one for _, file in manifest.files() for one in chunks(file.path, file.size_bytes))
@@ -83,13 +93,13 @@ async def lay_out(
     await run_tree(partial(_end, folder, aside, manifest, owner))
 
 
-def _begin(folder: Path, aside: Place, manifest: Manifest) -> None:
-    with lines_for(folder):
+def _begin(folder: Path, aside: TreeLocation, manifest: Manifest) -> None:
+    with translate_os_errors(folder):
         if os.path.lexists(folder):
             raise CheckpointRefused(f"{folder}: already exists; move it away first")
         remove_tree(aside.base)  # left by an interrupted restore
         os.mkdir(aside.base, FOLDER_MODE)
-        for parent, name in _way(aside):
+        for parent, name in _parent_directories(aside):
             with opened_folder(parent) as into:
                 os.mkdir(name, FOLDER_MODE, dir_fd=into)
         for entry in manifest.entries:
@@ -104,22 +114,25 @@ def _begin(folder: Path, aside: Place, manifest: Manifest) -> None:
                     pass
 
 
-def _way(aside: Place) -> list[tuple[Place, str]]:
+def _parent_directories(aside: TreeLocation) -> list[tuple[TreeLocation, str]]:
     """Return (parent, name) for each directory in `aside.within`, top down."""
     names = aside.within.split("/") if aside.within else []
     return [
-        (Place(base=aside.base, within="/".join(names[:depth])), name)
+        (TreeLocation(base=aside.base, within="/".join(names[:depth])), name)
         for depth, name in enumerate(names)
     ]
 
 
 def _copy(
-    source: Place, aside: Place, batch: tuple[ChunkOf, ...], files: dict[str, FileEntry]
+    source: TreeLocation,
+    aside: TreeLocation,
+    batch: tuple[FileChunk, ...],
+    files: dict[str, FileEntry],
 ) -> None:
     for one in batch:
         sha, offset_bytes = hashlib.sha256(), one.chunk * CHUNK_BYTES
         with (
-            lines_for(f"{aside}/{one.path}"),
+            translate_os_errors(f"{aside}/{one.path}"),
             opened_file(source, one.path) as give,
             opened_file(aside, one.path, os.O_WRONLY) as take,
         ):
@@ -128,14 +141,14 @@ def _copy(
                 write_range(take, offset_bytes, data)
                 offset_bytes += len(data)
         if sha.digest() != files[one.path].chunk_hash(one.chunk):
-            where = shown(f"{source}/{one.path}")
-            raise NotTheSame(
+            where = escape_name(f"{source}/{one.path}")
+            raise ManifestMismatch(
                 f"{where}: chunk {one.chunk} is damaged; transfer the checkpoint again"
             )
 
 
-def _end(folder: Path, aside: Place, manifest: Manifest, owner: Owner | None) -> None:
-    with lines_for(folder):
+def _end(folder: Path, aside: TreeLocation, manifest: Manifest, owner: FileOwner | None) -> None:
+    with translate_os_errors(folder):
         for entry in reversed(manifest.entries):  # children before parents
             above, _, name = entry.path.rpartition("/")
             with opened_folder(aside, above) as into:
@@ -146,7 +159,7 @@ def _end(folder: Path, aside: Place, manifest: Manifest, owner: Owner | None) ->
                     os.chmod(name, entry.mode, dir_fd=into)
         if owner is not None:
             ids = (owner.user_id, owner.group_id)
-            for parent, name in reversed(_way(aside)):
+            for parent, name in reversed(_parent_directories(aside)):
                 with opened_folder(parent) as into:
                     os.chown(name, *ids, dir_fd=into, follow_symlinks=False)
             os.chown(aside.base, *ids)  # last, so the user has no access until now

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from cluster.base.structs import dataclass
-from esnode.migration.checkpoints.errors import CheckpointRefused, shown
+from esnode.migration.checkpoints.errors import CheckpointRefused, escape_name
 
 FOLDER_MODE = 0o700
 FILE_MODE = 0o600
@@ -22,7 +22,7 @@ _PARTS_ONCE_MAX = 512
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Place:
+class TreeLocation:
     """The location of a directory tree."""
 
     base: Path
@@ -35,7 +35,7 @@ class Place:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Mark:
+class FileFingerprint:
     """File metadata used to detect modification."""
 
     device: int
@@ -44,9 +44,9 @@ class Mark:
     modified_nanoseconds: int
 
 
-def mark_of(status: os.stat_result) -> Mark:
+def file_fingerprint(status: os.stat_result) -> FileFingerprint:
     """Return the fingerprint of a stat result."""
-    return Mark(
+    return FileFingerprint(
         device=status.st_dev,
         inode=status.st_ino,
         size_bytes=status.st_size,
@@ -55,7 +55,7 @@ def mark_of(status: os.stat_result) -> Mark:
 
 
 @contextlib.contextmanager
-def opened_folder(place: Place, path: str = "") -> Iterator[int]:
+def opened_folder(place: TreeLocation, path: str = "") -> Iterator[int]:
     """Open a directory below `place` and yield its descriptor."""
     held = os.open(place.base, _FOLDER)
     try:
@@ -70,7 +70,7 @@ def opened_folder(place: Place, path: str = "") -> Iterator[int]:
 
 
 @contextlib.contextmanager
-def opened_file(place: Place, path: str, flags: int = os.O_RDONLY) -> Iterator[int]:
+def opened_file(place: TreeLocation, path: str, flags: int = os.O_RDONLY) -> Iterator[int]:
     """Open a regular file below `place`. Raises `CheckpointRefused` for other file types."""
     above, _, name = path.rpartition("/")
     with opened_folder(place, above) as folder:
@@ -79,7 +79,7 @@ def opened_file(place: Place, path: str, flags: int = os.O_RDONLY) -> Iterator[i
         descriptor = os.open(name, wanted, FILE_MODE, dir_fd=folder)
     try:
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
-            raise CheckpointRefused(f"{shown(f'{place}/{path}')}: is not a plain file")
+            raise CheckpointRefused(f"{escape_name(f'{place}/{path}')}: is not a plain file")
         yield descriptor
     finally:
         os.close(descriptor)

@@ -15,18 +15,24 @@ from typing import Protocol
 from cluster.base.errors import PeerFault
 from cluster.base.ids import KeyId
 from cluster.base.structs import dataclass
-from esnode.migration.checkpoints.blocking import Threads
-from esnode.migration.checkpoints.errors import CheckpointRefused, lines_for
+from esnode.migration.checkpoints.blocking import DiskThreadPool
+from esnode.migration.checkpoints.errors import CheckpointRefused, translate_os_errors
 from esnode.migration.checkpoints.manifest import CHUNK_BYTES, Manifest
 from esnode.migration.checkpoints.requests import (
     ManifestRange,
-    Passage,
     Pieces,
-    decode_question,
+    TransferId,
+    decode_checkpoint_request,
     is_token,
     make_token,
 )
-from esnode.migration.checkpoints.safe_open import Mark, Place, mark_of, opened_file, read_range
+from esnode.migration.checkpoints.safe_open import (
+    FileFingerprint,
+    TreeLocation,
+    file_fingerprint,
+    opened_file,
+    read_range,
+)
 from esnode.migration.checkpoints.tree import changed
 
 PART_BYTES = 60 * 1024
@@ -45,15 +51,15 @@ class Caller(Protocol):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Offer:
+class CheckpointOffer:
     """A checkpoint that one destination may download."""
 
-    passage: Passage
+    passage: TransferId
     taker_id: KeyId
-    place: Place
+    place: TreeLocation
     manifest: Manifest
     encoded: bytes
-    marks: Mapping[str, Mark]
+    marks: Mapping[str, FileFingerprint]
     """File fingerprints at hashing time, to detect later changes."""
     is_shared: bool = False
     """The files are on shared storage, so only the manifest is served."""
@@ -71,25 +77,25 @@ class _Parts:
             yield bytes(view[begin : begin + PART_BYTES])
 
 
-class Serving:
+class CheckpointServer:
     """Serves this node's offered checkpoints."""
 
-    def __init__(self, *, secret: bytes, threads: Threads) -> None:
+    def __init__(self, *, secret: bytes, threads: DiskThreadPool) -> None:
         """`secret` is the 32-byte token key; reuse it to keep tokens valid across restarts."""
         self._secret = secret
         self._threads = threads
-        self._offers: dict[Passage, Offer] = {}
+        self._offers: dict[TransferId, CheckpointOffer] = {}
         self._held: Counter[KeyId] = Counter()
         """Buffered responses, by destination."""
         self.sent_bytes_total = 0
         self.refused_total = 0
 
-    def offer(self, offer: Offer) -> bytes:
+    def offer(self, offer: CheckpointOffer) -> bytes:
         """Register an offer and return its access token."""
         self._offers[offer.passage] = offer
         return make_token(self._secret, offer.passage, offer.taker_id)
 
-    def withdraw(self, passage: Passage) -> None:
+    def withdraw(self, passage: TransferId) -> None:
         """Stop serving a checkpoint."""
         self._offers.pop(passage, None)
 
@@ -103,7 +109,7 @@ class Serving:
         return parts
 
     async def _answer(self, caller: Caller, body: bytes) -> Iterable[bytes]:
-        question = decode_question(body)
+        question = decode_checkpoint_request(body)
         is_allowed = is_token(question.token, self._secret, question.passage, caller.node_id)
         offer = self._offers.get(question.passage)
         if not is_allowed or offer is None or offer.taker_id != caller.node_id:
@@ -143,7 +149,7 @@ class Serving:
             del self._held[taker_id]
 
 
-def _read(offer: Offer, wanted: Pieces) -> bytes:
+def _read(offer: CheckpointOffer, wanted: Pieces) -> bytes:
     gathered: list[bytes] = []
     for piece in wanted.pieces:
         entry = offer.manifest.file(piece.entry)
@@ -153,11 +159,14 @@ def _read(offer: Offer, wanted: Pieces) -> bytes:
             raise PeerFault("requested piece extends past the end of its chunk")
         begin_bytes = piece.chunk * CHUNK_BYTES + piece.offset_bytes
         with (
-            lines_for(f"{offer.place}/{entry.path}"),
+            translate_os_errors(f"{offer.place}/{entry.path}"),
             opened_file(offer.place, entry.path, os.O_RDONLY) as descriptor,
         ):
-            before = mark_of(os.fstat(descriptor))
+            before = file_fingerprint(os.fstat(descriptor))
             gathered += read_range(descriptor, begin_bytes, piece.size_bytes)
-            if before != offer.marks.get(entry.path) or mark_of(os.fstat(descriptor)) != before:
+            if (
+                before != offer.marks.get(entry.path)
+                or file_fingerprint(os.fstat(descriptor)) != before
+            ):
                 raise changed(offer.place, entry.path)
     return b"".join(gathered)

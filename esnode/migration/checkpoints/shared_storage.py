@@ -15,18 +15,18 @@ from collections.abc import Iterator
 from functools import partial
 
 from cluster.base.structs import dataclass
-from esnode.migration.checkpoints.blocking import Threads
+from esnode.migration.checkpoints.blocking import DiskThreadPool
 from esnode.migration.checkpoints.disks import sync_file_system
-from esnode.migration.checkpoints.errors import NotTheSame, lines_for, shown
+from esnode.migration.checkpoints.errors import ManifestMismatch, escape_name, translate_os_errors
 from esnode.migration.checkpoints.manifest import Digest, FileEntry, FolderEntry, Manifest
-from esnode.migration.checkpoints.safe_open import Place, opened_file, opened_folder
+from esnode.migration.checkpoints.safe_open import TreeLocation, opened_file, opened_folder
 from esnode.migration.checkpoints.tree import (
     SURVEY_SECONDS,
-    ChunkOf,
+    FileChunk,
     FoundFile,
     chunks,
     hash_all,
-    survey,
+    scan_tree,
 )
 from esnode.migration.checkpoints.writer import check_same_names
 
@@ -37,11 +37,11 @@ SYNC_SECONDS = 600.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Proof:
+class SharedVerification:
     """The verified chunks of a shared checkpoint."""
 
     is_sampled: bool
-    checked: tuple[ChunkOf, ...]
+    checked: tuple[FileChunk, ...]
 
     @property
     def checked_bytes(self) -> int:
@@ -49,7 +49,9 @@ class Proof:
         return sum(one.size_bytes for one in self.checked)
 
 
-async def put_on_disk(place: Place, threads: Threads, *, owner_id: int | None = None) -> None:
+async def sync_checkpoint(
+    place: TreeLocation, threads: DiskThreadPool, *, owner_id: int | None = None
+) -> None:
     """Flush a checkpoint before hashing. If `owner_id` is given, it must own every file.
 
     Raises:
@@ -58,16 +60,16 @@ async def put_on_disk(place: Place, threads: Threads, *, owner_id: int | None = 
     await threads.run(place, partial(_sync_all, place, owner_id), seconds=SYNC_SECONDS)
 
 
-def _sync_all(place: Place, owner_id: int | None) -> None:
-    for one in survey(place, owner_id).found:
-        with lines_for(f"{place}/{one.path}"):
+def _sync_all(place: TreeLocation, owner_id: int | None) -> None:
+    for one in scan_tree(place, owner_id).found:
+        with translate_os_errors(f"{place}/{one.path}"):
             if isinstance(one, FolderEntry):
                 with opened_folder(place, one.path) as descriptor:
                     os.fsync(descriptor)
             elif isinstance(one, FoundFile):
                 with opened_file(place, one.path) as descriptor:
                     os.fsync(descriptor)
-    with lines_for(place), opened_folder(place) as descriptor:
+    with translate_os_errors(place), opened_folder(place) as descriptor:
         os.fsync(descriptor)
     sync_file_system(place)
 
@@ -78,39 +80,39 @@ def sample(
     *,
     above_bytes: int = SAMPLED_ABOVE_BYTES,
     count: int = SAMPLE_COUNT,
-) -> tuple[ChunkOf, ...]:
+) -> tuple[FileChunk, ...]:
     """Return the chunks to verify: all, or a sample seeded by the digest."""
     every = _every_chunk(manifest)
     if manifest.content_bytes <= above_bytes:
         return tuple(every)
 
-    def rank(one: ChunkOf) -> bytes:
+    def rank(one: FileChunk) -> bytes:
         where = one.chunk.to_bytes(8, "big") + one.path.encode()
         return hashlib.sha256(digest + where).digest()
 
     return tuple(heapq.nsmallest(count, every, key=rank))
 
 
-def _every_chunk(manifest: Manifest) -> Iterator[ChunkOf]:
+def _every_chunk(manifest: Manifest) -> Iterator[FileChunk]:
     for _, file in manifest.files():
         yield from chunks(file.path, file.size_bytes)
 
 
-async def prove(
-    place: Place,
+async def verify_shared(
+    place: TreeLocation,
     manifest: Manifest,
     digest: Digest,
-    threads: Threads,
+    threads: DiskThreadPool,
     *,
     is_whole: bool = False,
     owner_id: int | None = None,
-) -> Proof:
+) -> SharedVerification:
     """Verify that the destination sees the same checkpoint at `place`.
 
     `owner_id` must own every file; otherwise a peer could probe other users' directories.
 
     Raises:
-        NotTheSame: the files differ from the manifest.
+        ManifestMismatch: the files differ from the manifest.
         CheckpointRefused: the files cannot be read.
     """
     names = partial(check_same_names, place, manifest, owner_id)
@@ -121,9 +123,9 @@ async def prove(
     files: dict[str, FileEntry] = {file.path: file for _, file in manifest.files()}
     for one in chosen:
         if found[one] != files[one.path].chunk_hash(one.chunk):
-            where = shown(f"{place}/{one.path}")
-            raise NotTheSame(
+            where = escape_name(f"{place}/{one.path}")
+            raise ManifestMismatch(
                 f"{where}: chunk {one.chunk} differs from the source; the destination does not "
                 "see the same file system, or the writes are not visible yet"
             )
-    return Proof(is_sampled=manifest.content_bytes > above_bytes, checked=chosen)
+    return SharedVerification(is_sampled=manifest.content_bytes > above_bytes, checked=chosen)

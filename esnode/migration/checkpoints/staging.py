@@ -14,10 +14,10 @@ from pathlib import Path
 
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import PeerFault
-from cluster.base.files import IdentityUnusable, read_file, replace_file, sync_folder
+from cluster.base.files import CredentialsError, read_file, replace_file, sync_folder
 from cluster.base.structs import dataclass
 from esnode.migration.checkpoints.disks import free_bytes
-from esnode.migration.checkpoints.errors import CheckpointRefused, NoRoom, lines_for
+from esnode.migration.checkpoints.errors import CheckpointRefused, NoDiskSpace, translate_os_errors
 from esnode.migration.checkpoints.manifest import (
     CONTENT_BYTES_MAX,
     ENTRIES_MAX,
@@ -25,7 +25,7 @@ from esnode.migration.checkpoints.manifest import (
     MANIFEST_BYTES_MAX,
     Digest,
 )
-from esnode.migration.checkpoints.safe_open import FOLDER_MODE, Place
+from esnode.migration.checkpoints.safe_open import FOLDER_MODE, TreeLocation
 
 FOLDER = "checkpoints"
 """In the state folder."""
@@ -50,7 +50,7 @@ class StagingLimits:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Claim:
+class DeclaredSize:
     """A checkpoint's declared size, later checked against its manifest."""
 
     digest: Digest
@@ -65,20 +65,20 @@ class Claim:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Staged:
+class StagedCheckpoint:
     """A partial or complete checkpoint in the staging area."""
 
-    claim: Claim
+    claim: DeclaredSize
     folder: Path
     is_whole: bool
 
     @property
-    def tree(self) -> Place:
+    def tree(self) -> TreeLocation:
         """The location of the checkpoint's files."""
-        return Place(base=self.folder, within=TREE)
+        return TreeLocation(base=self.folder, within=TREE)
 
 
-class Staging:
+class StagingArea:
     """Manages the checkpoint staging directory."""
 
     def __init__(
@@ -92,11 +92,11 @@ class Staging:
         self._limits = limits
         self._free = free
 
-    def claim(self, claim: Claim) -> Staged:
+    def claim(self, claim: DeclaredSize) -> StagedCheckpoint:
         """Reserve disk space for a checkpoint, or return the existing reservation.
 
         Raises:
-            NoRoom: not enough space.
+            NoDiskSpace: not enough space.
             CheckpointRefused: disk error or invalid claim.
         """
         check_claim(claim)
@@ -108,34 +108,34 @@ class Staging:
                 raise CheckpointRefused(f"{one.folder}: size differs from the declared size")
         self._check_room(f"checkpoint {claim.digest.hex()[:12]}", claim.room_bytes, held)
         part = self.folder / f"{claim.digest.hex()}{PART}"
-        with lines_for(self.folder):
+        with translate_os_errors(self.folder):
             self.folder.mkdir(mode=FOLDER_MODE, parents=True, exist_ok=True)
             self._remove(part.name)  # left by a crash before the claim was written
             part.mkdir(mode=FOLDER_MODE)
             _write(part / CLAIM, _encode_claim(claim))
             sync_folder(self.folder)
-        return Staged(claim=claim, folder=part, is_whole=False)
+        return StagedCheckpoint(claim=claim, folder=part, is_whole=False)
 
     def check_room(self, content_bytes: int) -> None:
         """Check that a checkpoint of this size would fit now.
 
         Raises:
-            NoRoom: not enough space.
+            NoDiskSpace: not enough space.
             CheckpointRefused: disk error.
         """
         self._check_room("the checkpoint", content_bytes, self.held())
 
-    def _check_room(self, what: str, room_bytes: int, held: Collection[Staged]) -> None:
+    def _check_room(self, what: str, room_bytes: int, held: Collection[StagedCheckpoint]) -> None:
         limits = self._limits
         taken_bytes = sum(one.claim.room_bytes for one in held)
         left_bytes = limits.budget_bytes - taken_bytes
         if room_bytes > left_bytes:
-            raise NoRoom(
+            raise NoDiskSpace(
                 f"{what} needs {room_bytes} bytes but the checkpoint quota has "
                 f"{max(left_bytes, 0)} of {limits.budget_bytes} left; wait until a checkpoint is "
                 "released, or raise the quota"
             )
-        with lines_for(self.folder):
+        with translate_os_errors(self.folder):
             existing = next(one for one in (self.folder, *self.folder.parents) if one.exists())
             promised_bytes = sum(
                 max(one.claim.room_bytes - _written_bytes(one.folder), 0)
@@ -144,12 +144,12 @@ class Staging:
             )
             free_now_bytes = self._free(existing) - promised_bytes
         if free_now_bytes - room_bytes < limits.free_bytes_min:
-            raise NoRoom(
+            raise NoDiskSpace(
                 f"{what} needs {room_bytes} bytes, {self.folder} has {max(free_now_bytes, 0)} "
                 f"free, of which {limits.free_bytes_min} must stay free; free some disk space"
             )
 
-    def held(self) -> tuple[Staged, ...]:
+    def held(self) -> tuple[StagedCheckpoint, ...]:
         """List staged checkpoints by digest, ignoring directories without a valid claim."""
         found = []
         for name in self._names():
@@ -159,32 +159,34 @@ class Staging:
             claim = _read_claim(self.folder / name)
             if claim is not None and claim.digest.hex() == match[1]:
                 folder = self.folder / name
-                found.append(Staged(claim=claim, folder=folder, is_whole=match[2] is None))
+                found.append(
+                    StagedCheckpoint(claim=claim, folder=folder, is_whole=match[2] is None)
+                )
         return tuple(found)
 
-    def find(self, digest: Digest) -> Staged | None:
+    def find(self, digest: Digest) -> StagedCheckpoint | None:
         """Return the staged checkpoint with this digest, if any."""
         return next((one for one in self.held() if one.claim.digest == digest), None)
 
     def _names(self) -> list[str]:
-        with lines_for(self.folder):
+        with translate_os_errors(self.folder):
             try:
                 return sorted(os.listdir(self.folder))
             except FileNotFoundError:
                 return []
 
-    def settle(self, staged: Staged) -> Staged:
+    def settle(self, staged: StagedCheckpoint) -> StagedCheckpoint:
         """Mark a verified and synced checkpoint as complete.
 
         Raises:
             CheckpointRefused: disk error; the checkpoint stays partial.
         """
         whole = self.folder / staged.claim.digest.hex()
-        with lines_for(whole):
+        with translate_os_errors(whole):
             sync_folder(staged.folder)
             staged.folder.rename(whole)
             sync_folder(self.folder)
-        return Staged(claim=staged.claim, folder=whole, is_whole=True)
+        return StagedCheckpoint(claim=staged.claim, folder=whole, is_whole=True)
 
     def collect(self, referenced: Container[bytes]) -> tuple[str, ...]:
         """Delete unreferenced checkpoints and return their names.
@@ -200,7 +202,7 @@ class Staging:
             match = _NAME.fullmatch(name)
             if name.startswith(_GONE) or (match and bytes.fromhex(match[1]) not in referenced):
                 try:
-                    with lines_for(self.folder / name):
+                    with translate_os_errors(self.folder / name):
                         self._remove(name)
                     gone.append(name)
                 except CheckpointRefused as error:
@@ -222,7 +224,7 @@ class Staging:
             path.unlink(missing_ok=True)
 
 
-def check_claim(claim: Claim) -> None:
+def check_claim(claim: DeclaredSize) -> None:
     """Validate declared sizes before downloading. Raises `CheckpointRefused`."""
     for number, what, most in (
         (claim.manifest_bytes, "bytes", MANIFEST_BYTES_MAX),
@@ -243,19 +245,19 @@ def _written_bytes(folder: Path) -> int:
     return sum(sizes())
 
 
-def _encode_claim(claim: Claim) -> bytes:
+def _encode_claim(claim: DeclaredSize) -> bytes:
     sizes = (claim.manifest_bytes, claim.content_bytes, claim.entries_count)
     return encode_document((1, claim.digest, *sizes))
 
 
-def _read_claim(folder: Path) -> Claim | None:
+def _read_claim(folder: Path) -> DeclaredSize | None:
     try:
         document = decode_document(read_file(folder / CLAIM))
-    except (IdentityUnusable, PeerFault):
+    except (CredentialsError, PeerFault):
         return None
     match document:
         case (1, bytes(digest), int(manifest), int(content), int(entries)):
-            return Claim(
+            return DeclaredSize(
                 digest=Digest(digest),
                 manifest_bytes=manifest,
                 content_bytes=content,
@@ -268,5 +270,5 @@ def _read_claim(folder: Path) -> Claim | None:
 def _write(path: Path, content: bytes) -> None:
     try:
         replace_file(path, content)
-    except IdentityUnusable as error:
+    except CredentialsError as error:
         raise CheckpointRefused(str(error)) from None

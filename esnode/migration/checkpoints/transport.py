@@ -3,21 +3,21 @@
 from typing import Protocol
 
 
-class CarryFailed(Exception):
+class TransferFailed(Exception):
     """A request failed; a retry may succeed."""
 
 
-class CarryRefused(CarryFailed):
+class TransferRefused(TransferFailed):
     """The source refused the request; the message ends with its reason."""
 
 
-class Carrier(Protocol):
+class CheckpointTransport(Protocol):
     """Sends checkpoint requests to the source node."""
 
     async def ask(self, question: bytes) -> tuple[bytes, ...]:
         """Send a request and return the response parts.
 
         Raises:
-            CarryRefused: the source refused.
-            CarryFailed: no response.
+            TransferRefused: the source refused.
+            TransferFailed: no response.
         """

@@ -13,8 +13,8 @@ from functools import partial
 from cluster.base.errors import Malformed
 from cluster.base.structs import dataclass
 from esnode.migration.checkpoints import blocking
-from esnode.migration.checkpoints.blocking import Threads
-from esnode.migration.checkpoints.errors import CheckpointRefused, lines_for, shown
+from esnode.migration.checkpoints.blocking import DiskThreadPool
+from esnode.migration.checkpoints.errors import CheckpointRefused, escape_name, translate_os_errors
 from esnode.migration.checkpoints.manifest import (
     CHUNK_BYTES,
     ENTRIES_MAX,
@@ -30,9 +30,9 @@ from esnode.migration.checkpoints.manifest import (
 )
 from esnode.migration.checkpoints.paths import fault_of_link, fault_of_path
 from esnode.migration.checkpoints.safe_open import (
-    Mark,
-    Place,
-    mark_of,
+    FileFingerprint,
+    TreeLocation,
+    file_fingerprint,
     opened_file,
     opened_folder,
     read_range,
@@ -50,11 +50,11 @@ class FoundFile:
 
     path: str
     mode: int
-    mark: Mark
+    mark: FileFingerprint
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Survey:
+class TreeScan:
     """The entries of a tree, in manifest order."""
 
     found: tuple[FoundFile | FolderEntry | LinkEntry, ...]
@@ -65,18 +65,18 @@ class Survey:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Taken:
+class HashedTree:
     """A hashed tree with its manifest and digest."""
 
     manifest: Manifest
     encoded: bytes
     digest: Digest
-    marks: Mapping[str, Mark]
+    marks: Mapping[str, FileFingerprint]
     """File fingerprints at hashing time, to detect later changes."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ChunkOf:
+class FileChunk:
     """One chunk of a file."""
 
     path: str
@@ -84,7 +84,7 @@ class ChunkOf:
     size_bytes: int
 
 
-def survey(place: Place, owner_id: int | None = None) -> Survey:
+def scan_tree(place: TreeLocation, owner_id: int | None = None) -> TreeScan:
     """List a tree without reading files. If `owner_id` is given, it must own every entry.
 
     Raises:
@@ -92,7 +92,7 @@ def survey(place: Place, owner_id: int | None = None) -> Survey:
     """
     found: list[FoundFile | FolderEntry | LinkEntry] = []
     names_seen: dict[tuple[int, int], tuple[str, int, int]] = {}
-    with lines_for(place), opened_folder(place) as top:
+    with translate_os_errors(place), opened_folder(place) as top:
         device = os.fstat(top).st_dev
         _check_owner(place, "", os.fstat(top), owner_id)
         for one, status in _walk(place, top, "", device):
@@ -108,13 +108,15 @@ def survey(place: Place, owner_id: int | None = None) -> Survey:
     for path, count, link_count in names_seen.values():
         if count < link_count:
             raise _refused(place, path, "has a hard link outside the folder; copy it instead")
-    return Survey(found=tuple(sorted(found, key=lambda one: one.path.encode())))
+    return TreeScan(found=tuple(sorted(found, key=lambda one: one.path.encode())))
 
 
-def _check_owner(place: Place, path: str, status: os.stat_result, owner_id: int | None) -> None:
+def _check_owner(
+    place: TreeLocation, path: str, status: os.stat_result, owner_id: int | None
+) -> None:
     """Prevent the privileged agent from reading another user's files for a job."""
     if owner_id is not None and status.st_uid != owner_id:
-        where = shown(f"{place}/{path}" if path else str(place))
+        where = escape_name(f"{place}/{path}" if path else str(place))
         raise CheckpointRefused(
             f"{where}: belongs to user {status.st_uid}, but the job runs as user {owner_id}; "
             "change its owner, or save to a directory that the job's user owns"
@@ -122,7 +124,7 @@ def _check_owner(place: Place, path: str, status: os.stat_result, owner_id: int 
 
 
 def _walk(
-    place: Place, folder: int, above: str, device: int
+    place: TreeLocation, folder: int, above: str, device: int
 ) -> Iterator[tuple[FoundFile | FolderEntry | LinkEntry, os.stat_result]]:
     for name in sorted(os.listdir(folder)):
         path = f"{above}{name}"
@@ -136,7 +138,7 @@ def _walk(
                 raise _refused(place, path, fault)
             yield LinkEntry(path=path, target=target), status
         elif stat.S_ISREG(status.st_mode):
-            yield FoundFile(path=path, mode=mode, mark=mark_of(status)), status
+            yield FoundFile(path=path, mode=mode, mark=file_fingerprint(status)), status
         elif stat.S_ISDIR(status.st_mode):
             if status.st_dev != device:
                 raise _refused(
@@ -153,38 +155,38 @@ def _walk(
             raise _refused(place, path, "is neither file, folder nor link; remove it")
 
 
-def _refused(place: Place, path: str, fault: str) -> CheckpointRefused:
-    return CheckpointRefused(f"{shown(f'{place}/{path}')}: {fault}")
+def _refused(place: TreeLocation, path: str, fault: str) -> CheckpointRefused:
+    return CheckpointRefused(f"{escape_name(f'{place}/{path}')}: {fault}")
 
 
-def changed(place: Place, path: str) -> CheckpointRefused:
+def changed(place: TreeLocation, path: str) -> CheckpointRefused:
     """Return the error for a file modified after it was scanned."""
     return _refused(place, path, "has changed since the checkpoint was taken; take it again")
 
 
-def hash_chunk(place: Place, chunk: ChunkOf, mark: Mark | None = None) -> bytes:
+def hash_chunk(place: TreeLocation, chunk: FileChunk, mark: FileFingerprint | None = None) -> bytes:
     """Return a chunk's SHA-256. Raises `CheckpointRefused` if the file differs from `mark`."""
     sha = hashlib.sha256()
-    with lines_for(f"{place}/{chunk.path}"), opened_file(place, chunk.path) as descriptor:
-        if mark is not None and mark_of(os.fstat(descriptor)) != mark:
+    with translate_os_errors(f"{place}/{chunk.path}"), opened_file(place, chunk.path) as descriptor:
+        if mark is not None and file_fingerprint(os.fstat(descriptor)) != mark:
             raise changed(place, chunk.path)
         for data in read_range(descriptor, chunk.chunk * CHUNK_BYTES, chunk.size_bytes):
             sha.update(data)
-        if mark is not None and mark_of(os.fstat(descriptor)) != mark:
+        if mark is not None and file_fingerprint(os.fstat(descriptor)) != mark:
             raise changed(place, chunk.path)
     return sha.digest()
 
 
-def chunks(path: str, size_bytes: int) -> Iterator[ChunkOf]:
+def chunks(path: str, size_bytes: int) -> Iterator[FileChunk]:
     """The chunks of one file, in order."""
     for number in range(chunks_of(size_bytes)):
         length_bytes = min(CHUNK_BYTES, size_bytes - number * CHUNK_BYTES)
-        yield ChunkOf(path=path, chunk=number, size_bytes=length_bytes)
+        yield FileChunk(path=path, chunk=number, size_bytes=length_bytes)
 
 
-def batches(of: Iterable[ChunkOf]) -> Iterator[tuple[ChunkOf, ...]]:
+def batches(of: Iterable[FileChunk]) -> Iterator[tuple[FileChunk, ...]]:
     """Group small chunks into batches of about `CHUNK_BYTES`, to reduce thread overhead."""
-    held: list[ChunkOf] = []
+    held: list[FileChunk] = []
     held_bytes = 0
     for one in of:
         if held and (held_bytes + one.size_bytes > CHUNK_BYTES or len(held) == PIECES_AT_ONCE):
@@ -197,17 +199,20 @@ def batches(of: Iterable[ChunkOf]) -> Iterator[tuple[ChunkOf, ...]]:
 
 
 async def hash_all(
-    place: Place, of: Iterable[ChunkOf], marks: Mapping[str, Mark], threads: Threads
-) -> dict[ChunkOf, bytes]:
+    place: TreeLocation,
+    of: Iterable[FileChunk],
+    marks: Mapping[str, FileFingerprint],
+    threads: DiskThreadPool,
+) -> dict[FileChunk, bytes]:
     """The hashes of all these chunks.
 
     Raises:
         CheckpointRefused: a file has changed, or cannot be read.
     """
-    hashes: dict[ChunkOf, bytes] = {}
+    hashes: dict[FileChunk, bytes] = {}
     waiting = batches(of)
 
-    def hash_batch(batch: tuple[ChunkOf, ...]) -> list[bytes]:
+    def hash_batch(batch: tuple[FileChunk, ...]) -> list[bytes]:
         return [hash_chunk(place, one, marks.get(one.path)) for one in batch]
 
     async def hash_on() -> None:
@@ -215,17 +220,19 @@ async def hash_all(
             found = await threads.run(place, partial(hash_batch, batch))
             hashes.update(zip(batch, found, strict=True))
 
-    await blocking.side_by_side(hash_on, count=HASHERS_COUNT)
+    await blocking.run_workers(hash_on, count=HASHERS_COUNT)
     return hashes
 
 
-async def take(place: Place, threads: Threads, *, owner_id: int | None = None) -> Taken:
+async def hash_tree(
+    place: TreeLocation, threads: DiskThreadPool, *, owner_id: int | None = None
+) -> HashedTree:
     """Build the manifest of a tree. If `owner_id` is given, it must own every entry.
 
     Raises:
         CheckpointRefused: the tree is invalid or changed during hashing.
     """
-    look = partial(survey, place, owner_id)
+    look = partial(scan_tree, place, owner_id)
     seen = await threads.run(place, look, seconds=SURVEY_SECONDS)
     marks = {one.path: one.mark for one in seen.files()}
     wanted = (one for path, mark in marks.items() for one in chunks(path, mark.size_bytes))
@@ -250,11 +257,11 @@ def _entry(one: FoundFile | FolderEntry | LinkEntry, hashes: Mapping[str, bytear
 
 
 def _finish(
-    place: Place,
+    place: TreeLocation,
     entries: tuple[Entry, ...],
-    marks: Mapping[str, Mark],
-    look: Callable[[], Survey],
-) -> Taken:
+    marks: Mapping[str, FileFingerprint],
+    look: Callable[[], TreeScan],
+) -> HashedTree:
     manifest = Manifest(entries=entries)
     try:
         encoded = encode_manifest(manifest)
@@ -266,4 +273,4 @@ def _finish(
             path for path in marks if again[path] != marks[path]
         )
         raise changed(place, paths[0])
-    return Taken(manifest=manifest, encoded=encoded, digest=digest_of(encoded), marks=marks)
+    return HashedTree(manifest=manifest, encoded=encoded, digest=digest_of(encoded), marks=marks)

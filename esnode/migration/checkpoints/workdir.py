@@ -16,22 +16,22 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TypeVar
 
-from cluster.base.files import IdentityUnusable, replace_file, sync_folder
+from cluster.base.files import CredentialsError, replace_file, sync_folder
 from cluster.base.structs import dataclass
 from esnode.migration.checkpoints.cleanup import remove_tree
-from esnode.migration.checkpoints.errors import CheckpointRefused, lines_for
-from esnode.migration.checkpoints.safe_open import Place, opened_folder
+from esnode.migration.checkpoints.errors import CheckpointRefused, translate_os_errors
+from esnode.migration.checkpoints.safe_open import TreeLocation, opened_folder
 
 Key = TypeVar("Key")
 
-LAYING = "laying"
-LAID = "laid"
+RESTORING_MARKER = "laying"
+RESTORED_MARKER = "laid"
 _FOLDER_MODE = 0o711
 """Lets the job's user reach their files by name."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Home:
+class WorkdirSwap:
     """Installs one restored checkpoint as a job's working directory."""
 
     folder: Path
@@ -47,11 +47,11 @@ class Home:
 
     def laid_unix_seconds(self) -> float | None:
         """Return when the checkpoint was installed; None if it has not been."""
-        return self._said(LAID)
+        return self._said(RESTORED_MARKER)
 
     def _said(self, name: str) -> float | None:
         path = self.folder / name
-        with lines_for(path):
+        with translate_os_errors(path):
             try:
                 return path.stat().st_mtime if path.read_bytes() == self.mark.encode() else None
             except FileNotFoundError:
@@ -60,12 +60,12 @@ class Home:
     def is_built(self) -> bool:
         """Return whether the replacement is complete; if not, clear any partial one."""
         work = self.folder / self.work
-        with lines_for(self.folder):
+        with translate_os_errors(self.folder):
             self.folder.mkdir(mode=_FOLDER_MODE, exist_ok=True)
             is_there = os.path.lexists(self.new) or os.path.lexists(work)
-            if self._said(LAYING) is not None and is_there:
+            if self._said(RESTORING_MARKER) is not None and is_there:
                 return True
-            (self.folder / LAYING).unlink(missing_ok=True)
+            (self.folder / RESTORING_MARKER).unlink(missing_ok=True)
             sync_folder(self.folder)
             remove_tree(self.new)
             self._remove_old()
@@ -78,12 +78,15 @@ class Home:
 
     def built(self) -> None:
         """Record that the replacement is complete and synced."""
-        self._say(LAYING)
+        self._say(RESTORING_MARKER)
 
     def move_in(self) -> None:
         """Swap the replacement in; fails if another thread is still doing so."""
         work = self.folder / self.work
-        with lines_for(self.folder), opened_folder(Place(base=self.folder)) as held:
+        with (
+            translate_os_errors(self.folder),
+            opened_folder(TreeLocation(base=self.folder)) as held,
+        ):
             try:
                 fcntl.flock(held, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
@@ -96,17 +99,17 @@ class Home:
                     sync_folder(self.folder)
                 self.new.rename(work)
                 sync_folder(self.folder)
-            self._say(LAID)
-            (self.folder / LAYING).unlink(missing_ok=True)
+            self._say(RESTORED_MARKER)
+            (self.folder / RESTORING_MARKER).unlink(missing_ok=True)
 
     def _say(self, name: str) -> None:
         try:
             replace_file(self.folder / name, self.mark.encode())
-        except IdentityUnusable as error:
+        except CredentialsError as error:
             raise CheckpointRefused(str(error)) from None
 
 
-def laid_since(homes: Mapping[Key, Home]) -> dict[Key, float | None]:
+def restore_times(homes: Mapping[Key, WorkdirSwap]) -> dict[Key, float | None]:
     """Return when each checkpoint was installed; None if not installed or unknown."""
     found: dict[Key, float | None] = dict.fromkeys(homes)
     for key, home in homes.items():

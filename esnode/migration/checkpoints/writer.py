@@ -9,9 +9,14 @@ import os
 from collections import deque
 from collections.abc import Iterator, Sequence
 
-from cluster.base.files import IdentityUnusable, replace_file
+from cluster.base.files import CredentialsError, replace_file
 from esnode.migration.checkpoints.disks import sync_file_system
-from esnode.migration.checkpoints.errors import CheckpointRefused, NotTheSame, lines_for, shown
+from esnode.migration.checkpoints.errors import (
+    CheckpointRefused,
+    ManifestMismatch,
+    escape_name,
+    translate_os_errors,
+)
 from esnode.migration.checkpoints.fetch_state import Chunk
 from esnode.migration.checkpoints.manifest import (
     CHUNK_BYTES,
@@ -25,24 +30,24 @@ from esnode.migration.checkpoints.manifest import (
 from esnode.migration.checkpoints.requests import Piece
 from esnode.migration.checkpoints.safe_open import (
     FOLDER_MODE,
-    Place,
+    TreeLocation,
     opened_file,
     opened_folder,
     write_parts,
 )
-from esnode.migration.checkpoints.staging import MANIFEST, TREE, Staged
-from esnode.migration.checkpoints.tree import ChunkOf, FoundFile, hash_chunk, survey
+from esnode.migration.checkpoints.staging import MANIFEST, TREE, StagedCheckpoint
+from esnode.migration.checkpoints.tree import FileChunk, FoundFile, hash_chunk, scan_tree
 
 
-class Filling:
+class CheckpointWriter:
     """Writes and verifies the files of one staged checkpoint."""
 
-    def __init__(self, staged: Staged, manifest: Manifest) -> None:
+    def __init__(self, staged: StagedCheckpoint, manifest: Manifest) -> None:
         self.staged = staged
         self.manifest = manifest
 
     @property
-    def _tree(self) -> Place:
+    def _tree(self) -> TreeLocation:
         return self.staged.tree
 
     def prepare(self) -> None:
@@ -59,19 +64,19 @@ class Filling:
             )
         try:
             replace_file(self.staged.folder / MANIFEST, encoded)
-        except IdentityUnusable as error:
+        except CredentialsError as error:
             raise CheckpointRefused(str(error)) from None
-        self._make_folder(Place(base=self.staged.folder), TREE)
+        self._make_folder(TreeLocation(base=self.staged.folder), TREE)
         for entry in self.manifest.entries:
             if isinstance(entry, FolderEntry):
                 self._make_folder(self._tree, entry.path)
             elif isinstance(entry, FileEntry):
                 self._make_file(entry)
 
-    def _make_folder(self, place: Place, path: str) -> None:
+    def _make_folder(self, place: TreeLocation, path: str) -> None:
         above, _, name = path.rpartition("/")
         with (
-            lines_for(f"{place}/{path}"),
+            translate_os_errors(f"{place}/{path}"),
             opened_folder(place, above) as folder,
             contextlib.suppress(FileExistsError),
         ):
@@ -79,37 +84,37 @@ class Filling:
 
     def _make_file(self, entry: FileEntry) -> None:
         with (
-            lines_for(f"{self._tree}/{entry.path}"),
+            translate_os_errors(f"{self._tree}/{entry.path}"),
             opened_file(self._tree, entry.path, os.O_RDWR | os.O_CREAT) as descriptor,
         ):
             if os.fstat(descriptor).st_size > entry.size_bytes:
                 os.ftruncate(descriptor, entry.size_bytes)
 
-    def written(self) -> Iterator[tuple[Chunk, ChunkOf]]:
+    def written(self) -> Iterator[tuple[Chunk, FileChunk]]:
         """Yield chunks that may already be present, judging by file size."""
         for number, entry in self.manifest.files():
             path = entry.path
             with (
-                lines_for(f"{self._tree}/{path}"),
+                translate_os_errors(f"{self._tree}/{path}"),
                 opened_file(self._tree, path) as descriptor,
             ):
                 length_bytes = os.fstat(descriptor).st_size
             for chunk in range(entry.chunk_count):
                 size_bytes = entry.chunk_bytes(chunk)
                 if chunk * CHUNK_BYTES + size_bytes <= length_bytes:
-                    yield (number, chunk), ChunkOf(path=path, chunk=chunk, size_bytes=size_bytes)
+                    yield (number, chunk), FileChunk(path=path, chunk=chunk, size_bytes=size_bytes)
 
     def hash_of(self, chunk: Chunk) -> bytes:
         """Return the expected SHA-256 of a chunk."""
         return self._file(chunk[0]).chunk_hash(chunk[1])
 
     def store(self, pieces: Sequence[Piece], parts: Sequence[bytes]) -> None:
-        """Write the pieces of a response. Raises `NoRoom` if the disk is full."""
+        """Write the pieces of a response. Raises `NoDiskSpace` if the disk is full."""
         left = deque(memoryview(part) for part in parts)
         for piece in pieces:
             path = self._file(piece.entry).path
             with (
-                lines_for(f"{self._tree}/{path}"),
+                translate_os_errors(f"{self._tree}/{path}"),
                 opened_file(self._tree, path, os.O_WRONLY) as descriptor,
             ):
                 offset_bytes = piece.chunk * CHUNK_BYTES + piece.offset_bytes
@@ -120,13 +125,13 @@ class Filling:
         wrong = []
         for chunk in complete:
             path, size_bytes = self._file(chunk[0]).path, self._file(chunk[0]).chunk_bytes(chunk[1])
-            one = ChunkOf(path=path, chunk=chunk[1], size_bytes=size_bytes)
+            one = FileChunk(path=path, chunk=chunk[1], size_bytes=size_bytes)
             if hash_chunk(self._tree, one) != self.hash_of(chunk):
                 wrong.append(chunk)
             elif size_bytes == CHUNK_BYTES:
                 # Sync full chunks incrementally; small files are synced at the end.
                 with (
-                    lines_for(f"{self._tree}/{path}"),
+                    translate_os_errors(f"{self._tree}/{path}"),
                     opened_file(self._tree, path) as descriptor,
                 ):
                     os.fdatasync(descriptor)
@@ -138,12 +143,12 @@ class Filling:
         return entry
 
     def finish(self) -> None:
-        """Create symlinks, check the tree and sync it. Raises `NotTheSame`."""
+        """Create symlinks, check the tree and sync it. Raises `ManifestMismatch`."""
         for entry in self.manifest.entries:
             if isinstance(entry, LinkEntry):
                 above, _, name = entry.path.rpartition("/")
                 with (
-                    lines_for(f"{self._tree}/{entry.path}"),
+                    translate_os_errors(f"{self._tree}/{entry.path}"),
                     opened_folder(self._tree, above) as folder,
                     contextlib.suppress(FileExistsError),
                 ):
@@ -165,18 +170,18 @@ def _take(left: deque[memoryview], size_bytes: int) -> list[memoryview]:
     return taken
 
 
-def check_same_names(place: Place, manifest: Manifest, owner_id: int | None = None) -> None:
+def check_same_names(place: TreeLocation, manifest: Manifest, owner_id: int | None = None) -> None:
     """Compare names, types, sizes and links with the manifest, and check `owner_id` if given.
 
     Raises:
-        NotTheSame: an entry differs.
+        ManifestMismatch: an entry differs.
     """
     wanted = {one.path: _shape(one) for one in manifest.entries}
-    found = {one.path: _shape(one) for one in survey(place, owner_id).found}
+    found = {one.path: _shape(one) for one in scan_tree(place, owner_id).found}
     for path in (*wanted, *found):
         if wanted.get(path) != found.get(path):
-            where = shown(f"{place}/{path}")
-            raise NotTheSame(
+            where = escape_name(f"{place}/{path}")
+            raise ManifestMismatch(
                 f"{where}: is {found.get(path, 'missing')} and should be"
                 f" {wanted.get(path, 'missing')}; the two are not the same checkpoint"
             )
@@ -191,4 +196,4 @@ def _shape(one: FoundFile | FileEntry | FolderEntry | LinkEntry) -> str:
         case FolderEntry():
             return "a folder"
         case LinkEntry(target=target):
-            return f"a link to {shown(target)}"
+            return f"a link to {escape_name(target)}"

@@ -6,11 +6,11 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.fair_share import parked
 from cluster.rack.ledger.commands import MILLION, BudgetSet, Slot
-from cluster.rack.ledger.domain_config import Charter
-from cluster.rack.rows import Wants
-from cluster.rack.units import SHARES_TOTAL, WATTS_MAX, CurrencyId
-from esnode.power.admin.errors import CannotOrder
-from esnode.power.admin.inventory import CurrencyKnown, Machine
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.rows import PowerDemand
+from cluster.rack.units import SHARES_TOTAL, WATTS_MAX, PowerDomainId
+from esnode.power.admin.errors import PowerCommandError
+from esnode.power.admin.inventory import InventoryDomain, InventoryNode
 from esnode.power.admin.node_lookup import rack_of
 from esnode.power.admin.quantities import percent_text, watts_text
 
@@ -48,34 +48,36 @@ class BudgetPlan:
     notes: tuple[str, ...]
 
 
-def find_charter(
-    text: str, charters: Mapping[CurrencyId, Charter], racks: Sequence[str]
-) -> Charter:
+def find_domain_config(
+    text: str, charters: Mapping[PowerDomainId, DomainConfig], racks: Sequence[str]
+) -> DomainConfig:
     """Look up a power domain by rack name or full domain name.
 
     Raises:
-        CannotOrder: the rack is unknown or has no budget.
+        PowerCommandError: the rack is unknown or has no budget.
     """
-    currency = CurrencyId(text if ":" in text else f"rack:{text}")
+    currency = PowerDomainId(text if ":" in text else f"rack:{text}")
     found = charters.get(currency)
     if found is not None:
         return found
     rack = rack_of(currency)
     if rack not in racks:
         known = ", ".join(sorted(racks)) or "none"
-        raise CannotOrder(f"unknown rack {rack}; known racks: {known}", is_usage=True)
-    raise CannotOrder(
+        raise PowerCommandError(f"unknown rack {rack}; known racks: {known}", is_usage=True)
+    raise PowerCommandError(
         f"{currency} has no budget yet. Create one with `esnode power budget set {rack} WATTS` "
         "or `esnode power genesis --propose`"
     )
 
 
-def lowest_budget_watts(charter: Charter) -> int:
+def lowest_budget_watts(charter: DomainConfig) -> int:
     """Return the lowest budget that covers all floors and the margin."""
     return charter.layout.lowest_budget_watts
 
 
-def oversized_notes(watts: int, slots: Sequence[Slot], machines: Sequence[Machine]) -> list[str]:
+def oversized_notes(
+    watts: int, slots: Sequence[Slot], machines: Sequence[InventoryNode]
+) -> list[str]:
     """A warning if a budget is far above the most that the rack can draw.
 
     An empty slot, or a node that reports no maximum, is assumed to match the largest node.
@@ -96,23 +98,23 @@ def oversized_notes(watts: int, slots: Sequence[Slot], machines: Sequence[Machin
 
 
 def plan_budget(
-    charter: Charter,
+    charter: DomainConfig,
     watts: int,
     *,
-    known: CurrencyKnown | None,
-    machines: Sequence[Machine],
+    known: InventoryDomain | None,
+    machines: Sequence[InventoryNode],
     settles: tuple[bytes, ...],
 ) -> BudgetPlan:
     """Build the budget command and preview its effect.
 
     Raises:
-        CannotOrder: the budget is out of range, or an agent is too old to apply it.
+        PowerCommandError: the budget is out of range, or an agent is too old to apply it.
     """
     lowest = lowest_budget_watts(charter)
     floors = charter.layout.charged_watts
     if watts < lowest:
         margin = percent_text(charter.layout.charged_margin_ppm / MILLION)
-        raise CannotOrder(
+        raise PowerCommandError(
             f"a budget of {watts_text(watts)} is too low: floors and static loads of "
             f"{charter.currency} total {watts_text(floors)}; with {margin} margin the minimum is "
             f"{watts_text(lowest)}"
@@ -124,12 +126,12 @@ def plan_budget(
         if support.get(one.node_id) is False and one.node_id in charter.holders
     ]
     if outdated and charter.changed_layout is not None:
-        raise CannotOrder(
+        raise PowerCommandError(
             f"upgrade {', '.join(outdated)} first: an older esnode agent would compute its cap "
             "from the rack's original slots and margin"
         )
     if watts > WATTS_MAX:
-        raise CannotOrder(f"the budget cannot exceed {watts_text(WATTS_MAX)}", is_usage=True)
+        raise PowerCommandError(f"the budget cannot exceed {watts_text(WATTS_MAX)}", is_usage=True)
     shared = charter.layout.shared_watts(watts)
     changes = cap_changes(charter, shared, known)
     return BudgetPlan(
@@ -146,7 +148,7 @@ def plan_budget(
 
 
 def cap_changes(
-    charter: Charter, shared_watts: int, known: CurrencyKnown | None
+    charter: DomainConfig, shared_watts: int, known: InventoryDomain | None
 ) -> tuple[CapChange, ...]:
     """Return each node's cap now and with a shared pool of `shared_watts`."""
     gone = {node_id for record in charter.retired for node_id in record.out}
@@ -179,7 +181,7 @@ def _scaled(before: int | None, floor: int, old_shared: int, new_shared: int) ->
 
 
 def parked_slots(
-    changes: Sequence[CapChange], shared_watts: int, known: CurrencyKnown | None
+    changes: Sequence[CapChange], shared_watts: int, known: InventoryDomain | None
 ) -> tuple[str, ...]:
     """Predict which slots park, using the nodes' rule: lowest priority first, then by ID."""
     wants = {}
@@ -188,7 +190,7 @@ def parked_slots(
         if change.minimum_watts is None or told is None:
             continue
         above = max(0, change.minimum_watts - change.floor_watts)
-        wants[change.node_id] = Wants(
+        wants[change.node_id] = PowerDemand(
             demand_watts=above,
             minimum_watts=above,
             maximum_watts=above,
@@ -199,10 +201,10 @@ def parked_slots(
 
 
 def _notes(
-    charter: Charter,
+    charter: DomainConfig,
     watts: int,
     changes: Sequence[CapChange],
-    machines: Sequence[Machine],
+    machines: Sequence[InventoryNode],
     settles: Sequence[bytes],
 ) -> list[str]:
     notes = oversized_notes(watts, charter.slots, machines)
@@ -228,5 +230,5 @@ def _notes(
     return notes
 
 
-def _is_silent(machine: Machine, changes: Sequence[CapChange]) -> bool:
+def _is_silent(machine: InventoryNode, changes: Sequence[CapChange]) -> bool:
     return not machine.is_heard and any(one.node_id == machine.node_id for one in changes)

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 
 
-class CannotOrder(Exception):
+class PowerCommandError(Exception):
     """A power command is invalid or cannot take effect. `lines` lists the reasons."""
 
     def __init__(self, *lines: str, is_usage: bool = False) -> None:
@@ -13,7 +13,7 @@ class CannotOrder(Exception):
         """True for bad input; False if the rack's state caused the rejection."""
 
 
-def check_none(lines: Sequence[str], *, is_usage: bool = False) -> None:
-    """Raise `CannotOrder` with these reasons, if there are any."""
+def raise_if_any(lines: Sequence[str], *, is_usage: bool = False) -> None:
+    """Raise `PowerCommandError` with these reasons, if there are any."""
     if lines:
-        raise CannotOrder(*lines, is_usage=is_usage)
+        raise PowerCommandError(*lines, is_usage=is_usage)

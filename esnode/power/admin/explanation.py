@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import Any
 
-from esnode.power.admin.errors import CannotOrder
-from esnode.power.admin.inventory import Document, find, number_of, whole_of
+from esnode.power.admin.errors import PowerCommandError
+from esnode.power.admin.inventory import Document, find, integer_of, number_of
 from esnode.power.admin.quantities import percent_text, watts_text
 
 PREFIX_DIGITS_MIN = 6
@@ -44,7 +44,7 @@ def explain(document: Document, text: str) -> list[str]:
     """Explain the node's cap per power domain, then its hardware state if it is local.
 
     Raises:
-        CannotOrder: the node is unknown.
+        PowerCommandError: the node is unknown.
     """
     own, rack = str(document["node"]), str(document["rack"])
     is_own = text == own
@@ -53,18 +53,18 @@ def explain(document: Document, text: str) -> list[str]:
         slot = _find_slot(one, text)
         if slot is not None:
             is_own = is_own or slot.get("node") == own
-            sentences += _in_currency(one, slot, slot.get("node") or text)
+            sentences += _explain_domain(one, slot, slot.get("node") or text)
     if not sentences and not is_own:
         known = sorted(
             {str(slot["node"]) for one in document["currencies"] for slot in one["slots"]
              if slot.get("node")}
         )  # fmt: skip
         hint = f"known nodes: {', '.join(known)}" if known else "no node of this rack has a budget"
-        raise CannotOrder(f"{text} has no slot in rack {rack}; {hint}", is_usage=True)
+        raise PowerCommandError(f"{text} has no slot in rack {rack}; {hint}", is_usage=True)
     if not sentences:
         words = OUT_OF_SLOTS if document["currencies"] else UNGOVERNED
         sentences.append(words.format(node=own, rack=rack))
-    return [*sentences, *(_own(document, own) if is_own else _of_others(own))]
+    return [*sentences, *(_explain_hardware(document, own) if is_own else _remote_hint(own))]
 
 
 def _find_slot(one: Mapping[str, Any], text: str) -> Mapping[str, Any] | None:
@@ -76,18 +76,18 @@ def _find_slot(one: Mapping[str, Any], text: str) -> Mapping[str, Any] | None:
     return None
 
 
-def _in_currency(one: Mapping[str, Any], slot: Mapping[str, Any], name: str) -> list[str]:
+def _explain_domain(one: Mapping[str, Any], slot: Mapping[str, Any], name: str) -> list[str]:
     """Explain the node's allocation in one power domain."""
     currency, state = one["currency"], str(slot["state"])
-    floor, share = whole_of(slot, "floor_watts"), whole_of(slot, "share_watts")
-    shared = whole_of(one, "shared_watts")
-    sentences = [_worth(name, slot["slot"], str(currency), floor, share, shared)]
+    floor, share = integer_of(slot, "floor_watts"), integer_of(slot, "share_watts")
+    shared = integer_of(one, "shared_watts")
+    sentences = [_explain_allocation(name, slot["slot"], str(currency), floor, share, shared)]
     if state in STATE_SENTENCES:
         why = slot.get("why")
         sentences.append(STATE_SENTENCES[state] + (f" ({why})" if why else ""))
-    demand, priority = whole_of(slot, "demand_watts"), whole_of(slot, "priority")
+    demand, priority = integer_of(slot, "demand_watts"), integer_of(slot, "priority")
     if share is not None and demand is not None:
-        sentences.append(_wish(share, demand, priority))
+        sentences.append(_explain_demand(share, demand, priority))
     if slot.get("is_behind") is True:
         sentences.append(
             f"The node has not applied budget version {one.get('version')} yet; until it does, "
@@ -107,7 +107,7 @@ def _in_currency(one: Mapping[str, Any], slot: Mapping[str, Any], name: str) -> 
     return sentences
 
 
-def _worth(
+def _explain_allocation(
     name: str, slot: str, currency: str, floor: int | None, share: int | None, shared: int | None
 ) -> str:
     if floor is None or share is None:
@@ -124,7 +124,7 @@ def _worth(
     )
 
 
-def _wish(share: int, demand: int, priority: int | None) -> str:
+def _explain_demand(share: int, demand: int, priority: int | None) -> str:
     """Compare the node's demand with its allocation."""
     known = priority is not None and 0 <= priority < len(CLASS_WORDS)
     words = f"Power priority {priority} (0 is highest)" if known else "Power priority unknown"
@@ -138,10 +138,10 @@ def _wish(share: int, demand: int, priority: int | None) -> str:
     )
 
 
-def _own(document: Document, name: str) -> list[str]:
+def _explain_hardware(document: Document, name: str) -> list[str]:
     """Explain the queried node's hardware state."""
     cap, state = document.get("cap") or {}, str(document["state"])
-    in_force, wanted = whole_of(cap, "in_force_watts"), whole_of(cap, "wanted_watts")
+    in_force, wanted = integer_of(cap, "in_force_watts"), integer_of(cap, "wanted_watts")
     sentences = []
     detail = document.get("detail")
     if detail and detail != cap.get("reason"):
@@ -166,9 +166,9 @@ def _own(document: Document, name: str) -> list[str]:
         ("cover_watts", "is withheld until all nodes confirm the lower budget"),
         ("throttle_watts", "is withheld by the rack's emergency throttle"),
     ):
-        if watts := whole_of(cap, key):
+        if watts := integer_of(cap, key):
             sentences.append(f"{watts_text(watts)} {words}.")
-    lowest = whole_of(cap, "lowest_watts")
+    lowest = integer_of(cap, "lowest_watts")
     if lowest is not None and wanted is not None and wanted < lowest:
         sentences.append(
             f"The node cannot be capped below {watts_text(lowest)}: its slot's floor is too low, "
@@ -181,5 +181,5 @@ def _own(document: Document, name: str) -> list[str]:
     return sentences
 
 
-def _of_others(asked: str) -> list[str]:
+def _remote_hint(asked: str) -> list[str]:
     return [f"Reported by {asked}. For hardware details, query the node itself with --agent URL."]

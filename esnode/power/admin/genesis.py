@@ -11,28 +11,28 @@ from cluster.identity.operator_records import BODY_BYTES_MAX
 from cluster.rack.fair_share import split
 from cluster.rack.ledger.commands import (
     MILLION,
-    Founded,
+    GenesisCommand,
     Slot,
-    check_decree,
+    check_power_command,
     dynamic_watts,
-    encode_decree,
+    encode_power_command,
 )
-from cluster.rack.ledger.domain_config import Charter
-from cluster.rack.units import SHARES_TOTAL, CurrencyId, watts_of
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
 from esnode.power.admin.budgets import oversized_notes
-from esnode.power.admin.errors import CannotOrder, check_none
-from esnode.power.admin.genesis_file import Wish, WishedSlot
-from esnode.power.admin.inventory import RETURNING, Machine
+from esnode.power.admin.errors import PowerCommandError, raise_if_any
+from esnode.power.admin.genesis_file import RackSpec, SlotSpec
+from esnode.power.admin.inventory import MEMBER_STATES, InventoryNode
 from esnode.power.admin.node_lookup import check_rack, find_machine, rack_of
 from esnode.power.admin.quantities import percent_text, watts_text
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class FoundedSlot:
+class GenesisSlot:
     """Preview of one slot's initial allocation."""
 
     slot: str
-    machine: Machine | None
+    machine: InventoryNode | None
     floor_watts: int
     is_static: bool
     share_ratio: float | None
@@ -41,11 +41,11 @@ class FoundedSlot:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Founding:
+class GenesisPlan:
     """A genesis record and its effect."""
 
-    founded: Founded
-    slots: tuple[FoundedSlot, ...]
+    founded: GenesisCommand
+    slots: tuple[GenesisSlot, ...]
     notes: tuple[str, ...]
     """Warnings to show before confirmation."""
 
@@ -74,14 +74,16 @@ class Founding:
 
 
 def plan_genesis(
-    wish: Wish, machines: Sequence[Machine], charters: Mapping[CurrencyId, Charter]
-) -> Founding:
+    wish: RackSpec,
+    machines: Sequence[InventoryNode],
+    charters: Mapping[PowerDomainId, DomainConfig],
+) -> GenesisPlan:
     """Build the genesis record and preview its effect.
 
     Raises:
-        CannotOrder: the specification is invalid, or the rack already has a budget.
+        PowerCommandError: the specification is invalid, or the rack already has a budget.
     """
-    currency = CurrencyId(wish.currency)
+    currency = PowerDomainId(wish.currency)
     racks = tuple(dict.fromkeys(one.rack for one in machines))
     check_new(currency, charters, racks)
     lines: list[str] = []
@@ -89,8 +91,8 @@ def plan_genesis(
     holders = [slot for slot in wish.slots if slot.name in standing and not slot.is_static]
     lines += _share_problems(wish.slots)
     lines += _floor_problems(wish)
-    check_none(lines)
-    founded = Founded(
+    raise_if_any(lines)
+    founded = GenesisCommand(
         currency=currency,
         budget_watts=wish.budget_watts,
         margin_ppm=wish.margin_ppm,
@@ -103,47 +105,49 @@ def plan_genesis(
             )
             for slot in wish.slots
         ),
-        shares=_count_out(holders, standing),
+        shares=_allocate_shares(holders, standing),
     )
-    _check_decree(founded)
+    _check_record(founded)
     slots = _slots(founded, standing)
     notes = _notes(founded, slots, [one for one in machines if one.rack == rack_of(currency)])
     notes = [*oversized_notes(founded.budget_watts, founded.slots, machines), *notes]
-    return Founding(founded=founded, slots=slots, notes=tuple(notes))
+    return GenesisPlan(founded=founded, slots=slots, notes=tuple(notes))
 
 
 def check_new(
-    currency: CurrencyId, charters: Mapping[CurrencyId, Charter], racks: Sequence[str]
+    currency: PowerDomainId, charters: Mapping[PowerDomainId, DomainConfig], racks: Sequence[str]
 ) -> None:
-    """Raise `CannotOrder` if the power domain already exists or its rack is unknown."""
+    """Raise `PowerCommandError` if the power domain already exists or its rack is unknown."""
     if currency in charters:
         budget = watts_text(charters[currency].budget_watts)
-        raise CannotOrder(
+        raise PowerCommandError(
             f"{currency} already has a power budget ({budget}). Change it with "
             "`esnode power budget set`, `slot`, `margin`, `join` or `retire`"
         )
     if currency.startswith("rack:") and rack_of(currency) not in racks:
         known = ", ".join(sorted(racks)) or "none"
-        raise CannotOrder(f"unknown rack {rack_of(currency)}; known racks: {known}", is_usage=True)
+        raise PowerCommandError(
+            f"unknown rack {rack_of(currency)}; known racks: {known}", is_usage=True
+        )
 
 
 def _look_up(
-    wish: Wish, machines: Sequence[Machine], racks: Sequence[str], lines: list[str]
-) -> dict[str, Machine]:
+    wish: RackSpec, machines: Sequence[InventoryNode], racks: Sequence[str], lines: list[str]
+) -> dict[str, InventoryNode]:
     """Resolve each slot's node, appending errors to `lines`."""
-    standing: dict[str, Machine] = {}
+    standing: dict[str, InventoryNode] = {}
     slot_of: dict[NodeId, str] = {}
     for slot in wish.slots:
         if slot.node is None:
             continue
         try:
             machine = find_machine(machines, slot.node)
-        except CannotOrder as refused:
+        except PowerCommandError as refused:
             lines += [f"slot {slot.name}: {line}" for line in refused.lines]
             continue
-        wrong_rack = check_rack(machine, CurrencyId(wish.currency), racks)
+        wrong_rack = check_rack(machine, PowerDomainId(wish.currency), racks)
         lines += [f"slot {slot.name}: {line}" for line in wrong_rack]
-        if machine.state not in RETURNING:
+        if machine.state not in MEMBER_STATES:
             lines.append(
                 f"slot {slot.name}: {machine.name} is no longer a cluster member ({machine.state})"
             )
@@ -157,7 +161,7 @@ def _look_up(
     return standing
 
 
-def _share_problems(slots: Sequence[WishedSlot]) -> list[str]:
+def _share_problems(slots: Sequence[SlotSpec]) -> list[str]:
     lines = []
     for slot in slots:
         if (slot.weight is not None or slot.share_ratio is not None) and (
@@ -184,7 +188,7 @@ def _share_problems(slots: Sequence[WishedSlot]) -> list[str]:
     return lines
 
 
-def _floor_problems(wish: Wish) -> list[str]:
+def _floor_problems(wish: RackSpec) -> list[str]:
     floors = sum(slot.floor_watts for slot in wish.slots)
     usable = wish.budget_watts * (MILLION - wish.margin_ppm) // MILLION
     if floors <= usable:
@@ -196,8 +200,8 @@ def _floor_problems(wish: Wish) -> list[str]:
     ]
 
 
-def _count_out(
-    holders: Sequence[WishedSlot], standing: Mapping[str, Machine]
+def _allocate_shares(
+    holders: Sequence[SlotSpec], standing: Mapping[str, InventoryNode]
 ) -> tuple[tuple[NodeId, int], ...]:
     """Divide exactly `SHARES_TOTAL` among the nodes."""
     if any(slot.share_ratio is not None for slot in holders):
@@ -211,27 +215,29 @@ def _count_out(
     )
 
 
-def _check_decree(founded: Founded) -> None:
+def _check_record(founded: GenesisCommand) -> None:
     try:
-        check_decree(founded)
-        _, body = encode_decree(founded)
+        check_power_command(founded)
+        _, body = encode_power_command(founded)
     except Malformed as error:
-        raise CannotOrder(str(error)) from None
+        raise PowerCommandError(str(error)) from None
     if len(body) > BODY_BYTES_MAX:
-        raise CannotOrder(
+        raise PowerCommandError(
             f"the genesis record has {len(body)} bytes, over the limit of {BODY_BYTES_MAX}; use "
             "shorter slot names or fewer slots"
         )
 
 
-def _slots(founded: Founded, standing: Mapping[str, Machine]) -> tuple[FoundedSlot, ...]:
+def _slots(
+    founded: GenesisCommand, standing: Mapping[str, InventoryNode]
+) -> tuple[GenesisSlot, ...]:
     shares = dict(founded.shares)
     shared = dynamic_watts(founded, founded.budget_watts)
     slots = []
     for slot in founded.slots:
         held = None if slot.is_static or slot.node_id is None else shares.get(slot.node_id)
         slots.append(
-            FoundedSlot(
+            GenesisSlot(
                 slot=slot.name,
                 machine=standing.get(slot.name),
                 floor_watts=slot.floor_watts,
@@ -245,10 +251,14 @@ def _slots(founded: Founded, standing: Mapping[str, Machine]) -> tuple[FoundedSl
     return tuple(slots)
 
 
-def _notes(founded: Founded, slots: Sequence[FoundedSlot], of_rack: Sequence[Machine]) -> list[str]:
+def _notes(
+    founded: GenesisCommand, slots: Sequence[GenesisSlot], of_rack: Sequence[InventoryNode]
+) -> list[str]:
     notes = []
     named = {slot.node_id for slot in founded.slots}
-    left_out = [one.name for one in of_rack if one.node_id not in named and one.state in RETURNING]
+    left_out = [
+        one.name for one in of_rack if one.node_id not in named and one.state in MEMBER_STATES
+    ]
     if left_out:
         notes.append(
             f"{', '.join(left_out)}: in this rack but assigned no slot; parked at the lowest cap "

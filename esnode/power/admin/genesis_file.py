@@ -9,7 +9,7 @@ from cluster.base.structs import dataclass
 from cluster.rack.ledger.commands import MILLION, NAME_CHARACTERS_MAX
 from esnode.inputs.errors import ERRORS_MAX, BadValue, first_errors, shortened
 from esnode.inputs.names import fold_currency, parse_name
-from esnode.power.admin.errors import check_none
+from esnode.power.admin.errors import raise_if_any
 from esnode.power.admin.quantities import BadQuantity, read_part, read_watts, read_weight
 
 RACK_KEYS = ("rack", "currency", "budget", "margin", "slots")
@@ -21,7 +21,7 @@ MARGIN_PPM_DEFAULT = 30_000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WishedSlot:
+class SlotSpec:
     """One slot of a rack specification."""
 
     name: str
@@ -34,32 +34,32 @@ class WishedSlot:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Wish:
+class RackSpec:
     """A rack specification: budget, margin and slots."""
 
     currency: str
     budget_watts: int
     margin_ppm: int
-    slots: tuple[WishedSlot, ...]
+    slots: tuple[SlotSpec, ...]
 
 
-def read_wish(document: Mapping[str, object]) -> Wish:
+def read_rack_spec(document: Mapping[str, object]) -> RackSpec:
     """Parse a rack specification.
 
     Raises:
-        CannotOrder: with one line per error.
+        PowerCommandError: with one line per error.
     """
-    reading = _Reading()
+    reading = _SpecParser()
     reading.check_keys("the file", document, RACK_KEYS)
     currency = reading.currency(document)
     budget = reading.watts("budget", document.get("budget"))
     margin = reading.margin(document.get("margin"))
     slots = reading.slots(document.get("slots"))
-    check_none(first_errors(reading.lines), is_usage=True)
-    return Wish(currency=currency, budget_watts=budget, margin_ppm=margin, slots=slots)
+    raise_if_any(first_errors(reading.lines), is_usage=True)
+    return RackSpec(currency=currency, budget_watts=budget, margin_ppm=margin, slots=slots)
 
 
-class _Reading:
+class _SpecParser:
     """Parses fields and collects all errors."""
 
     def __init__(self) -> None:
@@ -114,7 +114,7 @@ class _Reading:
             self.lines.append(f"margin is {value!r}; the maximum is 50 %")
         return int(part * MILLION)
 
-    def slots(self, value: object) -> tuple[WishedSlot, ...]:
+    def slots(self, value: object) -> tuple[SlotSpec, ...]:
         if not isinstance(value, list) or not value:
             self.lines.append("slots: required; add a [[slots]] table for each rack position")
             return ()
@@ -128,7 +128,7 @@ class _Reading:
                 )
         return tuple(read)
 
-    def slot(self, number: int, one: Mapping[str, object]) -> WishedSlot:
+    def slot(self, number: int, one: Mapping[str, object]) -> SlotSpec:
         name = one.get("slot")
         is_named = isinstance(name, str | int) and not isinstance(name, bool)
         name = str(name).strip()
@@ -142,7 +142,7 @@ class _Reading:
         is_static = one.get("static", False)
         if not isinstance(is_static, bool):
             self.lines.append(f"{where}: static must be true or false")
-        return WishedSlot(
+        return SlotSpec(
             name=name,
             node=None if node in (None, "") else self.name(f"{where}: node", node, parse_node_name),
             floor_watts=self.charge(where, one, is_static=is_static is True),

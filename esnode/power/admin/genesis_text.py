@@ -3,7 +3,7 @@
 from fractions import Fraction
 
 from cluster.rack.ledger.commands import MILLION
-from esnode.power.admin.proposal import Proposal
+from esnode.power.admin.proposal import RackProposal
 from esnode.power.admin.quantities import percent_text
 
 HEAD = """\
@@ -29,7 +29,7 @@ SPARE = """\
 """
 
 
-def write_proposal(proposal: Proposal) -> str:
+def write_proposal(proposal: RackProposal) -> str:
     """Return the TOML text."""
     wish = proposal.wish
     rack = wish.currency.partition(":")[2]

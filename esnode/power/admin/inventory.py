@@ -9,17 +9,17 @@ from typing import Any
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.units import CurrencyId, Epoch
+from cluster.rack.units import Epoch, PowerDomainId
 
 Document = Mapping[str, Any]
-HERE = ("alive", "degraded", "suspect")
+REPORTING_STATES = ("alive", "degraded", "suspect")
 """States of members that reported recently."""
-RETURNING = (*HERE, "failed")
+MEMBER_STATES = (*REPORTING_STATES, "failed")
 """States of members that belong to the cluster."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Machine:
+class InventoryNode:
     """A cluster node as seen by the queried agent."""
 
     node_id: NodeId
@@ -42,11 +42,11 @@ class Machine:
     @property
     def is_heard(self) -> bool:
         """Whether the node reported recently."""
-        return self.state in HERE
+        return self.state in REPORTING_STATES
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SlotKnown:
+class InventorySlot:
     """One slot of the power document."""
 
     slot: str
@@ -65,32 +65,32 @@ class SlotKnown:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CurrencyKnown:
+class InventoryDomain:
     """One power domain of the power document."""
 
-    currency: CurrencyId
+    currency: PowerDomainId
     epoch: Epoch | None
     version: int | None
-    slots: tuple[SlotKnown, ...]
+    slots: tuple[InventorySlot, ...]
     absent: tuple[str, ...] = ()
     """Nodes whose closing statement a pending retirement still needs."""
     layout_support: Mapping[NodeId, bool] | None = None
     """For each reporting node: whether its agent supports changes to slots and margin. None if
     the queried agent is itself too old."""
 
-    def slot_of(self, node_id: NodeId) -> SlotKnown | None:
+    def slot_of(self, node_id: NodeId) -> InventorySlot | None:
         """Return the node's slot, if any."""
         return next((one for one in self.slots if one.node_id == node_id), None)
 
 
-def read_machines(cluster: Document) -> tuple[Machine, ...]:
+def read_machines(cluster: Document) -> tuple[InventoryNode, ...]:
     """Parse the nodes of a cluster document.
 
     Raises:
         KeyError, TypeError, AttributeError, Malformed: the document is incompatible.
     """
     return tuple(
-        Machine(
+        InventoryNode(
             node_id=NodeId.parse(str(one["id"])),
             name=str(one["name"]),
             rack=str(one["rack"]),
@@ -101,7 +101,7 @@ def read_machines(cluster: Document) -> tuple[Machine, ...]:
             is_draw_estimated=find(one, "power", "draw_watts", "estimated") is True,
             gpu_draw_watts=number_of(one, "gpus", "draw_watts", "value"),
             gpu_limit_watts=number_of(one, "gpus", "limit_watts", "value"),
-            gpu_count=whole_of(one, "gpus", "total"),
+            gpu_count=integer_of(one, "gpus", "total"),
             lowest_watts=number_of(one, "power", "lowest_watts", "value"),
             highest_watts=number_of(one, "power", "highest_watts", "value"),
         )
@@ -109,17 +109,17 @@ def read_machines(cluster: Document) -> tuple[Machine, ...]:
     )
 
 
-def read_currencies(power: Document) -> tuple[CurrencyKnown, ...]:
+def read_domains(power: Document) -> tuple[InventoryDomain, ...]:
     """Parse the power domains of a power document.
 
     Raises:
         KeyError, TypeError, AttributeError: the document is incompatible.
     """
     return tuple(
-        CurrencyKnown(
-            currency=CurrencyId(str(one["currency"])),
+        InventoryDomain(
+            currency=PowerDomainId(str(one["currency"])),
             epoch=_epoch(one.get("epoch")),
-            version=whole_of(one, "version"),
+            version=integer_of(one, "version"),
             slots=tuple(_slot(slot) for slot in one["slots"]),
             absent=tuple(str(name) for name in find(one, "closing", "absent") or ()),
             layout_support=_layout_support(one.get("layout_support")),
@@ -128,7 +128,9 @@ def read_currencies(power: Document) -> tuple[CurrencyKnown, ...]:
     )
 
 
-def currency_of(known: Sequence[CurrencyKnown], currency: CurrencyId) -> CurrencyKnown | None:
+def find_domain(
+    known: Sequence[InventoryDomain], currency: PowerDomainId
+) -> InventoryDomain | None:
     """Return the power domain with this name, if any."""
     return next((one for one in known if one.currency == currency), None)
 
@@ -144,17 +146,17 @@ def _layout_support(value: Document | None) -> dict[NodeId, bool] | None:
     return None if value is None else {NodeId.parse(key): one is True for key, one in value.items()}
 
 
-def _slot(one: Document) -> SlotKnown:
-    return SlotKnown(
+def _slot(one: Document) -> InventorySlot:
+    return InventorySlot(
         slot=str(one["slot"]),
         node_id=_node_id(one.get("node_id")),
         state=str(one["state"]),
-        floor_watts=whole_of(one, "floor_watts"),
-        share_watts=whole_of(one, "share_watts"),
-        cap_watts=whole_of(one, "cap_watts"),
-        minimum_watts=whole_of(one, "minimum_watts"),
-        priority=whole_of(one, "priority"),
-        version=whole_of(one, "version"),
+        floor_watts=integer_of(one, "floor_watts"),
+        share_watts=integer_of(one, "share_watts"),
+        cap_watts=integer_of(one, "cap_watts"),
+        minimum_watts=integer_of(one, "minimum_watts"),
+        priority=integer_of(one, "priority"),
+        version=integer_of(one, "version"),
         epoch=_epoch(one.get("epoch")),
         age_seconds=number_of(one, "age_seconds"),
         is_behind=one.get("is_behind") is True,
@@ -178,7 +180,7 @@ def number_of(document: object, *path: str) -> float | None:
     return float(value)
 
 
-def whole_of(document: object, *path: str) -> int | None:
+def integer_of(document: object, *path: str) -> int | None:
     """Return the nested integer at `path`, or None."""
     value = find(document, *path)
     return value if isinstance(value, int) and not isinstance(value, bool) else None

@@ -5,13 +5,19 @@ from collections.abc import Sequence
 
 from cluster.base.errors import Malformed
 from cluster.base.structs import dataclass, replace
-from cluster.rack.ledger.commands import MILLION, SLOTS_MAX, ChangePrepared, Slot, check_decree
-from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.commands import (
+    MILLION,
+    SLOTS_MAX,
+    ChangePrepared,
+    Slot,
+    check_power_command,
+)
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout, change_text
 from cluster.rack.units import EMERGENCY_RATIO
 from esnode.power.admin.budgets import CapChange, cap_changes, parked_slots
-from esnode.power.admin.errors import CannotOrder, check_none
-from esnode.power.admin.inventory import CurrencyKnown, Machine
+from esnode.power.admin.errors import PowerCommandError, raise_if_any
+from esnode.power.admin.inventory import InventoryDomain, InventoryNode
 from esnode.power.admin.node_lookup import rack_of
 from esnode.power.admin.proposal import ROUND_WATTS
 from esnode.power.admin.quantities import watts_text
@@ -31,24 +37,30 @@ class ChangePlan:
 
 
 def plan_change(
-    charter: Charter, change: ChangePrepared, *, known: CurrencyKnown, machines: Sequence[Machine]
+    charter: DomainConfig,
+    change: ChangePrepared,
+    *,
+    known: InventoryDomain,
+    machines: Sequence[InventoryNode],
 ) -> ChangePlan:
     """Check a change against the state of the rack.
 
     Raises:
-        CannotOrder: the change is invalid or does not fit, or a node cannot acknowledge it.
+        PowerCommandError: the change is invalid or does not fit, or a node cannot acknowledge it.
     """
     try:
-        check_decree(change)
+        check_power_command(change)
     except Malformed as error:
-        raise CannotOrder(str(error), is_usage=True) from None
+        raise PowerCommandError(str(error), is_usage=True) from None
     if change not in charter.layout.pending.values():
         check_no_pending_change(charter)
-    check_none(_node_problems(charter, known, machines))
+    raise_if_any(_node_problems(charter, known, machines))
     before = replace(charter.layout, pending={})
     after = before.applying(change)
     if len(after.slots) > SLOTS_MAX:
-        raise CannotOrder(f"a rack has at most {SLOTS_MAX} slots; remove an unused slot first")
+        raise PowerCommandError(
+            f"a rack has at most {SLOTS_MAX} slots; remove an unused slot first"
+        )
     check_room(charter, change)
     shared = after.shared_watts(charter.budget_watts)
     floors = {slot.name: slot.floor_watts for slot in after.slots}
@@ -70,9 +82,9 @@ def plan_change(
     )
 
 
-def check_no_pending_change(charter: Charter) -> None:
+def check_no_pending_change(charter: DomainConfig) -> None:
     """Refuse while a change is prepared and neither committed nor cancelled."""
-    check_none(
+    raise_if_any(
         [
             f"another change is pending ({change_text(change)}). Run its command again to finish "
             f"it, or run `esnode power cancel {rack_argument(charter)}`"
@@ -81,14 +93,14 @@ def check_no_pending_change(charter: Charter) -> None:
     )
 
 
-def check_room(charter: Charter, change: ChangePrepared) -> None:
+def check_room(charter: DomainConfig, change: ChangePrepared) -> None:
     """Refuse a change that the budget does not cover, and name the missing watts."""
     others = {key: one for key, one in charter.layout.pending.items() if one != change}
     before = replace(charter.layout, pending=others)
     after = before.applying(change)
     needed = after.lowest_budget_watts
     if needed > max(charter.budget_watts, before.lowest_budget_watts):
-        raise CannotOrder(
+        raise PowerCommandError(
             f"the budget of {charter.currency} has no room for this change "
             f"({change_text(change)}): {watts_text(needed - charter.budget_watts)} missing. "
             f"Floors, static loads and margin would need {watts_text(needed)}; the budget is "
@@ -97,7 +109,7 @@ def check_room(charter: Charter, change: ChangePrepared) -> None:
         )
 
 
-def support_problems(machine: Machine, known: CurrencyKnown) -> list[str]:
+def support_problems(machine: InventoryNode, known: InventoryDomain) -> list[str]:
     """Why a node cannot take part in a change to slots or margin; empty if it can."""
     if known.layout_support is None and not machine.is_asked:
         return []  # the local agent is too old to tell, and is reported itself
@@ -112,18 +124,18 @@ def support_problems(machine: Machine, known: CurrencyKnown) -> list[str]:
     return []
 
 
-def find_slot(charter: Charter, name: str) -> Slot:
+def find_slot(charter: DomainConfig, name: str) -> Slot:
     """The slot with this name, with its current node."""
     found = next((slot for slot in charter.slots if slot.name == slot_name(charter, name)), None)
     if found is None:
         names = ", ".join(slot.name for slot in charter.slots)
-        raise CannotOrder(
+        raise PowerCommandError(
             f"{charter.currency} has no slot {name!r}; its slots are {names}", is_usage=True
         )
     return found
 
 
-def slot_name(charter: Charter, text: str) -> str:
+def slot_name(charter: DomainConfig, text: str) -> str:
     """The name of the existing slot that differs from `text` only in case, or a new name."""
     names = [slot.name for slot in charter.slots]
     if text in names:
@@ -132,18 +144,18 @@ def slot_name(charter: Charter, text: str) -> str:
     return next((name for name in names if name.casefold() == text.casefold()), text)
 
 
-def floor_for(machine: Machine, watts: int | None) -> int:
+def floor_for(machine: InventoryNode, watts: int | None) -> int:
     """The floor for a node: `watts` if given, otherwise the lowest cap that its agent reports."""
     lowest = None if machine.lowest_watts is None else math.ceil(machine.lowest_watts)
     if watts is not None:
         if lowest is not None and watts < lowest:
-            raise CannotOrder(
+            raise PowerCommandError(
                 f"a floor of {watts_text(watts)} is too low: {machine.name} cannot be capped below "
                 f"{watts_text(lowest)}. If that figure is too high, set `power_rest_watts` there"
             )
         return watts
     if lowest is None:
-        raise CannotOrder(
+        raise PowerCommandError(
             f"{machine.name} reports no device with a power limit, so its floor is unknown. Pass "
             f"--floor, or count the node as a static load: `esnode power slot add {machine.rack} "
             f"SLOT --static WATTS --node {machine.name}`"
@@ -151,28 +163,30 @@ def floor_for(machine: Machine, watts: int | None) -> int:
     return math.ceil(lowest / ROUND_WATTS) * ROUND_WATTS
 
 
-def check_removable(charter: Charter, slot: Slot, machines: Sequence[Machine]) -> None:
+def check_removable(charter: DomainConfig, slot: Slot, machines: Sequence[InventoryNode]) -> None:
     """Refuse to remove a slot whose node may still draw power."""
     if slot.node_id is None:
         return
     machine = next((one for one in machines if one.node_id == slot.node_id), None)
     name = slot.node_id.short if machine is None else machine.name
     if slot.node_id in charter.holders:
-        raise CannotOrder(
+        raise PowerCommandError(
             f"slot {slot.name} is occupied by {name}. Power the node off and run "
             f"`esnode power retire {name} --powered-off` first"
         )
     if machine is not None and machine.is_heard:
-        raise CannotOrder(f"{name} in slot {slot.name} is still running. Power the node off first")
+        raise PowerCommandError(
+            f"{name} in slot {slot.name} is still running. Power the node off first"
+        )
 
 
-def rack_argument(charter: Charter) -> str:
+def rack_argument(charter: DomainConfig) -> str:
     """The RACK argument that selects this budget on the command line."""
     return charter.currency.removeprefix("rack:")
 
 
 def _node_problems(
-    charter: Charter, known: CurrencyKnown, machines: Sequence[Machine]
+    charter: DomainConfig, known: InventoryDomain, machines: Sequence[InventoryNode]
 ) -> list[str]:
     holders, listed = charter.holders, {one.node_id for one in machines}
     lines = [_not_reporting(one.short) for one in holders if one not in listed]

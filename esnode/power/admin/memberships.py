@@ -10,11 +10,16 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.enforcement_grade import SILENT_SECONDS
-from cluster.rack.ledger.commands import TEXT_CHARACTERS_MAX, Joined, Retired, check_decree
-from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.commands import (
+    TEXT_CHARACTERS_MAX,
+    JoinCommand,
+    RetireCommand,
+    check_power_command,
+)
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import Epoch
-from esnode.power.admin.errors import CannotOrder, check_none
-from esnode.power.admin.inventory import CurrencyKnown, Machine
+from esnode.power.admin.errors import PowerCommandError, raise_if_any
+from esnode.power.admin.inventory import InventoryDomain, InventoryNode
 from esnode.power.admin.layout_changes import check_no_pending_change, support_problems
 from esnode.power.admin.node_lookup import check_rack
 
@@ -23,10 +28,10 @@ FRESH_SECONDS = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Newcomer:
+class SlotAssignment:
     """A joining node and its slot."""
 
-    machine: Machine
+    machine: InventoryNode
     slot: str
 
 
@@ -34,7 +39,7 @@ class Newcomer:
 class RetirePlan:
     """A retirement record and its effect."""
 
-    decree: Retired
+    decree: RetireCommand
     gone: tuple[str, ...]
     """Names of the retired nodes."""
     signers: tuple[str, ...]
@@ -45,20 +50,20 @@ class RetirePlan:
 
 
 def plan_join(
-    charter: Charter,
-    newcomer: Newcomer,
+    charter: DomainConfig,
+    newcomer: SlotAssignment,
     *,
-    known: CurrencyKnown,
-    machines: Sequence[Machine],
+    known: InventoryDomain,
+    machines: Sequence[InventoryNode],
     creates_slot: bool = False,
-) -> Joined:
+) -> JoinCommand:
     """Build the record that adds a node to the budget.
 
     Raises:
-        CannotOrder: the record would be ignored, or the slot is occupied.
+        PowerCommandError: the record would be ignored, or the slot is occupied.
     """
     epoch = _epoch_of(charter, known)
-    check_none(
+    raise_if_any(
         _newcomer_problems(
             charter, newcomer, epoch, machines, leaving=(), creates_slot=creates_slot
         )
@@ -66,11 +71,11 @@ def plan_join(
     _check_layout(charter, newcomer, known)
     if charter.closings_of(epoch):
         absent = ", ".join(known.absent) or "unknown nodes"
-        raise CannotOrder(
+        raise PowerCommandError(
             f"a retirement is in progress in {charter.currency} (waiting for {absent}); retry "
             "when it completes, or add the node with `esnode power retire ... --replace-with`"
         )
-    return Joined(
+    return JoinCommand(
         currency=charter.currency,
         node_id=newcomer.machine.node_id,
         slot=newcomer.slot,
@@ -79,24 +84,24 @@ def plan_join(
 
 
 def plan_retire(
-    charter: Charter,
-    machine: Machine,
+    charter: DomainConfig,
+    machine: InventoryNode,
     *,
     evidence: str,
-    newcomer: Newcomer | None,
-    known: CurrencyKnown,
-    machines: Sequence[Machine],
+    newcomer: SlotAssignment | None,
+    known: InventoryDomain,
+    machines: Sequence[InventoryNode],
     is_insisting: bool,
 ) -> RetirePlan:
     """Build the record that ends the epoch, superseding any pending retirement.
 
     Raises:
-        CannotOrder: the node is alive, or a required signer is not reporting.
+        PowerCommandError: the node is alive, or a required signer is not reporting.
     """
     epoch = _epoch_of(charter, known)
-    _check_can_go(charter, machine, epoch)
+    _check_retirable(charter, machine, epoch)
     if len(evidence) > TEXT_CHARACTERS_MAX or not evidence.isprintable():
-        raise CannotOrder(
+        raise PowerCommandError(
             f"--evidence must be one line of at most {TEXT_CHARACTERS_MAX} characters",
             is_usage=True,
         )
@@ -104,13 +109,13 @@ def plan_retire(
         problems = _newcomer_problems(
             charter, newcomer, epoch, machines, leaving=(machine.node_id,)
         )
-        check_none(problems)
+        raise_if_any(problems)
         _check_layout(charter, newcomer, known)
     decree = _next_retirement(charter, epoch, machine.node_id, newcomer, evidence)
     names = {one.node_id: one.name for one in machines}
     absent = _absent(decree, known, machines)
     if absent and not is_insisting:
-        raise CannotOrder(
+        raise PowerCommandError(
             "retirement requires an acknowledgement from every remaining node, and these have "
             f"not reported within {SILENT_SECONDS:.0f} s: {', '.join(absent)}. Pass --insist to "
             "proceed; power trading then pauses until they return or are retired"
@@ -127,24 +132,24 @@ def plan_retire(
     )
 
 
-def is_member(charter: Charter, node_id: NodeId, known: CurrencyKnown | None) -> bool:
+def is_member(charter: DomainConfig, node_id: NodeId, known: InventoryDomain | None) -> bool:
     """Whether the node is known to be a member of the current epoch."""
     epoch = known.epoch if known is not None else None
     return epoch is not None and node_id in charter.members_of(epoch)
 
 
-def _check_layout(charter: Charter, newcomer: Newcomer, known: CurrencyKnown) -> None:
+def _check_layout(charter: DomainConfig, newcomer: SlotAssignment, known: InventoryDomain) -> None:
     """Refuse an agent that would ignore earlier changes, and a slot that is being removed."""
     if charter.changed_layout is not None:
-        check_none(support_problems(newcomer.machine, known))
+        raise_if_any(support_problems(newcomer.machine, known))
     if any(newcomer.slot in change.removed for change in charter.layout.pending.values()):
         check_no_pending_change(charter)
 
 
-def _epoch_of(charter: Charter, known: CurrencyKnown) -> Epoch:
-    """Return the current epoch. Raises `CannotOrder` if it is unknown or disputed."""
+def _epoch_of(charter: DomainConfig, known: InventoryDomain) -> Epoch:
+    """Return the current epoch. Raises `PowerCommandError` if it is unknown or disputed."""
     if known.epoch is None:
-        raise CannotOrder(
+        raise PowerCommandError(
             f"the local agent is not a member of {charter.currency} and does not know its epoch; "
             "run the command on a member"
         )
@@ -161,12 +166,12 @@ def _epoch_of(charter: Charter, known: CurrencyKnown) -> Epoch:
     later = [record for record in charter.retired if record.epoch > known.epoch]
     if others:
         told = ", ".join(f"{slot} is in {_epoch_text(one)}" for slot, one in others.items())
-        raise CannotOrder(
+        raise PowerCommandError(
             f"epochs differ: the local agent is in {_epoch_text(known.epoch)}, and {told}; an "
             "epoch change is in progress, retry in a few seconds"
         )
     if later:
-        raise CannotOrder(
+        raise PowerCommandError(
             f"epochs differ: the local agent is in {_epoch_text(known.epoch)}, but an operator "
             f"already ended {_epoch_text(later[-1].epoch)}; run the command on another member"
         )
@@ -177,25 +182,31 @@ def _epoch_text(epoch: Epoch) -> str:
     return f"epoch {epoch.number}.{epoch.rank}"
 
 
-def _check_can_go(charter: Charter, machine: Machine, epoch: Epoch) -> None:
+def _check_retirable(charter: DomainConfig, machine: InventoryNode, epoch: Epoch) -> None:
     node_id = machine.node_id
     newcomers = {one for record in charter.closings_of(epoch) for one, _ in record.added}
     if any(node_id in record.out for record in charter.retired):
-        raise CannotOrder(f"{machine.name} ({node_id.short}) is already retired")
+        raise PowerCommandError(f"{machine.name} ({node_id.short}) is already retired")
     if node_id not in charter.members_of(epoch) and node_id not in newcomers:
-        raise CannotOrder(f"{machine.name} is not a member of {charter.currency}", is_usage=True)
+        raise PowerCommandError(
+            f"{machine.name} is not a member of {charter.currency}", is_usage=True
+        )
     if machine.is_heard:
         heard = machine.heard_seconds
         ago = "" if heard is None or machine.is_asked else f", last seen {heard:.0f} s ago"
-        raise CannotOrder(
+        raise PowerCommandError(
             f"{machine.name} is {machine.state}{ago}: it may still draw power, so its allocation "
             "cannot be redistributed; power the node off first"
         )
 
 
 def _next_retirement(
-    charter: Charter, epoch: Epoch, gone: NodeId, newcomer: Newcomer | None, evidence: str
-) -> Retired:
+    charter: DomainConfig,
+    epoch: Epoch,
+    gone: NodeId,
+    newcomer: SlotAssignment | None,
+    evidence: str,
+) -> RetireCommand:
     """Build a retirement that includes any pending one: only a superset may replace it."""
     added = () if newcomer is None else ((newcomer.machine.node_id, newcomer.slot),)
     before = charter.closings_of(epoch)
@@ -203,7 +214,7 @@ def _next_retirement(
     members = charter.members_of(epoch) if last is None else last.members
     out = (gone,) if last is None else (*last.out, gone)
     kept = () if last is None else tuple(one for one in last.added if one[0] != gone)
-    decree = Retired(
+    decree = RetireCommand(
         currency=charter.currency,
         epoch=epoch,
         rank=0 if last is None else last.rank + 1,
@@ -213,13 +224,15 @@ def _next_retirement(
         evidence=evidence,
     )
     try:
-        check_decree(decree)
+        check_power_command(decree)
     except Malformed as error:
-        raise CannotOrder(str(error)) from None
+        raise PowerCommandError(str(error)) from None
     return decree
 
 
-def _absent(decree: Retired, known: CurrencyKnown, machines: Sequence[Machine]) -> tuple[str, ...]:
+def _absent(
+    decree: RetireCommand, known: InventoryDomain, machines: Sequence[InventoryNode]
+) -> tuple[str, ...]:
     by_id = {one.node_id: one for one in machines}
     absent = []
     for node_id in decree.signers:
@@ -241,10 +254,10 @@ def _absent(decree: Retired, known: CurrencyKnown, machines: Sequence[Machine]) 
 
 
 def _newcomer_problems(
-    charter: Charter,
-    newcomer: Newcomer,
+    charter: DomainConfig,
+    newcomer: SlotAssignment,
     epoch: Epoch,
-    machines: Sequence[Machine],
+    machines: Sequence[InventoryNode],
     leaving: tuple[NodeId, ...],
     creates_slot: bool = False,
 ) -> list[str]:

@@ -3,43 +3,43 @@
 import re
 from collections.abc import Sequence
 
-from cluster.rack.units import CurrencyId
+from cluster.rack.units import PowerDomainId
 from esnode.inputs.names import fold_name
-from esnode.power.admin.errors import CannotOrder
-from esnode.power.admin.inventory import RETURNING, Machine
+from esnode.power.admin.errors import PowerCommandError
+from esnode.power.admin.inventory import MEMBER_STATES, InventoryNode
 
 PREFIX_DIGITS_MIN = 6
 
 
-def find_machine(machines: Sequence[Machine], text: str) -> Machine:
+def find_machine(machines: Sequence[InventoryNode], text: str) -> InventoryNode:
     """Find a node by name, ID or ID prefix.
 
     Raises:
-        CannotOrder: there is no match, or more than one.
+        PowerCommandError: there is no match, or more than one.
     """
     written = fold_name(text)
     named = [one for one in machines if one.name == written]
     # After a reimage, prefer the current identity to the removed one.
-    found = [one for one in named if one.state in RETURNING] or named
+    found = [one for one in named if one.state in MEMBER_STATES] or named
     digits = written.lower()
     if not found and len(digits) >= PREFIX_DIGITS_MIN and re.fullmatch(r"[0-9a-f]+", digits):
         found = [one for one in machines if str(one.node_id).startswith(digits)]
     if len(found) == 1:
         return found[0]
     if not found:
-        raise CannotOrder(
+        raise PowerCommandError(
             f"unknown node {written!r}; `esnode cluster members` lists them", is_usage=True
         )
     ids = ", ".join(str(one.node_id) for one in found)
-    raise CannotOrder(f"node {written!r} is ambiguous; use its ID: {ids}", is_usage=True)
+    raise PowerCommandError(f"node {written!r} is ambiguous; use its ID: {ids}", is_usage=True)
 
 
-def rack_of(currency: CurrencyId) -> str:
+def rack_of(currency: PowerDomainId) -> str:
     """Return the part of a power domain's name after the colon."""
     return currency.partition(":")[2]
 
 
-def check_rack(machine: Machine, currency: CurrencyId, racks: Sequence[str]) -> list[str]:
+def check_rack(machine: InventoryNode, currency: PowerDomainId, racks: Sequence[str]) -> list[str]:
     """Report a node in the wrong rack. Row and hall domains accept nodes of any rack."""
     rack = rack_of(currency)
     if rack not in racks or machine.rack == rack:

@@ -7,9 +7,9 @@ import math
 from collections.abc import Sequence
 
 from cluster.base.structs import dataclass
-from esnode.power.admin.errors import CannotOrder
-from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT, Wish, WishedSlot
-from esnode.power.admin.inventory import RETURNING, Document, Machine, find, whole_of
+from esnode.power.admin.errors import PowerCommandError
+from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT, RackSpec, SlotSpec
+from esnode.power.admin.inventory import MEMBER_STATES, Document, InventoryNode, find, integer_of
 
 REST_RATIO = 1.25
 """Assumed ratio of full-load to current non-GPU draw (fans, CPUs, memory)."""
@@ -23,7 +23,7 @@ ROUND_WATTS = 10
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Own:
+class LocalPowerBounds:
     """Power bounds of the queried node."""
 
     lowest_watts: int | None
@@ -40,30 +40,30 @@ class Own:
 class ProposedSlot:
     """A proposed slot and the reason for its floor."""
 
-    slot: WishedSlot
-    machine: Machine
+    slot: SlotSpec
+    machine: InventoryNode
     maximum_watts: int | None
     """The node's draw with all limits at maximum."""
     reason: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Proposal:
+class RackProposal:
     """A proposed rack specification."""
 
-    wish: Wish
+    wish: RackSpec
     slots: tuple[ProposedSlot, ...]
     budget_reason: str
 
 
-def read_own(power: Document) -> Own:
+def read_local_bounds(power: Document) -> LocalPowerBounds:
     """Parse the queried node's power bounds from its power document."""
     devices = [one for one in power.get("devices") or () if find(one, "kind") == "gpu"]
-    lowest = [whole_of(one, "minimum_watts") for one in devices]
-    highest = [whole_of(one, "maximum_watts") for one in devices]
-    return Own(
-        lowest_watts=whole_of(power, "cap", "lowest_watts"),
-        highest_watts=whole_of(power, "cap", "highest_watts"),
+    lowest = [integer_of(one, "minimum_watts") for one in devices]
+    highest = [integer_of(one, "maximum_watts") for one in devices]
+    return LocalPowerBounds(
+        lowest_watts=integer_of(power, "cap", "lowest_watts"),
+        highest_watts=integer_of(power, "cap", "highest_watts"),
         gpu_minimum_watts=_sum(lowest),
         gpu_maximum_watts=_sum(highest),
         gpu_count=len(devices),
@@ -71,36 +71,42 @@ def read_own(power: Document) -> Own:
 
 
 def propose(
-    rack: str, machines: Sequence[Machine], own: Own, *, budget_watts: int | None = None
-) -> Proposal:
+    rack: str,
+    machines: Sequence[InventoryNode],
+    own: LocalPowerBounds,
+    *,
+    budget_watts: int | None = None,
+) -> RackProposal:
     """Propose one slot per node of the rack, in name order.
 
     Raises:
-        CannotOrder: the rack has no node.
+        PowerCommandError: the rack has no node.
     """
     here = sorted(
-        (one for one in machines if one.rack == rack and one.state in RETURNING),
+        (one for one in machines if one.rack == rack and one.state in MEMBER_STATES),
         key=lambda one: one.name,
     )
     if not here:
-        racks = sorted({one.rack for one in machines if one.state in RETURNING})
+        racks = sorted({one.rack for one in machines if one.state in MEMBER_STATES})
         known = ", ".join(racks) or "none"
-        raise CannotOrder(f"no node is in rack {rack}; racks with nodes are {known}", is_usage=True)
+        raise PowerCommandError(
+            f"no node is in rack {rack}; racks with nodes are {known}", is_usage=True
+        )
     slots = tuple(
         _propose_slot(number, machine, machines, own) for number, machine in enumerate(here, 1)
     )
     budget, reason = _budget(slots, budget_watts)
-    wish = Wish(
+    wish = RackSpec(
         currency=f"rack:{rack}",
         budget_watts=budget,
         margin_ppm=MARGIN_PPM_DEFAULT,
         slots=tuple(one.slot for one in slots),
     )
-    return Proposal(wish=wish, slots=slots, budget_reason=reason)
+    return RackProposal(wish=wish, slots=slots, budget_reason=reason)
 
 
 def _propose_slot(
-    number: int, machine: Machine, machines: Sequence[Machine], own: Own
+    number: int, machine: InventoryNode, machines: Sequence[InventoryNode], own: LocalPowerBounds
 ) -> ProposedSlot:
     asked = next((one for one in machines if one.is_asked), None)
     is_alike = (
@@ -117,15 +123,15 @@ def _propose_slot(
     if said is not None:
         maximum = said
     floor, reason = _floor(machine, own, asked=asked, rest=rest, is_alike=is_alike, highest=highest)
-    slot = WishedSlot(name=f"u{number:02}", node=machine.name, floor_watts=floor)
+    slot = SlotSpec(name=f"u{number:02}", node=machine.name, floor_watts=floor)
     return ProposedSlot(slot=slot, machine=machine, maximum_watts=maximum, reason=reason)
 
 
 def _floor(
-    machine: Machine,
-    own: Own,
+    machine: InventoryNode,
+    own: LocalPowerBounds,
     *,
-    asked: Machine | None,
+    asked: InventoryNode | None,
     rest: int,
     is_alike: bool,
     highest: int | None,
@@ -135,7 +141,7 @@ def _floor(
     if said is not None:
         return _round_up(said), "reported by the node: minimum device limits plus uncapped load"
     if is_alike and own.lowest_watts is not None and asked is not None:
-        beside, of_asked = _beside_watts(machine), _beside_watts(asked)
+        beside, of_asked = _non_gpu_watts(machine), _non_gpu_watts(asked)
         if beside is not None and of_asked is not None and beside <= of_asked * ALIKE_RATIO:
             return _round_up(own.lowest_watts), f"copied from {asked.name}, which has the same GPUs"
     lowest = own.gpu_minimum_watts if machine.is_asked or is_alike else None
@@ -155,13 +161,13 @@ def _floor(
     return REST_WATTS_MIN, "no data; measure this node"
 
 
-def _rest_watts(machine: Machine) -> int:
+def _rest_watts(machine: InventoryNode) -> int:
     """Estimate the maximum non-GPU draw."""
-    beside = _beside_watts(machine)
+    beside = _non_gpu_watts(machine)
     return REST_WATTS_MIN if beside is None else max(REST_WATTS_MIN, math.ceil(beside * REST_RATIO))
 
 
-def _beside_watts(machine: Machine) -> float | None:
+def _non_gpu_watts(machine: InventoryNode) -> float | None:
     """Return the current non-GPU draw."""
     if machine.draw_watts is None:
         return None

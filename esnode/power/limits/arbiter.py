@@ -10,14 +10,14 @@ from cluster.base.structs import dataclass
 from esnode.readings.limits import LimitRange
 
 
-class Source(IntEnum):
+class ClaimSource(IntEnum):
     """Origin of a claim. The lower value wins a tie."""
 
     THERMAL = 0
     OTHER = 1
-    """An external writer; see `ForeignWriters`."""
+    """An external writer; see `ExternalWriters`."""
     DEVICE = 2
-    """The device rejects raises; see `RefusedRaises`."""
+    """The device rejects raises; see `RejectedRaises`."""
 
     @property
     def text(self) -> str:
@@ -26,19 +26,19 @@ class Source(IntEnum):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Claim:
+class LimitClaim:
     """An upper bound on a device's limit, at most one per source and device."""
 
-    source: Source
+    source: ClaimSource
     watts: int
 
 
-def arbitrate(claims: Iterable[Claim]) -> Claim | None:
+def arbitrate(claims: Iterable[LimitClaim]) -> LimitClaim | None:
     """Return the lowest claim, or None if there are none."""
     return min(claims, key=lambda claim: (claim.watts, claim.source), default=None)
 
 
-def narrow(limits: LimitRange, claim: Claim | None) -> LimitRange:
+def narrow(limits: LimitRange, claim: LimitClaim | None) -> LimitRange:
     """Clamp a limit range to a claim."""
     if claim is None or claim.watts >= limits.maximum_watts:
         return limits

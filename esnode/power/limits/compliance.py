@@ -17,11 +17,11 @@ from esnode.power.limits.settling import ERROR_RATIO
 
 WAIT_SECONDS = 2.0
 """Two rounds of readings."""
-TOLD_READINGS = 2
+ALARM_READINGS = 2
 
 
 @dataclass(slots=True, kw_only=True)
-class _Watch:
+class _DeviceState:
     limit_watts: float = inf
     """Infinite while unknown."""
     since_seconds: float = -inf
@@ -50,16 +50,16 @@ class _Watch:
         return since if self.read_seconds > since else None
 
 
-class Obedience:
+class ComplianceMonitor:
     """Detects devices that draw more than their limit."""
 
     def __init__(self, settle_seconds: float) -> None:
         self._settle_seconds = settle_seconds
-        self._watches: dict[str, _Watch] = {}
+        self._watches: dict[str, _DeviceState] = {}
 
     def limited(self, device: str, watts: int | None, now: float) -> None:
         """Record the limit that a device reports; None if unknown."""
-        watch = self._watches.setdefault(device, _Watch())
+        watch = self._watches.setdefault(device, _DeviceState())
         limit_watts = inf if watts is None else watts
         if watch.limit_watts != limit_watts:
             watch.limited(limit_watts, now)
@@ -79,7 +79,7 @@ class Obedience:
                     watch.told_watts = None
                 continue
             watch.late_count += 1
-            if watch.late_count >= TOLD_READINGS and watch.told_watts is None:
+            if watch.late_count >= ALARM_READINGS and watch.told_watts is None:
                 watch.told_watts = watch.limit_watts
                 watch.told_line = (
                     f"{device}: draws {watts:.0f} W, {at - since:.1f} s after its limit was "

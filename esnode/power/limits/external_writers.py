@@ -20,7 +20,7 @@ from cluster.base.structs import dataclass
 from esnode.readings.limits import EnforcedLimit, LimitRefused
 
 LOWERINGS_MAX = 3
-PEACE_SECONDS = 600.0
+QUIET_SECONDS = 600.0
 LOWER_GIVEN_UP_SECONDS = 60.0
 """Interval between reductions of a contested device; slow, to avoid thrashing."""
 SETTLE_SECONDS = 2.0
@@ -28,7 +28,7 @@ SETTLE_SECONDS = 2.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LowerRespected:
+class ExternallyLowered:
     """Finding: an external writer set a lower limit, which stays in place."""
 
     device: str
@@ -48,7 +48,7 @@ class LowerRespected:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LowerAgain:
+class ExternallyRaised:
     """Finding: an external writer raised the limit, so ours must be rewritten."""
 
     device: str
@@ -69,7 +69,7 @@ class LowerAgain:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class CameBack:
+class LimitReset:
     """Finding: the device reappeared with a different limit, so ours must be rewritten."""
 
     device: str
@@ -86,11 +86,11 @@ class CameBack:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GivenUp:
+class LimitContested:
     """Finding: an external writer keeps raising the limit, and an operator must intervene.
 
     `split` counts the device as not settable, at the limit found. It is still lowered periodically;
-    see `ForeignWriters.is_to_lower`.
+    see `ExternalWriters.is_to_lower`.
     """
 
     device: str
@@ -107,11 +107,11 @@ class GivenUp:
         )
 
 
-Finding = LowerRespected | LowerAgain | CameBack | GivenUp
+Finding = ExternallyLowered | ExternallyRaised | LimitReset | LimitContested
 
 
 @dataclass(slots=True, eq=False)
-class _Watch:
+class _DeviceState:
     ours_watts: int
     quiet_until_seconds: float
     attempt_count: int = 0
@@ -133,19 +133,19 @@ class _Watch:
     """Requested limits whose outcome is unknown."""
 
 
-class ForeignWriters:
+class ExternalWriters:
     """Detects power limits that this agent did not set."""
 
     def __init__(self, *, settle_seconds: float = SETTLE_SECONDS) -> None:
         self._settle_seconds = settle_seconds
-        self._watches: dict[str, _Watch] = {}
+        self._watches: dict[str, _DeviceState] = {}
 
     def wrote(self, device: str, watts: int, now: float) -> None:
         """Record that the device accepted our limit."""
         quiet_until = now + self._settle_seconds
         watch = self._watches.get(device)
         if watch is None:
-            self._watches[device] = _Watch(watts, quiet_until)
+            self._watches[device] = _DeviceState(watts, quiet_until)
         else:
             watch.ours_watts = watts
             watch.quiet_until_seconds = quiet_until
@@ -187,14 +187,14 @@ class ForeignWriters:
                 continue
             watch.is_to_lower = False
             finding: Finding | None
-            if _is_nobodys(watch, limit.enforced_watts):
+            if _is_unattributed(watch, limit.enforced_watts):
                 finding = self._take_back(watch, limit.device, limit.enforced_watts, now)
             elif limit.enforced_watts > watch.ours_watts:
                 finding = self._judge_higher(watch, limit.device, limit.enforced_watts, now)
             else:
                 watch.is_out_of_sight = watch.is_released = False
                 finding = _judge_lower(watch, limit, limit.enforced_watts, now)
-                _calm_down(watch, now)
+                _expire_attempts(watch, now)
             if finding is not None:
                 findings.append(finding)
         return tuple(findings)
@@ -232,21 +232,23 @@ class ForeignWriters:
             watch.is_released = True
             _forget_attempts(watch)
 
-    def _take_back(self, watch: _Watch, device: str, found_watts: int, now: float) -> Finding:
+    def _take_back(self, watch: _DeviceState, device: str, found_watts: int, now: float) -> Finding:
         """Request a rewrite. The flags clear only on success, so failures are retried."""
         watch.quiet_until_seconds = now + self._settle_seconds
         watch.is_to_lower = True
-        return CameBack(device=device, ours_watts=watch.ours_watts, found_watts=found_watts)
+        return LimitReset(device=device, ours_watts=watch.ours_watts, found_watts=found_watts)
 
     def _judge_higher(
-        self, watch: _Watch, device: str, found_watts: int, now: float
+        self, watch: _DeviceState, device: str, found_watts: int, now: float
     ) -> Finding | None:
         watch.ceiling_watts = None
         watch.disturbed_at_seconds = now
         watch.raised_watts = max(watch.raised_watts, found_watts)
         if watch.attempt_count >= LOWERINGS_MAX and not watch.is_given_up:
             watch.is_given_up = True
-            return GivenUp(device=device, ours_watts=watch.ours_watts, found_watts=found_watts)
+            return LimitContested(
+                device=device, ours_watts=watch.ours_watts, found_watts=found_watts
+            )
         if watch.is_given_up:
             if now - watch.lowered_seconds < LOWER_GIVEN_UP_SECONDS:
                 return None
@@ -255,7 +257,7 @@ class ForeignWriters:
         watch.attempt_count += 1
         # Do not count the same raise again while the correction settles.
         watch.quiet_until_seconds = now + self._settle_seconds
-        return LowerAgain(
+        return ExternallyRaised(
             device=device,
             watts=watch.ours_watts,
             found_watts=found_watts,
@@ -268,7 +270,7 @@ def _last_asked(limit: EnforcedLimit) -> int | None:
     return limit.enforced_watts if limit.requested_watts is None else limit.requested_watts
 
 
-def _is_nobodys(watch: _Watch, found_watts: int) -> bool:
+def _is_unattributed(watch: _DeviceState, found_watts: int) -> bool:
     """Whether a changed limit is due to a driver reload or release, not to another writer."""
     if watch.is_released:
         return found_watts != watch.ours_watts
@@ -276,10 +278,10 @@ def _is_nobodys(watch: _Watch, found_watts: int) -> bool:
 
 
 def _judge_lower(
-    watch: _Watch, limit: EnforcedLimit, found_watts: int, now: float
+    watch: _DeviceState, limit: EnforcedLimit, found_watts: int, now: float
 ) -> Finding | None:
     if found_watts == watch.ours_watts:
-        is_old = now - watch.ceiling_seen_seconds >= PEACE_SECONDS
+        is_old = now - watch.ceiling_seen_seconds >= QUIET_SECONDS
         if watch.ceiling_watts is not None and (
             found_watts > watch.ceiling_watts or (watch.is_ceiling_out_of_band and is_old)
         ):
@@ -292,7 +294,7 @@ def _judge_lower(
     watch.ceiling_seen_seconds = now
     if is_known:
         return None
-    return LowerRespected(
+    return ExternallyLowered(
         device=limit.device,
         ours_watts=watch.ours_watts,
         found_watts=found_watts,
@@ -300,13 +302,13 @@ def _judge_lower(
     )
 
 
-def _calm_down(watch: _Watch, now: float) -> None:
+def _expire_attempts(watch: _DeviceState, now: float) -> None:
     disturbed = watch.disturbed_at_seconds
-    if disturbed is not None and now - disturbed >= PEACE_SECONDS:
+    if disturbed is not None and now - disturbed >= QUIET_SECONDS:
         _forget_attempts(watch)
 
 
-def _forget_attempts(watch: _Watch) -> None:
+def _forget_attempts(watch: _DeviceState) -> None:
     watch.attempt_count = 0
     watch.is_given_up = False
     watch.raised_watts = 0

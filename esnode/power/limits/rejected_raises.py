@@ -19,7 +19,7 @@ TRY_WATTS = 1
 
 
 @dataclass(slots=True, eq=False)
-class _Watch:
+class _Backoff:
     first_seconds: float
     refusals_count: int = 0
     is_refusing: bool = False
@@ -28,15 +28,15 @@ class _Watch:
     pause_seconds: float = TRY_SECONDS
 
 
-class RefusedRaises:
+class RejectedRaises:
     """Tracks rejected raises per device."""
 
     def __init__(self) -> None:
-        self._watches: dict[str, _Watch] = {}
+        self._watches: dict[str, _Backoff] = {}
 
     def refused(self, device: str, now: float, *, is_postponed: bool = False) -> None:
         """Record a rejected raise. `is_postponed` means that it never reached the device."""
-        watch = self._watches.setdefault(device, _Watch(first_seconds=now))
+        watch = self._watches.setdefault(device, _Backoff(first_seconds=now))
         watch.refusals_count += 1
         if watch.is_refusing and is_postponed:
             watch.try_seconds = now + TRY_POSTPONED_SECONDS

@@ -22,7 +22,7 @@ PERCENTILE = 0.99
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class SettleSeen:
+class ObservedSettleTime:
     """Bounds on the 99th percentile of observed settle times."""
 
     at_least_seconds: float
@@ -32,7 +32,7 @@ class SettleSeen:
     lowerings_count: int
 
 
-def has_come_down_unheard(before: EnforcedLimit | None, seen: EnforcedLimit) -> bool:
+def was_lowered_unconfirmed(before: EnforcedLimit | None, seen: EnforcedLimit) -> bool:
     """Whether the limit fell without a confirmed request: a late or external write.
 
     Such a limit may have taken effect only just now.
@@ -45,24 +45,24 @@ def has_come_down_unheard(before: EnforcedLimit | None, seen: EnforcedLimit) -> 
 
 
 @dataclass(slots=True, kw_only=True)
-class _Open:
+class _PendingReduction:
     watts: int
     since_seconds: float
     above_seconds: float | None = None
     """When the draw was last seen above the new limit."""
 
 
-class Settling:
+class SettleTimeTracker:
     """Collects settle time samples for this node."""
 
     def __init__(self) -> None:
-        self._open: dict[str, _Open] = {}
+        self._open: dict[str, _PendingReduction] = {}
         self._seen: deque[tuple[float, float]] = deque(maxlen=SEEN_MAX)
 
     def limited(self, device: str, watts: int, *, is_lowering: bool, now: float) -> None:
         """Record that a device accepted a limit."""
         if is_lowering:
-            self._open[device] = _Open(watts=watts, since_seconds=now)
+            self._open[device] = _PendingReduction(watts=watts, since_seconds=now)
         else:
             self._open.pop(device, None)
 
@@ -82,12 +82,12 @@ class Settling:
             del self._open[device]
 
     @property
-    def seen(self) -> SettleSeen | None:
+    def seen(self) -> ObservedSettleTime | None:
         """Observed settle times; None before the first sample."""
         if not self._seen:
             return None
         place = ceil(PERCENTILE * len(self._seen)) - 1
         least, most = (sorted(values)[place] for values in zip(*self._seen, strict=True))
-        return SettleSeen(
+        return ObservedSettleTime(
             at_least_seconds=least, at_most_seconds=most, lowerings_count=len(self._seen)
         )

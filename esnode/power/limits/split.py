@@ -85,7 +85,7 @@ def split(cap_watts: int, parts: Sequence[NodePart], chassis: Chassis) -> tuple[
     weights = [part.weight for part in settable]
     needed = _fill(available, lowest, [_needed(part) for part in settable], weights)
     wanted = _fill(available, needed, [part.range.maximum_watts for part in settable], weights)
-    watts = _calm(available, settable, wanted)
+    watts = _apply_deadband(available, settable, wanted)
     return tuple(
         Limit(device=part.range.device, watts=one)
         for part, one in zip(settable, watts, strict=True)
@@ -130,7 +130,7 @@ def _fill(
     return filled
 
 
-def _calm(available: int, parts: Sequence[NodePart], wanted: Sequence[int]) -> list[int]:
+def _apply_deadband(available: int, parts: Sequence[NodePart], wanted: Sequence[int]) -> list[int]:
     """Skip changes within the deadband where the cap allows."""
     watts = [
         target if (kept := _keepable(part, target)) is None else kept

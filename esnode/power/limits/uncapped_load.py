@@ -25,7 +25,7 @@ _STEP_SECONDS_MAX = 2.0
 """Maximum integration step, so that gaps in metering add no unobserved excess."""
 
 
-class Rest:
+class UncappedLoadEstimator:
     """Estimator of one node's uncapped load."""
 
     def __init__(self, first_watts: int) -> None:

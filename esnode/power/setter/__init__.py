@@ -16,7 +16,7 @@ from esnode.power.setter.messages import (
     Request,
     SetLimits,
 )
-from esnode.power.setter.remote import RemoteSetter, SetterGone, serve_setter
+from esnode.power.setter.remote import RemoteSetter, SetterUnavailable, serve_setter
 from esnode.power.setter.setter import HardLimit, PowerSetter
 
 __all__ = [
@@ -34,6 +34,6 @@ __all__ = [
     "Reply",
     "Request",
     "SetLimits",
-    "SetterGone",
+    "SetterUnavailable",
     "serve_setter",
 ]

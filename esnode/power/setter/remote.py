@@ -36,7 +36,7 @@ Write = Callable[[bytes], object]
 """Writes all bytes."""
 
 
-class SetterGone(Exception):
+class SetterUnavailable(Exception):
     """The setter is unreachable or timed out."""
 
 
@@ -88,18 +88,18 @@ class RemoteSetter:
         """Send a request and wait for the reply.
 
         Raises:
-            SetterGone: timeout or lost connection; the request's outcome is unknown.
+            SetterUnavailable: timeout or lost connection; the request's outcome is unknown.
         """
         with self._turn:
             if self._why_gone is not None:
-                raise SetterGone(self._why_gone)
+                raise SetterUnavailable(self._why_gone)
             end = monotonic_seconds() + self._deadline_seconds
             try:
                 self._hurry(end)
                 _write_frame(self._connection.sendall, encode_request(request))
                 data = _read_frame(lambda most: self._receive(most, end))
                 if data is None:
-                    raise SetterGone("the power setter closed the connection")
+                    raise SetterUnavailable("the power setter closed the connection")
                 return decode_reply(data)
             except TimeoutError:
                 why = f"the power setter did not answer within {self._deadline_seconds:g} s"
@@ -107,11 +107,11 @@ class RemoteSetter:
                 why = f"the power setter cannot be reached: {error.strerror or error}"
             except Malformed as error:
                 why = f"the power setter sent a malformed reply: {error}"
-            except SetterGone as error:
+            except SetterUnavailable as error:
                 why = str(error)
             self._why_gone = why
             self._connection.close()
-            raise SetterGone(why)
+            raise SetterUnavailable(why)
 
     def close(self) -> None:
         """Close the connection. Limits stay in place."""

@@ -273,7 +273,7 @@ class PowerSetter:
         for device, answer in answers.items():
             limit = by_device[device]
             if isinstance(answer, Exception):
-                outcomes[device] = _refused(limit, None, _word(answer))
+                outcomes[device] = _refused(limit, None, _error_text(answer))
             elif answer.refusal is not None:
                 outcomes[device] = _refused(limit, answer.enforced_watts, answer.refusal)
             else:
@@ -283,7 +283,7 @@ class PowerSetter:
         """Append a journal record. Return an error message, or None."""
         answer = self._journal_calls.run({"journal": partial(self._journal.append, entry)})
         error = answer["journal"]
-        return None if error is None else _word(error)
+        return None if error is None else _error_text(error)
 
 
 def _set_and_read(home: LimitDevices, limit: Limit) -> _Change:
@@ -340,9 +340,9 @@ def _unknown(device: str) -> EnforcedLimit:
 
 
 def _absence(what: str, answer: Absence | Exception) -> Absence:
-    return answer if isinstance(answer, Absence) else Absence(what=what, reason=_word(answer))
+    return answer if isinstance(answer, Absence) else Absence(what=what, reason=_error_text(answer))
 
 
-def _word(error: Exception) -> str:
+def _error_text(error: Exception) -> str:
     """Format an exception on one line."""
     return " ".join(str(error).split()) or type(error).__name__

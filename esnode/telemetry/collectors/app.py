@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings.app import AppReading, owner_word, word_endpoint
-from esnode.telemetry.collectors.app_dialects import Sample, is_of_interest, read_samples
+from esnode.readings.app import AppReading, display_url, owner_from_url
+from esnode.telemetry.collectors.app_dialects import ScrapedSample, is_of_interest, read_samples
 from esnode.telemetry.collectors.app_http import BODY_LIMIT_BYTES, TIMEOUT_SECONDS, Scraper
 from esnode.telemetry.collectors.base import CollectFailed, Discovery
 
@@ -60,7 +60,7 @@ class AppCollector:
             self._scrapers[target.url] = scraper
         body = scraper.fetch()
         reading = read_samples(target.endpoint, parse_exposition(target.endpoint, body))
-        return replace(reading, of=owner_word(target.url))
+        return replace(reading, of=owner_from_url(target.url))
 
     def close(self) -> None:
         """Close all connections."""
@@ -69,7 +69,7 @@ class AppCollector:
         self._scrapers.clear()
 
 
-def parse_exposition(endpoint: str, body: bytes) -> Iterator[Sample]:
+def parse_exposition(endpoint: str, body: bytes) -> Iterator[ScrapedSample]:
     """Parse the samples that any dialect uses; other lines get only a cheap syntax check.
 
     Parsing all of a server's histograms would cost a hundred times more.
@@ -90,7 +90,7 @@ def parse_exposition(endpoint: str, body: bytes) -> Iterator[Sample]:
             yield _parse_line(endpoint, number, stripped)
 
 
-def _parse_line(endpoint: str, number: int, line: str) -> Sample:
+def _parse_line(endpoint: str, number: int, line: str) -> ScrapedSample:
     # Imported lazily: it uses 2 MiB, and most nodes scrape nothing.
     from prometheus_client.parser import text_string_to_metric_families
 
@@ -100,7 +100,7 @@ def _parse_line(endpoint: str, number: int, line: str) -> Sample:
     except (ValueError, LookupError, TypeError):
         # The exception type depends on where the line is truncated.
         raise _malformed(endpoint, number, line) from None
-    return Sample(name=sample.name, labels=sample.labels, value=sample.value)
+    return ScrapedSample(name=sample.name, labels=sample.labels, value=sample.value)
 
 
 def _malformed(endpoint: str, number: int, line: str) -> CollectFailed:
@@ -112,7 +112,7 @@ def _name_targets(urls: Sequence[str]) -> dict[str, AppTarget]:
     """Key targets by display URL, numbering duplicates."""
     targets: dict[str, AppTarget] = {}
     for url in dict.fromkeys(urls):
-        endpoint = name = word_endpoint(url)
+        endpoint = name = display_url(url)
         number = 2
         while name in targets:
             name = f"{endpoint}#{number}"

@@ -35,7 +35,7 @@ COUNT_MAX = 2.0**53
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Sample:
+class ScrapedSample:
     """One line of a Prometheus exposition."""
 
     name: str
@@ -132,17 +132,17 @@ def is_of_interest(name: str) -> bool:
     return name in KNOWN_NAMES or name.endswith(GENERIC_ENDING)
 
 
-def read_samples(endpoint: str, samples: Iterable[Sample]) -> AppReading:
+def read_samples(endpoint: str, samples: Iterable[ScrapedSample]) -> AppReading:
     """Convert samples to a reading, using the first dialect that matches any of them."""
     kept = list(samples)
     present = {sample.name for sample in kept}
     for dialect in DIALECTS:
         if not present.isdisjoint(dialect.names()):
-            return _speak(endpoint, dialect, kept)
-    return _speak(endpoint, _generic_dialect(kept), kept)
+            return _apply_dialect(endpoint, dialect, kept)
+    return _apply_dialect(endpoint, _generic_dialect(kept), kept)
 
 
-def _speak(endpoint: str, dialect: Dialect, samples: list[Sample]) -> AppReading:
+def _apply_dialect(endpoint: str, dialect: Dialect, samples: list[ScrapedSample]) -> AppReading:
     absent: list[Absence] = []
     tokens = _count_tokens(dialect, samples, absent)
     if not tokens and not absent:
@@ -159,7 +159,7 @@ def _speak(endpoint: str, dialect: Dialect, samples: list[Sample]) -> AppReading
     )
 
 
-def _generic_dialect(samples: Iterable[Sample]) -> Dialect:
+def _generic_dialect(samples: Iterable[ScrapedSample]) -> Dialect:
     """Infer token kinds from the names of counters that have a model label."""
     kinds = {
         sample.name: _guess_kind(sample.name)
@@ -185,7 +185,7 @@ def _words(name: str) -> frozenset[str]:
 
 
 def _count_tokens(
-    dialect: Dialect, samples: Iterable[Sample], absent: list[Absence]
+    dialect: Dialect, samples: Iterable[ScrapedSample], absent: list[Absence]
 ) -> tuple[TokenCount, ...]:
     """Sum the counters by model and kind, in that order."""
     sums: dict[tuple[str, str], float] = {}
@@ -219,7 +219,7 @@ def _count_tokens(
 
 
 def _sum_gauge(
-    what: str, gauges: Iterable[Gauge], samples: Iterable[Sample], absent: list[Absence]
+    what: str, gauges: Iterable[Gauge], samples: Iterable[ScrapedSample], absent: list[Absence]
 ) -> float | None:
     """Sum the first of the gauges that the endpoint has."""
     kept = list(samples)

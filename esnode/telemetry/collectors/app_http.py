@@ -8,7 +8,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
-from esnode.readings.app import word_endpoint
+from esnode.readings.app import display_url
 from esnode.telemetry.collectors.base import CollectFailed
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ class Scraper:
         body_limit_bytes: int,
     ) -> None:
         self._url = url.strip()
-        self._endpoint = word_endpoint(url)
+        self._endpoint = display_url(url)
         self._clock = clock
         self._timeout_seconds = timeout_seconds
         self._body_limit_bytes = body_limit_bytes
@@ -60,7 +60,7 @@ class Scraper:
             # The exception may quote the URL, including a password.
             raise self._failed("invalid URL or redirect target") from None
         except (httpx.HTTPError, httpx.StreamError) as error:
-            raise self._failed(_word_error(error)) from None
+            raise self._failed(_format_error(error)) from None
 
     def close(self) -> None:
         """Close the connection."""
@@ -136,7 +136,7 @@ class Scraper:
         return CollectFailed(f"{self._endpoint}: {what}")
 
 
-def _word_error(error: Exception) -> str:
+def _format_error(error: Exception) -> str:
     """Format an httpx error as one short line. These errors contain no URL."""
     text = " ".join(str(error).split())
     return f"{type(error).__name__}: {text[:200]}" if text else type(error).__name__

@@ -9,12 +9,12 @@ import re
 from collections.abc import Iterator
 
 from cluster.base.structs import replace
-from esnode.drivers.descriptor_cache import KeptFiles
+from esnode.drivers.descriptor_cache import DescriptorCache
 from esnode.drivers.files import Unreadable, list_folder, parse_count, read_number, read_text
-from esnode.readings.gpu import Keeper
+from esnode.readings.gpu import ProcessOwner
 from esnode.readings.host import Absence
 from esnode.readings.work import GroupReading, ProcessReading, WorkReading
-from esnode.telemetry.collectors.process_owners import keeper_of
+from esnode.telemetry.collectors.process_owners import parse_process_owner
 from esnode.telemetry.collectors.root import HostRoot
 
 GROUPS_MAX = 4096
@@ -28,7 +28,7 @@ _STAT_FIELDS = 22
 """Number of `/proc/PID/stat` fields read, starting at the state."""
 
 
-class WorkCollector:
+class CgroupCollector:
     """Reads cgroup usage and, optionally, process usage."""
 
     name = "work"
@@ -42,7 +42,7 @@ class WorkCollector:
     ) -> None:
         self._root = root
         self._has_processes = has_processes
-        self._read_file = KeptFiles()
+        self._read_file = DescriptorCache()
         self._ticks_per_second = ticks_per_second or os.sysconf("SC_CLK_TCK")
 
     def read(self) -> WorkReading:
@@ -87,7 +87,7 @@ class WorkCollector:
                 return folder
         return None
 
-    def _walk(self, base: str, absent: list[Absence]) -> Iterator[tuple[Keeper, str, bool]]:
+    def _walk(self, base: str, absent: list[Absence]) -> Iterator[tuple[ProcessOwner, str, bool]]:
         """Yield (owner, directory, is top-level) for workload and top-level cgroups."""
         waiting = [("", 0)]
         looked_at = 0
@@ -103,8 +103,8 @@ class WorkCollector:
                 if not self._has_processes_in(base + within):
                     continue
                 if not depth:
-                    yield Keeper(kind="slice", name=_printable(child)), base + within, True
-                keeper = keeper_of(f"0::{within}\n")
+                    yield ProcessOwner(kind="slice", name=_printable(child)), base + within, True
+                keeper = parse_process_owner(f"0::{within}\n")
                 if keeper is None or self._holds_jobs(keeper, base + within):
                     if depth < DEPTH_MAX:
                         waiting.append((within, depth + 1))
@@ -116,13 +116,13 @@ class WorkCollector:
         text = self._read_file(f"{folder}/cgroup.events")
         return isinstance(text, Unreadable) or "populated 0" not in text
 
-    def _holds_jobs(self, keeper: Keeper, folder: str) -> bool:
+    def _holds_jobs(self, keeper: ProcessOwner, folder: str) -> bool:
         if keeper.kind != "systemd":
             return False
         is_manager = keeper.name.startswith("user@")  # a per-user systemd instance
         return is_manager or any(map(_HOLDS_JOBS.fullmatch, _list_groups(folder)))
 
-    def _read_group(self, keeper: Keeper, folder: str) -> GroupReading | None:
+    def _read_group(self, keeper: ProcessOwner, folder: str) -> GroupReading | None:
         cpu_seconds = self._cpu_seconds(folder)
         if cpu_seconds is None:  # the cgroup was removed
             return None

@@ -57,7 +57,7 @@ class _Timex(ctypes.Structure):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Discipline:
+class ClockDiscipline:
     """The result of adjtimex(2), in kernel units."""
 
     state: int
@@ -71,7 +71,7 @@ class Discipline:
     tai: int
 
 
-def is_deadly() -> bool:
+def is_adjtimex_fatal() -> bool:
     """Whether seccomp would kill this process for calling adjtimex; probed in a subprocess.
 
     Common systemd filters classify the call as setting the clock.
@@ -87,7 +87,7 @@ def is_deadly() -> bool:
     return tried.returncode == -signal.SIGSYS
 
 
-def ask_kernel() -> Discipline:
+def read_adjtimex() -> ClockDiscipline:
     """Call adjtimex(2); raise `OSError` on failure."""
     library = ctypes.CDLL(None, use_errno=True)
     timex = _Timex()
@@ -95,7 +95,7 @@ def ask_kernel() -> Discipline:
     if state < 0:
         number = ctypes.get_errno()
         raise OSError(number, os.strerror(number))
-    return Discipline(
+    return ClockDiscipline(
         state=state,
         status=timex.status,
         offset=timex.offset,
@@ -116,8 +116,8 @@ class ClockCollector:
     def __init__(
         self,
         *,
-        ask: Callable[[], Discipline] = ask_kernel,
-        is_deadly: Callable[[], bool] = is_deadly,
+        ask: Callable[[], ClockDiscipline] = read_adjtimex,
+        is_deadly: Callable[[], bool] = is_adjtimex_fatal,
         wall_clock: Callable[[], float] = unix_seconds,
         boot_clock: Callable[[], float] = boottime_seconds,
     ) -> None:
@@ -159,7 +159,7 @@ class ClockCollector:
             wall_lead_seconds=lead,
         )
 
-    def _ask_safely(self) -> Discipline:
+    def _ask_safely(self) -> ClockDiscipline:
         if self._may_ask is None:
             self._may_ask = not self._is_deadly()
         if not self._may_ask:

@@ -6,9 +6,9 @@ import re
 from collections.abc import Callable
 
 from cluster.base.structs import dataclass
-from esnode.drivers.descriptor_cache import KeptFiles
+from esnode.drivers.descriptor_cache import DescriptorCache
 from esnode.drivers.files import Unreadable, list_folder, parse_count, read_text
-from esnode.drivers.hwmon import KeptChips, read_millidegrees, read_temperatures
+from esnode.drivers.hwmon import ChipCache, read_millidegrees, read_temperatures
 from esnode.readings.host import (
     CPU_MODES,
     Absence,
@@ -143,8 +143,8 @@ class CpuCollector:
 
     def __init__(self, root: HostRoot, *, ticks_per_second: int | None = None) -> None:
         self._root = root
-        self._read_file = KeptFiles()
-        self._chips = KeptChips(os.fspath(root.sysfs), self._read_file)
+        self._read_file = DescriptorCache()
+        self._chips = ChipCache(os.fspath(root.sysfs), self._read_file)
         self._ticks_per_second = ticks_per_second or os.sysconf("SC_CLK_TCK")
 
     def read(self) -> CpuReading:

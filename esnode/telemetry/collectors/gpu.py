@@ -10,7 +10,7 @@ from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver
 from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuProcess, GpuReading
 from esnode.readings.host import Absence
 from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable, Discovery
-from esnode.telemetry.collectors.process_owners import read_keeper, read_user
+from esnode.telemetry.collectors.process_owners import read_process_owner, read_user
 
 PROCESS_COUNT_MAX = 10
 """Default processes listed per GPU. Each is a series, and some nodes run hundreds."""
@@ -20,14 +20,14 @@ _NONE = frozenset({"none", "void"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Selection:
+class GpuSelection:
     """The GPUs that match `visible_devices`, and its unmatched entries."""
 
     gpus: tuple[GpuIdentity, ...]
     absent: tuple[Absence, ...] = ()
 
 
-def select_visible(identities: Sequence[GpuIdentity], spec: str | None) -> Selection:
+def select_visible(identities: Sequence[GpuIdentity], spec: str | None) -> GpuSelection:
     """Select GPUs like NVIDIA's container runtime and CUDA, in driver order.
 
     `spec` is ``all`` (or empty), ``none`` (or ``void``), or a comma-separated list of indices,
@@ -35,11 +35,11 @@ def select_visible(identities: Sequence[GpuIdentity], spec: str | None) -> Selec
     """
     text = (spec or "").strip()
     if text.lower() in _ALL:
-        return Selection(gpus=tuple(identities))
+        return GpuSelection(gpus=tuple(identities))
     if text.lower() in _NONE:
         # Container runtimes set this value when they inject devices through CDI.
         reason = f"{text!r} selects no GPU; set gpu_visible_devices to all to monitor every GPU"
-        return Selection(gpus=(), absent=(Absence(what="visible_devices", reason=reason),))
+        return GpuSelection(gpus=(), absent=(Absence(what="visible_devices", reason=reason),))
     chosen: set[str] = set()
     absent: list[Absence] = []
     entries = [entry for part in text.split(",") if (entry := part.strip())]
@@ -51,7 +51,7 @@ def select_visible(identities: Sequence[GpuIdentity], spec: str | None) -> Selec
             absent.append(Absence(what=f"visible_devices:{entry}", reason=refusal))
     if not entries:
         absent.append(Absence(what="visible_devices", reason=f"{spec!r} names no device"))
-    return Selection(
+    return GpuSelection(
         gpus=tuple(gpu for gpu in identities if gpu.uuid in chosen), absent=tuple(absent)
     )
 
@@ -86,7 +86,7 @@ class GpuCollector:
         self._visible_devices = visible_devices
         self._process_count_max = process_count_max
         self._procfs = Path(procfs)
-        self._own_keeper = read_keeper(self._procfs, os.getpid())
+        self._own_keeper = read_process_owner(self._procfs, os.getpid())
         self._seen: dict[str, GpuIdentity] = {}
         self._watched: tuple[GpuIdentity, ...] = ()
         self._has_looked = threading.Event()
@@ -181,7 +181,7 @@ class GpuCollector:
         )
 
     def _with_keeper(self, process: GpuProcess) -> GpuProcess:
-        keeper = read_keeper(self._procfs, process.pid)
+        keeper = read_process_owner(self._procfs, process.pid)
         return replace(
             process,
             keeper=None if keeper == self._own_keeper else keeper,

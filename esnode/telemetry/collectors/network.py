@@ -4,7 +4,7 @@ import re
 from functools import lru_cache, partial
 
 from cluster.base.structs import dataclass, replace
-from esnode.drivers.descriptor_cache import KeptFiles
+from esnode.drivers.descriptor_cache import DescriptorCache
 from esnode.drivers.files import (
     Unreadable,
     list_folder,
@@ -18,7 +18,7 @@ from esnode.readings.host import Absence, InterfaceReading, NetworkReading, Soft
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.exclusions import is_excluded
 from esnode.telemetry.collectors.root import HostRoot, note_missing, read_section
-from esnode.telemetry.collectors.sockets import read_sockets, read_tracking
+from esnode.telemetry.collectors.sockets import read_conntrack, read_sockets
 
 BYTES_PER_MEGABIT = 125_000.0
 
@@ -74,11 +74,11 @@ def parse_net_dev(text: str) -> Interfaces | None:
     return Interfaces(counters=counters, damaged=tuple(damaged))
 
 
-_KeptRows = dict[str, tuple[str, str, dict[str, int]]]
+_RowCache = dict[str, tuple[str, str, dict[str, int]]]
 """(header line, value line, parsed counters) by protocol."""
 
 
-def parse_protocols(text: str, kept: _KeptRows | None = None) -> dict[str, int] | None:
+def parse_protocols(text: str, kept: _RowCache | None = None) -> dict[str, int] | None:
     """Parse `/proc/net/snmp` or `netstat` into counters such as ``Tcp_InSegs``.
 
     Returns ``None`` if there are none. `kept` caches parsed rows, most of which rarely change.
@@ -137,7 +137,7 @@ class NetworkCollector:
     def __init__(self, root: HostRoot, *, exclude: tuple[str, ...] = ()) -> None:
         self._root = root
         self._exclude = exclude
-        self._read_link_file = KeptFiles()
+        self._read_link_file = DescriptorCache()
         self._parse_protocols = partial(parse_protocols, kept={})
         self._net = ""
         """Cached procfs directory of the host's network namespace; empty until found."""
@@ -162,7 +162,7 @@ class NetworkCollector:
         if interfaces is None and tcp is None and extended is None:
             raise CollectFailed(absent[0].reason)
         segments, drops = tcp or {}, extended or {}
-        tracking, tracked_max = read_tracking(self._root, net)
+        tracking, tracked_max = read_conntrack(self._root, net)
         found = NetworkReading(
             tcp_retransmitted_segments_total=segments.get("Tcp_RetransSegs"),
             tcp_sent_segments_total=segments.get("Tcp_OutSegs"),

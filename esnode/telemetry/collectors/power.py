@@ -2,9 +2,9 @@
 
 import os
 
-from esnode.drivers.descriptor_cache import KeptFiles
+from esnode.drivers.descriptor_cache import DescriptorCache
 from esnode.drivers.files import ReadFile, Unreadable
-from esnode.drivers.hwmon import KeptChips, read_power
+from esnode.drivers.hwmon import ChipCache, read_power
 from esnode.drivers.rapl import read_zones
 from esnode.readings.host import Absence
 from esnode.readings.power import PowerReading, PowerSensorReading
@@ -25,9 +25,9 @@ class PowerCollector:
     ) -> None:
         self._root = root
         self._skipped_chips = skipped_chips
-        self._files = KeptFiles()
+        self._files = DescriptorCache()
         self._read = read or self._files
-        self._chips = KeptChips(os.fspath(root.sysfs), self._read)
+        self._chips = ChipCache(os.fspath(root.sysfs), self._read)
 
     def read(self) -> PowerReading:
         """Read all meters; missing ones are reported in `absent`.

@@ -7,7 +7,7 @@ names with both of its drivers.
 import re
 from pathlib import Path
 
-from esnode.readings.gpu import Keeper
+from esnode.readings.gpu import ProcessOwner
 
 NAME_MAX = 80
 _ESNODE = re.compile(r"/esnode-jobs/([0-9a-z]{26})-\d+")
@@ -20,13 +20,13 @@ _USERS_UNIT = re.compile(r"/user@(\d+)\.service/(?:.*/)?([^/]+\.(?:service|scope
 _UNIT = re.compile(r"/([^/]+\.(?:service|scope))(?=/|$)")
 
 
-def read_keeper(procfs: Path, pid: int | str) -> Keeper | None:
+def read_process_owner(procfs: Path, pid: int | str) -> ProcessOwner | None:
     """Return the workload that owns a process; None if unknown or the process exited."""
     try:
         text = (procfs / str(pid) / "cgroup").read_text(encoding="utf-8", errors="replace")
     except OSError:
         return None
-    return keeper_of(text)
+    return parse_process_owner(text)
 
 
 def read_user(procfs: Path, pid: int | str) -> str:
@@ -37,7 +37,7 @@ def read_user(procfs: Path, pid: int | str) -> str:
         return ""
 
 
-def keeper_of(text: str) -> Keeper | None:
+def parse_process_owner(text: str) -> ProcessOwner | None:
     """Parse the owner from `/proc/PID/cgroup`, preferring jobs and containers to systemd units."""
     paths = [line.split(":", 2)[2] for line in text.split("\n") if line.count(":") >= 2]
     for kind, pattern in (
@@ -48,15 +48,17 @@ def keeper_of(text: str) -> Keeper | None:
     ):
         for path in paths:
             if found := pattern.search(path):
-                return Keeper(kind=kind, name=found[1].replace("_", "-"))
+                return ProcessOwner(kind=kind, name=found[1].replace("_", "-"))
     for path in paths:
         if session := _SESSION.search(path):
-            return Keeper(kind="session", name=f"{_printable(session[2])} of uid {session[1]}")
+            return ProcessOwner(
+                kind="session", name=f"{_printable(session[2])} of uid {session[1]}"
+            )
     for path in paths:
         if unit := _USERS_UNIT.search(path):
-            return Keeper(kind="systemd", name=f"{_printable(unit[2])} of uid {unit[1]}")
+            return ProcessOwner(kind="systemd", name=f"{_printable(unit[2])} of uid {unit[1]}")
         if units := _UNIT.findall(path):
-            return Keeper(kind="systemd", name=_printable(units[-1]))
+            return ProcessOwner(kind="systemd", name=_printable(units[-1]))
     return None
 
 

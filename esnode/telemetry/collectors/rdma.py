@@ -5,7 +5,7 @@ Source: kernel documentation, ABI/stable/sysfs-class-infiniband.
 
 import re
 
-from esnode.drivers.descriptor_cache import KeptFiles
+from esnode.drivers.descriptor_cache import DescriptorCache
 from esnode.drivers.files import Unreadable, list_folder, parse_count, read_number
 from esnode.readings.hardware import Counters, RdmaPortReading, RdmaReading
 from esnode.readings.host import Absence
@@ -25,7 +25,7 @@ class RdmaCollector:
 
     def __init__(self, root: HostRoot) -> None:
         self._root = root
-        self._read_file = KeptFiles()
+        self._read_file = DescriptorCache()
 
     def read(self) -> RdmaReading:
         """Read all ports; a lack of adapters is reported in `absent`.

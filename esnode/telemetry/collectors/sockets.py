@@ -53,7 +53,7 @@ def parse_protocols_6(text: str) -> Counters:
     return found
 
 
-def parse_tracking(text: str) -> Counters | None:
+def parse_conntrack(text: str) -> Counters | None:
     """Sum the per-CPU conntrack counters, except ``entries``, which is already global."""
     header, *lines = text.splitlines() or [""]
     names = header.split()
@@ -79,7 +79,7 @@ def read_sockets(net: str) -> Counters:
     return {k: v for text in texts if isinstance(text, str) for k, v in parse_sockets(text).items()}
 
 
-def read_tracking(root: HostRoot, net: str) -> tuple[Counters, int | None]:
+def read_conntrack(root: HostRoot, net: str) -> tuple[Counters, int | None]:
     """Return (conntrack counters, table capacity); empty without conntrack.
 
     The count in `/proc/sys` is only a fallback, because it covers the agent's own namespace.
@@ -88,7 +88,7 @@ def read_tracking(root: HostRoot, net: str) -> tuple[Counters, int | None]:
     if isinstance(limit, Unreadable):
         return {}, None
     text = read_text(f"{net}/stat/nf_conntrack")
-    found = None if isinstance(text, Unreadable) else parse_tracking(text)
+    found = None if isinstance(text, Unreadable) else parse_conntrack(text)
     if found is None:
         path = root.proc("sys/net/netfilter/nf_conntrack_count")
         count = read_number(path, parse_count, read_text)

@@ -14,7 +14,7 @@ from typing import Literal
 from cluster.base.structs import dataclass, replace
 from esnode.drivers.files import Unreadable, explain_error, list_folder, read_written_text
 from esnode.readings.host import Absence
-from esnode.readings.textfile import TextfileReading, WrittenFamily, WrittenFile
+from esnode.readings.textfile import TextfileFamily, TextfileReading, TextfileStatus
 from esnode.telemetry.collectors.base import CollectFailed
 
 FILE_BYTES_MAX = 1 << 20
@@ -47,7 +47,7 @@ class _Family:
     samples: dict[str, str] = field(default_factory=dict)
 
 
-def parse_text(text: str) -> tuple[WrittenFamily, ...]:
+def parse_text(text: str) -> tuple[TextfileFamily, ...]:
     """Parse a textfile into the families that have samples.
 
     Raises:
@@ -76,11 +76,11 @@ def parse_text(text: str) -> tuple[WrittenFamily, ...]:
             value = float(sample["value"])
         except ValueError:
             raise BadLine(f"line {number} has a non-numeric value") from None
-        family.samples[labels] = _word(value)
+        family.samples[labels] = _format_value(value)
     return tuple(_finish(name, family, told) for name, family in found.items())
 
 
-def _word(value: float) -> str:
+def _format_value(value: float) -> str:
     return {"inf": "+Inf", "-inf": "-Inf", "nan": "NaN"}.get(repr(value), repr(value))
 
 
@@ -91,7 +91,7 @@ def _escape(found: re.Match[str]) -> str:
     return '"' if found[1] == '"' else f"\\\\{found[1]}"
 
 
-def _finish(name: str, family: _Family, told: dict[tuple[str, str], str]) -> WrittenFamily:
+def _finish(name: str, family: _Family, told: dict[tuple[str, str], str]) -> TextfileFamily:
     kind: Literal["gauge", "counter", "untyped"] = "untyped"
     match told.get(("TYPE", name), "").strip():
         case "gauge":
@@ -101,10 +101,10 @@ def _finish(name: str, family: _Family, told: dict[tuple[str, str], str]) -> Wri
         case _:
             pass
     text = _ESCAPE.sub(_escape, told.get(("HELP", name), ""))
-    return WrittenFamily(name=name, kind=kind, help=text, samples=tuple(family.samples.items()))
+    return TextfileFamily(name=name, kind=kind, help=text, samples=tuple(family.samples.items()))
 
 
-Mark = tuple[int, int, int, int]
+FileFingerprint = tuple[int, int, int, int]
 """(device, inode, mtime, size), for change detection."""
 
 
@@ -115,7 +115,7 @@ class TextfileCollector:
 
     def __init__(self, folder: str) -> None:
         self._folder = folder
-        self._kept: dict[str, tuple[Mark, tuple[WrittenFamily, ...] | str]] = {}
+        self._kept: dict[str, tuple[FileFingerprint, tuple[TextfileFamily, ...] | str]] = {}
 
     def read(self) -> TextfileReading:
         """Read every file whose name ends in ``.prom``.
@@ -127,7 +127,7 @@ class TextfileCollector:
         if isinstance(listed, Unreadable):
             raise CollectFailed(listed.reason)
         names = [name for name in listed if name.endswith(".prom")]
-        joined = _Joined()
+        joined = _FamilyMerger()
         files, absent, kept = [], [], {}
         room_bytes = FOLDER_BYTES_MAX
         for name in names[:FILES_MAX]:
@@ -150,7 +150,7 @@ class TextfileCollector:
             if problem:
                 absent.append(Absence(what=f"file:{name}", reason=f"{path}: {problem}"))
             files.append(
-                WrittenFile(
+                TextfileStatus(
                     file=name,
                     modified_time_seconds=status.st_mtime_ns / 1e9,
                     is_served=not problem,
@@ -176,7 +176,7 @@ def _refuse(status: os.stat_result, room_bytes: int) -> str:
     return ""
 
 
-def _read_file(path: str) -> tuple[WrittenFamily, ...] | str:
+def _read_file(path: str) -> tuple[TextfileFamily, ...] | str:
     """Return the file's families, or an error message."""
     text = read_written_text(path)
     if isinstance(text, Unreadable):
@@ -187,15 +187,15 @@ def _read_file(path: str) -> tuple[WrittenFamily, ...] | str:
         return str(bad)
 
 
-class _Joined:
+class _FamilyMerger:
     """Merges families of the same name from several files."""
 
     def __init__(self) -> None:
-        self._parts: dict[str, list[WrittenFamily]] = {}
+        self._parts: dict[str, list[TextfileFamily]] = {}
         self._taken: dict[str, set[str]] = {}
         """Label sets of families that occur in several files."""
 
-    def add(self, more: tuple[WrittenFamily, ...]) -> str:
+    def add(self, more: tuple[TextfileFamily, ...]) -> str:
         """Add a file's families; on a conflict, add nothing and return an error message."""
         found: dict[str, set[str]] = {}
         for family in more:
@@ -214,12 +214,12 @@ class _Joined:
             self._taken[name] |= labels
         return ""
 
-    def families(self) -> Iterator[WrittenFamily]:
+    def families(self) -> Iterator[TextfileFamily]:
         """Yield the merged families, with the type and help text of the first file."""
         for first, *others in self._parts.values():
             samples = (sample for part in (first, *others) for sample in part.samples)
             yield replace(first, samples=tuple(samples)) if others else first
 
 
-def _series(family: WrittenFamily) -> set[str]:
+def _series(family: TextfileFamily) -> set[str]:
     return {labels for labels, _ in family.samples}

@@ -12,7 +12,7 @@ from esnode.readings.sample import Reading, Sample
 from esnode.readings.snapshot import GpuJob, GpuJobs, GpuState
 from esnode.readings.work import AllocationReading
 
-KEEP_SECONDS = 900.0
+RETENTION_SECONDS = 900.0
 """Retention of an unavailable source's allocations; after this the pods are probably gone."""
 
 _BY_MINOR = re.compile(r"(?:nvidia|gpu-)(\d{1,4})(?:[/-].*)?")
@@ -54,7 +54,7 @@ def _parents(gpus: Iterable[GpuState]) -> dict[str, str]:
     }
 
 
-def fold_gpu_jobs(reading: Reading, gpus: tuple[GpuState, ...], *, now: float) -> GpuJobs:
+def derive_gpu_jobs(reading: Reading, gpus: tuple[GpuState, ...], *, now: float) -> GpuJobs:
     """Return the workloads on each GPU, ordered by GPU UUID."""
     known = reading.gpu.value.gpus if reading.gpu else ()
     parents = _parents(gpus)
@@ -65,8 +65,8 @@ def fold_gpu_jobs(reading: Reading, gpus: tuple[GpuState, ...], *, now: float) -
             given[job] = None
     ran = reading.work.value.pods if reading.work else ()
     pods = {uid: (namespace, name) for uid, namespace, name in ran}
-    seen = list(_seen(gpus, pods))
-    jobs = [job for job in given if not _is_seen_better(job, seen)]
+    seen = list(_jobs_from_processes(gpus, pods))
+    jobs = [job for job in given if not _duplicates_process_job(job, seen)]
     has_pods = {job.uuid for job in jobs if job.kind == "kubernetes"}
     jobs += [job for job in seen if not (job.kind == "kubernetes" and job.uuid in has_pods)]
     return GpuJobs(
@@ -83,7 +83,7 @@ def _allocated(
     *,
     now: float,
 ) -> Iterator[GpuJob]:
-    if sample is None or now - sample.taken_at_seconds > KEEP_SECONDS:
+    if sample is None or now - sample.taken_at_seconds > RETENTION_SECONDS:
         return
     for one in sample.value.allocations:
         uuid, mig_uuid = find_gpu(one.device, gpus, parents)
@@ -103,7 +103,9 @@ def _allocated(
         )
 
 
-def _seen(gpus: Iterable[GpuState], pods: Mapping[str, tuple[str, str]]) -> Iterator[GpuJob]:
+def _jobs_from_processes(
+    gpus: Iterable[GpuState], pods: Mapping[str, tuple[str, str]]
+) -> Iterator[GpuJob]:
     """Yield the distinct owners of each GPU's processes."""
     for gpu in gpus:
         processes = () if gpu.reading is None else gpu.reading.processes or ()
@@ -125,7 +127,7 @@ def _seen(gpus: Iterable[GpuState], pods: Mapping[str, tuple[str, str]]) -> Iter
             )
 
 
-def _is_seen_better(job: GpuJob, seen: list[GpuJob]) -> bool:
+def _duplicates_process_job(job: GpuJob, seen: list[GpuJob]) -> bool:
     """Whether a mapping file entry duplicates a process-derived one, which also has the user."""
     return job.kind == "hpc" and any(
         (one.uuid, one.job_id) == (job.uuid, job.job_id) for one in seen if one.kind == "slurm"

@@ -13,7 +13,7 @@ WINDOW_SECONDS = 60.0
 MINIMUM_WINDOW_SECONDS = 2.0
 
 
-class AppFold:
+class AppDeriver:
     """Derives combined inference throughput from successive scrapes."""
 
     def __init__(self) -> None:

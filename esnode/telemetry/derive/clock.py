@@ -8,7 +8,7 @@ STEP_SECONDS = 0.005
 """Above measurement jitter and below chrony's smallest step."""
 
 
-class ClockFold:
+class ClockDeriver:
     """Counts wall clock steps across successive readings."""
 
     def __init__(self) -> None:

@@ -61,7 +61,7 @@ def rate_per_second(before: float | None, after: float | None, seconds: float) -
     return None if grown is None or seconds <= 0 else grown / seconds
 
 
-def held(before: float, after: float, tolerance: float) -> float:
+def suppress_small_decrease(before: float, after: float, tolerance: float) -> float:
     """Suppress a counter decrease within `tolerance`; pass larger ones through as resets."""
     return before if before - tolerance <= after < before else after
 

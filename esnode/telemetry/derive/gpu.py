@@ -8,7 +8,7 @@ from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.sample import Reading, Sample, SourceStatus
 from esnode.readings.snapshot import GpuState
 from esnode.telemetry.derive.counters import Integral
-from esnode.telemetry.derive.gpu_detail import DetailMemory
+from esnode.telemetry.derive.gpu_detail import GpuDetailDeriver
 
 ECC_MEMORY_SECONDS = 600.0
 """How long new uncorrected errors keep a GPU flagged: long enough to be seen by an alert rule."""
@@ -26,10 +26,10 @@ class _Device:
     """Fixed by the first usable reading; switching would make the total jump."""
     last_uncorrected: int | None = None
     uncorrected_at: float | None = None
-    detail: DetailMemory = field(default_factory=DetailMemory)
+    detail: GpuDetailDeriver = field(default_factory=GpuDetailDeriver)
 
 
-class GpuFold:
+class GpuDeriver:
     """Derives GPU states from successive readings."""
 
     def __init__(self) -> None:
@@ -64,14 +64,14 @@ class GpuFold:
         now: float,
     ) -> GpuState:
         if sample is not None and sample is not device.last:
-            _take(device, sample)
+            _accumulate(device, sample)
         value = sample.fresh(now) if sample is not None else None
         if sample is None or value is None or status.state != "ok":
             identity = device.identity if sample is None else sample.value.identity
             return GpuState(
                 uuid=uuid,
                 is_up=None if sample is None and status.state == "pending" else False,
-                reason=status.reason or _silence(sample, now),
+                reason=status.reason or _stale_reason(sample, now),
                 index=None if identity is None else identity.index,
                 last_identity=identity,
             )
@@ -95,13 +95,13 @@ class GpuFold:
         )
 
 
-def _silence(sample: Sample[GpuReading] | None, now: float) -> str:
+def _stale_reason(sample: Sample[GpuReading] | None, now: float) -> str:
     if sample is None:
         return "not read yet"
     return f"last responded {now - sample.taken_at_seconds:.0f} s ago"
 
 
-def _take(device: _Device, sample: Sample[GpuReading]) -> None:
+def _accumulate(device: _Device, sample: Sample[GpuReading]) -> None:
     last, device.last = device.last, sample
     reading = sample.value
     for reason in reading.throttle_reasons or ():

@@ -10,7 +10,7 @@ from esnode.telemetry.derive.counters import Integral, rate_per_second
 
 
 @dataclass(slots=True)
-class DetailMemory:
+class GpuDetailDeriver:
     """Accumulated PCIe and NVLink state of one GPU."""
 
     last: Sample[GpuDetail] | None = None
@@ -35,7 +35,10 @@ class DetailMemory:
         at, gap_seconds = sample.taken_at_seconds, sample.stale_after_seconds
         self.transmit.fold(detail.pcie_transmit_bytes_per_second, at, gap_seconds=gap_seconds)
         self.receive.fold(detail.pcie_receive_bytes_per_second, at, gap_seconds=gap_seconds)
-        self.links.update((one.link, _kept(self.links.get(one.link), one)) for one in detail.links)
+        self.links.update(
+            (one.link, _fill_missing_counters(self.links.get(one.link), one))
+            for one in detail.links
+        )
         detail = replace(detail, links=tuple(self.links[one.link] for one in detail.links))
         self.served = detail
         if last is None or detail.nvlink_transmit_bytes_per_second is not None:
@@ -55,7 +58,7 @@ class DetailMemory:
         )
 
 
-def _kept(before: GpuLink | None, now: GpuLink) -> GpuLink:
+def _fill_missing_counters(before: GpuLink | None, now: GpuLink) -> GpuLink:
     """Fill missing link counters with their last values, so that sums never decrease."""
     sent, received = now.transmit_bytes_total, now.receive_bytes_total
     is_whole = sent is not None and received is not None

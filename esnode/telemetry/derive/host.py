@@ -18,9 +18,9 @@ from esnode.telemetry.derive.counters import (
     STEP_BACK_TOLERANCE_SECONDS,
     Span,
     SpanTracker,
-    held,
     increase,
     rate_per_second,
+    suppress_small_decrease,
 )
 
 MINIMUM_SENT_SEGMENTS = 50
@@ -30,7 +30,7 @@ _IDLE_MODES = (CPU_MODES.index("idle"), CPU_MODES.index("iowait"))
 _COUNTED_MODES = CPU_MODES.index("guest")  # guest time is contained in user time
 
 
-class HostFold:
+class HostDeriver:
     """Derives utilization and rates from successive host readings."""
 
     def __init__(self) -> None:
@@ -60,14 +60,14 @@ class HostFold:
         self._cpu_before = sample
         if current.mode_seconds is not None:
             if self._held_modes is not None:
-                modes = _held_times(self._held_modes, current.mode_seconds)
+                modes = _monotonic_times(self._held_modes, current.mode_seconds)
                 current = replace(current, mode_seconds=modes)
             self._held_modes = current.mode_seconds
         if current.cpu_mode_seconds:
             current = replace(
                 current,
                 cpu_mode_seconds=tuple(
-                    (cpu, _held_times(self._held_cpus.get(cpu, ()), times))
+                    (cpu, _monotonic_times(self._held_cpus.get(cpu, ()), times))
                     for cpu, times in current.cpu_mode_seconds
                 ),
             )
@@ -88,12 +88,13 @@ class HostFold:
         )
 
 
-def _held_times(before: CpuTimes, now: CpuTimes) -> CpuTimes:
+def _monotonic_times(before: CpuTimes, now: CpuTimes) -> CpuTimes:
     # Hot path: 256 CPUs with ten modes, of which hardly any ever steps back.
     if len(before) != len(now) or all(map(le, before, now)):
         return now
     return tuple(
-        held(old, new, STEP_BACK_TOLERANCE_SECONDS) for old, new in zip(before, now, strict=True)
+        suppress_small_decrease(old, new, STEP_BACK_TOLERANCE_SECONDS)
+        for old, new in zip(before, now, strict=True)
     )
 
 

@@ -42,7 +42,7 @@ class EnergyPrice:
     carbon_grams_per_kilowatt_hour: float | None = None
 
 
-class PowerFold:
+class PowerDeriver:
     """Derives node power and energy from successive readings."""
 
     def __init__(self) -> None:

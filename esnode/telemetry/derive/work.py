@@ -15,7 +15,7 @@ from esnode.readings.snapshot import GroupUse, PowerState, ProcessUse, WorkState
 from esnode.readings.work import GroupReading, ProcessReading, WorkReading
 from esnode.telemetry.derive.counters import Span, SpanTracker, increase
 
-KEEP_FACTOR = 1.5
+HYSTERESIS_FACTOR = 1.5
 """Hysteresis for the top N, so that similar workloads do not alternate."""
 MEMORY_WEIGHT = 0.5
 """Ranking weight of memory relative to CPU time."""
@@ -25,7 +25,7 @@ Unit = TypeVar("Unit", GroupReading, ProcessReading)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class _Spent:
+class _CpuConsumption:
     """CPU energy and time consumed in one interval."""
 
     joules: float
@@ -39,7 +39,7 @@ class _Spent:
         return self.joules * min(1.0, self.cpu_seconds / (self.seconds * self.cpus))
 
 
-class WorkFold:
+class CgroupDeriver:
     """Ranks cgroups and processes and attributes CPU energy to them."""
 
     def __init__(self) -> None:
@@ -61,7 +61,7 @@ class WorkFold:
         if not is_new:
             return self._state
         cpus = len(reading.cpu.value.cpu_mode_seconds) if reading.cpu else 0
-        grown = _grown(span, cpus)
+        grown = _cpu_deltas(span, cpus)
         spent = self._spend(span, power, cpus)
         if spent is not None:
             self._share_out(spent, grown)
@@ -83,7 +83,9 @@ class WorkFold:
         )
         return self._state
 
-    def _spend(self, span: Span[WorkReading] | None, power: PowerState, cpus: int) -> _Spent | None:
+    def _spend(
+        self, span: Span[WorkReading] | None, power: PowerState, cpus: int
+    ) -> _CpuConsumption | None:
         """Return CPU consumption since the last reading; ``None`` if it is not measured."""
         zones = [zone for zone in power.zones if zone.zone in _ENERGY_ZONES]
         total = sum(zone.energy_joules_total for zone in zones) if zones else None
@@ -94,9 +96,9 @@ class WorkFold:
         used = increase(span.before.cpu_seconds_total, span.after.cpu_seconds_total)
         if used is None:
             return None
-        return _Spent(joules=joules, cpu_seconds=used, cpus=cpus, seconds=span.seconds)
+        return _CpuConsumption(joules=joules, cpu_seconds=used, cpus=cpus, seconds=span.seconds)
 
-    def _share_out(self, spent: _Spent, grown: Mapping[Hashable, float]) -> None:
+    def _share_out(self, spent: _CpuConsumption, grown: Mapping[Hashable, float]) -> None:
         active = spent.active_joules
         self._active_joules = (self._active_joules or 0.0) + active
         self._idle_joules = (self._idle_joules or 0.0) + spent.joules - active
@@ -117,12 +119,12 @@ class WorkFold:
         def weight(one: Unit) -> tuple[float, str]:
             share = grown.get(_key(one), 0.0) / seconds
             share += MEMORY_WEIGHT * (one.memory_bytes or 0) / memory
-            return share * (KEEP_FACTOR if _key(one) in self._shown else 1.0), one.name
+            return share * (HYSTERESIS_FACTOR if _key(one) in self._shown else 1.0), one.name
 
         return heapq.nlargest(count_max, units, key=weight)
 
 
-def _grown(span: Span[WorkReading] | None, cpus: int) -> dict[Hashable, float]:
+def _cpu_deltas(span: Span[WorkReading] | None, cpus: int) -> dict[Hashable, float]:
     """Return each workload's CPU seconds in the span; new workloads count from zero.
 
     A newly seen workload whose total exceeds the span's CPU capacity must be older, so that total

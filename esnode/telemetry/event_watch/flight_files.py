@@ -8,7 +8,7 @@ import re
 from pathlib import Path
 
 from cluster.base.files import replace_file
-from esnode.telemetry.events.flight_recorder import SAMPLE_FIELDS, Flight
+from esnode.telemetry.events.flight_recorder import SAMPLE_FIELDS, FlightRecording
 
 FOLDER = "flights"
 """Relative to the events directory."""
@@ -20,20 +20,20 @@ _NAME = re.compile(r"([0-9]{1,15})\.json")
 Document = dict[str, object]
 
 
-def keep_flight(folder: Path, flight: Flight) -> None:
+def save_recording(folder: Path, flight: FlightRecording) -> None:
     """Write or replace a recording (mode 0600), then delete old ones over the limits.
 
     Raises:
-        IdentityUnusable: the file cannot be written.
+        CredentialsError: the file cannot be written.
         OSError: the directory cannot be created or read.
     """
     folder = folder / FOLDER
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     replace_file(folder / f"{flight.event_id}.json", json.dumps(describe(flight)).encode() + b"\n")
-    _make_room(folder)
+    _prune(folder)
 
 
-def read_flight(folder: Path, event_id: int) -> Document | None:
+def load_recording(folder: Path, event_id: int) -> Document | None:
     """Return an event's recording; ``None`` if it is missing or unreadable."""
     try:
         document = json.loads((folder / FOLDER / f"{event_id}.json").read_bytes())
@@ -48,7 +48,7 @@ def newest_id(folder: Path) -> int:
     return max((number for number, _ in _files(folder / FOLDER)), default=0)
 
 
-def describe(flight: Flight) -> Document:
+def describe(flight: FlightRecording) -> Document:
     """Serialize a recording; `columns` names the fields of each row in `samples`."""
     return {
         "schema": SCHEMA,
@@ -71,7 +71,7 @@ def _files(folder: Path) -> list[tuple[int, Path]]:
     return sorted((int(match[1]), path) for match, path in found if match is not None)
 
 
-def _make_room(folder: Path) -> None:
+def _prune(folder: Path) -> None:
     files = _files(folder)
     sizes = [path.stat().st_size for _, path in files]
     while len(files) > 1 and (len(files) > FILES_MAX or sum(sizes) > BYTES_MAX):

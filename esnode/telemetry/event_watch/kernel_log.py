@@ -38,7 +38,7 @@ class KernelLogUnavailable(Exception):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Position:
+class KernelLogPosition:
     """A resume position in the kernel log."""
 
     log: str
@@ -50,7 +50,7 @@ class Position:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Batch:
+class KernelLogBatch:
     """The result of one read of the kernel log."""
 
     findings: tuple[Finding, ...] = ()
@@ -76,7 +76,7 @@ class LogClocks:
 
 
 def open_log(
-    path: str, boot_id: str, position: Position | None, clocks: LogClocks
+    path: str, boot_id: str, position: KernelLogPosition | None, clocks: LogClocks
 ) -> "DeviceLog | FileLog":
     """Open the log and resume at `position`; raise `KernelLogUnavailable` on failure."""
     try:
@@ -117,7 +117,7 @@ class DeviceLog:
         path: str,
         handle: int,
         boot_id: str,
-        position: Position | None,
+        position: KernelLogPosition | None,
         clocks: LogClocks,
         *,
         read: Callable[[int, int], bytes] = os.read,
@@ -135,13 +135,13 @@ class DeviceLog:
         """Whether the backlog is drained, so that further messages are current."""
 
     @property
-    def position(self) -> Position | None:
+    def position(self) -> KernelLogPosition | None:
         """The resume position, or None if nothing has been read."""
         if self._last is None:
             return None
-        return Position(log=self._boot_id, number=self._last, offset_seconds=self._offset)
+        return KernelLogPosition(log=self._boot_id, number=self._last, offset_seconds=self._offset)
 
-    def read(self) -> Batch:
+    def read(self) -> KernelLogBatch:
         """Read one batch of messages without blocking.
 
         Raises:
@@ -178,7 +178,7 @@ class DeviceLog:
             finding = read_message(line.text, self._time_of(line))
             if finding is not None:
                 findings.append(finding)
-        return Batch(
+        return KernelLogBatch(
             findings=tuple(findings),
             messages_total=count,
             lost_count=lost,
@@ -208,7 +208,7 @@ class FileLog:
     handle = -1
 
     def __init__(
-        self, path: str, handle: int, position: Position | None, clocks: LogClocks
+        self, path: str, handle: int, position: KernelLogPosition | None, clocks: LogClocks
     ) -> None:
         """Take ownership of an open descriptor."""
         self._path = Path(path)
@@ -224,15 +224,15 @@ class FileLog:
         self._lost_file = position is not None and not is_same and position.log.startswith("file:")
 
     @property
-    def position(self) -> Position | None:
+    def position(self) -> KernelLogPosition | None:
         """The resume position."""
-        return Position(log=self._full_name, number=self._read)
+        return KernelLogPosition(log=self._full_name, number=self._read)
 
     @property
     def _full_name(self) -> str:
         return f"{self._name}:{self._head}" if self._head else self._name
 
-    def read(self) -> Batch:
+    def read(self) -> KernelLogBatch:
         """Read one batch of new, complete lines.
 
         Raises:
@@ -254,7 +254,9 @@ class FileLog:
             raise KernelLogUnavailable(_explain(str(self._path), error)) from None
         lines = _CONTINUED.sub(b" ", data[:whole]).split(b"\n")[:-1]
         findings = tuple(self._findings(lines))
-        return Batch(findings=findings, messages_total=len(lines), gaps_count=gaps, is_more=is_more)
+        return KernelLogBatch(
+            findings=findings, messages_total=len(lines), gaps_count=gaps, is_more=is_more
+        )
 
     def close(self) -> None:
         """Close the file."""

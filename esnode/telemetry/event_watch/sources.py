@@ -16,15 +16,15 @@ from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver
 from esnode.readings.events import GpuEvent
 from esnode.readings.sample import SourceStatus
 from esnode.telemetry.event_watch.kernel_log import (
-    Batch,
     DeviceLog,
     FileLog,
+    KernelLogBatch,
+    KernelLogPosition,
     KernelLogUnavailable,
     LogClocks,
-    Position,
     open_log,
 )
-from esnode.telemetry.events.reports import DRIVER, Finding, Report
+from esnode.telemetry.events.reports import DRIVER, EventReport, Finding
 
 log = structlog.get_logger("esnode.events")
 
@@ -32,17 +32,17 @@ FIRST_PAUSE_SECONDS = 1.0
 LONGEST_PAUSE_SECONDS = 30.0
 FLOOD_PAUSE_SECONDS = 0.2
 """Delay between full batches; limits reading to 5000 messages per second."""
-FILE_LOOK_SECONDS = 1.0
+FILE_POLL_SECONDS = 1.0
 WAIT_SECONDS = 0.5
 LISTEN_SECONDS = 10.0
 """Time that the listener thread waits for events before returning to the event loop."""
 DEADLINE_SECONDS = 15.0
 
 T = TypeVar("T")
-Take = Callable[[list[Finding]], None]
+FindingsHandler = Callable[[list[Finding]], None]
 
 
-class Progress:
+class SourceHealth:
     """Tracks an event source's health for `/status`."""
 
     def __init__(self, name: str, clock: Callable[[], float]) -> None:
@@ -90,10 +90,10 @@ class Progress:
         return replace(self._status, last_success_at_seconds=now)
 
 
-class Source(Protocol):
+class EventSource(Protocol):
     """An event source run by `EventWatch`."""
 
-    progress: Progress
+    progress: SourceHealth
 
     async def run(self) -> None:
         """Deliver events until cancelled."""
@@ -104,10 +104,10 @@ class KernelLogSource:
     """Follows the kernel log from the saved position."""
 
     def __init__(
-        self, path: str, read_boot_id: Callable[[], str], clocks: LogClocks, take: Take
+        self, path: str, read_boot_id: Callable[[], str], clocks: LogClocks, take: FindingsHandler
     ) -> None:
-        self.progress = Progress("kernel_log", clocks.monotonic_seconds)
-        self.position: Position | None = None
+        self.progress = SourceHealth("kernel_log", clocks.monotonic_seconds)
+        self.position: KernelLogPosition | None = None
         """All reports up to this position have been delivered."""
         self.gaps_total = 0
         self.lost_messages_total = 0
@@ -152,7 +152,7 @@ class KernelLogSource:
             if not is_left:
                 opened.close()
 
-    def _note(self, batch: Batch, position: Position | None) -> None:
+    def _note(self, batch: KernelLogBatch, position: KernelLogPosition | None) -> None:
         self.position = position
         if batch.gaps_count:
             self.gaps_total += batch.gaps_count
@@ -165,7 +165,7 @@ class KernelLogSource:
 async def _wait_for_more(opened: DeviceLog | FileLog) -> None:
     """Wait for new data. Files are polled, and so are unpollable devices such as /dev/null."""
     if not opened.is_device:
-        await trio.sleep(FILE_LOOK_SECONDS)
+        await trio.sleep(FILE_POLL_SECONDS)
         return
     try:
         await trio.lowlevel.wait_readable(opened.handle)
@@ -176,8 +176,10 @@ async def _wait_for_more(opened: DeviceLog | FileLog) -> None:
 class DriverSource:
     """Listens for GPU driver events."""
 
-    def __init__(self, driver: Callable[[], GpuDriver], clocks: LogClocks, take: Take) -> None:
-        self.progress = Progress("gpu_events", clocks.monotonic_seconds)
+    def __init__(
+        self, driver: Callable[[], GpuDriver], clocks: LogClocks, take: FindingsHandler
+    ) -> None:
+        self.progress = SourceHealth("gpu_events", clocks.monotonic_seconds)
         self._driver = driver
         self._clocks = clocks
         self._take = take
@@ -218,8 +220,8 @@ class DriverSource:
                 return events
 
 
-def _report(at_unix_seconds: float, event: GpuEvent) -> Report:
-    return Report(
+def _report(at_unix_seconds: float, event: GpuEvent) -> EventReport:
+    return EventReport(
         source=DRIVER,
         kind=event.kind,
         at_unix_seconds=at_unix_seconds,

@@ -12,8 +12,8 @@ from pathlib import Path
 from cluster.base.files import replace_file
 from cluster.base.structs import dataclass, replace
 from esnode.runtime.decoding import convert, parse_object
-from esnode.telemetry.event_watch.kernel_log import Position
-from esnode.telemetry.events.state import Kept
+from esnode.telemetry.event_watch.kernel_log import KernelLogPosition
+from esnode.telemetry.events.state import EventTrackerState
 
 FOLDER = "events"
 """Relative to the state directory."""
@@ -22,48 +22,48 @@ SCHEMA = "esnode.events_kept/1"
 FILE_BYTES_MAX = 8 << 20
 
 
-class BadMemory(ValueError):
+class InvalidEventState(ValueError):
     """The event state file is invalid."""
 
 
-class LaterMemory(BadMemory):
+class NewerEventState(InvalidEventState):
     """The event state file was written by a newer agent version."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Memory:
+class StoredEventState:
     """The contents of the event state file."""
 
     boot_id: str = ""
-    position: Position | None = None
+    position: KernelLogPosition | None = None
     gaps_total: int = 0
     lost_messages_total: int = 0
-    book: Kept = field(default_factory=Kept)
+    book: EventTrackerState = field(default_factory=EventTrackerState)
 
 
-def read_memory(folder: Path) -> Memory:
+def load_event_state(folder: Path) -> StoredEventState:
     """Load the event state; empty if the file does not exist.
 
     Raises:
-        LaterMemory: a newer version wrote the file.
-        BadMemory: the file is corrupt.
+        NewerEventState: a newer version wrote the file.
+        InvalidEventState: the file is corrupt.
         OSError: the file cannot be read.
     """
     try:
         with (folder / FILE).open("rb") as file:
             text = file.read(FILE_BYTES_MAX + 1)
     except FileNotFoundError:
-        return Memory()
-    document = parse_object(text, BadMemory)
+        return StoredEventState()
+    document = parse_object(text, InvalidEventState)
     schema = document.get("schema")
     if schema != SCHEMA:
         is_later = isinstance(schema, str) and schema.startswith(SCHEMA.partition("/")[0])
-        raise (LaterMemory if is_later else BadMemory)(f"schema: expected {SCHEMA}")
-    if missing := _document(Memory()).keys() - document.keys() - {"position"}:
-        raise BadMemory(f"missing fields: {', '.join(sorted(missing))}")
-    book = convert(document, Kept, BadMemory)
+        raise (NewerEventState if is_later else InvalidEventState)(f"schema: expected {SCHEMA}")
+    if missing := _document(StoredEventState()).keys() - document.keys() - {"position"}:
+        raise InvalidEventState(f"missing fields: {', '.join(sorted(missing))}")
+    book = convert(document, EventTrackerState, InvalidEventState)
     book = replace(book, next_id=max(1, book.next_id))
-    return replace(convert(document, Memory, BadMemory), book=book)
+    return replace(convert(document, StoredEventState, InvalidEventState), book=book)
 
 
 def set_aside(folder: Path) -> None:
@@ -72,11 +72,11 @@ def set_aside(folder: Path) -> None:
         (folder / FILE).replace(folder / f"{FILE}.unreadable")
 
 
-def keep_memory(folder: Path, memory: Memory) -> None:
+def save_event_state(folder: Path, memory: StoredEventState) -> None:
     """Write the event state with mode 0600.
 
     Raises:
-        IdentityUnusable: the write failed; the old file is unchanged.
+        CredentialsError: the write failed; the old file is unchanged.
         OSError: the directory cannot be created.
     """
     document = _document(memory)
@@ -84,7 +84,7 @@ def keep_memory(folder: Path, memory: Memory) -> None:
     replace_file(folder / FILE, json.dumps(document, separators=(",", ":")).encode() + b"\n")
 
 
-def _document(memory: Memory) -> dict[str, object]:
+def _document(memory: StoredEventState) -> dict[str, object]:
     fields = asdict(memory)
     book = fields.pop("book")
     return {"schema": SCHEMA, **fields, **book}

@@ -11,36 +11,36 @@ from typing import TYPE_CHECKING
 import structlog
 import trio
 
-from cluster.base.files import IdentityUnusable
+from cluster.base.files import CredentialsError
 from cluster.base.structs import dataclass, replace
 from esnode.drivers.base import GpuDriver
 from esnode.readings.sample import Reading
 from esnode.readings.snapshot import Snapshot
 from esnode.telemetry.event_watch import flight_files
 from esnode.telemetry.event_watch.kernel_log import LogClocks
-from esnode.telemetry.event_watch.sources import DriverSource, KernelLogSource, Source
+from esnode.telemetry.event_watch.sources import DriverSource, EventSource, KernelLogSource
 from esnode.telemetry.event_watch.state_store import (
     FOLDER,
-    BadMemory,
-    LaterMemory,
-    Memory,
-    keep_memory,
-    read_memory,
+    InvalidEventState,
+    NewerEventState,
+    StoredEventState,
+    load_event_state,
+    save_event_state,
     set_aside,
 )
 from esnode.telemetry.events.counters import EventStats
-from esnode.telemetry.events.flight_recorder import Flight, FlightRecorder
-from esnode.telemetry.events.reports import QUIET_KINDS, Finding, Report, short_address
-from esnode.telemetry.events.state import Event, EventBook, Kept, title_of
+from esnode.telemetry.events.flight_recorder import FlightRecorder, FlightRecording
+from esnode.telemetry.events.reports import QUIET_KINDS, EventReport, Finding, short_address
+from esnode.telemetry.events.state import EventTracker, EventTrackerState, HardwareEvent, title_of
 
 if TYPE_CHECKING:
     from esnode.readings.gpu import GpuInventory
 
 log = structlog.get_logger("esnode.events")
 
-KEEP_SECONDS = 30.0
+PERSIST_INTERVAL_SECONDS = 30.0
 """Maximum delay before persisting non-urgent changes, such as the log position."""
-KEEP_PAUSE_SECONDS = 1.0
+PERSIST_PAUSE_SECONDS = 1.0
 """Limits writes during an event flood."""
 FLIGHTS_AT_ONCE = 64
 STOP_SECONDS = 0.5
@@ -53,7 +53,7 @@ class AmbiguousGpu(ValueError):
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class WatchMeans:
+class EventWatchDependencies:
     """Dependencies of `EventWatch`."""
 
     folder: Path
@@ -73,19 +73,19 @@ class WatchMeans:
 class EventWatch:
     """Collects, persists and serves this node's hardware events."""
 
-    def __init__(self, means: WatchMeans) -> None:
+    def __init__(self, means: EventWatchDependencies) -> None:
         self._means = means
         self._folder: Path | None = means.folder / FOLDER
-        self._book = EventBook()
+        self._book = EventTracker()
         self._recorder = FlightRecorder()
-        self._flights: list[Flight] = []
-        self._served = Memory()
+        self._flights: list[FlightRecording] = []
+        self._served = StoredEventState()
         """The exported state, updated after each write attempt."""
         self._boot_id = ""
         self._inventory: GpuInventory | None = None
         self._urgent = trio.Event()
         self._changed = trio.Event()
-        self._kept = Memory()
+        self._kept = StoredEventState()
         self._is_closed = False
         self.trouble = ""
         """The current persistence error, or empty."""
@@ -93,7 +93,7 @@ class EventWatch:
         self._log = KernelLogSource(
             means.kernel_log_path, means.read_host_boot_id, clocks, self._take
         )
-        self._sources: list[Source] = [self._log] if means.kernel_log_path else []
+        self._sources: list[EventSource] = [self._log] if means.kernel_log_path else []
         if means.driver is not None:
             self._sources.append(DriverSource(means.driver, clocks, self._take))
 
@@ -152,11 +152,11 @@ class EventWatch:
             kernel_log_lost_messages_total=served.lost_messages_total if has_log else None,
         )
 
-    def after(self, event_id: int) -> Sequence[Event]:
+    def after(self, event_id: int) -> Sequence[HardwareEvent]:
         """Return the retained events after this ID, oldest first."""
         return [event for event in self._book.events() if event.id > event_id]
 
-    async def newer(self, event_id: int) -> Sequence[Event]:
+    async def newer(self, event_id: int) -> Sequence[HardwareEvent]:
         """Wait for events after this ID; return an empty list on shutdown."""
         while not self._is_closed:
             events = self.after(event_id)
@@ -192,7 +192,7 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
         """Return an event's flight recording, if there is one."""
         if self._folder is None:
             return None
-        return await trio.to_thread.run_sync(flight_files.read_flight, self._folder, event_id)
+        return await trio.to_thread.run_sync(flight_files.load_recording, self._folder, event_id)
 
     def _take(self, findings: list[Finding]) -> None:
         now = self._means.clocks.unix_seconds()
@@ -200,12 +200,12 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
         for event in self._book.take(findings, now, booted_at=booted_at):
             if event.at_unix_seconds >= booted_at:  # skip events of earlier boots
                 self._announce(event, now)
-        if any(isinstance(one, Report) and one.kind not in QUIET_KINDS for one in findings):
+        if any(isinstance(one, EventReport) and one.kind not in QUIET_KINDS for one in findings):
             self._urgent.set()
         changed, self._changed = self._changed, trio.Event()
         changed.set()
 
-    def _announce(self, event: Event, now: float) -> None:
+    def _announce(self, event: HardwareEvent, now: float) -> None:
         title, meaning = title_of(event), event.meaning
         emit = log.warning if event.is_serious else log.info
         details = {"device": event.device, "process": event.process, "text": event.text[:200]}
@@ -225,24 +225,24 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
         self._boot_id = self._means.read_boot_id()
         if self._folder is None:
             return
-        memory = Memory()
+        memory = StoredEventState()
         try:
-            memory = read_memory(self._folder)
-        except LaterMemory as error:
+            memory = load_event_state(self._folder)
+        except NewerEventState as error:
             self._say(f"{self._folder}: event state is from a newer esnode version ({error}); new "
 "events will not be persisted")  # fmt: skip
             self._folder = None
             return
-        except BadMemory as error:
+        except InvalidEventState as error:
             self._say(f"{self._folder}: event state is corrupt ({error}); moved aside")
             set_aside(self._folder)
         except OSError as error:
             self._say(f"{self._folder}: {error.strerror}")
-        if memory == Memory():
+        if memory == StoredEventState():
             newest = flight_files.newest_id(self._folder) if self._folder.is_dir() else 0
-            memory = Memory(book=Kept(next_id=newest + 1))
+            memory = StoredEventState(book=EventTrackerState(next_id=newest + 1))
         self._kept = self._served = memory
-        self._book = EventBook(memory.book)
+        self._book = EventTracker(memory.book)
         if memory.boot_id != self._boot_id:
             self._book.settle_all()
         self._log.position = memory.position
@@ -251,16 +251,16 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
 
     async def _keep_for_ever(self) -> None:
         while True:
-            with trio.move_on_after(KEEP_SECONDS):
+            with trio.move_on_after(PERSIST_INTERVAL_SECONDS):
                 await self._urgent.wait()
             self._urgent = trio.Event()
             await self._keep()
-            await trio.sleep(KEEP_PAUSE_SECONDS)
+            await trio.sleep(PERSIST_PAUSE_SECONDS)
 
     async def _keep(self) -> None:
         """Persist any changes, then export them."""
         flights, self._flights = self._flights[-FLIGHTS_AT_ONCE:], []
-        memory = Memory(
+        memory = StoredEventState(
             boot_id=self._boot_id,
             position=self._log.position,
             gaps_total=self._log.gaps_total,
@@ -271,16 +271,18 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
             await trio.to_thread.run_sync(self._write, self._folder, memory, flights)
         self._served = memory
 
-    def _write(self, folder: Path, memory: Memory, flights: list[Flight]) -> None:
+    def _write(
+        self, folder: Path, memory: StoredEventState, flights: list[FlightRecording]
+    ) -> None:
         """Write the state and recordings. Runs in a thread."""
         self._boot_id = self._means.read_boot_id()  # a simulated machine can reboot
         try:
-            keep_memory(folder, replace(memory, boot_id=self._boot_id))
+            save_event_state(folder, replace(memory, boot_id=self._boot_id))
             self._kept = memory
             while flights:
-                flight_files.keep_flight(folder, flights[0])
+                flight_files.save_recording(folder, flights[0])
                 flights.pop(0)
-        except (IdentityUnusable, OSError) as error:
+        except (CredentialsError, OSError) as error:
             if not self.trouble:
                 self._say(f"cannot persist events: {error}")
             self.trouble = str(error)

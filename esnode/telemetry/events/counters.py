@@ -11,7 +11,7 @@ SERIES_MAX = 2000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Count:
+class EventCount:
     """The count and last time of events with the same device, kind and code."""
 
     device: str
@@ -27,10 +27,10 @@ class Count:
         return self.device, self.kind, self.code
 
 
-class Tally:
+class EventCounters:
     """The event counters of one node."""
 
-    def __init__(self, kept: Iterable[Count] = ()) -> None:
+    def __init__(self, kept: Iterable[EventCount] = ()) -> None:
         self._counts = {one.subject: one for one in kept}
 
     def add(self, subject: Subject, at_unix_seconds: float) -> None:
@@ -40,7 +40,7 @@ class Tally:
             if len(self._counts) >= SERIES_MAX:
                 return
             device, kind, code = subject
-            self._counts[subject] = Count(
+            self._counts[subject] = EventCount(
                 device=device,
                 kind=kind,
                 code=code,
@@ -69,24 +69,24 @@ class Tally:
                 ),
             )
 
-    def counts(self) -> tuple[Count, ...]:
+    def counts(self) -> tuple[EventCount, ...]:
         """Return all counts in order of first occurrence."""
         return tuple(self._counts.values())
 
 
-def xid_counts(counts: Iterable[Count]) -> list[Count]:
+def xid_counts(counts: Iterable[EventCount]) -> list[EventCount]:
     """Return Xid counts by GPU and code."""
     return [one for one in counts if one.kind == XID]
 
 
-def sxid_counts(counts: Iterable[Count]) -> list[Count]:
+def sxid_counts(counts: Iterable[EventCount]) -> list[EventCount]:
     """Return SXid counts by switch and code."""
     return [one for one in counts if one.kind == SXID]
 
 
-def event_counts(counts: Iterable[Count], *, of_gpus: bool) -> list[Count]:
+def event_counts(counts: Iterable[EventCount], *, of_gpus: bool) -> list[EventCount]:
     """Sum counts over codes: GPU events by device and kind, or node events by kind."""
-    merged: dict[tuple[str, str], Count] = {}
+    merged: dict[tuple[str, str], EventCount] = {}
     for one in counts:
         if (one.kind in NODE_EVENT_KINDS) == of_gpus:
             continue
@@ -108,7 +108,7 @@ def event_counts(counts: Iterable[Count], *, of_gpus: bool) -> list[Count]:
 class EventStats:
     """Event counters that persist across agent restarts."""
 
-    counts: tuple[Count, ...] = ()
+    counts: tuple[EventCount, ...] = ()
     is_listening: bool = False
     """Whether any event source is healthy, so that a lack of events is meaningful."""
     kernel_log_gaps_total: int | None = None

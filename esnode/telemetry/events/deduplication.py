@@ -10,7 +10,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 
 from cluster.base.structs import dataclass
-from esnode.telemetry.events.reports import Report
+from esnode.telemetry.events.reports import EventReport
 
 WINDOW_SECONDS = 10.0
 """Covers driver delays after a session reset or hang. A long window is safe because reports from
@@ -39,13 +39,13 @@ class Occurrence:
     """The event that includes this occurrence."""
 
 
-class Matcher:
+class EventDeduplicator:
     """Matches reports against recent occurrences."""
 
     def __init__(self) -> None:
         self._recent: dict[Subject, deque[Occurrence]] = {}
 
-    def find(self, report: Report, subject: Subject) -> Occurrence | None:
+    def find(self, report: EventReport, subject: Subject) -> Occurrence | None:
         """Return the matching occurrence and add the report's source; ``None`` if it is new."""
         for one in self._recent.get(subject, ()):
             if abs(one.at_unix_seconds - report.at_unix_seconds) > WINDOW_SECONDS:

@@ -46,7 +46,7 @@ SAMPLE_FIELDS = tuple(one.name for one in fields(FlightSample))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Flight:
+class FlightRecording:
     """The GPU telemetry recorded around one fault."""
 
     event_id: int
@@ -65,9 +65,9 @@ class FlightRecorder:
     def __init__(self) -> None:
         self._samples: dict[str, deque[FlightSample]] = {}
         self._last: dict[str, GpuReading | None] = {}
-        self._open: dict[str, Flight] = {}
+        self._open: dict[str, FlightRecording] = {}
 
-    def tick(self, snapshot: Snapshot, now: float) -> tuple[Flight, ...]:
+    def tick(self, snapshot: Snapshot, now: float) -> tuple[FlightRecording, ...]:
         """Buffer new readings and return completed recordings. `now` is Unix time."""
         for state in snapshot.gpus[:GPUS_MAX]:
             is_known = state.uuid in self._last
@@ -86,7 +86,7 @@ class FlightRecorder:
         ]
         return tuple(self._end(one) for one in over)
 
-    def begin(self, event_id: int, gpu: str, now: float) -> Flight | None:
+    def begin(self, event_id: int, gpu: str, now: float) -> FlightRecording | None:
         """Start a recording; ``None`` if the GPU is unknown or is already being recorded."""
         flight = self._open.get(gpu)
         if flight is not None:
@@ -95,15 +95,15 @@ class FlightRecorder:
             return None
         if gpu not in self._samples:
             return None
-        flight = Flight(event_id=event_id, gpu=gpu, began_at_unix_seconds=now)
+        flight = FlightRecording(event_id=event_id, gpu=gpu, began_at_unix_seconds=now)
         self._open[gpu] = flight
         return replace(flight, samples=tuple(self._samples[gpu]))
 
-    def end_all(self) -> tuple[Flight, ...]:
+    def end_all(self) -> tuple[FlightRecording, ...]:
         """Close and return all open recordings, marked incomplete, at shutdown."""
         return tuple(replace(self._end(one), is_over=False) for one in list(self._open.values()))
 
-    def _end(self, flight: Flight) -> Flight:
+    def _end(self, flight: FlightRecording) -> FlightRecording:
         del self._open[flight.gpu]
         return replace(flight, samples=tuple(self._samples.get(flight.gpu, ())), is_over=True)
 

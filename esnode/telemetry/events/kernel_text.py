@@ -11,9 +11,9 @@ from esnode.telemetry.events.reports import (
     KERNEL_LOG,
     SXID,
     DriverLoaded,
+    EventReport,
     Finding,
-    Naming,
-    Report,
+    GpuAddressMapping,
     short_address,
 )
 from esnode.telemetry.events.xids import FELL_OFF_BUS
@@ -41,7 +41,7 @@ def read_message(text: str, at_unix_seconds: float) -> Finding | None:
     return None
 
 
-def _xid(found: Found, at: float) -> Report:
+def _xid(found: Found, at: float) -> EventReport:
     rest = found[3] or ""
     process = ""
     who = _PROCESS.match(rest)
@@ -49,7 +49,7 @@ def _xid(found: Found, at: float) -> Report:
         rest = rest[who.end() :]
         if who[1].isdigit():
             process = f"{who[2]} (pid {who[1]})" if who[2] else f"pid {who[1]}"
-    return Report(
+    return EventReport(
         source=KERNEL_LOG,
         kind=XID,
         at_unix_seconds=at,
@@ -60,13 +60,13 @@ def _xid(found: Found, at: float) -> Report:
     )
 
 
-def _fell_off(found: Found, at: float) -> Report | None:
+def _fell_off(found: Found, at: float) -> EventReport | None:
     # Equivalent to Xid 79. Some drivers omit the number, and all do for a GPU that is already lost
     # at driver load.
     address = _ANY_ADDRESS.search(found[0])
     if address is None:
         return None
-    return Report(
+    return EventReport(
         source=KERNEL_LOG,
         kind=XID,
         at_unix_seconds=at,
@@ -77,9 +77,9 @@ def _fell_off(found: Found, at: float) -> Report | None:
     )
 
 
-def _sxid(found: Found, at: float) -> Report:
+def _sxid(found: Found, at: float) -> EventReport:
     rest = found[3].strip()[:TEXT_CHARACTERS_MAX]
-    return Report(
+    return EventReport(
         source=KERNEL_LOG,
         kind=SXID,
         at_unix_seconds=at,
@@ -91,29 +91,31 @@ def _sxid(found: Found, at: float) -> Report:
     )
 
 
-def _naming(found: Found, at: float) -> Naming:
-    return Naming(address=short_address(found[1]), uuid=found[2])
+def _naming(found: Found, at: float) -> GpuAddressMapping:
+    return GpuAddressMapping(address=short_address(found[1]), uuid=found[2])
 
 
 def _loaded(found: Found, at: float) -> DriverLoaded:
     return DriverLoaded(at_unix_seconds=at)
 
 
-def _plain(kind: str) -> Callable[[Found, float], Report]:
+def _plain(kind: str) -> Callable[[Found, float], EventReport]:
     """Return a factory for node-wide reports of this kind."""
 
-    def make(found: Found, at: float) -> Report:
-        return Report(source=KERNEL_LOG, kind=kind, at_unix_seconds=at, text=found.string[:300])
+    def make(found: Found, at: float) -> EventReport:
+        return EventReport(
+            source=KERNEL_LOG, kind=kind, at_unix_seconds=at, text=found.string[:300]
+        )
 
     return make
 
 
-def _of_device(kind: str) -> Callable[[Found, float], Report]:
+def _of_device(kind: str) -> Callable[[Found, float], EventReport]:
     """Return a factory for reports about the PCI device named in the message."""
 
-    def make(found: Found, at: float) -> Report:
+    def make(found: Found, at: float) -> EventReport:
         address = _ANY_ADDRESS.search(found.string[:120])
-        return Report(
+        return EventReport(
             source=KERNEL_LOG,
             kind=kind,
             at_unix_seconds=at,
@@ -124,8 +126,8 @@ def _of_device(kind: str) -> Callable[[Found, float], Report]:
     return make
 
 
-def _killed(found: Found, at: float) -> Report:
-    return Report(
+def _killed(found: Found, at: float) -> EventReport:
+    return EventReport(
         source=KERNEL_LOG,
         kind="oom_kill",
         at_unix_seconds=at,
@@ -134,8 +136,8 @@ def _killed(found: Found, at: float) -> Report:
     )
 
 
-def _hung(found: Found, at: float) -> Report:
-    return Report(
+def _hung(found: Found, at: float) -> EventReport:
+    return EventReport(
         source=KERNEL_LOG,
         kind="hung_task",
         at_unix_seconds=at,
@@ -144,16 +146,16 @@ def _hung(found: Found, at: float) -> Report:
     )
 
 
-def _bus_error(found: Found, at: float) -> Report:
+def _bus_error(found: Found, at: float) -> EventReport:
     is_corrected = found[1].startswith("Correct")  # newer kernels say "Correctable"
     return _of_device("pcie_corrected" if is_corrected else "pcie_uncorrected")(found, at)
 
 
-def _memory_error(found: Found, at: float) -> Report:
+def _memory_error(found: Found, at: float) -> EventReport:
     return _plain("memory_corrected" if found[1] == "CE" else "memory_uncorrected")(found, at)
 
 
-def _firmware_report(found: Found, at: float) -> Report | None:
+def _firmware_report(found: Found, at: float) -> EventReport | None:
     is_corrected = found[1] == "corrected"
     return None if is_corrected else _plain("hardware_error")(found, at)
 

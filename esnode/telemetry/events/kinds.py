@@ -3,7 +3,7 @@
 from cluster.base.structs import dataclass, replace
 from esnode.readings.events import RECOVERY_ACTION, XID
 from esnode.telemetry.events.nvlink import CODES, explain_link
-from esnode.telemetry.events.remedies import Meaning, Remedy, Severity
+from esnode.telemetry.events.remedies import EventExplanation, Remedy, Severity
 from esnode.telemetry.events.reports import SXID
 from esnode.telemetry.events.sxids import explain_sxid
 from esnode.telemetry.events.xids import (
@@ -46,7 +46,7 @@ _PLAIN: dict[str, tuple[str, Severity, Remedy]] = {
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Told:
+class EventSignature:
     """The fields of an event that determine its classification."""
 
     kind: str
@@ -54,7 +54,7 @@ class Told:
     text: str = ""
 
 
-def explain(told: Told) -> Meaning:
+def explain(told: EventSignature) -> EventExplanation:
     """Return an event's name, severity and remedy."""
     code = told.code
     if told.kind == XID and code is not None:
@@ -73,10 +73,10 @@ def explain(told: Told) -> Meaning:
     name, severity, remedy = _PLAIN.get(
         told.kind, (told.kind.replace("_", " "), Severity.UNKNOWN, Remedy.NOTHING)
     )
-    return Meaning(code=code or 0, name=name, severity=severity, remedy=remedy)
+    return EventExplanation(code=code or 0, name=name, severity=severity, remedy=remedy)
 
 
-def recovery_action(told: Told) -> int | None:
+def recovery_action(told: EventSignature) -> int | None:
     """Return the recovery action code in an event, or ``None``."""
     if told.kind == RECOVERY_ACTION:
         return told.code

@@ -9,7 +9,7 @@ the link-down cause. Source: NVIDIA's Xid catalogue, sheet "XID 144-150 Decode"
 import re
 
 from cluster.base.structs import dataclass, replace
-from esnode.telemetry.events.remedies import Meaning, Remedy, Severity
+from esnode.telemetry.events.remedies import EventExplanation, Remedy, Severity
 from esnode.telemetry.events.xids import explain_xid
 
 CODES = range(144, 151)
@@ -87,7 +87,7 @@ def read_link_report(text: str) -> LinkReport | None:
     )
 
 
-def explain_link(code: int, text: str) -> Meaning:
+def explain_link(code: int, text: str) -> EventExplanation:
     """Classify an NVLink 5 Xid by sub-code, falling back to the Xid's general meaning."""
     general = explain_xid(code)
     report = read_link_report(text)

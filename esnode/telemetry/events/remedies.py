@@ -44,7 +44,7 @@ class Remedy(StrEnum):
     CONTACT_MAKER = "contact-maker"
 
 
-LINES = {
+REMEDY_TEXT = {
     Remedy.NOTHING: "no action needed; check accompanying events",
     Remedy.RESTART_PROGRAM: "restart the application",
     Remedy.CHECK_PROGRAM: "debug the application (compute-sanitizer, cuda-gdb)",
@@ -64,7 +64,7 @@ LINES = {
     Remedy.CONTACT_MAKER: "send the output of nvidia-bug-report.sh to the vendor",
 }
 
-LASTING = frozenset(
+FAULT_REMEDIES = frozenset(
     {
         Remedy.RESET_GPU,
         Remedy.DRAIN_AND_RESET,
@@ -77,7 +77,7 @@ LASTING = frozenset(
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Meaning:
+class EventExplanation:
     """The name, severity and remedy of an event code."""
 
     code: int
@@ -92,7 +92,7 @@ class Meaning:
     @property
     def advice(self) -> str:
         """The recommended action as one line of text."""
-        line = LINES[self.remedy]
+        line = REMEDY_TEXT[self.remedy]
         if self.if_again is not None and self.if_again is not self.remedy:
-            line += f"; if it recurs, {LINES[self.if_again]}"
+            line += f"; if it recurs, {REMEDY_TEXT[self.if_again]}"
         return line

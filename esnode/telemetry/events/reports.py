@@ -29,7 +29,7 @@ QUIET_KINDS = frozenset({"clock", "performance_state", "pcie_corrected", "memory
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Report:
+class EventReport:
     """An event as reported by one source."""
 
     source: str
@@ -55,7 +55,7 @@ class Report:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Naming:
+class GpuAddressMapping:
     """The UUID of the GPU at a PCI address."""
 
     address: str
@@ -69,7 +69,7 @@ class DriverLoaded:
     at_unix_seconds: float
 
 
-Finding = Report | Naming | DriverLoaded
+Finding = EventReport | GpuAddressMapping | DriverLoaded
 
 
 def short_address(text: str) -> str:

@@ -12,26 +12,32 @@ from collections.abc import Iterable
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings.events import GpuTrouble
-from esnode.telemetry.events.counters import Count, Tally
-from esnode.telemetry.events.deduplication import Matcher, Occurrence, Subject
-from esnode.telemetry.events.kinds import Told, explain, recovery_action
-from esnode.telemetry.events.remedies import LASTING, Meaning, Remedy, Severity
-from esnode.telemetry.events.reports import QUIET_KINDS, DriverLoaded, Finding, Naming, Report
+from esnode.readings.events import GpuFault
+from esnode.telemetry.events.counters import EventCount, EventCounters
+from esnode.telemetry.events.deduplication import EventDeduplicator, Occurrence, Subject
+from esnode.telemetry.events.kinds import EventSignature, explain, recovery_action
+from esnode.telemetry.events.remedies import FAULT_REMEDIES, EventExplanation, Remedy, Severity
+from esnode.telemetry.events.reports import (
+    QUIET_KINDS,
+    DriverLoaded,
+    EventReport,
+    Finding,
+    GpuAddressMapping,
+)
 
-KEPT_EVENTS = 500
+RETAINED_EVENTS = 500
 SAME_EVENT_SECONDS = 60.0
 NAMES_MAX = 256
-TROUBLES_MAX = 64
+FAULTS_MAX = 64
 PROBE_SECONDS = 5.0
 """The driver probes GPUs before logging that it loaded; GPUs lost in this window stay lost."""
 IDLE_WATTS = 10.0
 """Lower bound of a data center GPU's draw. Less energy than this since a fault implies a reset."""
-_LOSING = frozenset({Remedy.REBOOT_NODE, Remedy.RESTART_MACHINE})
+_REBOOT_REMEDIES = frozenset({Remedy.REBOOT_NODE, Remedy.RESTART_MACHINE})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Event:
+class HardwareEvent:
     """An entry in the event history, covering one or more occurrences."""
 
     id: int
@@ -50,9 +56,9 @@ class Event:
     process: str = ""
 
     @property
-    def meaning(self) -> Meaning:
+    def meaning(self) -> EventExplanation:
         """The event's name, severity and remedy."""
-        return explain(Told(kind=self.kind, code=self.code, text=self.text))
+        return explain(EventSignature(kind=self.kind, code=self.code, text=self.text))
 
     @property
     def is_serious(self) -> bool:
@@ -61,7 +67,7 @@ class Event:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Trouble:
+class GpuFaultRecord:
     """An unresolved GPU fault."""
 
     device: str
@@ -74,30 +80,30 @@ class Trouble:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Kept:
+class EventTrackerState:
     """The event state that is persisted across agent restarts."""
 
     next_id: int = 1
-    events: tuple[Event, ...] = ()
-    counts: tuple[Count, ...] = ()
-    troubles: tuple[Trouble, ...] = ()
+    events: tuple[HardwareEvent, ...] = ()
+    counts: tuple[EventCount, ...] = ()
+    troubles: tuple[GpuFaultRecord, ...] = ()
     names: tuple[tuple[str, str], ...] = ()
     """(PCI address, UUID)."""
     occurrences: tuple[Occurrence, ...] = field(default=())
 
 
-class EventBook:
+class EventTracker:
     """Tracks a node's event history, counters and unresolved GPU faults."""
 
-    def __init__(self, kept: Kept | None = None) -> None:
+    def __init__(self, kept: EventTrackerState | None = None) -> None:
         """Restore the persisted state, if given."""
-        kept = kept or Kept()
+        kept = kept or EventTrackerState()
         self._next_id = kept.next_id
         self._events = {one.id: one for one in kept.events}
-        self._tally = Tally(kept.counts)
+        self._tally = EventCounters(kept.counts)
         self._troubles = {one.device: one for one in kept.troubles}
         self._names = dict(kept.names)
-        self._matcher = Matcher()
+        self._matcher = EventDeduplicator()
         self._matcher.begin(kept.occurrences)
         self._energies: dict[str, float] = {}
         self._booted_at = 0.0
@@ -105,17 +111,17 @@ class EventBook:
 
     def take(
         self, findings: Iterable[Finding], now: float, *, booted_at: float = 0.0
-    ) -> tuple[Event, ...]:
+    ) -> tuple[HardwareEvent, ...]:
         """Apply findings and return the new events. `now` and `booted_at` are Unix times."""
         self._booted_at = booted_at
         news = []
         for finding in findings:
             match finding:
-                case Report():
+                case EventReport():
                     event = self._report(finding)
                     if event is not None:
                         news.append(event)
-                case Naming(address=address, uuid=uuid):
+                case GpuAddressMapping(address=address, uuid=uuid):
                     self.name(address, uuid)
                 case DriverLoaded(at_unix_seconds=at):
                     self._settle_before(at)
@@ -157,24 +163,24 @@ class EventBook:
         """Clear all faults after a reboot."""
         self._troubles.clear()
 
-    def events(self) -> tuple[Event, ...]:
+    def events(self) -> tuple[HardwareEvent, ...]:
         """Return the retained events, oldest first."""
         return tuple(self._events.values())
 
-    def counts(self) -> tuple[Count, ...]:
+    def counts(self) -> tuple[EventCount, ...]:
         """Return the event counters."""
         return self._tally.counts()
 
-    def troubles(self) -> tuple[GpuTrouble, ...]:
+    def troubles(self) -> tuple[GpuFault, ...]:
         """Return the unresolved GPU faults."""
         return tuple(
-            GpuTrouble(gpu=one.device, line=one.line, is_lost=one.remedy in _LOSING)
+            GpuFault(gpu=one.device, line=one.line, is_lost=one.remedy in _REBOOT_REMEDIES)
             for one in self._troubles.values()
         )
 
-    def keep(self) -> Kept:
+    def keep(self) -> EventTrackerState:
         """Return the state to persist."""
-        return Kept(
+        return EventTrackerState(
             next_id=self._next_id,
             events=self.events(),
             counts=self.counts(),
@@ -183,7 +189,7 @@ class EventBook:
             occurrences=tuple(self._matcher.kept()),
         )
 
-    def _report(self, report: Report) -> Event | None:
+    def _report(self, report: EventReport) -> HardwareEvent | None:
         device = self._names.get(report.device, report.device)
         subject = (device, report.kind, report.code)
         known = self._matcher.find(report, subject)
@@ -211,7 +217,7 @@ class EventBook:
         trouble, last = self._troubles.get(device), self._latest.get(subject, 0)
         return last if trouble is not None and last >= trouble.event_id else 0
 
-    def _list(self, device: str, report: Report) -> tuple[Event, bool]:
+    def _list(self, device: str, report: EventReport) -> tuple[HardwareEvent, bool]:
         subject = (device, report.kind, report.code)
         at = report.at_unix_seconds
         last = self._events.get(self._latest.get(subject, 0))
@@ -226,7 +232,7 @@ class EventBook:
             )
             self._events[event.id] = event
             return event, False
-        event = Event(
+        event = HardwareEvent(
             id=self._next_id,
             at_unix_seconds=at,
             last_at_unix_seconds=at,
@@ -241,14 +247,14 @@ class EventBook:
         self._next_id += 1
         self._events[event.id] = event
         self._latest[subject] = event.id
-        while len(self._events) > KEPT_EVENTS:
+        while len(self._events) > RETAINED_EVENTS:
             gone = self._events.pop(next(iter(self._events)))
             gone_subject = (gone.device, gone.kind, gone.code)
             if self._latest.get(gone_subject) == gone.id:
                 del self._latest[gone_subject]
         return event, True
 
-    def _confirm(self, event_id: int, report: Report) -> None:
+    def _confirm(self, event_id: int, report: EventReport) -> None:
         """Merge additional details from a duplicate report into its event."""
         event = self._events.get(event_id)
         if event is None:
@@ -263,19 +269,19 @@ class EventBook:
         if not event.text and report.text:
             self._judge(self._events[event.id])
 
-    def _judge(self, event: Event) -> None:
+    def _judge(self, event: HardwareEvent) -> None:
         if not event.device or event.last_at_unix_seconds < self._booted_at:
             return
-        if recovery_action(Told(kind=event.kind, code=event.code, text=event.text)) == 0:
+        if recovery_action(EventSignature(kind=event.kind, code=event.code, text=event.text)) == 0:
             self.settle(event.device)
             return
         meaning = event.meaning
         before = self._troubles.get(event.device)
-        if meaning.remedy not in LASTING or (before and before.remedy in _LOSING):
+        if meaning.remedy not in FAULT_REMEDIES or (before and before.remedy in _REBOOT_REMEDIES):
             return
-        if before is None and len(self._troubles) >= TROUBLES_MAX:
+        if before is None and len(self._troubles) >= FAULTS_MAX:
             return
-        self._troubles[event.device] = Trouble(
+        self._troubles[event.device] = GpuFaultRecord(
             device=event.device,
             event_id=event.id,
             at_unix_seconds=event.last_at_unix_seconds,
@@ -286,12 +292,12 @@ class EventBook:
 
     def _settle_before(self, at_unix_seconds: float) -> None:
         for one in list(self._troubles.values()):
-            probed_seconds = PROBE_SECONDS if one.remedy in _LOSING else 0.0
+            probed_seconds = PROBE_SECONDS if one.remedy in _REBOOT_REMEDIES else 0.0
             if one.at_unix_seconds <= at_unix_seconds - probed_seconds:
                 self.settle(one.device)
 
 
-def title_of(event: Event) -> str:
+def title_of(event: HardwareEvent) -> str:
     """Return the event's name, with its Xid or SXid number if it has one."""
     name = event.meaning.name
     if event.kind in ("xid", "sxid"):
@@ -299,11 +305,11 @@ def title_of(event: Event) -> str:
     return name
 
 
-def _is_same(last: Event, report: Report) -> bool:
+def _is_same(last: HardwareEvent, report: EventReport) -> bool:
     """Whether a report repeats the last event, including the meaning of any sub-code."""
     if not 0 <= report.at_unix_seconds - last.last_at_unix_seconds <= SAME_EVENT_SECONDS:
         return False
-    told = Told(kind=report.kind, code=report.code, text=report.text or last.text)
+    told = EventSignature(kind=report.kind, code=report.code, text=report.text or last.text)
     return explain(told) == last.meaning
 
 

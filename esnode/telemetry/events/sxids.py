@@ -8,7 +8,7 @@ github.com/NVIDIA/NVSentinel, sxiderrorsmapping.csv.
 
 from collections.abc import Iterator
 
-from esnode.telemetry.events.remedies import Meaning, Remedy, Severity
+from esnode.telemetry.events.remedies import EventExplanation, Remedy, Severity
 
 _PARTS = {
     10: "host interface",
@@ -71,11 +71,11 @@ SXIDS = {code: remedy for remedy, text in _BY_REMEDY.items() for code in _number
 """Remedy by code, for SXids that need action."""
 
 
-def explain_sxid(code: int) -> Meaning:
+def explain_sxid(code: int) -> EventExplanation:
     """Look up an SXid; codes of unknown units get severity `UNKNOWN`."""
     part = _PARTS.get(code // 1000)
     if part is None:
-        return Meaning(
+        return EventExplanation(
             code=code,
             name="not in the public catalogue",
             severity=Severity.UNKNOWN,
@@ -83,7 +83,7 @@ def explain_sxid(code: int) -> Meaning:
         )
     remedy = SXIDS.get(code, Remedy.NOTHING)
     is_for_jobs = remedy is Remedy.RESTART_PROGRAM
-    return Meaning(
+    return EventExplanation(
         code=code,
         name=f"NVSwitch error: {part}",
         severity=_SEVERITIES.get(remedy, Severity.DEGRADED),

@@ -7,7 +7,7 @@ https://docs.nvidia.com/deploy/xid-errors/index.html (r555, older GPUs).
 
 import re
 
-from esnode.telemetry.events.remedies import Meaning, Remedy, Severity
+from esnode.telemetry.events.remedies import EventExplanation, Remedy, Severity
 
 FELL_OFF_BUS = 79
 RECOVERY_ACTION_CHANGED = 154
@@ -106,16 +106,16 @@ _ROWS: tuple[Row, ...] = (
 )  # fmt: skip
 
 
-def _all_meanings() -> dict[int, Meaning]:
+def _all_meanings() -> dict[int, EventExplanation]:
     found = {
-        code: Meaning(
+        code: EventExplanation(
             code=code, name=name, severity=severity, remedy=remedy, if_again=again, meaning=text
         )
         for code, name, severity, remedy, again, text in _ROWS
     }
     for engine, codes in _ENGINES:
         for code in codes:
-            found[code] = Meaning(
+            found[code] = EventExplanation(
                 code=code,
                 name=f"{engine} exception",
                 severity=_APPLICATION,
@@ -144,9 +144,9 @@ _ACTIONS = {
 _ACTION = re.compile(r"to 0x([0-9a-fA-F]{1,8})\b")
 
 
-def explain_xid(code: int) -> Meaning:
+def explain_xid(code: int) -> EventExplanation:
     """Look up an Xid; undocumented codes get severity `UNKNOWN`."""
-    return XIDS.get(code) or Meaning(
+    return XIDS.get(code) or EventExplanation(
         code=code,
         name="not in the public catalogue",
         severity=Severity.UNKNOWN,
@@ -155,12 +155,12 @@ def explain_xid(code: int) -> Meaning:
     )
 
 
-def explain_action(action: int) -> Meaning:
+def explain_action(action: int) -> EventExplanation:
     """Look up a driver recovery action; 0 means that none is required."""
     name, severity, remedy = _ACTIONS.get(
         action, (f"recovery action {action}", Severity.UNKNOWN, _MAKER)
     )
-    return Meaning(
+    return EventExplanation(
         code=RECOVERY_ACTION_CHANGED,
         name=name,
         severity=severity,

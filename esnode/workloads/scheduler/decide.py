@@ -5,26 +5,26 @@ from dataclasses import field
 
 from cluster.base.structs import dataclass
 from esnode.workloads.scheduler import queueing
-from esnode.workloads.scheduler.machine import MachinePlace
+from esnode.workloads.scheduler.machine import NodeCapacity
 from esnode.workloads.scheduler.patience import worth_taking
 from esnode.workloads.scheduler.preemption import (
-    HOPELESS,
-    History,
-    Plan,
-    Policy,
+    UNRESOLVABLE_FILTERS,
     Preemption,
+    PreemptionHistory,
+    PreemptionPlan,
+    PreemptionPolicy,
     Victim,
     plan,
 )
 from esnode.workloads.scheduler.queueing import effective_priority
-from esnode.workloads.scheduler.request import Need
-from esnode.workloads.scheduler.reservations import Room, Rooms
+from esnode.workloads.scheduler.request import ResourceRequest
+from esnode.workloads.scheduler.reservations import NodeReservations, ReservationTable
 from esnode.workloads.scheduler.scoring import Candidate, TermRow, best, explain
 
 LINES_MAX = 4
 """Limit on pending reasons per job."""
 
-Choice = Callable[[Need, Sequence[Candidate]], int]
+Choice = Callable[[ResourceRequest, Sequence[Candidate]], int]
 """Picks an index from a non-empty list of feasible nodes."""
 
 
@@ -76,9 +76,9 @@ Decision = Placed | Waiting | Preempt
 
 @dataclass(slots=True)
 class _Pass:
-    rooms: Rooms
-    history: History
-    policy: Policy
+    rooms: ReservationTable
+    history: PreemptionHistory
+    policy: PreemptionPolicy
     choose: Choice
     now: float
     keepers: int = 0
@@ -90,31 +90,33 @@ class _Pass:
 
 
 def decide(
-    needs: Iterable[Need],
-    machines: Sequence[MachinePlace],
-    history: History,
+    needs: Iterable[ResourceRequest],
+    machines: Sequence[NodeCapacity],
+    history: PreemptionHistory,
     now: float,
     *,
-    policy: Policy | None = None,
+    policy: PreemptionPolicy | None = None,
     choose: Choice = best,
 ) -> tuple[Decision, ...]:
     """Return a decision for each queued job, in queue order."""
     state = _Pass(
-        rooms=Rooms(machines, now),
+        rooms=ReservationTable(machines, now),
         history=history,
-        policy=policy or Policy(),
+        policy=policy or PreemptionPolicy(),
         choose=choose,
         now=now,
     )
     return tuple(_decide_one(need, state) for need in queueing.order(needs, now))
 
 
-def explain_places(need: Need, machines: Sequence[MachinePlace], now: float) -> tuple[TermRow, ...]:
+def explain_places(
+    need: ResourceRequest, machines: Sequence[NodeCapacity], now: float
+) -> tuple[TermRow, ...]:
     """Return the scoring terms of every feasible node, best node first."""
-    return explain(need, Rooms(machines, now).candidates(need))
+    return explain(need, ReservationTable(machines, now).candidates(need))
 
 
-def _decide_one(need: Need, state: _Pass) -> Decision:
+def _decide_one(need: ResourceRequest, state: _Pass) -> Decision:
     found = state.rooms.candidates(need)
     candidates, why_patient = worth_taking(need, state.rooms, found, state.now)
     if why_patient:
@@ -125,14 +127,14 @@ def _decide_one(need: Need, state: _Pass) -> Decision:
         state.rooms.place(need, room, chosen.fitted)
         return _placed(need, chosen)
     return (
-        _passed(need, state)
-        or _waiting_for_room(need, state)
+        _backfilled(need, state)
+        or _waiting_for_preemption(need, state)
         or _preempted(need, state)
         or _waiting(need, state)
     )
 
 
-def _placed(need: Need, chosen: Candidate, *, has_passed: bool = False) -> Placed:
+def _placed(need: ResourceRequest, chosen: Candidate, *, has_passed: bool = False) -> Placed:
     packing = chosen.fitted.packing
     assert packing is not None
     return Placed(
@@ -145,20 +147,20 @@ def _placed(need: Need, chosen: Candidate, *, has_passed: bool = False) -> Place
     )
 
 
-def _passed(need: Need, state: _Pass) -> Placed | None:
+def _backfilled(need: ResourceRequest, state: _Pass) -> Placed | None:
     """Backfill a job into a reservation if it will finish in time."""
     if need.runs_for_seconds is None:
         return None
     for room in state.rooms.rooms:
         found = state.rooms.passing(need, room)
-        if found is not None and queueing.may_pass(need, found[1], state.now):
+        if found is not None and queueing.may_backfill(need, found[1], state.now):
             chosen = Candidate(machine=room.plain, fitted=found[0], raw=())
             state.rooms.place_within(need, room, found[0])
             return _placed(need, chosen, has_passed=True)
     return None
 
 
-def _waiting_for_room(need: Need, state: _Pass) -> Waiting | None:
+def _waiting_for_preemption(need: ResourceRequest, state: _Pass) -> Waiting | None:
     """Wait for preemptions in progress instead of starting more."""
     for room in state.rooms.rooms:
         yielding = room.yielding
@@ -169,9 +171,9 @@ def _waiting_for_room(need: Need, state: _Pass) -> Waiting | None:
     return None
 
 
-def _preempted(need: Need, state: _Pass) -> Preempt | None:
-    history = History(preemptions=(*state.history.preemptions, *state.planned))
-    found: list[tuple[Room, Plan]] = []
+def _preempted(need: ResourceRequest, state: _Pass) -> Preempt | None:
+    history = PreemptionHistory(preemptions=(*state.history.preemptions, *state.planned))
+    found: list[tuple[NodeReservations, PreemptionPlan]] = []
     for room in state.rooms.rooms:
         if any(one.is_preemptible and one.priority < need.priority for one in room.future.running):
             made = plan(need, room.future, history, state.policy, state.now)
@@ -196,16 +198,16 @@ def _preempted(need: Need, state: _Pass) -> Preempt | None:
     )
 
 
-def _waiting(need: Need, state: _Pass) -> Waiting:
+def _waiting(need: ResourceRequest, state: _Pass) -> Waiting:
     lines = _reasons(need, state)
     kept_on = ""
-    if queueing.sets_aside(need, state.keepers, state.now):
+    if queueing.may_reserve(need, state.keepers, state.now):
         kept_on = state.rooms.keep_one(need)
         state.keepers += bool(kept_on)
     return _wait(need, state, lines, kept_on=kept_on)
 
 
-def _wait(need: Need, state: _Pass, lines: tuple[str, ...], *, kept_on: str) -> Waiting:
+def _wait(need: ResourceRequest, state: _Pass, lines: tuple[str, ...], *, kept_on: str) -> Waiting:
     return Waiting(
         job=need.job,
         priority=effective_priority(need, state.now),
@@ -214,13 +216,13 @@ def _wait(need: Need, state: _Pass, lines: tuple[str, ...], *, kept_on: str) -> 
     )
 
 
-def _reasons(need: Need, state: _Pass) -> tuple[str, ...]:
+def _reasons(need: ResourceRequest, state: _Pass) -> tuple[str, ...]:
     """Return one reason per failed filter, with the number of nodes affected."""
     if not state.rooms.rooms:
         return ("no machine is known",)
     number = state.rooms.number_of(need.shape)
     if number not in state.told:
-        state.told[number] = _told(need, state.rooms)
+        state.told[number] = _summarize_refusals(need, state.rooms)
     kept_for = [
         one.shown
         for room in state.rooms.rooms
@@ -233,14 +235,14 @@ def _reasons(need: Need, state: _Pass) -> tuple[str, ...]:
     return (*state.told[number], kept)
 
 
-def _told(need: Need, rooms: Rooms) -> tuple[str, ...]:
+def _summarize_refusals(need: ResourceRequest, rooms: ReservationTable) -> tuple[str, ...]:
     counts: dict[str, int] = {}
     first: dict[str, str] = {}
     for fitted in rooms.fits(need):
         for refusal in fitted.refusals:
             counts[refusal.what] = counts.get(refusal.what, 0) + 1
             first.setdefault(refusal.what, refusal.line)
-    order = sorted(counts, key=lambda what: (what in HOPELESS, -counts[what], what))
+    order = sorted(counts, key=lambda what: (what in UNRESOLVABLE_FILTERS, -counts[what], what))
     only = len(rooms.rooms) == 1
     return tuple(
         first[what] if only else f"{counts[what]} of {len(rooms.rooms)} machines: {first[what]}"

@@ -8,9 +8,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
-from esnode.workloads.scheduler.machine import GpuPlace, MachinePlace, Running, occupy
+from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity, RunningJob, occupy
 from esnode.workloads.scheduler.packing import Packing, packings
-from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.request import ResourceRequest
 
 MARGIN_CELSIUS_MIN = 8.0
 """A GPU closer than this to thermal slowdown gets no new jobs."""
@@ -49,7 +49,7 @@ class Fit:
     """The increase in the node's committed inlet power."""
 
 
-def fit(need: Need, machine: MachinePlace) -> Fit:
+def fit(need: ResourceRequest, machine: NodeCapacity) -> Fit:
     """Apply all filters to one job and one node."""
     refused = _machine_refusals(need, machine)
     reasons = [(gpu, gpu_refusal(need, gpu)) for gpu in machine.gpus] if need.gpu_count else []
@@ -68,23 +68,27 @@ def fit(need: Need, machine: MachinePlace) -> Fit:
     return first
 
 
-def free_gpus(need: Need, machine: MachinePlace) -> tuple[GpuPlace, ...]:
+def free_gpus(need: ResourceRequest, machine: NodeCapacity) -> tuple[GpuCapacity, ...]:
     """Return the GPUs available to this job now."""
     return tuple(gpu for gpu in machine.gpus if not gpu_refusal(need, gpu))
 
 
-def usable_gpus(need: Need, machine: MachinePlace) -> tuple[GpuPlace, ...]:
+def usable_gpus(need: ResourceRequest, machine: NodeCapacity) -> tuple[GpuCapacity, ...]:
     """Return the GPUs suitable for this job, ignoring current use."""
     return tuple(gpu for gpu in machine.gpus if not _unsuitable(need, gpu))
 
 
-def settle(need: Need, machine: MachinePlace, fitted: Fit, now: float) -> MachinePlace:
+def apply_allocation(
+    need: ResourceRequest, machine: NodeCapacity, fitted: Fit, now: float
+) -> NodeCapacity:
     """Return the node with the job's allocation applied."""
     assert fitted.packing is not None
     return occupy(machine, _started(need, fitted.packing.gpus, now), fitted.minimum_watts)
 
 
-def set_aside(need: Need, machine: MachinePlace, now: float) -> MachinePlace:
+def reserve_free_resources(
+    need: ResourceRequest, machine: NodeCapacity, now: float
+) -> NodeCapacity:
     """Return the node with its free resources reserved for a job that does not fit yet."""
     gpus = free_gpus(need, machine)[: need.gpu_count]
     minimum = {gpu.uuid: _minimum_watts(need, gpu) or 0.0 for gpu in gpus}
@@ -94,13 +98,13 @@ def set_aside(need: Need, machine: MachinePlace, now: float) -> MachinePlace:
     return replace(after, gpus=tuple(shown))
 
 
-def gpu_refusal(need: Need, gpu: GpuPlace) -> str:
+def gpu_refusal(need: ResourceRequest, gpu: GpuCapacity) -> str:
     """Return why the GPU is unavailable to this job; empty if it is available."""
     return _unsuitable(need, gpu) or _taken(gpu)
 
 
-def _started(need: Need, gpus: Sequence[GpuPlace], now: float) -> Running:
-    return Running(
+def _started(need: ResourceRequest, gpus: Sequence[GpuCapacity], now: float) -> RunningJob:
+    return RunningJob(
         job=need.job,
         name=need.name,
         gpus=tuple(gpu.uuid for gpu in gpus),
@@ -112,7 +116,7 @@ def _started(need: Need, gpus: Sequence[GpuPlace], now: float) -> Running:
     )
 
 
-def _machine_refusals(need: Need, machine: MachinePlace) -> list[Refusal]:
+def _machine_refusals(need: ResourceRequest, machine: NodeCapacity) -> list[Refusal]:
     refused = []
     if need.nodes and machine.node not in need.nodes and machine.name not in need.nodes:
         line = f"{machine.shown} is not in placement.nodes: {', '.join(need.nodes)}"
@@ -148,7 +152,7 @@ def _short(
     return [Refusal(what=what, line=line)]
 
 
-def _unsuitable(need: Need, gpu: GpuPlace) -> str:
+def _unsuitable(need: ResourceRequest, gpu: GpuCapacity) -> str:
     """Return why the GPU would be rejected even if idle."""
     if not gpu.is_up:
         return "does not answer"
@@ -170,7 +174,7 @@ def _unsuitable(need: Need, gpu: GpuPlace) -> str:
     return ""
 
 
-def _taken(gpu: GpuPlace) -> str:
+def _taken(gpu: GpuCapacity) -> str:
     """Return why the GPU counts as reserved or in use."""
     if gpu.holders:
         word = "reserved for" if gpu.is_set_aside else "held by"
@@ -187,13 +191,13 @@ def _taken(gpu: GpuPlace) -> str:
     return ""
 
 
-def _empty_bytes_max(gpu: GpuPlace) -> int:
+def _empty_bytes_max(gpu: GpuCapacity) -> int:
     if gpu.memory_baseline_bytes is None:
         return BASELINE_BYTES
     return gpu.memory_baseline_bytes + BASELINE_SLACK_BYTES
 
 
-def _too_few(need: Need, free_count: int, reasons: Sequence[str]) -> Refusal:
+def _too_few(need: ResourceRequest, free_count: int, reasons: Sequence[str]) -> Refusal:
     counts: dict[str, int] = {}
     for reason in reasons:
         counts[reason] = counts.get(reason, 0) + 1
@@ -217,14 +221,14 @@ def _plural(reason: str, count: int) -> str:
     return reason if count == 1 else f"{PLURALS.get(verb, verb)}{space}{rest}"
 
 
-def _minimum_watts(need: Need, gpu: GpuPlace) -> float | None:
+def _minimum_watts(need: ResourceRequest, gpu: GpuCapacity) -> float | None:
     """Return the power to guarantee, at least the GPU's minimum limit."""
     if need.minimum_watts is None:
         return gpu.lowest_watts
     return max(need.minimum_watts, gpu.lowest_watts or 0.0)
 
 
-def _admit(need: Need, machine: MachinePlace, packing: Packing) -> Fit:
+def _admit(need: ResourceRequest, machine: NodeCapacity, packing: Packing) -> Fit:
     """Check that the GPUs' guaranteed power fits under the node's power bound."""
     bound = machine.power.bound_watts
     minimum: dict[str, float] = {}

@@ -6,6 +6,8 @@ lowest id and unknown values are None instead of 0.
     score = 1.0 perf - 0.7 energy - 0.5 load^2 - 0.3 GB
     perf = -seconds * (1.0, 0.7 or 0.4 for a latency class of high, medium, low)
     energy = watts * seconds
+
+The highest score wins.
 """
 
 from collections.abc import Iterable, Sequence

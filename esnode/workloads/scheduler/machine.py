@@ -6,7 +6,7 @@ from cluster.base.structs import dataclass, replace
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class GpuPlace:
+class GpuCapacity:
     """One whole GPU."""
 
     uuid: str
@@ -57,7 +57,7 @@ class GpuPlace:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class PowerPlace:
+class PowerCapacity:
     """A node's power, in watts at the inlet."""
 
     cap_watts: float | None = None
@@ -78,7 +78,7 @@ class PowerPlace:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Running:
+class RunningJob:
     """A job that is on a machine now."""
 
     job: str
@@ -119,14 +119,14 @@ class Running:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class MachinePlace:
+class NodeCapacity:
     """A node's capacity and allocations."""
 
     node: str
     """The node's id as text."""
     name: str = ""
     rack: str = ""
-    gpus: tuple[GpuPlace, ...] = ()
+    gpus: tuple[GpuCapacity, ...] = ()
     cpu_count: int | None = None
     cpu_reserved_count: int = 0
     cpu_busy_count: float | None = None
@@ -134,8 +134,8 @@ class MachinePlace:
     memory_reserved_bytes: int = 0
     memory_available_bytes: int | None = None
     """Available memory as reported by the kernel."""
-    power: PowerPlace = PowerPlace()
-    running: tuple[Running, ...] = ()
+    power: PowerCapacity = PowerCapacity()
+    running: tuple[RunningJob, ...] = ()
     is_draining: bool = False
     gate_reason: str = ""
     """Why job starts are blocked; empty if they are not."""
@@ -176,10 +176,10 @@ class MachinePlace:
 
 
 def occupy(
-    machine: MachinePlace,
-    job: Running,
+    machine: NodeCapacity,
+    job: RunningJob,
     minimum_watts: Mapping[str, float],
-) -> MachinePlace:
+) -> NodeCapacity:
     """Return the node with a job added; `minimum_watts` is the guarantee per GPU UUID.
 
     Available memory is reduced too, because the job has not allocated it yet.
@@ -208,7 +208,7 @@ def occupy(
     )
 
 
-def release(machine: MachinePlace, jobs: Collection[str]) -> MachinePlace:
+def release(machine: NodeCapacity, jobs: Collection[str]) -> NodeCapacity:
     """Return the node with these jobs removed. Power is freed only where idle draw is known."""
     gone = [one for one in machine.running if one.job in jobs]
     freed_watts = 0.0
@@ -231,7 +231,7 @@ def release(machine: MachinePlace, jobs: Collection[str]) -> MachinePlace:
     )
 
 
-def squeeze(machine: MachinePlace, jobs: Collection[str]) -> MachinePlace:
+def throttle_jobs(machine: NodeCapacity, jobs: Collection[str]) -> NodeCapacity:
     """The machine with the GPUs of these jobs at their lowest limits."""
     freed_watts = 0.0
     gpus = []
@@ -245,11 +245,11 @@ def squeeze(machine: MachinePlace, jobs: Collection[str]) -> MachinePlace:
     return replace(machine, gpus=tuple(gpus), power=_lowered(machine.power, freed_watts))
 
 
-def _is_only(gpu: GpuPlace, jobs: Collection[str]) -> bool:
+def _is_only(gpu: GpuCapacity, jobs: Collection[str]) -> bool:
     return bool(gpu.holders) and all(holder in jobs for holder in gpu.holders)
 
 
-def _emptied(gpu: GpuPlace) -> GpuPlace:
+def _emptied(gpu: GpuCapacity) -> GpuCapacity:
     known = gpu.draw_watts is not None and gpu.idle_watts is not None
     return replace(
         gpu,
@@ -263,13 +263,13 @@ def _emptied(gpu: GpuPlace) -> GpuPlace:
     )
 
 
-def _empty_bytes(gpu: GpuPlace) -> int | None:
+def _empty_bytes(gpu: GpuCapacity) -> int | None:
     if gpu.memory_used_bytes is None:
         return None
     return min(gpu.memory_used_bytes, gpu.memory_baseline_bytes or 0)
 
 
-def _without_cpus(machine: MachinePlace, gone: Collection[Running]) -> MachinePlace:
+def _without_cpus(machine: NodeCapacity, gone: Collection[RunningJob]) -> NodeCapacity:
     cpus = sum(one.cpu_count for one in gone)
     busy = machine.cpu_busy_count
     names = [one.job for one in gone]
@@ -281,7 +281,7 @@ def _without_cpus(machine: MachinePlace, gone: Collection[Running]) -> MachinePl
     )
 
 
-def _available_with(machine: MachinePlace, freed_bytes: int) -> int | None:
+def _available_with(machine: NodeCapacity, freed_bytes: int) -> int | None:
     if machine.memory_available_bytes is None:
         return None
     more = machine.memory_available_bytes + freed_bytes
@@ -289,7 +289,7 @@ def _available_with(machine: MachinePlace, freed_bytes: int) -> int | None:
     return more if total is None else min(more, total)
 
 
-def _lowered(power: PowerPlace, freed_watts: float) -> PowerPlace:
+def _lowered(power: PowerCapacity, freed_watts: float) -> PowerCapacity:
     if power.draw_watts is None:
         return power
     freed = freed_watts / power.supply_efficiency_ratio

@@ -8,9 +8,9 @@ indexes.
 from collections.abc import Callable, Hashable, Iterator, Sequence
 
 from cluster.base.structs import dataclass
-from esnode.workloads.scheduler.machine import GpuPlace
+from esnode.workloads.scheduler.machine import GpuCapacity
 
-Group = tuple[GpuPlace, ...]
+Group = tuple[GpuCapacity, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,25 +25,25 @@ class Packing:
     """Change in `stranded_count`; negative if a partly used island is filled."""
 
 
-def _island(gpu: GpuPlace) -> Hashable | None:
+def _island(gpu: GpuCapacity) -> Hashable | None:
     return None if gpu.island is None else (gpu.model, "island", gpu.island)
 
 
-def _unit(gpu: GpuPlace) -> Hashable:
+def _unit(gpu: GpuCapacity) -> Hashable:
     if gpu.island is not None:
         return (gpu.model, "island", gpu.island)
     return (gpu.model, "numa", gpu.numa_node)
 
 
-def _switch(gpu: GpuPlace) -> Hashable | None:
+def _switch(gpu: GpuCapacity) -> Hashable | None:
     return None if gpu.switch is None else (gpu.model, "switch", gpu.switch)
 
 
-def _numa(gpu: GpuPlace) -> Hashable | None:
+def _numa(gpu: GpuCapacity) -> Hashable | None:
     return None if gpu.numa_node is None else (gpu.model, "numa", gpu.numa_node)
 
 
-LEVELS: dict[str, Callable[[GpuPlace], Hashable | None]] = {
+LEVELS: dict[str, Callable[[GpuCapacity], Hashable | None]] = {
     "nvlink": _island,
     "switch": _switch,
     "numa": _numa,
@@ -62,7 +62,7 @@ _FINER = {
 """Subgroups to keep together within each level."""
 
 
-def level_of(gpus: Sequence[GpuPlace]) -> str:
+def level_of(gpus: Sequence[GpuCapacity]) -> str:
     """Return the closest topology level that the GPUs share; empty for fewer than two."""
     if len(gpus) < 2:
         return ""
@@ -73,7 +73,9 @@ def level_of(gpus: Sequence[GpuPlace]) -> str:
     return "mixed"
 
 
-def packings(count: int, free: Sequence[GpuPlace], every: Sequence[GpuPlace]) -> Iterator[Packing]:
+def packings(
+    count: int, free: Sequence[GpuCapacity], every: Sequence[GpuCapacity]
+) -> Iterator[Packing]:
     """Yield candidate GPU sets, best first; none if too few GPUs are free."""
     if count == 0:
         yield Packing(gpus=(), level="", stranded_change_count=0)
@@ -100,7 +102,7 @@ def packings(count: int, free: Sequence[GpuPlace], every: Sequence[GpuPlace]) ->
                 yield Packing(gpus=ordered, level=level, stranded_change_count=change)
 
 
-def stranded_count(free: Sequence[GpuPlace], every: Sequence[GpuPlace]) -> int:
+def stranded_count(free: Sequence[GpuCapacity], every: Sequence[GpuCapacity]) -> int:
     """Count free GPUs on partly used islands, which only small jobs can use.
 
     Without NVLink, an island is the GPUs of one model on a NUMA node, or on the whole node.
@@ -110,7 +112,7 @@ def stranded_count(free: Sequence[GpuPlace], every: Sequence[GpuPlace]) -> int:
 
 
 def _sizes(
-    gpus: Sequence[GpuPlace], key: Callable[[GpuPlace], Hashable | None]
+    gpus: Sequence[GpuCapacity], key: Callable[[GpuCapacity], Hashable | None]
 ) -> dict[Hashable, int]:
     sizes: dict[Hashable, int] = {}
     for gpu in gpus:
@@ -121,9 +123,9 @@ def _sizes(
 
 
 def _groups(
-    gpus: Sequence[GpuPlace], key: Callable[[GpuPlace], Hashable | None]
-) -> list[list[GpuPlace]]:
-    groups: dict[Hashable, list[GpuPlace]] = {}
+    gpus: Sequence[GpuCapacity], key: Callable[[GpuCapacity], Hashable | None]
+) -> list[list[GpuCapacity]]:
+    groups: dict[Hashable, list[GpuCapacity]] = {}
     for gpu in gpus:
         name = key(gpu)
         if name is not None:
@@ -132,16 +134,16 @@ def _groups(
 
 
 def _pick(
-    group: Sequence[GpuPlace],
+    group: Sequence[GpuCapacity],
     count: int,
-    finer: Sequence[Callable[[GpuPlace], Hashable | None]],
-) -> list[GpuPlace]:
+    finer: Sequence[Callable[[GpuCapacity], Hashable | None]],
+) -> list[GpuCapacity]:
     """Pick `count` GPUs: whole subgroups first, the remainder by best fit."""
     if not finer or count == len(group):
         return sorted(group, key=_warmth)[:count]
     parts = _groups(group, finer[0])
     loose = [gpu for gpu in group if finer[0](gpu) is None]
-    chosen: list[GpuPlace] = []
+    chosen: list[GpuCapacity] = []
     while parts and len(chosen) < count:
         needed = count - len(chosen)
         enough = [part for part in parts if len(part) >= needed]
@@ -157,7 +159,7 @@ def _pick(
 
 
 def _worse(
-    chosen: Sequence[GpuPlace], free: Sequence[GpuPlace], every: Sequence[GpuPlace]
+    chosen: Sequence[GpuCapacity], free: Sequence[GpuCapacity], every: Sequence[GpuCapacity]
 ) -> tuple[object, ...]:
     """Sort key for choices at one level; lowest is best."""
     names = [gpu.uuid for gpu in chosen]
@@ -171,20 +173,20 @@ def _worse(
 
 
 def _largest_first(
-    left: Sequence[GpuPlace], key: Callable[[GpuPlace], Hashable | None]
+    left: Sequence[GpuCapacity], key: Callable[[GpuCapacity], Hashable | None]
 ) -> list[int]:
     """Sort key that prefers leaving larger groups free."""
     return [*sorted(-size for size in _sizes(left, key).values()), 0]
 
 
-def _warmest(gpus: Sequence[GpuPlace]) -> float:
+def _warmest(gpus: Sequence[GpuCapacity]) -> float:
     """Return the negated smallest thermal margin; unknown counts as zero."""
     return max((-(gpu.margin_celsius or 0.0) for gpu in gpus), default=0.0)
 
 
-def _warmth(gpu: GpuPlace) -> tuple[float, int, str]:
+def _warmth(gpu: GpuCapacity) -> tuple[float, int, str]:
     return (-(gpu.margin_celsius or 0.0), gpu.index, gpu.uuid)
 
 
-def _place(gpu: GpuPlace) -> tuple[int, str]:
+def _place(gpu: GpuCapacity) -> tuple[int, str]:
     return (gpu.index, gpu.uuid)

@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from cluster.base.structs import dataclass
 from esnode.workloads.scheduler.curves import peak_work
 from esnode.workloads.scheduler.filters import usable_gpus
-from esnode.workloads.scheduler.machine import GpuPlace, MachinePlace
-from esnode.workloads.scheduler.preemption import HOPELESS
-from esnode.workloads.scheduler.request import Need
-from esnode.workloads.scheduler.reservations import Rooms
+from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity
+from esnode.workloads.scheduler.preemption import UNRESOLVABLE_FILTERS
+from esnode.workloads.scheduler.request import ResourceRequest
+from esnode.workloads.scheduler.reservations import ReservationTable
 from esnode.workloads.scheduler.scoring import Candidate
 
 FASTER_RATIO = 3.0
@@ -20,7 +20,7 @@ FASTER_RATIO = 3.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Pace:
+class NodeSpeed:
     """A job's estimated speed on an idle node."""
 
     work: float = 0.0
@@ -29,23 +29,23 @@ class Pace:
     name: str = ""
 
 
-def patient_until(need: Need) -> float:
+def patient_until(need: ResourceRequest) -> float:
     """Return when the job stops waiting for faster GPUs."""
     return need.waiting_since_seconds + need.patience_seconds
 
 
-def is_patient(need: Need, now: float) -> bool:
+def is_patient(need: ResourceRequest, now: float) -> bool:
     """Return whether the job still waits for faster GPUs; a clock step never extends the wait."""
     return need.gpu_count > 0 and need.waiting_since_seconds <= now < patient_until(need)
 
 
 def worth_taking(
-    need: Need, rooms: Rooms, candidates: Sequence[Candidate], now: float
+    need: ResourceRequest, rooms: ReservationTable, candidates: Sequence[Candidate], now: float
 ) -> tuple[Sequence[Candidate], str]:
     """Return the candidates that are fast enough, or the pending reason if none is."""
     if not candidates or not is_patient(need, now):
         return candidates, ""
-    there = best_pace(need, rooms)
+    there = best_speed(need, rooms)
     fastest, name = there.work, there.name
     if need.pace_elsewhere > fastest:
         fastest, name = need.pace_elsewhere, need.fastest_elsewhere
@@ -65,33 +65,33 @@ def worth_taking(
     )
 
 
-def best_pace(need: Need, rooms: Rooms) -> Pace:
+def best_speed(need: ResourceRequest, rooms: ReservationTable) -> NodeSpeed:
     """Return the job's best speed on any of these nodes if idle."""
-    found = Pace()
+    found = NodeSpeed()
     for room, fitted in zip(rooms.rooms, rooms.fits(need), strict=True):
         models = {gpu.model for gpu in room.plain.gpus}
         if max((peak_work(one, need.load) or 0.0 for one in models), default=0.0) <= found.work:
             continue  # cheap check before the costly GPU filter
-        if not any(one.what in HOPELESS for one in fitted.refusals):
+        if not any(one.what in UNRESOLVABLE_FILTERS for one in fitted.refusals):
             work = _pace_of(need, room.plain)
             if work > found.work:
-                found = Pace(work=work, node=room.plain.node, name=room.plain.shown)
+                found = NodeSpeed(work=work, node=room.plain.node, name=room.plain.shown)
     return found
 
 
-def _pace_of(need: Need, machine: MachinePlace) -> float:
+def _pace_of(need: ResourceRequest, machine: NodeCapacity) -> float:
     paces = [peak_work(gpu.model, need.load) or 0.0 for gpu in usable_gpus(need, machine)]
     paces.sort(reverse=True)
     return paces[need.gpu_count - 1] if len(paces) >= need.gpu_count else 0.0
 
 
-def _pace(need: Need, gpus: Sequence[GpuPlace]) -> float | None:
+def _pace(need: ResourceRequest, gpus: Sequence[GpuCapacity]) -> float | None:
     """Return the speed of the slowest GPU; None if a model is unknown."""
     paces = [peak_work(gpu.model, need.load) for gpu in gpus]
     known = [pace for pace in paces if pace is not None]
     return min(known) if len(known) == len(paces) else None
 
 
-def _gpus_of(candidate: Candidate) -> Sequence[GpuPlace]:
+def _gpus_of(candidate: Candidate) -> Sequence[GpuCapacity]:
     packing = candidate.fitted.packing
     return () if packing is None else packing.gpus

@@ -14,18 +14,18 @@ from collections.abc import Callable, Collection, Sequence
 
 from cluster.base.structs import dataclass
 from esnode.workloads.scheduler.filters import fit
-from esnode.workloads.scheduler.machine import MachinePlace, Running, release, squeeze
+from esnode.workloads.scheduler.machine import NodeCapacity, RunningJob, release, throttle_jobs
 from esnode.workloads.scheduler.preemption_levels import STEP_OF
 from esnode.workloads.scheduler.queueing import effective_priority
-from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.request import ResourceRequest
 
 HOUR_SECONDS = 3600.0
-HOPELESS = ("node", "rack", "gate")
+UNRESOLVABLE_FILTERS = ("node", "rack", "gate")
 """Filters that preemption cannot satisfy."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Policy:
+class PreemptionPolicy:
     """Preemption limits."""
 
     preemptions_per_hour: int = 6
@@ -49,12 +49,12 @@ class Preemption:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class History:
+class PreemptionHistory:
     """Past preemptions, covering at least the last day."""
 
     preemptions: tuple[Preemption, ...] = ()
 
-    def remaining_count(self, node: str, policy: Policy, now: float) -> int:
+    def remaining_count(self, node: str, policy: PreemptionPolicy, now: float) -> int:
         """Return how many preemptions remain in the node's hourly limit."""
         recent = sum(
             1
@@ -63,7 +63,7 @@ class History:
         )
         return max(0, policy.preemptions_per_hour - recent)
 
-    def is_immune(self, job: Running, policy: Policy, now: float) -> bool:
+    def is_immune(self, job: RunningJob, policy: PreemptionPolicy, now: float) -> bool:
         """Return whether the job is still immune after an earlier preemption."""
         # Ignore future timestamps, which predate a backward clock step.
         times = [
@@ -95,7 +95,7 @@ class Victim:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Plan:
+class PreemptionPlan:
     """A preemption plan for one node."""
 
     job: str
@@ -106,7 +106,7 @@ class Plan:
     """The most disruptive preemption level used."""
     priority_max: int
     """The highest victim priority."""
-    after: MachinePlace
+    after: NodeCapacity
     """The node after the preemption."""
 
     @property
@@ -133,7 +133,7 @@ class Plan:
 class _Unit:
     """A job or a whole gang, preempted together."""
 
-    jobs: tuple[Running, ...]
+    jobs: tuple[RunningJob, ...]
 
     @property
     def priority(self) -> int:
@@ -144,15 +144,19 @@ class _Unit:
         return sum(len(job.gpus) for job in self.jobs)
 
 
-Change = Callable[[MachinePlace, Collection[str]], MachinePlace]
+Change = Callable[[NodeCapacity, Collection[str]], NodeCapacity]
 
 
 def plan(
-    need: Need, machine: MachinePlace, history: History, policy: Policy, now: float
-) -> Plan | None:
+    need: ResourceRequest,
+    machine: NodeCapacity,
+    history: PreemptionHistory,
+    policy: PreemptionPolicy,
+    now: float,
+) -> PreemptionPlan | None:
     """Return the mildest plan that fits the job; None if impossible or unnecessary."""
     refusals = fit(need, machine).refusals
-    if not refusals or any(refusal.what in HOPELESS for refusal in refusals):
+    if not refusals or any(refusal.what in UNRESOLVABLE_FILTERS for refusal in refusals):
         return None
     units = _units(need, machine, history, policy, now)
     if not units:
@@ -161,7 +165,7 @@ def plan(
     short = {refusal.what: None for refusal in refusals}
     rungs: list[tuple[str, list[_Unit], Change, int]] = []
     if list(short) == ["watts"]:
-        rungs.append(("L1", units, squeeze, sum(len(unit.jobs) for unit in units)))
+        rungs.append(("L1", units, throttle_jobs, sum(len(unit.jobs) for unit in units)))
     stopped = [unit for unit in units if _may_stop(unit, policy)]
     rungs.append(("L6", stopped, release, budget))
     for level, chosen_from, change, most in rungs:
@@ -171,7 +175,9 @@ def plan(
     return None
 
 
-def may_make_room(job: Running, history: History, policy: Policy, now: float) -> bool:
+def can_be_preempted(
+    job: RunningJob, history: PreemptionHistory, policy: PreemptionPolicy, now: float
+) -> bool:
     """Return whether a higher-priority job could preempt this job now."""
     return (
         job.is_preemptible
@@ -182,11 +188,15 @@ def may_make_room(job: Running, history: History, policy: Policy, now: float) ->
 
 
 def _units(
-    need: Need, machine: MachinePlace, history: History, policy: Policy, now: float
+    need: ResourceRequest,
+    machine: NodeCapacity,
+    history: PreemptionHistory,
+    policy: PreemptionPolicy,
+    now: float,
 ) -> list[_Unit]:
     """Return the eligible victims in preemption order."""
     counted = effective_priority(need, now)
-    groups: dict[tuple[str, str], list[Running]] = {}
+    groups: dict[tuple[str, str], list[RunningJob]] = {}
     for job in machine.running:
         groups.setdefault(("gang", job.gang) if job.gang else ("job", job.job), []).append(job)
     units = [
@@ -213,14 +223,14 @@ def _units(
     )
 
 
-def _may_stop(unit: _Unit, policy: Policy) -> bool:
+def _may_stop(unit: _Unit, policy: PreemptionPolicy) -> bool:
     return policy.is_stopping_allowed or all(
         job.has_checkpoint or job.is_idempotent for job in unit.jobs
     )
 
 
 def _fewest(
-    need: Need, machine: MachinePlace, units: Sequence[_Unit], change: Change
+    need: ResourceRequest, machine: NodeCapacity, units: Sequence[_Unit], change: Change
 ) -> list[_Unit] | None:
     """Add victims in order until the job fits, then drop the unnecessary ones."""
     chosen: list[_Unit] = []
@@ -237,7 +247,9 @@ def _fewest(
     return chosen
 
 
-def _fits(need: Need, machine: MachinePlace, units: Sequence[_Unit], change: Change) -> bool:
+def _fits(
+    need: ResourceRequest, machine: NodeCapacity, units: Sequence[_Unit], change: Change
+) -> bool:
     return fit(need, change(machine, _names(units))).packing is not None
 
 
@@ -246,19 +258,19 @@ def _names(units: Sequence[_Unit]) -> list[str]:
 
 
 def _planned(
-    need: Need,
-    machine: MachinePlace,
+    need: ResourceRequest,
+    machine: NodeCapacity,
     chosen: Sequence[_Unit],
     level: str,
     change: Change,
-    policy: Policy,
+    policy: PreemptionPolicy,
     now: float,
-) -> Plan:
+) -> PreemptionPlan:
     victims = tuple(
         _victim(job, level, policy, now)
         for job in sorted((job for unit in chosen for job in unit.jobs), key=lambda job: job.job)
     )
-    return Plan(
+    return PreemptionPlan(
         job=need.job,
         node=machine.node,
         victims=victims,
@@ -268,7 +280,7 @@ def _planned(
     )
 
 
-def _victim(job: Running, level: str, policy: Policy, now: float) -> Victim:
+def _victim(job: RunningJob, level: str, policy: PreemptionPolicy, now: float) -> Victim:
     if level == "L6":
         level = "L4" if job.has_checkpoint else "L6"
     loses = {"L4": job.lost_gpu_seconds(now), "L6": _all_work(job, now)}
@@ -282,5 +294,5 @@ def _victim(job: Running, level: str, policy: Policy, now: float) -> Victim:
     )
 
 
-def _all_work(job: Running, now: float) -> float:
+def _all_work(job: RunningJob, now: float) -> float:
     return max(0.0, now - job.started_at_seconds) * max(1, len(job.gpus))

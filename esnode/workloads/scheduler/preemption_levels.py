@@ -8,7 +8,7 @@ from cluster.base.structs import dataclass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Step:
+class PreemptionLevel:
     """One preemption level."""
 
     level: str
@@ -32,8 +32,8 @@ class Step:
         )
 
 
-STEPS: tuple[Step, ...] = (
-    Step(
+STEPS: tuple[PreemptionLevel, ...] = (
+    PreemptionLevel(
         level="L1",
         name="lower CPU weight and power share",
         frees_cpu="part",
@@ -44,7 +44,7 @@ STEPS: tuple[Step, ...] = (
         needs="nothing",
         is_taken_here=True,
     ),
-    Step(
+    PreemptionLevel(
         level="L2",
         name="stop its processes for a while (SIGSTOP or a frozen cgroup)",
         frees_cpu="yes",
@@ -55,7 +55,7 @@ STEPS: tuple[Step, ...] = (
         needs="room for the memory of both; a whole gang or none; at most 5 min with GPUs",
         is_taken_here=False,
     ),
-    Step(
+    PreemptionLevel(
         level="L3",
         name="suspend it with cuda-checkpoint",
         frees_cpu="yes",
@@ -66,7 +66,7 @@ STEPS: tuple[Step, ...] = (
         needs="driver 550 or later, as much memory as GPU memory, a probe of each process",
         is_taken_here=False,
     ),
-    Step(
+    PreemptionLevel(
         level="L4",
         name="checkpoint, stop and requeue",
         frees_cpu="yes",
@@ -77,7 +77,7 @@ STEPS: tuple[Step, ...] = (
         needs="a job that checkpoints on request",
         is_taken_here=True,
     ),
-    Step(
+    PreemptionLevel(
         level="L5",
         name="migrate to another node",
         frees_cpu="yes",
@@ -88,7 +88,7 @@ STEPS: tuple[Step, ...] = (
         needs="a node that accepts the job",
         is_taken_here=False,
     ),
-    Step(
+    PreemptionLevel(
         level="L6",
         name="stop and requeue without a checkpoint",
         frees_cpu="yes",

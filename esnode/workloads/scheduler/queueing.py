@@ -15,8 +15,8 @@ as in conservative backfilling.
 
 from collections.abc import Iterable, Sequence
 
-from esnode.workloads.scheduler.machine import MachinePlace
-from esnode.workloads.scheduler.request import PRIORITY_MAX, Need
+from esnode.workloads.scheduler.machine import NodeCapacity
+from esnode.workloads.scheduler.request import PRIORITY_MAX, ResourceRequest
 
 AGEING_SECONDS = 600.0
 """Wait per priority level. Full ageing takes 70 minutes, longer than most short jobs run."""
@@ -28,7 +28,7 @@ RESERVATIONS_MAX = 4
 """Limit on concurrent reservations, since each keeps GPUs idle."""
 
 
-def effective_priority(need: Need, now: float) -> int:
+def effective_priority(need: ResourceRequest, now: float) -> int:
     """Return priority with ageing; a victim past its target restart time is fully aged."""
     if need.priority > AGED_PRIORITY_MAX:
         return need.priority
@@ -38,7 +38,7 @@ def effective_priority(need: Need, now: float) -> int:
     return min(need.priority + levels, AGED_PRIORITY_MAX)
 
 
-def order(needs: Iterable[Need], now: float) -> list[Need]:
+def order(needs: Iterable[ResourceRequest], now: float) -> list[ResourceRequest]:
     """Sort requests into queue order."""
     return sorted(
         needs,
@@ -51,7 +51,7 @@ def order(needs: Iterable[Need], now: float) -> list[Need]:
     )
 
 
-def sets_aside(need: Need, already: int, now: float) -> bool:
+def may_reserve(need: ResourceRequest, already: int, now: float) -> bool:
     """Return whether a blocked job may reserve capacity after `already` other jobs did."""
     if already == 0:
         return True
@@ -59,7 +59,7 @@ def sets_aside(need: Need, already: int, now: float) -> bool:
     return already < RESERVATIONS_MAX and waited >= RESERVING_SECONDS
 
 
-def ready_at_seconds(machine: MachinePlace, gpus: Sequence[str], missing_count: int) -> float:
+def ready_at_seconds(machine: NodeCapacity, gpus: Sequence[str], missing_count: int) -> float:
     """Return when `missing_count` more of these GPUs will be free; infinity if unknown."""
     ends = {
         uuid: float("inf") if job.ends_at_seconds is None else job.ends_at_seconds
@@ -70,7 +70,7 @@ def ready_at_seconds(machine: MachinePlace, gpus: Sequence[str], missing_count: 
     return held[missing_count - 1] if 0 < missing_count <= len(held) else float("inf")
 
 
-def may_pass(need: Need, ready_at: float, now: float) -> bool:
+def may_backfill(need: ResourceRequest, ready_at: float, now: float) -> bool:
     """Return whether a job is expected to finish before the reservation is needed."""
     if need.runs_for_seconds is None or ready_at == float("inf"):
         return False

@@ -6,7 +6,7 @@ PRIORITY_MAX = 9
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Need:
+class ResourceRequest:
     """A queued job's resource request and queue attributes."""
 
     job: str
@@ -59,7 +59,7 @@ class Need:
         return self.name or self.job
 
     @property
-    def shape(self) -> "Need":
+    def shape(self) -> "ResourceRequest":
         """The request without queue attributes; equal shapes fit the same nodes."""
         return replace(
             self,

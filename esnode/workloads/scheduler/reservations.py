@@ -8,21 +8,28 @@ from collections.abc import Sequence
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
-from esnode.workloads.scheduler.filters import Fit, fit, free_gpus, set_aside, settle, usable_gpus
-from esnode.workloads.scheduler.machine import MachinePlace, release, squeeze
+from esnode.workloads.scheduler.filters import (
+    Fit,
+    apply_allocation,
+    fit,
+    free_gpus,
+    reserve_free_resources,
+    usable_gpus,
+)
+from esnode.workloads.scheduler.machine import NodeCapacity, release, throttle_jobs
 from esnode.workloads.scheduler.queueing import ready_at_seconds
-from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.request import ResourceRequest
 from esnode.workloads.scheduler.scoring import Candidate, candidate
 
 
 @dataclass(slots=True)
-class Room:
+class NodeReservations:
     """The three views of one node."""
 
-    plain: MachinePlace
-    kept: MachinePlace
-    future: MachinePlace
-    asides: list[Need] = field(default_factory=list)
+    plain: NodeCapacity
+    kept: NodeCapacity
+    future: NodeCapacity
+    asides: list[ResourceRequest] = field(default_factory=list)
     """Jobs with a reservation on the node, in queue order."""
     is_claimed: bool = False
     """Whether a job has claimed capacity that preemption is freeing."""
@@ -35,58 +42,58 @@ class Room:
         return tuple(job.job for job in self.plain.running if job.is_stopping or job.is_pressed)
 
 
-class Rooms:
+class ReservationTable:
     """The capacity of all nodes during one pass."""
 
-    def __init__(self, machines: Sequence[MachinePlace], now: float) -> None:
+    def __init__(self, machines: Sequence[NodeCapacity], now: float) -> None:
         self._now = now
         self.rooms = [
-            Room(plain=one, kept=one, future=_without_stopping(one))
+            NodeReservations(plain=one, kept=one, future=_without_stopping(one))
             for one in sorted(machines, key=lambda one: one.node)
         ]
         self._by_node = {room.plain.node: room for room in self.rooms}
-        self._racks: dict[str, list[Room]] = {}
+        self._racks: dict[str, list[NodeReservations]] = {}
         for room in self.rooms:
             self._racks.setdefault(room.plain.rack, []).append(room)
-        self._shapes: dict[Need, int] = {}
+        self._shapes: dict[ResourceRequest, int] = {}
         self._refused: dict[int, None] = {}
 
-    def candidates(self, need: Need) -> list[Candidate]:
+    def candidates(self, need: ResourceRequest) -> list[Candidate]:
         """Return the feasible nodes; a rejected shape stays rejected for the pass."""
         shape = need.shape
         number = self.number_of(shape)
         if number in self._refused:
             return []
-        said = (_asked(room, shape, number) for room in self.rooms)
+        said = (_cached_fit(room, shape, number) for room in self.rooms)
         found = [one for one in said if isinstance(one, Candidate)]
         if not found:
             self._refused[number] = None
         return found
 
-    def fits(self, need: Need) -> list[Fit]:
+    def fits(self, need: ResourceRequest) -> list[Fit]:
         """Return each node's filter result, in the order of `rooms`."""
         shape = need.shape
         number = self.number_of(shape)
-        said = [_asked(room, shape, number) for room in self.rooms]
+        said = [_cached_fit(room, shape, number) for room in self.rooms]
         return [one.fitted if isinstance(one, Candidate) else one for one in said]
 
-    def number_of(self, shape: Need) -> int:
+    def number_of(self, shape: ResourceRequest) -> int:
         """Intern a shape as an integer, for faster lookups."""
         return self._shapes.setdefault(shape, len(self._shapes))
 
-    def room_of(self, node: str) -> Room:
+    def room_of(self, node: str) -> NodeReservations:
         """Return a node's views."""
         return self._by_node[node]
 
-    def place(self, need: Need, room: Room, fitted: Fit) -> None:
+    def place(self, need: ResourceRequest, room: NodeReservations, fitted: Fit) -> None:
         """Allocate the job in all three views."""
         self._take(room, fitted.added_watts)
-        room.plain = settle(need, room.plain, fitted, self._now)
-        room.kept = settle(need, room.kept, fitted, self._now)
-        room.future = settle(need, room.future, fitted, self._now)
+        room.plain = apply_allocation(need, room.plain, fitted, self._now)
+        room.kept = apply_allocation(need, room.kept, fitted, self._now)
+        room.future = apply_allocation(need, room.future, fitted, self._now)
         room.known.clear()
 
-    def passing(self, need: Need, room: Room) -> tuple[Fit, float] | None:
+    def passing(self, need: ResourceRequest, room: NodeReservations) -> tuple[Fit, float] | None:
         """Return a backfill allocation and the time at which the reservation needs it."""
         if not room.asides or room.is_claimed:
             return None
@@ -95,17 +102,17 @@ class Rooms:
             return None
         return fitted, min(self._ready_at(one, room.plain) for one in room.asides)
 
-    def place_within(self, need: Need, room: Room, fitted: Fit) -> None:
+    def place_within(self, need: ResourceRequest, room: NodeReservations, fitted: Fit) -> None:
         """Backfill the job and rebuild the node's reservations."""
         self._take(room, fitted.added_watts)
-        room.plain = settle(need, room.plain, fitted, self._now)
+        room.plain = apply_allocation(need, room.plain, fitted, self._now)
         room.kept = room.plain
         for one in room.asides:
-            room.kept = set_aside(one, room.kept, self._now)
+            room.kept = reserve_free_resources(one, room.kept, self._now)
         room.future = _without_stopping(room.kept)
         room.known.clear()
 
-    def keep_one(self, need: Need) -> str:
+    def keep_one(self, need: ResourceRequest) -> str:
         """Reserve on the node missing the fewest GPUs; return its name, or an empty string."""
         missing: list[tuple[int, int]] = []
         for number, room in enumerate(self.rooms):
@@ -120,7 +127,7 @@ class Rooms:
                 return room.plain.shown
         return ""
 
-    def claim(self, need: Need, room: Room, future: MachinePlace) -> bool:
+    def claim(self, need: ResourceRequest, room: NodeReservations, future: NodeCapacity) -> bool:
         """Claim capacity that preemption will free; return whether the job will fit."""
         fitted = fit(need, future)
         if fitted.packing is None:
@@ -131,26 +138,26 @@ class Rooms:
             obtainable_watts=room.future.power.obtainable_watts,
             transferable_watts=room.future.power.transferable_watts,
         )
-        room.future = settle(need, replace(future, power=left), fitted, self._now)
-        room.kept = settle(need, room.kept, fitted, self._now)
+        room.future = apply_allocation(need, replace(future, power=left), fitted, self._now)
+        room.kept = apply_allocation(need, room.kept, fitted, self._now)
         room.is_claimed = True
         room.known.clear()
         return True
 
-    def _set_aside(self, need: Need, room: Room) -> None:
-        after = set_aside(need, room.kept, self._now).committed_watts or 0.0
+    def _set_aside(self, need: ResourceRequest, room: NodeReservations) -> None:
+        after = reserve_free_resources(need, room.kept, self._now).committed_watts or 0.0
         self._take(room, after - (room.kept.committed_watts or 0.0))
-        room.kept = set_aside(need, room.kept, self._now)
-        room.future = set_aside(need, room.future, self._now)
+        room.kept = reserve_free_resources(need, room.kept, self._now)
+        room.future = reserve_free_resources(need, room.future, self._now)
         room.asides.append(need)
         room.known.clear()
 
-    def _ready_at(self, need: Need, machine: MachinePlace) -> float:
+    def _ready_at(self, need: ResourceRequest, machine: NodeCapacity) -> float:
         usable = [gpu.uuid for gpu in usable_gpus(need, machine)]
         missing = need.gpu_count - len(free_gpus(need, machine))
         return ready_at_seconds(machine, usable, missing)
 
-    def _take(self, room: Room, watts: float) -> None:
+    def _take(self, room: NodeReservations, watts: float) -> None:
         """Deduct transferred power from the rack's pool. Call before updating the node."""
         power, committed = room.kept.power, room.kept.committed_watts
         if power.obtainable_watts is None or committed is None or power.transferable_watts <= 0:
@@ -167,7 +174,7 @@ class Rooms:
             mate.known.clear()
 
 
-def _asked(room: Room, shape: Need, number: int) -> Candidate | Fit:
+def _cached_fit(room: NodeReservations, shape: ResourceRequest, number: int) -> Candidate | Fit:
     said = room.known.get(number)
     if said is None:
         fitted = fit(shape, room.kept)
@@ -176,14 +183,14 @@ def _asked(room: Room, shape: Need, number: int) -> Candidate | Fit:
     return said
 
 
-def _without_stopping(machine: MachinePlace) -> MachinePlace:
+def _without_stopping(machine: NodeCapacity) -> NodeCapacity:
     stopping = [job.job for job in machine.running if job.is_stopping]
     pressed = [job.job for job in machine.running if job.is_pressed]
     after = release(machine, stopping) if stopping else machine
-    return squeeze(after, pressed) if pressed else after
+    return throttle_jobs(after, pressed) if pressed else after
 
 
-def _with_less(machine: MachinePlace, taken: float, *, is_taker: bool) -> MachinePlace:
+def _with_less(machine: NodeCapacity, taken: float, *, is_taker: bool) -> NodeCapacity:
     power = machine.power
     less = min(taken, power.transferable_watts)
     obtainable = power.obtainable_watts

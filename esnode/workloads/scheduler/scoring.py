@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from cluster.base.structs import dataclass
 from esnode.workloads.scheduler.curves import CURVES, peak_work
 from esnode.workloads.scheduler.filters import Fit
-from esnode.workloads.scheduler.machine import GpuPlace, MachinePlace
-from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity
+from esnode.workloads.scheduler.request import ResourceRequest
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,7 +50,7 @@ Raw = tuple[float | None, ...]
 class Candidate:
     """A feasible node with its raw scoring values."""
 
-    machine: MachinePlace
+    machine: NodeCapacity
     fitted: Fit
     raw: Raw
 
@@ -78,7 +78,7 @@ class TermRow:
         return (self.node, self.term, raw, *(f"{one:.2f}" for one in figures))
 
 
-def candidate(need: Need, machine: MachinePlace, fitted: Fit) -> Candidate:
+def candidate(need: ResourceRequest, machine: NodeCapacity, fitted: Fit) -> Candidate:
     """Compute the raw scoring values of a feasible node."""
     assert fitted.packing is not None
     gpus = fitted.packing.gpus
@@ -101,7 +101,7 @@ def candidate(need: Need, machine: MachinePlace, fitted: Fit) -> Candidate:
     )
 
 
-def scores(need: Need, candidates: Sequence[Candidate]) -> list[float]:
+def scores(need: ResourceRequest, candidates: Sequence[Candidate]) -> list[float]:
     """Return the candidates' scores, in input order."""
     totals = [0.0] * len(candidates)
     for number, (name, term) in enumerate(TERMS.items()):
@@ -111,14 +111,14 @@ def scores(need: Need, candidates: Sequence[Candidate]) -> list[float]:
     return totals
 
 
-def best(need: Need, candidates: Sequence[Candidate]) -> int:
+def best(need: ResourceRequest, candidates: Sequence[Candidate]) -> int:
     """Return the index of the best candidate; ties go to the lowest node id."""
     totals = scores(need, candidates)
     places = range(len(candidates))
     return min(places, key=lambda place: (-totals[place], candidates[place].machine.node))
 
 
-def explain(need: Need, candidates: Sequence[Candidate]) -> tuple[TermRow, ...]:
+def explain(need: ResourceRequest, candidates: Sequence[Candidate]) -> tuple[TermRow, ...]:
     """Every term of every candidate, the best candidate first."""
     totals = scores(need, candidates)
     columns = [
@@ -142,7 +142,7 @@ def explain(need: Need, candidates: Sequence[Candidate]) -> tuple[TermRow, ...]:
     )
 
 
-def _weight(need: Need, name: str, term: Term) -> float:
+def _weight(need: ResourceRequest, name: str, term: Term) -> float:
     return SPEED_WEIGHTS.get(need.latency, term.weight) if name == "speed" else term.weight
 
 
@@ -164,7 +164,7 @@ def _normalised(values: Sequence[float | None], term: Term) -> list[float]:
 
 
 def _work_and_watts(
-    need: Need, machine: MachinePlace, fitted: Fit, free_watts: float | None
+    need: ResourceRequest, machine: NodeCapacity, fitted: Fit, free_watts: float | None
 ) -> tuple[float | None, float | None]:
     """Estimate throughput, bounded by the slowest GPU, and added draw at the available power."""
     assert fitted.packing is not None
@@ -187,7 +187,7 @@ def _work_and_watts(
     return slowest * len(gpus), added / machine.power.supply_efficiency_ratio
 
 
-def _free_watts(machine: MachinePlace, fitted: Fit) -> float | None:
+def _free_watts(machine: NodeCapacity, fitted: Fit) -> float | None:
     """Return spare inlet power after the job's guarantee; negative if others are throttled."""
     bound, committed, spare = (
         machine.power.bound_watts,
@@ -199,7 +199,7 @@ def _free_watts(machine: MachinePlace, fitted: Fit) -> float | None:
     return (bound - committed if spare is None else spare) - fitted.added_watts
 
 
-def _extra_watts(machine: MachinePlace, gpu_count: int, free_watts: float | None) -> float:
+def _extra_watts(machine: NodeCapacity, gpu_count: int, free_watts: float | None) -> float:
     """Return the power available per GPU above the guarantee; infinite if uncapped."""
     if free_watts is None:
         return float("inf")
@@ -207,7 +207,7 @@ def _extra_watts(machine: MachinePlace, gpu_count: int, free_watts: float | None
     return each * machine.power.supply_efficiency_ratio
 
 
-def _wanted_watts(need: Need, gpu: GpuPlace) -> float | None:
+def _wanted_watts(need: ResourceRequest, gpu: GpuCapacity) -> float | None:
     """Estimate the job's uncapped draw on a GPU."""
     highest = gpu.highest_watts
     knee = None if highest is None else CURVES[need.load].knee_ratio * highest
@@ -218,11 +218,11 @@ def _wanted_watts(need: Need, gpu: GpuPlace) -> float | None:
     return min(wanted, highest)
 
 
-def _resident_gib(need: Need, machine: MachinePlace) -> float | None:
+def _resident_gib(need: ResourceRequest, machine: NodeCapacity) -> float | None:
     if machine.resident is None:
         return None
     return sum(machine.resident.get(path, 0) for path in need.data) / GIB
 
 
-def _moved_gib(need: Need, machine: MachinePlace) -> float:
+def _moved_gib(need: ResourceRequest, machine: NodeCapacity) -> float:
     return 0.0 if need.state_node == machine.node else need.state_bytes / GIB

@@ -11,19 +11,19 @@ import signal
 from typing import Any
 
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
-from esnode.workloads.supervisor.output import Output
+from esnode.workloads.supervisor.output import RotatingLog
 from esnode.workloads.supervisor.processes import (
     Cgroup,
-    Environments,
-    Found,
+    EnvironmentReader,
+    ProcessSet,
     descendants,
     is_log_filter,
     kill_everyone,
-    named,
     signal_each,
     start_ticks,
+    tagged_processes,
 )
-from esnode.workloads.supervisor.spawn import become_job
+from esnode.workloads.supervisor.spawn import exec_job
 
 STATE_SCHEMA = "esnode.job_state/1"
 FENCE_SECONDS = 2.0
@@ -46,15 +46,15 @@ def read_fence() -> int:
         return 0  # a temporarily missing directory must not fence the job
 
 
-class Keeper:
+class JobSupervisor:
     """Supervises one job."""
 
     def __init__(self, launch: dict[str, Any]) -> None:
         self.launch = launch
         self.epoch = int(launch["epoch"])
-        self.output = Output(launch)
+        self.output = RotatingLog(launch)
         self.cgroup = Cgroup(launch)
-        self.environments = Environments()
+        self.environments = EnvironmentReader()
         self.main_pid = 0
         self.status: int | None = None
         self.pipe = -1
@@ -186,7 +186,7 @@ class Keeper:
         try:
             pid = os.fork()
             if pid == 0:
-                become_job(self.launch, self.cgroup, written, told)
+                exec_job(self.launch, self.cgroup, written, told)
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, ())
             os.close(written)
@@ -222,20 +222,20 @@ class Keeper:
             self.keep()
             self.ask_all()
 
-    def near(self) -> Found:
+    def near(self) -> ProcessSet:
         """Find the job's processes by cgroup and ancestry, which cannot hang."""
         return {**self.cgroup.find(), **descendants()}
 
-    def everyone(self) -> Found:
+    def everyone(self) -> ProcessSet:
         """Find all of the job's processes."""
         near = self.near()
         return {**self.strangers(near), **near}
 
-    def strangers(self, near: Found) -> Found:
+    def strangers(self, near: ProcessSet) -> ProcessSet:
         """Find further processes by environment; a hung process delays this briefly."""
         launch = self.launch
         job, uid = str(launch["job"]), int(launch["uid"])
-        return named(job, self.epoch, uid, self.environments, near)
+        return tagged_processes(job, self.epoch, uid, self.environments, near)
 
     def ask_all(self) -> None:
         """Send the stop signal to all processes, then start the grace period."""
@@ -244,7 +244,7 @@ class Keeper:
         self.ask(self.strangers(near))
         self.kill_at = monotonic_seconds() + self.grace_seconds
 
-    def ask(self, found: Found) -> None:
+    def ask(self, found: ProcessSet) -> None:
         """Send the stop signal, and SIGCONT so that stopped processes can handle it."""
         # In `train | tee log`, stopping tee would kill the trainer with SIGPIPE while it saves.
         workers = {pid: ticks for pid, ticks in found.items() if not is_log_filter(pid)}

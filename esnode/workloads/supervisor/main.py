@@ -21,7 +21,7 @@ for _ in "supervisor", "workloads", "esnode":
     ROOT = os.path.dirname(ROOT)
 sys.path.append(ROOT)  # isolated mode does not find the package otherwise
 
-from esnode.workloads.supervisor.loop import Keeper, read_fence  # noqa: E402  # needs the path
+from esnode.workloads.supervisor.loop import JobSupervisor, read_fence  # noqa: E402  # needs the path
 
 LAUNCH_SCHEMA = "esnode.job_launch/1"
 EXIT_BAD_LAUNCH = 65
@@ -47,7 +47,7 @@ def main(arguments: list[str]) -> int:
         if launch["schema"] != LAUNCH_SCHEMA:
             _say(f"{path}: is {launch['schema']}, not {LAUNCH_SCHEMA}: another version wrote it")
             return EXIT_BAD_LAUNCH
-        keeper = Keeper(launch)
+        keeper = JobSupervisor(launch)
         os.chdir(launch["folder"])
     except (OSError, ValueError, KeyError, IndexError, TypeError) as error:
         _say(f"cannot read the launch file: {error!r}")

@@ -4,7 +4,7 @@ import os
 from typing import Any
 
 
-class Output:
+class RotatingLog:
     """A size-rotated log. Output that cannot be written is dropped and counted."""
 
     def __init__(self, launch: dict[str, Any]) -> None:

@@ -16,9 +16,9 @@ from esnode.runtime.clock import monotonic_seconds
 HOLD_ROUNDS = 10
 """Rescans for newly forked processes per kill attempt."""
 FREEZE_SECONDS = 0.2
-BECOMING_ATTEMPTS = 1500
+EXEC_ATTEMPTS = 1500
 """Totals more than `SILENT_SECONDS`, so a slow exec counts as hung rather than unrelated."""
-BECOMING_SECONDS = 0.001
+EXEC_RETRY_SECONDS = 0.001
 ENVIRONMENT_BYTES = 1 << 16
 """Initial read size; larger environments are reread."""
 EPOCH_DIGITS_MAX = 18
@@ -29,7 +29,7 @@ STUCK_SECONDS = 0.05
 _LOG_FILTERS = (b"tee", b"cat", b"ts", b"grep", b"sed", b"awk", b"logger", b"gzip")
 _KERNEL_THREAD = 0x00200000
 """Source: PF_KTHREAD in linux/sched.h."""
-Found = dict[int, int]
+ProcessSet = dict[int, int]
 """Processes by pid, with their start in the kernel's ticks."""
 
 
@@ -67,7 +67,7 @@ def environment_of(pid: int | str, proc: str = "/proc") -> bytes:
         OSError: the process has exited or belongs to another user.
     """
     empty_at = b""
-    for _ in range(BECOMING_ATTEMPTS):
+    for _ in range(EXEC_ATTEMPTS):
         data = _read_at_once(f"{proc}/{pid}/environ")
         fields = [] if data else _stat(pid, proc)
         if _is_over(fields) or len(fields) < 49 or int(fields[6]) & _KERNEL_THREAD:
@@ -77,7 +77,7 @@ def environment_of(pid: int | str, proc: str = "/proc") -> bytes:
             if begins == empty_at:
                 break
             empty_at = begins
-        time.sleep(BECOMING_SECONDS if begins == ends else 0.0)
+        time.sleep(EXEC_RETRY_SECONDS if begins == ends else 0.0)
     return b""
 
 
@@ -95,7 +95,7 @@ def _read_at_once(path: str) -> bytes:
         size *= 8
 
 
-class Environments:
+class EnvironmentReader:
     """Reads process environments without blocking on hung processes.
 
     The read takes the target's memory lock, which a process stuck in a page fault (dead file
@@ -105,13 +105,13 @@ class Environments:
     """
 
     def __init__(self) -> None:
-        self._silent: Found = {}
+        self._silent: ProcessSet = {}
         """Processes with a read outstanding; a late reader may remove its entry at any time."""
         self._turn = _thread.allocate_lock()
 
     def read(
         self, pids: Iterable[int], proc: str = "/proc"
-    ) -> tuple[dict[int, bytes | OSError], Found]:
+    ) -> tuple[dict[int, bytes | OSError], ProcessSet]:
         """Return each pid's environment or error, and the hung processes skipped in this call."""
         with self._turn:
             silent = self._silent.copy()
@@ -208,9 +208,9 @@ class Cgroup:
             with open(os.path.join(path, "cgroup.procs"), "w", encoding="ascii") as file:
                 file.write("0")
 
-    def find(self) -> Found:
+    def find(self) -> ProcessSet:
         """Return all processes in the cgroups."""
-        found: Found = {}
+        found: ProcessSet = {}
         for path in self.paths:
             for folder, _, _ in os.walk(path):
                 try:
@@ -265,7 +265,7 @@ class Cgroup:
         return text
 
 
-def descendants() -> Found:
+def descendants() -> ProcessSet:
     """All processes that descend from this one."""
     parents: dict[int, list[tuple[int, int]]] = {}
     for name in os.listdir("/proc"):
@@ -275,7 +275,7 @@ def descendants() -> Found:
                 # A zombie is kept here: its children are the job's, too.
                 ticks = 0 if _is_over(fields) else int(fields[19])
                 parents.setdefault(int(fields[1]), []).append((int(name), ticks))
-    found: Found = {}
+    found: ProcessSet = {}
     open_pids = [os.getpid()]
     while open_pids:
         for pid, ticks in parents.get(open_pids.pop(), ()):
@@ -285,14 +285,14 @@ def descendants() -> Found:
     return {pid: ticks for pid, ticks in found.items() if ticks}
 
 
-def named(
-    job: str, epoch: int, uid: int, environments: Environments, known: Container[int] = ()
-) -> Found:
+def tagged_processes(
+    job: str, epoch: int, uid: int, environments: EnvironmentReader, known: Container[int] = ()
+) -> ProcessSet:
     """Find this user's processes tagged with the job id, up to this epoch.
 
     Skips `known` pids. Hung processes can be found only by ancestry or cgroup.
     """
-    found: Found = {}
+    found: ProcessSet = {}
     agent = os.environ.get("ESNODE_JOB_AGENT", "")
     own_agent = b"ESNODE_JOB_AGENT=" + agent.encode() if agent else b""
     answers, _ = environments.read(pid for pid in _pids_of(uid) if pid not in known)
@@ -334,7 +334,7 @@ def is_log_filter(pid: int) -> bool:
         return False
 
 
-def signal_each(found: Found, number: int) -> None:
+def signal_each(found: ProcessSet, number: int) -> None:
     """Signal these processes, guarding against pid reuse with pidfd_open(2)."""
     for pid, ticks in found.items():
         try:
@@ -360,11 +360,11 @@ def _signal_bare(pid: int, number: int) -> None:
         return
 
 
-def kill_everyone(cgroup: Cgroup, find: Callable[[], Found]) -> None:
+def kill_everyone(cgroup: Cgroup, find: Callable[[], ProcessSet]) -> None:
     """Stop all processes so that none can fork, then kill them."""
     cgroup.kill()
     cgroup.freeze()
-    held: Found = {}
+    held: ProcessSet = {}
     for _ in range(HOLD_ROUNDS):
         new = {pid: ticks for pid, ticks in find().items() if held.get(pid) != ticks}
         if not new:

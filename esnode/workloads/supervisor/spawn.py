@@ -16,11 +16,11 @@ PR_SET_NO_NEW_PRIVS = 38
 EXIT_NOT_STARTED = 127
 OOM_SCORE = "0"
 """Resets the supervisor's lowered score to the default."""
-TOLD_BYTES_MAX = 4000
+ERROR_BYTES_MAX = 4000
 """Below PIPE_BUF, so the write is atomic."""
 
 
-def become_job(launch: dict[str, Any], cgroup: Cgroup, output: int, told: int) -> NoReturn:
+def exec_job(launch: dict[str, Any], cgroup: Cgroup, output: int, told: int) -> NoReturn:
     """Exec the job, or write the error to `told` and exit. Call with all signals blocked."""
     step = ""
     try:
@@ -38,9 +38,9 @@ def become_job(launch: dict[str, Any], cgroup: Cgroup, output: int, told: int) -
     except OSError as error:
         where = step or str(error.filename or "")
         line = f"{where}: {error.strerror}" if where else str(error.strerror)
-        os.write(told, line.encode(errors="replace")[:TOLD_BYTES_MAX])
+        os.write(told, line.encode(errors="replace")[:ERROR_BYTES_MAX])
     except BaseException as error:  # the child must never return to the supervisor's loop
-        os.write(told, f"{step}: {error}".encode(errors="replace")[:TOLD_BYTES_MAX])
+        os.write(told, f"{step}: {error}".encode(errors="replace")[:ERROR_BYTES_MAX])
     finally:
         os._exit(EXIT_NOT_STARTED)
 

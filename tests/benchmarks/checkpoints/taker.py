@@ -17,9 +17,9 @@ from cluster.transport.addresses import read_socket_address
 from cluster.transport.binding import open_tcp_socket
 from cluster.transport.connection import PeerHello
 from cluster.transport.stream import StreamServer
-from esnode.migration.checkpoints.blocking import Threads
-from esnode.migration.checkpoints.client import Pull, Ticket
-from esnode.migration.checkpoints.staging import Staging
+from esnode.migration.checkpoints.blocking import DiskThreadPool
+from esnode.migration.checkpoints.client import CheckpointDownload, DownloadTicket
+from esnode.migration.checkpoints.staging import StagingArea
 from tests.support.builders.checkpoint_trees import ROOMY, TAKER, Asker, offered
 from tests.support.harness.checkpoint_ends import StreamCarrier
 from tests.support.harness.stream_ends import End
@@ -60,7 +60,7 @@ def take(source: Path, target: Path) -> None:
         giver.stdin.close()
 
 
-async def pull(target: Path, address: Address, ticket: Ticket) -> float:
+async def pull(target: Path, address: Address, ticket: DownloadTicket) -> float:
     """Seconds."""
     async with End.make(target / "taker").keeping_client() as client:
 
@@ -68,11 +68,11 @@ async def pull(target: Path, address: Address, ticket: Ticket) -> float:
             return (await client.ask(at, kind, body)).parts
 
         began = trio.current_time()
-        await Pull(
+        await CheckpointDownload(
             ticket,
             carrier=StreamCarrier(ask, lambda: address),
-            staging=Staging(target, ROOMY),
-            threads=Threads(),
+            staging=StagingArea(target, ROOMY),
+            threads=DiskThreadPool(),
             clock=trio.current_time,
             rng=random.Random(1),
         ).run()

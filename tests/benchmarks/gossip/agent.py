@@ -26,7 +26,7 @@ from cluster.base.files import node_folder
 from cluster.gossip.effects import MemberChanged, Paused, Rejected
 from cluster.identity.credentials import load_node
 from cluster.membership.peer import Alarm, Effect
-from cluster.node.host import Host, HostSettings
+from cluster.node.host import ClusterHost, HostSettings
 from cluster.transport.binding import open_both_sockets
 
 PORT = 7947
@@ -60,7 +60,7 @@ class Agent:
         self.seen: list[dict[str, object]] = []
         self.has_seen = trio.Event()
         self.rng = random.Random(secrets.randbits(128))
-        self.host = Host(
+        self.host = ClusterHost(
             keys=load_node(node_folder(folder)),
             state_folder=folder,
             sockets=open_both_sockets(host, PORT),

@@ -13,9 +13,9 @@ from cluster.base.files import node_folder
 from cluster.base.ids import ClusterName, NodeName, RackId
 from cluster.identity.credentials import save_node
 from cluster.identity.enrolment import (
-    InviteWish,
+    InviteOptions,
     OpenedInvite,
-    found_cluster,
+    create_authority,
     issue_invite,
     join,
     open_invite,
@@ -49,12 +49,12 @@ class OurFleet(Fleet):
 
     def _enrol(self, rack_size: int) -> None:
         now = int(unix_seconds())
-        authority = found_cluster(
+        authority = create_authority(
             ClusterName("bench"), now_unix_seconds=now, random_bytes=secrets.token_bytes
         )
 
         def invite(rack: str, *, may_found: bool) -> OpenedInvite:
-            wish = InviteWish(
+            wish = InviteOptions(
                 rack=RackId(rack),
                 ttl_seconds=86_400,
                 may_found=may_found,

@@ -18,8 +18,8 @@ from dataclasses import dataclass
 
 from esnode.workloads.scheduler.decide import Choice, Placed, decide
 from esnode.workloads.scheduler.patience import patient_until
-from esnode.workloads.scheduler.preemption import History
-from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.preemption import PreemptionHistory
+from esnode.workloads.scheduler.request import ResourceRequest
 from esnode.workloads.scheduler.scoring import Candidate, best
 from tests.benchmarks.measuring import machine_line
 from tests.benchmarks.placement.trace import (
@@ -52,7 +52,7 @@ class Outcome:
     deciding_seconds: float
 
 
-def best_fit(need: Need, candidates: Sequence[Candidate]) -> int:
+def best_fit(need: ResourceRequest, candidates: Sequence[Candidate]) -> int:
     def left(place: int) -> tuple[int, str]:
         machine = candidates[place].machine
         free = sum(1 for gpu in machine.gpus if not gpu.holders)
@@ -61,7 +61,7 @@ def best_fit(need: Need, candidates: Sequence[Candidate]) -> int:
     return min(range(len(candidates)), key=left)
 
 
-def first_fit(need: Need, candidates: Sequence[Candidate]) -> int:
+def first_fit(need: ResourceRequest, candidates: Sequence[Candidate]) -> int:
     return min(range(len(candidates)), key=lambda place: candidates[place].machine.node)
 
 
@@ -93,7 +93,7 @@ def simulate(
     machines = nodes(rng, node_count)
     world = World(machines, budgets(machines), seed)
     coming = {one.need.job: one for one in jobs}
-    queue: dict[str, Need] = {}
+    queue: dict[str, ResourceRequest] = {}
     waiting = sorted(jobs, key=lambda one: one.need.waiting_since_seconds, reverse=True)
     now = waited = turnaround = deciding = 0.0
     decided = ended = 0
@@ -115,7 +115,7 @@ def simulate(
             continue
         known = world.machines()
         started = time.perf_counter()
-        decisions = decide(queue.values(), known, History(), now, choose=choose)
+        decisions = decide(queue.values(), known, PreemptionHistory(), now, choose=choose)
         deciding += time.perf_counter() - started
         decided += len(decisions)
         for one in decisions:

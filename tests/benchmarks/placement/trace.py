@@ -18,8 +18,8 @@ import random
 from dataclasses import dataclass
 from typing import TypeVar
 
-from esnode.drivers.simulated.parts import PARTS, SUPPLY_EFFICIENCY_RATIO, Part
-from esnode.workloads.scheduler.request import Need
+from esnode.drivers.simulated.parts import PARTS, SUPPLY_EFFICIENCY_RATIO, GpuModel
+from esnode.workloads.scheduler.request import ResourceRequest
 
 JOB_COUNT = 1000
 NODE_COUNT = 200
@@ -41,7 +41,7 @@ Choice = TypeVar("Choice", int, str)
 class Arrival:
     """A job as the trace has it."""
 
-    need: Need
+    need: ResourceRequest
     work: float
     """In seconds of all its GPUs, if they were unhindered H100s."""
 
@@ -52,7 +52,7 @@ class Node:
 
     name: str
     rack: str
-    part: Part
+    part: GpuModel
 
     @property
     def maximum_watts(self) -> float:
@@ -74,7 +74,7 @@ def arrivals(
         at += rng.expovariate(count / (hours * 3600.0))
         gpus = _drawn(rng, GPU_COUNTS)
         seconds = rng.lognormvariate(0.0, SIGMA) * MEDIAN_SECONDS
-        need = Need(
+        need = ResourceRequest(
             job=f"job{number:04}",
             gpu_count=gpus,
             gpu_memory_bytes=rng.choice((40, 70, 120)) * GIB if rng.random() < 0.2 else 0,

@@ -15,8 +15,8 @@ from dataclasses import dataclass, field, replace
 
 from esnode.drivers.simulated.parts import SUPPLY_EFFICIENCY_RATIO
 from esnode.workloads.scheduler.curves import CURVES, peak_work
-from esnode.workloads.scheduler.machine import GpuPlace, MachinePlace, PowerPlace, Running
-from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity, PowerCapacity, RunningJob
+from esnode.workloads.scheduler.request import ResourceRequest
 from tests.benchmarks.placement.trace import GPUS, Arrival, Node
 
 SPEED_SIGMA = 0.2
@@ -28,7 +28,7 @@ MEMORY_BYTES = 2 * 1024**4
 class Work:
     """A job that runs."""
 
-    need: Need
+    need: ResourceRequest
     node: str
     gpus: tuple[int, ...]
     speed: float
@@ -89,20 +89,20 @@ class Rack:
         self.floor_watts = (fixed - idle + lowest) / SUPPLY_EFFICIENCY_RATIO
         self.busy_watts = (drawn - idle) / SUPPLY_EFFICIENCY_RATIO
 
-    def places(self) -> list[MachinePlace]:
+    def places(self) -> list[NodeCapacity]:
         """The machines as placement is told of them."""
         spare = self.budget_watts - self.draw_watts
         pressed = self.budget_watts - self.floor_watts
         return [self._place(node, max(0.0, spare), max(0.0, pressed)) for node in self.nodes]
 
-    def _place(self, node: Node, spare: float, pressed: float) -> MachinePlace:
+    def _place(self, node: Node, spare: float, pressed: float) -> NodeCapacity:
         part = node.part
         works = [work for work in self.running.values() if work.node == node.name]
         held = {index: work for work in works for index in work.gpus}
         gpus = tuple(_gpu(node, index, held.get(index)) for index in range(GPUS))
         load = sum(gpu.draw_watts or 0.0 for gpu in gpus) + GPUS * part.chassis_share_watts
         draw = load / SUPPLY_EFFICIENCY_RATIO
-        return MachinePlace(
+        return NodeCapacity(
             node=node.name,
             rack=node.rack,
             gpus=gpus,
@@ -110,7 +110,7 @@ class Rack:
             cpu_reserved_count=sum(work.need.cpu_count for work in works),
             memory_total_bytes=MEMORY_BYTES,
             memory_reserved_bytes=sum(work.need.memory_bytes for work in works),
-            power=PowerPlace(
+            power=PowerCapacity(
                 draw_watts=draw,
                 obtainable_watts=draw + pressed,
                 transferable_watts=pressed,
@@ -118,7 +118,7 @@ class Rack:
                 supply_efficiency_ratio=SUPPLY_EFFICIENCY_RATIO,
             ),
             running=tuple(
-                Running(
+                RunningJob(
                     job=work.need.job,
                     gpus=tuple(_uuid(node, index) for index in work.gpus),
                     cpu_count=work.need.cpu_count,
@@ -140,11 +140,11 @@ class World:
             name: Rack(budget_watts=watts, nodes=[node for node in machines if node.rack == name])
             for name, watts in budgets.items()
         }
-        self.places: dict[str, list[MachinePlace]] = {}
+        self.places: dict[str, list[NodeCapacity]] = {}
         for name in self.racks:
             self._changed(name, 0.0)
 
-    def machines(self) -> list[MachinePlace]:
+    def machines(self) -> list[NodeCapacity]:
         return [place for places in self.places.values() for place in places]
 
     def start(self, arrival: Arrival, node: str, gpus: Sequence[str], now: float) -> None:
@@ -220,10 +220,10 @@ def _uuid(node: Node, index: int) -> str:
     return f"{node.name}-{index}"
 
 
-def _gpu(node: Node, index: int, work: Work | None) -> GpuPlace:
+def _gpu(node: Node, index: int, work: Work | None) -> GpuCapacity:
     part = node.part
     is_linked = part.key != "l40s"
-    free = GpuPlace(
+    free = GpuCapacity(
         uuid=_uuid(node, index),
         index=index,
         model=part.name,

@@ -10,26 +10,26 @@ from dataclasses import dataclass
 from cluster.base.codec import Document, Value, encode_document
 from cluster.base.ids import NodeName, RackId
 from cluster.base.signatures import Signer
-from cluster.gossip.envelope import Envelope, Reason, look, seal
+from cluster.gossip.envelope import DropReason, Envelope, parse_envelope, seal
 from cluster.gossip.messages import (
     Ack,
     Application,
+    BucketSummary,
     Claim,
-    Entry,
+    DigestEntry,
+    DigestPage,
     Evidence,
-    Kind,
     MemberRecord,
     Message,
     Nack,
-    OperatorNews,
-    Page,
+    OperatorBroadcast,
     Ping,
     PingRequest,
     RackSummary,
     Relayed,
     StateDigest,
     Statement,
-    Summary,
+    StatementKind,
     Version,
 )
 from cluster.gossip.statements import claim_body, member_body, sign_statement, summary_body
@@ -53,7 +53,7 @@ class Golden:
     plain: Value
 
 
-def _statement(kind: Kind, version: Version, body: Document) -> Statement:
+def _statement(kind: StatementKind, version: Version, body: Document) -> Statement:
     return sign_statement(kind, version, body, cluster_id=CLUSTER, signer=SIGNER)
 
 
@@ -61,21 +61,21 @@ CLAIM = Claim(subject=B, subject_version=Version(epoch=5, sequence=9), evidence=
 _MEMBER = MemberRecord(
     name=NodeName("gpu-01"), rack=RackId("r01"), addresses=ADDRESSES, chain_hash=CHAIN_HASH
 )
-BODIES: dict[Kind, Document] = {
-    Kind.MEMBER: tuple(member_body(_MEMBER)),
-    Kind.STATE: (STATE,),
-    Kind.SUMMARY: tuple(summary_body(RackSummary(rack=RackId("r01"), payload=STATE))),
-    Kind.SUSPECT: tuple(claim_body(CLAIM)),
-    Kind.FAILED: tuple(claim_body(CLAIM)),
-    Kind.LEFT: (),
+BODIES: dict[StatementKind, Document] = {
+    StatementKind.MEMBER: tuple(member_body(_MEMBER)),
+    StatementKind.STATE: (STATE,),
+    StatementKind.SUMMARY: tuple(summary_body(RackSummary(rack=RackId("r01"), payload=STATE))),
+    StatementKind.SUSPECT: tuple(claim_body(CLAIM)),
+    StatementKind.FAILED: tuple(claim_body(CLAIM)),
+    StatementKind.LEFT: (),
 }
-PLAIN_BODIES: dict[Kind, Value] = {
-    Kind.MEMBER: ("gpu-01", "r01", ("10.0.0.1:7947", "[fd00::1]:7947"), CHAIN_HASH),
-    Kind.STATE: (STATE,),
-    Kind.SUMMARY: ("r01", STATE),
-    Kind.SUSPECT: (bytes(B), 5, 9, 1),
-    Kind.FAILED: (bytes(B), 5, 9, 1),
-    Kind.LEFT: (),
+PLAIN_BODIES: dict[StatementKind, Value] = {
+    StatementKind.MEMBER: ("gpu-01", "r01", ("10.0.0.1:7947", "[fd00::1]:7947"), CHAIN_HASH),
+    StatementKind.STATE: (STATE,),
+    StatementKind.SUMMARY: ("r01", STATE),
+    StatementKind.SUSPECT: (bytes(B), 5, 9, 1),
+    StatementKind.FAILED: (bytes(B), 5, 9, 1),
+    StatementKind.LEFT: (),
 }
 STATEMENTS = {kind: _statement(kind, FIRST, body) for kind, body in BODIES.items()}
 
@@ -92,10 +92,10 @@ def _seal(messages: list[Message], signer: Signer | None, sequence: int) -> byte
 
 PING = Ping(nonce=0x1122334455667788, target=B, view_digest=2**64 - 1)
 ACK = Ack(nonce=1, view_digest=0)
-SIGNED = _seal([PING, STATEMENTS[Kind.MEMBER]], SIGNER, 1)
-BARE = _seal([OperatorNews(record=RECORD), STATEMENTS[Kind.LEFT]], None, 0)
+SIGNED = _seal([PING, STATEMENTS[StatementKind.MEMBER]], SIGNER, 1)
+BARE = _seal([OperatorBroadcast(record=RECORD), STATEMENTS[StatementKind.LEFT]], None, 0)
 RELAYED_ACK = _seal([ACK], SIGNER, 2)
-_ENTRY = Entry(node_id=B, version=LAST, content_hash=0xC0FFEE)
+_ENTRY = DigestEntry(node_id=B, version=LAST, content_hash=0xC0FFEE)
 _PLAIN_ENTRY: Value = (bytes(B), 2**64 - 1, 2**64 - 1, 0xC0FFEE)
 _BUCKETS = tuple(0 if bucket % 2 else bucket << 56 for bucket in range(64))
 _PACKED = b"".join(one.to_bytes(8, "big") for one in _BUCKETS)
@@ -104,8 +104,8 @@ _FIRST_ID, _LAST_ID = b"\x07" + bytes(15), b"\xff" * 16
 
 def messages() -> list[tuple[str, str, Message, Value]]:
     """Each kind of message: name, what it says, value, plain fields."""
-    statement = STATEMENTS[Kind.MEMBER]
-    page = Page(begin=_FIRST_ID, end=_LAST_ID, entries=(_ENTRY,), is_reply=True)
+    statement = STATEMENTS[StatementKind.MEMBER]
+    page = DigestPage(begin=_FIRST_ID, end=_LAST_ID, entries=(_ENTRY,), is_reply=True)
     return [
         ("ping", "are you there?", PING, (1, PING.nonce, bytes(B), 2**64 - 1, False)),
         (
@@ -123,21 +123,21 @@ def messages() -> list[tuple[str, str, Message, Value]]:
         ),
         ("nack", "B did not answer me either", Nack(nonce=300), (4, 300)),
         ("relayed", "what B answered", Relayed(datagram=RELAYED_ACK), (5, RELAYED_ACK)),
-        ("summary", "my view in 64 hashes", Summary(buckets=_BUCKETS), (6, _PACKED)),
+        ("summary", "my view in 64 hashes", BucketSummary(buckets=_BUCKETS), (6, _PACKED)),
         ("page", "bucket 7", page, (7, _FIRST_ID, _LAST_ID, (_PLAIN_ENTRY,), True)),
         (
             "page-empty",
             "nothing there",
-            Page(begin=_FIRST_ID, end=_LAST_ID, entries=()),
+            DigestPage(begin=_FIRST_ID, end=_LAST_ID, entries=()),
             (7, _FIRST_ID, _LAST_ID, (), False),
         ),
         (
             "state-digest",
             "who has a newer state?",
-            StateDigest(entries=(Entry(node_id=B, version=FIRST, content_hash=0),)),
+            StateDigest(entries=(DigestEntry(node_id=B, version=FIRST, content_hash=0),)),
             (8, ((bytes(B), 3, 1, 0),)),
         ),
-        ("operator-news", "an operator's record", OperatorNews(record=RECORD), (9, RECORD)),
+        ("operator-news", "an operator's record", OperatorBroadcast(record=RECORD), (9, RECORD)),
         (
             "application",
             "for the layer above",
@@ -148,9 +148,9 @@ def messages() -> list[tuple[str, str, Message, Value]]:
     ]
 
 
-def _read_datagram(data: bytes) -> tuple[Envelope | Reason, tuple[Message, ...]]:
-    seen = look(data, CLUSTER)
-    return seen, () if isinstance(seen, Reason) else decode_payload(seen.payload)
+def _read_datagram(data: bytes) -> tuple[Envelope | DropReason, tuple[Message, ...]]:
+    seen = parse_envelope(data, CLUSTER)
+    return seen, () if isinstance(seen, DropReason) else decode_payload(seen.payload)
 
 
 def _opened(data: bytes, sequence: int, *, is_signed: bool) -> Envelope:
@@ -163,21 +163,21 @@ def _opened(data: bytes, sequence: int, *, is_signed: bool) -> Envelope:
     )
 
 
-def _plain_statement(kind: Kind) -> Value:
+def _plain_statement(kind: StatementKind) -> Value:
     return (int(kind), bytes(A), 3, 1, PLAIN_BODIES[kind])
 
 
 def _datagrams() -> list[Golden]:
     plain_ping: Value = (1, PING.nonce, bytes(B), 2**64 - 1, False)
-    signed = (plain_ping, (11, STATEMENTS[Kind.MEMBER].encoded))
-    bare = ((9, RECORD), (11, STATEMENTS[Kind.LEFT].encoded))
+    signed = (plain_ping, (11, STATEMENTS[StatementKind.MEMBER].encoded))
+    bare = ((9, RECORD), (11, STATEMENTS[StatementKind.LEFT].encoded))
     return [
         Golden(
             "datagram-signed",
             "E1: a ping, and a member record in the room that it left",
             SIGNED,
             _read_datagram,
-            (_opened(SIGNED, 1, is_signed=True), (PING, STATEMENTS[Kind.MEMBER])),
+            (_opened(SIGNED, 1, is_signed=True), (PING, STATEMENTS[StatementKind.MEMBER])),
             (0xE1, bytes(CLUSTER), bytes(A), 3, 1, signed),
         ),
         Golden(
@@ -187,7 +187,7 @@ def _datagrams() -> list[Golden]:
             _read_datagram,
             (
                 _opened(BARE, 0, is_signed=False),
-                (OperatorNews(record=RECORD), STATEMENTS[Kind.LEFT]),
+                (OperatorBroadcast(record=RECORD), STATEMENTS[StatementKind.LEFT]),
             ),
             (0xE2, bytes(CLUSTER), bytes(A), 3, 0, bare),
         ),

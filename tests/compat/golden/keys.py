@@ -5,9 +5,9 @@ import random
 from cluster.base.ids import ClusterName, NodeName, RackId
 from cluster.gossip.messages import Address, Version
 from cluster.identity.enrolment import (
-    InviteWish,
+    InviteOptions,
     NodeKeys,
-    found_cluster,
+    create_authority,
     issue_invite,
     join,
     open_invite,
@@ -16,14 +16,14 @@ from cluster.identity.keyring import Ed25519Signer
 
 NOW = 1_800_000_000
 _chance = random.Random(20_270_115)
-AUTHORITY = found_cluster(
+AUTHORITY = create_authority(
     ClusterName("golden"), now_unix_seconds=NOW, random_bytes=_chance.randbytes
 )
 CLUSTER = AUTHORITY.authority.cluster_id
 
 
 def _node(name: str) -> NodeKeys:
-    wish = InviteWish(rack=RackId("r01"), ttl_seconds=3600)
+    wish = InviteOptions(rack=RackId("r01"), ttl_seconds=3600)
     token = issue_invite(AUTHORITY, wish, now_unix_seconds=NOW, random_bytes=_chance.randbytes)
     return join(
         open_invite(token), NodeName(name), now_unix_seconds=NOW, random_bytes=_chance.randbytes

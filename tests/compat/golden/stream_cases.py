@@ -19,18 +19,18 @@ from cluster.identity.operator_records import (
     sign_record,
 )
 from cluster.membership.records import (
-    PapersRequest,
-    decode_paper,
+    SyncRequest,
+    decode_membership_record,
     decode_request,
-    encode_paper,
+    encode_membership_record,
     encode_request,
-    mark_of,
+    fingerprint_of,
 )
 from cluster.node.factory import chain_of
-from cluster.rack.model import GpuDigest, JobCounts, NodeState, RackPower, RackState, Total
+from cluster.rack.model import GpuDigest, JobCounts, NodeState, RackBudgetSummary, RackState, Total
 from cluster.rack.report import NodeReport, decode_report, encode_report
-from cluster.rack.rows import Credit, Promise, Row, Wants
-from cluster.rack.units import BudgetVersion, CurrencyId, Epoch
+from cluster.rack.rows import AccountReport, Credit, PendingTransfer, PowerDemand
+from cluster.rack.units import BudgetVersion, Epoch, PowerDomainId
 from cluster.rack.wire import (
     decode_node_state,
     decode_rack_state,
@@ -87,15 +87,15 @@ HELLO = Hello(
     seen=Address("10.0.0.2:41000"),
     agent_version="0.2.0",
 )
-RACK_CURRENCY = CurrencyId("rack:r01")
-POWER_ROW = Row(
+RACK_CURRENCY = PowerDomainId("rack:r01")
+POWER_ROW = AccountReport(
     node_id=A,
     stamp=(7 << 32) + 5,
     epoch=Epoch(2, 1),
     shares=250_000_000,
     version=BudgetVersion(sequence=4, watts=41_440),
-    wants=Wants(demand_watts=2100, minimum_watts=0, maximum_watts=4000, priority=2, gang="g"),
-    promises=(Promise(to=B, sequence=3, shares=1_000_000),),
+    wants=PowerDemand(demand_watts=2100, minimum_watts=0, maximum_watts=4000, priority=2, gang="g"),
+    promises=(PendingTransfer(to=B, sequence=3, shares=1_000_000),),
     credits=(Credit(giver=B, sequence=8),),
 )
 PLAIN_ROW = (
@@ -127,7 +127,7 @@ RACK_STATE = RackState(
 JOBS = JobCounts(running=5, migrating=1, held=0, queued=2)
 GOVERNED_RACK_STATE = replace(
     RACK_STATE,
-    power=RackPower(budget_watts=9000.0, stranded_watts=450.0, grade="B"),
+    power=RackBudgetSummary(budget_watts=9000.0, stranded_watts=450.0, grade="B"),
     jobs=JOBS,
 )
 REPORT = NodeReport(
@@ -184,15 +184,20 @@ def _papers() -> list[Golden]:
     return [
         *(
             Golden(
-                f"paper-{kind}", says, encode_paper(paper), decode_paper, paper, (1, kind, *fields)
+                f"paper-{kind}",
+                says,
+                encode_membership_record(paper),
+                decode_membership_record,
+                paper,
+                (1, kind, *fields),
             )
             for paper, kind, says, fields in papers
         ),
         Golden(
             "paper-admission-of-several",
             "the first of three that A let in with one signature",
-            encode_paper(first),
-            decode_paper,
+            encode_membership_record(first),
+            decode_membership_record,
             first,
             (1, "admission", first.payload, first.signature, b"".join(first.beside)),
         ),
@@ -201,9 +206,9 @@ def _papers() -> list[Golden]:
 
 def _documents() -> list[Golden]:
     """Inner documents that the signatures of papers are over, and bodies of questions."""
-    marks = tuple(mark_of(encode_paper(one)) for one in (CHAIN, ADMISSION))
-    offered = (encode_paper(RECORD),)
-    request = PapersRequest(node_ids=(A, B), marks=marks, offered=offered)
+    marks = tuple(fingerprint_of(encode_membership_record(one)) for one in (CHAIN, ADMISSION))
+    offered = (encode_membership_record(RECORD),)
+    request = SyncRequest(node_ids=(A, B), marks=marks, offered=offered)
     return [
         Golden(
             "papers-request",

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.metrics import ALIASES, METRICS, View
+from esnode.metrics import ALIASES, METRICS, MetricsView
 from esnode.metrics.alias_rows import SUCCESSORS
 from esnode.metrics.aliases_system import NOT_SERVED
 from esnode.readings.sample import Reading
@@ -23,7 +23,7 @@ from esnode.telemetry.collectors.network_detail import NetworkDetailCollector
 from esnode.telemetry.collectors.power import PowerCollector
 from esnode.telemetry.collectors.rdma import RdmaCollector
 from esnode.telemetry.collectors.system import SystemCollector
-from esnode.telemetry.pipeline import Agent, AgentSettings
+from esnode.telemetry.pipeline import PipelineSettings, TelemetryPipeline
 from tests.support.builders.host_trees import root_of
 from tests.support.builders.samples import sample
 from tests.support.harness.agents import ask
@@ -59,7 +59,7 @@ def theirs(linux_host_tree: Path, tmp_path_factory: pytest.TempPathFactory) -> S
 
 
 @pytest.fixture(scope="module")
-def view(linux_host_tree: Path) -> View:
+def view(linux_host_tree: Path) -> MetricsView:
     root = root_of(linux_host_tree)
     parts: dict[str, Callable[[], object]] = {
         "cpu": CpuCollector(root, ticks_per_second=100).read,
@@ -73,11 +73,13 @@ def view(linux_host_tree: Path) -> View:
         "network_detail": NetworkDetailCollector(root).read,
     }
     reading = Reading(**{name: sample(read(), 0.0) for name, read in parts.items()})  # type: ignore[arg-type]
-    return View(snapshot=Agent(AgentSettings()).tick(reading, now=0.0).snapshot)
+    return MetricsView(
+        snapshot=TelemetryPipeline(PipelineSettings()).tick(reading, now=0.0).snapshot
+    )
 
 
 @pytest.fixture(scope="module")
-def ours(view: View, linux_host_tree: Path) -> Series:
+def ours(view: MetricsView, linux_host_tree: Path) -> Series:
     return dict(_series(view, str(linux_host_tree)))
 
 
@@ -87,7 +89,7 @@ def labels_of(labels: Iterable[tuple[str, str]]) -> frozenset[tuple[str, str]]:
 
 
 def _series(
-    view: View, tree: str
+    view: MetricsView, tree: str
 ) -> Iterator[tuple[tuple[str, frozenset[tuple[str, str]]], float]]:
     for metric in ALIASES["node"]:
         for labels, value in metric.read(view):
@@ -133,7 +135,7 @@ def test_a_family_has_every_series_that_node_exporter_has(
     assert [key for key in missing if not is_our_own_way(key[1])] == []
 
 
-def test_an_old_name_sends_its_reader_to_the_family_with_the_same_values(view: View) -> None:
+def test_an_old_name_sends_its_reader_to_the_family_with_the_same_values(view: MetricsView) -> None:
     def values_of(name: str) -> set[float]:
         (metric,) = (one for one in (*METRICS, *ALIASES["node"]) if one.name == name)
         return {value for _, value in metric.read(view) if value is not None}

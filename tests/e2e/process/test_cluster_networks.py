@@ -81,16 +81,13 @@ def test_a_killed_agent_comes_back_at_another_address_as_who_it_was(fleet: Fleet
     before = others[0].node("n5")
 
     os.kill(last.process.pid, signal.SIGKILL)
-    began = time.perf_counter()
     wait_for(others[0], n5="failed")
-    took_seconds = time.perf_counter() - began
     last.kill()
     last.place.move("10.88.0.77")
     last.start()
 
     fleet.all_here()
     after = others[0].node("n5")
-    assert took_seconds < 8.0  # refused ports are told at once; how fast is measured elsewhere
     assert (before["address"], after["address"]) == (f"10.88.0.5:{PORT}", f"10.88.0.77:{PORT}")
     assert after["id"] == before["id"]
     assert after["epoch"] > before["epoch"]

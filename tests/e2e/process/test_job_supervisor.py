@@ -12,7 +12,7 @@ import pytest
 
 from esnode.workloads.adapters import AdapterFailed
 from esnode.workloads.local import SUPERVISOR
-from esnode.workloads.processes import find_named
+from esnode.workloads.processes import find_tagged
 from tests.support.harness.agents import wait_until
 from tests.support.harness.job_processes import GIVEN, bench, is_alive
 
@@ -255,7 +255,7 @@ def test_a_supervisor_killed_while_it_starts_its_job_leaves_nothing(tmp_path, ki
             place.prepare(job)
             subprocess.run(place.supervisor_command(job), check=True, env=_names(job))
             time.sleep(delay / 1000)
-            for one in find_named():
+            for one in find_tagged():
                 if one.job == job.id and b"main.py" in _command_line(one.pid):
                     os.kill(one.pid, signal.SIGKILL)
 

@@ -163,10 +163,11 @@ def test_a_job_waits_for_gpus_that_another_has_and_says_so(place):
 
 
 def test_the_same_id_is_the_same_job_and_never_another(place):
-    from esnode.client import AgentRefused, ask, socket_door
+    from esnode.client import AgentRefused, socket_endpoint
+    from esnode.client import request_document as ask
 
     with running_agent(place, HARDWARE) as agent:
-        door = socket_door(agent.state_dir / "agent.sock")
+        door = socket_endpoint(agent.state_dir / "agent.sock")
         job = "01jd0000000000000000000000"
         spec = {"name": "once", "command": ["bash", "-c", f"echo begun >> {place}/begun"]}
         for _ in range(3):

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.client import ask, socket_door
+from esnode.client import request_document, socket_endpoint
 from tests.support.harness.agents import AgentProcess, running_agent, wait_until
 from tests.support.harness.job_agents import end_all, jobs
 
@@ -20,7 +20,7 @@ a job is not run again, and says so. That takes a kill within a few milliseconds
 
 
 def submit_all(agent: AgentProcess, place: Path) -> list[str]:
-    door = socket_door(agent.state_dir / "agent.sock")
+    door = socket_endpoint(agent.state_dir / "agent.sock")
     ids = []
     for number in range(COUNT):
         spec = {
@@ -28,7 +28,7 @@ def submit_all(agent: AgentProcess, place: Path) -> list[str]:
             "command": ["sh", "-c", f"echo {number} $CUDA_VISIBLE_DEVICES >> {place}/begun"],
             "devices": {"gpu": number % 3},
         }
-        made = ask(door, "/v1/jobs", schema="esnode.job/", order={"spec": spec})
+        made = request_document(door, "/v1/jobs", schema="esnode.job/", order={"spec": spec})
         ids.append(made["id"])
     return ids
 

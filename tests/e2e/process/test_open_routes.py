@@ -19,8 +19,8 @@ def tcp_routes(monkeypatch, config):
     """Every (method, path) that the agent registers on its TCP port."""
     apps = []
     monkeypatch.setattr(endpoints, "with_metrics", lambda board, app: apps.append(app))
-    components = SimpleNamespace(**{field.name: object() for field in fields(endpoints.Doors)})
-    endpoints.Doors.make_server(components, config)
+    components = SimpleNamespace(**{field.name: object() for field in fields(endpoints.Endpoints)})
+    endpoints.Endpoints.make_server(components, config)
     routes = {
         (method, rule.rule.replace("<", "{").replace(">", "}"))
         for rule in apps[0].quart.url_map.iter_rules()

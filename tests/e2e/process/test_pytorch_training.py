@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.cli.demo.budget_checker import Witness
+from esnode.cli.demo.budget_checker import BudgetChecker
 from tests.support.harness.agents import REPOSITORY, run_esnode, wait_until
 from tests.support.harness.job_agents import end_all
 from tests.support.harness.migration_racks import MovingRack
@@ -111,7 +111,9 @@ def test_interrupted_training_ends_with_the_weights_of_an_uninterrupted_run(rack
     )
     assert log.splitlines()[-1] == reference.splitlines()[-1]
     machines = [rack.machine_path(node) for node in nodes]
-    of_four = Witness(machines, allowed_watts=rack.allowed_watts, since_seconds=joined_seconds)
+    of_four = BudgetChecker(
+        machines, allowed_watts=rack.allowed_watts, since_seconds=joined_seconds
+    )
     for verdict in (rack.verdict(), of_four.conclude()):
         assert verdict.instants > 0
         assert verdict.over == 0, verdict

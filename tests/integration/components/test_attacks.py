@@ -11,23 +11,23 @@ from pathlib import Path
 import trio
 
 from cluster.base.ids import NodeName, RackId
-from cluster.gossip.effects import Equivocated, MemberChanged, Status
-from cluster.gossip.envelope import Reason
-from cluster.gossip.messages import Address, Kind, OperatorNews, Ping, Version
+from cluster.gossip.effects import Equivocated, MemberChanged, MemberStatus
+from cluster.gossip.envelope import DropReason
+from cluster.gossip.messages import Address, OperatorBroadcast, Ping, StatementKind, Version
 from cluster.gossip.settings import GossipSettings
-from cluster.identity.enrolment import InviteWish, issue_invite, join, open_invite
+from cluster.identity.enrolment import InviteOptions, issue_invite, join, open_invite
 from cluster.identity.operator_records import NodeRevoked, SignedRecord
 from cluster.membership.peer import Caller
-from cluster.membership.records import encode_paper
+from cluster.membership.records import encode_membership_record
 from cluster.node.factory import chain_of
-from cluster.node.host import Host
+from cluster.node.host import ClusterHost
 from cluster.node.state_store import OPERATOR_LOG
 from cluster.transport.binding import BindError, open_both_sockets
 from tests.support.harness.hosts import Cluster, Machine, sees, unix_seconds, until
 from tests.support.harness.thieves import Thief, in_the_name_of, rejected, until_rejected
 
 MAX = Version(epoch=2**64 - 1, sequence=2**64 - 1)
-NOBODY_GONE = (Status.FAILED, Status.LEFT, Status.REMOVED)
+NOBODY_GONE = (MemberStatus.FAILED, MemberStatus.LEFT, MemberStatus.REMOVED)
 
 
 @dataclass
@@ -36,7 +36,7 @@ class Ring:
 
     cluster: Cluster
     machines: list[Machine]
-    hosts: list[Host]
+    hosts: list[ClusterHost]
 
     def version_of(self, seen_by: int, subject: int) -> Version:
         found = self.hosts[seen_by].view().gossip.get(self.hosts[subject].keys.identity.node_id)
@@ -86,16 +86,20 @@ async def test_what_is_said_in_the_name_of_another_is_not_believed(tmp_path: Pat
         with Thief(nodes.machines[3].keys) as thief:
             ping = Ping(nonce=1, target=target.keys.identity.node_id, view_digest=0)
             record = thief.member_record(MAX, of=victim.keys)
-            left = in_the_name_of(thief.statement(Kind.LEFT, MAX, ()), victim_id)
+            left = in_the_name_of(thief.statement(StatementKind.LEFT, MAX, ()), victim_id)
 
             thief.send(thief.datagram(ping, version=MAX, sender=victim_id), target)
             thief.send(thief.datagram(record, sender=victim_id), target)
             thief.send(thief.datagram(left), target)
-            await until_rejected(nodes.machines[0], Reason.SIGNATURE, 3)
+            await until_rejected(nodes.machines[0], DropReason.SIGNATURE, 3)
 
         seen = target.view().gossip.get(victim_id)
         assert seen is not None
-        assert (seen.version, seen.address, seen.status) == (before, victim.address, Status.ALIVE)
+        assert (seen.version, seen.address, seen.status) == (
+            before,
+            victim.address,
+            MemberStatus.ALIVE,
+        )
         assert nodes.given_up() == []
 
 
@@ -104,7 +108,7 @@ async def test_nobody_but_a_node_raises_its_version(tmp_path: Path) -> None:
         victim = nodes.hosts[1]
         before = victim.view().gossip.version
         with Thief(nodes.machines[3].keys) as thief:
-            for number, kind in enumerate((Kind.SUSPECT, Kind.FAILED)):
+            for number, kind in enumerate((StatementKind.SUSPECT, StatementKind.FAILED)):
                 lie = thief.claim(kind, victim, MAX, 10_000 + number)
                 thief.send(thief.datagram(lie), *nodes.hosts[:3])
             await trio.sleep(1.0)
@@ -129,12 +133,12 @@ async def test_a_repeated_datagram_costs_no_second_signature(tmp_path: Path) -> 
 
             for _ in range(20):
                 thief.send(once, target)
-            await until_rejected(nodes.machines[0], Reason.REPLAYED, 20)
+            await until_rejected(nodes.machines[0], DropReason.REPLAYED, 20)
 
         assert target.view().gossip.checks_total == checks
 
 
-def is_in_life(observer: Host, subject: Machine, epoch: int) -> bool:
+def is_in_life(observer: ClusterHost, subject: Machine, epoch: int) -> bool:
     seen = observer.view().gossip.get(subject.keys.identity.node_id)
     return seen is not None and seen.is_here and seen.version.epoch == epoch
 
@@ -157,7 +161,7 @@ async def test_a_node_that_restarts_is_not_fed_the_past(tmp_path: Path) -> None:
             thief.send(thief.datagram(old), observer)
             ping = Ping(nonce=7, target=observer.keys.identity.node_id, view_digest=0)
             thief.send(thief.datagram(ping, version=Version(epoch=1, sequence=9)), observer)
-            await until_rejected(first, Reason.REPLAYED, 2)
+            await until_rejected(first, DropReason.REPLAYED, 2)
 
         assert sees(observer) == {}
 
@@ -167,7 +171,7 @@ async def test_another_cluster_at_an_address_that_was_ours_stays_another(tmp_pat
     founder = ours.enrol("n0", may_found=True)
     stranger = theirs.enrol("x0", may_found=True)
 
-    async def live(*, task_status: trio.TaskStatus[tuple[Host, trio.CancelScope]]) -> None:
+    async def live(*, task_status: trio.TaskStatus[tuple[ClusterHost, trio.CancelScope]]) -> None:
         with trio.CancelScope() as scope:
             async with founder.running() as host:
                 task_status.started((host, scope))
@@ -182,7 +186,7 @@ async def test_another_cluster_at_an_address_that_was_ours_stays_another(tmp_pat
             port = int(gone.address.rpartition(":")[2])
             await until(lambda: is_free(port))
             async with stranger.running(port=port) as other:
-                await until_rejected(stranger, Reason.CLUSTER, 3)
+                await until_rejected(stranger, DropReason.CLUSTER, 3)
                 await until(lambda: sees(stays) == {"n0": "failed"}, seconds=20.0)
 
                 assert sees(other) == {}
@@ -203,7 +207,7 @@ async def test_a_machine_whose_invite_has_ended_comes_too_late(tmp_path: Path) -
         target = nodes.hosts[0]
         token = issue_invite(
             nodes.cluster.authority,
-            InviteWish(rack=RackId("r01"), ttl_seconds=1),
+            InviteOptions(rack=RackId("r01"), ttl_seconds=1),
             now_unix_seconds=unix_seconds(),
             random_bytes=secrets.token_bytes,
         )
@@ -219,7 +223,7 @@ async def test_a_machine_whose_invite_has_ended_comes_too_late(tmp_path: Path) -
         _, refused = target.peer.meet([caller], target.now, now_unix_seconds=unix_seconds())
         with Thief(keys) as thief:
             thief.send(thief.datagram(thief.member_record(Version(epoch=1, sequence=1))), target)
-            await until_rejected(nodes.machines[0], Reason.UNKNOWN)
+            await until_rejected(nodes.machines[0], DropReason.UNKNOWN)
 
         assert "ended" in refused[caller.chain].line
         assert "late" not in sees(target)
@@ -241,7 +245,7 @@ async def test_a_revoked_key_is_worth_nothing_from_then_on(tmp_path: Path) -> No
                 record_of_itself = thief.member_record(version)
                 thief.send(thief.datagram(record_of_itself, version=version), target)
                 thief.send(thief.datagram(record_of_itself, sender=bad.node_id), target)
-            await until_rejected(nodes.machines[0], Reason.EXCLUDED, 10)
+            await until_rejected(nodes.machines[0], DropReason.EXCLUDED, 10)
 
             assert target.view().gossip.checks_total - checks < 10
         assert {sees(one)["n3"] for one in nodes.hosts[:3]} == {"removed"}
@@ -253,11 +257,14 @@ async def test_a_certificate_for_another_rack_is_good_for_that_rack_only(tmp_pat
         with Thief(nodes.machines[2].keys) as thief:
             version = Version(epoch=5, sequence=1)
             thief.send(thief.datagram(thief.member_record(version, rack="r01")), target)
-            thief.send(thief.datagram(thief.statement(Kind.STATE, version, (b"0 W",))), target)
             thief.send(
-                thief.datagram(thief.statement(Kind.SUMMARY, version, ("r01", b"x"))), target
+                thief.datagram(thief.statement(StatementKind.STATE, version, (b"0 W",))), target
             )
-            await until_rejected(nodes.machines[0], Reason.CONTRADICTS_CERTIFICATE, 3)
+            thief.send(
+                thief.datagram(thief.statement(StatementKind.SUMMARY, version, ("r01", b"x"))),
+                target,
+            )
+            await until_rejected(nodes.machines[0], DropReason.CONTRADICTS_CERTIFICATE, 3)
 
         seen = target.view().gossip.get(mover.keys.identity.node_id)
         assert seen is not None
@@ -272,7 +279,7 @@ async def test_one_that_accuses_everybody_makes_nobody_fail(tmp_path: Path) -> N
             for turn in range(14):  # longer than doubt lasts that three confirm
                 for number, victim in enumerate(honest):
                     current = victim.view().gossip.version
-                    kind = Kind.FAILED if turn % 2 else Kind.SUSPECT
+                    kind = StatementKind.FAILED if turn % 2 else StatementKind.SUSPECT
                     lie = thief.claim(kind, victim, current, 10_000 + 10 * turn + number)
                     thief.send(thief.datagram(lie), *honest)
                 await trio.sleep(0.5)
@@ -320,10 +327,10 @@ async def test_a_flood_of_junk_costs_few_signatures_and_nobody_is_lost(tmp_path:
                 thief.send(junk[:-64] + chance.randbytes(64), target)
                 if number % 20 == 0:
                     await trio.sleep(0.01)
-            await until_rejected(nodes.machines[0], Reason.BUDGET, 1000)
+            await until_rejected(nodes.machines[0], DropReason.BUDGET, 1000)
             seconds = target.now - began
 
-        assert rejected(nodes.machines[0], Reason.SIGNATURE) <= 20 + 20 * seconds
+        assert rejected(nodes.machines[0], DropReason.SIGNATURE) <= 20 + 20 * seconds
         await trio.sleep(2.0)
         assert nodes.given_up() == []
         assert sees(target) == {"n1": "alive", "n2": "alive", "n3": "alive"}
@@ -345,11 +352,14 @@ async def test_false_operators_records_leave_nothing_on_disk_and_are_judged_in_t
                 false = SignedRecord(
                     record=real.record, payload=real.payload, signature=chance.randbytes(64)
                 )
-                thief.send(thief.datagram(OperatorNews(record=encode_paper(false))), target)
+                thief.send(
+                    thief.datagram(OperatorBroadcast(record=encode_membership_record(false))),
+                    target,
+                )
                 if number % 20 == 0:
                     await trio.sleep(0.01)
-            await until_rejected(machine, Reason.BUDGET, 1000)
-            judged = 1500 - rejected(machine, Reason.BUDGET)
+            await until_rejected(machine, DropReason.BUDGET, 1000)
+            judged = 1500 - rejected(machine, DropReason.BUDGET)
             seconds = target.now - began
 
         assert judged <= 64 + 20 * seconds + 64

@@ -9,14 +9,19 @@ import trio.lowlevel
 from cluster.base.files import node_folder
 from cluster.gossip.messages import Address
 from cluster.transport.addresses import split_address
-from cluster.transport.connection import Conversation, StreamTraffic
+from cluster.transport.connection import PeerConnection, StreamTraffic
 from cluster.transport.stream_frames import Hello, Request
 from cluster.transport.tls import client_context
-from esnode.migration.checkpoints.client import PullFailed
+from esnode.migration.checkpoints.client import DownloadFailed
 from esnode.migration.checkpoints.fetch_state import FetchSettings
-from esnode.migration.checkpoints.requests import Piece, Pieces, Question, encode_question
+from esnode.migration.checkpoints.requests import (
+    CheckpointRequest,
+    Piece,
+    Pieces,
+    encode_checkpoint_request,
+)
 from esnode.migration.checkpoints.server import NO_SUCH_OFFER
-from esnode.migration.checkpoints.transport import CarryRefused
+from esnode.migration.checkpoints.transport import TransferRefused
 from tests.support.builders.checkpoint_trees import (
     MIB,
     Hooked,
@@ -61,9 +66,9 @@ async def test_a_member_without_the_right_token_gets_nothing(tmp_path: Path) -> 
         passage, token = ends.bench.ticket.passage, bytearray(ends.bench.ticket.token)
         token[-1] ^= 1
         wanted = Pieces(pieces=(Piece(entry=0, chunk=0, offset_bytes=0, size_bytes=1),))
-        question = Question(passage=passage, token=bytes(token), wanted=wanted)
-        with pytest.raises(CarryRefused) as caught:
-            await ends.carrier().ask(encode_question(question))
+        question = CheckpointRequest(passage=passage, token=bytes(token), wanted=wanted)
+        with pytest.raises(TransferRefused) as caught:
+            await ends.carrier().ask(encode_checkpoint_request(question))
 
     assert str(caught.value).endswith(NO_SUCH_OFFER)
 
@@ -79,7 +84,7 @@ async def test_a_giver_that_is_gone_is_given_up_and_the_next_try_goes_on(tmp_pat
         def address() -> Address:
             return nobody if serving.sent_bytes_total > 24 * MIB else ends.giver.address
 
-        with pytest.raises(PullFailed) as caught:
+        with pytest.raises(DownloadFailed) as caught:
             await ends.bench.pull(StreamCarrier(ends.taker.ask, address), impatient).run()
         before_bytes = serving.sent_bytes_total
         staged = await ends.bench.pull(ends.carrier(), PATIENT).run()
@@ -94,7 +99,7 @@ async def silent_reader(ends: Ends, question: bytes) -> None:
     """Asks as the taker, and takes nothing of the answer."""
     keys = ends.taker_machine.keys
     stream = await trio.open_tcp_stream(*split_address(ends.giver.address))
-    conversation = Conversation(
+    conversation = PeerConnection(
         stream,
         client_context(node_folder(ends.taker_machine.folder), keys.authority),
         peer_address=ends.giver.address,
@@ -123,9 +128,9 @@ async def test_who_does_not_take_its_answers_holds_a_few_of_them_and_nobody_else
     async with both_ends(tmp_path, source) as ends, trio.open_nursery() as nursery:
         ticket = ends.bench.ticket
         wanted = Pieces(pieces=(Piece(entry=0, chunk=0, offset_bytes=0, size_bytes=4 * MIB),))
-        question = Question(passage=ticket.passage, token=ticket.token, wanted=wanted)
+        question = CheckpointRequest(passage=ticket.passage, token=ticket.token, wanted=wanted)
         for _ in range(7):  # a member has eight places, and its agent needs one
-            nursery.start_soon(silent_reader, ends, encode_question(question))
+            nursery.start_soon(silent_reader, ends, encode_checkpoint_request(question))
         serving = ends.bench.serving
         await until(lambda: serving.refused_total == 3 and serving.sent_bytes_total == 16 * MIB)
         nursery.cancel_scope.cancel()
@@ -145,7 +150,7 @@ async def test_a_file_that_changes_meanwhile_is_named_to_the_taker(tmp_path: Pat
                 file.write(b"changed")
 
     async with both_ends(tmp_path, source) as ends:
-        with pytest.raises(PullFailed) as caught:
+        with pytest.raises(DownloadFailed) as caught:
             await ends.bench.pull(Hooked(ends.carrier(), change), PATIENT).run()
 
     assert "/big: has changed since the checkpoint was taken; take it again" in str(caught.value)

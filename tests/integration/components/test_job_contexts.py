@@ -8,7 +8,7 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 
 from esnode.workloads.gpu_contexts import GpuContexts
 from esnode.workloads.job import Phase
-from esnode.workloads.records import Purpose
+from esnode.workloads.records import StopPurpose
 from tests.support.harness.cooling_halls import MOVABLE, OWNER, CoolingHall
 
 PID = 4242
@@ -69,7 +69,7 @@ async def test_a_job_stays_until_its_gpus_have_let_go(tmp_path: Path, mock_clock
         life.work.means.why_left_on_gpus = why_left
         job = await hall.submit()
         gpus = life.work.find(job).gpus
-        await life.work.stop(job, Purpose.CANCEL, by="alice", reason="enough")
+        await life.work.stop(job, StopPurpose.CANCEL, by="alice", reason="enough")
         await hall.run(10)
 
         assert life.work.find(job).phase is Phase.STOPPING

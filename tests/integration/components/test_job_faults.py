@@ -12,16 +12,16 @@ import trio
 
 from cluster.base.ids import NodeId
 from esnode.migration import outbound_manager as moving
-from esnode.migration.outbound import CheckpointOf, Trip
-from esnode.migration.outbound_manager import Mover
-from esnode.power.gate import Gate
+from esnode.migration.outbound import CheckpointProvider, OutboundMigration
+from esnode.migration.outbound_manager import OutboundManager
+from esnode.power.gate import PowerGate
 from esnode.workloads import manager
-from esnode.workloads.decisions import Decided
-from esnode.workloads.dependencies import WorkMeans
+from esnode.workloads.decisions import SchedulingResult
+from esnode.workloads.dependencies import WorkloadDependencies
 from esnode.workloads.journal import JobJournal
-from esnode.workloads.manager import Workloads
+from esnode.workloads.manager import WorkloadManager
 from esnode.workloads.metering import JobMeter
-from esnode.workloads.records import Purpose, StopAsked
+from esnode.workloads.records import StopPurpose, StopRequested
 from tests.support.builders.job_records import JOB, NOW, starting, submitted
 from tests.support.fakes.memory_jobs import MemoryJobs
 from tests.support.harness.hosts import until
@@ -30,17 +30,17 @@ OTHER = NodeId(b"o" * 16)
 
 
 @asynccontextmanager
-async def working(folder: Path, placer: Any) -> AsyncIterator[Workloads]:
+async def working(folder: Path, placer: Any) -> AsyncIterator[WorkloadManager]:
     """The work of a node with one job, that waits."""
     unused: Any = None
     journal = JobJournal(folder, lambda: NOW)
     journal.load()
     await journal.add(submitted())
-    means = WorkMeans(
+    means = WorkloadDependencies(
         journal=journal,
         adapter=MemoryJobs(),
         placer=placer,
-        gate=Gate(reason=""),
+        gate=PowerGate(reason=""),
         room_rules=unused,
         meter=JobMeter(),
         drain=unused,
@@ -48,7 +48,7 @@ async def working(folder: Path, placer: Any) -> AsyncIterator[Workloads]:
         rng=random.Random(1),
         read_boot_id=lambda: "b1",
     )
-    work = Workloads(means)
+    work = WorkloadManager(means)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(work.run)
         with trio.fail_after(10):
@@ -63,10 +63,10 @@ async def test_a_fault_in_placement_is_told_and_tried_again(
     monkeypatch.setattr(manager, "READ_AGAIN_SECONDS", 0.1)
     faults = [ZeroDivisionError()]
 
-    def decide(*_: object) -> Decided:
+    def decide(*_: object) -> SchedulingResult:
         if faults:
             raise faults.pop()
-        return Decided(waits={JOB: ("there is no room",)})
+        return SchedulingResult(waits={JOB: ("there is no room",)})
 
     async with working(tmp_path, SimpleNamespace(decide=decide)) as work:
         await until(lambda: work.waits == {JOB: ("internal scheduler error: ZeroDivisionError",)})
@@ -77,22 +77,22 @@ async def test_a_hand_over_that_fails_is_gone_on_with_from_the_journal(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(moving, "FAULT_SECONDS", 0.01)
-    begun: list[Trip] = []
+    begun: list[OutboundMigration] = []
 
-    async def run(trip: Trip) -> None:
+    async def run(trip: OutboundMigration) -> None:
         begun.append(trip)
         if len(begun) == 1:
             raise ZeroDivisionError
         await trio.sleep_forever()
 
-    monkeypatch.setattr(Trip, "run", run)
+    monkeypatch.setattr(OutboundMigration, "run", run)
     journal = JobJournal(tmp_path, lambda: NOW)
     journal.load()
-    moved = StopAsked(
+    moved = StopRequested(
         job=JOB,
         epoch=1,
         at_unix_seconds=NOW,
-        purpose=Purpose.MOVE,
+        purpose=StopPurpose.MOVE,
         by="alice",
         reason="to be elsewhere",
         to_node=OTHER.hex(),
@@ -105,12 +105,12 @@ async def test_a_hand_over_that_fails_is_gone_on_with_from_the_journal(
         book=journal.book, begun=trio.Event(), wake=lambda: woken.append(None), trouble=""
     )
     neighbours: Any = SimpleNamespace(name_of=lambda node: "n2")
-    mover = Mover(
+    mover = OutboundManager(
         work=work,
         neighbours=neighbours,
         clock=trio.current_time,
         unix_clock=lambda: NOW,
-        checkpoint_of=CheckpointOf(),
+        checkpoint_of=CheckpointProvider(),
         tell=lambda *_: None,
     )
     work.begun.set()

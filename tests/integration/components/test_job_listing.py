@@ -8,31 +8,31 @@ import trio
 from trio.testing import MockClock
 
 from cluster.base.ids import NodeId
-from esnode.migration.listing import ALL_SECONDS, AT_ONCE, NODE_SECONDS, Listing
-from esnode.migration.peers import AskFailed, Neighbour
+from esnode.migration.listing import ALL_SECONDS, AT_ONCE, NODE_SECONDS, JobLister
+from esnode.migration.peers import PeerNode, PeerRequestFailed
 from esnode.workloads.document import JobView
-from esnode.workloads.state import Book
+from esnode.workloads.state import JobTable
 from tests.support.builders.job_records import JOB, OTHER, submitted
 
 
-def node(number: int, **more: Any) -> Neighbour:
-    return Neighbour(node_id=NodeId(bytes([number]) * 16), name=f"n{number:03}", rack="r", **more)
+def node(number: int, **more: Any) -> PeerNode:
+    return PeerNode(node_id=NodeId(bytes([number]) * 16), name=f"n{number:03}", rack="r", **more)
 
 
 class Members:
     """All but the first, which asks: some answer, some never do."""
 
-    def __init__(self, *others: Neighbour, silent: tuple[Neighbour, ...] = ()) -> None:
+    def __init__(self, *others: PeerNode, silent: tuple[PeerNode, ...] = ()) -> None:
         self._others, self._silent = others, {one.node_id for one in silent}
         self._there = listing(OTHER, self)
         self.asked_count = 0
         self.asked_at_once = 0
         self._asking_count = 0
 
-    def own(self) -> Neighbour:
+    def own(self) -> PeerNode:
         return node(0)
 
-    def others(self) -> tuple[Neighbour, ...]:
+    def others(self) -> tuple[PeerNode, ...]:
         return self._others
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
@@ -46,10 +46,10 @@ class Members:
         return self._there.answer(body)
 
 
-def listing(job: Any, neighbours: Any) -> Listing:
-    views = tuple(JobView(job=one) for one in Book([submitted(job)]))
+def listing(job: Any, neighbours: Any) -> JobLister:
+    views = tuple(JobView(job=one) for one in JobTable([submitted(job)]))
     work: Any = SimpleNamespace(views=lambda: views)
-    return Listing(work=work, neighbours=neighbours, clock=trio.current_time)
+    return JobLister(work=work, neighbours=neighbours, clock=trio.current_time)
 
 
 async def test_a_silent_node_costs_seconds_and_is_named(autojump_clock: MockClock) -> None:
@@ -100,5 +100,5 @@ async def test_who_looks_again_soon_asks_nobody(autojump_clock: MockClock) -> No
 async def test_a_node_in_no_cluster_says_so() -> None:
     neighbours: Any = SimpleNamespace(own=lambda: None, why_not_now=lambda: "in no cluster")
 
-    with pytest.raises(AskFailed, match="in no cluster"):
+    with pytest.raises(PeerRequestFailed, match="in no cluster"):
         await listing(JOB, neighbours).look(is_all=False)

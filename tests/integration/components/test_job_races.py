@@ -8,13 +8,13 @@ import trio
 
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.ids import JobId
-from esnode.workloads.job import Contradicted, Phase
+from esnode.workloads.job import InvalidJobTransition, Phase
 from esnode.workloads.journal import JobJournal
-from esnode.workloads.records import Purpose, Starting, Submitted
-from esnode.workloads.stopping import StopOrder, stop_record
+from esnode.workloads.records import Starting, StopPurpose, Submitted
+from esnode.workloads.stopping import StopRequest, stop_record
 
 JOB = JobId("0" * 26)
-ORDER = StopOrder(purpose=Purpose.CANCEL, by="alice", reason="not wanted any more")
+ORDER = StopRequest(purpose=StopPurpose.CANCEL, by="alice", reason="not wanted any more")
 STARTING = Starting(job=JOB, epoch=1, at_unix_seconds=2.0, attempt=1, boot_id="b")
 
 
@@ -63,7 +63,7 @@ async def test_a_job_that_may_not_run_again_and_began_meanwhile_is_not_stopped_t
     assert job is not None
 
     with pytest.raises(JobRefused, match="would lose its work"):
-        stop_record(job, replace(ORDER, purpose=Purpose.MOVE), 3.0)
+        stop_record(job, replace(ORDER, purpose=StopPurpose.MOVE), 3.0)
 
 
 async def test_a_start_of_a_job_that_was_cancelled_meanwhile_is_refused(
@@ -73,7 +73,7 @@ async def test_a_start_of_a_job_that_was_cancelled_meanwhile_is_refused(
     assert job is not None
     await journal.add_made(lambda: [stop_record(job, ORDER, 3.0)])
 
-    with pytest.raises(Contradicted):
+    with pytest.raises(InvalidJobTransition):
         await journal.add(STARTING)
     with pytest.raises(JobRefused, match="there is nothing to stop"):
         stop_record(journal.book.get(JOB) or job, ORDER, 4.0)

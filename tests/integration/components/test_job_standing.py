@@ -9,12 +9,12 @@ import pytest
 import trio
 
 from cluster.base.ids import NodeId
-from cluster.rack.migration.commands import Reclaim, WorkDecrees
+from cluster.rack.migration.commands import Reclaim, WorkloadCommands
 from esnode.migration import reclaim
-from esnode.migration.peers import Neighbour
-from esnode.migration.reclaim import ASKED_JOBS_MAX, Standing
+from esnode.migration.peers import PeerNode
+from esnode.migration.reclaim import ASKED_JOBS_MAX, OwnershipMonitor
 from esnode.workloads.ids import JobId
-from esnode.workloads.state import Book
+from esnode.workloads.state import JobTable
 from tests.support.builders.job_records import submitted
 
 OWN, OTHER = NodeId(b"o" * 16), NodeId(b"x" * 16)
@@ -29,23 +29,23 @@ class Member:
             str(job): Reclaim(job=job, epoch=5, from_node=OWN, to_node=OTHER, evidence="")
             for job in reclaimed
         }
-        knows: Any = SimpleNamespace(decrees=lambda: WorkDecrees(reclaimed=decrees))
-        work: Any = SimpleNamespace(book=Book())
-        self._standing = Standing(
+        knows: Any = SimpleNamespace(decrees=lambda: WorkloadCommands(reclaimed=decrees))
+        work: Any = SimpleNamespace(book=JobTable())
+        self._standing = OwnershipMonitor(
             work=work, neighbours=knows, unix_clock=lambda: 0.0, tell=lambda *_: None
         )
 
-    def own(self) -> Neighbour:
-        return Neighbour(node_id=OWN, name="n1", rack="r")
+    def own(self) -> PeerNode:
+        return PeerNode(node_id=OWN, name="n1", rack="r")
 
-    def others(self) -> tuple[Neighbour, ...]:
-        return (Neighbour(node_id=OTHER, name="n2", rack="r"),)
+    def others(self) -> tuple[PeerNode, ...]:
+        return (PeerNode(node_id=OTHER, name="n2", rack="r"),)
 
     def has_others(self) -> bool:
         return True
 
-    def decrees(self) -> WorkDecrees:
-        return WorkDecrees()
+    def decrees(self) -> WorkloadCommands:
+        return WorkloadCommands()
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
         return self._standing.answer(body)
@@ -62,27 +62,29 @@ class Clock:
         return self.now
 
 
-def begun(folder: Path, jobs: Sequence[JobId], member: Member) -> Standing:
+def begun(folder: Path, jobs: Sequence[JobId], member: Member) -> OwnershipMonitor:
     event = trio.Event()
     event.set()
     work: Any = SimpleNamespace(
         begun=event,
-        book=Book(map(submitted, jobs)),
+        book=JobTable(map(submitted, jobs)),
         wake=lambda: None,
         means=SimpleNamespace(
             read_boot_id=lambda: "this boot", journal=SimpleNamespace(folder=folder)
         ),
     )
     neighbours: Any = member
-    return Standing(work=work, neighbours=neighbours, unix_clock=Clock(), tell=lambda *_: None)
+    return OwnershipMonitor(
+        work=work, neighbours=neighbours, unix_clock=Clock(), tell=lambda *_: None
+    )
 
 
 @pytest.fixture(autouse=True)
 def _look_often(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reclaim, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(reclaim, "POLL_SECONDS", 0.01)
 
 
-async def is_cleared(of: Standing, within_seconds: float) -> bool:
+async def is_cleared(of: OwnershipMonitor, within_seconds: float) -> bool:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(of.run)
         with trio.move_on_after(within_seconds):

@@ -7,26 +7,26 @@ import pytest
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
-from cluster.rack.migration.policy import Cause, Held
-from esnode.migration.blocked import Stay, Staying
-from esnode.migration.peers import AskFailed, Neighbour
-from esnode.workloads.state import Book
+from cluster.rack.migration.policy import BlockedMigration, MigrationCause
+from esnode.migration.blocked import BlockedJob, BlockedJobs
+from esnode.migration.peers import PeerNode, PeerRequestFailed
+from esnode.workloads.state import JobTable
 from tests.support.builders.job_records import JOB, submitted
 
 OWN, OTHER = NodeId(b"o" * 16), NodeId(b"x" * 16)
-STAY = Stay(job=JOB, name="ticker", reason="the job is pinned to its node (placement.pinned)")
+STAY = BlockedJob(job=JOB, name="ticker", reason="the job is pinned to its node (placement.pinned)")
 
 
-def staying(node: NodeId, answer: Any = None) -> Staying:
+def staying(node: NodeId, answer: Any = None) -> BlockedJobs:
     async def ask(asked: NodeId, kind: str, body: bytes) -> bytes:
         assert asked != node
         return answer(body)
 
-    own = Neighbour(node_id=node, name="n", rack="r")
+    own = PeerNode(node_id=node, name="n", rack="r")
     neighbours: Any = SimpleNamespace(own=lambda: own, ask=ask)
-    work: Any = SimpleNamespace(book=Book([submitted()]))
-    held = Held(job=JOB, cause=Cause.DRAIN, reason=STAY.reason)
-    return Staying(work=work, held=lambda: (held,), neighbours=neighbours)
+    work: Any = SimpleNamespace(book=JobTable([submitted()]))
+    held = BlockedMigration(job=JOB, cause=MigrationCause.DRAIN, reason=STAY.reason)
+    return BlockedJobs(work=work, held=lambda: (held,), neighbours=neighbours)
 
 
 async def test_a_node_tells_of_its_own_jobs_and_asks_others_for_theirs() -> None:
@@ -40,7 +40,7 @@ async def test_a_node_tells_of_its_own_jobs_and_asks_others_for_theirs() -> None
 async def test_an_answer_that_is_none_is_no_answer() -> None:
     here = staying(OWN, lambda body: b"\x93\x01\x02\x03")
 
-    with pytest.raises(AskFailed, match="invalid response"):
+    with pytest.raises(PeerRequestFailed, match="invalid response"):
         await here.at(OTHER)
     with pytest.raises(Malformed):
         here.answer(b"\x91\x02")

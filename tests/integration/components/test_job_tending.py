@@ -7,18 +7,18 @@ from typing import Any
 import pytest
 import trio
 
-from cluster.base.durable import DurableFailed
-from esnode.power.gate import Gate
+from cluster.base.durable import StorageError
+from esnode.power.gate import PowerGate
 from esnode.workloads import local, retention, runner
-from esnode.workloads.adapters import Given, Seen
+from esnode.workloads.adapters import AttemptStatus, JobAllocation
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job, Phase
 from esnode.workloads.journal import JobJournal
 from esnode.workloads.local import LocalProcesses
-from esnode.workloads.metering import Use
-from esnode.workloads.records import AnyRecord, Overtaken, Purpose, Result
-from esnode.workloads.retention import forget_for_ever
-from esnode.workloads.runner import Tender, TendMeans
+from esnode.workloads.metering import JobUsage
+from esnode.workloads.records import AnyRecord, ReclaimedByPeer, Result, StopPurpose
+from esnode.workloads.retention import run_retention
+from esnode.workloads.runner import JobRunner, RunnerDependencies
 from tests.support.builders.job_records import (
     JOB,
     NOW,
@@ -33,8 +33,8 @@ from tests.support.fakes.memory_jobs import MemoryJobs
 from tests.support.harness.hosts import until
 from tests.support.harness.job_processes import bench
 
-GIVEN = Given(boot_id="b1")
-ELSEWHERE = Overtaken(job=JOB, epoch=7, at_unix_seconds=NOW, to_node="ab" * 16, to_name="n2")
+GIVEN = JobAllocation(boot_id="b1")
+ELSEWHERE = ReclaimedByPeer(job=JOB, epoch=7, at_unix_seconds=NOW, to_node="ab" * 16, to_name="n2")
 
 
 @pytest.fixture
@@ -58,21 +58,21 @@ def tender(
     journal: JobJournal,
     adapter: Any,
     lay_out: Any = nothing,
-    gate: Gate | None = None,
+    gate: PowerGate | None = None,
     job: JobId = JOB,
-) -> Tender:
-    means = TendMeans(
+) -> JobRunner:
+    means = RunnerDependencies(
         journal=journal,
         adapter=adapter,
-        gate=gate or Gate(reason=""),
+        gate=gate or PowerGate(reason=""),
         unix_clock=lambda: NOW,
         read_boot_id=lambda: "b1",
         drain=nothing,
         lay_out=lay_out,
-        use_of=lambda job: Use(),
+        use_of=lambda job: JobUsage(),
         why_left_on_gpus=nobody,
     )
-    return Tender(means, job)
+    return JobRunner(means, job)
 
 
 async def test_a_job_that_another_node_gets_while_it_is_laid_out_is_not_started_here(
@@ -95,7 +95,7 @@ class Overtaking(MemoryJobs):
         super().__init__()
         self.journal = journal
 
-    def start(self, job: Job, given: Given) -> Seen:
+    def start(self, job: Job, given: JobAllocation) -> AttemptStatus:
         trio.from_thread.run(self.journal.add, ELSEWHERE)
         return super().start(job, given)
 
@@ -135,7 +135,7 @@ async def test_a_job_that_is_cancelled_on_a_full_disk_ends_and_the_order_is_kept
 
     async def refuse(*records: AnyRecord) -> None:
         if is_full:
-            raise DurableFailed("journal.log: No space left on device")
+            raise StorageError("journal.log: No space left on device")
         await add(*records)
 
     monkeypatch.setattr(journal, "add", refuse)
@@ -160,13 +160,15 @@ async def test_a_job_that_is_cancelled_on_a_full_disk_ends_and_the_order_is_kept
 async def test_an_order_to_go_on_later_is_not_followed_before_it_is_kept(
     journal: JobJournal,
 ) -> None:
-    assert not tender(journal, MemoryJobs()).end_unkept(stop_asked(purpose=Purpose.REQUEUE), "full")
+    assert not tender(journal, MemoryJobs()).end_unkept(
+        stop_asked(purpose=StopPurpose.REQUEUE), "full"
+    )
 
 
 async def test_nothing_is_started_whose_machine_lost_its_cap_while_it_was_laid_out(
     journal: JobJournal,
 ) -> None:
-    gate = Gate(reason="")
+    gate = PowerGate(reason="")
 
     async def lay_out(job: Job) -> None:
         gate.close("its power cap is not set")
@@ -247,7 +249,7 @@ async def test_a_fault_in_the_care_for_one_job_ends_neither_the_agent_nor_that_c
     faults = [RuntimeError("dictionary changed size during iteration")] * 2
 
     class Faulty(MemoryJobs):
-        def look(self, job: Job) -> Seen:
+        def look(self, job: Job) -> AttemptStatus:
             if self.starts and faults:
                 raise faults.pop()
             return super().look(job)
@@ -283,7 +285,7 @@ async def test_a_fault_after_a_job_was_queued_again_does_not_end_it(
             one = tender(journal, jobs)
             nursery.start_soon(one.run, GIVEN)
             await until(lambda: jobs.starts)
-            await journal.add(stop_asked(purpose=Purpose.REQUEUE))
+            await journal.add(stop_asked(purpose=StopPurpose.REQUEUE))
             one.wake()
 
     assert len(cleaned) == 2
@@ -295,13 +297,13 @@ async def test_a_fault_after_a_job_was_queued_again_does_not_end_it(
 async def test_a_job_is_not_forgotten_while_its_run_is_still_cleaned_up(
     journal: JobJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(retention, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(retention, "POLL_SECONDS", 0.01)
     monkeypatch.setattr(retention, "ENDED_KEPT_SECONDS", -1.0)
     await journal.add(ended())
     busy = {JOB: None}
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(forget_for_ever, journal, lambda: 2 * NOW, busy)
+        nursery.start_soon(run_retention, journal, lambda: 2 * NOW, busy)
         await trio.sleep(0.1)
         assert journal.book.get(JOB) is not None
         del busy[JOB]

@@ -5,12 +5,12 @@ from types import SimpleNamespace
 from typing import Any
 
 from cluster.base.ids import NodeId
-from cluster.rack.migration.commands import WorkDecrees
-from esnode.migration.peers import AskFailed, Neighbour
-from esnode.migration.reclaim import Standing
+from cluster.rack.migration.commands import WorkloadCommands
+from esnode.migration.peers import PeerNode, PeerRequestFailed
+from esnode.migration.reclaim import OwnershipMonitor
 from esnode.migration.tracing import trace
-from esnode.workloads.records import Handed, Released
-from esnode.workloads.state import Book
+from esnode.workloads.records import HandedOver, Released
+from esnode.workloads.state import JobTable
 from tests.support.builders.job_records import JOB, NOW, ended, starting, submitted
 
 ONE, TWO, THREE = (NodeId(bytes([number]) * 16) for number in (1, 2, 3))
@@ -20,48 +20,50 @@ NAMES = {ONE: "n1", TWO: "n2", THREE: "n3"}
 class Nodes:
     """What one of them sees of the others, which answer from their own books."""
 
-    def __init__(self, own: NodeId, books: Mapping[NodeId, Book]) -> None:
+    def __init__(self, own: NodeId, books: Mapping[NodeId, JobTable]) -> None:
         self._own, self._books = own, books
 
-    def own(self) -> Neighbour:
-        return Neighbour(node_id=self._own, name=NAMES[self._own], rack="r")
+    def own(self) -> PeerNode:
+        return PeerNode(node_id=self._own, name=NAMES[self._own], rack="r")
 
-    def others(self) -> tuple[Neighbour, ...]:
+    def others(self) -> tuple[PeerNode, ...]:
         return tuple(
-            Neighbour(node_id=one, name=name, rack="r")
+            PeerNode(node_id=one, name=name, rack="r")
             for one, name in NAMES.items()
             if one != self._own
         )
 
-    def decrees(self) -> WorkDecrees:
-        return WorkDecrees()
+    def decrees(self) -> WorkloadCommands:
+        return WorkloadCommands()
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
         if node_id not in self._books:
-            raise AskFailed("no answer within 5 s")
+            raise PeerRequestFailed("no answer within 5 s")
         return standing(node_id, self._books).answer(body)
 
 
-def standing(own: NodeId, books: Mapping[NodeId, Book]) -> Standing:
+def standing(own: NodeId, books: Mapping[NodeId, JobTable]) -> OwnershipMonitor:
     work: Any = SimpleNamespace(book=books[own])
     nodes: Any = Nodes(own, books)
-    return Standing(work=work, neighbours=nodes, unix_clock=lambda: NOW, tell=lambda *_: None)
+    return OwnershipMonitor(
+        work=work, neighbours=nodes, unix_clock=lambda: NOW, tell=lambda *_: None
+    )
 
 
-def left(to: NodeId, epoch: int) -> Book:
+def left(to: NodeId, epoch: int) -> JobTable:
     """The book of a node from which the job has gone on."""
-    handed = Handed(
+    handed = HandedOver(
         job=JOB, epoch=epoch + 1, at_unix_seconds=NOW, to_node=to.hex(), to_name=NAMES[to]
     )
     gone = Released(job=JOB, epoch=epoch + 1, at_unix_seconds=NOW)
-    return Book([submitted(epoch=epoch), handed, gone])
+    return JobTable([submitted(epoch=epoch), handed, gone])
 
 
 async def test_a_job_that_went_on_twice_is_found_where_it_is() -> None:
     books = {
         ONE: left(TWO, 1),
         TWO: left(THREE, 2),
-        THREE: Book([submitted(epoch=3), starting(epoch=3), ended(epoch=3)]),
+        THREE: JobTable([submitted(epoch=3), starting(epoch=3), ended(epoch=3)]),
     }
     job = books[ONE].get(JOB)
     assert job is not None

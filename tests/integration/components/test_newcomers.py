@@ -9,10 +9,16 @@ from cluster.base.files import node_folder
 from cluster.gossip.messages import Address
 from cluster.identity.admission import SignedAdmission
 from cluster.identity.operator_records import NodeRevoked, SignedRecord
-from cluster.membership.peer import Effect, PersistPapers
-from cluster.membership.records import Chain, Paper, PapersRequest, decode_papers, encode_request
+from cluster.membership.peer import Effect, PersistRecords
+from cluster.membership.records import (
+    Chain,
+    MembershipRecord,
+    SyncRequest,
+    decode_membership_records,
+    encode_request,
+)
 from cluster.node.factory import chain_of
-from cluster.node.host import PAPERS, Host
+from cluster.node.host import SYNC_RPC, ClusterHost
 from cluster.transport.connection import StreamRefused
 from cluster.transport.stream import StreamClient
 from cluster.transport.stream_frames import Hello
@@ -25,7 +31,7 @@ def slowly() -> float:
     return boottime_seconds() / 10
 
 
-async def ask_for_all(machine: Machine, address: Address) -> tuple[Paper, ...]:
+async def ask_for_all(machine: Machine, address: Address) -> tuple[MembershipRecord, ...]:
     """As a newcomer that has nothing but its own certificates."""
     chain = chain_of(machine.keys)
 
@@ -39,8 +45,8 @@ async def ask_for_all(machine: Machine, address: Address) -> tuple[Paper, ...]:
 
     context = client_context(node_folder(machine.folder), machine.keys.authority)
     client = StreamClient(context=context, introduce=introduce)
-    answer = await client.ask(address, PAPERS, encode_request(PapersRequest()))
-    return decode_papers(answer.parts)
+    answer = await client.ask(address, SYNC_RPC, encode_request(SyncRequest()))
+    return decode_membership_records(answer.parts)
 
 
 async def test_who_may_not_come_is_told_so_without_waiting_for_others(tmp_path: Path) -> None:
@@ -59,7 +65,7 @@ async def test_each_of_a_crowd_learns_of_the_others_in_its_first_answer(tmp_path
     answers: dict[str, set[Chain]] = {}
     signatures: dict[str, set[bytes]] = {}
 
-    async def ask(machine: Machine, founder: Host) -> None:
+    async def ask(machine: Machine, founder: ClusterHost) -> None:
         papers = await ask_for_all(machine, founder.address)
         name = machine.keys.identity.name
         answers[name] = {one for one in papers if isinstance(one, Chain)}
@@ -81,9 +87,9 @@ async def test_who_is_withdrawn_while_its_answer_waits_is_told_that_alone(tmp_pa
     cluster = Cluster(tmp_path)
     first = cluster.enrol("n1", may_found=True)
     alone, victim = cluster.enrol("n2"), cluster.enrol("n3")
-    answers: list[Paper] = []
+    answers: list[MembershipRecord] = []
 
-    async def ask(founder: Host) -> None:
+    async def ask(founder: ClusterHost) -> None:
         answers.extend(await ask_for_all(victim, founder.address))
 
     async with first.running(clock=slowly) as founder:
@@ -111,7 +117,7 @@ async def test_who_is_withdrawn_the_moment_it_was_let_in_is_told_that_alone(tmp_
         """Speaks as soon as the admission is there."""
 
         def append(self, effect: Effect) -> None:
-            papers = effect.papers if isinstance(effect, PersistPapers) else ()
+            papers = effect.papers if isinstance(effect, PersistRecords) else ()
             admissions = (one.record for one in papers if isinstance(one, SignedAdmission))
             if any(one.node_id == victim_id for one in admissions):
                 assert [founder.hear_operator(one) for one in said] == [None, None]

@@ -12,14 +12,14 @@ import trio.lowlevel
 from cluster.base.errors import PeerFault
 from cluster.base.files import node_folder
 from cluster.base.ids import RackId
-from cluster.identity.credentials import load_node, print_issuer
+from cluster.identity.credentials import load_node, serialize_issuer
 from cluster.identity.enrolment import delegate_issuer
-from cluster.identity.extensions import Kind
+from cluster.identity.extensions import CertificateKind
 from cluster.identity.operator_records import NodeRemoved, NodeRevoked
 from cluster.node.lifecycle import has_left
 from esnode.config import Config
 from esnode.federation.renewal import is_due
-from esnode.federation.service import NotInCluster, Peering
+from esnode.federation.service import ClusterService, NotInCluster
 from esnode.federation.view import ClusterView
 from tests.support.harness.hosts import Cluster, sees, unix_seconds, until
 from tests.support.harness.peerings import agent, token_of
@@ -126,12 +126,12 @@ async def test_a_member_that_an_operator_chose_renews_others_and_admits_nobody(
         )
         with pytest.raises(PeerFault, match="issuer make"):
             await first.renewing.install("junk")
-        await first.renewing.install(print_issuer(issuer).decode())
+        await first.renewing.install(serialize_issuer(issuer).decode())
         renewed, is_in = await second.renewing.by_member()
 
         assert is_in
         assert renewed.identity.node_id == keys.identity.node_id
-        assert renewed.identity.rights.kind is Kind.ISSUER
+        assert renewed.identity.rights.kind is CertificateKind.ISSUER
         with pytest.raises(PeerFault, match="would not extend the certificate"):
             await second.renewing.by_member()
 
@@ -174,7 +174,7 @@ async def test_an_issuer_whose_right_is_over_says_so_and_goes_on(
     async with agent(tmp_path / "a") as first, agent(tmp_path / "b") as second:
         await first.join(token_of(cluster, may_found=True), "n1")
         await second.join(token_of(cluster, first.running().address), "n2")
-        await first.renewing.install(print_issuer(issuer).decode())
+        await first.renewing.install(serialize_issuer(issuer).decode())
         end = issuer.rights.window.end_unix_seconds
         monkeypatch.setattr("esnode.federation.renewal.unix_seconds", lambda: end + 1.0)
 
@@ -308,7 +308,7 @@ async def test_a_member_that_asks_before_or_after_our_time_is_refused_in_one_lin
 ) -> None:
     cluster = Cluster(tmp_path / "operator")
     keys = cluster.enrol("n1", may_found=True).keys
-    peering = Peering(state_folder=tmp_path, config=Config(), agent_version="0.2.0")
+    peering = ClusterService(state_folder=tmp_path, config=Config(), agent_version="0.2.0")
 
     for answer in (peering.answer_rack, peering.answer_view):
         with pytest.raises(PeerFault, match="in no cluster"):

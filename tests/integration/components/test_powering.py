@@ -10,23 +10,29 @@ import pytest
 import trio
 
 from cluster.base.ids import NodeId
-from cluster.identity.operator_records import Other
+from cluster.identity.operator_records import OpaqueCommand
 from cluster.membership.peer import Effect
-from cluster.node.host import Host
-from cluster.rack.ledger.commands import BudgetSet, Decree, Founded, Slot, encode_decree
+from cluster.node.host import ClusterHost
+from cluster.rack.ledger.commands import (
+    BudgetSet,
+    GenesisCommand,
+    PowerCommand,
+    Slot,
+    encode_power_command,
+)
 from cluster.rack.model import NodeState
-from cluster.rack.units import SHARES_TOTAL, CurrencyId
+from cluster.rack.units import SHARES_TOTAL, PowerDomainId
 from cluster.rack.wire import encode_node_state
 from esnode.power.audit import PowerAudit
-from esnode.power.cap_writer import PowerHardware
-from esnode.power.controller import Powering
-from esnode.power.dependencies import Means, PowerTerms
-from esnode.power.devices import Devices
-from esnode.power.gate import Gate
-from esnode.power.ledger_store import PowerLogs
+from esnode.power.cap_writer import CapWriter
+from esnode.power.controller import PowerController
+from esnode.power.dependencies import NodePowerSettings, PowerDependencies
+from esnode.power.devices import PowerDevices
+from esnode.power.gate import PowerGate
+from esnode.power.ledger_store import LedgerStore
 from esnode.power.limits.supply import Efficiency
 from esnode.power.setter import Journal, PowerSetter
-from esnode.power.view import known_of
+from esnode.power.view import power_status_of
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
@@ -39,7 +45,7 @@ from tests.support.harness.hosts import (
     until,
 )
 
-RACK = CurrencyId("rack:r01")
+RACK = PowerDomainId("rack:r01")
 SETTLE_SECONDS = 0.2
 REST_WATTS = 100
 FLOOR_WATTS = 300
@@ -51,7 +57,7 @@ class Ears(list[Effect]):
 
     def __init__(self) -> None:
         super().__init__()
-        self.powering: Powering | None = None
+        self.powering: PowerController | None = None
 
     def append(self, effect: Effect) -> None:
         super().append(effect)
@@ -72,8 +78,8 @@ class Node:
     drawn_watts: float | None = None
     """What the first GPU draws whatever its limit says."""
     has_meter: bool = True
-    host: Host | None = None
-    powering: Powering | None = None
+    host: ClusterHost | None = None
+    powering: PowerController | None = None
     told: list[str] = field(default_factory=list)
 
     @property
@@ -82,38 +88,38 @@ class Node:
 
     @property
     def state(self) -> str:
-        return "" if self.powering is None else known_of(self.powering).state
+        return "" if self.powering is None else power_status_of(self.powering).state
 
     @property
     def share_watts(self) -> int:
         assert self.powering is not None
-        view = known_of(self.powering).view
+        view = power_status_of(self.powering).view
         return 0 if view is None else view.ledgers[0].own_watts
 
-    def make(self, terms: PowerTerms) -> Powering:
+    def make(self, terms: NodePowerSettings) -> PowerController:
         folder = self.machine.folder
         (folder / "power").mkdir(exist_ok=True)
         gpus = MemoryDevices({"gpu": self.device, **self.others})
         setter = PowerSetter([gpus], Journal(folder / "power"))
-        devices = Devices(
+        devices = PowerDevices(
             settle_seconds=SETTLE_SECONDS,
             rest_watts=REST_WATTS,
             efficiency=Efficiency(points=((0, 1.0),)),
         )
-        hardware = PowerHardware(
+        hardware = CapWriter(
             setter, devices, clock=boottime_seconds, tell=lambda told: self.told.append(told.line)
         )
-        means = Means(
+        means = PowerDependencies(
             terms=terms,
-            gate=Gate(),
-            logs=PowerLogs(folder, self.told.append),
+            gate=PowerGate(),
+            logs=LedgerStore(folder, self.told.append),
             audit=PowerAudit(folder / "power", lambda: float(unix_seconds())),
             clock=boottime_seconds,
             rng=random.Random(self.name),
             read_boot_id=lambda: "boot",
             tell=self.told.append,
         )
-        return Powering(means, hardware)
+        return PowerController(means, hardware)
 
     def snapshot(self) -> Snapshot:
         cap = self.device.enforced_watts
@@ -148,10 +154,10 @@ class Node:
             await trio.sleep(0.2)
 
     @asynccontextmanager
-    async def running(self, terms: PowerTerms | None = None) -> AsyncIterator["Node"]:
+    async def running(self, terms: NodePowerSettings | None = None) -> AsyncIterator["Node"]:
         ears = Ears()
         self.machine.heard = ears
-        self.powering = self.make(terms or PowerTerms(settle_seconds=SETTLE_SECONDS))
+        self.powering = self.make(terms or NodePowerSettings(settle_seconds=SETTLE_SECONDS))
         ears.powering = self.powering
         async with self.machine.running() as host, trio.open_nursery() as nursery:
             self.host = host
@@ -166,7 +172,7 @@ class Node:
     @asynccontextmanager
     async def alone(self) -> AsyncIterator["Node"]:
         """The same agent while its part of the cluster cannot begin."""
-        self.powering = self.make(PowerTerms(settle_seconds=SETTLE_SECONDS))
+        self.powering = self.make(NodePowerSettings(settle_seconds=SETTLE_SECONDS))
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.powering.run)
             nursery.start_soon(self.tick_for_ever)
@@ -197,20 +203,20 @@ class Rack:
             host = node.host
             await until(lambda host=host: "alive" in sees(host).values())  # type: ignore[misc]  # bound here
 
-    def sign(self, decree: Decree) -> None:
+    def sign(self, decree: PowerCommand) -> None:
         assert self.first.host is not None
         if not self.cluster.records:
             assert self.first.host.hear_operator(self.cluster.introduce_operator()) is None
-        kind, body = encode_decree(decree)
-        record = self.cluster.say(Other(kind=kind, body=body))
+        kind, body = encode_power_command(decree)
+        record = self.cluster.say(OpaqueCommand(kind=kind, body=body))
         assert self.first.host.hear_operator(record) is None
 
-    def genesis(self, shared_watts: int, *nodes: Node) -> Founded:
+    def genesis(self, shared_watts: int, *nodes: Node) -> GenesisCommand:
         slots = tuple(
             Slot(name=node.name, floor_watts=FLOOR_WATTS, node_id=node.node_id) for node in nodes
         )
         each, rest = divmod(SHARES_TOTAL, len(nodes))
-        return Founded(
+        return GenesisCommand(
             currency=RACK,
             budget_watts=shared_watts + FLOOR_WATTS * len(nodes),
             margin_ppm=0,
@@ -289,14 +295,14 @@ async def test_a_machine_that_holds_watts_keeps_its_cap_without_its_cluster(rack
         powering.end()  # a host tried to begin, and could not bind
         await until(lambda: gate.is_open)
         assert node.device.enforced_watts == 350
-        known = known_of(powering)
+        known = power_status_of(powering)
         assert (known.state, known.node) == ("enforcing", "gpu-01")
         assert "the cluster service is not running" in known.detail
 
         async with node.machine.running() as host:
             powering.begin(host)
             await until(lambda: powering.governed is not None and powering.host is host)
-            await until(lambda: known_of(powering).detail == "shares of rack:r01")
+            await until(lambda: power_status_of(powering).detail == "shares of rack:r01")
             assert node.device.enforced_watts == 350
             powering.end()
 
@@ -325,7 +331,7 @@ async def test_hardware_that_refuses_keeps_its_watts_and_shuts_the_gate(rack: Ra
         means = node.powering.means
         await until(lambda: means.counts["refusals"] > 0, seconds=20)
 
-        view = known_of(node.powering).view
+        view = power_status_of(node.powering).view
         assert view is not None
         assert view.actuator.is_refusing
         assert not means.gate.is_open
@@ -335,23 +341,23 @@ async def test_hardware_that_refuses_keeps_its_watts_and_shuts_the_gate(rack: Ra
     ("terms", "state"),
     [
         pytest.param(
-            PowerTerms(settle_seconds=1.0, static_reason="not root"), "static", id="static"
+            NodePowerSettings(settle_seconds=1.0, static_reason="not root"), "static", id="static"
         ),
         pytest.param(
-            PowerTerms(settle_seconds=1.0, static_reason="observe", is_observing=True),
+            NodePowerSettings(settle_seconds=1.0, static_reason="observe", is_observing=True),
             "observing",
             id="observing",
         ),
     ],
 )
 async def test_a_node_that_may_not_write_opens_no_ledger_and_shows_its_rack(
-    rack: Rack, terms: PowerTerms, state: str
+    rack: Rack, terms: NodePowerSettings, state: str
 ) -> None:
     async with rack.first.running(terms) as node:
         rack.sign(rack.genesis(150, node))
         assert node.powering is not None
         powering = node.powering
-        await until(lambda: bool(known_of(powering).charters))
+        await until(lambda: bool(power_status_of(powering).charters))
 
         assert node.state == state
         assert powering.means.gate.is_open
@@ -368,7 +374,7 @@ async def test_a_member_that_nobody_let_in_is_parked_at_its_lowest(rack: Rack) -
         await until(lambda: second.device.enforced_watts == 200)
 
         assert second.powering is not None
-        assert known_of(second.powering).view is not None
+        assert power_status_of(second.powering).view is not None
         gate = second.powering.means.gate
         await until(lambda: "has no slot" in gate.reason)
         assert not gate.is_open
@@ -394,7 +400,7 @@ async def test_a_disk_that_refuses_delays_a_gift_and_nothing_is_given_without_it
         await until(lambda: logs.trouble is not None, seconds=20)
         await trio.sleep(1.0)
         during = (first.share_watts, second.share_watts, second.device.enforced_watts)
-        known = known_of(first.powering)
+        known = power_status_of(first.powering)
         ledger.rmdir()
         aside.rename(ledger)
         await until(lambda: second.share_watts > 330, seconds=20)

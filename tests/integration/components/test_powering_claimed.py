@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from esnode.control.cooling.limits import HeldLimits
+from esnode.control.cooling.limits import ThermalLimits
 from tests.integration.components.test_powering import Rack
 from tests.support.fakes.limit_devices import MemoryDevice
 from tests.support.harness.hosts import until
@@ -44,7 +44,7 @@ async def test_an_agent_that_goes_on_holding_a_hot_gpu_never_raises_it_above_the
 
     async with rack.first.running() as node, trio.open_nursery() as nursery:
         assert node.powering is not None
-        limits = HeldLimits(node.powering)
+        limits = ThermalLimits(node.powering)
         limits.resume("gpu", 600, 700)
 
         async def hold() -> None:

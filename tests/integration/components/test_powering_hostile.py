@@ -7,7 +7,7 @@ import pytest
 
 from cluster.base.codec import encode_document
 from cluster.gossip.messages import Application
-from cluster.rack.ledger.messages import Excess, encode_message
+from cluster.rack.ledger.messages import OverloadReport, encode_message
 from esnode.power.governor import POWER_CHANNEL
 from tests.integration.components.test_powering import RACK, Rack
 from tests.support.harness.hosts import until
@@ -36,7 +36,7 @@ async def test_nothing_that_a_member_sends_ends_the_life_of_another(
         counts = first.powering.means.counts
         host = second.host
         assert host is not None
-        for one in (payload, encode_message(RACK, Excess(stamp=1, cut_ppm=0))):
+        for one in (payload, encode_message(RACK, OverloadReport(stamp=1, cut_ppm=0))):
             message = Application(channel=POWER_CHANNEL, priority=0, payload=one)
             host.submit(host.peer.send_application(first.node_id, message, host.now))
         await until(lambda: counts["faults"] >= 1 and counts["malformed"] >= 1)

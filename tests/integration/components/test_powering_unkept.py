@@ -12,11 +12,11 @@ from cluster.rack.model import NodeState
 from cluster.rack.wire import decode_node_state, encode_node_state
 from esnode.power import controller as driver_module
 from esnode.power import devices as devices_module
-from esnode.power.controller import Powering
-from esnode.power.dependencies import PowerTerms
+from esnode.power.controller import PowerController
+from esnode.power.dependencies import NodePowerSettings
 from esnode.power.limits import external_writers as foreign_module
 from esnode.power.status_rack import describe_power
-from esnode.power.view import known_of
+from esnode.power.view import power_status_of
 from esnode.readings.snapshot import Snapshot
 from tests.integration.components.test_powering import FLOOR_WATTS, RACK, SETTLE_SECONDS, Node, Rack
 from tests.support.fakes.limit_devices import MemoryDevice
@@ -33,13 +33,13 @@ def _soon(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(driver_module, "DISCOVER_SOON_SECONDS", 0.3)
 
 
-def powering_of(node: Node) -> Powering:
+def powering_of(node: Node) -> PowerController:
     assert node.powering is not None
     return node.powering
 
 
 def slot_of(node: Node, name: str) -> dict[str, object]:
-    described = describe_power(known_of(powering_of(node)))
+    described = describe_power(power_status_of(powering_of(node)))
     currencies = described["currencies"]
     assert isinstance(currencies, list)
     if not currencies:
@@ -86,8 +86,8 @@ async def test_a_machine_without_an_identity_that_may_hold_watts_is_held_at_its_
 ) -> None:
     node = rack.first
     await govern(rack, node)
-    monkeypatch.setattr(driver_module, "ALONE_SECONDS", 0.2)
-    monkeypatch.setattr(driver_module, "open_alone", lambda folder: None)
+    monkeypatch.setattr(driver_module, "OFFLINE_DELAY_SECONDS", 0.2)
+    monkeypatch.setattr(driver_module, "open_offline_host", lambda folder: None)
 
     async with node.alone():
         await until(lambda: node.device.enforced_watts == 200)
@@ -111,7 +111,7 @@ async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_ar
         host = second.host
         assert host is not None
         await until(lambda: powering.governed is None)
-        second.powering = again = second.make(PowerTerms(settle_seconds=SETTLE_SECONDS))
+        second.powering = again = second.make(NodePowerSettings(settle_seconds=SETTLE_SECONDS))
         second.device.enforced_watts = second.device.requested_watts = 700  # a reboot
         second.machine.heard.powering = again  # type: ignore[attr-defined]  # the ears of this test
         async with trio.open_nursery() as nursery:
@@ -140,7 +140,9 @@ async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_ar
 async def test_an_observer_with_an_account_keeps_its_gate_shut_and_says_so(rack: Rack) -> None:
     node = rack.first
     await govern(rack, node)
-    terms = PowerTerms(settle_seconds=SETTLE_SECONDS, static_reason="observe", is_observing=True)
+    terms = NodePowerSettings(
+        settle_seconds=SETTLE_SECONDS, static_reason="observe", is_observing=True
+    )
 
     async with node.running(terms):
         await until(lambda: "enforces no cap: observe" in powering_of(node).means.gate.reason)
@@ -231,11 +233,11 @@ async def test_a_gpu_that_falls_silent_leaves_its_rack_unprotected_within_second
         await until(lambda: slot_of(node, "gpu-01").get("grade") == "B", seconds=20)
         other.is_gone = True
         await until(lambda: slot_of(node, "gpu-01")["grade"] == "C", seconds=15)
-        await until(lambda: bool(known_of(powering_of(node)).alarms))
-        during = known_of(powering_of(node))
+        await until(lambda: bool(power_status_of(powering_of(node)).alarms))
+        during = power_status_of(powering_of(node))
         other.is_gone = False
         await until(lambda: slot_of(node, "gpu-01")["grade"] == "B", seconds=20)
-        await until(lambda: not known_of(powering_of(node)).alarms, seconds=10)
+        await until(lambda: not power_status_of(powering_of(node)).alarms, seconds=10)
 
     assert any("gpu-b" in line for line in during.alarms)
     assert "gpu-b" in during.detail
@@ -259,7 +261,7 @@ async def test_a_device_that_takes_a_lower_limit_and_draws_on_has_not_complied(r
 
 
 def complied(node: Node) -> int:
-    view = known_of(powering_of(node)).view
+    view = power_status_of(powering_of(node)).view
     return 0 if view is None else view.ledgers[0].complied.sequence
 
 

@@ -16,14 +16,14 @@ import pytest
 from cluster.identity.certificates import (
     DIGITAL_SIGNATURE,
     KEY_CERT_SIGN,
-    CertificateFacts,
-    CertificatePlan,
+    CertificateTemplate,
+    ParsedCertificate,
     PrivateExtension,
 )
-from cluster.identity.chains import NodeIdentity, judge_authority, judge_node
+from cluster.identity.chains import NodeIdentity, validate_authority, validate_node
 from cluster.identity.keyring import Ed25519Verifier, write_certificates_pem
 from cluster.identity.path_validation import check_path
-from cluster.identity.refusals import Refused, Rule
+from cluster.identity.refusals import ValidationFailure, ValidationRule
 from tests.support.builders.identities import Lab, with_altered_signature
 from tests.support.builders.identity_cases import ALL_CASES, ChainCase
 from tests.support.builders.identity_chains import Chain, planned
@@ -31,11 +31,11 @@ from tests.support.builders.identity_chains import Chain, planned
 VERIFIER = Ed25519Verifier()
 STRICTER_RULES = {
     # Any key will do for openssl.
-    Rule.KEY_ALGORITHM,
+    ValidationRule.KEY_ALGORITHM,
     # Forms of names that we never give.
-    Rule.UNSUPPORTED_CONSTRAINT,
+    ValidationRule.UNSUPPORTED_CONSTRAINT,
     # Certificates that nobody needed.
-    Rule.CHAIN_LENGTH,
+    ValidationRule.CHAIN_LENGTH,
 }
 RANDOM_CHAINS = 120
 
@@ -51,8 +51,8 @@ def openssl() -> str:
 def verify(
     openssl: str,
     folder: Path,
-    chain: Sequence[CertificateFacts],
-    root: CertificateFacts,
+    chain: Sequence[ParsedCertificate],
+    root: ParsedCertificate,
     *more: str,
 ) -> tuple[bool, str]:
     leaf, *issuers = chain
@@ -117,9 +117,9 @@ def test_random_chains_are_never_accepted_by_us_and_refused_by_openssl(
     for chain, root in itertools.islice(random_chains(), RANDOM_CHAINS):
         is_accepted, said = verify(openssl, tmp_path, chain, root)
         refused = check_path(chain, root, VERIFIER)
-        authority = judge_authority(root, VERIFIER)
-        assert not isinstance(authority, Refused)
-        judged = judge_node(chain, authority, VERIFIER)
+        authority = validate_authority(root, VERIFIER)
+        assert not isinstance(authority, ValidationFailure)
+        judged = validate_node(chain, authority, VERIFIER)
 
         assert is_accepted or refused is not None, said
         assert refused is None or not is_accepted or refused.rule in STRICTER_RULES, refused
@@ -144,7 +144,7 @@ def random_chains() -> Iterator[Chain]:
         yield (leaf, invite), Lab(seed=2).root if dice.random() < 0.1 else root
 
 
-def _changed(plan: CertificatePlan, dice: random.Random) -> CertificatePlan:
+def _changed(plan: CertificateTemplate, dice: random.Random) -> CertificateTemplate:
     """Each property is left alone in most throws, so that many chains have one fault or two."""
     if dice.random() < 0.15:
         plan = replace(plan, is_ca=not plan.is_ca, path_length=None)

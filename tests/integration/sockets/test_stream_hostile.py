@@ -14,7 +14,7 @@ import trio
 from cluster.base.codec import encode_document
 from cluster.gossip.messages import Address
 from cluster.transport.connection import StreamFailed
-from cluster.transport.connection_limiter import DoorstepLimits
+from cluster.transport.connection_limiter import PeerConnectionLimits
 from cluster.transport.stream import StreamLimits
 from cluster.transport.stream_frames import End as EndFrame
 from cluster.transport.stream_frames import Part, Request, encode_frame
@@ -209,7 +209,7 @@ async def test_who_asks_and_never_reads_is_cut_and_its_answer_is_not_made_to_the
 
 async def test_who_never_says_who_it_is_gives_its_place_to_the_next(tmp_path: Path) -> None:
     end = End.make(tmp_path)
-    callers = DoorstepLimits(waiting_max=8, patience_seconds=0.1)
+    callers = PeerConnectionLimits(waiting_max=8, patience_seconds=0.1)
     limits = StreamLimits(handshake_seconds=30, callers=callers)
 
     async with serving(end, limits=limits) as served:
@@ -228,7 +228,7 @@ async def test_hundreds_of_connections_from_one_place_leave_room_for_others(
     tmp_path: Path,
 ) -> None:
     end = End.make(tmp_path)
-    callers = DoorstepLimits(patience_seconds=30)
+    callers = PeerConnectionLimits(patience_seconds=30)
     limits = StreamLimits(handshake_seconds=30, callers=callers)
 
     async with serving(end, limits=limits) as served:
@@ -263,7 +263,7 @@ async def test_a_crowd_behind_one_address_is_let_in_at_once(tmp_path: Path) -> N
 
 async def test_connections_from_everywhere_are_bounded_too(tmp_path: Path) -> None:
     end = End.make(tmp_path)
-    callers = DoorstepLimits(patience_seconds=30)
+    callers = PeerConnectionLimits(patience_seconds=30)
     limits = StreamLimits(handshake_seconds=30, callers=callers)
 
     async with serving(end, limits=limits) as served:

@@ -11,7 +11,7 @@ from cluster.gossip.effects import Paused, Send
 from cluster.gossip.inputs import Backlog, Datagram, Input
 from cluster.gossip.messages import Address
 from cluster.transport.binding import BindError, open_both_sockets, open_tcp_socket, open_udp_socket
-from cluster.transport.udp import BATCH_COUNT, FRESH_SECONDS, STALE_SECONDS, Datagrams
+from cluster.transport.udp import BATCH_COUNT, FRESH_SECONDS, STALE_SECONDS, UdpDriver
 from esnode.runtime.clock import unix_seconds
 from tests.support.fakes.udp_cores import Driven, Noted, ScriptedCore, driven, until, unused_port
 
@@ -218,7 +218,7 @@ async def test_effects_are_carried_out_in_order_and_what_they_lead_to_comes_afte
             driver.submit([Noted("led to")])
 
     with open_udp_socket("127.0.0.1", 0) as udp_socket:
-        driver: Datagrams[Send | Noted] = Datagrams(
+        driver: UdpDriver[Send | Noted] = UdpDriver(
             udp_socket=udp_socket,
             core=core,
             carry_out=carry_out,

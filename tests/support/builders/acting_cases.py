@@ -1,7 +1,7 @@
 """Features, evidence and proposals, made with few words."""
 
-from esnode.control.guardrails.rules import Rules
-from esnode.control.guardrails.types import Do, Evidence, Feature, Mode, Proposal, Ticket
+from esnode.control.guardrails.rules import Guardrails
+from esnode.control.guardrails.types import Evidence, Execute, Feature, Mode, Proposal, Ticket
 
 REAPING = Feature(
     name="reaping",
@@ -52,11 +52,11 @@ def proposal(
     )
 
 
-def rules(mode: Mode = Mode.ENFORCE) -> Rules:
+def rules(mode: Mode = Mode.ENFORCE) -> Guardrails:
     """Rules of both features, long enough in life to act from 60 s on."""
-    return Rules((REAPING, COOLING), {"reaping": mode, "cooling": mode}, now=0.0)
+    return Guardrails((REAPING, COOLING), {"reaping": mode, "cooling": mode}, now=0.0)
 
 
 def ticket_of(verdict: object) -> Ticket:
-    assert isinstance(verdict, Do), verdict
+    assert isinstance(verdict, Execute), verdict
     return verdict.ticket

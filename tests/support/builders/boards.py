@@ -4,11 +4,11 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from esnode.api.metrics import answer_metrics
-from esnode.api.snapshot_cache import Board, Posted
+from esnode.api.snapshot_cache import CachedSnapshot, SnapshotCache
 from esnode.api.status import describe
 from esnode.api.web import ASGIApp
 from esnode.config import Config
-from esnode.federation.service import Peering
+from esnode.federation.service import ClusterService
 from esnode.federation.view import ClusterView
 from esnode.metrics import METRICS, Renderer
 from esnode.readings.sample import SourceStatus
@@ -17,12 +17,12 @@ from tests.support.builders.snapshots import rich_snapshot, rich_view
 
 
 def post(
-    board: Board, number: int, snapshot: Snapshot | None = None, *, at: float | None = None
-) -> Posted:
+    board: SnapshotCache, number: int, snapshot: Snapshot | None = None, *, at: float | None = None
+) -> CachedSnapshot:
     shown = snapshot or rich_snapshot()
     if at is not None:
         shown = replace(shown, taken_at_seconds=at)
-    posted = Posted(
+    posted = CachedSnapshot(
         number=number,
         snapshot=shown,
         unix_seconds=1_800_000_000.0 + number,
@@ -35,9 +35,9 @@ def post(
     return posted
 
 
-def board_with(*numbers: int) -> Board:
+def board_with(*numbers: int) -> SnapshotCache:
     """A client of events heard these, and has left."""
-    board = Board(run_id="run1")
+    board = SnapshotCache(run_id="run1")
     board.event_clients = 1
     for number in numbers:
         post(board, number)
@@ -45,9 +45,9 @@ def board_with(*numbers: int) -> Board:
     return board
 
 
-def lonely(folder: Path) -> tuple[Peering, ClusterView]:
+def lonely(folder: Path) -> tuple[ClusterService, ClusterView]:
     """The cluster part of an agent that is in none."""
-    peering = Peering(state_folder=folder, config=Config(), agent_version="0.0.0")
+    peering = ClusterService(state_folder=folder, config=Config(), agent_version="0.0.0")
     return peering, ClusterView(peering)
 
 
@@ -65,7 +65,7 @@ class Answer:
 
 
 async def scrape(
-    board: Board,
+    board: SnapshotCache,
     query: str = "",
     *,
     method: str = "GET",

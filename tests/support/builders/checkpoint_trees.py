@@ -9,15 +9,19 @@ import trio
 
 from cluster.base.errors import PeerFault
 from cluster.base.ids import NodeId
-from esnode.migration.checkpoints.blocking import Threads
-from esnode.migration.checkpoints.client import Pull, Ticket
+from esnode.migration.checkpoints.blocking import DiskThreadPool
+from esnode.migration.checkpoints.client import CheckpointDownload, DownloadTicket
 from esnode.migration.checkpoints.fetch_state import FetchSettings
-from esnode.migration.checkpoints.requests import Passage
-from esnode.migration.checkpoints.safe_open import Place
-from esnode.migration.checkpoints.server import Offer, Serving
-from esnode.migration.checkpoints.staging import Claim, Staging, StagingLimits
-from esnode.migration.checkpoints.transport import Carrier, CarryFailed, CarryRefused
-from esnode.migration.checkpoints.tree import Taken, take
+from esnode.migration.checkpoints.requests import TransferId
+from esnode.migration.checkpoints.safe_open import TreeLocation
+from esnode.migration.checkpoints.server import CheckpointOffer, CheckpointServer
+from esnode.migration.checkpoints.staging import DeclaredSize, StagingArea, StagingLimits
+from esnode.migration.checkpoints.transport import (
+    CheckpointTransport,
+    TransferFailed,
+    TransferRefused,
+)
+from esnode.migration.checkpoints.tree import HashedTree, hash_tree
 
 MIB = 1024 * 1024
 JOB = "j-0123456789ab"
@@ -84,10 +88,10 @@ class Asker:
 class ShortCut:
     """A way between two nodes that is a function call, and that fails when it is told to."""
 
-    serving: Serving
+    serving: CheckpointServer
     asker: Asker = field(default_factory=lambda: Asker(TAKER))
     before: Callable[[int], Awaitable[None]] | None = None
-    """Called with the number of each question; may raise `CarryFailed`."""
+    """Called with the number of each question; may raise `TransferFailed`."""
     change: Callable[[int, tuple[bytes, ...]], tuple[bytes, ...]] = lambda _, parts: parts
     stop: trio.CancelScope = field(default_factory=trio.CancelScope)
     """Cancelled, as by a kill, with the first question after `stop_after_bytes`."""
@@ -106,7 +110,7 @@ class ShortCut:
         try:
             parts = tuple(await self.serving.answer(self.asker, question))
         except PeerFault as fault:
-            raise CarryRefused(f"there: {fault}") from None
+            raise TransferRefused(f"there: {fault}") from None
         self.carried_bytes += sum(map(len, parts))
         return self.change(number, parts)
 
@@ -115,7 +119,7 @@ class ShortCut:
 class Hooked:
     """A way on which something is done before each question."""
 
-    carrier: Carrier
+    carrier: CheckpointTransport
     before: Callable[[int], None]
     count: int = 0
 
@@ -128,7 +132,7 @@ class Hooked:
 def failing(*, every: int) -> Callable[[int], Awaitable[None]]:
     async def before(number: int) -> None:
         if number % every == 0:
-            raise CarryFailed("there: the connection broke")
+            raise TransferFailed("there: the connection broke")
 
     return before
 
@@ -137,15 +141,17 @@ def failing(*, every: int) -> Callable[[int], Awaitable[None]]:
 class Bench:
     """A tree that is offered, and a place to take it to."""
 
-    taken: Taken
-    place: Place
-    serving: Serving
-    ticket: Ticket
-    staging: Staging
-    threads: Threads
+    taken: HashedTree
+    place: TreeLocation
+    serving: CheckpointServer
+    ticket: DownloadTicket
+    staging: StagingArea
+    threads: DiskThreadPool
 
-    def pull(self, carrier: Carrier | None = None, settings: FetchSettings = QUICK) -> Pull:
-        return Pull(
+    def pull(
+        self, carrier: CheckpointTransport | None = None, settings: FetchSettings = QUICK
+    ) -> CheckpointDownload:
+        return CheckpointDownload(
             self.ticket,
             carrier=carrier or ShortCut(self.serving),
             staging=self.staging,
@@ -156,8 +162,8 @@ class Bench:
         )
 
 
-def claim_of(taken: Taken) -> Claim:
-    return Claim(
+def claim_of(taken: HashedTree) -> DeclaredSize:
+    return DeclaredSize(
         digest=taken.digest,
         manifest_bytes=len(taken.encoded),
         content_bytes=taken.manifest.content_bytes,
@@ -174,12 +180,12 @@ async def offered(
     secret: bytes = SECRET,
 ) -> Bench:
     """Describe a tree and offer it."""
-    threads = Threads()
-    place = Place(base=source)
-    taken = await take(place, threads)
-    serving = Serving(secret=secret, threads=threads)
-    passage = Passage(job=JOB, epoch=2, digest=taken.digest)
-    offer = Offer(
+    threads = DiskThreadPool()
+    place = TreeLocation(base=source)
+    taken = await hash_tree(place, threads)
+    serving = CheckpointServer(secret=secret, threads=threads)
+    passage = TransferId(job=JOB, epoch=2, digest=taken.digest)
+    offer = CheckpointOffer(
         passage=passage,
         taker_id=taker_id,
         place=place,
@@ -192,7 +198,7 @@ async def offered(
         taken=taken,
         place=place,
         serving=serving,
-        ticket=Ticket(passage=passage, claim=claim_of(taken), token=token),
-        staging=Staging(state, limits),
+        ticket=DownloadTicket(passage=passage, claim=claim_of(taken), token=token),
+        staging=StagingArea(state, limits),
         threads=threads,
     )

@@ -1,13 +1,13 @@
 """A cluster as one agent knows it, for tests of the documents made from that."""
 
 from cluster.base.ids import NodeId, NodeName, RackId
-from cluster.gossip.effects import Status
+from cluster.gossip.effects import MemberStatus
 from cluster.gossip.messages import NEVER, Address, Version
 from cluster.gossip.view import GossipView, MemberView
 from cluster.membership.peer import PeerView
 from cluster.rack.model import NodeState
-from esnode.federation.status import ClusterKnown, Told
-from esnode.federation.status_warnings import Troubles
+from esnode.federation.status import ClusterSnapshot, ReportedNodeState
+from esnode.federation.status_warnings import ClusterFaults
 from tests.support.builders.identities import NOW, Lab
 
 LAB = Lab()
@@ -28,7 +28,9 @@ def node_id(number: int) -> NodeId:
     return NodeId(bytes([number]) * 16)
 
 
-def member(number: int, status: Status = Status.ALIVE, rack: RackId = R01) -> MemberView:
+def member(
+    number: int, status: MemberStatus = MemberStatus.ALIVE, rack: RackId = R01
+) -> MemberView:
     return MemberView(
         node_id=node_id(number),
         name=NodeName(f"n{number}"),
@@ -38,7 +40,7 @@ def member(number: int, status: Status = Status.ALIVE, rack: RackId = R01) -> Me
         status=status,
         status_age_seconds=4.0,
         heard_age_seconds=0.25,
-        accusers=(OWN.node_id,) if status is Status.SUSPECT else (),
+        accusers=(OWN.node_id,) if status is MemberStatus.SUSPECT else (),
         flaps_ratio=0.0,
         is_quarantined=False,
         round_trip_seconds=0.0004,
@@ -49,8 +51,8 @@ def member(number: int, status: Status = Status.ALIVE, rack: RackId = R01) -> Me
 
 
 def known(
-    *members: MemberView, told: dict[int, Told] | None = None, **troubles: object
-) -> ClusterKnown:
+    *members: MemberView, told: dict[int, ReportedNodeState] | None = None, **troubles: object
+) -> ClusterSnapshot:
     gossip = GossipView(
         node_id=OWN.node_id,
         version=Version(epoch=3, sequence=1),
@@ -77,7 +79,7 @@ def known(
         operator_records_count=0,
         operator_records_waiting_count=0,
     )
-    return ClusterKnown(
+    return ClusterSnapshot(
         view=view,
         own=OWN,
         cluster_name="lab",
@@ -86,7 +88,7 @@ def known(
         own_state=STATE,
         told={node_id(number): one for number, one in (told or {}).items()},
         summaries={},
-        troubles=Troubles(shared_names={}, now_unix_seconds=float(NOW)),
+        troubles=ClusterFaults(shared_names={}, now_unix_seconds=float(NOW)),
         now_unix_seconds=float(NOW),
     )
 

@@ -6,14 +6,14 @@ from collections.abc import Iterator, Mapping, Sequence
 from prometheus_client.openmetrics.parser import text_string_to_metric_families as parse_openmetrics
 from prometheus_client.parser import text_string_to_metric_families as parse_text
 
-from esnode.metrics import METRICS, Metric, Renderer, View
+from esnode.metrics import METRICS, Metric, MetricsView, Renderer
 
 Series = tuple[str, tuple[tuple[str, str], ...]]
 """Name and sorted labels."""
 
 
 def body_of(
-    view: View, *, metrics: Sequence[Metric] = METRICS, is_openmetrics: bool = False
+    view: MetricsView, *, metrics: Sequence[Metric] = METRICS, is_openmetrics: bool = False
 ) -> str:
     exposition = Renderer(metrics).render(view)
     return exposition.body(is_openmetrics=is_openmetrics).decode()
@@ -33,7 +33,7 @@ def samples_of(body: str, *, is_openmetrics: bool = False) -> dict[Series, float
     return samples
 
 
-def served(view: View, metrics: Sequence[Metric] = METRICS) -> dict[Series, float]:
+def served(view: MetricsView, metrics: Sequence[Metric] = METRICS) -> dict[Series, float]:
     return samples_of(body_of(view, metrics=metrics))
 
 
@@ -45,7 +45,7 @@ def by_name(samples: Mapping[Series, float], name: str) -> list[float]:
     return [value for (found, _), value in samples.items() if found == name]
 
 
-def meant_by(view: View, metrics: Sequence[Metric]) -> Iterator[tuple[Series, float]]:
+def meant_by(view: MetricsView, metrics: Sequence[Metric]) -> Iterator[tuple[Series, float]]:
     """What the table and the scripts of the operator say, without the renderer."""
     for metric in metrics:
         for labels, value in metric.read(view):

@@ -9,20 +9,20 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from cluster.base.ids import RackId, Role, parse_cluster_name, parse_node_name
-from cluster.identity.certificates import CertificateFacts, CertificatePlan
+from cluster.identity.certificates import CertificateTemplate, ParsedCertificate
 from cluster.identity.enrolment import (
     AuthorityKeys,
-    InviteWish,
+    InviteOptions,
     NodeKeys,
     OpenedInvite,
-    found_cluster,
+    create_authority,
     issue_invite,
     join,
     open_invite,
 )
-from cluster.identity.extensions import Kind, Terms, write_terms
+from cluster.identity.extensions import CertificateKind, CertificateTerms, write_terms
 from cluster.identity.keyring import Ed25519Signer, read_certificate
-from cluster.identity.templates import plan_invite, plan_node, window_from
+from cluster.identity.templates import invite_template, node_template, window_from
 
 NOW = 1_800_000_000
 """A Friday in January 2027."""
@@ -39,19 +39,19 @@ class Lab:
     def __init__(self, seed: int = 1, name: str = "lab", now: int = NOW) -> None:
         self.now = now
         self.random_bytes = random.Random(seed).randbytes
-        self.keys: AuthorityKeys = found_cluster(
+        self.keys: AuthorityKeys = create_authority(
             parse_cluster_name(name), now_unix_seconds=now, random_bytes=self.random_bytes
         )
 
     @property
-    def root(self) -> CertificateFacts:
+    def root(self) -> ParsedCertificate:
         return self.keys.authority.certificate
 
     def new_signer(self) -> Ed25519Signer:
         return Ed25519Signer.generate(self.random_bytes)
 
     def invite(self, rack: RackId = R01, **wish: Any) -> OpenedInvite:
-        asked = InviteWish(rack=rack, **{"ttl_seconds": DAY, **wish})
+        asked = InviteOptions(rack=rack, **{"ttl_seconds": DAY, **wish})
         return open_invite(
             issue_invite(
                 self.keys,
@@ -70,18 +70,18 @@ class Lab:
             random_bytes=self.random_bytes,
         )
 
-    def invite_plan(self, signer: Ed25519Signer, **terms: Any) -> CertificatePlan:
+    def invite_plan(self, signer: Ed25519Signer, **terms: Any) -> CertificateTemplate:
         asked = {"roles": (POWER,), "admit_until_unix_seconds": NOW + DAY, **terms}
-        return plan_invite(
+        return invite_template(
             R01,
-            terms=Terms(kind=Kind.INVITE, **asked),
+            terms=CertificateTerms(kind=CertificateKind.INVITE, **asked),
             public_key=signer.public_key,
             serial=77,
             window=window_from(NOW, 730),
         )
 
-    def node_plan(self, signer: Ed25519Signer, name: str = "gpu-17") -> CertificatePlan:
-        return plan_node(
+    def node_plan(self, signer: Ed25519Signer, name: str = "gpu-17") -> CertificateTemplate:
+        return node_template(
             parse_node_name(name),
             R01,
             roles=(POWER,),
@@ -92,18 +92,18 @@ class Lab:
 
 
 def node_terms(**terms: Any) -> tuple[Any, ...]:
-    return write_terms(Terms(kind=Kind.NODE, **{"roles": (POWER,), **terms}))
+    return write_terms(CertificateTerms(kind=CertificateKind.NODE, **{"roles": (POWER,), **terms}))
 
 
 def reissue(
-    certificate: CertificateFacts,
+    certificate: ParsedCertificate,
     signer: Ed25519Signer,
     *,
     drop: Sequence[type[x509.ExtensionType]] = (),
     add: Sequence[tuple[x509.ExtensionType, bool]] = (),
-    named_like: CertificateFacts | None = None,
+    named_like: ParsedCertificate | None = None,
     public_key: ec.EllipticCurvePublicKey | None = None,
-) -> CertificateFacts:
+) -> ParsedCertificate:
     """The same certificate with other extensions, another name or key, signed again."""
     old = x509.load_der_x509_certificate(certificate.der)
     like = old if named_like is None else x509.load_der_x509_certificate(named_like.der)
@@ -129,7 +129,7 @@ def reissue(
     )
 
 
-def sign_with_ecdsa(certificate: CertificateFacts) -> CertificateFacts:
+def sign_with_ecdsa(certificate: ParsedCertificate) -> ParsedCertificate:
     """The same certificate, signed by an elliptic-curve key that nobody knows."""
     old = x509.load_der_x509_certificate(certificate.der)
     builder = x509.CertificateBuilder(
@@ -146,7 +146,7 @@ def sign_with_ecdsa(certificate: CertificateFacts) -> CertificateFacts:
     return read_certificate(signed.public_bytes(serialization.Encoding.DER))
 
 
-def with_altered_signature(certificate: CertificateFacts) -> CertificateFacts:
+def with_altered_signature(certificate: ParsedCertificate) -> ParsedCertificate:
     """One bit of the signature is another."""
     der = bytearray(certificate.der)
     der[-40] ^= 1

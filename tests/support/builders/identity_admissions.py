@@ -1,10 +1,10 @@
 """One cluster with a founder, and admissions signed by its members."""
 
 from cluster.identity.admission import AdmissionRecord, SignedAdmission, sign_admission
-from cluster.identity.admission_rules import Settlement
+from cluster.identity.admission_rules import AdmissionResults
 from cluster.identity.chains import IssuingRights
 from cluster.identity.enrolment import NodeKeys, OpenedInvite
-from cluster.identity.refusals import Rule
+from cluster.identity.refusals import ValidationRule
 from tests.support.builders.identities import NOW, Lab
 
 LAB = Lab()
@@ -37,9 +37,9 @@ def invites(*opened: OpenedInvite) -> dict[int, IssuingRights]:
     return {one.rights.serial: one.rights for one in (FOUNDING, *opened)}
 
 
-def names(settlement: Settlement) -> list[str]:
+def names(settlement: AdmissionResults) -> list[str]:
     return [one.record.name for one in settlement.standing]
 
 
-def flags(settlement: Settlement) -> list[tuple[str, Rule]]:
+def flags(settlement: AdmissionResults) -> list[tuple[str, ValidationRule]]:
     return [(one.admission.record.name, one.refused.rule) for one in settlement.flagged]

@@ -7,9 +7,20 @@ from cryptography import x509
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from cluster.base.ids import POWER, WORK, NamePrefix
-from cluster.identity.certificates import DIGITAL_SIGNATURE, KEY_CERT_SIGN, PrivateExtension, Window
-from cluster.identity.extensions import ARC, ROLES_OID, Kind, Terms, write_terms
-from cluster.identity.refusals import Rule
+from cluster.identity.certificates import (
+    DIGITAL_SIGNATURE,
+    KEY_CERT_SIGN,
+    PrivateExtension,
+    ValidityPeriod,
+)
+from cluster.identity.extensions import (
+    ARC,
+    ROLES_OID,
+    CertificateKind,
+    CertificateTerms,
+    write_terms,
+)
+from cluster.identity.refusals import ValidationRule
 from tests.support.builders.identities import NOW, node_terms
 from tests.support.builders.identity_chains import (
     Chain,
@@ -37,7 +48,7 @@ class ChainCase:
 
     id: str
     build: Callable[[], Chain]
-    rule: Rule | None
+    rule: ValidationRule | None
     does_openssl_accept: bool
     is_of_path: bool = True
     """The rule is one of `path`; else one of `chains`, which openssl cannot know."""
@@ -70,7 +81,7 @@ BAD_PATHS = [
         build=lambda: planned(
             node=lambda plan: replace(plan, dns_names=("gpu-17.rack-r02.esnode.invalid",))
         ),
-        rule=Rule.NAME_CONSTRAINT,
+        rule=ValidationRule.NAME_CONSTRAINT,
         does_openssl_accept=False,
     ),
     ChainCase(
@@ -78,7 +89,7 @@ BAD_PATHS = [
         build=lambda: planned(
             node=lambda plan: replace(plan, dns_names=("gpu-17.xrack-r01.esnode.invalid",))
         ),
-        rule=Rule.NAME_CONSTRAINT,
+        rule=ValidationRule.NAME_CONSTRAINT,
         does_openssl_accept=False,
     ),
     ChainCase(
@@ -86,13 +97,13 @@ BAD_PATHS = [
         build=lambda: planned(
             node=lambda plan: replace(plan, dns_names=(*plan.dns_names, "www.example.org"))
         ),
-        rule=Rule.NAME_CONSTRAINT,
+        rule=ValidationRule.NAME_CONSTRAINT,
         does_openssl_accept=False,
     ),
     ChainCase(
         id="a common name with a dot in the place of a name",
         build=lambda: planned(node=lambda plan: replace(plan, dns_names=()), name="gpu-17.hall-2"),
-        rule=Rule.NAME_CONSTRAINT,
+        rule=ValidationRule.NAME_CONSTRAINT,
         does_openssl_accept=False,
     ),
     ChainCase(
@@ -101,7 +112,7 @@ BAD_PATHS = [
             [x509.DNSName("rack-r01.esnode.invalid")],
             [x509.DNSName("gpu-17.rack-r01.esnode.invalid")],
         ),
-        rule=Rule.NAME_CONSTRAINT,
+        rule=ValidationRule.NAME_CONSTRAINT,
         does_openssl_accept=False,
     ),
     ChainCase(
@@ -109,61 +120,67 @@ BAD_PATHS = [
         build=lambda: constrained(
             [x509.DNSName("rack-r01.esnode.invalid"), x509.RFC822Name("example.org")]
         ),
-        rule=Rule.UNSUPPORTED_CONSTRAINT,
+        rule=ValidationRule.UNSUPPORTED_CONSTRAINT,
         does_openssl_accept=True,
     ),
     ChainCase(
         id="an invite that is no issuer",
         build=lambda: planned(invite=lambda plan: replace(plan, is_ca=False, path_length=None)),
-        rule=Rule.CA_FLAG,
+        rule=ValidationRule.CA_FLAG,
         does_openssl_accept=False,
     ),
     ChainCase(
         id="an invite without basic constraints",
         build=lambda: reissued_invite(drop=(x509.BasicConstraints,)),
-        rule=Rule.CA_FLAG,
+        rule=ValidationRule.CA_FLAG,
         does_openssl_accept=False,
     ),
     ChainCase(
         id="an invite whose key may not sign certificates",
         build=lambda: planned(invite=lambda plan: replace(plan, key_usages=(DIGITAL_SIGNATURE,))),
-        rule=Rule.KEY_USAGE,
+        rule=ValidationRule.KEY_USAGE,
         does_openssl_accept=False,
     ),
     ChainCase(
         id="an invite of an invite",
         build=lambda: invite_of_an_invite(0),
-        rule=Rule.PATH_LENGTH,
+        rule=ValidationRule.PATH_LENGTH,
         does_openssl_accept=False,
     ),
     ChainCase(
         id="an invite of an invite that allows it, below an authority that does not",
         build=lambda: invite_of_an_invite(None),
-        rule=Rule.PATH_LENGTH,
+        rule=ValidationRule.PATH_LENGTH,
         does_openssl_accept=False,
     ),
     ChainCase(
-        id="a node of a node", build=node_of_a_node, rule=Rule.CA_FLAG, does_openssl_accept=False
+        id="a node of a node",
+        build=node_of_a_node,
+        rule=ValidationRule.CA_FLAG,
+        does_openssl_accept=False,
     ),
     ChainCase(
-        id="a chain without end", build=too_long, rule=Rule.CHAIN_LENGTH, does_openssl_accept=True
+        id="a chain without end",
+        build=too_long,
+        rule=ValidationRule.CHAIN_LENGTH,
+        does_openssl_accept=True,
     ),
     ChainCase(
         id="another cluster's authority",
         build=foreign,
-        rule=Rule.FOREIGN_AUTHORITY,
+        rule=ValidationRule.FOREIGN_AUTHORITY,
         does_openssl_accept=False,
     ),
     ChainCase(
         id="another authority under our authority's name",
         build=foreign_with_our_name,
-        rule=Rule.KEY_IDENTIFIER,
+        rule=ValidationRule.KEY_IDENTIFIER,
         does_openssl_accept=False,
     ),
     ChainCase(
         id="another invite than the one that signed",
         build=wrong_invite,
-        rule=Rule.ISSUER_NAME,
+        rule=ValidationRule.ISSUER_NAME,
         does_openssl_accept=False,
     ),
     ChainCase(
@@ -172,25 +189,25 @@ BAD_PATHS = [
             drop=(x509.AuthorityKeyIdentifier,),
             add=((x509.AuthorityKeyIdentifier(b"\x01" * 16, None, None), False),),
         ),
-        rule=Rule.KEY_IDENTIFIER,
+        rule=ValidationRule.KEY_IDENTIFIER,
         does_openssl_accept=False,
     ),
     ChainCase(
         id="a node's altered signature",
         build=lambda: altered(0),
-        rule=Rule.SIGNATURE,
+        rule=ValidationRule.SIGNATURE,
         does_openssl_accept=False,
     ),
     ChainCase(
         id="an invite's altered signature",
         build=lambda: altered(1),
-        rule=Rule.SIGNATURE,
+        rule=ValidationRule.SIGNATURE,
         does_openssl_accept=False,
     ),
     ChainCase(
         id="a signature of another algorithm",
         build=ecdsa_signed,
-        rule=Rule.SIGNATURE_ALGORITHM,
+        rule=ValidationRule.SIGNATURE_ALGORITHM,
         does_openssl_accept=False,
     ),
     ChainCase(
@@ -198,19 +215,19 @@ BAD_PATHS = [
         build=lambda: reissued_node(
             public_key=ec.derive_private_key(9, ec.SECP256R1()).public_key()
         ),
-        rule=Rule.KEY_ALGORITHM,
+        rule=ValidationRule.KEY_ALGORITHM,
         does_openssl_accept=True,
     ),
     ChainCase(
         id="an unknown critical extension of a node",
         build=lambda: planned(node=revealing("1.2.3.4")),
-        rule=Rule.UNKNOWN_CRITICAL_EXTENSION,
+        rule=ValidationRule.UNKNOWN_CRITICAL_EXTENSION,
         does_openssl_accept=False,
     ),
     ChainCase(
         id="an unknown critical extension of an invite",
         build=lambda: planned(invite=revealing(f"{ARC}.99")),
-        rule=Rule.UNKNOWN_CRITICAL_EXTENSION,
+        rule=ValidationRule.UNKNOWN_CRITICAL_EXTENSION,
         does_openssl_accept=False,
     ),
 ]
@@ -219,7 +236,7 @@ BAD_CHAINS = [
     ChainCase(
         id="a node by the authority itself",
         build=without_invite,
-        rule=Rule.CHAIN_LENGTH,
+        rule=ValidationRule.CHAIN_LENGTH,
         does_openssl_accept=True,
         is_of_path=False,
     ),
@@ -228,21 +245,21 @@ BAD_CHAINS = [
         build=lambda: planned(
             node=lambda plan: replace(plan, private=node_terms(roles=(POWER, WORK)))
         ),
-        rule=Rule.ROLES,
+        rule=ValidationRule.ROLES,
         does_openssl_accept=True,
         is_of_path=False,
     ),
     ChainCase(
         id="a name without the invite's prefix",
         build=lambda: planned(invite=with_terms(name_prefix=NamePrefix("cpu-"))),
-        rule=Rule.NAME_PREFIX,
+        rule=ValidationRule.NAME_PREFIX,
         does_openssl_accept=True,
         is_of_path=False,
     ),
     ChainCase(
         id="two names that differ",
         build=lambda: planned(node=lambda plan: replace(plan, common_name="gpu-18")),
-        rule=Rule.NAME,
+        rule=ValidationRule.NAME,
         does_openssl_accept=True,
         is_of_path=False,
     ),
@@ -251,14 +268,14 @@ BAD_CHAINS = [
         build=lambda: planned(
             node=lambda plan: replace(plan, dns_names=("*.rack-r01.esnode.invalid",))
         ),
-        rule=Rule.NAME,
+        rule=ValidationRule.NAME,
         does_openssl_accept=True,
         is_of_path=False,
     ),
     ChainCase(
         id="no name at all",
         build=lambda: planned(node=lambda plan: replace(plan, dns_names=())),
-        rule=Rule.PROFILE,
+        rule=ValidationRule.PROFILE,
         does_openssl_accept=True,
         is_of_path=False,
     ),
@@ -275,7 +292,7 @@ BAD_CHAINS = [
                 ),
             ),
         ),
-        rule=Rule.PROFILE,
+        rule=ValidationRule.PROFILE,
         does_openssl_accept=True,
         is_of_path=False,
     ),
@@ -284,10 +301,10 @@ BAD_CHAINS = [
         build=lambda: planned(
             node=lambda plan: replace(
                 plan,
-                window=Window(begin_unix_seconds=NOW, end_unix_seconds=NOW + 731 * 86_400),
+                window=ValidityPeriod(begin_unix_seconds=NOW, end_unix_seconds=NOW + 731 * 86_400),
             )
         ),
-        rule=Rule.LIFETIME,
+        rule=ValidationRule.LIFETIME,
         does_openssl_accept=True,
         is_of_path=False,
     ),
@@ -298,21 +315,21 @@ BAD_CHAINS = [
                 plan, is_ca=True, key_usages=(DIGITAL_SIGNATURE, KEY_CERT_SIGN)
             )
         ),
-        rule=Rule.PROFILE,
+        rule=ValidationRule.PROFILE,
         does_openssl_accept=True,
         is_of_path=False,
     ),
     ChainCase(
         id="an extended usage too few",
         build=lambda: planned(node=lambda plan: replace(plan, extended_key_usages=())),
-        rule=Rule.PROFILE,
+        rule=ValidationRule.PROFILE,
         does_openssl_accept=True,
         is_of_path=False,
     ),
     ChainCase(
         id="an invite without a rack",
         build=lambda: planned(invite=lambda plan: replace(plan, permitted_dns_names=())),
-        rule=Rule.PROFILE,
+        rule=ValidationRule.PROFILE,
         does_openssl_accept=True,
         is_of_path=False,
     ),
@@ -321,7 +338,7 @@ BAD_CHAINS = [
         build=lambda: planned(
             invite=lambda plan: replace(plan, permitted_dns_names=("esnode.invalid",))
         ),
-        rule=Rule.RACK,
+        rule=ValidationRule.RACK,
         does_openssl_accept=True,
         is_of_path=False,
     ),
@@ -333,7 +350,7 @@ BAD_CHAINS = [
                 permitted_dns_names=("rack-r01.esnode.invalid", "rack-r02.esnode.invalid"),
             )
         ),
-        rule=Rule.RACK,
+        rule=ValidationRule.RACK,
         does_openssl_accept=True,
         is_of_path=False,
     ),
@@ -342,30 +359,32 @@ BAD_CHAINS = [
         build=lambda: planned(
             node=lambda plan: replace(plan, dns_names=("gpu-17.rack-r02.rack-r01.esnode.invalid",))
         ),
-        rule=Rule.NAME,
+        rule=ValidationRule.NAME,
         does_openssl_accept=True,
         is_of_path=False,
     ),
     ChainCase(
         id="a node in the place of the invite's kind",
         build=lambda: planned(invite=lambda plan: replace(plan, private=node_terms())),
-        rule=Rule.KIND,
+        rule=ValidationRule.KIND,
         does_openssl_accept=True,
         is_of_path=False,
     ),
     ChainCase(
         id="an operator in the place of a node",
         build=lambda: planned(
-            node=lambda plan: replace(plan, private=write_terms(Terms(kind=Kind.OPERATOR)))
+            node=lambda plan: replace(
+                plan, private=write_terms(CertificateTerms(kind=CertificateKind.OPERATOR))
+            )
         ),
-        rule=Rule.KIND,
+        rule=ValidationRule.KIND,
         does_openssl_accept=True,
         is_of_path=False,
     ),
     ChainCase(
         id="no private extension at all",
         build=lambda: planned(node=lambda plan: replace(plan, private=())),
-        rule=Rule.TERMS,
+        rule=ValidationRule.TERMS,
         does_openssl_accept=True,
         is_of_path=False,
     ),
@@ -380,7 +399,7 @@ BAD_CHAINS = [
                 ),
             )
         ),
-        rule=Rule.TERMS,
+        rule=ValidationRule.TERMS,
         does_openssl_accept=True,
         is_of_path=False,
     ),

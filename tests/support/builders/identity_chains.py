@@ -7,8 +7,8 @@ from typing import Any
 from cryptography import x509
 
 from cluster.base.ids import POWER
-from cluster.identity.certificates import CertificateFacts, CertificatePlan, PrivateExtension
-from cluster.identity.extensions import Kind, Terms, write_terms
+from cluster.identity.certificates import CertificateTemplate, ParsedCertificate, PrivateExtension
+from cluster.identity.extensions import CertificateKind, CertificateTerms, write_terms
 from cluster.identity.keyring import Ed25519Signer
 from tests.support.builders.identities import (
     NOW,
@@ -18,15 +18,15 @@ from tests.support.builders.identities import (
     with_altered_signature,
 )
 
-Chain = tuple[tuple[CertificateFacts, ...], CertificateFacts]
+Chain = tuple[tuple[ParsedCertificate, ...], ParsedCertificate]
 """Leaf first without the authority; then the authority."""
 
 
-def same(plan: CertificatePlan) -> CertificatePlan:
+def same(plan: CertificateTemplate) -> CertificateTemplate:
     return plan
 
 
-Change = Callable[[CertificatePlan], CertificatePlan]
+Change = Callable[[CertificateTemplate], CertificateTemplate]
 
 
 def planned(*, node: Change = same, invite: Change = same, name: str = "gpu-17") -> Chain:
@@ -43,7 +43,9 @@ def parts() -> tuple[Lab, Ed25519Signer, Ed25519Signer]:
 
 
 def with_terms(**terms: Any) -> Change:
-    written = write_terms(Terms(kind=Kind.INVITE, **{**_INVITE_TERMS, **terms}))
+    written = write_terms(
+        CertificateTerms(kind=CertificateKind.INVITE, **{**_INVITE_TERMS, **terms})
+    )
     return lambda plan: replace(plan, private=written)
 
 

@@ -4,18 +4,18 @@ from esnode.workloads.ids import JobId
 from esnode.workloads.records import (
     Declined,
     Ended,
-    Handed,
-    Purpose,
+    HandedOver,
     Released,
     Reowned,
     Result,
     Starting,
-    StopAsked,
     Stopped,
+    StopPurpose,
+    StopRequested,
     Submitted,
 )
 from esnode.workloads.spec import JobSpec
-from esnode.workloads.state import kept_spec
+from esnode.workloads.state import encode_stored_spec
 
 JOB = JobId("01jd0000000000000000000000")
 OTHER = JobId("01jd0000000000000000000001")
@@ -28,7 +28,7 @@ def submitted(job=JOB, epoch=1, spec=SPEC, at=NOW, **more):
         job=job,
         epoch=epoch,
         at_unix_seconds=at,
-        spec=kept_spec(spec),
+        spec=encode_stored_spec(spec),
         uid=1000,
         gid=1000,
         waits_since_unix_seconds=at,
@@ -42,8 +42,8 @@ def starting(job=JOB, epoch=1, attempt=1, gpus=("GPU-a",), at=NOW):
     )
 
 
-def stop_asked(job=JOB, epoch=1, purpose=Purpose.CANCEL, at=NOW):
-    return StopAsked(
+def stop_asked(job=JOB, epoch=1, purpose=StopPurpose.CANCEL, at=NOW):
+    return StopRequested(
         job=job, epoch=epoch, at_unix_seconds=at, purpose=purpose, by="alice", reason="enough"
     )
 
@@ -57,7 +57,7 @@ def ended(job=JOB, epoch=1, result=Result.SUCCEEDED, at=NOW, **more):
 
 
 def handed(job=JOB, epoch=2, at=NOW):
-    return Handed(job=job, epoch=epoch, at_unix_seconds=at, to_node="ab" * 16, to_name="n2")
+    return HandedOver(job=job, epoch=epoch, at_unix_seconds=at, to_node="ab" * 16, to_name="n2")
 
 
 def released(job=JOB, epoch=2, at=NOW):

@@ -4,16 +4,16 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
-from esnode.workloads.scheduler.machine import GpuPlace, MachinePlace, PowerPlace, Running
-from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity, PowerCapacity, RunningJob
+from esnode.workloads.scheduler.request import ResourceRequest
 
 GIB = 1024**3
 H100 = "NVIDIA H100 80GB HBM3"
 
 
-def gpu(index: int = 0, **values: Any) -> GpuPlace:
+def gpu(index: int = 0, **values: Any) -> GpuCapacity:
     """A free H100, on the island and NUMA node of its half of the machine."""
-    made = GpuPlace(
+    made = GpuCapacity(
         uuid=f"g{index}",
         index=index,
         model=H100,
@@ -33,33 +33,35 @@ def gpu(index: int = 0, **values: Any) -> GpuPlace:
     return replace(made, **values)
 
 
-def gpus(count: int = 8, **values: Any) -> tuple[GpuPlace, ...]:
+def gpus(count: int = 8, **values: Any) -> tuple[GpuCapacity, ...]:
     return tuple(gpu(index, **values) for index in range(count))
 
 
 def machine(
-    node: str = "n1", places: Iterable[GpuPlace] | None = None, **values: Any
-) -> MachinePlace:
+    node: str = "n1", places: Iterable[GpuCapacity] | None = None, **values: Any
+) -> NodeCapacity:
     """A machine with room for everything."""
-    made = MachinePlace(
+    made = NodeCapacity(
         node=node,
         rack="r1",
         gpus=gpus() if places is None else tuple(places),
         cpu_count=64,
         memory_total_bytes=1024 * GIB,
         memory_available_bytes=1000 * GIB,
-        power=PowerPlace(draw_watts=2000.0, obtainable_watts=9000.0, supply_efficiency_ratio=1.0),
+        power=PowerCapacity(
+            draw_watts=2000.0, obtainable_watts=9000.0, supply_efficiency_ratio=1.0
+        ),
     )
     return replace(made, **values)
 
 
-def need(job: str = "new", gpu_count: int = 1, **values: Any) -> Need:
-    return replace(Need(job=job, gpu_count=gpu_count), **values)
+def need(job: str = "new", gpu_count: int = 1, **values: Any) -> ResourceRequest:
+    return replace(ResourceRequest(job=job, gpu_count=gpu_count), **values)
 
 
-def running(job: str, *indexes: int, **values: Any) -> Running:
+def running(job: str, *indexes: int, **values: Any) -> RunningJob:
     """A preemptible job that saves when asked, on GPUs of these indexes."""
-    made = Running(
+    made = RunningJob(
         job=job,
         gpus=tuple(f"g{index}" for index in indexes),
         priority=2,
@@ -70,7 +72,7 @@ def running(job: str, *indexes: int, **values: Any) -> Running:
     return replace(made, **values)
 
 
-def with_jobs(place: MachinePlace, *jobs: Running) -> MachinePlace:
+def with_jobs(place: NodeCapacity, *jobs: RunningJob) -> NodeCapacity:
     """The machine with these jobs on it, each GPU of theirs at 600 W and nearly full."""
     held = {uuid: job.job for job in jobs for uuid in job.gpus}
     places = tuple(

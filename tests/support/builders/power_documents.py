@@ -3,14 +3,20 @@
 from typing import Any
 
 from cluster.base.ids import ClusterId, NodeId, OperatorId
-from cluster.identity.operator_records import OperatorRecord, Other, SignedRecord, log_root
-from cluster.rack.ledger.commands import Decree, Founded, Slot, dynamic_watts, encode_decree
-from cluster.rack.ledger.domain_config import Charter, read_charters
-from cluster.rack.units import SHARES_TOTAL, CurrencyId, watts_of
-from esnode.power.admin.inventory import Machine
+from cluster.identity.operator_records import OpaqueCommand, OperatorRecord, SignedRecord, log_root
+from cluster.rack.ledger.commands import (
+    GenesisCommand,
+    PowerCommand,
+    Slot,
+    dynamic_watts,
+    encode_power_command,
+)
+from cluster.rack.ledger.domain_config import DomainConfig, read_domain_configs
+from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
+from esnode.power.admin.inventory import InventoryNode
 from tests.support.builders.cluster_documents import node, quantity
 
-RACK = CurrencyId("rack:r01")
+RACK = PowerDomainId("rack:r01")
 CLUSTER = ClusterId(bytes(16))
 
 
@@ -18,7 +24,7 @@ def node_id(number: int) -> NodeId:
     return NodeId(bytes([0xA0 + number]) * 16)
 
 
-def machine(number: int, **more: Any) -> Machine:
+def machine(number: int, **more: Any) -> InventoryNode:
     """gpu-01 and so on, alive in r01."""
     known: dict[str, Any] = {
         "node_id": node_id(number),
@@ -32,13 +38,13 @@ def machine(number: int, **more: Any) -> Machine:
         "gpu_limit_watts": 5600.0,
         "gpu_count": 8,
     }
-    return Machine(**(known | more))
+    return InventoryNode(**(known | more))
 
 
-def founded(count: int = 3, *, budget: int = 20_000, margin_ppm: int = 0) -> Founded:
+def founded(count: int = 3, *, budget: int = 20_000, margin_ppm: int = 0) -> GenesisCommand:
     """Equal shares for so many nodes, and a switch in u40."""
     each, rest = divmod(SHARES_TOTAL, count)
-    return Founded(
+    return GenesisCommand(
         currency=RACK,
         budget_watts=budget,
         margin_ppm=margin_ppm,
@@ -62,14 +68,14 @@ class Log:
     def __init__(self) -> None:
         self.records: list[SignedRecord] = []
 
-    def say(self, decree: Decree, *, after: SignedRecord | None = None) -> SignedRecord:
-        kind, body = encode_decree(decree)
+    def say(self, decree: PowerCommand, *, after: SignedRecord | None = None) -> SignedRecord:
+        kind, body = encode_power_command(decree)
         before = after or (self.records[-1] if self.records else None)
         record = OperatorRecord(
             cluster_id=CLUSTER,
             sequence=1 if before is None else before.record.sequence + 1,
             previous=log_root(CLUSTER) if before is None else before.hash,
-            statement=Other(kind=kind, body=body),
+            statement=OpaqueCommand(kind=kind, body=body),
             signed_by=OperatorId(b"o" * 16),
             written_unix_seconds=len(self.records),
         )
@@ -78,11 +84,11 @@ class Log:
         self.records.append(signed)
         return signed
 
-    def charter(self) -> Charter:
-        return read_charters(self.records)[RACK]
+    def charter(self) -> DomainConfig:
+        return read_domain_configs(self.records)[RACK]
 
 
-def charter_of(*decrees: Decree) -> Charter:
+def charter_of(*decrees: PowerCommand) -> DomainConfig:
     log = Log()
     for decree in decrees:
         log.say(decree)
@@ -119,7 +125,7 @@ def switch_document() -> dict[str, Any]:
                          cap_watts=500, why="counted at its maximum")  # fmt: skip
 
 
-def power_document(founding: Founded | None = None, **more: Any) -> dict[str, Any]:
+def power_document(founding: GenesisCommand | None = None, **more: Any) -> dict[str, Any]:
     """What gpu-01 says of its rack; without a genesis it is ungoverned."""
     document: dict[str, Any] = {
         "schema": "esnode.power/1",
@@ -159,7 +165,7 @@ def power_document(founding: Founded | None = None, **more: Any) -> dict[str, An
     return document | more
 
 
-def currency_document(founding: Founded, **more: Any) -> dict[str, Any]:
+def currency_document(founding: GenesisCommand, **more: Any) -> dict[str, Any]:
     shares = dict(founding.shares)
     shared = dynamic_watts(founding, founding.budget_watts)
     slots = []

@@ -7,20 +7,20 @@ from typing import Any
 
 from cluster.base.ids import NodeId
 from cluster.rack.actuator import ActuatorView
-from cluster.rack.ledger.commands import Founded, Slot, dynamic_watts
-from cluster.rack.ledger.domain_config import Charter
+from cluster.rack.ledger.commands import GenesisCommand, Slot, dynamic_watts
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.power_effects import PowerView
-from cluster.rack.rows import Row, Wants
-from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, CurrencyId
-from esnode.power.status import DeviceFact, MateFact, PowerKnown, RowFact
+from cluster.rack.rows import AccountReport, PowerDemand
+from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, PowerDomainId
+from esnode.power.status import DeviceFact, PeerPowerReport, PowerStatus, RowFact
 from esnode.power.status_rack import describe_power
 from esnode.readings.limits import LimitRange
 
-RACK = CurrencyId("rack:r01")
+RACK = PowerDomainId("rack:r01")
 A, B = NodeId(b"a" * 16), NodeId(b"b" * 16)
 HALF = SHARES_TOTAL // 2
-FOUNDED = Founded(
+FOUNDED = GenesisCommand(
     currency=RACK,
     budget_watts=10_000,
     margin_ppm=30_000,
@@ -34,22 +34,22 @@ FOUNDED = Founded(
 )
 SHARED = dynamic_watts(FOUNDED, 10_000)
 VERSION = BudgetVersion(sequence=2, watts=SHARED)
-CHARTER = Charter(founded=FOUNDED, version=VERSION, budget_watts=10_000, budgets=(VERSION,))
+CHARTER = DomainConfig(founded=FOUNDED, version=VERSION, budget_watts=10_000, budgets=(VERSION,))
 
 
-def row_of(node_id: NodeId, **more: Any) -> Row:
+def row_of(node_id: NodeId, **more: Any) -> AccountReport:
     known: dict[str, Any] = {
         "node_id": node_id,
         "stamp": 1,
         "epoch": FIRST_EPOCH,
         "shares": HALF,
         "version": VERSION,
-        "wants": Wants(demand_watts=2000, maximum_watts=4000),
+        "wants": PowerDemand(demand_watts=2000, maximum_watts=4000),
     }
-    return Row(**known | more)
+    return AccountReport(**known | more)
 
 
-def mate(name: str, **more: Any) -> MateFact:
+def mate(name: str, **more: Any) -> PeerPowerReport:
     known: dict[str, Any] = {
         "name": name,
         "draw_watts": 2500.4,
@@ -57,7 +57,7 @@ def mate(name: str, **more: Any) -> MateFact:
         "cap_watts": 4000.0,
         "age_seconds": 0.5,
     }
-    return MateFact(**known | more)
+    return PeerPowerReport(**known | more)
 
 
 def view(**more: Any) -> PowerView:
@@ -89,7 +89,7 @@ def view(**more: Any) -> PowerView:
             is_refusing=False,
             is_settled=True,
         ),
-        wants=Wants(demand_watts=2000, maximum_watts=4000),
+        wants=PowerDemand(demand_watts=2000, maximum_watts=4000),
         reason="shares of rack:r01",
         cover_watts=0,
         throttle_watts=0,
@@ -98,7 +98,7 @@ def view(**more: Any) -> PowerView:
     )
 
 
-KNOWN = PowerKnown(
+KNOWN = PowerStatus(
     state="enforcing",
     detail="",
     node="gpu-01",
@@ -131,16 +131,16 @@ KNOWN = PowerKnown(
 )
 
 
-def document(known: PowerKnown = KNOWN) -> Mapping[str, Any]:
+def document(known: PowerStatus = KNOWN) -> Mapping[str, Any]:
     described: Mapping[str, Any] = json.loads(json.dumps(describe_power(known)))
     return described
 
 
-def currency(known: PowerKnown = KNOWN) -> Mapping[str, Any]:
+def currency(known: PowerStatus = KNOWN) -> Mapping[str, Any]:
     (described,) = document(known)["currencies"]
     return described  # type: ignore[no-any-return]  # JSON
 
 
-def with_rows(*rows: Row, age_seconds: float = 0.5) -> PowerKnown:
+def with_rows(*rows: AccountReport, age_seconds: float = 0.5) -> PowerStatus:
     facts = {(RACK, row.node_id): RowFact(row=row, age_seconds=age_seconds) for row in rows}
     return replace(KNOWN, rows=facts)

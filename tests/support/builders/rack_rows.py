@@ -1,7 +1,7 @@
 """Nodes, wants and rows of a rack, as the tests of its arithmetic make them."""
 
 from cluster.base.ids import NodeId
-from cluster.rack.rows import Credit, Promise, Row, Wants
+from cluster.rack.rows import AccountReport, Credit, PendingTransfer, PowerDemand
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, Epoch
 
 BUDGET = BudgetVersion(sequence=1, watts=10_000)
@@ -24,8 +24,8 @@ def wants(
     maximum_watts: int = 4000,
     priority: int = 1,
     gang: str = "",
-) -> Wants:
-    return Wants(
+) -> PowerDemand:
+    return PowerDemand(
         demand_watts=demand_watts,
         minimum_watts=minimum_watts,
         maximum_watts=maximum_watts,
@@ -45,10 +45,10 @@ def row(
     maximum_watts: int = 4000,
     is_refusing: bool = False,
     is_frozen: bool = False,
-    promises: tuple[Promise, ...] = (),
+    promises: tuple[PendingTransfer, ...] = (),
     credits: tuple[Credit, ...] = (),
-) -> Row:
-    return Row(
+) -> AccountReport:
+    return AccountReport(
         node_id=node(number),
         stamp=stamp,
         epoch=epoch,
@@ -62,8 +62,8 @@ def row(
     )
 
 
-def promise(to: int, watts: int, sequence: int = 1) -> Promise:
-    return Promise(to=node(to), sequence=sequence, shares=watts * SHARES_PER_WATT)
+def promise(to: int, watts: int, sequence: int = 1) -> PendingTransfer:
+    return PendingTransfer(to=node(to), sequence=sequence, shares=watts * SHARES_PER_WATT)
 
 
 def credit(giver: int, sequence: int = 1) -> Credit:

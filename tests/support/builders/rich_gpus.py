@@ -2,7 +2,14 @@
 
 from dataclasses import replace
 
-from esnode.readings.gpu import EccCount, GpuIdentity, GpuInventory, GpuProcess, GpuReading, Keeper
+from esnode.readings.gpu import (
+    EccCount,
+    GpuIdentity,
+    GpuInventory,
+    GpuProcess,
+    GpuReading,
+    ProcessOwner,
+)
 from esnode.readings.host import Absence
 from esnode.readings.snapshot import GpuState
 from tests.support.builders.rich_gpu_details import gpu_detail
@@ -13,7 +20,7 @@ PROCESS = GpuProcess(
     kind="compute",
     name=AWKWARD,
     memory_used_bytes=1 << 30,
-    keeper=Keeper(kind="systemd", name=AWKWARD),
+    keeper=ProcessOwner(kind="systemd", name=AWKWARD),
     user="1000",
 )
 

@@ -29,7 +29,7 @@ from esnode.readings.system import (
     WatchdogReading,
     ZoneReading,
 )
-from esnode.readings.textfile import TextfileReading, WrittenFamily, WrittenFile
+from esnode.readings.textfile import TextfileFamily, TextfileReading, TextfileStatus
 from esnode.readings.work import GroupReading, ProcessReading
 from tests.support.builders.rich_host import ABSENT, AWKWARD, CPU
 
@@ -222,11 +222,11 @@ UNITS = UnitsReading(
 
 TEXTFILE = TextfileReading(
     families=(
-        WrittenFamily(
+        TextfileFamily(
             name="smart_wear_ratio", kind="gauge", help="Wear.", samples=(('disk="nvme0"', "0.25"),)
         ),
     ),
-    files=(WrittenFile(file="smart.prom", modified_time_seconds=1.7e9, is_served=True),),
+    files=(TextfileStatus(file="smart.prom", modified_time_seconds=1.7e9, is_served=True),),
     absent=ABSENT,
 )
 

@@ -9,16 +9,16 @@ from cluster.identity.operator_log import read_log
 from cluster.identity.operator_records import (
     OperatorAdded,
     OperatorRecord,
+    OperatorStatement,
     SignedRecord,
-    Statement,
     log_root,
     sign_record,
 )
-from cluster.identity.refusals import Refused
-from cluster.membership.records import decode_papers
+from cluster.identity.refusals import ValidationFailure
+from cluster.membership.records import decode_membership_records
 from cluster.membership.roster import Roster
-from cluster.membership.roster_delta import Learned
-from cluster.node.factory import chain_of, judge_with
+from cluster.membership.roster_delta import RosterDelta
+from cluster.node.factory import chain_of, make_chain_validator
 from tests.support.builders.identities import NOW, Lab
 
 
@@ -28,14 +28,16 @@ def roster_of(keys: NodeKeys) -> Roster:
         own=keys.identity,
         signer=keys.signer,
         verifier=Ed25519Verifier(),
-        judge_chain=judge_with(keys),
+        judge_chain=make_chain_validator(keys),
         read_certificate=keyring.read_certificate,
     )
     roster.learn([chain_of(keys)])
     return roster
 
 
-def welcome(roster: Roster, keys: NodeKeys, now: int = NOW) -> tuple[Learned, Refused | None]:
+def welcome(
+    roster: Roster, keys: NodeKeys, now: int = NOW
+) -> tuple[RosterDelta, ValidationFailure | None]:
     """Somebody comes alone."""
     chain = chain_of(keys)
     learned, refused = roster.welcome([chain], now_unix_seconds=now)
@@ -77,7 +79,7 @@ class Club:
 
     def say(
         self,
-        statement: Statement,
+        statement: OperatorStatement,
         *,
         signer: Signer | None = None,
         operator_id: OperatorId | None = None,
@@ -105,4 +107,4 @@ class Club:
 
 def tell(to: Roster, of: Roster) -> None:
     """All that one has, for the other."""
-    to.learn(decode_papers(of.give((), to.marks())))
+    to.learn(decode_membership_records(of.give((), to.marks())))

@@ -9,18 +9,18 @@ from esnode.metrics import (
     AgentStats,
     ClusterStats,
     ControlStats,
-    Dropped,
+    DroppedSeries,
     JobStats,
+    MetricsView,
     RackPowerStats,
-    View,
 )
-from esnode.readings.events import GpuTrouble
+from esnode.readings.events import GpuFault
 from esnode.readings.sample import SourceStatus
 from esnode.readings.snapshot import (
     AppState,
     CpuUsage,
+    DegradationFlag,
     DiskUsage,
-    Flag,
     HealthState,
     InterfaceUsage,
     NodePower,
@@ -29,7 +29,7 @@ from esnode.readings.snapshot import (
     RatesState,
     Snapshot,
 )
-from esnode.telemetry.events.counters import Count, EventStats
+from esnode.telemetry.events.counters import EventCount, EventStats
 from tests.support.builders.rich_gpus import INVENTORY, LOST_GPU, gpu_identity, gpu_state, gpu_uuid
 from tests.support.builders.rich_host import (
     APP,
@@ -155,9 +155,13 @@ APP_STATE = AppState(
 
 HEALTH = HealthState(
     flags=(
-        Flag(kind="disk_busy", subject="nvme0n1", detail="busy 90% of the time"),
-        Flag(kind="network_drops", subject="eth0", detail="3.0 packets dropped a second"),
-        Flag(kind="gpu_ecc", subject=gpu_uuid(0), detail="new uncorrected memory errors"),
+        DegradationFlag(kind="disk_busy", subject="nvme0n1", detail="busy 90% of the time"),
+        DegradationFlag(
+            kind="network_drops", subject="eth0", detail="3.0 packets dropped a second"
+        ),
+        DegradationFlag(
+            kind="gpu_ecc", subject=gpu_uuid(0), detail="new uncorrected memory errors"
+        ),
     ),
     score=3,
 )
@@ -197,7 +201,7 @@ def rich_snapshot() -> Snapshot:
         gpu_inventory=INVENTORY,
         gpus=(*(gpu_state(index) for index in range(7)), LOST_GPU),
         app=APP_STATE,
-        troubles=(GpuTrouble(gpu=LOST_GPU.uuid, line="Xid 79: reboot the node", is_lost=True),),
+        troubles=(GpuFault(gpu=LOST_GPU.uuid, line="Xid 79: reboot the node", is_lost=True),),
         health=HEALTH,
         tags=(("row", "7"), ("remark", AWKWARD)),
     )
@@ -285,7 +289,7 @@ CLUSTER_STATS = ClusterStats(
 )
 EVENT_STATS = EventStats(
     counts=tuple(
-        Count(device=device, kind=kind, code=code, events_total=times, last_at_unix_seconds=at)
+        EventCount(device=device, kind=kind, code=code, events_total=times, last_at_unix_seconds=at)
         for device, kind, code, times, at in (
             (gpu_uuid(0), "xid", 31, 4, 1_795_000_010.0),
             (gpu_uuid(0), "xid", 79, 1, 1_795_000_020.5),
@@ -300,9 +304,9 @@ EVENT_STATS = EventStats(
 )
 
 
-def rich_view(snapshot: Snapshot | None = None) -> View:
+def rich_view(snapshot: Snapshot | None = None) -> MetricsView:
     """Everything that can be served, opted into."""
-    return View(
+    return MetricsView(
         snapshot=snapshot or rich_snapshot(),
         agent=AGENT_STATS,
         cluster=CLUSTER_STATS,
@@ -310,7 +314,7 @@ def rich_view(snapshot: Snapshot | None = None) -> View:
         jobs=JOB_STATS,
         control=CONTROL_STATS,
         events=EVENT_STATS,
-        dropped=Dropped(total={"esnode_filesystem_size_bytes": 3}),
+        dropped=DroppedSeries(total={"esnode_filesystem_size_bytes": 3}),
         hostname="node-07",
         is_per_core=True,
         is_per_process=True,

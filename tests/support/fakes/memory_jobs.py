@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from esnode.workloads.adapters import Given, Seen
+from esnode.workloads.adapters import AttemptStatus, JobAllocation
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job
 
@@ -34,7 +34,7 @@ class MemoryJobs:
     def prepare(self) -> None:
         pass
 
-    def start(self, job: Job, given: Given) -> Seen:
+    def start(self, job: Job, given: JobAllocation) -> AttemptStatus:
         assert job.id not in self.running(), "a second copy"
         taken = {gpu for gpus in self.running().values() for gpu in gpus}
         assert not taken & set(given.gpus), "a GPU is given twice"
@@ -42,9 +42,9 @@ class MemoryJobs:
         self.starts.append((job.id, given.gpus))
         return self.look(job)
 
-    def look(self, job: Job) -> Seen:
+    def look(self, job: Job) -> AttemptStatus:
         run = self.runs[job.id]
-        return Seen(
+        return AttemptStatus(
             is_supervised=True,
             is_running=not run.end,
             is_ended=bool(run.end),

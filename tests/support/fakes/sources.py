@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 import trio
 
 from esnode.telemetry.collectors.base import Discovery
-from esnode.telemetry.scheduler import Collection, Plan, Planned
-from esnode.telemetry.worker import InlineCrew
+from esnode.telemetry.scheduler import CollectionPlan, CollectorScheduler, ScheduledCollector
+from esnode.telemetry.worker import InlineWorkerPool
 
 
 @dataclass
@@ -85,10 +85,10 @@ def plan_of(
     interval: float = 5.0,
     deadline: float = 2.0,
     intervals: Mapping[str, float] | None = None,
-) -> Plan:
-    return Plan(
+) -> CollectionPlan:
+    return CollectionPlan(
         collectors=tuple(
-            Planned(
+            ScheduledCollector(
                 collector=one,  # type: ignore[arg-type]
                 interval_seconds=(intervals or {}).get(one.name, interval),  # type: ignore[attr-defined]
                 deadline_seconds=deadline,
@@ -99,12 +99,12 @@ def plan_of(
     )
 
 
-def virtual() -> Collection:
+def virtual() -> CollectorScheduler:
     """All sources on the spot, by the clock of the event loop."""
-    return Collection(clock=trio.current_time, crew=InlineCrew())
+    return CollectorScheduler(clock=trio.current_time, crew=InlineWorkerPool())
 
 
-async def collect_for(collection: Collection, plan: Plan, seconds: float) -> None:
+async def collect_for(collection: CollectorScheduler, plan: CollectionPlan, seconds: float) -> None:
     """Ask as a plan wants it, for so long."""
     with trio.move_on_after(seconds):
         await collection.run(plan)

@@ -9,10 +9,10 @@ from typing import Any
 import trio
 
 from cluster.gossip.effects import Send
-from cluster.gossip.inputs import Datagram, Input, Refused
+from cluster.gossip.inputs import Datagram, Input, PortUnreachable
 from cluster.gossip.messages import Address
 from cluster.transport.binding import open_udp_socket
-from cluster.transport.udp import Datagrams
+from cluster.transport.udp import UdpDriver
 from esnode.runtime.clock import unix_seconds
 
 
@@ -51,7 +51,7 @@ class ScriptedCore:
 
     @property
     def refused(self) -> list[Address]:
-        return [one.address for one in self.came if isinstance(one, Refused)]
+        return [one.address for one in self.came if isinstance(one, PortUnreachable)]
 
 
 class Driven:
@@ -61,7 +61,7 @@ class Driven:
         self.core = core
         self.socket = open_udp_socket(host, 0)
         self.carried_out: list[Noted] = []
-        self.driver: Datagrams[Any] = Datagrams(
+        self.driver: UdpDriver[Any] = UdpDriver(
             udp_socket=self.socket,
             core=core,
             carry_out=self.carried_out.append,

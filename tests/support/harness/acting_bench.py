@@ -7,8 +7,8 @@ from pathlib import Path
 
 import trio
 
-from esnode.control.audit import Entry, read_entries
-from esnode.control.executor import Acting, Clocks
+from esnode.control.audit import AuditEntry, read_entries
+from esnode.control.executor import ActionExecutor, Clocks
 from esnode.control.guardrails.leases import Lease, LeaseKind
 from esnode.control.guardrails.types import Mode
 from tests.support.builders.acting_cases import COOLING, REAPING
@@ -29,12 +29,12 @@ class Bench:
     def control(self) -> Path:
         return self.folder / "control"
 
-    def make(self, mode: Mode = Mode.ENFORCE) -> Acting:
+    def make(self, mode: Mode = Mode.ENFORCE) -> ActionExecutor:
         async def restore(lease: Lease) -> bool:
             self.restored.append(f"{lease.target} {lease.original}")
             return self.can_restore
 
-        return Acting(
+        return ActionExecutor(
             (REAPING, COOLING),
             {"reaping": mode, "cooling": mode},
             self.folder,
@@ -46,7 +46,7 @@ class Bench:
         )
 
     @asynccontextmanager
-    async def life(self, mode: Mode = Mode.ENFORCE) -> AsyncIterator[Acting]:
+    async def life(self, mode: Mode = Mode.ENFORCE) -> AsyncIterator[ActionExecutor]:
         acting = self.make(mode)
         async with trio.open_nursery() as nursery:
             await nursery.start(acting.run)
@@ -58,5 +58,5 @@ class Bench:
         self.now += seconds
         self.unix += seconds
 
-    def entries(self, phase: str) -> list[Entry]:
+    def entries(self, phase: str) -> list[AuditEntry]:
         return [one for one in read_entries(self.control) if one.text("phase") == phase]

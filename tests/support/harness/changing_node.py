@@ -13,7 +13,7 @@ import pynvml
 import pytest
 
 from esnode.drivers.nvml import NvmlDriver, slow_fields
-from esnode.metrics import AgentStats, View
+from esnode.metrics import AgentStats, MetricsView
 from esnode.readings.app import AppReading, TokenCount
 from esnode.readings.events import XID
 from esnode.readings.sample import Reading, Sample, SourceStatus
@@ -25,9 +25,9 @@ from esnode.telemetry.collectors.network import NetworkCollector
 from esnode.telemetry.collectors.numa import NumaCollector
 from esnode.telemetry.collectors.power import PowerCollector
 from esnode.telemetry.derive.power import EnergyPrice
-from esnode.telemetry.events.counters import EventStats, Tally
+from esnode.telemetry.events.counters import EventCounters, EventStats
 from esnode.telemetry.events.reports import SXID
-from esnode.telemetry.pipeline import Agent, AgentSettings
+from esnode.telemetry.pipeline import PipelineSettings, TelemetryPipeline
 from tests.support.builders.host_trees import root_of, write_chip, write_tree
 from tests.support.builders.rich_host import mounted
 from tests.support.fakes.nvml import StandInNvml, install
@@ -123,8 +123,8 @@ class ChangingNode:
         # The first one is of a generation that retires pages, the second of one that can be split.
         self._gpus[0].scalars["nvmlDeviceGetArchitecture"] = pynvml.NVML_DEVICE_ARCH_VOLTA
         self._driver = NvmlDriver(procfs_path=folder / "proc", sysfs_path=folder / "sys")
-        self._agent = Agent(
-            AgentSettings(
+        self._agent = TelemetryPipeline(
+            PipelineSettings(
                 price=EnergyPrice(
                     price_per_kilowatt_hour=0.36,
                     currency="USD",
@@ -133,17 +133,17 @@ class ChangingNode:
                 envelope_watts=ENVELOPE_WATTS,
             )
         )
-        self._tally = Tally()
+        self._tally = EventCounters()
 
-    def views(self) -> list[View]:
+    def views(self) -> list[MetricsView]:
         """What there is to serve after each reading."""
         with install(StandInNvml(self._gpus)), pytest.MonkeyPatch.context() as patch:
             # Ten seconds lie between two readings, of which the driver's clock knows nothing.
-            patch.setattr(slow_fields, "SELDOM_SECONDS", 0.0)
+            patch.setattr(slow_fields, "CACHE_SECONDS", 0.0)
             collector = GpuCollector(self._driver)
             return [self._view(step, collector) for step in range(STEPS)]
 
-    def _view(self, step: int, gpus: GpuCollector) -> View:
+    def _view(self, step: int, gpus: GpuCollector) -> MetricsView:
         now = 100.0 + STEP_SECONDS * step
 
         def sample(value: object) -> Sample[Any]:
@@ -175,7 +175,7 @@ class ChangingNode:
             apps={"http://x": sample(_app(step))},
             **{one.name: sample(one.read()) for one in self._host},
         )
-        return View(
+        return MetricsView(
             snapshot=self._agent.tick(reading, now=now).snapshot,
             agent=AgentStats(version="0.1.0", start_time_seconds=50.0, config_reloads_total=step),
             events=self._events(step, now),

@@ -9,13 +9,13 @@ from pathlib import Path
 import trio
 
 from cluster.gossip.messages import Address
-from cluster.node.host import Host
+from cluster.node.host import ClusterHost
 from cluster.transport.addresses import read_socket_address, split_address
 from cluster.transport.binding import open_tcp_socket
 from cluster.transport.connection import StreamFailed, StreamRefused
-from esnode.migration.checkpoints.requests import QUESTION
+from esnode.migration.checkpoints.requests import CHECKPOINT_RPC
 from esnode.migration.checkpoints.staging import StagingLimits
-from esnode.migration.checkpoints.transport import CarryFailed, CarryRefused
+from esnode.migration.checkpoints.transport import TransferFailed, TransferRefused
 from tests.support.builders.checkpoint_trees import MIB, ROOMY, Bench, offered
 from tests.support.harness.hosts import Cluster, Machine, sees, until
 
@@ -34,15 +34,15 @@ class StreamCarrier:
         """The parts of the answer.
 
         Raises:
-            CarryRefused: the other side says no.
-            CarryFailed: there is none.
+            TransferRefused: the other side says no.
+            TransferFailed: there is none.
         """
         try:
-            return await self._ask(self._address(), QUESTION, question)
+            return await self._ask(self._address(), CHECKPOINT_RPC, question)
         except StreamRefused as error:
-            raise CarryRefused(str(error)) from None
+            raise TransferRefused(str(error)) from None
         except StreamFailed as error:
-            raise CarryFailed(str(error)) from None
+            raise TransferFailed(str(error)) from None
 
 
 @dataclass(kw_only=True)
@@ -50,8 +50,8 @@ class Ends:
     """A giver with an offer, and the node that may take it."""
 
     bench: Bench
-    giver: Host
-    taker: Host
+    giver: ClusterHost
+    taker: ClusterHost
     taker_machine: Machine
 
     def carrier(self, address: Address | None = None) -> StreamCarrier:
@@ -70,7 +70,7 @@ async def both_ends(
         limits=limits,
         taker_id=second.keys.identity.node_id,
     )
-    async with first.running(answers={QUESTION: bench.serving.answer}) as giver:
+    async with first.running(answers={CHECKPOINT_RPC: bench.serving.answer}) as giver:
         second.seek(giver.address)
         async with second.running() as taker:
             await until(lambda: sees(giver) == {"taker": "alive"} and bool(sees(taker)))

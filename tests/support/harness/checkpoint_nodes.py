@@ -12,24 +12,24 @@ import trio
 
 from cluster.base.errors import PeerFault
 from cluster.base.ids import NodeId
-from cluster.rack.migration.destination import Fetch
+from cluster.rack.migration.destination import FetchCheckpoint
 from cluster.rack.migration.effects import Checkpoint
 from cluster.rack.migration.messages import Stage
-from esnode.migration.checkpoint_receiver import Luggage
-from esnode.migration.checkpoint_sender import Offers
-from esnode.migration.checkpoints.blocking import Threads
-from esnode.migration.checkpoints.server import Serving
-from esnode.migration.checkpoints.staging import Staging
-from esnode.migration.peers import AskFailed
+from esnode.migration.checkpoint_receiver import CheckpointReceiver
+from esnode.migration.checkpoint_sender import CheckpointSender
+from esnode.migration.checkpoints.blocking import DiskThreadPool
+from esnode.migration.checkpoints.server import CheckpointServer
+from esnode.migration.checkpoints.staging import StagingArea
+from esnode.migration.peers import PeerRequestFailed
 from esnode.runtime.clock import unix_seconds
 from esnode.workloads.ids import JobId, make_job_id
 from esnode.workloads.job import Job, Owner
 from esnode.workloads.journal import JobJournal
-from esnode.workloads.manager import Workloads
+from esnode.workloads.manager import WorkloadManager
 from esnode.workloads.records import Starting, Submitted
 from esnode.workloads.spec import JobSpec
 from esnode.workloads.spec_parser import spec_of
-from esnode.workloads.state import kept_spec
+from esnode.workloads.state import encode_stored_spec
 from tests.support.builders.checkpoint_trees import QUICK, ROOMY, SECRET, TAKER, Asker
 from tests.support.harness.hosts import until
 
@@ -46,14 +46,14 @@ def job_id(number: int = 1) -> JobId:
 class Wire:
     """Asks the giver as the taker."""
 
-    serving: Serving | None = None
+    serving: CheckpointServer | None = None
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
         assert self.serving is not None
         try:
             return b"".join(await self.serving.answer(Asker(TAKER), body))
         except PeerFault as fault:
-            raise AskFailed(str(fault), is_refused=True) from None
+            raise PeerRequestFailed(str(fault), is_refused=True) from None
 
 
 @dataclass
@@ -68,16 +68,16 @@ class Node:
 
     def __post_init__(self) -> None:
         self.state.mkdir(parents=True, exist_ok=True)
-        threads = Threads()
+        threads = DiskThreadPool()
         self.journal = JobJournal(self.state, self.unix)
         self.journal.load()
         means: Any = SimpleNamespace(journal=self.journal)
-        self.work = Workloads(means)
+        self.work = WorkloadManager(means)
         self.work.begun.set()
-        self.luggage = Luggage(
+        self.luggage = CheckpointReceiver(
             work=self.work,
             neighbours=self.wire,
-            staging=Staging(self.state, ROOMY),
+            staging=StagingArea(self.state, ROOMY),
             threads=threads,
             clock=lambda: trio.current_time() + self.ahead_seconds,
             unix_clock=self.unix,
@@ -85,8 +85,8 @@ class Node:
             kept_job=self.kept.get,
             settings=QUICK,
         )
-        self.serving = Serving(secret=SECRET, threads=threads)
-        self.offers = Offers(self.work, self.serving, threads, self.luggage)
+        self.serving = CheckpointServer(secret=SECRET, threads=threads)
+        self.offers = CheckpointSender(self.work, self.serving, threads, self.luggage)
 
     def unix(self) -> float:
         return unix_seconds() + self.ahead_seconds
@@ -105,7 +105,7 @@ class Node:
             job=job_id(number),
             epoch=epoch,
             at_unix_seconds=self.unix(),
-            spec=kept_spec(read(spec)),
+            spec=encode_stored_spec(read(spec)),
             uid=owner.uid,
             gid=owner.gid,
             from_node=GIVER.hex() if digest else "",
@@ -157,7 +157,7 @@ def read(spec: dict[str, Any]) -> JobSpec:
     return spec_of({"name": "counter", "command": ["true"], "checkpoint": {"class": "app"}} | spec)
 
 
-def fetch_of(job: Job, checkpoint: Checkpoint) -> Fetch:
+def fetch_of(job: Job, checkpoint: Checkpoint) -> FetchCheckpoint:
     stage = Stage(
         job=job.id,
         epoch=job.epoch,
@@ -168,4 +168,4 @@ def fetch_of(job: Job, checkpoint: Checkpoint) -> Fetch:
         token=checkpoint.token,
         is_shared=checkpoint.is_shared,
     )
-    return Fetch(giver=GIVER, stage=stage)
+    return FetchCheckpoint(giver=GIVER, stage=stage)

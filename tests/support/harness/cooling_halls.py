@@ -18,32 +18,32 @@ from trio.testing import (
     wait_all_threads_completed,
 )
 
-from esnode.control.audit import Entry, read_entries
-from esnode.control.cooling.controller import Cooling
-from esnode.control.cooling.limits import HeldLimits
-from esnode.control.cooling.monitor import HeatWatch
-from esnode.control.cooling.policy import Settings
-from esnode.control.executor import Acting, Clocks
+from esnode.control.audit import AuditEntry, read_entries
+from esnode.control.cooling.controller import CoolingController
+from esnode.control.cooling.limits import ThermalLimits
+from esnode.control.cooling.monitor import ThermalMonitor
+from esnode.control.cooling.policy import ThermalSettings
+from esnode.control.executor import ActionExecutor, Clocks
 from esnode.control.guardrails.types import PREEMPTION, SHARING, THERMAL, Mode
-from esnode.control.preemption import Yielding
+from esnode.control.preemption import PreemptionAuthorizer
 from esnode.drivers.limits.gpu import GpuLimits
 from esnode.drivers.simulated.machine import CoolingSet, Event
 from esnode.power.audit import PowerAudit
-from esnode.power.cap_writer import PowerHardware
-from esnode.power.controller import Powering
-from esnode.power.dependencies import Means, PowerTerms
-from esnode.power.devices import Devices
-from esnode.power.gate import Gate
-from esnode.power.ledger_store import PowerLogs
+from esnode.power.cap_writer import CapWriter
+from esnode.power.controller import PowerController
+from esnode.power.dependencies import NodePowerSettings, PowerDependencies
+from esnode.power.devices import PowerDevices
+from esnode.power.gate import PowerGate
+from esnode.power.ledger_store import LedgerStore
 from esnode.power.setter import Journal, PowerSetter
 from esnode.readings.snapshot import GpuState, Snapshot
-from esnode.workloads.dependencies import WorkMeans
+from esnode.workloads.dependencies import WorkloadDependencies
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Owner
 from esnode.workloads.journal import JobJournal
-from esnode.workloads.local_scheduler import LocalPlacer
-from esnode.workloads.machine import NodeName, PowerRoom
-from esnode.workloads.manager import Workloads
+from esnode.workloads.local_scheduler import LocalScheduler
+from esnode.workloads.machine import NodeName, PowerHeadroom
+from esnode.workloads.manager import WorkloadManager
 from esnode.workloads.metering import JobMeter
 from esnode.workloads.simulated import OnSimulatedGpus
 from esnode.workloads.spec import JobSpec
@@ -53,7 +53,9 @@ from tests.support.harness.simulated_world import World, happen
 MOVABLE = JobSpec(name="movable", command=("true",), gpu_count=1, is_preemptible=True)
 MOVABLE = replace(MOVABLE, checkpoint="app", checkpoint_timeout_seconds=2.0)
 OWNER = Owner(uid=1000, gid=1000, user="alice")
-QUICK = Settings(reset_seconds=20.0, penalty_min_seconds=10.0, raise_ratio=0.1, raise_seconds=5.0)
+QUICK = ThermalSettings(
+    reset_seconds=20.0, penalty_min_seconds=10.0, raise_ratio=0.1, raise_seconds=5.0
+)
 """Patience for tests: full power is back within minutes."""
 
 
@@ -65,11 +67,11 @@ async def drained(job: object) -> None:
 class Life:
     """One life of the agent's part in it."""
 
-    acting: Acting
-    heat: HeatWatch
-    power: Powering
-    work: Workloads
-    cooling: Cooling
+    acting: ActionExecutor
+    heat: ThermalMonitor
+    power: PowerController
+    work: WorkloadManager
+    cooling: CoolingController
 
 
 @dataclass
@@ -80,7 +82,7 @@ class CoolingHall:
     clock: MockClock
     spec: str = "h100x2"
     mode: Mode = Mode.ENFORCE
-    settings: Settings = QUICK
+    settings: ThermalSettings = QUICK
     settling_seconds: float = 0.0
     thermal_per_hour: int = 60
     power_reason: str = ""
@@ -132,7 +134,7 @@ class CoolingHall:
 
     # -- its agents -------------------------------------------------------------------------------
 
-    def entries(self, phase: str = "") -> list[Entry]:
+    def entries(self, phase: str = "") -> list[AuditEntry]:
         found = read_entries(self.folder / "control")
         return [one for one in found if phase in ("", one.text("phase"))]
 
@@ -143,7 +145,7 @@ class CoolingHall:
     def _make(self) -> Life:
         unix = self._unix
         clocks = Clocks(boottime=self._now, monotonic=self._now, unix=unix)
-        acting = Acting(
+        acting = ActionExecutor(
             (replace(THERMAL, per_hour_count=self.thermal_per_hour), PREEMPTION, SHARING),
             {"thermal": self.mode, "preemption": self.mode, "sharing": self.mode},
             self.folder,
@@ -151,22 +153,22 @@ class CoolingHall:
             tell=self.told.append,
             settling_seconds=self.settling_seconds,
         )
-        heat = HeatWatch(acting.rules_line, self.told.append, self.settings)
+        heat = ThermalMonitor(acting.rules_line, self.told.append, self.settings)
         power = self._make_power()
         journal = JobJournal(self.folder, unix)
-        work = Workloads(
-            WorkMeans(
+        work = WorkloadManager(
+            WorkloadDependencies(
                 journal=journal,
                 adapter=OnSimulatedGpus(self.jobs, self.driver),
-                placer=LocalPlacer(
+                placer=LocalScheduler(
                     node=lambda: NodeName(id="ab", name="n1", rack="r01"),
-                    power=PowerRoom,
+                    power=PowerHeadroom,
                     boot_id=lambda: "b1",
                     refusals=heat.refusals,
                     why_no_preemption=lambda: acting.rules_line("preemption"),
                 ),
                 gate=power.means.gate,
-                room_rules=Yielding(acting, interval_seconds=5.0, unix_clock=unix),
+                room_rules=PreemptionAuthorizer(acting, interval_seconds=5.0, unix_clock=unix),
                 meter=JobMeter(),
                 drain=drained,
                 unix_clock=unix,
@@ -174,10 +176,10 @@ class CoolingHall:
                 read_boot_id=lambda: "b1",
             )
         )
-        cooling = Cooling(
+        cooling = CoolingController(
             acting=acting,
             heat=heat,
-            limits=HeldLimits(power),
+            limits=ThermalLimits(power),
             work=work,
             interval_seconds=5.0,
             unix_clock=unix,
@@ -185,23 +187,23 @@ class CoolingHall:
         )
         return Life(acting, heat, power, work, cooling)
 
-    def _make_power(self) -> Powering:
-        devices = Devices(settle_seconds=2.0, rest_watts=100)
+    def _make_power(self) -> PowerController:
+        devices = PowerDevices(settle_seconds=2.0, rest_watts=100)
         setter = PowerSetter([GpuLimits(self.driver)], Journal(self.folder / "power"))
-        hardware = PowerHardware(setter, devices, clock=self._now, tell=lambda told: None)
-        gate = Gate()
+        hardware = CapWriter(setter, devices, clock=self._now, tell=lambda told: None)
+        gate = PowerGate()
         if self.is_power_known:
             gate.open()
-        means = Means(
-            terms=PowerTerms(settle_seconds=2.0, static_reason=self.power_reason),
+        means = PowerDependencies(
+            terms=NodePowerSettings(settle_seconds=2.0, static_reason=self.power_reason),
             gate=gate,
-            logs=PowerLogs(self.folder, self.told.append),
+            logs=LedgerStore(self.folder, self.told.append),
             audit=PowerAudit(self.folder, self._unix),
             clock=self._now,
             rng=random.Random(7),
             read_boot_id=lambda: "b1",
         )
-        return Powering(means, hardware)
+        return PowerController(means, hardware)
 
     def _now(self) -> float:
         return self.world.now_seconds
@@ -217,7 +219,7 @@ class CoolingHall:
         async with trio.open_nursery() as nursery:
             await nursery.start(life.acting.run)
             await nursery.start(life.cooling.run)
-            assert isinstance(life.power.hardware, PowerHardware)
+            assert isinstance(life.power.hardware, CapWriter)
             await life.power.hardware.discover()
             nursery.start_soon(life.work.run)
             await life.work.begun.wait()

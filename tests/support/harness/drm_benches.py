@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from esnode.drivers.composite import SeveralGpus
+from esnode.drivers.composite import CompositeGpuDriver
 from esnode.drivers.drm import Amd, DrmDriver, Intel
 from tests.support.builders.drm_trees import (
     address_of,
@@ -119,7 +119,7 @@ def several(folder: Path, nvidia: GpuBench) -> Iterator[GpuBench]:
             one.pass_seconds(seconds)
 
     yield GpuBench(
-        driver=SeveralGpus((nvidia.driver, *(hall.driver for hall in halls))),
+        driver=CompositeGpuDriver((nvidia.driver, *(hall.driver for hall in halls))),
         lose=lambda uuid: whose(uuid).lose(uuid),
         hang=lambda uuid: whose(uuid).hang(uuid),
         resume=lambda uuid: whose(uuid).resume(uuid),

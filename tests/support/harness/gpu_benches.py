@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pynvml
 
-from esnode.drivers.access import GpuAccess, SwitchedGpus
+from esnode.drivers.access import GatedGpuDriver, GpuAccess
 from esnode.drivers.nvml import NvmlDriver
 from esnode.drivers.simulated.machine import CLEAR, HANG, LOST, XID, FaultInjected, MigSet
 from tests.support.fakes import nvml_gpu
@@ -87,7 +87,7 @@ def library_bench(folder: Path) -> Iterator[GpuBench]:
 
     with library.loaded_here():
         yield GpuBench(
-            driver=SwitchedGpus(NvmlDriver(procfs_path=folder), GpuAccess()),
+            driver=GatedGpuDriver(NvmlDriver(procfs_path=folder), GpuAccess()),
             lose=lambda uuid: library.lose(numbers[uuid]),
             hang=lambda uuid: library.hang(numbers[uuid], function),
             resume=lambda uuid: library.resume(numbers[uuid], function),

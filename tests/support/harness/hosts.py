@@ -18,10 +18,10 @@ from cluster.gossip.settings import GossipSettings
 from cluster.identity.credentials import save_node
 from cluster.identity.enrolment import (
     AuthorityKeys,
-    InviteWish,
+    InviteOptions,
     NodeKeys,
     add_operator,
-    found_cluster,
+    create_authority,
     issue_invite,
     join,
     open_invite,
@@ -29,13 +29,13 @@ from cluster.identity.enrolment import (
 from cluster.identity.operator_records import (
     OperatorAdded,
     OperatorRecord,
+    OperatorStatement,
     SignedRecord,
-    Statement,
     log_root,
     sign_record,
 )
 from cluster.membership.peer import Effect
-from cluster.node.host import Answer, Host, HostSettings
+from cluster.node.host import ClusterHost, HostSettings, MemberRpcHandler
 from cluster.transport.binding import open_both_sockets
 
 
@@ -52,7 +52,7 @@ class Cluster:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.authority: AuthorityKeys = found_cluster(
+        self.authority: AuthorityKeys = create_authority(
             ClusterName("lab"), now_unix_seconds=unix_seconds(), random_bytes=secrets.token_bytes
         )
         folder.mkdir(exist_ok=True)
@@ -73,7 +73,7 @@ class Cluster:
         may_found: bool = False,
         needs_approval: bool = False,
     ) -> "Machine":
-        wish = InviteWish(
+        wish = InviteOptions(
             rack=RackId(rack),
             ttl_seconds=3600,
             may_found=may_found,
@@ -103,11 +103,11 @@ class Cluster:
         authority = OperatorId(self.authority.authority.cluster_id)
         return self._sign(added, self.authority.signer, authority)
 
-    def say(self, statement: Statement) -> SignedRecord:
+    def say(self, statement: OperatorStatement) -> SignedRecord:
         operator_id = self.operator.operator.operator_id
         return self._sign(statement, self.operator.signer, operator_id)
 
-    def _sign(self, statement: Statement, signer: Signer, by: OperatorId) -> SignedRecord:
+    def _sign(self, statement: OperatorStatement, signer: Signer, by: OperatorId) -> SignedRecord:
         cluster_id = self.authority.authority.cluster_id
         head = self.records[-1] if self.records else None
         record = OperatorRecord(
@@ -141,10 +141,10 @@ class Machine:
         port: int = 0,
         gossip: GossipSettings | None = None,
         clock: Callable[[], float] = boottime_seconds,
-        answers: Mapping[str, Answer] | None = None,
-    ) -> AsyncIterator[Host]:
+        answers: Mapping[str, MemberRpcHandler] | None = None,
+    ) -> AsyncIterator[ClusterHost]:
         sockets = open_both_sockets(host, port)
-        node = Host(
+        node = ClusterHost(
             keys=self.keys,
             state_folder=self.folder,
             sockets=sockets,
@@ -172,6 +172,6 @@ async def until(condition: Callable[[], bool], *, seconds: float = 10.0) -> None
             await trio.sleep(0.01)
 
 
-def sees(node: Host) -> dict[str, str]:
+def sees(node: ClusterHost) -> dict[str, str]:
     """Who is what to this node, by name."""
     return {one.name: str(one.status) for one in node.view().gossip.members}

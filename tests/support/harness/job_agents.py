@@ -95,5 +95,5 @@ def end_all(agent_state_dir: Path) -> None:
     # One that was started at the very end may not have written down who it is.
     jobs = {path.name for path in (agent_state_dir / "jobs").glob("*")}
     processes.kill_all(
-        (one.pid, one.start_ticks) for one in processes.find_named() if one.job in jobs
+        (one.pid, one.start_ticks) for one in processes.find_tagged() if one.job in jobs
     )

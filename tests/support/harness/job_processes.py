@@ -15,7 +15,7 @@ from typing import Any
 from cluster.base.files import replace_file
 from esnode.runtime.clock import unix_seconds
 from esnode.workloads import cgroups, processes
-from esnode.workloads.adapters import Given, Seen
+from esnode.workloads.adapters import AttemptStatus, JobAllocation
 from esnode.workloads.cgroups import Cgroups
 from esnode.workloads.ids import make_job_id
 from esnode.workloads.job import Job, Owner, Phase
@@ -25,7 +25,7 @@ from esnode.workloads.local import SUPERVISOR, LocalProcesses
 from esnode.workloads.spec_parser import spec_of
 from tests.support.harness.agents import wait_until
 
-GIVEN = Given(boot_id="this-boot")
+GIVEN = JobAllocation(boot_id="this-boot")
 NOBODY = 65534
 MACHINE_GROUPS = Path("/sys/fs/cgroup")
 
@@ -88,7 +88,7 @@ class Bench:
         replace_file(path, json.dumps(document).encode())
         return [sys.executable, "-I", "-S", str(SUPERVISOR), str(path)]
 
-    def look(self, job: Job) -> Seen:
+    def look(self, job: Job) -> AttemptStatus:
         return self.adapter.look(job)
 
     def path(self, job: Job, name: str = "") -> Path:
@@ -115,7 +115,7 @@ class Bench:
     def wait_for_phase(self, job: Job, phase: str, seconds: float = 10.0) -> None:
         wait_until(lambda: self.state(job)["phase"] == phase, seconds=seconds, why=phase)
 
-    def wait_for_end(self, job: Job, seconds: float = 15.0) -> Seen:
+    def wait_for_end(self, job: Job, seconds: float = 15.0) -> AttemptStatus:
         wait_until(lambda: self.look(job).is_ended, seconds=seconds, why=f"end, {self.look(job)}")
         return self.look(job)
 

@@ -8,16 +8,22 @@ from collections.abc import Iterable
 
 from cluster.base.ids import ClusterId, NodeId, OperatorId
 from cluster.base.signatures import KeyedHashKeyring
-from cluster.identity.operator_records import OperatorRecord, Other, SignedRecord, log_root
-from cluster.rack.ledger.account import Effect, Keep, Say
-from cluster.rack.ledger.commands import BudgetSet, Decree, Founded, Slot, encode_decree
-from cluster.rack.ledger.domain_config import Charter, read_charters
+from cluster.identity.operator_records import OpaqueCommand, OperatorRecord, SignedRecord, log_root
+from cluster.rack.ledger.account import AppendEntry, Effect, SendLedgerMessage
+from cluster.rack.ledger.commands import (
+    BudgetSet,
+    GenesisCommand,
+    PowerCommand,
+    Slot,
+    encode_power_command,
+)
+from cluster.rack.ledger.domain_config import DomainConfig, read_domain_configs
 from cluster.rack.ledger.ledger import Ledger
 from cluster.rack.ledger.messages import Message
-from cluster.rack.ledger.state import Book, Entry, apply_entry
-from cluster.rack.units import SHARES_TOTAL, CurrencyId
+from cluster.rack.ledger.state import LedgerEntry, LedgerState, apply_entry
+from cluster.rack.units import SHARES_TOTAL, PowerDomainId
 
-CURRENCY = CurrencyId("rack:r01")
+CURRENCY = PowerDomainId("rack:r01")
 CLUSTER = ClusterId(bytes(16))
 FLOOR_WATTS = 100
 BUDGET_WATTS = 1300
@@ -37,15 +43,15 @@ class OperatorsLog:
     def __init__(self) -> None:
         self.records: list[SignedRecord] = []
 
-    def sign(self, decree: Decree, *, after: SignedRecord | None = None) -> SignedRecord:
+    def sign(self, decree: PowerCommand, *, after: SignedRecord | None = None) -> SignedRecord:
         """One more record, after the last one or after another."""
-        kind, body = encode_decree(decree)
+        kind, body = encode_power_command(decree)
         before = after or (self.records[-1] if self.records else None)
         record = OperatorRecord(
             cluster_id=CLUSTER,
             sequence=1 if before is None else before.record.sequence + 1,
             previous=log_root(CLUSTER) if before is None else before.hash,
-            statement=Other(kind=kind, body=body),
+            statement=OpaqueCommand(kind=kind, body=body),
             signed_by=OperatorId(bytes(16)),
             written_unix_seconds=0,
         )
@@ -55,19 +61,19 @@ class OperatorsLog:
         return signed
 
     @property
-    def charter(self) -> Charter:
+    def charter(self) -> DomainConfig:
         """By all records."""
         return self.first(len(self.records))
 
-    def first(self, count: int) -> Charter:
+    def first(self, count: int) -> DomainConfig:
         """By the first so many."""
-        return read_charters(self.records[:count])[CURRENCY]
+        return read_domain_configs(self.records[:count])[CURRENCY]
 
 
-def genesis(shares: dict[NodeId, int] | None = None) -> Founded:
+def genesis(shares: dict[NodeId, int] | None = None) -> GenesisCommand:
     """Three nodes, 500, 300 and 200 W."""
     held = shares or {A: SHARES_TOTAL // 2, B: SHARES_TOTAL * 3 // 10, C: SHARES_TOTAL // 5}
-    return Founded(
+    return GenesisCommand(
         currency=CURRENCY,
         budget_watts=BUDGET_WATTS,
         margin_ppm=0,
@@ -99,14 +105,14 @@ class BenchNode:
     """One ledger, with a disk that keeps what it is told to keep, when it is told to."""
 
     def __init__(
-        self, node_id: NodeId, *, entries: Iterable[Entry] = (), may_found: bool = True
+        self, node_id: NodeId, *, entries: Iterable[LedgerEntry] = (), may_found: bool = True
     ) -> None:
-        book = Book(node_id=node_id, currency=CURRENCY)
+        book = LedgerState(node_id=node_id, currency=CURRENCY)
         for entry in entries:
             book = apply_entry(book, entry)
         self.node_id = node_id
-        self.disk: list[Entry] = list(entries)
-        self.waiting: list[Keep] = []
+        self.disk: list[LedgerEntry] = list(entries)
+        self.waiting: list[AppendEntry] = []
         self.said: list[tuple[NodeId, Message]] = []
         self.alarms: list[str] = []
         self.ledger = Ledger(
@@ -122,14 +128,14 @@ class BenchNode:
     def take(self, effects: Iterable[Effect]) -> None:
         """Queue what is to be kept; note what is said."""
         for effect in effects:
-            if isinstance(effect, Keep):
+            if isinstance(effect, AppendEntry):
                 self.waiting.append(effect)
-            elif isinstance(effect, Say):
+            elif isinstance(effect, SendLedgerMessage):
                 self.said += [(to, effect.message) for to in effect.to]
             else:
                 self.alarms.append(effect.line)
 
-    def keep_one(self) -> Entry:
+    def keep_one(self) -> LedgerEntry:
         """The disk has the next entry."""
         keep = self.waiting.pop(0)
         self.disk.append(keep.entry)

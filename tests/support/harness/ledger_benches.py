@@ -6,12 +6,12 @@ from typing import TypeVar
 
 from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring, Signer
-from cluster.rack.ledger.account import Effect, Keep, LedgerAlarm, Say
+from cluster.rack.ledger.account import AppendEntry, Effect, LedgerAlarm, SendLedgerMessage
 from cluster.rack.ledger.ledger import Ledger, LedgerView
 from cluster.rack.ledger.messages import Message
-from cluster.rack.ledger.state import Book, Entry, replay
+from cluster.rack.ledger.state import LedgerEntry, LedgerState, replay
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL
-from simulations.power.operator import CURRENCY, FLOOR_WATTS, Desk
+from simulations.power.operator import CURRENCY, FLOOR_WATTS, SimulatedOperator
 
 THIRD = SHARES_TOTAL // 3
 _Message = TypeVar("_Message")
@@ -23,17 +23,17 @@ class BenchNode:
     def __init__(self, bench: "Bench", name: str, signer: Signer) -> None:
         self.bench, self.name, self.signer = bench, name, signer
         self.id = NodeId.of_public_key(signer.public_key)
-        self.log: list[Entry] = []
-        self.waiting: list[Keep] = []
+        self.log: list[LedgerEntry] = []
+        self.waiting: list[AppendEntry] = []
         self.said: list[tuple[NodeId, Message]] = []
         self.alarms: list[str] = []
         self.now = 0.0
         self.heard = bench.desk.count if hasattr(bench, "desk") else 1
         self.ledger: Ledger
 
-    def start(self, *, book: Book | None = None, may_found: bool = True) -> None:
+    def start(self, *, book: LedgerState | None = None, may_found: bool = True) -> None:
         """A life begins with what the log says, or with this book."""
-        empty = Book(node_id=self.id, currency=CURRENCY)
+        empty = LedgerState(node_id=self.id, currency=CURRENCY)
         self.waiting, self.said = [], []
         self.ledger = Ledger(
             book=replay(empty, self.log) if book is None else book,
@@ -49,16 +49,16 @@ class BenchNode:
         """Put effects aside."""
         for effect in effects:
             match effect:
-                case Keep():
+                case AppendEntry():
                     self.waiting.append(effect)
-                case Say(to=receivers, message=message):
+                case SendLedgerMessage(to=receivers, message=message):
                     self.said += [(to, message) for to in receivers]
                 case LedgerAlarm(line=line):
                     self.alarms.append(line)
 
     # -- the disk ---------------------------------------------------------------------------------
 
-    def keep_one(self) -> Entry:
+    def keep_one(self) -> LedgerEntry:
         """The oldest write comes to disk."""
         keep = self.waiting.pop(0)
         self.log.append(keep.entry)
@@ -66,7 +66,7 @@ class BenchNode:
         self.take(effects)
         return entry
 
-    def keep_all(self) -> list[Entry]:
+    def keep_all(self) -> list[LedgerEntry]:
         """All writes come to disk."""
         kept = []
         while self.waiting:
@@ -74,7 +74,7 @@ class BenchNode:
         return kept
 
     @property
-    def written(self) -> list[type[Entry]]:
+    def written(self) -> list[type[LedgerEntry]]:
         """Kinds of the entries that wait for the disk."""
         return [type(keep.entry) for keep in self.waiting]
 
@@ -121,7 +121,7 @@ class BenchNode:
         return self.ledger.view()
 
     @property
-    def book(self) -> Book:
+    def book(self) -> LedgerState:
         """What is on disk."""
         return self.ledger.book
 
@@ -138,7 +138,7 @@ class Bench:
         self.nodes, self.strangers = nodes[:count], nodes[count:]
         slots: dict[str, NodeId | None] = {f"u{at}": one.id for at, one in enumerate(self.nodes)}
         slots |= {f"spare{at}": None for at in range(strangers)}
-        self.desk = Desk(dynamic_watts + FLOOR_WATTS * len(slots), slots)
+        self.desk = SimulatedOperator(dynamic_watts + FLOOR_WATTS * len(slots), slots)
 
     def begin(self) -> list[BenchNode]:
         """All have started, are members, and their hardware is known to obey."""

@@ -11,12 +11,12 @@ import trio
 import trio.lowlevel
 
 from cluster.base.ids import RackId
-from cluster.identity.enrolment import InviteWish, issue_invite
-from cluster.identity.tokens import print_token
+from cluster.identity.enrolment import InviteOptions, issue_invite
+from cluster.identity.tokens import format_token
 from cluster.rack.model import NodeState
 from esnode.config import Config
 from esnode.config.values import Address
-from esnode.federation.service import Peering
+from esnode.federation.service import ClusterService
 from tests.support.harness.hosts import Cluster, unix_seconds
 
 STATE = NodeState(agent_version="0.2.0", power_draw_watts=500.0, power_draw_age_seconds=0.0)
@@ -30,7 +30,7 @@ def token_of(
     uses: int | None = None,
     **wish: bool,
 ) -> str:
-    asked = InviteWish(
+    asked = InviteOptions(
         rack=RackId(rack),
         ttl_seconds=3600,
         may_found=may_found,
@@ -44,14 +44,14 @@ def token_of(
         now_unix_seconds=unix_seconds(),
         random_bytes=secrets.token_bytes,
     )
-    return print_token(token)
+    return format_token(token)
 
 
 @asynccontextmanager
-async def agent(folder: Path, *, port: int = 0) -> AsyncIterator[Peering]:
+async def agent(folder: Path, *, port: int = 0) -> AsyncIterator[ClusterService]:
     os.makedirs(folder, exist_ok=True)
     config = replace(Config(), cluster_bind=Address("127.0.0.1", port))
-    peering = Peering(state_folder=folder, config=config, agent_version="0.2.0")
+    peering = ClusterService(state_folder=folder, config=config, agent_version="0.2.0")
     async with trio.open_nursery() as nursery:
         nursery.start_soon(peering.run)
         nursery.start_soon(tell_for_ever, peering)
@@ -60,7 +60,7 @@ async def agent(folder: Path, *, port: int = 0) -> AsyncIterator[Peering]:
         nursery.cancel_scope.cancel()
 
 
-async def tell_for_ever(peering: Peering) -> None:
+async def tell_for_ever(peering: ClusterService) -> None:
     while True:
         peering.publish(lambda: STATE)
         await trio.sleep(0.2)

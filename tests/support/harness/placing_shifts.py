@@ -8,10 +8,15 @@ import random
 from dataclasses import dataclass, field, replace
 
 from esnode.workloads.scheduler.decide import Placed, Preempt, decide
-from esnode.workloads.scheduler.machine import MachinePlace, Running
-from esnode.workloads.scheduler.preemption import History, Policy, Preemption, Victim
+from esnode.workloads.scheduler.machine import NodeCapacity, RunningJob
+from esnode.workloads.scheduler.preemption import (
+    Preemption,
+    PreemptionHistory,
+    PreemptionPolicy,
+    Victim,
+)
 from esnode.workloads.scheduler.queueing import effective_priority
-from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.request import ResourceRequest
 from tests.support.builders.placing_places import gpus, machine, with_jobs
 
 STEP_SECONDS = 60.0
@@ -22,7 +27,7 @@ SAVE_SECONDS = 600.0
 class ShiftJob:
     """One job through its life."""
 
-    need: Need
+    need: ResourceRequest
     seconds: float
     """Of work in all."""
     done_seconds: float = 0.0
@@ -38,15 +43,15 @@ class Shift:
 
     node_count: int
     gpu_count: int
-    policy: Policy = field(default_factory=Policy)
+    policy: PreemptionPolicy = field(default_factory=PreemptionPolicy)
     now: float = 0.0
     jobs: dict[str, ShiftJob] = field(default_factory=dict)
-    queue: dict[str, Need] = field(default_factory=dict)
+    queue: dict[str, ResourceRequest] = field(default_factory=dict)
     queued_at: dict[str, float] = field(default_factory=dict)
-    running: dict[str, tuple[str, Running]] = field(default_factory=dict)
+    running: dict[str, tuple[str, RunningJob]] = field(default_factory=dict)
     preemptions: list[Preemption] = field(default_factory=list)
 
-    def submit(self, need: Need, seconds: float) -> None:
+    def submit(self, need: ResourceRequest, seconds: float) -> None:
         came = replace(need, waiting_since_seconds=self.now)
         self.jobs[need.job] = ShiftJob(need=came, seconds=seconds)
         self.queue[need.job] = came
@@ -72,7 +77,7 @@ class Shift:
         made = decide(
             self.queue.values(),
             self.machines(),
-            History(preemptions=recent),
+            PreemptionHistory(preemptions=recent),
             self.now,
             policy=self.policy,
         )
@@ -83,7 +88,7 @@ class Shift:
                 for victim in one.victims:
                     self._drive_out(victim, one)
 
-    def machines(self) -> list[MachinePlace]:
+    def machines(self) -> list[NodeCapacity]:
         return [
             with_jobs(
                 machine(f"n{number}", gpus(self.gpu_count)),
@@ -100,7 +105,7 @@ class Shift:
         life = self.jobs[placed.job]
         waited = self.now - self.queued_at.pop(placed.job)
         life.waited_seconds_max = max(life.waited_seconds_max, waited)
-        started = Running(
+        started = RunningJob(
             job=need.job,
             gpus=placed.gpus,
             priority=need.priority,
@@ -136,7 +141,7 @@ class Shift:
         )
 
 
-def busy_shift(seed: int, policy: Policy, *, hours: float, job_count: int) -> Shift:
+def busy_shift(seed: int, policy: PreemptionPolicy, *, hours: float, job_count: int) -> Shift:
     """Jobs of all priorities come faster than they can be served, then all run to the end."""
     rng = random.Random(seed)
     shift = Shift(node_count=2, gpu_count=4, policy=policy)
@@ -144,7 +149,7 @@ def busy_shift(seed: int, policy: Policy, *, hours: float, job_count: int) -> Sh
     number = 0
     while number < job_count or shift.queue or shift.running:
         while number < job_count and comes[number] <= shift.now:
-            need = Need(
+            need = ResourceRequest(
                 job=f"j{number:03}",
                 gpu_count=rng.choice((1, 1, 2, 4)),
                 priority=rng.randint(0, 9),

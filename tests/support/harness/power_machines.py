@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from cluster.identity.credentials import load_operator
-from cluster.identity.operator_records import Other
-from cluster.rack.ledger.commands import decode_decree
-from cluster.rack.ledger.domain_config import Charter, read_charters
+from cluster.identity.operator_records import OpaqueCommand
+from cluster.rack.ledger.commands import decode_power_command
+from cluster.rack.ledger.domain_config import DomainConfig, read_domain_configs
 from tests.support.builders.cluster_documents import status_document
 from tests.support.builders.power_documents import RACK, cluster_nodes, founded, power_document
 from tests.support.fakes.agent_api import PretendedAgent, of_cluster, pretended_agent
@@ -81,9 +81,9 @@ def change_nodes(agent: PretendedAgent, **states: str) -> None:
 
 def last_decree(agent: PretendedAgent) -> object:
     statement = agent.log().records[-1].record.statement
-    assert isinstance(statement, Other)
-    return decode_decree(statement.kind, statement.body)
+    assert isinstance(statement, OpaqueCommand)
+    return decode_power_command(statement.kind, statement.body)
 
 
-def charter(agent: PretendedAgent) -> Charter:
-    return read_charters(agent.log().records)[RACK]
+def charter(agent: PretendedAgent) -> DomainConfig:
+    return read_domain_configs(agent.log().records)[RACK]

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
-from esnode.cli.demo.budget_checker import Verdict, Witness
+from esnode.cli.demo.budget_checker import BudgetChecker, BudgetCheckResult
 from tests.support.harness.agents import AgentProcess, run_esnode, running_agent, wait_until
 
 GPU = "h100"
@@ -152,15 +152,15 @@ class PowerRack:
         done = run_esnode(self.folder, "simulated", "load", "all", str(ratio), "--path", path)
         assert done.returncode == 0, done.stderr
 
-    def witness(self) -> Witness:
+    def witness(self) -> BudgetChecker:
         """Somebody who believes the machines' files alone."""
-        return Witness(
+        return BudgetChecker(
             [self.machine_path(name) for name in self.names],
             allowed_watts=self.allowed_watts,
             since_seconds=self.since_seconds,
         )
 
-    def verdict(self) -> Verdict:
+    def verdict(self) -> BudgetCheckResult:
         """Every instant since the rack was protected."""
         verdict = self.witness().conclude()
         assert verdict.instants > 0

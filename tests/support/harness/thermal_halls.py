@@ -9,8 +9,8 @@ import itertools
 import random
 from dataclasses import dataclass, field
 
-from esnode.control.cooling.policy import Care, Settings, ThermalCare
-from esnode.drivers.simulated.changes import create, follow
+from esnode.control.cooling.policy import ThermalDecision, ThermalPolicy, ThermalSettings
+from esnode.drivers.simulated.changes import apply_event, create
 from esnode.drivers.simulated.machine import (
     CoolingSet,
     Created,
@@ -25,7 +25,7 @@ from esnode.drivers.simulated.machine import (
 from esnode.drivers.simulated.parts import PARTS
 from esnode.drivers.simulated.physics import advance, operate
 from esnode.drivers.simulated.readout import identify, read_out
-from esnode.readings.thermal_severity import Look, look_of
+from esnode.readings.thermal_severity import ThermalSample, thermal_sample
 
 AISLE_BELOW_HEAT_SINKS_CELSIUS = 5.0
 """The inlet sensor is in the aisle's air; the simulated inlet is the air at the heat sinks."""
@@ -74,7 +74,7 @@ class Hall:
         self,
         spec: str = "h100x2",
         *,
-        settings: Settings | None = None,
+        settings: ThermalSettings | None = None,
         seed: str = "seed",
         look_seconds: float = 1.0,
         is_enforcing: bool = True,
@@ -82,13 +82,13 @@ class Hall:
         self.machine = create(
             Created(spec=spec, seed=seed, host_boot_id="boot", inlet_celsius=30.0), 0.0
         )
-        self.care = ThermalCare(settings)
+        self.care = ThermalPolicy(settings)
         self.seen = {gpu.uuid: Seen() for gpu in self.machine.gpus}
         self.blind: set[str] = set()
         """GPUs whose temperature cannot be read."""
         self.silent: set[str] = set()
         """GPUs that are not read at all."""
-        self.latest: dict[str, Care] = {}
+        self.latest: dict[str, ThermalDecision] = {}
         self._look_seconds = look_seconds
         self._is_enforcing = is_enforcing
 
@@ -97,7 +97,7 @@ class Hall:
         return self.machine.at_seconds
 
     def happen(self, event: Event) -> None:
-        self.machine = follow(self.machine, event, self.now)
+        self.machine = apply_event(self.machine, event, self.now)
 
     def load(self, ratio: float, kind: str = "compute") -> None:
         for gpu in self.machine.gpus:
@@ -119,7 +119,7 @@ class Hall:
                 self.latest[care.gpu] = care
                 self._obey(care)
 
-    def _looks(self) -> list[Look]:
+    def _looks(self) -> list[ThermalSample]:
         looks = []
         for gpu in self.machine.gpus:
             if gpu.uuid in self.silent:
@@ -130,9 +130,9 @@ class Hall:
                 inlet_celsius=self.machine.inlet_celsius,
                 read_process_name=lambda pid: None,
             )
-            look = look_of(reading, at_seconds=self.now)
+            look = thermal_sample(reading, at_seconds=self.now)
             if gpu.uuid in self.blind:
-                look = Look(
+                look = ThermalSample(
                     gpu=look.gpu,
                     at_seconds=look.at_seconds,
                     minimum_watts=look.minimum_watts,
@@ -143,7 +143,7 @@ class Hall:
             looks.append(look)
         return looks
 
-    def _obey(self, care: Care) -> None:
+    def _obey(self, care: ThermalDecision) -> None:
         seen = self.seen[care.gpu]
         seen.word(self.now, care.word)
         seen.drained |= care.must_drain

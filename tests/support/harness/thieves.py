@@ -10,12 +10,20 @@ import trio
 from cluster.base.codec import Value
 from cluster.base.ids import NodeId, RackId
 from cluster.gossip.effects import Rejected
-from cluster.gossip.envelope import Reason, seal
-from cluster.gossip.messages import Address, Claim, Kind, MemberRecord, Message, Statement, Version
+from cluster.gossip.envelope import DropReason, seal
+from cluster.gossip.messages import (
+    Address,
+    Claim,
+    MemberRecord,
+    Message,
+    Statement,
+    StatementKind,
+    Version,
+)
 from cluster.gossip.statements import claim_body, member_body, sign_statement
 from cluster.gossip.wire import encode_message, join_messages
 from cluster.identity.enrolment import NodeKeys
-from cluster.node.host import Host
+from cluster.node.host import ClusterHost
 from cluster.transport.addresses import read_socket_address, to_socket_address
 from tests.support.harness.hosts import Machine
 
@@ -41,7 +49,7 @@ class Thief(AbstractContextManager["Thief"]):
     def address(self) -> Address:
         return read_socket_address(self._socket.getsockname())
 
-    def send(self, data: bytes, *to: Host) -> None:
+    def send(self, data: bytes, *to: ClusterHost) -> None:
         for host in to:
             place = to_socket_address(host.address, socket.AF_INET)
             assert place is not None
@@ -62,7 +70,7 @@ class Thief(AbstractContextManager["Thief"]):
             signer=None if version is None else self.keys.signer,
         )
 
-    def statement(self, kind: Kind, version: Version, body: Sequence[Value]) -> Statement:
+    def statement(self, kind: StatementKind, version: Version, body: Sequence[Value]) -> Statement:
         return sign_statement(
             kind,
             version,
@@ -86,10 +94,12 @@ class Thief(AbstractContextManager["Thief"]):
             rack=identity.rack if rack is None else RackId(rack),
             addresses=(self.address,) if addresses is None else addresses,
         )
-        made = self.statement(Kind.MEMBER, version, member_body(record))
+        made = self.statement(StatementKind.MEMBER, version, member_body(record))
         return made if of is None else in_the_name_of(made, identity.node_id)
 
-    def claim(self, kind: Kind, about: Host, version: Version, sequence: int) -> Statement:
+    def claim(
+        self, kind: StatementKind, about: ClusterHost, version: Version, sequence: int
+    ) -> Statement:
         claim = Claim(subject=about.keys.identity.node_id, subject_version=version)
         return self.statement(kind, Version(epoch=1, sequence=sequence), claim_body(claim))
 
@@ -105,12 +115,12 @@ def in_the_name_of(real: Statement, node_id: NodeId) -> Statement:
     )
 
 
-def rejected(machine: Machine, reason: Reason) -> int:
+def rejected(machine: Machine, reason: DropReason) -> int:
     """How often a node has dropped something for this reason."""
     return sum(isinstance(one, Rejected) and one.reason is reason for one in machine.heard)
 
 
-async def until_rejected(machine: Machine, reason: Reason, count: int = 1) -> None:
+async def until_rejected(machine: Machine, reason: DropReason, count: int = 1) -> None:
     with trio.fail_after(5.0):
         while rejected(machine, reason) < count:  # noqa: ASYNC110  # nobody is told of it
             await trio.sleep(0.01)

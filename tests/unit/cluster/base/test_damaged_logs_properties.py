@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.base.durable import DurableFailed, Kept, RecordLog
+from cluster.base.durable import LoadedLog, RecordLog, StorageError
 from cluster.base.log_records import frame, holds_record, salvage
 
 HEADER = b"esnode test 1\n"
@@ -20,7 +20,7 @@ def is_fill(record: bytes) -> bool:
     return not record or (record.startswith(b"\xff" * 4) and not record[4:].strip(b"\0"))
 
 
-def read(content: bytes) -> Kept:
+def read(content: bytes) -> LoadedLog:
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder) / "it.log"
         path.write_bytes(content)
@@ -38,7 +38,7 @@ def test_a_byte_that_changes_costs_the_record_that_it_was_in_and_no_other() -> N
             damaged[at] ^= change
             if damaged.startswith(b"esnode test 0\n"):
                 # Only the file as it was can tell that from one of another version.
-                with pytest.raises(DurableFailed, match="later version"):
+                with pytest.raises(StorageError, match="later version"):
                     read(bytes(damaged))
                 continue
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.base.durable import DurableFailed, EpochFile, RecordLog
+from cluster.base.durable import EpochFile, RecordLog, StorageError
 
 ADVICE = "no test is run; move it away, which forgets its tests"
 
@@ -48,7 +48,7 @@ def test_damage_with_whole_records_behind_it_is_no_torn_tail(tmp_path: Path, at:
     damaged[begin + at] ^= 0x40
     path.write_bytes(damaged)
 
-    with pytest.raises(DurableFailed, match=f"damaged at byte {begin}, before intact records"):
+    with pytest.raises(StorageError, match=f"damaged at byte {begin}, before intact records"):
         open_log(path).load(may_lose_records=False)
 
     assert path.read_bytes() == damaged
@@ -142,7 +142,7 @@ def test_a_file_that_is_not_ours_is_refused_and_left_alone(
 ) -> None:
     (tmp_path / "it.log").write_bytes(content)
 
-    with pytest.raises(DurableFailed, match=says):
+    with pytest.raises(StorageError, match=says):
         open_log(tmp_path / "it.log").load(may_lose_records=True)
 
     assert (tmp_path / "it.log").read_bytes() == content
@@ -155,7 +155,7 @@ def test_whoever_is_told_to_move_a_log_away_is_told_what_that_costs(
 ) -> None:
     (tmp_path / "it.log").write_bytes(content)
 
-    with pytest.raises(DurableFailed, match="move it away, which forgets its tests"):
+    with pytest.raises(StorageError, match="move it away, which forgets its tests"):
         open_log(tmp_path / "it.log").load(may_lose_records=may_lose_records)
 
 
@@ -169,7 +169,7 @@ def test_a_disk_that_refuses_leaves_the_log_as_it_was(
 
     with monkeypatch.context() as patched:
         patched.setattr(os, "fsync", full)
-        with pytest.raises(DurableFailed, match="No space left"):
+        with pytest.raises(StorageError, match="No space left"):
             log.append([b"second"])
     log.append([b"third"])
 
@@ -242,9 +242,9 @@ def test_records_after_a_replacement_whose_name_did_not_reach_the_disk_are_kept(
             raise OSError(28, "No space left on device")
 
     monkeypatch.setattr("cluster.base.durable.sync_folder", refuse_twice)
-    with pytest.raises(DurableFailed):
+    with pytest.raises(StorageError):
         log.replace([b"sum"])
-    with pytest.raises(DurableFailed):
+    with pytest.raises(StorageError):
         log.append([b"later"])  # the name is not on disk yet
     log.append([b"later"])
 
@@ -259,7 +259,7 @@ def test_a_log_without_a_record_has_lost_them(tmp_path: Path, left_bytes: int) -
     path = tmp_path / "it.log"
     path.write_bytes(path.read_bytes()[:left_bytes])
 
-    with pytest.raises(DurableFailed, match="has lost all its records: no test is run"):
+    with pytest.raises(StorageError, match="has lost all its records: no test is run"):
         open_log(path).load(may_lose_records=False)
 
     assert path.stat().st_size == left_bytes
@@ -275,7 +275,7 @@ def test_a_log_that_could_not_begin_holds_nothing(
     log = open_log(tmp_path / "it.log")
     with monkeypatch.context() as failing:
         failing.setattr("cluster.base.durable.sync_folder", refuse)
-        with pytest.raises(DurableFailed):
+        with pytest.raises(StorageError):
             log.append([b"refused"])
     assert read_again(tmp_path)[0] == ()
 
@@ -301,5 +301,5 @@ def test_nothing_is_written_beyond_the_end_of_a_file_that_became_shorter(tmp_pat
     path = next(tmp_path.iterdir())
     path.write_bytes(path.read_bytes()[:30])
 
-    with pytest.raises(DurableFailed):
+    with pytest.raises(StorageError):
         log.append([b"three"])

@@ -5,9 +5,9 @@ import hashlib
 import pytest
 
 from cluster.base.ids import ClusterId
-from cluster.gossip.entry import entry_hash, hold
-from cluster.gossip.envelope import Reason, look
-from cluster.gossip.messages import Kind
+from cluster.gossip.entry import entry_hash, make_entry
+from cluster.gossip.envelope import DropReason, parse_envelope
+from cluster.gossip.messages import StatementKind
 from cluster.identity.admission import encode_admission
 from tests.compat.golden import reader
 from tests.compat.golden.cases import SIGNED, STATEMENTS, Golden
@@ -64,7 +64,7 @@ def test_every_tag_and_every_kind_is_pinned() -> None:
     forms = {data[0] for name, data in pinned.items() if name.startswith("datagram-")}
     frames = {reader.read_frame(data)[1] for name, data in pinned.items() if "frame-" in name}
     assert tags == set(range(1, 12))
-    assert kinds == set(range(1, 7)) == {int(kind) for kind in Kind}
+    assert kinds == set(range(1, 7)) == {int(kind) for kind in StatementKind}
     assert forms == {0xE1, 0xE2}
     assert frames == {"hello", "request", "part", "end", "fault"}
 
@@ -81,15 +81,15 @@ def test_one_other_bit_is_no_longer_signed() -> None:
 
 
 def test_a_datagram_of_another_cluster_is_told_by_its_head() -> None:
-    assert look(SIGNED, ClusterId(bytes(16))) is Reason.CLUSTER
+    assert parse_envelope(SIGNED, ClusterId(bytes(16))) is DropReason.CLUSTER
 
 
 def test_the_hash_of_an_entry_is_the_one_of_the_document() -> None:
-    content = STATEMENTS[Kind.MEMBER].encoded[:-64]
+    content = STATEMENTS[StatementKind.MEMBER].encoded[:-64]
 
     content_hash = _blake(content)
 
-    held = hold(STATEMENTS[Kind.MEMBER])
+    held = make_entry(STATEMENTS[StatementKind.MEMBER])
     assert held.content_hash == int.from_bytes(content_hash, "big")
     assert entry_hash(A, held) == int.from_bytes(_blake(bytes(A), content_hash), "big")
 

@@ -7,11 +7,19 @@ import pytest
 
 from cluster.base.ids import ClusterId, NodeId
 from cluster.base.signatures import SIGNATURE_BYTES
-from cluster.gossip.effects import Status
-from cluster.gossip.envelope import Reason
-from cluster.gossip.inputs import Refused
-from cluster.gossip.member_identity import Introduction
-from cluster.gossip.messages import Address, Application, Kind, MemberRecord, Message, Ping, Version
+from cluster.gossip.effects import MemberStatus
+from cluster.gossip.envelope import DropReason
+from cluster.gossip.inputs import PortUnreachable
+from cluster.gossip.member_identity import MemberIdentity
+from cluster.gossip.messages import (
+    Address,
+    Application,
+    MemberRecord,
+    Message,
+    Ping,
+    StatementKind,
+    Version,
+)
 from cluster.gossip.statements import member_body
 from simulations import faults
 from simulations.forgery import claim, datagram, forged, member_record, statement
@@ -27,7 +35,9 @@ def test_a_record_that_a_member_forges_for_another_changes_nothing() -> None:
     record = MemberRecord(
         name=victim.introduction.name, rack=victim.introduction.rack, addresses=(thief.address,)
     )
-    own = statement(Kind.MEMBER, Version(epoch=9, sequence=9), member_body(record), thief.signer)
+    own = statement(
+        StatementKind.MEMBER, Version(epoch=9, sequence=9), member_body(record), thief.signer
+    )
     raised = forged(own, victim.node_id)
 
     fleet.inject(observer, datagram([raised], thief.node_id))
@@ -35,7 +45,7 @@ def test_a_record_that_a_member_forges_for_another_changes_nothing() -> None:
     seen = view_of(fleet, observer).get(victim.node_id)
     assert seen is not None
     assert seen.version == Version(epoch=1, sequence=1)
-    assert observer.told.rejected[Reason.SIGNATURE] == 1
+    assert observer.told.rejected[DropReason.SIGNATURE] == 1
 
 
 def test_a_member_cannot_raise_the_version_of_another_by_accusing_it() -> None:
@@ -49,7 +59,7 @@ def test_a_member_cannot_raise_the_version_of_another_by_accusing_it() -> None:
     fleet.run_for(2.0)
 
     assert {status_of(fleet, node, victim) for node in fleet.nodes if node is not victim} == {
-        Status.ALIVE
+        MemberStatus.ALIVE
     }
     assert view_of(fleet, victim).version == Version(epoch=1, sequence=1)
 
@@ -58,15 +68,15 @@ def test_one_liar_makes_nobody_fail() -> None:
     fleet = joined(10)
     liar, victim = fleet.nodes[2], fleet.nodes[1]
 
-    for kind in (Kind.SUSPECT, Kind.FAILED):
+    for kind in (StatementKind.SUSPECT, StatementKind.FAILED):
         lie = claim(liar, victim, view_of(fleet, victim).version, kind)
         for node in fleet.nodes:
             fleet.inject(node, datagram([lie], liar.node_id))
     fleet.run_for(15.0)
 
-    assert changes_to(fleet, Status.FAILED) == []
+    assert changes_to(fleet, MemberStatus.FAILED) == []
     assert {status_of(fleet, node, victim) for node in fleet.nodes if node is not victim} == {
-        Status.ALIVE
+        MemberStatus.ALIVE
     }
 
 
@@ -92,7 +102,7 @@ def test_whoever_accuses_more_than_half_is_not_heard_any_more() -> None:
     fleet = joined(10)
     liar, observer = fleet.nodes[2], fleet.nodes[5]
     lies: list[Message] = [
-        claim(liar, victim, Version(epoch=1, sequence=1), Kind.FAILED)
+        claim(liar, victim, Version(epoch=1, sequence=1), StatementKind.FAILED)
         for victim in fleet.nodes
         if victim not in (liar, observer)
     ]
@@ -100,7 +110,9 @@ def test_whoever_accuses_more_than_half_is_not_heard_any_more() -> None:
     for lie in lies:
         fleet.inject(observer, datagram([lie], liar.node_id))
 
-    suspects = [one for one in view_of(fleet, observer).members if one.status is Status.SUSPECT]
+    suspects = [
+        one for one in view_of(fleet, observer).members if one.status is MemberStatus.SUSPECT
+    ]
     assert len(suspects) == 5
 
 
@@ -118,7 +130,7 @@ def test_a_repeated_datagram_is_refused_before_its_signature_is_looked_at() -> N
     for data in signed:
         fleet.inject(observer, data)
 
-    assert observer.told.rejected[Reason.REPLAYED] == len(signed) > 0
+    assert observer.told.rejected[DropReason.REPLAYED] == len(signed) > 0
     assert view_of(fleet, observer).checks_total == before
 
 
@@ -135,7 +147,7 @@ def test_an_observer_that_restarts_cannot_be_fed_the_past() -> None:
     fleet.introduce_all()
     fleet.inject(observer, datagram([old], subject.node_id))
 
-    assert observer.told.rejected[Reason.REPLAYED] == 1
+    assert observer.told.rejected[DropReason.REPLAYED] == 1
     assert view_of(fleet, observer).get(subject.node_id) is None
 
 
@@ -162,7 +174,7 @@ def test_an_application_message_is_delivered_once_and_never_from_a_recording() -
 
     assert first == [message]
     assert observer.told.delivered == []
-    assert observer.told.rejected[Reason.UNANCHORED] == 1
+    assert observer.told.rejected[DropReason.UNANCHORED] == 1
     fleet.ask(sender, lambda core, now: core.send_application(observer.node_id, message, now))
     fleet.run_for(0.1)
     assert [one.message for one in observer.told.delivered] == [message]
@@ -173,7 +185,7 @@ def test_two_contents_under_one_version_are_proof_quarantined_and_told_to_all() 
     twin = fleet.nodes[1]
     version = Version(epoch=1, sequence=2)
     other = statement(
-        Kind.MEMBER,
+        StatementKind.MEMBER,
         version,
         member_body(
             MemberRecord(
@@ -205,7 +217,7 @@ def test_a_record_that_contradicts_its_certificate_is_dropped() -> None:
 
     fleet.inject(observer, datagram([lie], mover.node_id))
 
-    assert observer.told.rejected[Reason.CONTRADICTS_CERTIFICATE] == 1
+    assert observer.told.rejected[DropReason.CONTRADICTS_CERTIFICATE] == 1
 
 
 def test_a_removed_node_is_ignored_at_once_and_by_all_within_a_second() -> None:
@@ -219,12 +231,12 @@ def test_a_removed_node_is_ignored_at_once_and_by_all_within_a_second() -> None:
     fleet.obey(fleet.nodes[0], record)
     fleet.run_for(1.0)
     told = [status_of(fleet, node, bad) for node in others]
-    heard = Counter(node.told.rejected[Reason.EXCLUDED] > 0 for node in others)
+    heard = Counter(node.told.rejected[DropReason.EXCLUDED] > 0 for node in others)
     fleet.run_for(3.0)
 
-    assert told == [Status.REMOVED] * 49
+    assert told == [MemberStatus.REMOVED] * 49
     assert heard[True] > 0
-    assert {status_of(fleet, node, bad) for node in others} == {Status.REMOVED}
+    assert {status_of(fleet, node, bad) for node in others} == {MemberStatus.REMOVED}
     assert len({view_of(fleet, node).digest for node in others}) == 1
 
 
@@ -241,26 +253,26 @@ def test_a_node_that_was_cut_off_when_one_was_removed_is_told_when_it_is_back() 
     fleet.network.heal()
     fleet.run_for(3.0)
 
-    assert before is not Status.REMOVED
-    assert status_of(fleet, lone, bad) is Status.REMOVED
+    assert before is not MemberStatus.REMOVED
+    assert status_of(fleet, lone, bad) is MemberStatus.REMOVED
 
 
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        pytest.param(b"", Reason.LENGTH, id="empty"),
-        pytest.param(bytes(1401), Reason.LENGTH, id="too-long"),
-        pytest.param(bytes(200), Reason.FORMAT, id="another-format"),
+        pytest.param(b"", DropReason.LENGTH, id="empty"),
+        pytest.param(bytes(1401), DropReason.LENGTH, id="too-long"),
+        pytest.param(bytes(200), DropReason.FORMAT, id="another-format"),
         pytest.param(
             datagram([], NodeId(bytes(16)), cluster_id=OTHER_CLUSTER),
-            Reason.CLUSTER,
+            DropReason.CLUSTER,
             id="another-cluster",
         ),
-        pytest.param(datagram([], NodeId(bytes(16))), Reason.UNKNOWN, id="a-stranger"),
+        pytest.param(datagram([], NodeId(bytes(16))), DropReason.UNKNOWN, id="a-stranger"),
     ],
 )
 def test_what_is_not_ours_is_dropped_without_a_look_at_any_signature(
-    data: bytes, reason: Reason
+    data: bytes, reason: DropReason
 ) -> None:
     fleet = joined(2)
     before = view_of(fleet, fleet.nodes[0]).checks_total
@@ -278,7 +290,7 @@ def test_a_question_under_no_signature_is_not_answered() -> None:
 
     fleet.inject(node, datagram([ping], other.node_id))
 
-    assert node.told.rejected[Reason.NOT_ALLOWED] == 1
+    assert node.told.rejected[DropReason.NOT_ALLOWED] == 1
 
 
 def test_a_flood_of_junk_costs_a_bounded_number_of_checks_and_others_are_still_heard() -> None:
@@ -294,10 +306,10 @@ def test_a_flood_of_junk_costs_a_bounded_number_of_checks_and_others_are_still_h
             fleet.run_for(0.1)
 
     assert view_of(fleet, node).checks_total - before <= 20 + 20 * 1.0 + 60
-    assert node.told.rejected[Reason.BUDGET] > 4900
+    assert node.told.rejected[DropReason.BUDGET] > 4900
     fleet.run_for(2.0)
-    assert changes_to(fleet, Status.FAILED) == []
-    assert status_of(fleet, node, other) is Status.ALIVE
+    assert changes_to(fleet, MemberStatus.FAILED) == []
+    assert status_of(fleet, node, other) is MemberStatus.ALIVE
 
 
 def test_evidence_of_a_refusal_counts_only_where_it_was_asked_for() -> None:
@@ -305,15 +317,17 @@ def test_evidence_of_a_refusal_counts_only_where_it_was_asked_for() -> None:
     node = fleet.nodes[0]
 
     fleet.run_for(0.3)
-    fleet.ask(node, lambda core, now: core.receive(Refused(address=Address("10.7.7.7:1")), now))
+    fleet.ask(
+        node, lambda core, now: core.receive(PortUnreachable(address=Address("10.7.7.7:1")), now)
+    )
 
-    assert changes_to(fleet, Status.SUSPECT) == []
+    assert changes_to(fleet, MemberStatus.SUSPECT) == []
 
 
 def test_a_certificate_for_ourselves_from_elsewhere_is_passed_over() -> None:
     fleet = joined(2)
     node = fleet.nodes[0]
-    other = Introduction(
+    other = MemberIdentity(
         node_id=node.node_id,
         public_key=bytes(32),
         name=node.introduction.name,

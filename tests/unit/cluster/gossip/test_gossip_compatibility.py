@@ -6,8 +6,15 @@ import pytest
 
 from cluster.base.codec import Document, Value, decode_document, encode_document
 from cluster.base.errors import Malformed
-from cluster.gossip.effects import Status
-from cluster.gossip.messages import Evidence, Kind, Page, Ping, StateDigest, Statement
+from cluster.gossip.effects import MemberStatus
+from cluster.gossip.messages import (
+    DigestPage,
+    Evidence,
+    Ping,
+    StateDigest,
+    Statement,
+    StatementKind,
+)
 from cluster.gossip.statements import (
     read_claim,
     read_member,
@@ -17,7 +24,12 @@ from cluster.gossip.statements import (
     sign_statement,
 )
 from cluster.gossip.wire import decode_message, decode_payload, encode_message, join_messages
-from cluster.membership.records import decode_paper, decode_papers, decode_request, encode_paper
+from cluster.membership.records import (
+    decode_membership_record,
+    decode_membership_records,
+    decode_request,
+    encode_membership_record,
+)
 from cluster.rack.report import decode_report, encode_report
 from cluster.rack.wire import (
     decode_node_state,
@@ -65,11 +77,13 @@ def test_a_message_with_more_fields_is_read(
 @pytest.mark.parametrize(
     ("message", "place"),
     [
-        pytest.param(Page(begin=b"\x07" + bytes(15), end=b"\xff" * 16, entries=()), 3, id="page"),
+        pytest.param(
+            DigestPage(begin=b"\x07" + bytes(15), end=b"\xff" * 16, entries=()), 3, id="page"
+        ),
         pytest.param(StateDigest(entries=()), 1, id="state-digest"),
     ],
 )
-def test_an_entry_with_more_fields_is_read(message: Page | StateDigest, place: int) -> None:
+def test_an_entry_with_more_fields_is_read(message: DigestPage | StateDigest, place: int) -> None:
     _, _, full, _ = next(one for one in cases.messages() if type(one[2]) is type(message))
 
     assert decode_message(with_longer_items(encode_message(full), place)) == full
@@ -87,15 +101,15 @@ def test_a_ping_of_a_version_that_did_not_know_the_bare_kind_is_read() -> None:
 @pytest.mark.parametrize(
     ("kind", "read"),
     [
-        pytest.param(Kind.MEMBER, read_member, id="member"),
-        pytest.param(Kind.STATE, read_state, id="state"),
-        pytest.param(Kind.SUMMARY, read_summary, id="summary"),
-        pytest.param(Kind.SUSPECT, read_claim, id="suspect"),
-        pytest.param(Kind.FAILED, read_claim, id="failed"),
+        pytest.param(StatementKind.MEMBER, read_member, id="member"),
+        pytest.param(StatementKind.STATE, read_state, id="state"),
+        pytest.param(StatementKind.SUMMARY, read_summary, id="summary"),
+        pytest.param(StatementKind.SUSPECT, read_claim, id="suspect"),
+        pytest.param(StatementKind.FAILED, read_claim, id="failed"),
     ],
 )
 def test_the_body_of_a_statement_with_more_fields_is_read(
-    kind: Kind, read: Callable[[bytes], object]
+    kind: StatementKind, read: Callable[[bytes], object]
 ) -> None:
     body = cases.BODIES[kind]
     longer = sign_statement(kind, FIRST, (*body, *LATER), cluster_id=CLUSTER, signer=SIGNER)
@@ -107,7 +121,7 @@ def test_the_body_of_a_statement_with_more_fields_is_read(
 
 
 def test_evidence_of_a_later_version_counts_for_no_more_than_silence() -> None:
-    *fields, _ = cases.BODIES[Kind.SUSPECT]
+    *fields, _ = cases.BODIES[StatementKind.SUSPECT]
 
     assert read_claim(encode_document((*fields, 7))).evidence is Evidence.SILENCE
 
@@ -123,15 +137,17 @@ def test_a_frame_with_more_fields_is_read(frame: object, says: str, plain: Value
     "paper", [stream_cases.CHAIN, stream_cases.TOGETHER[0], stream_cases.RECORD], ids=type
 )
 def test_a_paper_with_more_fields_is_read(paper: object) -> None:
-    encoded = encode_paper(paper)  # type: ignore[arg-type]  # each is a paper
+    encoded = encode_membership_record(paper)  # type: ignore[arg-type]  # each is a paper
 
-    assert decode_paper(extended(encoded)) == paper
+    assert decode_membership_record(extended(encoded)) == paper
 
 
 def test_an_admission_of_one_alone_is_read_with_more_fields_behind_its_empty_branches() -> None:
-    alone = decode_document(encode_paper(stream_cases.ADMISSION))
+    alone = decode_document(encode_membership_record(stream_cases.ADMISSION))
 
-    assert decode_paper(extended(encode_document((*alone, b"")))) == stream_cases.ADMISSION
+    assert (
+        decode_membership_record(extended(encode_document((*alone, b"")))) == stream_cases.ADMISSION
+    )
 
 
 @pytest.mark.parametrize(
@@ -187,10 +203,10 @@ def test_what_is_wholly_unknown_is_passed_over_and_what_is_beside_it_is_read() -
             encode_message(cases.ACK),
         ]
     )
-    papers = [encode_document((1, "deed", b"x")), encode_paper(stream_cases.CHAIN)]
+    papers = [encode_document((1, "deed", b"x")), encode_membership_record(stream_cases.CHAIN)]
 
     assert decode_payload(payload) == (cases.PING, cases.ACK)
-    assert decode_papers(papers) == (stream_cases.CHAIN,)
+    assert decode_membership_records(papers) == (stream_cases.CHAIN,)
     assert decode_frame(encode_document((1, "gossip-about", b"x"))) is None
 
 
@@ -205,11 +221,11 @@ def test_a_member_whose_record_says_more_is_a_member_and_its_bytes_are_passed_on
     fleet = joined(4)
     later, observer = fleet.nodes[1], fleet.nodes[0]
     body = (later.introduction.name, later.introduction.rack, (later.address,), b"", *LATER)
-    longer: Statement = statement(Kind.MEMBER, FAR, body, later.signer)
+    longer: Statement = statement(StatementKind.MEMBER, FAR, body, later.signer)
 
     fleet.inject(observer, datagram([longer], later.node_id))
     fleet.run_for(2.0)
 
     seen = [view_of(fleet, fleet.nodes[at]).get(later.node_id) for at in (0, 2, 3)]
-    assert {status_of(fleet, fleet.nodes[at], later) for at in (0, 2, 3)} == {Status.ALIVE}
+    assert {status_of(fleet, fleet.nodes[at], later) for at in (0, 2, 3)} == {MemberStatus.ALIVE}
     assert {None if one is None else one.version.epoch for one in seen} == {2}

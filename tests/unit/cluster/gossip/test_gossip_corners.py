@@ -3,8 +3,8 @@
 import pytest
 
 from cluster.base.ids import ClusterId
-from cluster.gossip.effects import Status
-from cluster.gossip.envelope import Envelope, look
+from cluster.gossip.effects import MemberStatus
+from cluster.gossip.envelope import Envelope, parse_envelope
 from cluster.gossip.inputs import Backlog
 from cluster.gossip.messages import Address, PingRequest
 from cluster.gossip.wire import decode_payload
@@ -27,7 +27,7 @@ def test_whoever_joins_knows_at_once_who_has_failed_before(seed: int) -> None:
     fleet.run_for(10.0)
 
     fleet.start(late, [fleet.nodes[0]])
-    known = fleet.run_for(0.5, until=lambda: late.knows_of(dead.node_id) is Status.FAILED)
+    known = fleet.run_for(0.5, until=lambda: late.knows_of(dead.node_id) is MemberStatus.FAILED)
 
     assert known
 
@@ -39,7 +39,7 @@ def test_all_give_a_silent_node_up_at_nearly_the_same_moment(seed: int) -> None:
     faults.crash(fleet.nodes[7], is_host_up=False)
     fleet.run_for(9.0)
 
-    moments = [when for when, _, _ in changes_to(fleet, Status.FAILED)]
+    moments = [when for when, _, _ in changes_to(fleet, MemberStatus.FAILED)]
     assert len(moments) == 29
     assert moments[-1] - moments[0] <= 0.2
 
@@ -55,7 +55,7 @@ def test_a_fifth_that_dies_at_once_is_given_up_by_all_within_nine_seconds(seed: 
         faults.crash(node, is_host_up=False)
     fleet.run_for(9.0)
 
-    moments = [when - began for when, _, _ in changes_to(fleet, Status.FAILED)]
+    moments = [when - began for when, _, _ in changes_to(fleet, MemberStatus.FAILED)]
     assert len(moments) == 40 * 10
     assert min(moments) >= 5.5
 
@@ -70,9 +70,11 @@ def test_two_machines_with_one_key_outdo_each_other_ever_more_slowly() -> None:
 
     assert max(original.epoch, twin.epoch) <= 16
     others = [node for node in fleet.nodes if node not in (original, twin)]
-    assert {status_of(fleet, node, original) for node in others} == {Status.DEGRADED}
+    assert {status_of(fleet, node, original) for node in others} == {MemberStatus.DEGRADED}
     assert any(one.node_id == original.node_id for one in original.told.equivocated)
-    given_up = {node_id for _, node, node_id in changes_to(fleet, Status.FAILED) if node in others}
+    given_up = {
+        node_id for _, node, node_id in changes_to(fleet, MemberStatus.FAILED) if node in others
+    }
     assert given_up <= {original.node_id}
 
 
@@ -87,7 +89,7 @@ def test_who_was_accused_by_one_that_nobody_could_hear_is_told_of_it_afterwards(
     fleet.network.heal()
     healed = fleet.run_for(6.0, until=AllSee(fleet, fleet.nodes))
 
-    assert Status.SUSPECT in before or Status.FAILED in before
+    assert MemberStatus.SUSPECT in before or MemberStatus.FAILED in before
     assert healed
 
 
@@ -151,7 +153,7 @@ def test_who_does_not_come_back_after_all_others_began_anew_is_missed() -> None:
     fleet.run_for(10.0)
 
     assert early == {None}  # it may still be starting
-    assert {status_of(fleet, node, missing) for node in back} == {Status.FAILED}
+    assert {status_of(fleet, node, missing) for node in back} == {MemberStatus.FAILED}
     assert {status_of(fleet, node, gone) for node in back} == {None}
 
     fleet.start(missing, back[:2])
@@ -168,8 +170,8 @@ def test_one_that_restarts_again_and_again_looks_degraded() -> None:
         faults.restart(fleet, node)
         fleet.run_for(2.0)
 
-    assert status_of(fleet, fleet.nodes[0], node) is Status.DEGRADED
-    assert changes_to(fleet, Status.FAILED) == []
+    assert status_of(fleet, fleet.nodes[0], node) is MemberStatus.DEGRADED
+    assert changes_to(fleet, MemberStatus.FAILED) == []
 
 
 @pytest.mark.parametrize("is_old", [False, True], ids=["joined", "old"])
@@ -192,7 +194,7 @@ def test_who_was_removed_is_shown_for_a_while_and_then_forgotten(is_old: bool) -
     fleet.ask(observer, lambda core, now: core.readmit(removed.introduction, now))
     back = fleet.run_for(10.0, until=lambda: observer.sees(removed.node_id))
 
-    assert shown is Status.REMOVED
+    assert shown is MemberStatus.REMOVED
     assert forgotten is None
     assert back
     assert len(view_of(fleet, observer).members) == 3
@@ -203,7 +205,7 @@ def test_nobody_asks_twice_or_through_others_while_all_arrive() -> None:
     asked: list[float] = []
 
     def note(node: Node, to: Address, datagram: bytes) -> None:
-        seen = look(datagram, ClusterId(datagram[1:17]))
+        seen = parse_envelope(datagram, ClusterId(datagram[1:17]))
         assert isinstance(seen, Envelope)
         if any(isinstance(one, PingRequest) for one in decode_payload(seen.payload)):
             asked.append(fleet.now)
@@ -218,18 +220,20 @@ def test_nobody_asks_twice_or_through_others_while_all_arrive() -> None:
 
     assert count_on_arrival == 0
     assert asked
-    assert all(status_of(fleet, node, fleet.nodes[4]) is Status.FAILED for node in fleet.nodes[:4])
+    assert all(
+        status_of(fleet, node, fleet.nodes[4]) is MemberStatus.FAILED for node in fleet.nodes[:4]
+    )
 
 
 def test_fifty_that_share_a_machine_too_slow_for_them_find_together_and_accuse_nobody() -> None:
     fleet = Fleet(50, has_papers=True, has_states=False)
-    faults.crowd(fleet, fleet.nodes, cores_count=2, datagram_seconds=0.0025)
+    faults.share_cpu(fleet, fleet.nodes, cores_count=2, datagram_seconds=0.0025)
 
     fleet.start_all()
     fleet.run_for(9.0, until=AllSee(fleet, fleet.nodes))
 
     assert AllSee(fleet, fleet.nodes)()
-    assert changes_to(fleet, Status.SUSPECT) == []
+    assert changes_to(fleet, MemberStatus.SUSPECT) == []
 
 
 def test_who_is_behind_with_reading_accuses_nobody_until_it_has_caught_up() -> None:
@@ -243,5 +247,5 @@ def test_who_is_behind_with_reading_accuses_nobody_until_it_has_caught_up() -> N
     while_behind = status_of(fleet, behind, gone)
     fleet.run_for(4.0)
 
-    assert while_behind is Status.ALIVE
-    assert status_of(fleet, behind, gone) is Status.SUSPECT
+    assert while_behind is MemberStatus.ALIVE
+    assert status_of(fleet, behind, gone) is MemberStatus.SUSPECT

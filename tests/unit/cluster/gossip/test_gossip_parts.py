@@ -8,13 +8,28 @@ from cluster.base.codec import encode_document
 from cluster.base.errors import Misuse
 from cluster.base.ids import ClusterId, NodeId, NodeName, RackId
 from cluster.base.signatures import KeyedHashKeyring
-from cluster.gossip.broadcast_queue import News, Urgency, copies
-from cluster.gossip.effects import Head, Status
-from cluster.gossip.envelope import PAYLOAD_BYTES_MAX, Door, Envelope, Reason, seal
+from cluster.gossip.broadcast_queue import BroadcastPriority, BroadcastQueue, retransmit_limit
+from cluster.gossip.effects import HighWaterMark, MemberStatus
+from cluster.gossip.envelope import (
+    PAYLOAD_BYTES_MAX,
+    DatagramAuthenticator,
+    DropReason,
+    Envelope,
+    seal,
+)
 from cluster.gossip.local_health import LocalHealth
-from cluster.gossip.member_identity import Introduction
-from cluster.gossip.members import Flaps, Member, Members, RoundTrips
-from cluster.gossip.messages import Ack, Address, Evidence, Kind, MemberRecord, Nack, Ping, Version
+from cluster.gossip.member_identity import MemberIdentity
+from cluster.gossip.members import FlapScore, Member, MemberList, RttEstimator
+from cluster.gossip.messages import (
+    Ack,
+    Address,
+    Evidence,
+    MemberRecord,
+    Nack,
+    Ping,
+    StatementKind,
+    Version,
+)
 from cluster.gossip.settings import GossipSettings
 from cluster.gossip.statements import read_statement, sign_statement, verify_statement
 from cluster.gossip.suspicion_timer import Suspicion, ends_seconds, suspicion_seconds
@@ -114,13 +129,13 @@ def test_missing_nacks_speak_against_oneself_and_answers_for_one() -> None:
     [pytest.param(1, 4, id="two"), pytest.param(9, 4, id="ten"), pytest.param(50, 8, id="51")],
 )
 def test_how_often_news_is_repeated(members_count: int, expected: int) -> None:
-    assert copies(members_count, 4) == expected
+    assert retransmit_limit(members_count, 4) == expected
 
 
 def test_news_is_repeated_as_often_as_asked_and_everything_has_its_turn() -> None:
-    news = News()
+    news = BroadcastQueue()
     for number in range(6):
-        news.add((number,), bytes([number]) * 98, Urgency.MEMBER, 2)
+        news.add((number,), bytes([number]) * 98, BroadcastPriority.MEMBER, 2)
 
     said = [news.fill(300) for _ in range(4)]
 
@@ -134,11 +149,11 @@ def test_news_is_repeated_as_often_as_asked_and_everything_has_its_turn() -> Non
 
 
 def test_what_is_urgent_goes_first_but_leaves_the_others_their_share() -> None:
-    news = News()
+    news = BroadcastQueue()
     for number in range(20):
-        news.add(("claim", number), b"c" * 98, Urgency.CLAIM, 9)
-        news.add(("member", number), b"m" * 98, Urgency.MEMBER, 9)
-        news.add(("summary", number), b"s" * 98, Urgency.SUMMARY, 9)
+        news.add(("claim", number), b"c" * 98, BroadcastPriority.CLAIM, 9)
+        news.add(("member", number), b"m" * 98, BroadcastPriority.MEMBER, 9)
+        news.add(("summary", number), b"s" * 98, BroadcastPriority.SUMMARY, 9)
 
     said = b"".join(news.fill(1000))
 
@@ -146,18 +161,18 @@ def test_what_is_urgent_goes_first_but_leaves_the_others_their_share() -> None:
 
 
 def test_what_a_class_does_not_need_the_others_take() -> None:
-    news = News()
+    news = BroadcastQueue()
     for number in range(20):
-        news.add((number,), b"s" * 98, Urgency.SUMMARY, 9)
+        news.add((number,), b"s" * 98, BroadcastPriority.SUMMARY, 9)
 
     assert len(news.fill(1000)) == 10
 
 
 def test_an_item_larger_than_the_share_of_its_class_has_its_turn_all_the_same() -> None:
-    news = News()
-    news.add(("record",), b"r" * 800, Urgency.CLAIM, 1)
+    news = BroadcastQueue()
+    news.add(("record",), b"r" * 800, BroadcastPriority.CLAIM, 1)
     for number in range(20):
-        news.add((number,), b"m" * 98, Urgency.MEMBER, 9)
+        news.add((number,), b"m" * 98, BroadcastPriority.MEMBER, 9)
 
     said = b"".join(news.fill(1000))
 
@@ -165,17 +180,17 @@ def test_an_item_larger_than_the_share_of_its_class_has_its_turn_all_the_same() 
 
 
 def test_newer_news_takes_the_place_of_the_older() -> None:
-    news = News()
-    news.add(("a",), b"old", Urgency.CLAIM, 5)
-    news.add(("a",), b"new", Urgency.MEMBER, 5)
+    news = BroadcastQueue()
+    news.add(("a",), b"old", BroadcastPriority.CLAIM, 5)
+    news.add(("a",), b"new", BroadcastPriority.MEMBER, 5)
 
     assert news.fill(100) == [b"new"]
 
 
-def member(status: Status = Status.ALIVE, number: int = 1, rack: str = "r01") -> Member:
+def member(status: MemberStatus = MemberStatus.ALIVE, number: int = 1, rack: str = "r01") -> Member:
     name, where = NodeName(f"n{number}"), RackId(rack)
     return Member(
-        introduction=Introduction(
+        introduction=MemberIdentity(
             node_id=node(number), public_key=bytes(32), name=name, rack=where
         ),
         record=MemberRecord(name=name, rack=where, addresses=(Address(f"10.0.0.{number}:1"),)),
@@ -190,12 +205,14 @@ def test_an_alive_member_that_is_often_doubted_looks_degraded_and_recovers() -> 
     for moment in (0.0, 10.0, 20.0):
         one.flaps.add(moment, SETTINGS.flap_half_life_seconds)
 
-    assert one.shown(20.0, SETTINGS) is Status.DEGRADED
-    assert one.shown(200.0, SETTINGS) is Status.ALIVE
+    assert one.shown(20.0, SETTINGS) is MemberStatus.DEGRADED
+    assert one.shown(200.0, SETTINGS) is MemberStatus.ALIVE
 
 
-@pytest.mark.parametrize("status", [s for s in Status if s not in (Status.ALIVE, Status.DEGRADED)])
-def test_degraded_never_hides_what_is_worse(status: Status) -> None:
+@pytest.mark.parametrize(
+    "status", [s for s in MemberStatus if s not in (MemberStatus.ALIVE, MemberStatus.DEGRADED)]
+)
+def test_degraded_never_hides_what_is_worse(status: MemberStatus) -> None:
     one = member(status)
     one.misses_count, one.is_quarantined = 9, True
 
@@ -203,14 +220,14 @@ def test_degraded_never_hides_what_is_worse(status: Status) -> None:
 
 
 def test_a_flap_counts_half_after_its_half_life() -> None:
-    flaps = Flaps()
+    flaps = FlapScore()
     flaps.add(0.0, 60.0)
 
     assert flaps.score(60.0, 60.0) == pytest.approx(0.5)
 
 
 def test_the_time_to_wait_for_a_peer_follows_its_answers_between_bounds() -> None:
-    trips = RoundTrips()
+    trips = RttEstimator()
     before = trips.timeout_seconds(SETTINGS)
     for _ in range(50):
         trips.add(0.02)
@@ -223,19 +240,19 @@ def test_the_time_to_wait_for_a_peer_follows_its_answers_between_bounds() -> Non
 
 
 def test_heads_are_of_the_newest_and_keep_those_of_whoever_was_not_heard_again() -> None:
-    members = Members(OWN, RackId("r01"))
+    members = MemberList(OWN, RackId("r01"))
     members.add(member(number=1))
     high, low = Version(epoch=7, sequence=1), Version(epoch=1, sequence=0)
     floors = {
-        node(1): Head(node_id=node(1), member=low, state=high),
-        node(2): Head(node_id=node(2), member=high),
+        node(1): HighWaterMark(node_id=node(1), member=low, state=high),
+        node(2): HighWaterMark(node_id=node(2), member=high),
     }
 
     heads = members.heads(floors)
 
     assert heads == (
-        Head(node_id=node(1), member=FIRST, state=high),
-        Head(node_id=node(2), member=high),
+        HighWaterMark(node_id=node(1), member=FIRST, state=high),
+        HighWaterMark(node_id=node(2), member=high),
     )
 
 
@@ -246,7 +263,7 @@ class Gate:
         keyring = KeyedHashKeyring()
         self.signer = keyring.new_signer(random.Random(1).randbytes)
         self.sender = NodeId.of_public_key(self.signer.public_key)
-        self.door = Door(
+        self.door = DatagramAuthenticator(
             cluster_id=CLUSTER,
             own_id=OWN,
             verifier=keyring,
@@ -254,7 +271,7 @@ class Gate:
             public_key_of=lambda _: self.signer.public_key,
         )
 
-    def knock(self, sequence: int, epoch: int = 1) -> Reason | None:
+    def knock(self, sequence: int, epoch: int = 1) -> DropReason | None:
         datagram = seal(
             b"payload",
             cluster_id=CLUSTER,
@@ -271,7 +288,7 @@ def test_reordered_datagrams_pass_and_repeated_or_ancient_ones_do_not() -> None:
 
     answers = [gate.knock(sequence) for sequence in (5, 3, 4, 3, 100, 37, 36, 100)]
 
-    late = Reason.REPLAYED
+    late = DropReason.REPLAYED
     assert answers == [None, None, None, late, None, None, late, late]
 
 
@@ -280,7 +297,7 @@ def test_a_later_life_opens_a_new_window_and_an_earlier_one_is_refused() -> None
 
     answers = [gate.knock(9, epoch=2), gate.knock(1, epoch=3), gate.knock(10, epoch=2)]
 
-    assert answers == [None, None, Reason.REPLAYED]
+    assert answers == [None, None, DropReason.REPLAYED]
 
 
 def test_what_came_before_a_sender_answered_is_not_taken_afterwards() -> None:
@@ -290,7 +307,7 @@ def test_what_came_before_a_sender_answered_is_not_taken_afterwards() -> None:
     gate.door.anchor(gate.sender)
 
     assert gate.door.is_anchored(gate.sender)
-    assert [gate.knock(9), gate.knock(11)] == [Reason.REPLAYED, None]
+    assert [gate.knock(9), gate.knock(11)] == [DropReason.REPLAYED, None]
 
 
 def test_a_flood_from_everywhere_does_not_silence_those_whose_signatures_held() -> None:
@@ -300,14 +317,14 @@ def test_a_flood_from_everywhere_does_not_silence_those_whose_signatures_held() 
 
     refusals = [gate.door.verify(lambda: False, one, 0.0) for one in stranger]
 
-    assert refusals == [Reason.SIGNATURE] * 200 + [Reason.BUDGET] * 100
+    assert refusals == [DropReason.SIGNATURE] * 200 + [DropReason.BUDGET] * 100
     assert gate.knock(2) is None
 
 
 def test_a_signature_for_one_cluster_is_worth_nothing_in_another() -> None:
     keyring = KeyedHashKeyring()
     signer = keyring.new_signer(random.Random(1).randbytes)
-    made = sign_statement(Kind.STATE, FIRST, (b"x",), cluster_id=CLUSTER, signer=signer)
+    made = sign_statement(StatementKind.STATE, FIRST, (b"x",), cluster_id=CLUSTER, signer=signer)
 
     verdicts = [
         verify_statement(
@@ -324,7 +341,9 @@ def test_a_statement_that_fits_in_no_datagram_is_a_bug_of_ours() -> None:
     signer = KeyedHashKeyring().new_signer(random.Random(1).randbytes)
 
     with pytest.raises(Misuse, match="too large"):
-        sign_statement(Kind.STATE, FIRST, (bytes(1100),), cluster_id=CLUSTER, signer=signer)
+        sign_statement(
+            StatementKind.STATE, FIRST, (bytes(1100),), cluster_id=CLUSTER, signer=signer
+        )
 
 
 def test_fields_of_a_later_version_are_passed_over_and_missing_ones_have_defaults() -> None:

@@ -8,29 +8,29 @@ from hypothesis import strategies as st
 from cluster.base.fields import DecodeError
 from cluster.base.ids import ClusterId, NodeId, NodeName, RackId
 from cluster.base.signatures import KeyedHashKeyring
-from cluster.gossip.entry import Held, hold, merge
-from cluster.gossip.envelope import Reason, look, seal
+from cluster.gossip.entry import VersionedEntry, make_entry, merge
+from cluster.gossip.envelope import DropReason, parse_envelope, seal
 from cluster.gossip.messages import (
     Ack,
     Address,
     Application,
+    BucketSummary,
     Claim,
-    Entry,
+    DigestEntry,
+    DigestPage,
     Evidence,
-    Kind,
     MemberRecord,
     Nack,
-    OperatorNews,
-    Page,
+    OperatorBroadcast,
     Ping,
     PingRequest,
     Relayed,
     StateDigest,
     Statement,
-    Summary,
+    StatementKind,
     Version,
 )
-from cluster.gossip.records import Records
+from cluster.gossip.records import StatementTable
 from cluster.gossip.statements import (
     claim_body,
     member_body,
@@ -48,12 +48,12 @@ SIGNERS = [KeyedHashKeyring().new_signer(random.Random(i).randbytes) for i in ra
 u64 = st.integers(min_value=0, max_value=2**64 - 1)
 node_ids = st.binary(min_size=16, max_size=16).map(NodeId)
 versions = st.builds(Version, epoch=u64, sequence=u64)
-entries = st.builds(Entry, node_id=node_ids, version=versions, content_hash=u64)
+entries = st.builds(DigestEntry, node_id=node_ids, version=versions, content_hash=u64)
 
 
 def said(version: int, content: int, signer: int = 0) -> Statement:
     return sign_statement(
-        Kind.MEMBER,
+        StatementKind.MEMBER,
         Version(epoch=1, sequence=version),
         (content,),
         cluster_id=CLUSTER,
@@ -64,7 +64,7 @@ def said(version: int, content: int, signer: int = 0) -> Statement:
 small = st.integers(min_value=1, max_value=3)
 statements = st.builds(said, small, small)
 held = st.lists(statements, min_size=1, max_size=4).map(
-    lambda some: _fold([hold(one) for one in some])
+    lambda some: _fold([make_entry(one) for one in some])
 )
 messages = st.one_of(
     st.builds(Ping, nonce=u64, target=node_ids, view_digest=u64, is_bare=st.booleans()),
@@ -77,16 +77,16 @@ messages = st.one_of(
     ),
     st.builds(Nack, nonce=u64),
     st.builds(Relayed, datagram=st.binary(max_size=300)),
-    st.builds(Summary, buckets=st.lists(u64, min_size=64, max_size=64).map(tuple)),
+    st.builds(BucketSummary, buckets=st.lists(u64, min_size=64, max_size=64).map(tuple)),
     st.builds(
-        Page,
+        DigestPage,
         begin=node_ids,
         end=node_ids,
         entries=st.lists(entries, max_size=5).map(tuple),
         is_reply=st.booleans(),
     ),
     st.builds(StateDigest, entries=st.lists(entries, max_size=5).map(tuple)),
-    st.builds(OperatorNews, record=st.binary(max_size=300)),
+    st.builds(OperatorBroadcast, record=st.binary(max_size=300)),
     st.builds(
         Application,
         channel=st.integers(0, 255),
@@ -97,7 +97,7 @@ messages = st.one_of(
 )
 
 
-def _fold(some: list[Held]) -> Held:
+def _fold(some: list[VersionedEntry]) -> VersionedEntry:
     result = some[0]
     for one in some[1:]:
         result = merge(result, one)
@@ -105,7 +105,9 @@ def _fold(some: list[Held]) -> Held:
 
 
 @given(held, held, held)
-def test_merging_is_commutative_associative_and_idempotent(a: Held, b: Held, c: Held) -> None:
+def test_merging_is_commutative_associative_and_idempotent(
+    a: VersionedEntry, b: VersionedEntry, c: VersionedEntry
+) -> None:
     assert merge(a, b) == merge(b, a)
     assert merge(merge(a, b), c) == merge(a, merge(b, c))
     assert merge(a, a) == a
@@ -115,7 +117,7 @@ def test_merging_is_commutative_associative_and_idempotent(a: Held, b: Held, c: 
 def test_the_digest_is_the_same_whatever_the_order(
     some: list[Statement], chance: random.Random
 ) -> None:
-    there, back = Records(), Records()
+    there, back = StatementTable(), StatementTable()
 
     for one in some:
         there.put(one)
@@ -173,9 +175,9 @@ def test_any_body_is_read_or_one_error(data: bytes) -> None:
 @given(st.binary(max_size=1500))
 def test_any_datagram_is_an_envelope_or_a_reason(data: bytes) -> None:
     for datagram in (data, b"\xe1" + bytes(CLUSTER) + data, b"\xe2" + bytes(CLUSTER) + data):
-        seen = look(datagram, CLUSTER)
+        seen = parse_envelope(datagram, CLUSTER)
 
-        assert isinstance(seen, Reason) or seen.datagram == datagram
+        assert isinstance(seen, DropReason) or seen.datagram == datagram
 
 
 @given(st.binary(min_size=1, max_size=200), versions, st.booleans())
@@ -191,9 +193,9 @@ def test_an_envelope_is_read_as_it_was_sealed(
         version=version,
         signer=SIGNERS[0] if is_signed else None,
     )
-    seen = look(datagram, CLUSTER)
+    seen = parse_envelope(datagram, CLUSTER)
 
-    assert not isinstance(seen, Reason)
+    assert not isinstance(seen, DropReason)
     assert (seen.payload, seen.sender, seen.version) == (payload, sender, version)
     assert seen.is_signed == is_signed
 
@@ -205,7 +207,7 @@ def test_a_claim_is_read_as_it_was_made(
     claim = Claim(subject=subject, subject_version=version, evidence=evidence)
 
     made = sign_statement(
-        Kind.SUSPECT, version, claim_body(claim), cluster_id=CLUSTER, signer=SIGNERS[0]
+        StatementKind.SUSPECT, version, claim_body(claim), cluster_id=CLUSTER, signer=SIGNERS[0]
     )
 
     assert read_claim(made.body) == claim
@@ -220,7 +222,7 @@ def test_a_member_record_is_read_as_it_was_made() -> None:
     )
 
     made = sign_statement(
-        Kind.MEMBER,
+        StatementKind.MEMBER,
         Version(epoch=2, sequence=9),
         member_body(record),
         cluster_id=CLUSTER,

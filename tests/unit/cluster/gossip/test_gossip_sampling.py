@@ -8,21 +8,21 @@ import pytest
 
 from cluster.base.ids import NodeId
 from cluster.gossip.messages import Version
-from cluster.gossip.refutation import Rebirth
-from cluster.gossip.sampling import Roll, Turns
+from cluster.gossip.refutation import IncarnationBackoff
+from cluster.gossip.sampling import IndexedNodeSet, ShuffledRoundRobin
 
 
 def ids(*numbers: int) -> list[NodeId]:
     return [NodeId(number.to_bytes(16, "big")) for number in numbers]
 
 
-def shared(count: int) -> Roll:
+def shared(count: int) -> IndexedNodeSet:
     some = ids(*range(count))
-    return Roll(some, {one: place for place, one in enumerate(some)})
+    return IndexedNodeSet(some, {one: place for place, one in enumerate(some)})
 
 
-def own(count: int) -> Roll:
-    roll = Roll()
+def own(count: int) -> IndexedNodeSet:
+    roll = IndexedNodeSet()
     for one in ids(*range(count)):
         roll.add(one)
     return roll
@@ -32,7 +32,9 @@ ROLLS = [pytest.param(shared, id="shared"), pytest.param(own, id="own")]
 
 
 @pytest.mark.parametrize("make", ROLLS)
-def test_who_is_struck_off_is_not_drawn_and_may_come_back(make: Callable[[int], Roll]) -> None:
+def test_who_is_struck_off_is_not_drawn_and_may_come_back(
+    make: Callable[[int], IndexedNodeSet],
+) -> None:
     roll = make(5)
     gone, back, new = ids(1, 2, 9)
 
@@ -52,7 +54,7 @@ def test_who_is_struck_off_is_not_drawn_and_may_come_back(make: Callable[[int], 
 @pytest.mark.parametrize("make", ROLLS)
 @pytest.mark.parametrize("count", [1, 2, 3, 8, 200])
 def test_the_drawn_are_different_as_many_as_there_are_and_never_who_is_left_out(
-    make: Callable[[int], Roll], count: int
+    make: Callable[[int], IndexedNodeSet], count: int
 ) -> None:
     roll = make(100)
     left_out = ids(7)[0]
@@ -66,7 +68,7 @@ def test_the_drawn_are_different_as_many_as_there_are_and_never_who_is_left_out(
 
 
 @pytest.mark.parametrize("make", ROLLS)
-def test_everybody_is_drawn_equally_often(make: Callable[[int], Roll]) -> None:
+def test_everybody_is_drawn_equally_often(make: Callable[[int], IndexedNodeSet]) -> None:
     roll = make(40)
     rng = random.Random(6)
 
@@ -79,9 +81,9 @@ def test_everybody_is_drawn_equally_often(make: Callable[[int], Roll]) -> None:
 
 
 @pytest.mark.parametrize("make", ROLLS)
-def test_each_has_one_turn_before_anybody_has_two(make: Callable[[int], Roll]) -> None:
+def test_each_has_one_turn_before_anybody_has_two(make: Callable[[int], IndexedNodeSet]) -> None:
     roll = make(30)
-    turns = Turns(roll, random.Random(7))
+    turns = ShuffledRoundRobin(roll, random.Random(7))
 
     rounds = [[turns.next() for _ in range(30)] for _ in range(3)]
 
@@ -91,10 +93,10 @@ def test_each_has_one_turn_before_anybody_has_two(make: Callable[[int], Roll]) -
 
 @pytest.mark.parametrize("make", ROLLS)
 def test_who_comes_during_a_round_has_a_turn_in_it_and_who_goes_has_none(
-    make: Callable[[int], Roll],
+    make: Callable[[int], IndexedNodeSet],
 ) -> None:
     roll = make(10)
-    turns = Turns(roll, random.Random(8))
+    turns = ShuffledRoundRobin(roll, random.Random(8))
     first = [turns.next() for _ in range(4)]
     newcomer = ids(99)[0]
     gone = next(one for one in roll if one not in first)
@@ -110,7 +112,7 @@ def test_who_comes_during_a_round_has_a_turn_in_it_and_who_goes_has_none(
 
 def test_a_roll_that_most_have_left_is_written_anew_and_turns_go_on() -> None:
     roll = own(200)
-    turns = Turns(roll, random.Random(9))
+    turns = ShuffledRoundRobin(roll, random.Random(9))
     for _ in range(50):
         turns.next()
 
@@ -124,7 +126,7 @@ def test_a_roll_that_most_have_left_is_written_anew_and_turns_go_on() -> None:
 
 def test_nobody_has_a_turn_on_an_empty_roll() -> None:
     roll = own(1)
-    turns = Turns(roll, random.Random(1))
+    turns = ShuffledRoundRobin(roll, random.Random(1))
     roll.strike(ids(0)[0])
 
     assert turns.next() is None
@@ -136,7 +138,7 @@ def life(epoch: int) -> Version:
 
 
 def test_a_forgotten_life_is_outlived_at_once_and_the_newest_of_several() -> None:
-    rebirth = Rebirth()
+    rebirth = IncarnationBackoff()
 
     rebirth.hear(life(4))
     rebirth.hear(life(3))
@@ -147,7 +149,7 @@ def test_a_forgotten_life_is_outlived_at_once_and_the_newest_of_several() -> Non
 
 
 def test_whoever_is_outdone_again_and_again_waits_longer_each_time() -> None:
-    rebirth = Rebirth()
+    rebirth = IncarnationBackoff()
     moments = []
 
     for step in range(1, 12_000):
@@ -163,7 +165,7 @@ def test_whoever_is_outdone_again_and_again_waits_longer_each_time() -> None:
 
 
 def test_after_a_long_calm_it_counts_as_the_first_time_again() -> None:
-    rebirth = Rebirth()
+    rebirth = IncarnationBackoff()
     for moment in (0.0, 0.1, 5.0):
         rebirth.hear(life(1))
         rebirth.take(moment)

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from cluster.gossip.effects import Status
+from cluster.gossip.effects import MemberStatus
 from simulations import faults
 from simulations.fleet import Fleet
 from simulations.observations import AllSee, changes_to, sees_all, status_of, view_of
@@ -27,7 +27,7 @@ def test_fifty_that_start_at_once_all_see_all_within_three_seconds(seed: int) ->
 
     assert len(fleet.running) == 50
     assert AllSee(fleet, fleet.nodes)()
-    assert changes_to(fleet, Status.FAILED) == []
+    assert changes_to(fleet, MemberStatus.FAILED) == []
 
 
 def test_nodes_with_real_keys_find_together_and_notice_a_crash() -> None:
@@ -40,7 +40,7 @@ def test_nodes_with_real_keys_find_together_and_notice_a_crash() -> None:
     fleet.run_for(3.0)
 
     assert together
-    assert len(changes_to(fleet, Status.FAILED)) == 7
+    assert len(changes_to(fleet, MemberStatus.FAILED)) == 7
 
 
 @pytest.mark.parametrize("seed", [*SOON, *LATER])
@@ -52,7 +52,7 @@ def test_a_crash_whose_host_refuses_is_known_within_three_seconds(seed: int) -> 
     faults.crash(victim, is_host_up=True)
     fleet.run_for(6.0)
 
-    failed = changes_to(fleet, Status.FAILED)
+    failed = changes_to(fleet, MemberStatus.FAILED)
     assert failed[0][0] - crashed <= 3.0
     assert len(failed) == 49
     assert {node_id for _, _, node_id in failed} == {victim.node_id}
@@ -69,8 +69,8 @@ def test_a_silent_host_is_doubted_soon_and_given_up_after_five_and_a_half_second
     faults.crash(victim, is_host_up=False)
     fleet.run_for(11.0)
 
-    failed = changes_to(fleet, Status.FAILED)
-    assert changes_to(fleet, Status.SUSPECT)[0][0] - crashed <= 2.0
+    failed = changes_to(fleet, MemberStatus.FAILED)
+    assert changes_to(fleet, MemberStatus.SUSPECT)[0][0] - crashed <= 2.0
     assert 5.5 <= failed[0][0] - crashed <= 7.0
     assert len(failed) == 49
     assert {node_id for _, _, node_id in failed} == {victim.node_id}
@@ -90,7 +90,7 @@ def test_lost_datagrams_make_nobody_fail(loss_ratio: float, seconds: float) -> N
     fleet.network.change(loss_ratio=loss_ratio)
     fleet.run_for(seconds)
 
-    assert changes_to(fleet, Status.FAILED) == []
+    assert changes_to(fleet, MemberStatus.FAILED) == []
 
 
 @pytest.mark.parametrize("seed", [*SOON, *LATER])
@@ -108,11 +108,11 @@ def test_nodes_paused_for_five_seconds_are_doubted_not_given_up_and_heal_at_once
         faults.resume(fleet, node)
     fleet.run_for(0.5)
 
-    assert doubted == [Status.SUSPECT] * 5
-    assert changes_to(fleet, Status.FAILED) == []
+    assert doubted == [MemberStatus.SUSPECT] * 5
+    assert changes_to(fleet, MemberStatus.FAILED) == []
     assert AllSee(fleet, fleet.nodes)()
     healthy = {node.node_id for node in fleet.nodes} - {node.node_id for node in paused}
-    assert not {node_id for _, _, node_id in changes_to(fleet, Status.SUSPECT)} & healthy
+    assert not {node_id for _, _, node_id in changes_to(fleet, MemberStatus.SUSPECT)} & healthy
     assert all(len(node.told.pauses_seconds) == 1 for node in paused)
 
 
@@ -128,8 +128,8 @@ def test_one_that_is_stopped_nine_tenths_of_the_time_never_looks_well() -> None:
         fleet.run_for(0.5)
         shown.append(status_of(fleet, fleet.nodes[0], node))
 
-    assert shown[3:] == [Status.DEGRADED] * 5
-    assert changes_to(fleet, Status.FAILED) == []
+    assert shown[3:] == [MemberStatus.DEGRADED] * 5
+    assert changes_to(fleet, MemberStatus.FAILED) == []
 
 
 def test_a_rack_that_goes_dark_is_given_up_whole_and_nobody_else() -> None:
@@ -141,7 +141,7 @@ def test_a_rack_that_goes_dark_is_given_up_whole_and_nobody_else() -> None:
         faults.crash(node, is_host_up=False)
     fleet.run_for(10.0)
 
-    failed = changes_to(fleet, Status.FAILED)
+    failed = changes_to(fleet, MemberStatus.FAILED)
     assert failed[0][0] - began >= 5.5
     assert len(failed) == 40 * 10
     assert {node_id for _, _, node_id in failed} == {node.node_id for node in dark}
@@ -166,7 +166,9 @@ def test_both_sides_of_a_cut_give_each_other_up_and_find_together_again() -> Non
 
     faults.cut_off(fleet, fleet.nodes[10:])
     fleet.run_for(15.0)
-    apart = len({(node.number, node_id) for _, node, node_id in changes_to(fleet, Status.FAILED)})
+    apart = len(
+        {(node.number, node_id) for _, node, node_id in changes_to(fleet, MemberStatus.FAILED)}
+    )
     fleet.network.heal()
     healed = fleet.run_for(10.0, until=AllSee(fleet, fleet.nodes))
 
@@ -184,7 +186,7 @@ def test_an_isolated_node_knows_that_it_is_and_persuades_nobody() -> None:
     assert lone.core is not None
     assert view_of(fleet, lone).is_isolated
     given_up = {
-        node_id for _, node, node_id in changes_to(fleet, Status.FAILED) if node is not lone
+        node_id for _, node, node_id in changes_to(fleet, MemberStatus.FAILED) if node is not lone
     }
     assert given_up == {lone.node_id}
 
@@ -219,7 +221,7 @@ def test_whom_all_others_have_left_is_not_isolated() -> None:
     faults.restart(fleet, lone)
     fleet.run_for(10.0)
 
-    assert {one.status for one in before.members} == {Status.LEFT}
+    assert {one.status for one in before.members} == {MemberStatus.LEFT}
     assert not before.is_isolated
     assert not view_of(fleet, lone).is_isolated
 
@@ -234,7 +236,7 @@ def test_a_quick_restart_is_the_same_member_and_never_failed() -> None:
     fleet.run_for(2.0)
 
     assert AllSee(fleet, fleet.nodes)()
-    assert changes_to(fleet, Status.FAILED) == []
+    assert changes_to(fleet, MemberStatus.FAILED) == []
     observer = fleet.nodes[0]
     member = view_of(fleet, observer).get(node.node_id)
     assert member is not None
@@ -275,7 +277,7 @@ def test_a_member_that_moves_is_found_at_once() -> None:
             if member.node_id == node.node_id
         ),
     } == {"10.9.9.9:7947"}
-    assert changes_to(fleet, Status.FAILED) == []
+    assert changes_to(fleet, MemberStatus.FAILED) == []
     told = [change.reason for _, change in fleet.nodes[0].told.changes]
     assert told[-1] == "moved"
 
@@ -292,9 +294,9 @@ def test_one_that_leaves_is_seen_to_have_left_and_stops_when_its_peers_know() ->
     assert node.core is not None
     assert node.core.deadline() is None
     others = [other for other in fleet.nodes if other is not node]
-    assert {status_of(fleet, other, node) for other in others} == {Status.LEFT}
+    assert {status_of(fleet, other, node) for other in others} == {MemberStatus.LEFT}
     fleet.run_for(8.0)
-    assert changes_to(fleet, Status.FAILED) == []
+    assert changes_to(fleet, MemberStatus.FAILED) == []
 
 
 def test_one_that_joins_later_agrees_with_the_others_about_who_has_left() -> None:
@@ -326,7 +328,7 @@ def test_one_that_joins_later_soon_knows_who_has_failed() -> None:
     fleet.run_for(10.0)
 
     fleet.start(late, [fleet.nodes[0]])
-    known = fleet.run_for(3.0, until=lambda: status_of(fleet, late, dead) is Status.FAILED)
+    known = fleet.run_for(3.0, until=lambda: status_of(fleet, late, dead) is MemberStatus.FAILED)
 
     assert known
 

@@ -5,10 +5,10 @@ import random
 import pytest
 
 from cluster.base.ids import NodeId
-from cluster.gossip.envelope import Reason
-from cluster.gossip.messages import Address, OperatorNews, Version
+from cluster.gossip.envelope import DropReason
+from cluster.gossip.messages import Address, OperatorBroadcast, Version
 from cluster.identity.operator_records import NodeRevoked, SignedRecord
-from cluster.membership.records import encode_paper
+from cluster.membership.records import encode_membership_record
 from simulations import faults
 from simulations.forgery import datagram, member_record
 from tests.support.builders.rosters import Club
@@ -49,7 +49,9 @@ def test_a_false_signature_that_comes_first_does_not_keep_the_true_one_out() -> 
     second = club.roster.learn([real])
 
     assert first.papers == ()
-    assert [encode_paper(one) for one in second.papers] == [encode_paper(real)]
+    assert [encode_membership_record(one) for one in second.papers] == [
+        encode_membership_record(real)
+    ]
 
 
 def test_a_flood_of_false_records_is_judged_twenty_times_a_second() -> None:
@@ -58,10 +60,10 @@ def test_a_flood_of_false_records_is_judged_twenty_times_a_second() -> None:
     chance = random.Random(3)
 
     for _ in range(2000):
-        news = OperatorNews(record=chance.randbytes(80))
+        news = OperatorBroadcast(record=chance.randbytes(80))
         fleet.inject(node, datagram([news], other.node_id))
 
-    assert node.told.rejected[Reason.BUDGET] == 2000 - 64
+    assert node.told.rejected[DropReason.BUDGET] == 2000 - 64
 
 
 def test_a_member_that_contradicts_itself_without_end_is_repeated_only_as_it_did_last() -> None:

@@ -17,11 +17,16 @@ from cluster.identity.admission import (
     encode_admission,
     encode_serial,
 )
-from cluster.identity.admission_rules import MayAdmit, Settlement, decide_admission, settle
-from cluster.identity.chains import NodeIdentity, judge_node
+from cluster.identity.admission_rules import (
+    AdmissionResults,
+    MayAdmit,
+    decide_admission,
+    evaluate_admissions,
+)
+from cluster.identity.chains import NodeIdentity, validate_node
 from cluster.identity.enrolment import NodeKeys, OpenedInvite, delegate_issuer, renew_by_issuer
 from cluster.identity.keyring import Ed25519Verifier
-from cluster.identity.refusals import Refused, Rule
+from cluster.identity.refusals import ValidationFailure, ValidationRule
 from cluster.identity.validity import Revocations
 from tests.support.builders.identities import DAY, NOW, POWER, R01, R02
 from tests.support.builders.identity_admissions import (
@@ -75,20 +80,26 @@ def test_what_is_no_serial_is_refused(data: bytes) -> None:
     [
         pytest.param({}, LAB.keys.authority.cluster_id, FOUNDER, None, id="as-signed"),
         pytest.param(
-            {"uses": 2}, LAB.keys.authority.cluster_id, FOUNDER, Rule.SIGNATURE, id="altered"
+            {"uses": 2},
+            LAB.keys.authority.cluster_id,
+            FOUNDER,
+            ValidationRule.SIGNATURE,
+            id="altered",
         ),
-        pytest.param({}, ClusterId(b"x" * 16), FOUNDER, Rule.FOREIGN_CLUSTER, id="elsewhere"),
+        pytest.param(
+            {}, ClusterId(b"x" * 16), FOUNDER, ValidationRule.FOREIGN_CLUSTER, id="elsewhere"
+        ),
         pytest.param(
             {},
             LAB.keys.authority.cluster_id,
             LAB.join(FOUNDING, "gpu-02"),
-            Rule.OTHER_SUBJECT,
+            ValidationRule.OTHER_SUBJECT,
             id="somebody-else",
         ),
     ],
 )
 def test_an_admission_is_worth_its_signature(
-    change: dict[str, object], cluster_id: ClusterId, signer: NodeKeys, rule: Rule | None
+    change: dict[str, object], cluster_id: ClusterId, signer: NodeKeys, rule: ValidationRule | None
 ) -> None:
     admission = SignedAdmission(
         record=replace(FOUNDED.record, **change), signature=FOUNDED.signature
@@ -108,8 +119,8 @@ def decide(
     revocations: Revocations | None = None,
     approved: frozenset[tuple[NodeId, int]] = frozenset(),
     opened: tuple[OpenedInvite, ...] = (),
-) -> AdmissionRecord | MayAdmit | Refused:
-    settlement = settle(
+) -> AdmissionRecord | MayAdmit | ValidationFailure:
+    settlement = evaluate_admissions(
         Admissions().merge((FOUNDED, *admissions)), invites=invites(*opened), approved=approved
     )
     return decide_admission(
@@ -121,8 +132,8 @@ def decide(
     )
 
 
-def rule_of(decision: AdmissionRecord | MayAdmit | Refused) -> Rule:
-    assert isinstance(decision, Refused), decision
+def rule_of(decision: AdmissionRecord | MayAdmit | ValidationFailure) -> ValidationRule:
+    assert isinstance(decision, ValidationFailure), decision
     return decision.rule
 
 
@@ -132,10 +143,10 @@ def test_an_invite_admits_until_its_end_and_not_a_second_longer() -> None:
 
     assert decide(node, now=NOW + DAY) == MayAdmit(uses=1)
     late = decide(node, now=NOW + DAY + 1)
-    assert rule_of(late) is Rule.ADMISSION_ENDED
-    assert isinstance(late, Refused)
+    assert rule_of(late) is ValidationRule.ADMISSION_ENDED
+    assert isinstance(late, ValidationFailure)
     assert late.line == "gpu-02: its invite has expired; `esnode cluster invite` prints a new one"
-    assert rule_of(decide(node, now=NOW - DAY)) is Rule.LIFETIME
+    assert rule_of(decide(node, now=NOW - DAY)) is ValidationRule.LIFETIME
 
 
 def test_an_invite_admits_as_many_as_it_says() -> None:
@@ -145,7 +156,7 @@ def test_an_invite_admits_as_many_as_it_says() -> None:
 
     assert decide(first.identity, opened=(invite,)) == MayAdmit(uses=1)
     assert decide(second.identity, one, opened=(invite,)) == MayAdmit(uses=2)
-    assert rule_of(decide(third.identity, one, two, opened=(invite,))) is Rule.USES_SPENT
+    assert rule_of(decide(third.identity, one, two, opened=(invite,))) is ValidationRule.USES_SPENT
 
 
 def test_a_node_that_is_in_stays_in_when_it_comes_again() -> None:
@@ -163,9 +174,12 @@ def test_an_invite_with_approval_waits_for_an_operator() -> None:
     node = LAB.join(invite, "gpu-02").identity
     word = frozenset({(node.node_id, invite.rights.serial)})
 
-    assert rule_of(decide(node)) is Rule.AWAITS_APPROVAL
+    assert rule_of(decide(node)) is ValidationRule.AWAITS_APPROVAL
     assert decide(node, approved=word) == MayAdmit(uses=1)
-    assert rule_of(decide(node, approved=frozenset({(node.node_id, 1)}))) is Rule.AWAITS_APPROVAL
+    assert (
+        rule_of(decide(node, approved=frozenset({(node.node_id, 1)})))
+        is ValidationRule.AWAITS_APPROVAL
+    )
 
 
 def test_what_is_revoked_is_not_admitted() -> None:
@@ -175,8 +189,8 @@ def test_what_is_revoked_is_not_admitted() -> None:
     by_key = decide(node, revocations=Revocations(node_ids=frozenset({node.node_id})))
     by_invite = decide(node, revocations=Revocations(serials=frozenset({invite.rights.serial})))
 
-    assert rule_of(by_key) is Rule.REVOKED
-    assert rule_of(by_invite) is Rule.REVOKED
+    assert rule_of(by_key) is ValidationRule.REVOKED
+    assert rule_of(by_invite) is ValidationRule.REVOKED
 
 
 def test_a_delegated_issuer_renews_members_and_admits_nobody() -> None:
@@ -192,7 +206,7 @@ def test_a_delegated_issuer_renews_members_and_admits_nobody() -> None:
             now_unix_seconds=NOW,
             random_bytes=LAB.random_bytes,
         )
-        judged = judge_node((certificate, issuer.certificate), LAB.keys.authority, VERIFIER)
+        judged = validate_node((certificate, issuer.certificate), LAB.keys.authority, VERIFIER)
         assert isinstance(judged, NodeIdentity)
         return judged
 
@@ -200,11 +214,11 @@ def test_a_delegated_issuer_renews_members_and_admits_nobody() -> None:
     member = FOUNDER.identity
 
     assert decide(renewed(member)) == FOUNDED.record
-    assert rule_of(decide(renewed(stranger))) is Rule.NOT_ADMITTED
-    assert rule_of(decide(renewed(replace(member, rack=R02)))) is Rule.OTHER_SUBJECT
+    assert rule_of(decide(renewed(stranger))) is ValidationRule.NOT_ADMITTED
+    assert rule_of(decide(renewed(replace(member, rack=R02)))) is ValidationRule.OTHER_SUBJECT
     plain = replace(FOUNDED.record, roles=(POWER,))
-    settlement = Settlement(by_node={member.node_id: plain})
+    settlement = AdmissionResults(by_node={member.node_id: plain})
     beyond = decide_admission(
         renewed(member), settlement, revocations=Revocations(), now_unix_seconds=NOW
     )
-    assert rule_of(beyond) is Rule.ROLES
+    assert rule_of(beyond) is ValidationRule.ROLES

@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from cluster.identity.admission import Admissions, sign_admission
-from cluster.identity.admission_rules import settle
-from cluster.identity.refusals import Rule
+from cluster.identity.admission_rules import evaluate_admissions
+from cluster.identity.refusals import ValidationRule
 from tests.support.builders.identities import DAY, NOW, R02
 from tests.support.builders.identity_admissions import (
     FOUNDED,
@@ -32,10 +32,12 @@ def test_uses_exceeded_by_two_members_at_once_go_to_the_earliest() -> None:
         admit(three, by=other, at=NOW + 40, uses=2),
     )
 
-    settlement = settle(Admissions().merge(records), invites=invites(invite, other_invite))
+    settlement = evaluate_admissions(
+        Admissions().merge(records), invites=invites(invite, other_invite)
+    )
 
     assert names(settlement) == ["gpu-01", "gpu-09", "gpu-11", "gpu-10"]
-    assert flags(settlement) == [("gpu-12", Rule.USES_SPENT)]
+    assert flags(settlement) == [("gpu-12", ValidationRule.USES_SPENT)]
     assert settlement.uses[invite.rights.serial] == 2
 
 
@@ -44,7 +46,9 @@ def test_two_admissions_of_one_second_are_ordered_by_id() -> None:
     nodes = [LAB.join(invite, f"gpu-1{number}") for number in range(4)]
     records = [admit(node, by=FOUNDER) for node in nodes]
 
-    settlement = settle(Admissions().merge((FOUNDED, *records)), invites=invites(invite))
+    settlement = evaluate_admissions(
+        Admissions().merge((FOUNDED, *records)), invites=invites(invite)
+    )
 
     smallest = min(nodes, key=lambda node: node.identity.node_id)
     assert smallest.identity.node_id in settlement.by_node
@@ -57,10 +61,10 @@ def test_an_operator_s_approval_lifts_a_flag_and_pushes_nobody_out() -> None:
     records = (FOUNDED, admit(first, by=FOUNDER, at=NOW + 5), admit(second, by=FOUNDER, at=NOW + 9))
     word = frozenset({(second.identity.node_id, invite.rights.serial)})
 
-    before = settle(Admissions().merge(records), invites=invites(invite))
-    after = settle(Admissions().merge(records), invites=invites(invite), approved=word)
+    before = evaluate_admissions(Admissions().merge(records), invites=invites(invite))
+    after = evaluate_admissions(Admissions().merge(records), invites=invites(invite), approved=word)
 
-    assert flags(before) == [("gpu-11", Rule.USES_SPENT)]
+    assert flags(before) == [("gpu-11", ValidationRule.USES_SPENT)]
     assert names(after) == ["gpu-01", "gpu-10", "gpu-11"]
     assert flags(after) == []
 
@@ -68,15 +72,17 @@ def test_an_operator_s_approval_lifts_a_flag_and_pushes_nobody_out() -> None:
 @pytest.mark.parametrize(
     ("at", "rule"),
     [
-        pytest.param(NOW + DAY + 1, Rule.ADMISSION_ENDED, id="too-late"),
-        pytest.param(NOW - DAY, Rule.LIFETIME, id="before-the-invite"),
+        pytest.param(NOW + DAY + 1, ValidationRule.ADMISSION_ENDED, id="too-late"),
+        pytest.param(NOW - DAY, ValidationRule.LIFETIME, id="before-the-invite"),
     ],
 )
-def test_an_admission_outside_of_the_invite_s_time_is_flagged(at: int, rule: Rule) -> None:
+def test_an_admission_outside_of_the_invite_s_time_is_flagged(
+    at: int, rule: ValidationRule
+) -> None:
     invite = LAB.invite()
     node = LAB.join(invite, "gpu-10")
 
-    settlement = settle(
+    settlement = evaluate_admissions(
         Admissions().merge((FOUNDED, admit(node, by=FOUNDER, at=at))), invites=invites(invite)
     )
 
@@ -88,12 +94,12 @@ def test_whoever_was_never_let_in_lets_nobody_in() -> None:
     thief, friend = LAB.join(invite, "gpu-10"), LAB.join(invite, "gpu-11")
     records = (FOUNDED, admit(thief, by=thief), admit(friend, by=thief))
 
-    settlement = settle(Admissions().merge(records), invites=invites(invite))
+    settlement = evaluate_admissions(Admissions().merge(records), invites=invites(invite))
 
     assert names(settlement) == ["gpu-01"]
     assert sorted(flags(settlement)) == [
-        ("gpu-10", Rule.SELF_ADMISSION),
-        ("gpu-11", Rule.UNKNOWN_ADMITTER),
+        ("gpu-10", ValidationRule.SELF_ADMISSION),
+        ("gpu-11", ValidationRule.UNKNOWN_ADMITTER),
     ]
 
 
@@ -107,7 +113,9 @@ def test_a_node_that_two_members_admit_takes_one_use() -> None:
         admit(node, by=other, at=NOW + 6),
     )
 
-    settlement = settle(Admissions().merge(records), invites=invites(invite, other_invite))
+    settlement = evaluate_admissions(
+        Admissions().merge(records), invites=invites(invite, other_invite)
+    )
 
     assert names(settlement) == ["gpu-01", "gpu-09", "gpu-10"]
     assert settlement.uses[invite.rights.serial] == 1
@@ -123,7 +131,7 @@ def test_a_stranger_s_earlier_record_takes_nothing_from_a_member() -> None:
         admit(member, by=thief, at=NOW),
     )
 
-    settlement = settle(Admissions().merge(records), invites=invites(invite))
+    settlement = evaluate_admissions(Admissions().merge(records), invites=invites(invite))
 
     assert names(settlement) == ["gpu-01", "gpu-10"]
     assert flags(settlement) == []
@@ -132,18 +140,18 @@ def test_a_stranger_s_earlier_record_takes_nothing_from_a_member() -> None:
 @pytest.mark.parametrize(
     ("change", "rule"),
     [
-        pytest.param({"invite_serial": 999}, Rule.NOT_ADMITTED, id="unknown-invite"),
-        pytest.param({"rack": R02}, Rule.RACK, id="other-rack"),
+        pytest.param({"invite_serial": 999}, ValidationRule.NOT_ADMITTED, id="unknown-invite"),
+        pytest.param({"rack": R02}, ValidationRule.RACK, id="other-rack"),
     ],
 )
 def test_an_admission_that_its_invite_does_not_cover_is_flagged(
-    change: dict[str, object], rule: Rule
+    change: dict[str, object], rule: ValidationRule
 ) -> None:
     invite = LAB.invite()
     node = LAB.join(invite, "gpu-10")
     record = replace(admit(node, by=FOUNDER).record, **change)
 
-    settlement = settle(
+    settlement = evaluate_admissions(
         Admissions().merge((FOUNDED, sign_admission(record, FOUNDER.signer))),
         invites=invites(invite),
     )
@@ -157,10 +165,10 @@ def test_approval_invites_stand_only_with_the_operator_s_word() -> None:
     admissions = Admissions().merge((FOUNDED, admit(node, by=FOUNDER, at=NOW + 1)))
     word = frozenset({(node.identity.node_id, invite.rights.serial)})
 
-    without = settle(admissions, invites=invites(invite))
-    with_it = settle(admissions, invites=invites(invite), approved=word)
+    without = evaluate_admissions(admissions, invites=invites(invite))
+    with_it = evaluate_admissions(admissions, invites=invites(invite), approved=word)
 
-    assert flags(without) == [("gpu-10", Rule.AWAITS_APPROVAL)]
+    assert flags(without) == [("gpu-10", ValidationRule.AWAITS_APPROVAL)]
     assert names(with_it) == ["gpu-01", "gpu-10"]
 
 
@@ -169,7 +177,7 @@ def test_a_reimaged_node_is_two_keys_of_one_name() -> None:
     before, after = LAB.join(invite, "gpu-10"), LAB.join(invite, "gpu-10")
     records = (FOUNDED, admit(after, by=FOUNDER, at=NOW + 9), admit(before, by=FOUNDER, at=NOW + 1))
 
-    settlement = settle(Admissions().merge(records), invites=invites(invite))
+    settlement = evaluate_admissions(Admissions().merge(records), invites=invites(invite))
 
     assert settlement.shared_names() == {
         "gpu-10": (before.identity.node_id, after.identity.node_id)
@@ -187,7 +195,7 @@ def test_a_node_that_comes_by_a_fresh_invite_keeps_its_id() -> None:
         admit(node, by=FOUNDER, at=NOW + 9, invite=fresh.rights.serial),
     )
 
-    settlement = settle(Admissions().merge(records), invites=invites(invite, fresh))
+    settlement = evaluate_admissions(Admissions().merge(records), invites=invites(invite, fresh))
 
     assert names(settlement) == ["gpu-01", "gpu-10", "gpu-10"]
     latest = settlement.by_node[node.identity.node_id]

@@ -11,7 +11,7 @@ from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import PeerFault
 from cluster.base.ids import NodeId, parse_node_name, parse_rack, parse_roles
 from cluster.identity.admission import decode_admission
-from cluster.identity.chains import NodeIdentity, judge_authority, judge_node
+from cluster.identity.chains import NodeIdentity, validate_authority, validate_node
 from cluster.identity.enrolment import open_invite
 from cluster.identity.keyring import (
     Ed25519Signer,
@@ -21,8 +21,8 @@ from cluster.identity.keyring import (
     write_certificates_pem,
 )
 from cluster.identity.operator_records import decode_record
-from cluster.identity.refusals import Refused
-from cluster.identity.tokens import PREFIX, InviteToken, parse_token, print_token
+from cluster.identity.refusals import ValidationFailure
+from cluster.identity.tokens import PREFIX, InviteToken, format_token, parse_token
 from tests.support.builders.identities import Lab
 
 LAB = Lab()
@@ -68,7 +68,7 @@ def test_a_changed_certificate_is_unreadable_or_refused(data: bytes) -> None:
     if certificate is None:
         return
     for chain in ((certificate, NODE.chain[1]), (NODE.chain[0], certificate), (certificate,)):
-        assert isinstance(judge_node(chain, LAB.keys.authority, VERIFIER), Refused)
+        assert isinstance(validate_node(chain, LAB.keys.authority, VERIFIER), ValidationFailure)
 
 
 @settings(max_examples=200, deadline=None)
@@ -79,7 +79,9 @@ def test_a_changed_authority_is_unreadable_or_refused(data: bytes) -> None:
 
     certificate, _ = attempt(read_certificate, data)
 
-    assert certificate is None or isinstance(judge_authority(certificate, VERIFIER), Refused)
+    assert certificate is None or isinstance(
+        validate_authority(certificate, VERIFIER), ValidationFailure
+    )
 
 
 @settings(max_examples=200, deadline=None)
@@ -96,7 +98,7 @@ def test_verifying_never_raises(key: bytes, signature: bytes, message: bytes) ->
     assert not VERIFIER.verify(public_key=key, signature=signature, message=message)
 
 
-TOKEN = print_token(
+TOKEN = format_token(
     InviteToken(
         authority_der=LAB.root.der,
         invite_der=NODE.chain[1].der,
@@ -120,7 +122,7 @@ def test_any_text_is_a_token_or_one_line(text: str) -> None:
 
     assert len(line.splitlines()) == 1
     assert len(line) < 200
-    assert token is None or "".join(text.split()).rstrip("=") == print_token(token)
+    assert token is None or "".join(text.split()).rstrip("=") == format_token(token)
 
 
 @settings(max_examples=100, deadline=None)
@@ -183,4 +185,4 @@ def test_any_text_is_a_name_or_one_line(text: str) -> None:
 
 
 def test_the_unchanged_chain_is_a_node() -> None:
-    assert isinstance(judge_node(NODE.chain, LAB.keys.authority, VERIFIER), NodeIdentity)
+    assert isinstance(validate_node(NODE.chain, LAB.keys.authority, VERIFIER), NodeIdentity)

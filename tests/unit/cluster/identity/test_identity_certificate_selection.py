@@ -6,11 +6,11 @@ import pytest
 
 from cluster.base.ids import POWER, Role
 from cluster.identity.admission import AdmissionRecord
-from cluster.identity.admission_rules import Settlement
-from cluster.identity.certificate_selection import standing_identities
-from cluster.identity.certificates import Window
+from cluster.identity.admission_rules import AdmissionResults
+from cluster.identity.certificate_selection import valid_identities
+from cluster.identity.certificates import ValidityPeriod
 from cluster.identity.chains import NodeIdentity
-from cluster.identity.extensions import Kind
+from cluster.identity.extensions import CertificateKind
 from cluster.identity.validity import Revocations
 from tests.support.builders.identities import NOW, Lab
 
@@ -24,9 +24,9 @@ def later(identity: NodeIdentity, days: int, *, is_renewal: bool = False) -> Nod
     """Another certificate of the same key."""
     rights = identity.rights
     if is_renewal:
-        rights = replace(rights, kind=Kind.ISSUER, serial=ISSUER_SERIAL)
+        rights = replace(rights, kind=CertificateKind.ISSUER, serial=ISSUER_SERIAL)
     begin = identity.window.begin_unix_seconds + days * 86_400
-    window = Window(begin_unix_seconds=begin, end_unix_seconds=begin + 700 * 86_400)
+    window = ValidityPeriod(begin_unix_seconds=begin, end_unix_seconds=begin + 700 * 86_400)
     return replace(identity, serial=identity.serial + days, window=window, rights=rights)
 
 
@@ -44,14 +44,14 @@ ADMISSION = AdmissionRecord(
     admitted_by=FIRST.node_id,
     admitted_unix_seconds=NOW,
 )
-SETTLEMENT = Settlement(
+SETTLEMENT = AdmissionResults(
     by_node={FIRST.node_id: ADMISSION},
     pairs=frozenset({(FIRST.node_id, INVITE), (FIRST.node_id, INVITE + 1)}),
 )
 
 
 def test_the_newest_that_stands_comes_first_and_older_ones_stand_as_well() -> None:
-    standing, reason = standing_identities([FIRST, RENEWED], Revocations(), SETTLEMENT)
+    standing, reason = valid_identities([FIRST, RENEWED], Revocations(), SETTLEMENT)
 
     assert (standing, reason) == ((RENEWED, FIRST), None)
 
@@ -62,23 +62,23 @@ def test_a_removal_takes_older_certificates_and_renewals_that_rest_on_them(
 ) -> None:
     removals = Revocations(removals=frozenset({(removed.node_id, removed.serial)}))
 
-    standing, reason = standing_identities([FIRST, RENEWED, UNSHOWN], removals, SETTLEMENT)
+    standing, reason = valid_identities([FIRST, RENEWED, UNSHOWN], removals, SETTLEMENT)
 
     assert standing == ()
     assert reason is not None
     assert "removed" in reason
-    again, _ = standing_identities([FIRST, RENEWED, INVITED_AGAIN], removals, SETTLEMENT)
+    again, _ = valid_identities([FIRST, RENEWED, INVITED_AGAIN], removals, SETTLEMENT)
     assert again == (INVITED_AGAIN,)
 
 
 def test_what_a_revoked_issuer_made_does_not_count_and_the_one_before_does() -> None:
     revoked = Revocations(serials=frozenset({ISSUER_SERIAL}))
 
-    assert standing_identities([FIRST, RENEWED], revoked, SETTLEMENT) == ((FIRST,), None)
+    assert valid_identities([FIRST, RENEWED], revoked, SETTLEMENT) == ((FIRST,), None)
 
 
 def test_a_renewal_gives_no_role_that_the_admission_did_not() -> None:
     more = replace(RENEWED, roles=(*FIRST.roles, Role("other")))
 
     assert POWER in FIRST.roles
-    assert standing_identities([FIRST, more], Revocations(), SETTLEMENT)[0] == (FIRST,)
+    assert valid_identities([FIRST, more], Revocations(), SETTLEMENT)[0] == (FIRST,)

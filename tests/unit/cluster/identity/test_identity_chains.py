@@ -14,19 +14,29 @@ from cluster.base.ids import (
     parse_cluster_name,
     parse_node_name,
 )
-from cluster.identity.certificates import DIGITAL_SIGNATURE, KEY_CERT_SIGN, GeneralName, Window
+from cluster.identity.certificates import (
+    DIGITAL_SIGNATURE,
+    KEY_CERT_SIGN,
+    GeneralName,
+    ValidityPeriod,
+)
 from cluster.identity.chains import (
     NodeIdentity,
-    judge_authority,
-    judge_issuer,
-    judge_node,
-    judge_operator,
+    validate_authority,
+    validate_issuer,
+    validate_node,
+    validate_operator,
 )
-from cluster.identity.extensions import Kind, Terms, write_terms
+from cluster.identity.extensions import CertificateKind, CertificateTerms, write_terms
 from cluster.identity.keyring import Ed25519Verifier
 from cluster.identity.path_validation import check_path
-from cluster.identity.refusals import Refused, Rule
-from cluster.identity.templates import plan_authority, plan_issuer, plan_operator, window_from
+from cluster.identity.refusals import ValidationFailure, ValidationRule
+from cluster.identity.templates import (
+    authority_template,
+    issuer_template,
+    operator_template,
+    window_from,
+)
 from tests.support.builders.identities import NOW, R01, R02, Lab, with_altered_signature
 from tests.support.builders.identity_cases import ALL_CASES, BAD_CHAINS, BAD_PATHS, GOOD, ChainCase
 from tests.support.builders.identity_chains import planned
@@ -34,13 +44,13 @@ from tests.support.builders.identity_chains import planned
 VERIFIER = Ed25519Verifier()
 
 
-def judge(case: ChainCase) -> NodeIdentity | Refused:
+def judge(case: ChainCase) -> NodeIdentity | ValidationFailure:
     chain, root = case.build()
-    authority = judge_authority(root, VERIFIER)
-    if isinstance(authority, Refused):
+    authority = validate_authority(root, VERIFIER)
+    if isinstance(authority, ValidationFailure):
         # Authorities that no cluster would trust stand for themselves.
         return check_path(chain, root, VERIFIER) or authority
-    return judge_node(chain, authority, VERIFIER)
+    return validate_node(chain, authority, VERIFIER)
 
 
 @pytest.mark.parametrize("case", [pytest.param(case, id=case.id) for case in GOOD])
@@ -54,7 +64,7 @@ def test_a_chain_that_keeps_the_rules_is_a_node(case: ChainCase) -> None:
 def test_a_chain_that_breaks_a_rule_is_refused_by_it(case: ChainCase) -> None:
     judged = judge(case)
 
-    assert isinstance(judged, Refused)
+    assert isinstance(judged, ValidationFailure)
     assert judged.rule is case.rule
     assert "\n" not in judged.line
 
@@ -89,123 +99,150 @@ OTHER_FORM = GeneralName(form="uri", value="")
 @pytest.mark.parametrize(
     ("changed", "change", "rule"),
     [
-        pytest.param("node", {"version": 1}, Rule.VERSION, id="an-old-version"),
-        pytest.param("invite", {"version": 1}, Rule.VERSION, id="an-old-invite"),
-        pytest.param("node", {"serial": 0}, Rule.PROFILE, id="serial-zero"),
-        pytest.param("node", {"serial": -7}, Rule.PROFILE, id="serial-below-zero"),
-        pytest.param("node", {"is_ca": None}, Rule.PROFILE, id="no-basic-constraints"),
-        pytest.param("node", {"key_usages": None}, Rule.PROFILE, id="any-usage"),
-        pytest.param("node", {"path_length": 0}, Rule.PROFILE, id="a-path-length"),
-        pytest.param("node", {"permitted_names": ()}, Rule.PROFILE, id="constraints"),
-        pytest.param("node", {"excluded_names": ()}, Rule.PROFILE, id="exclusions"),
-        pytest.param("node", {"subject_key_id": b"x" * 16}, Rule.PROFILE, id="a-false-key-id"),
-        pytest.param("node", {"subject_key_id": None}, Rule.PROFILE, id="no-key-id"),
-        pytest.param("node", {"authority_key_id": None}, Rule.PROFILE, id="no-issuer-s-key-id"),
-        pytest.param("node", {"alternative_names": (OTHER_FORM,)}, Rule.PROFILE, id="a-uri"),
+        pytest.param("node", {"version": 1}, ValidationRule.VERSION, id="an-old-version"),
+        pytest.param("invite", {"version": 1}, ValidationRule.VERSION, id="an-old-invite"),
+        pytest.param("node", {"serial": 0}, ValidationRule.PROFILE, id="serial-zero"),
+        pytest.param("node", {"serial": -7}, ValidationRule.PROFILE, id="serial-below-zero"),
+        pytest.param("node", {"is_ca": None}, ValidationRule.PROFILE, id="no-basic-constraints"),
+        pytest.param("node", {"key_usages": None}, ValidationRule.PROFILE, id="any-usage"),
+        pytest.param("node", {"path_length": 0}, ValidationRule.PROFILE, id="a-path-length"),
+        pytest.param("node", {"permitted_names": ()}, ValidationRule.PROFILE, id="constraints"),
+        pytest.param("node", {"excluded_names": ()}, ValidationRule.PROFILE, id="exclusions"),
+        pytest.param(
+            "node", {"subject_key_id": b"x" * 16}, ValidationRule.PROFILE, id="a-false-key-id"
+        ),
+        pytest.param("node", {"subject_key_id": None}, ValidationRule.PROFILE, id="no-key-id"),
+        pytest.param(
+            "node", {"authority_key_id": None}, ValidationRule.PROFILE, id="no-issuer-s-key-id"
+        ),
+        pytest.param(
+            "node", {"alternative_names": (OTHER_FORM,)}, ValidationRule.PROFILE, id="a-uri"
+        ),
         pytest.param(
             "node",
-            {"window": Window(begin_unix_seconds=NOW + 1, end_unix_seconds=NOW)},
-            Rule.LIFETIME,
+            {"window": ValidityPeriod(begin_unix_seconds=NOW + 1, end_unix_seconds=NOW)},
+            ValidationRule.LIFETIME,
             id="an-end-before-its-beginning",
         ),
         pytest.param(
-            "invite", {"key_usages": ("crl_sign", KEY_CERT_SIGN)}, Rule.PROFILE, id="more-usages"
+            "invite",
+            {"key_usages": ("crl_sign", KEY_CERT_SIGN)},
+            ValidationRule.PROFILE,
+            id="more-usages",
         ),
-        pytest.param("invite", {"extended_key_usages": ()}, Rule.PROFILE, id="extended-usages"),
-        pytest.param("invite", {"key_usages": None}, Rule.PROFILE, id="an-invite-for-any-usage"),
-        pytest.param("invite", {"path_length": None}, Rule.PROFILE, id="an-invite-of-any-depth"),
+        pytest.param(
+            "invite", {"extended_key_usages": ()}, ValidationRule.PROFILE, id="extended-usages"
+        ),
+        pytest.param(
+            "invite", {"key_usages": None}, ValidationRule.PROFILE, id="an-invite-for-any-usage"
+        ),
+        pytest.param(
+            "invite", {"path_length": None}, ValidationRule.PROFILE, id="an-invite-of-any-depth"
+        ),
     ],
 )
 def test_a_certificate_that_says_one_thing_more_or_less_is_refused(
-    changed: str, change: dict[str, object], rule: Rule
+    changed: str, change: dict[str, object], rule: ValidationRule
 ) -> None:
     # What is changed are the facts, so that every signature still holds.
     (leaf, invite), root = planned()
-    authority = judge_authority(root, VERIFIER)
-    assert not isinstance(authority, Refused)
+    authority = validate_authority(root, VERIFIER)
+    assert not isinstance(authority, ValidationFailure)
     chain = (
         (replace(leaf, **change), invite)
         if changed == "node"
         else (leaf, replace(invite, **change))
     )
 
-    judged = judge_node(chain, authority, VERIFIER)
+    judged = validate_node(chain, authority, VERIFIER)
 
-    assert isinstance(judged, Refused)
+    assert isinstance(judged, ValidationFailure)
     assert judged.rule is rule
 
 
 def test_an_authority_must_name_its_own_key_as_its_issuer_s() -> None:
-    judged = judge_authority(replace(Lab().root, authority_key_id=None), VERIFIER)
+    judged = validate_authority(replace(Lab().root, authority_key_id=None), VERIFIER)
 
-    assert isinstance(judged, Refused)
-    assert judged.rule is Rule.PROFILE
+    assert isinstance(judged, ValidationFailure)
+    assert judged.rule is ValidationRule.PROFILE
 
 
 def test_an_invite_of_another_cluster_is_refused() -> None:
-    judged = judge_issuer(Lab(seed=2).invite().certificate, Lab().keys.authority, VERIFIER)
+    judged = validate_issuer(Lab(seed=2).invite().certificate, Lab().keys.authority, VERIFIER)
 
-    assert isinstance(judged, Refused)
-    assert judged.rule is Rule.FOREIGN_AUTHORITY
+    assert isinstance(judged, ValidationFailure)
+    assert judged.rule is ValidationRule.FOREIGN_AUTHORITY
 
 
 @pytest.mark.parametrize(
     ("change", "rule"),
     [
-        pytest.param({"is_ca": False, "path_length": None}, Rule.CA_FLAG, id="not-a-ca"),
-        pytest.param({"key_usages": (DIGITAL_SIGNATURE,)}, Rule.KEY_USAGE, id="may-not-sign"),
+        pytest.param({"is_ca": False, "path_length": None}, ValidationRule.CA_FLAG, id="not-a-ca"),
         pytest.param(
-            {"key_usages": (DIGITAL_SIGNATURE, KEY_CERT_SIGN)}, Rule.PROFILE, id="may-sign-all"
+            {"key_usages": (DIGITAL_SIGNATURE,)}, ValidationRule.KEY_USAGE, id="may-not-sign"
         ),
-        pytest.param({"path_length": None}, Rule.PROFILE, id="any-depth"),
-        pytest.param({"path_length": 2}, Rule.PROFILE, id="too-deep"),
-        pytest.param({"dns_names": ("a.example.org",)}, Rule.PROFILE, id="a-name"),
-        pytest.param({"permitted_dns_names": ("example.org",)}, Rule.PROFILE, id="constrained"),
-        pytest.param({"common_name": "Not A Label"}, Rule.NAME, id="no-name-of-a-cluster"),
-        pytest.param({"private": ()}, Rule.TERMS, id="no-kind"),
         pytest.param(
-            {"private": write_terms(Terms(kind=Kind.OPERATOR))}, Rule.KIND, id="other-kind"
+            {"key_usages": (DIGITAL_SIGNATURE, KEY_CERT_SIGN)},
+            ValidationRule.PROFILE,
+            id="may-sign-all",
         ),
-        pytest.param({"serial": 1 << 159}, Rule.PROFILE, id="long-serial"),
+        pytest.param({"path_length": None}, ValidationRule.PROFILE, id="any-depth"),
+        pytest.param({"path_length": 2}, ValidationRule.PROFILE, id="too-deep"),
+        pytest.param({"dns_names": ("a.example.org",)}, ValidationRule.PROFILE, id="a-name"),
+        pytest.param(
+            {"permitted_dns_names": ("example.org",)}, ValidationRule.PROFILE, id="constrained"
+        ),
+        pytest.param(
+            {"common_name": "Not A Label"}, ValidationRule.NAME, id="no-name-of-a-cluster"
+        ),
+        pytest.param({"private": ()}, ValidationRule.TERMS, id="no-kind"),
+        pytest.param(
+            {"private": write_terms(CertificateTerms(kind=CertificateKind.OPERATOR))},
+            ValidationRule.KIND,
+            id="other-kind",
+        ),
+        pytest.param({"serial": 1 << 159}, ValidationRule.PROFILE, id="long-serial"),
     ],
 )
 def test_an_authority_that_is_not_made_as_ours_is_refused(
-    change: dict[str, object], rule: Rule
+    change: dict[str, object], rule: ValidationRule
 ) -> None:
     lab = Lab()
-    plan = plan_authority(
+    plan = authority_template(
         parse_cluster_name("lab"),
         public_key=lab.keys.signer.public_key,
         serial=1,
         window=window_from(NOW, 10),
     )
 
-    judged = judge_authority(lab.keys.signer.issue(replace(plan, **change)), VERIFIER)
+    judged = validate_authority(lab.keys.signer.issue(replace(plan, **change)), VERIFIER)
 
-    assert isinstance(judged, Refused)
+    assert isinstance(judged, ValidationFailure)
     assert judged.rule is rule
 
 
 def test_an_authority_that_did_not_sign_itself_is_refused() -> None:
-    judged = judge_authority(with_altered_signature(Lab().root), VERIFIER)
+    judged = validate_authority(with_altered_signature(Lab().root), VERIFIER)
 
-    assert isinstance(judged, Refused)
-    assert judged.rule is Rule.SIGNATURE
+    assert isinstance(judged, ValidationFailure)
+    assert judged.rule is ValidationRule.SIGNATURE
 
 
 def test_an_operator_of_the_cluster_is_known_by_the_hash_of_its_key() -> None:
     lab = Lab()
     signer = lab.new_signer()
-    plan = plan_operator(
+    plan = operator_template(
         parse_node_name("alice"),
         public_key=signer.public_key,
         serial=5,
         window=window_from(NOW, 30),
     )
 
-    operator = judge_operator(lab.keys.signer.issue(plan, lab.root), lab.keys.authority, VERIFIER)
+    operator = validate_operator(
+        lab.keys.signer.issue(plan, lab.root), lab.keys.authority, VERIFIER
+    )
 
-    assert not isinstance(operator, Refused)
+    assert not isinstance(operator, ValidationFailure)
     assert operator.operator_id == OperatorId.of_public_key(signer.public_key)
     assert operator.name == "alice"
 
@@ -213,37 +250,39 @@ def test_an_operator_of_the_cluster_is_known_by_the_hash_of_its_key() -> None:
 def test_an_operator_of_another_cluster_is_refused() -> None:
     lab, other = Lab(), Lab(seed=2)
     signer = lab.new_signer()
-    plan = plan_operator(
+    plan = operator_template(
         parse_node_name("alice"), public_key=signer.public_key, serial=5, window=window_from(NOW, 9)
     )
 
-    judged = judge_operator(other.keys.signer.issue(plan, other.root), lab.keys.authority, VERIFIER)
+    judged = validate_operator(
+        other.keys.signer.issue(plan, other.root), lab.keys.authority, VERIFIER
+    )
 
-    assert isinstance(judged, Refused)
-    assert judged.rule is Rule.FOREIGN_AUTHORITY
+    assert isinstance(judged, ValidationFailure)
+    assert judged.rule is ValidationRule.FOREIGN_AUTHORITY
 
 
 def test_a_node_is_no_operator_and_an_operator_no_issuer() -> None:
     lab = Lab()
     signer = lab.new_signer()
-    plan = plan_operator(
+    plan = operator_template(
         parse_node_name("alice"), public_key=signer.public_key, serial=5, window=window_from(NOW, 9)
     )
     operator = lab.keys.signer.issue(plan, lab.root)
     node = lab.keys.signer.issue(lab.node_plan(signer), lab.root)
 
-    as_operator = judge_operator(node, lab.keys.authority, VERIFIER)
-    as_issuer = judge_issuer(operator, lab.keys.authority, VERIFIER)
+    as_operator = validate_operator(node, lab.keys.authority, VERIFIER)
+    as_issuer = validate_issuer(operator, lab.keys.authority, VERIFIER)
 
-    assert isinstance(as_operator, Refused)
-    assert isinstance(as_issuer, Refused)
-    assert (as_operator.rule, as_issuer.rule) == (Rule.KIND, Rule.KIND)
+    assert isinstance(as_operator, ValidationFailure)
+    assert isinstance(as_issuer, ValidationFailure)
+    assert (as_operator.rule, as_issuer.rule) == (ValidationRule.KIND, ValidationRule.KIND)
 
 
 def test_a_delegated_issuer_may_be_for_several_racks_but_for_no_other() -> None:
     lab = Lab()
     signer, node_signer = lab.new_signer(), lab.new_signer()
-    plan = plan_issuer(
+    plan = issuer_template(
         (R02, R01),
         roles=(POWER,),
         public_key=signer.public_key,
@@ -256,13 +295,13 @@ def test_a_delegated_issuer_may_be_for_several_racks_but_for_no_other() -> None:
         replace(lab.node_plan(node_signer), dns_names=("gpu-17.rack-r03.esnode.invalid",)), issuer
     )
 
-    accepted = judge_node((within, issuer), lab.keys.authority, VERIFIER)
-    refused = judge_node((beyond, issuer), lab.keys.authority, VERIFIER)
+    accepted = validate_node((within, issuer), lab.keys.authority, VERIFIER)
+    refused = validate_node((beyond, issuer), lab.keys.authority, VERIFIER)
 
     assert isinstance(accepted, NodeIdentity)
     assert accepted.rights.racks == (RackId("r01"), RackId("r02"))
-    assert isinstance(refused, Refused)
-    assert refused.rule is Rule.NAME_CONSTRAINT
+    assert isinstance(refused, ValidationFailure)
+    assert refused.rule is ValidationRule.NAME_CONSTRAINT
 
 
 def test_a_refusal_names_the_certificate_and_the_two_racks() -> None:

@@ -7,8 +7,8 @@ import pytest
 from cluster.base.errors import Misuse, PeerFault
 from cluster.base.ids import NamePrefix, parse_node_name
 from cluster.identity.enrolment import (
-    InviteWish,
-    NotAccepted,
+    CredentialRejected,
+    InviteOptions,
     add_operator,
     delegate_issuer,
     issue_invite,
@@ -16,8 +16,8 @@ from cluster.identity.enrolment import (
     renew,
     renew_by_issuer,
 )
-from cluster.identity.extensions import Kind
-from cluster.identity.refusals import Rule
+from cluster.identity.extensions import CertificateKind
+from cluster.identity.refusals import ValidationRule
 from tests.support.builders.identities import DAY, HOUR, NOW, POWER, R01, R02, Lab
 
 
@@ -53,18 +53,18 @@ def test_a_node_lives_no_longer_than_its_invite() -> None:
 @pytest.mark.parametrize(
     ("name", "now", "rule"),
     [
-        pytest.param("cpu-1", NOW, Rule.NAME_PREFIX, id="another-prefix"),
-        pytest.param("gpu-1", NOW + DAY + 1, Rule.ADMISSION_ENDED, id="too-late"),
-        pytest.param("gpu-1", NOW - DAY, Rule.LIFETIME, id="a-clock-that-is-behind"),
+        pytest.param("cpu-1", NOW, ValidationRule.NAME_PREFIX, id="another-prefix"),
+        pytest.param("gpu-1", NOW + DAY + 1, ValidationRule.ADMISSION_ENDED, id="too-late"),
+        pytest.param("gpu-1", NOW - DAY, ValidationRule.LIFETIME, id="a-clock-that-is-behind"),
     ],
 )
 def test_joining_is_refused_at_once_where_others_would_refuse_later(
-    name: str, now: int, rule: Rule
+    name: str, now: int, rule: ValidationRule
 ) -> None:
     lab = Lab()
     invite = lab.invite(name_prefix=NamePrefix("gpu-"))
 
-    with pytest.raises(NotAccepted) as caught:
+    with pytest.raises(CredentialRejected) as caught:
         lab.join(invite, name, now=now)
 
     assert caught.value.refused.rule is rule
@@ -105,7 +105,7 @@ def test_a_delegated_issuer_renews_only_within_its_racks_and_roles() -> None:
     plain = lab.join(lab.invite(roles=(POWER,)), "gpu-1").identity
     rich = lab.join(lab.invite(), "gpu-2").identity
 
-    def ask(node: object) -> Rule | None:
+    def ask(node: object) -> ValidationRule | None:
         try:
             certificate = renew_by_issuer(
                 issuer,
@@ -114,15 +114,15 @@ def test_a_delegated_issuer_renews_only_within_its_racks_and_roles() -> None:
                 now_unix_seconds=NOW,
                 random_bytes=lab.random_bytes,
             )
-        except NotAccepted as refused:
+        except CredentialRejected as refused:
             return refused.refused.rule
         assert certificate.public_key == plain.public_key
         return None
 
-    assert issuer.rights.kind is Kind.ISSUER
+    assert issuer.rights.kind is CertificateKind.ISSUER
     assert ask(plain) is None
-    assert ask(rich) is Rule.ROLES
-    assert ask(replace(plain, rack=R02)) is Rule.NAME_CONSTRAINT
+    assert ask(rich) is ValidationRule.ROLES
+    assert ask(replace(plain, rack=R02)) is ValidationRule.NAME_CONSTRAINT
 
 
 def test_a_delegated_issuer_s_key_makes_no_invite() -> None:
@@ -130,7 +130,7 @@ def test_a_delegated_issuer_s_key_makes_no_invite() -> None:
     issuer = delegate_issuer(lab.keys, (R01,), now_unix_seconds=NOW, random_bytes=lab.random_bytes)
     token = issue_invite(
         lab.keys,
-        InviteWish(rack=R01, ttl_seconds=DAY),
+        InviteOptions(rack=R01, ttl_seconds=DAY),
         now_unix_seconds=NOW,
         random_bytes=lab.random_bytes,
     )
@@ -155,7 +155,7 @@ def test_an_invite_that_makes_no_sense_is_a_bug_of_ours(wish: dict[str, object])
     with pytest.raises(Misuse):
         issue_invite(
             lab.keys,
-            InviteWish(**{"rack": R01, "ttl_seconds": DAY, **wish}),
+            InviteOptions(**{"rack": R01, "ttl_seconds": DAY, **wish}),
             now_unix_seconds=NOW,
             random_bytes=lab.random_bytes,
         )

@@ -6,17 +6,23 @@ from cluster.base.errors import Malformed, Misuse
 from cluster.base.ids import POWER, WORK, NamePrefix, RackId, parse_node_name
 from cluster.identity import der
 from cluster.identity.certificates import PrivateExtension
-from cluster.identity.extensions import ARC, Kind, Terms, read_terms, write_terms
+from cluster.identity.extensions import (
+    ARC,
+    CertificateKind,
+    CertificateTerms,
+    read_terms,
+    write_terms,
+)
 from cluster.identity.names import (
-    lies_below,
+    is_in_subtree,
     node_domain,
     parse_node_domain,
     parse_rack_domain,
     rack_domain,
 )
 
-FULL = Terms(
-    kind=Kind.INVITE,
+FULL = CertificateTerms(
+    kind=CertificateKind.INVITE,
     roles=(POWER, WORK),
     name_prefix=NamePrefix("gpu-"),
     admit_until_unix_seconds=1_800_086_400,
@@ -35,7 +41,7 @@ FULL_BYTES = {
 }
 
 
-def written(terms: Terms) -> dict[str, str]:
+def written(terms: CertificateTerms) -> dict[str, str]:
     return {one.oid.removeprefix(f"{ARC}."): one.value.hex() for one in write_terms(terms)}
 
 
@@ -57,7 +63,7 @@ def test_terms_are_read_back_and_what_others_say_is_passed_over() -> None:
 
 
 def test_what_is_at_its_default_is_not_written() -> None:
-    assert written(Terms(kind=Kind.NODE)) == {"1": "0c046e6f6465"}
+    assert written(CertificateTerms(kind=CertificateKind.NODE)) == {"1": "0c046e6f6465"}
 
 
 @pytest.mark.parametrize(
@@ -205,4 +211,4 @@ def test_what_is_no_rack_s_name_is_refused(domain: str) -> None:
     ],
 )
 def test_what_lies_below_a_domain(name: str, domain: str, is_below: bool) -> None:
-    assert lies_below(name, domain) is is_below
+    assert is_in_subtree(name, domain) is is_below

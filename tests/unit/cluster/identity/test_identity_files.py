@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from cluster.base.files import (
-    IdentityUnusable,
+    CredentialsError,
     authority_folder,
     check_folder,
     create_folder,
@@ -74,7 +74,7 @@ def test_nobody_else_reads_what_was_saved(folder: Path) -> None:
 
 
 def test_an_identity_is_not_overwritten(folder: Path) -> None:
-    with pytest.raises(IdentityUnusable) as caught:
+    with pytest.raises(CredentialsError) as caught:
         save_node(folder, LAB.join(LAB.invite(), "gpu-18"))
 
     assert str(caught.value) == f"{folder}: already exists; move it away first"
@@ -121,7 +121,7 @@ def test_a_renewal_changes_the_certificate_and_keeps_the_key(folder: Path) -> No
 
 
 def test_a_renewal_of_another_key_is_refused(folder: Path) -> None:
-    with pytest.raises(IdentityUnusable, match=r"node\.key: is not the key of the renewed"):
+    with pytest.raises(CredentialsError, match=r"node\.key: is not the key of the renewed"):
         save_renewal(folder, LAB.join(LAB.invite(), "gpu-17"))
 
 
@@ -239,7 +239,7 @@ def test_a_torn_foreign_or_open_file_is_said_in_one_line(
 ) -> None:
     damage(folder)
 
-    with pytest.raises(IdentityUnusable) as caught:
+    with pytest.raises(CredentialsError) as caught:
         load_node(folder)
 
     assert str(caught.value) == line.format(folder)
@@ -252,7 +252,7 @@ def test_a_file_of_another_user_is_refused(folder: Path) -> None:
         os.chown(folder / "node.key", 12_345, 12_345)
     asking = 0 if owner == 0 else owner + 1
 
-    with pytest.raises(IdentityUnusable, match=r"node\.key: belongs to user \d+, not to user \d+"):
+    with pytest.raises(CredentialsError, match=r"node\.key: belongs to user \d+, not to user \d+"):
         read_file(folder / "node.key", owner=lambda: asking)
 
 
@@ -260,9 +260,9 @@ def test_a_folder_that_is_a_file_is_said_in_one_line(tmp_path: Path) -> None:
     path = tmp_path / "identity"
     path.write_text("")
 
-    with pytest.raises(IdentityUnusable, match="identity: is not a directory"):
+    with pytest.raises(CredentialsError, match="identity: is not a directory"):
         check_folder(path)
-    with pytest.raises(IdentityUnusable, match="identity: already exists"):
+    with pytest.raises(CredentialsError, match="identity: already exists"):
         create_folder(path, {"a": b"a"})
 
 
@@ -279,7 +279,7 @@ def test_what_a_killed_run_left_does_not_matter(folder: Path) -> None:
 def test_a_disk_that_refuses_is_said_in_one_line_and_nothing_is_left(tmp_path: Path) -> None:
     (tmp_path / "state").write_text("a file where a folder should be")
 
-    with pytest.raises(IdentityUnusable) as caught:
+    with pytest.raises(CredentialsError) as caught:
         save_node(node_folder(tmp_path / "state"), NODE)
 
     assert "\n" not in str(caught.value)
@@ -287,7 +287,7 @@ def test_a_disk_that_refuses_is_said_in_one_line_and_nothing_is_left(tmp_path: P
 
 
 def test_a_failed_write_leaves_no_half_folder(tmp_path: Path) -> None:
-    with pytest.raises(IdentityUnusable):
+    with pytest.raises(CredentialsError):
         create_folder(tmp_path / "identity", {"good": b"x", "no/such/folder": b"y"})
 
     assert list(tmp_path.iterdir()) == []

@@ -4,19 +4,19 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.identity.certificates import CertificateFacts
+from cluster.identity.certificates import ParsedCertificate
 from cluster.identity.chains import (
-    KnownIssuers,
+    IssuerCache,
     NodeIdentity,
     TrustedAuthority,
-    judge_authority,
-    judge_node,
+    validate_authority,
+    validate_node,
 )
 from cluster.identity.keyring import Ed25519Verifier
 from cluster.identity.operator_records import CertificateRevoked
-from cluster.identity.refusals import Refused, Rule
+from cluster.identity.refusals import ValidationFailure, ValidationRule
 from cluster.membership.records import Chain
-from cluster.node.factory import chain_of, judge_with
+from cluster.node.factory import chain_of, make_chain_validator
 from tests.support.builders.identities import NOW, Lab, with_altered_signature
 from tests.support.builders.identity_cases import BAD_CHAINS, BAD_PATHS, GOOD, ChainCase
 from tests.support.builders.identity_chains import planned
@@ -34,8 +34,8 @@ class CountingVerifier:
         return VERIFIER.verify(public_key=public_key, signature=signature, message=message)
 
 
-def trusted(root: CertificateFacts) -> TrustedAuthority:
-    authority = judge_authority(root, VERIFIER)
+def trusted(root: ParsedCertificate) -> TrustedAuthority:
+    authority = validate_authority(root, VERIFIER)
     assert isinstance(authority, TrustedAuthority)
     return authority
 
@@ -44,12 +44,12 @@ def test_the_second_node_of_an_invite_costs_one_signature_and_not_two() -> None:
     lab = Lab()
     invite = lab.invite()
     first, second = lab.join(invite, "gpu-01"), lab.join(invite, "gpu-02")
-    known, verifier = KnownIssuers(lab.keys.authority), CountingVerifier()
+    known, verifier = IssuerCache(lab.keys.authority), CountingVerifier()
 
     counts = []
     judged = []
     for keys in (first, second):
-        judged.append(judge_node(keys.chain, lab.keys.authority, verifier, known=known))
+        judged.append(validate_node(keys.chain, lab.keys.authority, verifier, known=known))
         counts.append(verifier.count)
 
     assert counts == [2, 3]
@@ -62,15 +62,15 @@ def test_the_second_node_of_an_invite_costs_one_signature_and_not_two() -> None:
 def test_whatever_is_known_changes_no_judgement(case: ChainCase) -> None:
     chain, root = case.build()
     authority = trusted(root)
-    known = KnownIssuers(authority)
+    known = IssuerCache(authority)
     (good_leaf, good_invite), good_root = planned()
     if good_root == root:
         # The case's own invite, where it is a good one, is known by another node.
-        judge_node((good_leaf, good_invite), authority, VERIFIER, known=known)
-    fresh = judge_node(chain, authority, VERIFIER)
+        validate_node((good_leaf, good_invite), authority, VERIFIER, known=known)
+    fresh = validate_node(chain, authority, VERIFIER)
 
-    first = judge_node(chain, authority, VERIFIER, known=known)
-    again = judge_node(chain, authority, VERIFIER, known=known)
+    first = validate_node(chain, authority, VERIFIER, known=known)
+    again = validate_node(chain, authority, VERIFIER, known=known)
 
     assert first == again == fresh
 
@@ -78,57 +78,59 @@ def test_whatever_is_known_changes_no_judgement(case: ChainCase) -> None:
 def test_a_leaf_that_the_known_invite_did_not_sign_is_refused() -> None:
     (leaf, invite), root = planned()
     authority = trusted(root)
-    known = KnownIssuers(authority)
-    judge_node((leaf, invite), authority, VERIFIER, known=known)
+    known = IssuerCache(authority)
+    validate_node((leaf, invite), authority, VERIFIER, known=known)
     verifier = CountingVerifier()
 
-    refused = judge_node((with_altered_signature(leaf), invite), authority, verifier, known=known)
+    refused = validate_node(
+        (with_altered_signature(leaf), invite), authority, verifier, known=known
+    )
 
-    assert isinstance(refused, Refused)
-    assert refused.rule is Rule.SIGNATURE
+    assert isinstance(refused, ValidationFailure)
+    assert refused.rule is ValidationRule.SIGNATURE
     assert verifier.count == 1
 
 
 @pytest.mark.parametrize(
     ("change", "rule"),
     [
-        pytest.param({"version": 1}, Rule.VERSION, id="an-older-form"),
-        pytest.param({"is_ca": False}, Rule.CA_FLAG, id="no-issuer"),
-        pytest.param({"signature": bytes(64)}, Rule.SIGNATURE, id="another-signature"),
+        pytest.param({"version": 1}, ValidationRule.VERSION, id="an-older-form"),
+        pytest.param({"is_ca": False}, ValidationRule.CA_FLAG, id="no-issuer"),
+        pytest.param({"signature": bytes(64)}, ValidationRule.SIGNATURE, id="another-signature"),
     ],
 )
 def test_other_facts_under_the_bytes_of_a_known_invite_are_not_known(
-    change: dict[str, object], rule: Rule
+    change: dict[str, object], rule: ValidationRule
 ) -> None:
     (leaf, invite), root = planned()
     authority = trusted(root)
-    known = KnownIssuers(authority)
-    judge_node((leaf, invite), authority, VERIFIER, known=known)
+    known = IssuerCache(authority)
+    validate_node((leaf, invite), authority, VERIFIER, known=known)
 
-    refused = judge_node((leaf, replace(invite, **change)), authority, VERIFIER, known=known)
+    refused = validate_node((leaf, replace(invite, **change)), authority, VERIFIER, known=known)
 
-    assert isinstance(refused, Refused)
+    assert isinstance(refused, ValidationFailure)
     assert refused.rule is rule
 
 
 def test_what_is_known_of_one_authority_is_nothing_to_another() -> None:
     ours, theirs = Lab(seed=1), Lab(seed=2)
     keys = ours.join(ours.invite(), "gpu-01")
-    known = KnownIssuers(ours.keys.authority)
-    judge_node(keys.chain, ours.keys.authority, VERIFIER, known=known)
+    known = IssuerCache(ours.keys.authority)
+    validate_node(keys.chain, ours.keys.authority, VERIFIER, known=known)
 
-    refused = judge_node(keys.chain, theirs.keys.authority, VERIFIER, known=known)
+    refused = validate_node(keys.chain, theirs.keys.authority, VERIFIER, known=known)
 
-    assert isinstance(refused, Refused)
-    assert refused.rule is Rule.FOREIGN_AUTHORITY
+    assert isinstance(refused, ValidationFailure)
+    assert refused.rule is ValidationRule.FOREIGN_AUTHORITY
 
 
 def test_a_refused_chain_makes_no_issuer_known() -> None:
     (leaf, invite), root = planned()
     authority = trusted(root)
-    known = KnownIssuers(authority)
+    known = IssuerCache(authority)
 
-    judge_node((with_altered_signature(leaf), invite), authority, VERIFIER, known=known)
+    validate_node((with_altered_signature(leaf), invite), authority, VERIFIER, known=known)
 
     assert known.get(invite) is None
 
@@ -137,8 +139,8 @@ def test_what_is_known_is_bounded() -> None:
     lab = Lab()
     authority = lab.keys.authority
     keys = lab.join(lab.invite(), "gpu-01")
-    known = KnownIssuers(authority)
-    judge_node(keys.chain, authority, VERIFIER, known=known)
+    known = IssuerCache(authority)
+    validate_node(keys.chain, authority, VERIFIER, known=known)
     assert known.get(keys.chain[1]) is not None
 
     for number in range(256):
@@ -158,7 +160,7 @@ def test_a_revoked_invite_lets_nobody_in_although_it_is_known() -> None:
     _, refused = welcome(club.roster, late)
 
     assert refused is not None
-    assert refused.rule is Rule.REVOKED
+    assert refused.rule is ValidationRule.REVOKED
     assert club.roster.identity_of(first.identity.node_id) is not None
 
 
@@ -171,17 +173,17 @@ def test_an_invite_that_has_ended_lets_nobody_in_although_it_is_known() -> None:
     _, refused = welcome(club.roster, late, NOW + 10 * 365 * 86_400)
 
     assert refused is not None
-    assert refused.rule is Rule.ADMISSION_ENDED
+    assert refused.rule is ValidationRule.ADMISSION_ENDED
 
 
 def test_a_chain_is_judged_the_same_however_often_it_is_shown() -> None:
     lab = Lab()
     keys = lab.join(lab.invite(), "gpu-01")
-    judge = judge_with(lab.join(lab.invite(), "gpu-02"))
+    judge = make_chain_validator(lab.join(lab.invite(), "gpu-02"))
     broken = Chain(node_der=with_altered_signature(keys.chain[0]).der, issuer_der=keys.chain[1].der)
 
     judged = [judge(chain) for chain in (chain_of(keys), broken, chain_of(keys), broken)]
 
     assert isinstance(judged[0], NodeIdentity)
-    assert isinstance(judged[1], Refused)
+    assert isinstance(judged[1], ValidationFailure)
     assert judged[2:] == judged[:2]

@@ -8,19 +8,19 @@ from hypothesis import strategies as st
 from cluster.base.ids import NodeId, OperatorId, parse_node_name
 from cluster.identity.enrolment import add_operator
 from cluster.identity.keyring import Ed25519Verifier, read_certificate
-from cluster.identity.operator_log import gather, read_log
+from cluster.identity.operator_log import merge_records, read_log
 from cluster.identity.operator_records import (
     CertificateRevoked,
     NodeApproved,
     NodeRevoked,
     OperatorAdded,
     OperatorRecord,
+    OperatorStatement,
     SignedRecord,
-    Statement,
     log_root,
     sign_record,
 )
-from cluster.identity.refusals import Rule
+from cluster.identity.refusals import ValidationRule
 from tests.support.builders.identities import NOW, Lab
 
 LAB = Lab()
@@ -32,7 +32,7 @@ ALICE, BOB = (
     for name in ("alice", "bob")
 )
 SIGNERS = (ALICE.signer, BOB.signer, LAB.keys.signer)
-STATEMENTS: tuple[Statement, ...] = (
+STATEMENTS: tuple[OperatorStatement, ...] = (
     OperatorAdded(certificate_der=ALICE.certificate.der),
     OperatorAdded(certificate_der=BOB.certificate.der),
     CertificateRevoked(serial=ALICE.operator.serial),
@@ -73,7 +73,7 @@ def test_the_order_of_arrival_does_not_matter(records: list[SignedRecord], seed:
     shuffled = random.Random(seed).sample(records, len(records))
 
     assert read(shuffled) == read(records)
-    assert read([*gather(shuffled, records)]) == read(records)
+    assert read([*merge_records(shuffled, records)]) == read(records)
 
 
 @settings(max_examples=150, deadline=None)
@@ -104,4 +104,6 @@ def test_what_withdraws_trust_stays_withdrawn_as_records_arrive(
     taken_back = some.revocations.node_ids - everything.revocations.node_ids
     # Only where the operator who said so turns out to have been revoked.
     if taken_back:
-        assert Rule.REVOKED_OPERATOR in {refused.rule for _, refused in everything.refused}
+        assert ValidationRule.REVOKED_OPERATOR in {
+            refused.rule for _, refused in everything.refused
+        }

@@ -5,11 +5,11 @@ from hypothesis import strategies as st
 
 from cluster.base.ids import ClusterId, KeyId, NodeId, NodeName, OperatorId, RackId
 from cluster.identity.admission import AdmissionRecord, Admissions, SignedAdmission
-from cluster.identity.admission_rules import Settlement, settle
-from cluster.identity.certificates import Window
+from cluster.identity.admission_rules import AdmissionResults, evaluate_admissions
+from cluster.identity.certificates import ValidityPeriod
 from cluster.identity.chains import IssuingRights
-from cluster.identity.extensions import Kind, Terms
-from cluster.identity.operator_log import gather
+from cluster.identity.extensions import CertificateKind, CertificateTerms
+from cluster.identity.operator_log import merge_records
 from cluster.identity.operator_records import (
     NodeRevoked,
     OperatorRecord,
@@ -27,12 +27,17 @@ END = 20
 
 def rights(serial: int, uses: int | None, *, may_found: bool = False) -> IssuingRights:
     return IssuingRights(
-        kind=Kind.INVITE,
+        kind=CertificateKind.INVITE,
         key_id=KeyId(bytes([serial]) * 16),
         serial=serial,
         racks=(RACK,),
-        terms=Terms(kind=Kind.INVITE, admit_until_unix_seconds=END, uses=uses, may_found=may_found),
-        window=Window(begin_unix_seconds=0, end_unix_seconds=1000),
+        terms=CertificateTerms(
+            kind=CertificateKind.INVITE,
+            admit_until_unix_seconds=END,
+            uses=uses,
+            may_found=may_found,
+        ),
+        window=ValidityPeriod(begin_unix_seconds=0, end_unix_seconds=1000),
     )
 
 
@@ -84,7 +89,7 @@ def test_what_stands_keeps_the_invites(
 ) -> None:
     merged = Admissions().merge(records)
 
-    settlement = settle(merged, invites=INVITES, approved=approved)
+    settlement = evaluate_admissions(merged, invites=INVITES, approved=approved)
 
     _check_uses(settlement, approved)
     standing = {one.record.node_id for one in settlement.standing}
@@ -100,7 +105,7 @@ def test_what_stands_keeps_the_invites(
         assert (pair in settlement.pairs) != (admission in flagged)
 
 
-def _check_uses(settlement: Settlement, approved: frozenset[tuple[NodeId, int]]) -> None:
+def _check_uses(settlement: AdmissionResults, approved: frozenset[tuple[NodeId, int]]) -> None:
     for serial, limit in ((FOUNDING, 1), (LIMITED, 2)):
         counted = [pair for pair in settlement.pairs if pair[1] == serial and pair not in approved]
         assert len(counted) <= limit
@@ -114,8 +119,8 @@ def test_an_approval_lets_nobody_fall_out_of_an_invite(
 ) -> None:
     merged = Admissions().merge(records)
 
-    before = settle(merged, invites=INVITES)
-    after = settle(merged, invites=INVITES, approved=frozenset({word}))
+    before = evaluate_admissions(merged, invites=INVITES)
+    after = evaluate_admissions(merged, invites=INVITES, approved=frozenset({word}))
 
     if {pair for pair in after.pairs if pair not in before.pairs} <= {word}:
         assert before.pairs <= after.pairs
@@ -143,6 +148,8 @@ LOGS = st.lists(operator_records(), max_size=8)
 def test_operator_records_gather_in_any_order_and_any_number_of_times(
     one: list[SignedRecord], two: list[SignedRecord], three: list[SignedRecord]
 ) -> None:
-    assert gather(one, two) == gather(two, one)
-    assert gather(gather(one, two), three) == gather(one, gather(two, three))
-    assert gather(one, one) == gather(one)
+    assert merge_records(one, two) == merge_records(two, one)
+    assert merge_records(merge_records(one, two), three) == merge_records(
+        one, merge_records(two, three)
+    )
+    assert merge_records(one, one) == merge_records(one)

@@ -11,18 +11,18 @@ from cluster.base.ids import ClusterId, NodeId, OperatorId, parse_node_name
 from cluster.base.signatures import Signer
 from cluster.identity.enrolment import OperatorKeys, add_operator
 from cluster.identity.keyring import Ed25519Verifier, read_certificate
-from cluster.identity.operator_log import OperatorLog, gather, read_log
+from cluster.identity.operator_log import OperatorLog, merge_records, read_log
 from cluster.identity.operator_records import (
     CertificateRevoked,
     NameForgotten,
     NodeApproved,
     NodeRemoved,
     NodeRevoked,
+    OpaqueCommand,
     OperatorAdded,
     OperatorRecord,
-    Other,
+    OperatorStatement,
     SignedRecord,
-    Statement,
     check_record,
     decode_record,
     encode_record,
@@ -30,7 +30,7 @@ from cluster.identity.operator_records import (
     read_signed_record,
     sign_record,
 )
-from cluster.identity.refusals import Rule
+from cluster.identity.refusals import ValidationRule
 from tests.support.builders.identities import NOW, Lab
 
 VERIFIER = Ed25519Verifier()
@@ -49,7 +49,7 @@ ALICE, BOB = new_operator("alice"), new_operator("bob")
 
 
 def say(
-    statement: Statement, after: SignedRecord | None, signer: Signer = ALICE.signer
+    statement: OperatorStatement, after: SignedRecord | None, signer: Signer = ALICE.signer
 ) -> SignedRecord:
     record = OperatorRecord(
         cluster_id=CLUSTER,
@@ -68,7 +68,7 @@ def read(*records: SignedRecord) -> OperatorLog:
     )
 
 
-def rules(log: OperatorLog) -> list[Rule]:
+def rules(log: OperatorLog) -> list[ValidationRule]:
     return [refused.rule for _, refused in log.refused]
 
 
@@ -82,13 +82,13 @@ STATEMENTS = [
     pytest.param(NodeRevoked(node_id=NODE, note="stolen"), id="node-revoked"),
     pytest.param(CertificateRevoked(serial=7), id="certificate-revoked"),
     pytest.param(NameForgotten(name=parse_node_name("gpu-1"), node_id=NODE), id="name-forgotten"),
-    pytest.param(Other(kind="budget", body=b"\x91\x01"), id="of-another-room"),
-    pytest.param(Other(kind="drain", body=b""), id="without-a-body"),
+    pytest.param(OpaqueCommand(kind="budget", body=b"\x91\x01"), id="of-another-room"),
+    pytest.param(OpaqueCommand(kind="drain", body=b""), id="without-a-body"),
 ]
 
 
 @pytest.mark.parametrize("statement", STATEMENTS)
-def test_a_record_is_read_back_from_its_bytes(statement: Statement) -> None:
+def test_a_record_is_read_back_from_its_bytes(statement: OperatorStatement) -> None:
     signed = say(statement, FIRST)
 
     assert decode_record(encode_record(signed.record)) == signed.record
@@ -148,9 +148,9 @@ def test_a_record_is_worth_nothing_elsewhere_or_altered() -> None:
     assert changed is not None
     assert others is not None
     assert (elsewhere.rule, changed.rule, others.rule) == (
-        Rule.FOREIGN_CLUSTER,
-        Rule.SIGNATURE,
-        Rule.UNKNOWN_OPERATOR,
+        ValidationRule.FOREIGN_CLUSTER,
+        ValidationRule.SIGNATURE,
+        ValidationRule.UNKNOWN_OPERATOR,
     )
 
 
@@ -172,7 +172,7 @@ def test_what_follows_from_each_kind() -> None:
     three = say(NodeRemoved(node_id=NODE, serial=6), two)
     four = say(CertificateRevoked(serial=7), three)
     five = say(NameForgotten(name=parse_node_name("gpu-1"), node_id=NODE), four)
-    six = say(Other(kind="budget", body=b"watts"), five)
+    six = say(OpaqueCommand(kind="budget", body=b"watts"), five)
 
     log = read(FIRST, two, three, four, five, six)
 
@@ -180,7 +180,7 @@ def test_what_follows_from_each_kind() -> None:
     assert log.revocations.removals == {(NODE, 6)}
     assert log.revocations.serials == {7}
     assert log.forgotten == {("gpu-1", NODE)}
-    assert log.records[-1].record.statement == Other(kind="budget", body=b"watts")
+    assert log.records[-1].record.statement == OpaqueCommand(kind="budget", body=b"watts")
 
 
 def test_two_records_after_one_are_a_fork_and_both_stand() -> None:
@@ -222,7 +222,11 @@ def test_nobody_else_writes_into_the_log() -> None:
 
     assert log.records == (FIRST,)
     assert sorted(rules(log)) == sorted(
-        [Rule.UNKNOWN_OPERATOR, Rule.FOREIGN_AUTHORITY, Rule.UNKNOWN_OPERATOR]
+        [
+            ValidationRule.UNKNOWN_OPERATOR,
+            ValidationRule.FOREIGN_AUTHORITY,
+            ValidationRule.UNKNOWN_OPERATOR,
+        ]
     )
 
 
@@ -231,7 +235,7 @@ def test_a_record_in_a_wrong_place_is_refused() -> None:
 
     log = read(FIRST, wrong)
 
-    assert rules(log) == [Rule.CHAIN_ORDER]
+    assert rules(log) == [ValidationRule.CHAIN_ORDER]
     assert log.refused[0][1].line == "operator record 5 should have sequence number 2"
 
 
@@ -241,7 +245,7 @@ def test_a_record_of_a_time_when_its_operator_was_none_is_refused(written: int) 
 
     log = read(FIRST, sign_record(record, ALICE.signer))
 
-    assert rules(log) == [Rule.LIFETIME]
+    assert rules(log) == [ValidationRule.LIFETIME]
 
 
 def test_only_the_authority_revokes_an_operator() -> None:
@@ -249,7 +253,7 @@ def test_only_the_authority_revokes_an_operator() -> None:
 
     log = read(FIRST, SECOND, by_bob)
 
-    assert rules(log) == [Rule.AUTHORITY_ONLY]
+    assert rules(log) == [ValidationRule.AUTHORITY_ONLY]
     assert ALICE.operator.operator_id in log.operators
 
 
@@ -265,7 +269,7 @@ def test_a_void_revocation_keeps_its_place_once_its_operator_becomes_known() -> 
     assert before.approved == log.approved == {(NODE, 5)}
     assert log.records == (FIRST, approval, introduction)
     assert (log.links, log.waiting, log.heads) == ((void,), (), (introduction,))
-    assert rules(log) == [Rule.AUTHORITY_ONLY]
+    assert rules(log) == [ValidationRule.AUTHORITY_ONLY]
     assert BOB.operator.serial not in log.revocations.serials
 
 
@@ -292,7 +296,7 @@ def test_of_a_revoked_operator_only_what_came_before_stands() -> None:
 
     log = read(FIRST, SECOND, before, revocation, after, beside, by_bob)
 
-    assert rules(log) == [Rule.REVOKED_OPERATOR, Rule.REVOKED_OPERATOR]
+    assert rules(log) == [ValidationRule.REVOKED_OPERATOR, ValidationRule.REVOKED_OPERATOR]
     assert set(log.records) == {FIRST, SECOND, before, revocation, by_bob}
     assert set(log.operators) == {BOB.operator.operator_id}
     assert log.approved == {(NODE, 5)}
@@ -301,4 +305,4 @@ def test_of_a_revoked_operator_only_what_came_before_stands() -> None:
 
 
 def test_records_that_several_members_know_are_gathered_once() -> None:
-    assert gather((SECOND, FIRST), (FIRST,), ()) == (FIRST, SECOND)
+    assert merge_records((SECOND, FIRST), (FIRST,), ()) == (FIRST, SECOND)

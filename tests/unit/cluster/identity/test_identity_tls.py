@@ -8,7 +8,7 @@ import pytest
 import trio
 
 from cluster.base.errors import Malformed
-from cluster.base.files import IdentityUnusable
+from cluster.base.files import CredentialsError
 from cluster.base.ids import NodeId, parse_node_name
 from cluster.identity.credentials import save_node
 from cluster.identity.enrolment import NodeKeys, add_operator
@@ -180,7 +180,7 @@ def test_what_tls_cannot_use_is_said_in_one_line(
     if content is not None:
         (folder / "node.crt").write_bytes(content)
 
-    with pytest.raises(IdentityUnusable) as caught:
+    with pytest.raises(CredentialsError) as caught:
         server_context(folder, LAB.keys.authority)
 
     assert str(caught.value).startswith(f"{folder}: TLS cannot use key and certificate: ")

@@ -3,13 +3,13 @@
 import pytest
 
 from cluster.base.ids import NodeId
-from cluster.identity.refusals import Rule
+from cluster.identity.refusals import ValidationRule
 from cluster.identity.validity import (
     Revocations,
     Validity,
+    certificate_status,
     check_revocation,
-    judge_standing,
-    judge_validity,
+    validity_at,
 )
 from tests.support.builders.identities import DAY, HOUR, NOW, Lab
 
@@ -64,21 +64,25 @@ def test_the_window_is_the_invite_s_and_begins_an_hour_ago() -> None:
 def test_roles_are_in_force_while_the_certificate_is(
     now: int, validity: Validity, roles: tuple[str, ...], alarm: str | None
 ) -> None:
-    standing = judge_standing(NODE, now)
+    standing = certificate_status(NODE, now)
 
     assert (standing.validity, standing.roles, standing.alarm) == (validity, roles, alarm)
-    assert judge_validity(NODE.window, now) is validity
+    assert validity_at(NODE.window, now) is validity
 
 
 @pytest.mark.parametrize(
     ("revocations", "rule"),
     [
         pytest.param(Revocations(), None, id="nothing"),
-        pytest.param(Revocations(node_ids=frozenset({NODE.node_id})), Rule.REVOKED, id="key"),
-        pytest.param(Revocations(serials=frozenset({NODE.serial})), Rule.REVOKED, id="certificate"),
+        pytest.param(
+            Revocations(node_ids=frozenset({NODE.node_id})), ValidationRule.REVOKED, id="key"
+        ),
+        pytest.param(
+            Revocations(serials=frozenset({NODE.serial})), ValidationRule.REVOKED, id="certificate"
+        ),
         pytest.param(
             Revocations(removals=frozenset({(NODE.node_id, NODE.serial)})),
-            Rule.REMOVED,
+            ValidationRule.REMOVED,
             id="removed",
         ),
         pytest.param(
@@ -96,7 +100,9 @@ def test_roles_are_in_force_while_the_certificate_is(
         ),
     ],
 )
-def test_what_operators_withdraw_is_refused(revocations: Revocations, rule: Rule | None) -> None:
+def test_what_operators_withdraw_is_refused(
+    revocations: Revocations, rule: ValidationRule | None
+) -> None:
     refused = check_revocation(NODE, revocations)
 
     assert (refused.rule if refused else None) is rule

@@ -10,8 +10,8 @@ import pytest
 
 from cluster.base.codec import encode_document
 from cluster.base.errors import Malformed, PeerFault
-from cluster.identity.enrolment import InviteWish, issue_invite, open_invite
-from cluster.identity.tokens import InviteToken, parse_seed, parse_token, print_token
+from cluster.identity.enrolment import InviteOptions, issue_invite, open_invite
+from cluster.identity.tokens import InviteToken, format_token, parse_seed, parse_token
 from tests.support.builders.identities import DAY, NOW, R01, Lab
 
 
@@ -19,7 +19,7 @@ def new_token(lab: Lab | None = None, **wish: object) -> InviteToken:
     lab = lab or Lab()
     return issue_invite(
         lab.keys,
-        InviteWish(rack=R01, ttl_seconds=DAY, **wish),
+        InviteOptions(rack=R01, ttl_seconds=DAY, **wish),
         seeds=("gpu-01:7947", "[fe80::1]:7947"),
         now_unix_seconds=NOW,
         random_bytes=lab.random_bytes,
@@ -29,7 +29,7 @@ def new_token(lab: Lab | None = None, **wish: object) -> InviteToken:
 def test_a_token_is_one_line_that_reads_back() -> None:
     token = new_token()
 
-    text = print_token(token)
+    text = format_token(token)
 
     assert text.startswith("esnode-invite-1.")
     assert text.isascii()
@@ -39,7 +39,7 @@ def test_a_token_is_one_line_that_reads_back() -> None:
 
 
 def test_what_mail_does_to_a_token_does_no_harm() -> None:
-    text = print_token(new_token())
+    text = format_token(new_token())
     mailed = "\r\n  ".join(text[at : at + 72] for at in range(0, len(text), 72))
 
     assert parse_token(f"\n{mailed}\n") == new_token()
@@ -52,7 +52,7 @@ def test_a_token_never_shows_its_key() -> None:
     assert token.invite_seed.hex() not in repr(open_invite(token))
 
 
-TEXT = print_token(new_token())
+TEXT = format_token(new_token())
 
 
 @pytest.mark.parametrize(
@@ -110,7 +110,7 @@ def test_a_token_that_did_not_arrive_whole_is_said_in_one_line(text: str, line: 
 
 @pytest.mark.parametrize("seed", ["a:1", "ab:1", "abc:1"])
 def test_a_character_that_is_missing_anywhere_is_told_as_such(seed: str) -> None:
-    text = print_token(replace(new_token(), seeds=(seed,)))
+    text = format_token(replace(new_token(), seeds=(seed,)))
 
     for at in range(len(text) // 2, len(text)):
         with pytest.raises(Malformed, match="cut short"):
@@ -119,7 +119,7 @@ def test_a_character_that_is_missing_anywhere_is_told_as_such(seed: str) -> None
 
 @pytest.mark.parametrize("seed", ["a:1", "ab:1", "abc:1"])
 def test_the_last_character_counts_even_where_no_byte_needs_all_of_it(seed: str) -> None:
-    text = print_token(replace(new_token(), seeds=(seed,)))
+    text = format_token(replace(new_token(), seeds=(seed,)))
     others = set(string.ascii_letters + string.digits + "-_") - {text[-1]}
 
     for other in sorted(others):

@@ -4,26 +4,26 @@ import random
 
 from cluster.base.ids import ClusterName, NamePrefix, NodeName, RackId
 from cluster.identity.enrolment import (
-    InviteWish,
+    InviteOptions,
     NodeKeys,
-    found_cluster,
+    create_authority,
     issue_invite,
     join,
     open_invite,
 )
-from cluster.identity.refusals import Refused, Rule
+from cluster.identity.refusals import ValidationFailure, ValidationRule
 from cluster.membership.records import Chain
-from cluster.node.factory import chain_of, judge_with
+from cluster.node.factory import chain_of, make_chain_validator
 
 NOW = 1_750_000_000
 
 
 def nodes_of_one_invite(*names: str, seed: int = 1, prefix: str = "") -> list[NodeKeys]:
     random_bytes = random.Random(seed).randbytes
-    authority = found_cluster(ClusterName("c"), now_unix_seconds=NOW, random_bytes=random_bytes)
+    authority = create_authority(ClusterName("c"), now_unix_seconds=NOW, random_bytes=random_bytes)
     token = issue_invite(
         authority,
-        InviteWish(rack=RackId("r1"), ttl_seconds=60, name_prefix=NamePrefix(prefix)),
+        InviteOptions(rack=RackId("r1"), ttl_seconds=60, name_prefix=NamePrefix(prefix)),
         seeds=(),
         now_unix_seconds=NOW,
         random_bytes=random_bytes,
@@ -37,11 +37,11 @@ def nodes_of_one_invite(*names: str, seed: int = 1, prefix: str = "") -> list[No
 
 def test_a_certificate_like_others_that_its_issuer_did_not_sign_is_refused() -> None:
     first, second = nodes_of_one_invite("gpu-1", "gpu-2")
-    judge = judge_with(first)
+    judge = make_chain_validator(first)
     judge(chain_of(first))
     data = second.chain[0].der
 
     judged = judge(Chain(node_der=data[:-1] + b"\x00", issuer_der=second.chain[1].der))
 
-    assert isinstance(judged, Refused)
-    assert judged.rule is Rule.SIGNATURE
+    assert isinstance(judged, ValidationFailure)
+    assert judged.rule is ValidationRule.SIGNATURE

@@ -3,16 +3,16 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.identity.merkle import DEPTH_MAX, climb, plant
+from cluster.identity.merkle import DEPTH_MAX, build_tree, root_from_proof
 
 DOCUMENTS = st.lists(st.binary(max_size=80), min_size=1, max_size=70)
 
 
 @given(DOCUMENTS)
 def test_each_document_leads_to_the_root(documents: list[bytes]) -> None:
-    root, branches = plant(documents)
+    root, branches = build_tree(documents)
 
-    assert all(climb(*one) == root for one in zip(documents, branches, strict=True))
+    assert all(root_from_proof(*one) == root for one in zip(documents, branches, strict=True))
     assert max(map(len, branches)) == (len(documents) - 1).bit_length() <= DEPTH_MAX
 
 
@@ -20,17 +20,17 @@ def test_each_document_leads_to_the_root(documents: list[bytes]) -> None:
 def test_no_other_document_leads_there(
     documents: list[bytes], other: bytes, data: st.DataObject
 ) -> None:
-    root, branches = plant(documents)
+    root, branches = build_tree(documents)
     beside = data.draw(st.sampled_from(branches))
 
-    assert (climb(other, beside) == root) == (
+    assert (root_from_proof(other, beside) == root) == (
         other in [one for one, its in zip(documents, branches, strict=True) if its == beside]
     )
 
 
 def test_a_branch_does_not_pass_for_a_document() -> None:
-    root, branches = plant([b"a", b"b", b"c", b"d"])
+    root, branches = build_tree([b"a", b"b", b"c", b"d"])
     (beside_a, inner), (beside_b, _) = branches[0], branches[1]
 
-    assert climb(beside_b + beside_a, (inner,)) != root
-    assert climb(beside_a + beside_b, (inner,)) != root
+    assert root_from_proof(beside_b + beside_a, (inner,)) != root
+    assert root_from_proof(beside_a + beside_b, (inner,)) != root

@@ -2,11 +2,11 @@
 
 import pytest
 
-from cluster.membership.sync_scheduler import HOLD_SECONDS, QUIET_SECONDS, Crowd
+from cluster.membership.sync_scheduler import HOLD_SECONDS, QUIET_SECONDS, JoinBatchTimer
 
 
 def test_who_comes_first_waits_for_the_quiet_since_it_may_not_be_alone() -> None:
-    crowd = Crowd()
+    crowd = JoinBatchTimer()
 
     until = crowd.arrive(100.0)
 
@@ -15,7 +15,7 @@ def test_who_comes_first_waits_for_the_quiet_since_it_may_not_be_alone() -> None
 
 
 def test_who_comes_soon_after_another_waits_for_the_quiet() -> None:
-    crowd = Crowd()
+    crowd = JoinBatchTimer()
     crowd.arrive(100.0)
 
     until = crowd.arrive(100.2)
@@ -26,7 +26,7 @@ def test_who_comes_soon_after_another_waits_for_the_quiet() -> None:
 
 
 def test_each_newcomer_makes_those_before_it_wait_on() -> None:
-    crowd = Crowd()
+    crowd = JoinBatchTimer()
     crowd.arrive(100.0)
     until = crowd.arrive(100.05)
 
@@ -36,7 +36,7 @@ def test_each_newcomer_makes_those_before_it_wait_on() -> None:
 
 
 def test_a_stream_of_newcomers_holds_no_answer_for_ever() -> None:
-    crowd = Crowd()
+    crowd = JoinBatchTimer()
     crowd.arrive(100.0)
     until = crowd.arrive(100.01)
 

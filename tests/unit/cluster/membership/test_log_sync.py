@@ -2,22 +2,22 @@
 
 import random
 
-from cluster.membership.log_sync import Comparing
+from cluster.membership.log_sync import LogSyncTimer
 
 
-def turns(comparing: Comparing, until: int) -> list[int]:
+def turns(comparing: LogSyncTimer, until: int) -> list[int]:
     return [now for now in range(until) if comparing.take_turn(float(now))]
 
 
 def test_a_node_compares_now_and_then() -> None:
-    comparing = Comparing(random.Random(1))
+    comparing = LogSyncTimer(random.Random(1))
     comparing.start(0.0)
 
     assert 5 <= len(turns(comparing, 120)) <= 8
 
 
 def test_who_has_lost_papers_asks_at_once_and_until_somebody_answers() -> None:
-    comparing = Comparing(random.Random(1))
+    comparing = LogSyncTimer(random.Random(1))
     comparing.has_lost_papers = True
     comparing.start(0.0)
 

@@ -15,8 +15,8 @@ from cluster.identity.operator_records import (
     NodeRevoked,
     OperatorAdded,
 )
-from cluster.identity.refusals import Rule
-from cluster.membership.records import Chain, decode_papers, encode_wanted, read_wanted
+from cluster.identity.refusals import ValidationRule
+from cluster.membership.records import Chain, decode_membership_records, encode_wanted, read_wanted
 from tests.support.builders.identities import DAY, HOUR, NOW
 from tests.support.builders.rosters import Club, names, roster_of, tell, welcome
 
@@ -66,7 +66,7 @@ def test_a_third_member_learns_of_a_newcomer_with_all_who_admitted_it() -> None:
     assert refused is None
     fresh = roster_of(club.newcomer("n4"))
 
-    fresh.learn(decode_papers(admitting.give((third.identity.node_id,))))
+    fresh.learn(decode_membership_records(admitting.give((third.identity.node_id,))))
 
     assert "n3" in names(fresh)
 
@@ -75,7 +75,7 @@ def test_papers_mean_the_same_in_whatever_order_they_come() -> None:
     club = Club()
     for name in ("n2", "n3"):
         club.admit(club.newcomer(name))
-    papers = decode_papers(club.roster.give(()))
+    papers = decode_membership_records(club.roster.give(()))
     outcomes = set()
     for order in itertools.permutations(papers[:5]):
         roster = roster_of(club.newcomer("n9"))
@@ -89,12 +89,12 @@ def test_papers_mean_the_same_in_whatever_order_they_come() -> None:
 @pytest.mark.parametrize(
     ("wish", "later_seconds", "rule"),
     [
-        pytest.param({"ttl_seconds": HOUR}, 2 * HOUR, Rule.ADMISSION_ENDED, id="ended"),
-        pytest.param({"needs_approval": True}, 0, Rule.AWAITS_APPROVAL, id="waits"),
+        pytest.param({"ttl_seconds": HOUR}, 2 * HOUR, ValidationRule.ADMISSION_ENDED, id="ended"),
+        pytest.param({"needs_approval": True}, 0, ValidationRule.AWAITS_APPROVAL, id="waits"),
     ],
 )
 def test_a_newcomer_whose_invite_does_not_allow_it_stays_out(
-    wish: dict[str, object], later_seconds: int, rule: Rule
+    wish: dict[str, object], later_seconds: int, rule: ValidationRule
 ) -> None:
     club = Club()
     keys = club.newcomer("n2", **wish)
@@ -115,7 +115,7 @@ def test_an_invite_brings_as_many_as_it_says() -> None:
 
     assert outcomes[:2] == [None, None]
     assert outcomes[2] is not None
-    assert outcomes[2].rule is Rule.USES_SPENT
+    assert outcomes[2].rule is ValidationRule.USES_SPENT
 
 
 def test_an_operator_lets_in_who_waits() -> None:
@@ -154,8 +154,8 @@ def test_a_withdrawn_node_is_out_and_is_told_why(kind: str) -> None:
     assert names(club.roster) == ["n1"]
     _, refused = welcome(club.roster, keys)
     assert refused is not None
-    assert refused.rule in (Rule.REVOKED, Rule.REMOVED)
-    told = mine.learn(decode_papers(club.roster.give_records()))
+    assert refused.rule in (ValidationRule.REVOKED, ValidationRule.REMOVED)
+    told = mine.learn(decode_membership_records(club.roster.give_records()))
     assert identity.node_id in dict(told.excluded)
 
 
@@ -209,7 +209,7 @@ def test_a_record_of_nobody_does_not_stand() -> None:
     club.roster.learn([forged])
 
     assert refused is not None
-    assert refused.rule is Rule.UNKNOWN_OPERATOR
+    assert refused.rule is ValidationRule.UNKNOWN_OPERATOR
     assert names(club.roster) == ["n1", "n2"]
 
 
@@ -283,7 +283,7 @@ def test_junk_is_passed_over_and_the_rest_is_learned() -> None:
     parts = (b"junk", b"", *club.roster.give(()), b"\x93\x01\xa5chain\xc4\x01x")
 
     fresh = roster_of(club.newcomer("n3"))
-    fresh.learn(decode_papers(parts))
+    fresh.learn(decode_membership_records(parts))
 
     assert names(fresh) == ["n1", "n2"]
     with pytest.raises(Malformed):
@@ -309,7 +309,7 @@ def test_who_is_asked_asks_back_for_what_the_asker_has_and_it_lacks() -> None:
 
     lacking = poor.dossiers.lacking(club.roster.marks())
     wanted = read_wanted([b"junk", encode_wanted(lacking)])
-    poor.learn(decode_papers(club.roster.dossiers.by_marks(wanted)))
+    poor.learn(decode_membership_records(club.roster.dossiers.by_marks(wanted)))
 
     assert names(poor) == names(club.roster)
     assert poor.dossiers.lacking(club.roster.marks()) == ()
@@ -329,7 +329,7 @@ def test_who_was_let_in_beyond_an_invite_on_one_side_of_a_cut_is_out_once_both_a
     assert refused is None
     assert "n4" in names(other_side)
 
-    learned = other_side.learn(decode_papers(club.roster.give(())))
+    learned = other_side.learn(decode_membership_records(club.roster.give(())))
     tell(club.roster, other_side)
 
     assert [node_id for node_id, _ in learned.excluded] == [late.identity.node_id]

@@ -5,8 +5,8 @@ from dataclasses import replace
 from cluster.base.ids import parse_node_name
 from cluster.identity.admission import SignedAdmission
 from cluster.identity.enrolment import join
-from cluster.identity.refusals import Rule
-from cluster.membership.records import Chain, decode_papers
+from cluster.identity.refusals import ValidationRule
+from cluster.membership.records import Chain, decode_membership_records
 from cluster.node.factory import chain_of
 from tests.support.builders.identities import NOW
 from tests.support.builders.rosters import Club, names, roster_of
@@ -20,7 +20,9 @@ def test_a_crowd_is_let_in_as_if_one_after_the_other() -> None:
 
     learned, refused = club.roster.welcome([*limited, *others, others[0]], now_unix_seconds=NOW)
 
-    assert {one: why.rule for one, why in refused.items()} == {limited[2]: Rule.USES_SPENT}
+    assert {one: why.rule for one, why in refused.items()} == {
+        limited[2]: ValidationRule.USES_SPENT
+    }
     assert names(club.roster) == ["n1", "n2", "n3", "n5", "n6"]
     admissions = [one for one in learned.papers if isinstance(one, SignedAdmission)]
     assert [one.record.uses for one in admissions] == [1, 2, 1, 1]
@@ -40,7 +42,7 @@ def test_of_a_key_with_two_names_in_one_crowd_the_first_counts_for_everybody() -
     ]
     club.roster.welcome(map(chain_of, both), now_unix_seconds=NOW)
     told = roster_of(club.newcomer("n9"))
-    told.learn(decode_papers(club.roster.give(())))
+    told.learn(decode_membership_records(club.roster.give(())))
 
     assert both[0].identity.node_id == both[1].identity.node_id
     assert names(club.roster) == names(told) == ["aa", "n1"]
@@ -50,7 +52,7 @@ def test_what_was_signed_together_is_worth_nothing_in_other_company() -> None:
     club = Club()
     newcomers = [club.newcomer(f"n{number}") for number in range(2, 6)]
     club.roster.welcome(map(chain_of, newcomers), now_unix_seconds=NOW)
-    papers = decode_papers(club.roster.give(()))
+    papers = decode_membership_records(club.roster.give(()))
     first, *others = [one for one in papers if isinstance(one, SignedAdmission) and one.beside]
     fresh = roster_of(newcomers[0])
 

@@ -7,23 +7,23 @@ import pytest
 from cluster.base.ids import ClusterName, NodeId, NodeName, RackId
 from cluster.gossip.messages import Address
 from cluster.gossip.settings import GossipSettings
-from cluster.identity.certificates import Window
+from cluster.identity.certificates import ValidityPeriod
 from cluster.identity.enrolment import (
-    InviteWish,
+    InviteOptions,
     NodeKeys,
     OpenedInvite,
-    found_cluster,
+    create_authority,
     issue_invite,
     join,
     open_invite,
 )
-from cluster.identity.templates import plan_node
-from cluster.membership.certificate_store import STRANGERS_MAX
-from cluster.membership.peer import Caller, Exchange, Peer
-from cluster.membership.records import Chain, encode_paper
+from cluster.identity.templates import node_template
+from cluster.membership.certificate_store import UNADMITTED_MAX
+from cluster.membership.peer import Caller, Peer, StartSync
+from cluster.membership.records import Chain, encode_membership_record
 from cluster.membership.roster import Roster
 from cluster.node.factory import chain_of, make_peer, make_roster
-from cluster.node.state_store import Remembered
+from cluster.node.state_store import PersistedClusterState
 
 NOW = 1_750_000_000
 
@@ -33,7 +33,7 @@ class Lab:
 
     def __init__(self) -> None:
         self._random_bytes = random.Random(1).randbytes
-        self._authority = found_cluster(
+        self._authority = create_authority(
             ClusterName("lab"), now_unix_seconds=NOW, random_bytes=self._random_bytes
         )
         self.founder = self.join(self._invite(may_found=True, uses=1), "gpu-01")
@@ -41,7 +41,7 @@ class Lab:
         self.victim = self.join(self.used, "gpu-02")
 
     def _invite(self, *, may_found: bool = False, uses: int | None = None) -> OpenedInvite:
-        wish = InviteWish(rack=RackId("r01"), ttl_seconds=60, may_found=may_found, uses=uses)
+        wish = InviteOptions(rack=RackId("r01"), ttl_seconds=60, may_found=may_found, uses=uses)
         token = issue_invite(
             self._authority,
             wish,
@@ -57,13 +57,13 @@ class Lab:
     def forge(self, invite: OpenedInvite, *, serial: int, begin: int) -> Chain:
         """A certificate without any role for the victim's key, of which it knows nothing."""
         who = self.victim.identity
-        plan = plan_node(
+        plan = node_template(
             who.name,
             who.rack,
             roles=(),
             public_key=who.public_key,
             serial=serial,
-            window=Window(begin_unix_seconds=begin, end_unix_seconds=begin + 1),
+            window=ValidityPeriod(begin_unix_seconds=begin, end_unix_seconds=begin + 1),
         )
         node = invite.signer.issue(plan, invite.certificate)
         return Chain(node_der=node.der, issuer_der=invite.certificate.der)
@@ -109,7 +109,7 @@ def test_a_member_stays_who_it_is_whatever_others_sign_for_its_key(
 
 
 def test_an_invite_that_is_misused_keeps_nobody_out(lab: Lab, roster: Roster) -> None:
-    for _ in range(STRANGERS_MAX + 10):
+    for _ in range(UNADMITTED_MAX + 10):
         roster.learn([chain_of(lab.join(lab.used, "stranger"))])
 
     member = lab.join(lab.unused, "gpu-03")
@@ -125,7 +125,7 @@ def test_an_invite_that_is_misused_keeps_nobody_out(lab: Lab, roster: Roster) ->
     assert refused == {}
     assert roster.identity_of(by_the_same.identity.node_id) == by_the_same.identity
     assert roster.identity_of(member.identity.node_id) == member.identity
-    assert len(roster.marks()) < STRANGERS_MAX + 10
+    assert len(roster.marks()) < UNADMITTED_MAX + 10
     roster.learn([chain_of(late)])
     assert roster.identity_of(late.identity.node_id) is None
     roster.learn(told)  # also by the same invite, where a member has let it in
@@ -136,7 +136,7 @@ def test_a_member_is_asked_which_of_its_certificates_is_its_own(lab: Lab) -> Non
     def peer_of(keys: NodeKeys, address: str) -> Peer:
         peer = make_peer(
             keys,
-            Remembered(epoch=1, papers=(), heads={}, addresses=()),
+            PersistedClusterState(epoch=1, papers=(), heads={}, addresses=()),
             address=Address(address),
             seeds=(),
             settings=GossipSettings(),
@@ -146,12 +146,12 @@ def test_a_member_is_asked_which_of_its_certificates_is_its_own(lab: Lab) -> Non
         return peer
 
     founder, victim = peer_of(lab.founder, "10.0.0.1:7947"), peer_of(lab.victim, "10.0.0.2:7947")
-    offered = victim.request_for(Exchange(ask=Address("10.0.0.1:7947"))).offered
+    offered = victim.request_for(StartSync(ask=Address("10.0.0.1:7947"))).offered
     caller = Caller(chain=chain_of(lab.victim), address=Address("10.0.0.2:7947"), offered=offered)
     founder.meet([caller], 0.0, now_unix_seconds=NOW)
     forged = lab.forge(lab.used, serial=1 << 126, begin=NOW + 10)
 
-    founder.hear_papers([encode_paper(forged)], None, 1.0)
+    founder.hear_papers([encode_membership_record(forged)], None, 1.0)
 
     identities = founder.view(1.0).identities
     assert identities[lab.victim.identity.node_id] == lab.victim.identity

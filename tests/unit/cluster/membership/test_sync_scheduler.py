@@ -4,14 +4,14 @@ import pytest
 
 from cluster.base.ids import NodeId
 from cluster.gossip.messages import Address
-from cluster.membership.peer import Exchange
-from cluster.membership.sync_scheduler import is_granted_by, take_wish
+from cluster.membership.peer import StartSync
+from cluster.membership.sync_scheduler import is_covered_by, pop_next_sync
 
 ASK = Address("10.0.0.1:7947")
 SOMEBODY = NodeId(b"a" * 16)
-EVERYTHING = Exchange(ask=ASK)
-OF_ONE = Exchange(ask=ASK, node_ids=(SOMEBODY,))
-TELLING = Exchange(ask=ASK, offered=(b"a paper",))
+EVERYTHING = StartSync(ask=ASK)
+OF_ONE = StartSync(ask=ASK, node_ids=(SOMEBODY,))
+TELLING = StartSync(ask=ASK, offered=(b"a paper",))
 
 
 @pytest.mark.parametrize(
@@ -24,20 +24,20 @@ TELLING = Exchange(ask=ASK, offered=(b"a paper",))
     ],
 )
 def test_a_wish_is_dropped_only_where_what_runs_will_grant_it(
-    running: Exchange, wish: Exchange, is_granted: bool
+    running: StartSync, wish: StartSync, is_granted: bool
 ) -> None:
-    assert is_granted_by(running, wish) is is_granted
+    assert is_covered_by(running, wish) is is_granted
 
 
 def test_strangers_wait_for_the_answer_that_may_bring_them_but_not_for_ever() -> None:
     other = Address("10.0.0.2:7947")
-    stranger = Exchange(ask=other, node_ids=(SOMEBODY,))
+    stranger = StartSync(ask=other, node_ids=(SOMEBODY,))
     running = {ASK: EVERYTHING}
 
-    def take(wish: Exchange, *, is_patient: bool) -> Exchange | None:
-        return take_wish({other: wish}, running, lambda one: one, is_patient=is_patient)
+    def take(wish: StartSync, *, is_patient: bool) -> StartSync | None:
+        return pop_next_sync({other: wish}, running, lambda one: one, is_patient=is_patient)
 
     assert take(stranger, is_patient=True) is None
     assert take(stranger, is_patient=False) == stranger
-    for urgent in (Exchange(ask=other), Exchange(ask=other, offered=(b"a paper",))):
+    for urgent in (StartSync(ask=other), StartSync(ask=other, offered=(b"a paper",))):
         assert take(urgent, is_patient=True) == urgent

@@ -5,13 +5,13 @@ from collections.abc import Mapping, Sequence
 import trio
 import trio.testing
 
-from cluster.identity.refusals import Refused, Rule
+from cluster.identity.refusals import ValidationFailure, ValidationRule
 from cluster.membership.peer import Caller
 from cluster.membership.records import Chain
 from cluster.membership.sync_scheduler import HOLD_SECONDS, QUIET_SECONDS
-from cluster.node.join_batcher import Reception
+from cluster.node.join_batcher import JoinBatcher
 
-NOBODY = Refused(rule=Rule.REVOKED, line="an operator said so")
+NOBODY = ValidationFailure(rule=ValidationRule.REVOKED, line="an operator said so")
 
 
 def caller(number: int, papers_count: int = 0) -> Caller:
@@ -26,13 +26,13 @@ class Door:
         self.crowds: list[list[int]] = []
         self.met_at: dict[int, float] = {}
         self.has_room = True
-        self.reception = Reception(self.meet, trio.current_time, lambda: self.has_room)
+        self.reception = JoinBatcher(self.meet, trio.current_time, lambda: self.has_room)
 
-    def meet(self, callers: Sequence[Caller]) -> Mapping[Chain, Refused]:
+    def meet(self, callers: Sequence[Caller]) -> Mapping[Chain, ValidationFailure]:
         self.crowds.append([int(one.chain.node_der) for one in callers])
         return {one.chain: NOBODY for one in callers if one.chain.node_der == b"13"}
 
-    async def come(self, number: int, papers_count: int = 0) -> Refused | None:
+    async def come(self, number: int, papers_count: int = 0) -> ValidationFailure | None:
         refused = await self.reception.receive(caller(number, papers_count))
         self.met_at[number] = trio.current_time()
         return refused
@@ -41,7 +41,7 @@ class Door:
 async def test_a_crowd_is_let_in_together_and_each_is_told_its_own_verdict(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
-    door, refused = Door(), dict[int, Refused | None]()
+    door, refused = Door(), dict[int, ValidationFailure | None]()
 
     async def come(number: int) -> None:
         refused[number] = await door.come(number)

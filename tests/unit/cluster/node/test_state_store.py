@@ -5,21 +5,28 @@ from pathlib import Path
 
 import pytest
 
-from cluster.base.durable import DurableFailed
+from cluster.base.durable import StorageError
 from cluster.base.ids import NodeId
-from cluster.gossip.effects import Head
+from cluster.gossip.effects import HighWaterMark
 from cluster.gossip.messages import Address, Version
 from cluster.identity.operator_records import NodeRevoked
-from cluster.membership.records import decode_papers, encode_paper
-from cluster.node.state_store import EPOCH, HEADS, OPERATOR_LOG, ROSTER_LOG, Keeping, forget
+from cluster.membership.records import decode_membership_records, encode_membership_record
+from cluster.node.state_store import (
+    EPOCH,
+    HEADS,
+    OPERATOR_LOG,
+    ROSTER_LOG,
+    ClusterStateStore,
+    delete_cluster_state,
+)
 from tests.support.builders.rosters import Club, roster_of
 
 OWN = NodeId(b"o" * 16)
 OTHER = NodeId(b"x" * 16)
 
 
-def head(node_id: NodeId, epoch: int) -> Head:
-    return Head(
+def head(node_id: NodeId, epoch: int) -> HighWaterMark:
+    return HighWaterMark(
         node_id=node_id,
         member=Version(epoch=epoch, sequence=3),
         state=Version(epoch=epoch, sequence=77),
@@ -27,7 +34,7 @@ def head(node_id: NodeId, epoch: int) -> Head:
 
 
 def test_each_life_has_a_higher_epoch(tmp_path: Path) -> None:
-    assert [Keeping(tmp_path).begin(OWN).epoch for _ in range(3)] == [1, 2, 3]
+    assert [ClusterStateStore(tmp_path).begin(OWN).epoch for _ in range(3)] == [1, 2, 3]
 
 
 def test_what_was_kept_comes_back(tmp_path: Path) -> None:
@@ -35,13 +42,13 @@ def test_what_was_kept_comes_back(tmp_path: Path) -> None:
     club.admit(club.newcomer("n2"))
     club.roster.learn([club.introduce_operator()])
     club.roster.learn([club.say(NodeRevoked(node_id=OTHER))])
-    papers = decode_papers(club.roster.give(()))
-    keeping = Keeping(tmp_path)
+    papers = decode_membership_records(club.roster.give(()))
+    keeping = ClusterStateStore(tmp_path)
     keeping.begin(OWN)
 
     keeping.keep_papers(papers)
     keeping.keep_heads([head(OTHER, 4), head(OWN, 1)], {OTHER: Address("10.0.0.2:7947")})
-    remembered = Keeping(tmp_path).begin(OWN)
+    remembered = ClusterStateStore(tmp_path).begin(OWN)
 
     assert sorted(map(repr, remembered.papers)) == sorted(map(repr, papers))
     assert remembered.heads == {OTHER: head(OTHER, 4)}
@@ -50,22 +57,22 @@ def test_what_was_kept_comes_back(tmp_path: Path) -> None:
 
 
 def test_who_has_left_is_not_waited_for_in_the_next_life(tmp_path: Path) -> None:
-    keeping = Keeping(tmp_path)
+    keeping = ClusterStateStore(tmp_path)
     keeping.begin(OWN)
     gone = replace(head(OTHER, 4), has_left=True)
 
     keeping.keep_heads([gone], {OTHER: Address("10.0.0.2:7947")})
 
-    assert Keeping(tmp_path).begin(OWN).heads == {OTHER: gone}
+    assert ClusterStateStore(tmp_path).begin(OWN).heads == {OTHER: gone}
 
 
 def test_a_lost_epoch_goes_on_from_what_the_heads_remember(tmp_path: Path) -> None:
-    keeping = Keeping(tmp_path)
+    keeping = ClusterStateStore(tmp_path)
     keeping.begin(OWN)
     keeping.keep_heads([head(OWN, 41)], {})
     (tmp_path / EPOCH).write_bytes(b"\0" * 128)
 
-    remembered = Keeping(tmp_path).begin(OWN)
+    remembered = ClusterStateStore(tmp_path).begin(OWN)
 
     assert remembered.epoch == 42
     assert any("damaged" in note for note in remembered.notes)
@@ -74,13 +81,13 @@ def test_a_lost_epoch_goes_on_from_what_the_heads_remember(tmp_path: Path) -> No
 def test_a_damaged_end_of_the_roster_is_told_and_the_rest_is_used(tmp_path: Path) -> None:
     club = Club()
     club.admit(club.newcomer("n2"))
-    keeping = Keeping(tmp_path)
+    keeping = ClusterStateStore(tmp_path)
     keeping.begin(OWN)
-    keeping.keep_papers(decode_papers(club.roster.give(())))
+    keeping.keep_papers(decode_membership_records(club.roster.give(())))
     path = tmp_path / ROSTER_LOG
     path.write_bytes(path.read_bytes()[:-5])
 
-    remembered = Keeping(tmp_path).begin(OWN)
+    remembered = ClusterStateStore(tmp_path).begin(OWN)
 
     assert len(remembered.papers) == 3
     assert any("truncated a damaged tail" in note for note in remembered.notes)
@@ -94,34 +101,38 @@ def test_a_revocation_behind_a_damaged_order_stands_after_a_restart(tmp_path: Pa
     before = club.say(NodeRevoked(node_id=OTHER))
     revoked = club.say(NodeRevoked(node_id=thief.identity.node_id))
     club.roster.learn([before, revoked])
-    Keeping(tmp_path).keep_papers(decode_papers(club.roster.give(())))
+    ClusterStateStore(tmp_path).keep_papers(decode_membership_records(club.roster.give(())))
     path = tmp_path / OPERATOR_LOG
     damaged = bytearray(path.read_bytes())
-    damaged[damaged.index(encode_paper(before)) + 50] ^= 0x10
+    damaged[damaged.index(encode_membership_record(before)) + 50] ^= 0x10
     path.write_bytes(damaged)
 
-    Keeping(tmp_path).read_papers()  # as an agent does whose port is in use: the next one tells
-    remembered = Keeping(tmp_path).begin(OWN)
+    ClusterStateStore(
+        tmp_path
+    ).read_papers()  # as an agent does whose port is in use: the next one tells
+    remembered = ClusterStateStore(tmp_path).begin(OWN)
     roster = roster_of(club.founder)
     roster.learn(remembered.papers)
-    again = Keeping(tmp_path).begin(OWN)
+    again = ClusterStateStore(tmp_path).begin(OWN)
 
     assert "revoked" in roster.withdrawals()[thief.identity.node_id]
     assert remembered.is_cut
-    assert f"{len(encode_paper(before)) + 8} bytes were damaged" in remembered.losses[0]
+    assert f"{len(encode_membership_record(before)) + 8} bytes were damaged" in remembered.losses[0]
     assert "recovered automatically" in remembered.losses[0]
     assert "esnode cluster log" in remembered.losses[0]
     assert again.losses == ()
-    assert set(map(encode_paper, again.papers)) == set(map(encode_paper, remembered.papers))
+    assert set(map(encode_membership_record, again.papers)) == set(
+        map(encode_membership_record, remembered.papers)
+    )
 
 
 def test_a_torn_write_of_papers_is_no_loss(tmp_path: Path) -> None:
     club = Club()
-    Keeping(tmp_path).keep_papers([club.introduce_operator()])
+    ClusterStateStore(tmp_path).keep_papers([club.introduce_operator()])
     path = tmp_path / OPERATOR_LOG
     path.write_bytes(path.read_bytes()[:-5])
 
-    remembered = Keeping(tmp_path).begin(OWN)
+    remembered = ClusterStateStore(tmp_path).begin(OWN)
 
     assert remembered.losses == ()
     assert remembered.is_cut
@@ -130,16 +141,16 @@ def test_a_torn_write_of_papers_is_no_loss(tmp_path: Path) -> None:
 def test_without_an_epoch_on_disk_nothing_begins(tmp_path: Path) -> None:
     (tmp_path / EPOCH).mkdir()
 
-    with pytest.raises(DurableFailed, match="epoch"):
-        Keeping(tmp_path).begin(OWN)
+    with pytest.raises(StorageError, match="epoch"):
+        ClusterStateStore(tmp_path).begin(OWN)
 
 
 def test_another_cluster_finds_nothing_of_the_one_before(tmp_path: Path) -> None:
-    keeping = Keeping(tmp_path)
+    keeping = ClusterStateStore(tmp_path)
     keeping.begin(OWN)
     keeping.keep_heads([head(OTHER, 4)], {})
 
-    forget(tmp_path)
+    delete_cluster_state(tmp_path)
 
     assert not (tmp_path / HEADS).exists()
-    assert Keeping(tmp_path).begin(OWN).epoch == 1
+    assert ClusterStateStore(tmp_path).begin(OWN).epoch == 1

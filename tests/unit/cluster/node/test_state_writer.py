@@ -6,25 +6,25 @@ import trio
 import trio.testing
 
 from cluster.base.ids import NodeId
-from cluster.membership.records import Chain, Paper, decode_papers
-from cluster.node.state_store import OPERATOR_LOG, ROSTER_LOG, Keeping
-from cluster.node.state_writer import CROWD_COUNT, GATHER_SECONDS, Writing
+from cluster.membership.records import Chain, MembershipRecord, decode_membership_records
+from cluster.node.state_store import OPERATOR_LOG, ROSTER_LOG, ClusterStateStore
+from cluster.node.state_writer import GATHER_SECONDS, MASS_JOIN_COUNT, ClusterStateWriter
 from tests.support.builders.rosters import Club
 
 
-def papers() -> tuple[Paper, ...]:
+def papers() -> tuple[MembershipRecord, ...]:
     club = Club()
     club.roster.learn([club.introduce_operator()])
-    return decode_papers(club.roster.give(()))
+    return decode_membership_records(club.roster.give(()))
 
 
 async def test_what_one_file_has_taken_is_not_written_again_because_the_other_refuses(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
-    keeping = Keeping(tmp_path)
+    keeping = ClusterStateStore(tmp_path)
     (tmp_path / ROSTER_LOG).mkdir()
     lines: list[str] = []
-    writing = Writing(keeping, lines.append)
+    writing = ClusterStateWriter(keeping, lines.append)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(writing.run)
         writing.keep_papers(papers())
@@ -39,7 +39,7 @@ async def test_what_one_file_has_taken_is_not_written_again_because_the_other_re
 
 
 async def test_kept_means_on_disk(tmp_path: Path) -> None:
-    writing = Writing(Keeping(tmp_path), lambda _: None)
+    writing = ClusterStateWriter(ClusterStateStore(tmp_path), lambda _: None)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(writing.run)
         writing.keep_papers(papers())
@@ -47,7 +47,7 @@ async def test_kept_means_on_disk(tmp_path: Path) -> None:
         trouble = await writing.kept()
 
         assert trouble is None
-        remembered = Keeping(tmp_path).begin(NodeId(bytes(16)))
+        remembered = ClusterStateStore(tmp_path).begin(NodeId(bytes(16)))
         assert len(remembered.papers) == len(papers())
         nursery.cancel_scope.cancel()
 
@@ -56,10 +56,12 @@ async def test_what_a_crowd_brings_waits_for_company_unless_somebody_waits_for_i
     tmp_path: Path,
 ) -> None:
     club = Club()
-    for number in range(CROWD_COUNT):
+    for number in range(MASS_JOIN_COUNT):
         club.admit(club.newcomer(f"gpu-{number}"))
-    crowd = [one for one in decode_papers(club.roster.give(())) if isinstance(one, Chain)]
-    writing = Writing(Keeping(tmp_path), lambda _: None)
+    crowd = [
+        one for one in decode_membership_records(club.roster.give(())) if isinstance(one, Chain)
+    ]
+    writing = ClusterStateWriter(ClusterStateStore(tmp_path), lambda _: None)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(writing.run)
 
@@ -67,9 +69,9 @@ async def test_what_a_crowd_brings_waits_for_company_unless_somebody_waits_for_i
         await trio.sleep(GATHER_SECONDS / 8)
         assert not (tmp_path / ROSTER_LOG).exists()
         assert await writing.kept() is None
-        assert len(Keeping(tmp_path).read_papers()) == len(crowd)
+        assert len(ClusterStateStore(tmp_path).read_papers()) == len(crowd)
 
         writing.keep_papers(crowd[:1])
         await trio.sleep(GATHER_SECONDS / 2)
-        assert len(Keeping(tmp_path).read_papers()) == len(crowd) + 1
+        assert len(ClusterStateStore(tmp_path).read_papers()) == len(crowd) + 1
         nursery.cancel_scope.cancel()

@@ -1,8 +1,8 @@
 """A cap that was taken and is not kept: what is drawn in spite of it bounds, too."""
 
 from cluster.rack.actuator import (
-    DISOBEY_SECONDS,
-    LOOK_SECONDS_MAX,
+    NONCOMPLIANCE_SECONDS,
+    POLL_AGE_SECONDS_MAX,
     GateClosed,
     GateOpened,
     HardwareRefused,
@@ -29,7 +29,7 @@ def test_hardware_that_goes_on_drawing_more_than_its_cap_refuses_and_shuts_the_g
     actuator.want(600, 10.0)
     effects = actuator.written(600, 10.1)
     at = 10.1 + SETTLE
-    while at < 10.1 + SETTLE + DISOBEY_SECONDS + LOOK_SECONDS_MAX:
+    while at < 10.1 + SETTLE + NONCOMPLIANCE_SECONDS + POLL_AGE_SECONDS_MAX:
         effects += actuator.observed(600, at, drawn_watts=900)
         at += 0.2
     was_refusing = actuator.is_refusing

@@ -8,37 +8,37 @@ from hypothesis import strategies as st
 from cluster.base.codec import encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
-from cluster.rack.ledger.commands import KINDS, decode_decree
+from cluster.rack.ledger.commands import KINDS, decode_power_command
 from cluster.rack.ledger.messages import (
-    Excess,
+    AccountUpdate,
     Grant,
     Message,
+    OverloadReport,
     Receipt,
-    Told,
     decode_message,
     encode_message,
 )
 from cluster.rack.ledger.state import (
-    Book,
     BudgetTaken,
     Complied,
     Credited,
     Debited,
-    Debt,
-    Entry,
     Froze,
     Frozen,
+    LedgerEntry,
+    LedgerSnapshot,
+    LedgerState,
     MemberAdded,
     Opened,
+    OutboxTransfer,
     Quarantined,
     Settled,
     Started,
-    Summed,
     Switched,
 )
 from cluster.rack.ledger.state_wire import decode_entry, encode_entry
-from cluster.rack.rows import Credit, Promise, Row, Wants
-from cluster.rack.units import SHARES_TOTAL, BudgetVersion, CurrencyId, Epoch
+from cluster.rack.rows import AccountReport, Credit, PendingTransfer, PowerDemand
+from cluster.rack.units import SHARES_TOTAL, BudgetVersion, Epoch, PowerDomainId
 
 IDS = st.binary(min_size=16, max_size=16).map(NodeId)
 NUMBERS = st.integers(0, 2**40)
@@ -48,7 +48,7 @@ VERSIONS = st.builds(BudgetVersion, sequence=NUMBERS, watts=st.integers(0, 10**7
 NUMBERS_OF = st.dictionaries(IDS, NUMBERS, max_size=4)
 MEMBERS = st.lists(IDS, unique=True, max_size=5).map(tuple)
 WANTS = st.builds(
-    Wants,
+    PowerDemand,
     demand_watts=NUMBERS,
     minimum_watts=NUMBERS,
     maximum_watts=NUMBERS,
@@ -57,7 +57,7 @@ WANTS = st.builds(
     gang=st.text("abc", max_size=5),
 )
 ROWS = st.builds(
-    Row,
+    AccountReport,
     node_id=IDS,
     stamp=NUMBERS,
     epoch=EPOCHS,
@@ -66,29 +66,31 @@ ROWS = st.builds(
     wants=WANTS,
     is_refusing=st.booleans(),
     is_frozen=st.booleans(),
-    promises=st.lists(st.builds(Promise, to=IDS, sequence=NUMBERS, shares=SHARES), max_size=3).map(
-        tuple
-    ),
+    promises=st.lists(
+        st.builds(PendingTransfer, to=IDS, sequence=NUMBERS, shares=SHARES), max_size=3
+    ).map(tuple),
     credits=st.lists(st.builds(Credit, giver=IDS, sequence=NUMBERS), max_size=3).map(tuple),
 )
 MESSAGES = st.one_of(
-    st.builds(Told, row=ROWS, is_urgent=st.booleans()),
+    st.builds(AccountUpdate, row=ROWS, is_urgent=st.booleans()),
     st.builds(Grant, epoch=EPOCHS, sequence=NUMBERS, shares=SHARES, row=ROWS),
     st.builds(Receipt, epoch=EPOCHS, sequence=NUMBERS, row=ROWS),
-    st.builds(Excess, stamp=NUMBERS, cut_ppm=NUMBERS),
+    st.builds(OverloadReport, stamp=NUMBERS, cut_ppm=NUMBERS),
 )
 FROZEN = st.builds(Frozen, rank=st.integers(0, 9), digest=st.binary(min_size=16, max_size=16))
 BOOKS = st.builds(
-    Book,
+    LedgerState,
     node_id=IDS,
-    currency=st.just(CurrencyId("rack:r01")),
+    currency=st.just(PowerDomainId("rack:r01")),
     incarnation=NUMBERS,
     epoch=st.none() | EPOCHS,
     members=MEMBERS,
     own_shares=SHARES,
     version=VERSIONS,
     complied=VERSIONS,
-    outbox=st.dictionaries(IDS, st.builds(Debt, sequence=NUMBERS, shares=SHARES), max_size=3),
+    outbox=st.dictionaries(
+        IDS, st.builds(OutboxTransfer, sequence=NUMBERS, shares=SHARES), max_size=3
+    ),
     out_sequences=NUMBERS_OF,
     last_in=NUMBERS_OF,
     frozen=st.none() | FROZEN,
@@ -109,7 +111,7 @@ ENTRIES = st.one_of(
         Switched, epoch=EPOCHS, members=MEMBERS, own_shares=SHARES, statement=st.binary(max_size=9)
     ),
     st.builds(Quarantined, reason=st.text("abc", max_size=9)),
-    st.builds(Summed, book=BOOKS),
+    st.builds(LedgerSnapshot, book=BOOKS),
 )
 _LEAVES = st.none() | st.booleans() | st.integers(-(2**63), 2**63) | st.text(max_size=9)
 _FLAT = _LEAVES | st.binary(max_size=20) | st.lists(_LEAVES | st.binary(), max_size=4).map(tuple)
@@ -121,13 +123,13 @@ WORDS = st.sampled_from(
 
 
 @given(ENTRIES)
-def test_an_entry_comes_back_from_disk(entry: Entry) -> None:
+def test_an_entry_comes_back_from_disk(entry: LedgerEntry) -> None:
     assert decode_entry(encode_entry(entry)) == entry
 
 
 @given(MESSAGES)
 def test_a_message_comes_back_from_the_wire(message: Message) -> None:
-    currency = CurrencyId("rack:r01")
+    currency = PowerDomainId("rack:r01")
 
     assert decode_message(encode_message(currency, message)) == (currency, message)
 
@@ -149,7 +151,7 @@ def test_what_almost_is_one_is_read_or_refused(word: str, values: list[object]) 
 
 
 def _decree_of(kind: str) -> Callable[[bytes], object]:
-    return lambda data: decode_decree(kind, data)
+    return lambda data: decode_power_command(kind, data)
 
 
 def _read_or_refused(read: Callable[[bytes], object], data: bytes) -> None:

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.rack.ledger.commands import Retired
-from cluster.rack.ledger.messages import Grant, Receipt, Stated, read_statement
+from cluster.rack.ledger.commands import RetireCommand
+from cluster.rack.ledger.messages import ClosingMessage, Grant, Receipt, read_statement
 from cluster.rack.ledger.state import Froze, Switched
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch
 from simulations.power.operator import CURRENCY
@@ -42,13 +42,13 @@ def test_a_last_word_is_on_disk_before_anybody_hears_it() -> None:
     bench.begin()
 
     first, _ = retire_third(bench)
-    before = first.messages(Stated)
+    before = first.messages(ClosingMessage)
     written = first.written
     first.keep_all()
 
     assert written == [Froze]
     assert before == []
-    assert len(first.messages(Stated)) == 1
+    assert len(first.messages(ClosingMessage)) == 1
 
 
 def test_freezing_waits_for_what_is_on_its_way_to_disk() -> None:
@@ -137,11 +137,11 @@ def test_a_last_word_is_said_again_each_second_until_the_epoch_ends() -> None:
     first.said.clear()
 
     first.wait(0.9)
-    early = len(first.messages(Stated))
+    early = len(first.messages(ClosingMessage))
     first.wait(0.2)
 
     assert early == 0
-    assert len(first.messages(Stated)) == 1
+    assert len(first.messages(ClosingMessage)) == 1
     assert first.ledger.deadline() == pytest.approx(first.now + 1.0)
 
 
@@ -269,7 +269,7 @@ def test_two_retirements_of_one_rank_are_not_signed() -> None:
 def test_a_retirement_that_forgets_a_member_is_not_signed() -> None:
     bench = Bench()
     first, second, third = bench.begin()
-    record = Retired(
+    record = RetireCommand(
         currency=CURRENCY,
         epoch=FIRST_EPOCH,
         rank=0,
@@ -323,7 +323,7 @@ def test_a_statement_that_its_node_did_not_sign_is_ignored(which: str) -> None:
     first, second = retire_third(bench)
     first.keep_all()
     second.keep_all()
-    word = second.messages(Stated)[0].signed
+    word = second.messages(ClosingMessage)[0].signed
     if which == "signature":
         word = replace(word, signature=bytes(64))
     elif which == "currency":
@@ -332,7 +332,7 @@ def test_a_statement_that_its_node_did_not_sign_is_ignored(which: str) -> None:
     else:
         bench.public_keys.pop(second.id)
 
-    first.receive(second, Stated(signed=word))
+    first.receive(second, ClosingMessage(signed=word))
 
     assert first.view.absent == (second.id,)
     assert first.written == []

@@ -8,14 +8,14 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.rack.ledger.commands import (
     BudgetSet,
-    Decree,
-    Joined,
-    Retired,
+    JoinCommand,
+    PowerCommand,
+    RetireCommand,
     Slot,
-    decode_decree,
-    encode_decree,
+    decode_power_command,
+    encode_power_command,
 )
-from cluster.rack.ledger.domain_config import read_charters
+from cluster.rack.ledger.domain_config import read_domain_configs
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch
 from tests.support.harness.ledger_bench import (
     CURRENCY,
@@ -68,7 +68,7 @@ def test_a_void_record_between_two_budgets_makes_no_fork() -> None:
     log.sign(budget(1500))
     founding, _, later = log.records
 
-    charter = read_charters([founding, later], [void])[CURRENCY]
+    charter = read_domain_configs([founding, later], [void])[CURRENCY]
 
     assert charter.version.watts == 1500
     assert charter.alarms == ()
@@ -95,7 +95,7 @@ def test_a_second_genesis_is_ignored_and_told() -> None:
 
 def test_who_joins_is_a_member_of_the_epoch_that_the_record_names() -> None:
     log = founded_log()
-    log.sign(Joined(currency=CURRENCY, node_id=D, slot="u2", epoch=FIRST_EPOCH))
+    log.sign(JoinCommand(currency=CURRENCY, node_id=D, slot="u2", epoch=FIRST_EPOCH))
 
     assert log.charter.members_of(FIRST_EPOCH) == (A, B, C, D)
     assert log.charter.members_of(Epoch(2, 0)) == ()
@@ -112,14 +112,14 @@ def test_a_join_that_cannot_be_is_ignored_and_told(slot: str, is_closed: bool, w
     log = founded_log()
     if is_closed:
         log.sign(_retired((C,)))
-    log.sign(Joined(currency=CURRENCY, node_id=D, slot=slot, epoch=FIRST_EPOCH))
+    log.sign(JoinCommand(currency=CURRENCY, node_id=D, slot=slot, epoch=FIRST_EPOCH))
 
     assert D not in log.charter.members_of(FIRST_EPOCH)
     assert words in log.charter.alarms[0]
 
 
-def _retired(out: tuple[NodeId, ...], **rest: object) -> Retired:
-    record = Retired(currency=CURRENCY, epoch=FIRST_EPOCH, rank=0, members=(A, B, C), out=out)
+def _retired(out: tuple[NodeId, ...], **rest: object) -> RetireCommand:
+    record = RetireCommand(currency=CURRENCY, epoch=FIRST_EPOCH, rank=0, members=(A, B, C), out=out)
     return replace(record, **rest)  # type: ignore[arg-type]  # a table's fields
 
 
@@ -169,9 +169,11 @@ _SLOTS = genesis().slots
         pytest.param(_retired((C,), members=(A, A, C)), "named twice", id="a member twice"),
     ],
 )
-def test_what_does_not_add_up_can_neither_be_signed_nor_obeyed(decree: Decree, words: str) -> None:
+def test_what_does_not_add_up_can_neither_be_signed_nor_obeyed(
+    decree: PowerCommand, words: str
+) -> None:
     with pytest.raises(Malformed, match=words):
-        encode_decree(decree)
+        encode_power_command(decree)
 
 
 @pytest.mark.parametrize(
@@ -179,14 +181,16 @@ def test_what_does_not_add_up_can_neither_be_signed_nor_obeyed(decree: Decree, w
     [
         pytest.param(genesis(), id="genesis"),
         pytest.param(budget(600), id="budget"),
-        pytest.param(Joined(currency=CURRENCY, node_id=D, slot="u2", epoch=Epoch(3, 1)), id="join"),
+        pytest.param(
+            JoinCommand(currency=CURRENCY, node_id=D, slot="u2", epoch=Epoch(3, 1)), id="join"
+        ),
         pytest.param(
             _retired((C,), added=((D, "u2"),), evidence="outlet 7 is off", rank=2), id="retire"
         ),
     ],
 )
-def test_a_decree_comes_back_from_its_bytes(decree: Decree) -> None:
-    assert decode_decree(*encode_decree(decree)) == decree
+def test_a_decree_comes_back_from_its_bytes(decree: PowerCommand) -> None:
+    assert decode_power_command(*encode_power_command(decree)) == decree
 
 
 def test_records_that_cannot_be_read_are_passed_over() -> None:
@@ -195,4 +199,4 @@ def test_records_that_cannot_be_read_are_passed_over() -> None:
     statement = replace(damaged.record.statement, body=b"\x93\x01\x02\x03")  # type: ignore[arg-type]  # an `Other`
     log.records[-1] = replace(damaged, record=replace(damaged.record, statement=statement))
 
-    assert read_charters(log.records)[CURRENCY].version.watts == 1000
+    assert read_domain_configs(log.records)[CURRENCY].version.watts == 1000

@@ -1,8 +1,8 @@
 """Operators' logs that fork before they agree on a genesis, and slots that two are to stand in."""
 
 from cluster.identity.operator_records import SignedRecord
-from cluster.rack.ledger.commands import BudgetSet, Joined, Retired
-from cluster.rack.ledger.domain_config import Charter, read_charters
+from cluster.rack.ledger.commands import BudgetSet, JoinCommand, RetireCommand
+from cluster.rack.ledger.domain_config import DomainConfig, read_domain_configs
 from cluster.rack.units import FIRST_EPOCH
 from tests.support.harness.ledger_bench import (
     CURRENCY,
@@ -31,13 +31,13 @@ class Fork:
         self.high = self.log.sign(genesis({A: 7 * TENTH, B: 2 * TENTH, C: TENTH}), after=self.root)
         self.low = self.log.sign(genesis({A: TENTH, B: 8 * TENTH, C: TENTH}), after=self.root)
 
-    def charter(self, *records: SignedRecord) -> Charter:
+    def charter(self, *records: SignedRecord) -> DomainConfig:
         """By the root and these."""
         ordered = sorted((self.root, *records), key=lambda one: (one.record.sequence, one.hash))
-        return read_charters(ordered)[CURRENCY]
+        return read_domain_configs(ordered)[CURRENCY]
 
 
-def hear(node: BenchNode, charter: Charter) -> None:
+def hear(node: BenchNode, charter: DomainConfig) -> None:
     node.take(node.ledger.hear_charter(charter, NOW))
     node.keep_all()
 
@@ -97,7 +97,7 @@ def test_of_two_that_join_one_slot_the_first_stands_in_it() -> None:
     founded = genesis()
     log.sign(founded)
     for node_id in (D, E):
-        log.sign(Joined(currency=CURRENCY, node_id=node_id, slot="u0", epoch=FIRST_EPOCH))
+        log.sign(JoinCommand(currency=CURRENCY, node_id=node_id, slot="u0", epoch=FIRST_EPOCH))
 
     charter = log.charter
 
@@ -108,7 +108,7 @@ def test_of_two_that_join_one_slot_the_first_stands_in_it() -> None:
 
 def test_a_member_that_stands_in_no_slot_may_draw_nothing_above_a_floor() -> None:
     log = founded_log()
-    log.sign(Joined(currency=CURRENCY, node_id=D, slot="u0", epoch=FIRST_EPOCH))
+    log.sign(JoinCommand(currency=CURRENCY, node_id=D, slot="u0", epoch=FIRST_EPOCH))
     node = BenchNode(D)
     node.obey(log)
     node.keep_all()
@@ -121,7 +121,7 @@ def test_a_member_that_stands_in_no_slot_may_draw_nothing_above_a_floor() -> Non
 def test_a_slot_that_was_given_up_is_free_for_the_next() -> None:
     log = founded_log()
     log.sign(
-        Retired(
+        RetireCommand(
             currency=CURRENCY,
             epoch=FIRST_EPOCH,
             rank=0,
@@ -131,7 +131,7 @@ def test_a_slot_that_was_given_up_is_free_for_the_next() -> None:
         )
     )
     log.sign(
-        Retired(
+        RetireCommand(
             currency=CURRENCY,
             epoch=FIRST_EPOCH,
             rank=1,
@@ -148,7 +148,7 @@ def test_a_slot_that_was_given_up_is_free_for_the_next() -> None:
 def test_a_newcomer_for_a_slot_that_is_not_free_stands_in_none() -> None:
     log = founded_log()
     log.sign(
-        Retired(
+        RetireCommand(
             currency=CURRENCY,
             epoch=FIRST_EPOCH,
             rank=0,

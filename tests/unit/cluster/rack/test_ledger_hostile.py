@@ -9,12 +9,12 @@ from cluster.base.codec import encode_document
 from cluster.base.errors import Malformed
 from cluster.base.signatures import Purpose
 from cluster.rack.ledger.messages import (
+    ClosingMessage,
+    ClosingStatement,
     Grant,
-    HasSwitched,
-    SignedStatement,
-    Stated,
-    Statement,
+    SignedClosingStatement,
     Switch,
+    SwitchMessage,
     decode_message,
     encode_message,
     encode_statement,
@@ -22,7 +22,7 @@ from cluster.rack.ledger.messages import (
     read_statement,
     read_switch,
 )
-from cluster.rack.rows import Promise, Row
+from cluster.rack.rows import AccountReport, PendingTransfer
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch
 from simulations.power.operator import CURRENCY
 from tests.support.harness.ledger_benches import Bench, BenchNode
@@ -30,16 +30,16 @@ from tests.support.harness.ledger_benches import Bench, BenchNode
 TENTH = 10**8
 
 
-def row_of(node: BenchNode) -> Row:
+def row_of(node: BenchNode) -> AccountReport:
     row = node.ledger.row(node.now)
     assert row is not None
     return row
 
 
-def word_of(bench: Bench, node: BenchNode, own_shares: int) -> Stated:
+def word_of(bench: Bench, node: BenchNode, own_shares: int) -> ClosingMessage:
     """A last word of this node, under its own signature, with whatever it likes to say."""
     record = bench.desk.charter.closings_of(FIRST_EPOCH)[-1]
-    statement = Statement(
+    statement = ClosingStatement(
         node_id=node.id,
         epoch=FIRST_EPOCH,
         rank=record.rank,
@@ -50,16 +50,16 @@ def word_of(bench: Bench, node: BenchNode, own_shares: int) -> Stated:
     )
     payload = encode_statement(CURRENCY, statement)
     signature = node.signer.sign(Purpose.POWER_STATEMENT.wrap(payload))
-    return Stated(signed=read_statement(payload, signature))
+    return ClosingMessage(signed=read_statement(payload, signature))
 
 
-def switch_of(bench: Bench, node: BenchNode, rank: int) -> HasSwitched:
+def switch_of(bench: Bench, node: BenchNode, rank: int) -> SwitchMessage:
     """A word of this node that it has ended the first epoch by the record of this rank."""
     record = bench.desk.charter.closings_of(FIRST_EPOCH)[rank]
     switch = Switch(node_id=node.id, epoch=FIRST_EPOCH, rank=rank, digest=record.digest)
     payload = encode_switch(CURRENCY, switch)
     signature = node.signer.sign(Purpose.POWER_STATEMENT.wrap(payload))
-    return HasSwitched(signed=read_switch(payload, signature))
+    return SwitchMessage(signed=read_switch(payload, signature))
 
 
 @pytest.mark.parametrize(
@@ -86,7 +86,7 @@ def test_words_about_another_currency_are_ignored() -> None:
         node.keep_all()
     payload = switch_of(bench, second, 0).signed.payload.replace(b"rack:r00", b"rack:r01")
 
-    first.receive(second, HasSwitched(signed=read_switch(payload, bytes(64))))
+    first.receive(second, SwitchMessage(signed=read_switch(payload, bytes(64))))
 
     assert first.alarms == []
     assert first.written == []
@@ -107,7 +107,7 @@ def test_nobody_gives_what_its_own_row_does_not_promise() -> None:
 def test_nobody_gives_more_than_is_left_beside_the_own_and_the_takers_shares() -> None:
     bench = Bench()
     taker, _, giver = bench.begin()
-    promise = Promise(to=taker.id, sequence=1, shares=4 * TENTH)
+    promise = PendingTransfer(to=taker.id, sequence=1, shares=4 * TENTH)
     row = replace(row_of(giver), promises=(promise,))
 
     taker.receive(giver, Grant(epoch=FIRST_EPOCH, sequence=1, shares=promise.shares, row=row))
@@ -132,7 +132,7 @@ def test_two_words_of_one_node_under_one_record_stop_all_who_hear_of_them() -> N
     bench.settle()
 
     assert first.book.epoch == second.book.epoch == FIRST_EPOCH
-    assert first.messages(Stated) == []
+    assert first.messages(ClosingMessage) == []
     for node in (first, second):
         assert "conflicting closing statements" in node.alarms[-1]
 
@@ -149,7 +149,7 @@ def test_a_second_word_is_passed_on_like_the_first() -> None:
     for shares in (0, 1, 2):
         first.receive(hostile, word_of(bench, hostile, shares))
 
-    relayed = [one.signed.statement.own_shares for one in first.messages(Stated)]
+    relayed = [one.signed.statement.own_shares for one in first.messages(ClosingMessage)]
     assert sorted(dict.fromkeys(relayed)) == [0, 1]
 
 
@@ -163,7 +163,7 @@ def test_another_last_word_under_the_own_signature_proves_an_old_copy() -> None:
     first.keep_all()
 
     assert "a different closing statement" in first.view.quarantine
-    assert {one.signed.statement.own_shares for one in first.messages(Stated)} == {7}
+    assert {one.signed.statement.own_shares for one in first.messages(ClosingMessage)} == {7}
 
 
 def test_a_bare_row_of_the_next_epoch_makes_nobody_finish_a_lower_rank() -> None:
@@ -213,7 +213,7 @@ def test_words_for_records_that_nobody_knows_take_a_bounded_room() -> None:
         statement = replace(known.signed.statement, digest=chance.randbytes(16))
         payload = encode_statement(CURRENCY, statement)
         signature = hostile.signer.sign(Purpose.POWER_STATEMENT.wrap(payload))
-        node.receive(hostile, Stated(signed=read_statement(payload, signature)))
+        node.receive(hostile, ClosingMessage(signed=read_statement(payload, signature)))
 
     node.receive(hostile, known)
 
@@ -238,7 +238,7 @@ def test_words_of_those_who_are_not_asked_are_ignored() -> None:
 
 def test_a_last_word_of_a_whole_rack_fits_into_a_datagram() -> None:
     chance = random.Random(1)
-    statement = Statement(
+    statement = ClosingStatement(
         node_id=Bench().nodes[0].id,
         epoch=FIRST_EPOCH,
         rank=0,
@@ -248,11 +248,11 @@ def test_a_last_word_of_a_whole_rack_fits_into_a_datagram() -> None:
         last_in=tuple(chance.randrange(60_000) for _ in range(200)),
     )
     payload = encode_statement(CURRENCY, statement)
-    signed = SignedStatement(
+    signed = SignedClosingStatement(
         currency=CURRENCY, statement=statement, payload=payload, signature=bytes(64)
     )
 
-    assert len(encode_message(CURRENCY, Stated(signed=signed))) <= 1200
+    assert len(encode_message(CURRENCY, ClosingMessage(signed=signed))) <= 1200
 
 
 def test_no_more_transfers_are_open_than_a_last_word_has_room_for() -> None:

@@ -14,9 +14,9 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from cluster.base.ids import NodeId
-from cluster.rack.ledger.commands import Retired
-from cluster.rack.ledger.messages import Grant, Told
-from cluster.rack.rows import Credit, Wants
+from cluster.rack.ledger.commands import RetireCommand
+from cluster.rack.ledger.messages import AccountUpdate, Grant
+from cluster.rack.rows import Credit, PowerDemand
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion
 from simulations.power.checker import Account
 from tests.support.harness.ledger_bench import CURRENCY, NOW, A, B, C, budget, founded_log, opened
@@ -158,11 +158,11 @@ class LedgerMachine(RuleBasedStateMachine):
         row = replace(
             row,
             version=BudgetVersion(sequence=data.draw(st.integers(0, 9)), watts=2**60),
-            wants=Wants(demand_watts=2**62, minimum_watts=2**62, maximum_watts=2**62),
+            wants=PowerDemand(demand_watts=2**62, minimum_watts=2**62, maximum_watts=2**62),
             credits=(Credit(giver=to, sequence=number),),
         )
         grant = Grant(epoch=row.epoch, sequence=number, shares=SHARES_TOTAL, row=row)
-        self.nodes[to].hear(liar, data.draw(st.sampled_from([Told(row=row), grant])))
+        self.nodes[to].hear(liar, data.draw(st.sampled_from([AccountUpdate(row=row), grant])))
         self._note()
 
     @rule(one=_NODES, chance=st.integers(0, 3))
@@ -172,7 +172,7 @@ class LedgerMachine(RuleBasedStateMachine):
             self.off = one
             self.caps[one] = 0
             self.log.sign(
-                Retired(
+                RetireCommand(
                     currency=CURRENCY,
                     epoch=FIRST_EPOCH,
                     rank=0,

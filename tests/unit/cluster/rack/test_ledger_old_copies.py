@@ -4,16 +4,22 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.rack.ledger.messages import Asked, Grant, Recalled, Receipt, Told
+from cluster.rack.ledger.messages import (
+    AccountUpdate,
+    Grant,
+    Receipt,
+    RollbackQuery,
+    RollbackResponse,
+)
 from cluster.rack.ledger.state import Opened
-from cluster.rack.rows import Credit, Row
+from cluster.rack.rows import AccountReport, Credit
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL
 from tests.support.harness.ledger_benches import Bench, BenchNode
 
 TENTH = 10**8
 
 
-def row_of(node: BenchNode) -> Row:
+def row_of(node: BenchNode) -> AccountReport:
     row = node.ledger.row(node.now)
     assert row is not None
     return row
@@ -73,7 +79,7 @@ def test_nothing_is_given_before_all_that_are_alive_have_answered() -> None:
 def test_a_node_that_nobody_answers_goes_on_after_some_seconds() -> None:
     node, other, third = Bench().begin()
     begin_again(node.bench, node)
-    node.receive(other, Told(row=row_of(other)))
+    node.receive(other, AccountUpdate(row=row_of(other)))
 
     asked = []
     while node.ledger.is_asking:
@@ -89,9 +95,9 @@ def test_a_node_that_nobody_answers_goes_on_after_some_seconds() -> None:
 def test_those_who_are_silent_are_not_waited_for_longer_than_a_second() -> None:
     node, other, third = Bench().begin()
     begin_again(node.bench, node)
-    ask = node.messages(Asked)[0]
+    ask = node.messages(RollbackQuery)[0]
     other.receive(node, ask)
-    node.receive(other, other.messages(Recalled)[0])
+    node.receive(other, other.messages(RollbackResponse)[0])
 
     node.wait(0.9)
     early = node.ledger.is_asking
@@ -105,20 +111,21 @@ def test_the_first_life_of_a_new_book_asks_nobody() -> None:
     node, *_ = Bench().begin()
 
     assert not node.ledger.is_asking
-    assert node.messages(Asked) == []
+    assert node.messages(RollbackQuery) == []
 
 
 def test_a_claim_is_forgotten_when_its_witness_says_otherwise() -> None:
     node, other, _ = Bench().begin()
     begin_again(node.bench, node)
     node.receive(
-        other, Told(row=replace(row_of(other), credits=(Credit(giver=node.id, sequence=9),)))
+        other,
+        AccountUpdate(row=replace(row_of(other), credits=(Credit(giver=node.id, sequence=9),))),
     )
     assert node.ledger.allowance_watts == 0
 
     node.wait(1.1)
-    other.receive(node, node.messages(Asked)[-1])
-    node.receive(other, other.messages(Recalled)[-1])
+    other.receive(node, node.messages(RollbackQuery)[-1])
+    node.receive(other, other.messages(RollbackResponse)[-1])
 
     assert node.ledger.allowance_watts == 1000
     assert node.view.quarantine == ""
@@ -130,7 +137,8 @@ def test_two_witnesses_are_believed_for_good() -> None:
 
     for one in (other, third):
         node.receive(
-            one, Told(row=replace(row_of(one), credits=(Credit(giver=node.id, sequence=9),)))
+            one,
+            AccountUpdate(row=replace(row_of(one), credits=(Credit(giver=node.id, sequence=9),))),
         )
     node.keep_all()
     node.said.clear()
@@ -149,7 +157,7 @@ def test_one_row_lowers_nobody_who_was_confirmed_in_this_life() -> None:
 
     for sequence in (10**9, 7, 8):
         row = replace(row_of(liar), credits=(Credit(giver=node.id, sequence=sequence),))
-        node.receive(liar, Told(row=row))
+        node.receive(liar, AccountUpdate(row=row))
 
     assert node.ledger.allowance_watts == 1000
     assert len(node.alarms) == 1
@@ -189,7 +197,7 @@ def test_a_later_life_that_others_have_heard_of_is_a_claim_too() -> None:
     old = list(node.log)
     for _ in range(3):
         begin_again(bench, node)
-        other.receive(node, Told(row=row_of(node)))
+        other.receive(node, AccountUpdate(row=row_of(node)))
     node.log = old
     begin_again(bench, node)
 
@@ -223,7 +231,8 @@ def test_a_book_that_is_not_believed_sends_nothing() -> None:
     giver.keep_all()
     begin_again(bench, giver)
     giver.receive(
-        third, Told(row=replace(row_of(third), credits=(Credit(giver=giver.id, sequence=9),)))
+        third,
+        AccountUpdate(row=replace(row_of(third), credits=(Credit(giver=giver.id, sequence=9),))),
     )
     giver.said.clear()
 
@@ -238,7 +247,7 @@ def test_a_witness_that_is_retired_counts_no_more() -> None:
     node, liar, *others = bench.begin()
     begin_again(bench, node)
     node.receive(
-        liar, Told(row=replace(row_of(liar), credits=(Credit(giver=node.id, sequence=9),)))
+        liar, AccountUpdate(row=replace(row_of(liar), credits=(Credit(giver=node.id, sequence=9),)))
     )
     bench.desk.retire(FIRST_EPOCH, liar.id, None)
     del liar.ledger

@@ -7,8 +7,8 @@ import pytest
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.rack.ledger.closing import settle_epoch
-from cluster.rack.ledger.commands import Retired
-from cluster.rack.ledger.messages import Statement
+from cluster.rack.ledger.commands import RetireCommand
+from cluster.rack.ledger.messages import ClosingStatement
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch
 from simulations.power.operator import CURRENCY
 
@@ -16,9 +16,11 @@ THIRD = SHARES_TOTAL // 3
 A, B, C, D = (NodeId(bytes([number]) * 16) for number in (1, 2, 3, 4))
 
 
-def retired_of(**changes: object) -> Retired:
+def retired_of(**changes: object) -> RetireCommand:
     """C goes, A and B stay."""
-    record = Retired(currency=CURRENCY, epoch=FIRST_EPOCH, rank=0, members=(A, B, C), out=(C,))
+    record = RetireCommand(
+        currency=CURRENCY, epoch=FIRST_EPOCH, rank=0, members=(A, B, C), out=(C,)
+    )
     return replace(record, **changes)  # type: ignore[arg-type]  # by the tests
 
 
@@ -28,9 +30,9 @@ def stated(
     *,
     outbox: tuple[tuple[int, int, int], ...] = (),
     last_in: tuple[int, ...] = (0, 0, 0),
-) -> Statement:
+) -> ClosingStatement:
     """The last word of one."""
-    return Statement(
+    return ClosingStatement(
         node_id=node_id,
         epoch=FIRST_EPOCH,
         rank=0,

@@ -5,9 +5,9 @@ from dataclasses import replace
 import pytest
 
 from cluster.base.errors import Malformed
-from cluster.rack.ledger.commands import Retired
-from cluster.rack.ledger.messages import Told
-from cluster.rack.ledger.state import Book, Debt, Froze, Frozen, apply_entry
+from cluster.rack.ledger.commands import RetireCommand
+from cluster.rack.ledger.messages import AccountUpdate
+from cluster.rack.ledger.state import Froze, Frozen, LedgerState, OutboxTransfer, apply_entry
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch
 from simulations.power.operator import CURRENCY
 from tests.support.harness.ledger_benches import Bench, BenchNode
@@ -60,7 +60,7 @@ def test_a_node_that_lost_the_record_of_a_higher_rank_finishes_no_lower_one() ->
     first.said.clear()
     row = third.ledger.row(third.now)
     assert row is not None
-    first.receive(third, Told(row=row))
+    first.receive(third, AccountUpdate(row=row))
     hand_over(first, third)
     third.keep_all()
 
@@ -72,7 +72,7 @@ def test_a_node_that_lost_the_record_of_a_higher_rank_finishes_no_lower_one() ->
 
     third.hear_decrees(3)
     first.wait(2.0)
-    first.receive(third, Told(row=row))
+    first.receive(third, AccountUpdate(row=row))
     hand_over(first, third)
     third.keep_all()
 
@@ -88,7 +88,7 @@ def test_a_node_that_lost_the_record_of_a_higher_rank_finishes_no_lower_one() ->
     ],
 )
 def test_a_book_takes_no_last_word_that_does_not_follow(rank: int, digest: bytes) -> None:
-    book = Book(node_id=Bench().nodes[0].id, currency=CURRENCY, epoch=FIRST_EPOCH)
+    book = LedgerState(node_id=Bench().nodes[0].id, currency=CURRENCY, epoch=FIRST_EPOCH)
     book = apply_entry(book, Froze(frozen=Frozen(rank=2, digest=bytes(16))))
 
     with pytest.raises(Malformed):
@@ -146,7 +146,7 @@ def test_who_has_finished_one_of_two_records_of_a_rank_is_followed() -> None:
     for node in (second, third):
         row = node.ledger.row(node.now)
         assert row is not None
-        first.receive(node, Told(row=row))
+        first.receive(node, AccountUpdate(row=row))
     bench.settle()
 
     assert {one.book.epoch for one in (first, second, third)} == {Epoch(2, 0)}
@@ -178,8 +178,8 @@ def test_a_record_that_forgets_somebody_who_is_owed_is_told_and_not_signed() -> 
     first.give(second, 10**8)
     first.is_low()
     first.keep_all()
-    assert first.book.outbox == {second.id: Debt(sequence=1, shares=10**8)}
-    wrong = Retired(
+    assert first.book.outbox == {second.id: OutboxTransfer(sequence=1, shares=10**8)}
+    wrong = RetireCommand(
         currency=CURRENCY,
         epoch=FIRST_EPOCH,
         rank=0,
@@ -200,7 +200,7 @@ def test_a_newcomer_that_goes_at_once_is_asked_for_no_last_word() -> None:
     bench = Bench(strangers=1)
     first, second, third = bench.nodes
     newcomer = bench.strangers[0]
-    record = Retired(
+    record = RetireCommand(
         currency=CURRENCY,
         epoch=FIRST_EPOCH,
         rank=0,

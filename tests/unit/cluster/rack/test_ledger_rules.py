@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.rack.ledger.messages import Asked, Grant, Receipt, Told
+from cluster.rack.ledger.messages import AccountUpdate, Grant, Receipt, RollbackQuery
 from cluster.rack.ledger.state import (
     BudgetTaken,
     Complied,
@@ -14,7 +14,7 @@ from cluster.rack.ledger.state import (
     Settled,
     Started,
 )
-from cluster.rack.rows import Credit, Promise
+from cluster.rack.rows import Credit, PendingTransfer
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL
 from tests.support.harness.ledger_bench import (
     NOW,
@@ -36,7 +36,7 @@ def _grant(node: BenchNode, sequence: int, watts: int) -> Grant:
     row = node.ledger.row(NOW)
     assert row is not None
     shares = watts * WATT
-    promise = Promise(to=B, sequence=sequence, shares=shares)
+    promise = PendingTransfer(to=B, sequence=sequence, shares=shares)
     row = replace(row, shares=max(0, row.shares - shares), promises=(promise,))
     return Grant(epoch=FIRST_EPOCH, sequence=sequence, shares=shares, row=row)
 
@@ -212,7 +212,7 @@ def test_a_giver_that_restarts_sends_its_grant_again_once_its_hardware_is_known_
     again.ledger.hear_row(taker, NOW + 10.0)
     for later in (NOW + 10.5, NOW + 14.0):
         again.take(again.ledger.advance(later))
-    assert all(isinstance(message, Asked) for _, message in again.drain())
+    assert all(isinstance(message, RollbackQuery) for _, message in again.drain())
 
     again.take(again.ledger.bounded(300, later))
     assert [(to, type(message)) for to, message in again.drain()] == [(B, Grant)]
@@ -297,7 +297,7 @@ def test_a_peer_that_remembers_more_than_this_book_holds_it_at_its_floor(way: st
     assert row is not None
     match way:
         case "row":
-            node.hear(A, Told(row=replace(row, credits=(Credit(giver=B, sequence=4),))))
+            node.hear(A, AccountUpdate(row=replace(row, credits=(Credit(giver=B, sequence=4),))))
         case "receipt":
             node.hear(A, _receipt(peer, 4))
         case _:

@@ -4,9 +4,14 @@ from dataclasses import dataclass, field, replace
 
 from cluster.base.ids import NodeId
 from cluster.identity.keyring import Ed25519Signer
-from cluster.rack.migration.destination import Arrivals, Known, Progress, Standing
+from cluster.rack.migration.destination import (
+    JobOwnership,
+    MigrationDestination,
+    OwnershipStatus,
+    Progress,
+)
 from cluster.rack.migration.messages import Accepted, Commit, Refused, Reserve, Reserved, Superseded
-from cluster.rack.migration.ownership import Right, digest_of, sign_right
+from cluster.rack.migration.ownership import OwnershipToken, digest_of, sign_ownership_token
 
 JOB = "01mcc5rm00g6n22ryyq5bwwpnd"
 OWN = NodeId(b"\x01" * 16)
@@ -18,11 +23,11 @@ GIVER, OTHER = (NodeId.of_public_key(one.public_key) for one in SIGNERS)
 class Node:
     """What its disk and its operators say, and a machine with room for everything."""
 
-    on_disk: Known | None = None
+    on_disk: JobOwnership | None = None
     decreed: int = 0
     dropped: list[str] = field(default_factory=list)
 
-    def known(self, job: str) -> Known | None:
+    def known(self, job: str) -> JobOwnership | None:
         return self.on_disk
 
     def decreed_epoch(self, job: str) -> int:
@@ -38,12 +43,14 @@ class Node:
         self.dropped.append(job)
 
 
-def arrivals(node: Node) -> Arrivals:
-    return Arrivals(own=lambda: OWN, rights=node, judge=node, progress_of=lambda _: Progress())
+def arrivals(node: Node) -> MigrationDestination:
+    return MigrationDestination(
+        own=lambda: OWN, rights=node, judge=node, progress_of=lambda _: Progress()
+    )
 
 
 def commit(epoch: int, by: int = 0) -> Commit:
-    right = Right(
+    right = OwnershipToken(
         job=JOB,
         epoch=epoch + 1,
         giver=(GIVER, OTHER)[by],
@@ -51,7 +58,9 @@ def commit(epoch: int, by: int = 0) -> Commit:
         decision="d",
         work_digest=digest_of(b"work"),
     )
-    return Commit(job=JOB, epoch=epoch, right=sign_right(right, SIGNERS[by]), work=b"work")
+    return Commit(
+        job=JOB, epoch=epoch, right=sign_ownership_token(right, SIGNERS[by]), work=b"work"
+    )
 
 
 def test_while_a_place_is_kept_for_one_giver_another_cannot_give_that_job() -> None:
@@ -82,7 +91,7 @@ def test_a_place_that_is_kept_for_a_node_that_died_is_free_for_the_next_owner() 
 
 
 def test_a_job_that_is_on_its_way_from_here_comes_back_from_nobody_but_its_taker() -> None:
-    passed = Known(standing=Standing.PASSED, epoch=5, came_epoch=1, passed_to=GIVER)
+    passed = JobOwnership(standing=OwnershipStatus.PASSED, epoch=5, came_epoch=1, passed_to=GIVER)
 
     stolen = arrivals(Node(on_disk=passed)).receive(commit(900, by=1), OTHER, 0.0)
     back = arrivals(Node(on_disk=passed)).receive(commit(5), GIVER, 0.0)

@@ -11,8 +11,13 @@ from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.identity.keyring import Ed25519Signer, Ed25519Verifier
-from cluster.identity.operator_records import Other
-from cluster.rack.migration.commands import Drain, Reclaim, decode_decree, encode_decree
+from cluster.identity.operator_records import OpaqueCommand
+from cluster.rack.migration.commands import (
+    Drain,
+    Reclaim,
+    decode_workload_command,
+    encode_workload_command,
+)
 from cluster.rack.migration.messages import (
     REASON_CHARACTERS_MAX,
     WORK_BYTES_MAX,
@@ -33,14 +38,19 @@ from cluster.rack.migration.messages import (
     decode_message,
     encode_message,
 )
-from cluster.rack.migration.ownership import Right, digest_of, read_right, sign_right
+from cluster.rack.migration.ownership import (
+    OwnershipToken,
+    digest_of,
+    read_ownership_token,
+    sign_ownership_token,
+)
 
 JOB = "01mcc5rm00g6n22ryyq5bwwpnd"
 GIVER = Ed25519Signer.generate(lambda size: b"\x07" * size)
 GIVER_ID = NodeId.of_public_key(GIVER.public_key)
 TAKER_ID = NodeId(b"\x02" * 16)
 WORK = b'{"format":1}'
-RIGHT = Right(
+RIGHT = OwnershipToken(
     job=JOB,
     epoch=5,
     giver=GIVER_ID,
@@ -49,7 +59,7 @@ RIGHT = Right(
     work_digest=digest_of(WORK),
     data_digest=b"\x09" * 32,
 )
-SIGNED = sign_right(RIGHT, GIVER)
+SIGNED = sign_ownership_token(RIGHT, GIVER)
 ABOUT = {"job": JOB, "epoch": 4}
 MESSAGES: tuple[Message, ...] = (
     Reserve(job=JOB, epoch=4, decision="d1", work=WORK),
@@ -124,13 +134,13 @@ def test_a_reason_cannot_write_more_lines_than_one() -> None:
 def test_a_right_is_its_givers_alone() -> None:
     other = Ed25519Signer.generate(lambda size: b"\x08" * size)
     verifier = Ed25519Verifier()
-    read = read_right(SIGNED.encoded)
+    read = read_ownership_token(SIGNED.encoded)
 
     assert read == SIGNED
     assert read.right == RIGHT
     assert read.is_of(GIVER.public_key, verifier)
     assert not read.is_of(other.public_key, verifier)
-    forged = sign_right(RIGHT, other)
+    forged = sign_ownership_token(RIGHT, other)
     assert not forged.is_of(GIVER.public_key, verifier)
     assert not forged.is_of(other.public_key, verifier)  # it names another giver
 
@@ -145,13 +155,13 @@ def test_a_right_is_its_givers_alone() -> None:
     ids=["drain", "undrain", "reclaim"],
 )
 def test_what_an_operator_says_of_work_is_read_as_it_was_said(decree: Drain | Reclaim) -> None:
-    kind, body = encode_decree(decree)
+    kind, body = encode_workload_command(decree)
 
-    assert decode_decree(kind, body) == decree
-    assert Other(kind=kind, body=body)  # fits the operators' log
+    assert decode_workload_command(kind, body) == decree
+    assert OpaqueCommand(kind=kind, body=body)  # fits the operators' log
 
 
 def test_a_reason_of_an_operator_is_one_line_of_bounded_length() -> None:
     for reason in ("two\nlines", "x" * 201):
         with pytest.raises(Malformed, match="one line of at most 200 characters"):
-            encode_decree(Drain(node_id=TAKER_ID, is_on=True, reason=reason))
+            encode_workload_command(Drain(node_id=TAKER_ID, is_on=True, reason=reason))

@@ -8,25 +8,37 @@ import pytest
 from cluster.rack.migration.policy import (
     COOL_DOWN_SECONDS,
     DAY_MAX,
-    Cause,
-    Condition,
-    Mover,
+    MigrationCandidate,
+    MigrationCause,
+    NodeConditions,
     decide,
     why_not_worth,
 )
 
 NOW = 100_000.0
-STEADY = Condition(steady_seconds=600.0)
-JOBS = (Mover(job="a", gpus=("g0",)), Mover(job="b", gpus=("g1",)), Mover(job="c", gpus=("g2",)))
+STEADY = NodeConditions(steady_seconds=600.0)
+JOBS = (
+    MigrationCandidate(job="a", gpus=("g0",)),
+    MigrationCandidate(job="b", gpus=("g1",)),
+    MigrationCandidate(job="c", gpus=("g2",)),
+)
 
 
-def leaving(condition: Condition, *jobs: Mover, moves: tuple[float, ...] = (), out: int = 0) -> str:
+def leaving(
+    condition: NodeConditions,
+    *jobs: MigrationCandidate,
+    moves: tuple[float, ...] = (),
+    out: int = 0,
+) -> str:
     proposals, _ = decide(condition, jobs or JOBS, moves, out, NOW)
     return " ".join(one.job for one in proposals)
 
 
 def why_held(
-    condition: Condition, *jobs: Mover, moves: tuple[float, ...] = (), out: int = 0
+    condition: NodeConditions,
+    *jobs: MigrationCandidate,
+    moves: tuple[float, ...] = (),
+    out: int = 0,
 ) -> str:
     _, held = decide(condition, jobs or JOBS, moves, out, NOW)
     return held[0].reason
@@ -42,9 +54,9 @@ def test_only_the_job_on_the_hot_gpu_leaves() -> None:
 
 def test_one_job_at_a_time_leaves_a_drained_node_and_the_one_that_loses_least_goes_first() -> None:
     jobs = (
-        Mover(job="a", gpus=("g0",), work_seconds_lost=500.0),
-        Mover(job="b", gpus=("g1",), work_seconds_lost=10.0),
-        Mover(job="waiting", is_running=False),  # it can look for a place by itself
+        MigrationCandidate(job="a", gpus=("g0",), work_seconds_lost=500.0),
+        MigrationCandidate(job="b", gpus=("g1",), work_seconds_lost=10.0),
+        MigrationCandidate(job="waiting", is_running=False),  # it can look for a place by itself
     )
     drained = replace(STEADY, drain_reason="new fans")
 
@@ -58,16 +70,16 @@ def test_the_most_pressing_cause_is_the_one_that_is_told() -> None:
     proposals, _ = decide(condition, JOBS, (), 0, NOW)
 
     assert [(one.job, one.cause, one.evidence) for one in proposals] == [
-        ("a", Cause.FAILING, "rows")
+        ("a", MigrationCause.FAILING, "rows")
     ]
 
 
 def test_a_shortage_moves_running_jobs_with_gpus_alone() -> None:
     condition = replace(STEADY, short_since_seconds=0.0, short_line="short")
 
-    assert leaving(condition, Mover(job="a")) == ""
-    assert leaving(condition, Mover(job="a", gpus=("g0",), is_running=False)) == ""
-    assert leaving(condition, Mover(job="a", gpus=("g0",))) == "a"
+    assert leaving(condition, MigrationCandidate(job="a")) == ""
+    assert leaving(condition, MigrationCandidate(job="a", gpus=("g0",), is_running=False)) == ""
+    assert leaving(condition, MigrationCandidate(job="a", gpus=("g0",))) == "a"
 
 
 @pytest.mark.parametrize(
@@ -100,7 +112,7 @@ def test_nothing_leaves_while_the_cluster_is_not_to_be_relied_on(
 def test_a_job_is_not_sent_to_and_fro_and_a_drain_is_an_order(
     moved: tuple[float, ...], moves: tuple[float, ...], words: str
 ) -> None:
-    job = Mover(job="a", gpus=("g0",), moved_at_seconds=moved)
+    job = MigrationCandidate(job="a", gpus=("g0",), moved_at_seconds=moved)
     short = replace(STEADY, short_since_seconds=0.0, short_line="short")
 
     assert leaving(short, job, moves=moves) == ""
@@ -112,14 +124,14 @@ def test_a_job_is_not_sent_to_and_fro_and_a_drain_is_an_order(
 @pytest.mark.parametrize("cause", ["hot", "failing"])
 def test_a_hot_or_failing_gpu_overrides_the_cooldown_but_not_the_daily_limit(cause):
     condition = replace(STEADY, **{cause: {"g0": cause}})
-    job = Mover(job="a", gpus=("g0",), moved_at_seconds=(NOW - 60.0,))
+    job = MigrationCandidate(job="a", gpus=("g0",), moved_at_seconds=(NOW - 60.0,))
 
     assert leaving(condition, job, moves=(NOW - 30.0,)) == "a"
     assert leaving(condition, replace(job, moved_at_seconds=(NOW - 60.0,) * DAY_MAX)) == ""
 
 
 def test_a_job_that_cannot_be_moved_says_why() -> None:
-    pinned = Mover(job="a", gpus=("g0",), why_fixed="it is pinned")
+    pinned = MigrationCandidate(job="a", gpus=("g0",), why_fixed="it is pinned")
 
     assert why_held(replace(STEADY, drain_reason="fans"), pinned) == "it is pinned"
 
@@ -141,7 +153,7 @@ def test_leaving_for_power_has_to_pay(
     found = why_not_worth(
         speed_here=speed_here,
         speed_there=speed_there,
-        job=Mover(job="a", move_seconds=30.0),
+        job=MigrationCandidate(job="a", move_seconds=30.0),
         short_seconds=short_seconds,
     )
 
@@ -150,7 +162,7 @@ def test_leaving_for_power_has_to_pay(
 
 
 def test_a_move_that_throws_away_hours_of_work_does_not_pay() -> None:
-    job = Mover(job="a", move_seconds=30.0, work_seconds_lost=7200.0)
+    job = MigrationCandidate(job="a", move_seconds=30.0, work_seconds_lost=7200.0)
 
     found = why_not_worth(speed_here=1.0, speed_there=1.5, job=job, short_seconds=600.0)
 

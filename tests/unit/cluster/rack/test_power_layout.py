@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from cluster.rack.ledger.commands import ChangeFinished, ChangePrepared, Joined, Slot
+from cluster.rack.ledger.commands import ChangeFinished, ChangePrepared, JoinCommand, Slot
 from cluster.rack.units import FIRST_EPOCH
 from tests.support.builders.power_documents import RACK, Log, founded, node_id
 from tests.support.harness.power_machines import charter, found, operators_machine, rack_agent
@@ -51,7 +51,7 @@ def test_a_slot_that_was_filled_meanwhile_is_not_removed():
     log = Log()
     log.say(founded())
     change_id = prepare(log, removed=("u40", "u41"))
-    log.say(Joined(currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH))
+    log.say(JoinCommand(currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH))
     commit(log, change_id)
 
     assert [slot.name for slot in log.charter().slots] == ["u01", "u02", "u03", "u41"]

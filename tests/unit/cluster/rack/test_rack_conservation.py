@@ -1,16 +1,16 @@
 """The sum of a rack's accounts: too much is told, and what is on its way is not too much."""
 
-from cluster.rack.conservation import SURE_SECONDS, Sum
-from cluster.rack.rows import Row
+from cluster.rack.conservation import SURE_SECONDS, ConservationMonitor
+from cluster.rack.rows import AccountReport
 from cluster.rack.units import FIRST_EPOCH, Epoch
 from tests.support.builders.rack_rows import SHARES_PER_WATT, nodes, promise, row
 
 MEMBERS = nodes(3)
 
 
-def told(*rounds: tuple[float, list[Row]]) -> list[int]:
+def told(*rounds: tuple[float, list[AccountReport]]) -> list[int]:
     """What is too much after each of these, in watts."""
-    added = Sum()
+    added = ConservationMonitor()
     found: list[int] = []
     for now, rows in rounds:
         for one in rows:
@@ -19,7 +19,7 @@ def told(*rounds: tuple[float, list[Row]]) -> list[int]:
     return found
 
 
-def each_second(seconds: int, *rows: Row) -> list[tuple[float, list[Row]]]:
+def each_second(seconds: int, *rows: AccountReport) -> list[tuple[float, list[AccountReport]]]:
     return [(float(second), list(rows)) for second in range(seconds)]
 
 

@@ -4,9 +4,16 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.rack.demand import FOLLOW_SECONDS, HOLD_SECONDS, Demand, Estimate, Load, is_at_cap
+from cluster.rack.demand import (
+    FOLLOW_SECONDS,
+    HOLD_SECONDS,
+    DemandEstimate,
+    DemandTracker,
+    PowerSample,
+    is_at_cap,
+)
 
-IDLE = Load(
+IDLE = PowerSample(
     draw_watts=3000.0, cap_watts=6000.0, is_capped=False, floor_watts=2000, maximum_watts=4000
 )
 """A kilowatt above the floor, and far below its cap."""
@@ -14,12 +21,12 @@ NEAR_CAP = replace(IDLE, draw_watts=3000.0, cap_watts=3000.0, is_capped=None)
 HELD_BACK = replace(NEAR_CAP, is_capped=True, room_watts=1500.0)
 
 
-def drawing(draw_watts: float) -> Load:
+def drawing(draw_watts: float) -> PowerSample:
     return replace(IDLE, draw_watts=draw_watts)
 
 
-def demands(*steps: tuple[float, Load], is_any_short: bool = False) -> list[int]:
-    demand = Demand()
+def demands(*steps: tuple[float, PowerSample], is_any_short: bool = False) -> list[int]:
+    demand = DemandTracker()
     return [demand.read(load, now, is_any_short=is_any_short).demand_watts for now, load in steps]
 
 
@@ -40,13 +47,13 @@ def test_demand_is_never_above_what_the_hardware_can_draw() -> None:
 
 
 def test_what_is_not_known_is_the_most_and_says_so() -> None:
-    demand = Demand()
+    demand = DemandTracker()
 
     unknown = demand.read(replace(IDLE, draw_watts=None), 0.0, is_any_short=False)
     known = demand.read(IDLE, 1.0, is_any_short=False)
 
-    assert unknown == Estimate(demand_watts=4000, is_estimated=True)
-    assert known == Estimate(demand_watts=1050, is_estimated=False)
+    assert unknown == DemandEstimate(demand_watts=4000, is_estimated=True)
+    assert known == DemandEstimate(demand_watts=1050, is_estimated=False)
 
 
 def test_what_devices_could_draw_that_are_held_back_is_asked_for_at_once_and_no_more() -> None:

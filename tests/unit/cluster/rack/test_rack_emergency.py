@@ -12,11 +12,11 @@ from cluster.rack.emergency import (
     MILLION,
     REPEAT_SECONDS,
     WITNESS_SECONDS,
+    BroadcastEmergency,
     CutChanged,
-    Disputed,
-    Emergency,
     EmergencyMessage,
-    Proclaim,
+    EmergencyThrottle,
+    UnconfirmedOverload,
     class_cut_ratio,
 )
 from tests.support.builders.rack_rows import node
@@ -27,8 +27,8 @@ DYNAMIC_WATTS = 20_000
 NOW = 100.0
 
 
-def new() -> Emergency:
-    return Emergency(ME, first_stamp=0, rng=Random(7))
+def new() -> EmergencyThrottle:
+    return EmergencyThrottle(ME, first_stamp=0, rng=Random(7))
 
 
 def message(cut_parts: int, *, stamp: int = 1, witness: int = 2) -> EmergencyMessage:
@@ -36,18 +36,20 @@ def message(cut_parts: int, *, stamp: int = 1, witness: int = 2) -> EmergencyMes
 
 
 def measure(
-    emergency: Emergency, watts: float | None, now: float = NOW, *, age_seconds: float = 0.0
+    emergency: EmergencyThrottle, watts: float | None, now: float = NOW, *, age_seconds: float = 0.0
 ) -> list[int]:
     """What is proclaimed."""
     effects = emergency.measured(
         watts, age_seconds, BUDGET_TOTAL_WATTS, now, budget_watts=DYNAMIC_WATTS
     )
     return [
-        effect.message.cut_parts_per_million for effect in effects if isinstance(effect, Proclaim)
+        effect.message.cut_parts_per_million
+        for effect in effects
+        if isinstance(effect, BroadcastEmergency)
     ]
 
 
-def cut(emergency: Emergency, now: float = NOW) -> int:
+def cut(emergency: EmergencyThrottle, now: float = NOW) -> int:
     return emergency.view(now).cut_parts_per_million
 
 
@@ -76,7 +78,9 @@ def test_the_excess_and_something_on_top_is_cut_here_and_proclaimed() -> None:
 
     # 2000 W of 20 000 W, times 1.15.
     assert effects == [
-        Proclaim(message=EmergencyMessage(witness=ME, stamp=1, cut_parts_per_million=115_000)),
+        BroadcastEmergency(
+            message=EmergencyMessage(witness=ME, stamp=1, cut_parts_per_million=115_000)
+        ),
         CutChanged(cut_parts_per_million=115_000, reason="the rack draws 41800 W of 40000 W"),
     ]
     assert emergency.throttle_watts(2000, 1) == 230
@@ -192,7 +196,7 @@ def test_an_impossible_cut_is_all_there_is() -> None:
 def test_without_a_dynamic_budget_all_is_proclaimed() -> None:
     effects = new().measured(41_800.0, 0.0, BUDGET_TOTAL_WATTS, NOW, budget_watts=0)
 
-    assert isinstance(effects[0], Proclaim)
+    assert isinstance(effects[0], BroadcastEmergency)
     assert effects[0].message.cut_parts_per_million == MILLION
 
 
@@ -228,15 +232,17 @@ def test_another_alarm_holds_the_cut_for_longer() -> None:
     assert cut(emergency, NOW + 50) == 100_000
 
 
-def speak(emergency: Emergency, seconds: range, *, witness: int = 2) -> list[Disputed]:
+def speak(
+    emergency: EmergencyThrottle, seconds: range, *, witness: int = 2
+) -> list[UnconfirmedOverload]:
     """One witness asks for half of everything again and again."""
-    disputed: list[Disputed] = []
+    disputed: list[UnconfirmedOverload] = []
     for second in seconds:
         now = NOW + second
         while (due := emergency.deadline()) is not None and due <= now:
             emergency.advance(due)
         effects = emergency.receive(message(500_000, stamp=second + 1, witness=witness), now)
-        disputed += [effect for effect in effects if isinstance(effect, Disputed)]
+        disputed += [effect for effect in effects if isinstance(effect, UnconfirmedOverload)]
     return disputed
 
 
@@ -256,7 +262,7 @@ def test_one_witness_alone_holds_nothing_for_ever(every_seconds: int) -> None:
 
 def test_two_witnesses_that_agree_hold_a_cut_for_as_long_as_they_measure_it() -> None:
     emergency = new()
-    disputed: list[Disputed] = []
+    disputed: list[UnconfirmedOverload] = []
     for second in range(2 * int(ALONE_SECONDS_MAX)):
         disputed += speak(emergency, range(second, second + 1), witness=2)
         disputed += speak(emergency, range(second, second + 1), witness=3)

@@ -5,12 +5,12 @@ from random import Random
 from hypothesis import given
 from hypothesis import strategies as some
 
-from cluster.rack.demand import Demand, Load
+from cluster.rack.demand import DemandTracker, PowerSample
 from cluster.rack.emergency import (
     HOLD_SECONDS_MIN,
     MILLION,
-    Emergency,
     EmergencyMessage,
+    EmergencyThrottle,
     class_cut_ratio,
 )
 from tests.support.builders.rack_rows import node
@@ -32,7 +32,7 @@ events = some.lists(
 def test_an_emergency_only_ever_lowers(
     story: list[tuple[float, EmergencyMessage | float | None]], seed: int
 ) -> None:
-    emergency, now = Emergency(node(1), first_stamp=0, rng=Random(seed)), 0.0
+    emergency, now = EmergencyThrottle(node(1), first_stamp=0, rng=Random(seed)), 0.0
 
     for pause, event in story:
         now += pause
@@ -53,7 +53,7 @@ def test_an_emergency_only_ever_lowers(
 
 @given(some.lists(messages, max_size=12))
 def test_the_same_messages_again_change_nothing(heard: list[EmergencyMessage]) -> None:
-    emergency = Emergency(node(1), first_stamp=0, rng=Random(1))
+    emergency = EmergencyThrottle(node(1), first_stamp=0, rng=Random(1))
     for message in heard:
         emergency.receive(message, 0.0)
     due = emergency.deadline()
@@ -68,7 +68,7 @@ def test_the_same_messages_again_change_nothing(heard: list[EmergencyMessage]) -
 def test_one_liar_takes_half_at_most(
     story: list[tuple[float, EmergencyMessage | float | None]],
 ) -> None:
-    emergency, now = Emergency(node(1), first_stamp=0, rng=Random(1)), 0.0
+    emergency, now = EmergencyThrottle(node(1), first_stamp=0, rng=Random(1)), 0.0
 
     for pause, event in story:
         now += pause
@@ -82,7 +82,7 @@ def test_one_liar_takes_half_at_most(
 def test_every_cut_comes_to_an_end(
     story: list[tuple[float, EmergencyMessage | float | None]], seed: int
 ) -> None:
-    emergency, now = Emergency(node(1), first_stamp=0, rng=Random(seed)), 0.0
+    emergency, now = EmergencyThrottle(node(1), first_stamp=0, rng=Random(seed)), 0.0
     for pause, event in story:
         now += pause
         if isinstance(event, EmergencyMessage):
@@ -113,7 +113,7 @@ def test_all_classes_together_give_what_is_to_be_cut(
 
 
 loads = some.builds(
-    Load,
+    PowerSample,
     draw_watts=some.one_of(some.none(), some.floats(0.0, 9000.0)),
     cap_watts=some.one_of(some.none(), some.floats(0.0, 9000.0)),
     is_capped=some.one_of(some.none(), some.booleans()),
@@ -124,9 +124,9 @@ loads = some.builds(
 
 @given(some.lists(some.tuples(some.floats(0.0, 20.0), loads, some.booleans()), max_size=25))
 def test_demand_covers_what_is_drawn_and_is_within_the_hardware(
-    story: list[tuple[float, Load, bool]],
+    story: list[tuple[float, PowerSample, bool]],
 ) -> None:
-    demand, now = Demand(), 0.0
+    demand, now = DemandTracker(), 0.0
 
     for pause, load, is_any_short in story:
         now += pause

@@ -6,15 +6,15 @@ import pytest
 
 from cluster.rack.enforcement_grade import (
     SILENT_SECONDS,
-    SlotFact,
+    SlotObservation,
     SlotState,
-    activation,
+    grade_enforcement,
     slot_state,
 )
 from cluster.rack.units import BudgetVersion
 from tests.support.builders.rack_rows import BUDGET, node
 
-ENFORCING = SlotFact(
+ENFORCING = SlotObservation(
     slot="u01",
     node_id=node(1),
     floor_watts=2000,
@@ -22,9 +22,9 @@ ENFORCING = SlotFact(
     row_age_seconds=0.5,
     is_metered=True,
 )
-SWITCH = SlotFact(slot="u02", node_id=None, floor_watts=400, is_static=True)
-OFF = SlotFact(slot="u03", node_id=None, floor_watts=2000, is_proven_off=True)
-UNKNOWN = SlotFact(slot="u04", node_id=None, floor_watts=2000)
+SWITCH = SlotObservation(slot="u02", node_id=None, floor_watts=400, is_static=True)
+OFF = SlotObservation(slot="u03", node_id=None, floor_watts=2000, is_proven_off=True)
+UNKNOWN = SlotObservation(slot="u04", node_id=None, floor_watts=2000)
 
 
 @pytest.mark.parametrize(
@@ -48,7 +48,7 @@ UNKNOWN = SlotFact(slot="u04", node_id=None, floor_watts=2000)
         pytest.param(replace(OFF, floor_watts=None), "proven_off", id="off draws nothing"),
     ],
 )
-def test_a_slot_counts_by_what_is_proven_of_it(fact: SlotFact, expected: SlotState) -> None:
+def test_a_slot_counts_by_what_is_proven_of_it(fact: SlotObservation, expected: SlotState) -> None:
     assert slot_state(fact) == expected
 
 
@@ -68,19 +68,19 @@ def test_a_slot_counts_by_what_is_proven_of_it(fact: SlotFact, expected: SlotSta
     ],
 )
 def test_a_rack_is_as_safe_as_its_slots(
-    slots: list[SlotFact],
+    slots: list[SlotObservation],
     newest: BudgetVersion | None,
     is_rack_metered: bool,
     grade: str,
     missing: tuple[str, ...],
 ) -> None:
-    judged = activation(slots, newest, is_rack_metered=is_rack_metered)
+    judged = grade_enforcement(slots, newest, is_rack_metered=is_rack_metered)
 
     assert (judged.grade, judged.missing) == (grade, missing)
 
 
 def test_slots_are_named_in_order() -> None:
-    judged = activation([UNKNOWN, ENFORCING, replace(UNKNOWN, slot="u00")], BUDGET)
+    judged = grade_enforcement([UNKNOWN, ENFORCING, replace(UNKNOWN, slot="u00")], BUDGET)
 
     assert judged.states == (("u00", "missing"), ("u01", "enforcing"), ("u04", "missing"))
     assert judged.missing == ("u00", "u04")
@@ -89,7 +89,7 @@ def test_slots_are_named_in_order() -> None:
 def test_who_has_not_followed_a_new_budget_is_named() -> None:
     newest = BudgetVersion(sequence=2, watts=7_000)
 
-    judged = activation([ENFORCING, replace(ENFORCING, slot="u09", complied=newest)], newest)
+    judged = grade_enforcement([ENFORCING, replace(ENFORCING, slot="u09", complied=newest)], newest)
 
     assert (judged.grade, judged.late) == ("A", ("u01",))
 
@@ -107,25 +107,25 @@ def test_who_was_not_heard_for_long_is_named_and_measured_by_nobody(
 ) -> None:
     fact = replace(ENFORCING, row_age_seconds=age_seconds)
 
-    judged = activation([fact], BUDGET, is_rack_metered=is_rack_metered)
+    judged = grade_enforcement([fact], BUDGET, is_rack_metered=is_rack_metered)
 
     assert (judged.grade, judged.silent) == (grade, silent)
 
 
 def test_who_cannot_read_its_cap_is_named_and_ends_the_claim_to_be_measured() -> None:
-    judged = activation([replace(ENFORCING, is_unread=True), SWITCH], BUDGET)
+    judged = grade_enforcement([replace(ENFORCING, is_unread=True), SWITCH], BUDGET)
 
     assert (judged.grade, judged.missing, judged.unread) == ("B", (), ("u01",))
 
 
 def test_a_budget_below_the_floors_bounds_nothing() -> None:
-    judged = activation([ENFORCING, SWITCH], BUDGET, is_below_floors=True)
+    judged = grade_enforcement([ENFORCING, SWITCH], BUDGET, is_below_floors=True)
 
     assert (judged.grade, judged.missing, judged.is_below_floors) == ("C", (), True)
 
 
 def test_a_machine_in_no_slot_leaves_the_rack_unprotected_and_is_named() -> None:
-    judged = activation([ENFORCING, SWITCH], BUDGET, outside=("gpu-09", "gpu-07"))
+    judged = grade_enforcement([ENFORCING, SWITCH], BUDGET, outside=("gpu-09", "gpu-07"))
 
     assert (judged.grade, judged.missing) == ("C", ())
     assert judged.outside == ("gpu-07", "gpu-09")

@@ -2,8 +2,8 @@
 
 import pytest
 
-from cluster.rack.fair_share import Claim, parked, split, target, water_fill
-from cluster.rack.rows import Wants
+from cluster.rack.fair_share import ShareClaim, parked, split, target, water_fill
+from cluster.rack.rows import PowerDemand
 from cluster.rack.units import SHARES_TOTAL
 from tests.support.builders.rack_rows import BUDGET, SHARES_PER_WATT, node, wants
 
@@ -12,7 +12,7 @@ def watts(count: int) -> int:
     return count * SHARES_PER_WATT
 
 
-def targets_in_watts(total_watts: int, claimed: dict[int, Wants]) -> dict[int, float]:
+def targets_in_watts(total_watts: int, claimed: dict[int, PowerDemand]) -> dict[int, float]:
     aims = target(watts(total_watts), {node(n): one for n, one in claimed.items()}, BUDGET.watts)
     return {n: aims[node(n)] / SHARES_PER_WATT for n in claimed}
 
@@ -36,7 +36,7 @@ def targets_in_watts(total_watts: int, claimed: dict[int, Wants]) -> dict[int, f
 def test_a_common_level_fills_everybody_within_the_own_bounds(
     total: int, claims: list[tuple[int, int, int]], expected: tuple[int, ...]
 ) -> None:
-    assert water_fill(total, [Claim(*claim) for claim in claims]) == expected
+    assert water_fill(total, [ShareClaim(*claim) for claim in claims]) == expected
 
 
 @pytest.mark.parametrize(
@@ -184,8 +184,8 @@ def test_wants_out_of_range_are_bent_and_harm_nobody() -> None:
     aims = targets_in_watts(
         4000,
         {
-            1: Wants(demand_watts=-5, minimum_watts=-7, maximum_watts=-1, priority=99),
-            2: Wants(demand_watts=9000, minimum_watts=9000, maximum_watts=4000, priority=-3),
+            1: PowerDemand(demand_watts=-5, minimum_watts=-7, maximum_watts=-1, priority=99),
+            2: PowerDemand(demand_watts=9000, minimum_watts=9000, maximum_watts=4000, priority=-3),
         },
     )
 

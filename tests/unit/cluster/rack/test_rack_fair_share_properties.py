@@ -8,9 +8,9 @@ from hypothesis import given
 from hypothesis import strategies as some
 
 from cluster.base.ids import NodeId
-from cluster.rack.fair_share import Claim, parked, split, target, water_fill
+from cluster.rack.fair_share import ShareClaim, parked, split, target, water_fill
 from cluster.rack.matching import pair
-from cluster.rack.rows import Wants
+from cluster.rack.rows import PowerDemand
 from cluster.rack.throughput import Curve, throughput_target
 from cluster.rack.units import SHARES_TOTAL, shares_of
 from tests.support.builders.rack_rows import node
@@ -18,7 +18,7 @@ from tests.support.builders.rack_rows import node
 amounts = some.integers(0, 10**9)
 claims = some.lists(
     some.builds(
-        lambda weight, low, more: Claim(weight, low, low + more),
+        lambda weight, low, more: ShareClaim(weight, low, low + more),
         some.integers(1, 16_000),
         some.one_of(some.just(0), amounts),
         some.one_of(some.just(0), amounts),
@@ -27,7 +27,7 @@ claims = some.lists(
 )
 totals = some.integers(0, 4 * 10**9)
 all_wants = some.builds(
-    Wants,
+    PowerDemand,
     demand_watts=some.integers(0, 5000),
     minimum_watts=some.sampled_from((0, 0, 0, 500, 2000)),
     maximum_watts=some.sampled_from((0, 1000, 4000)),
@@ -49,14 +49,14 @@ shares = some.integers(0, SHARES_TOTAL)
 
 
 @given(totals, claims)
-def test_a_fill_comes_to_the_total_exactly(total: int, claimed: list[Claim]) -> None:
+def test_a_fill_comes_to_the_total_exactly(total: int, claimed: list[ShareClaim]) -> None:
     parts = water_fill(total, claimed)
 
     assert sum(parts) == min(total, sum(claim.high for claim in claimed))
 
 
 @given(totals, claims)
-def test_a_fill_keeps_everybody_within_bounds(total: int, claimed: list[Claim]) -> None:
+def test_a_fill_keeps_everybody_within_bounds(total: int, claimed: list[ShareClaim]) -> None:
     parts = water_fill(total, claimed)
 
     is_enough = sum(claim.low for claim in claimed) <= total
@@ -67,7 +67,7 @@ def test_a_fill_keeps_everybody_within_bounds(total: int, claimed: list[Claim]) 
 
 @given(totals, claims)
 def test_nobody_is_above_the_level_of_one_who_could_take_more(
-    total: int, claimed: list[Claim]
+    total: int, claimed: list[ShareClaim]
 ) -> None:
     if sum(claim.low for claim in claimed) > total:
         return
@@ -85,7 +85,9 @@ def test_nobody_is_above_the_level_of_one_who_could_take_more(
 
 
 @given(totals, claims, some.randoms(use_true_random=False))
-def test_a_fill_does_not_depend_on_the_order(total: int, claimed: list[Claim], rng: Random) -> None:
+def test_a_fill_does_not_depend_on_the_order(
+    total: int, claimed: list[ShareClaim], rng: Random
+) -> None:
     order = list(range(len(claimed)))
     rng.shuffle(order)
     here = water_fill(total, claimed)
@@ -96,7 +98,7 @@ def test_a_fill_does_not_depend_on_the_order(total: int, claimed: list[Claim], r
 
 
 @given(totals, claims, some.integers(0, 10**9))
-def test_more_to_share_is_less_for_nobody(total: int, claimed: list[Claim], more: int) -> None:
+def test_more_to_share_is_less_for_nobody(total: int, claimed: list[ShareClaim], more: int) -> None:
     before, after = water_fill(total, claimed), water_fill(total + more, claimed)
 
     assert all(late >= early - 1 for early, late in zip(before, after, strict=True))
@@ -114,7 +116,7 @@ def test_a_split_is_exact_and_in_proportion(total: int, weights: list[int]) -> N
 
 @given(shares, racks, budgets)
 def test_a_target_gives_away_what_there_is(
-    total: int, wanted: dict[NodeId, Wants], budget_watts: int
+    total: int, wanted: dict[NodeId, PowerDemand], budget_watts: int
 ) -> None:
     aims = target(total, wanted, budget_watts)
 
@@ -129,7 +131,7 @@ def test_a_target_gives_away_what_there_is(
 
 @given(shares, racks, budgets)
 def test_every_node_computes_the_same_target(
-    total: int, wanted: dict[NodeId, Wants], budget_watts: int
+    total: int, wanted: dict[NodeId, PowerDemand], budget_watts: int
 ) -> None:
     backwards = dict(reversed(wanted.items()))
 
@@ -139,10 +141,10 @@ def test_every_node_computes_the_same_target(
 
 @given(shares, racks, budgets, some.integers(1, 3000))
 def test_who_wants_more_gets_no_less_of_what_is_needed(
-    total: int, wanted: dict[NodeId, Wants], budget_watts: int, more_watts: int
+    total: int, wanted: dict[NodeId, PowerDemand], budget_watts: int, more_watts: int
 ) -> None:
-    def alone(extra_watts: int) -> Wants:
-        return Wants(demand_watts=500 + extra_watts, maximum_watts=4000)
+    def alone(extra_watts: int) -> PowerDemand:
+        return PowerDemand(demand_watts=500 + extra_watts, maximum_watts=4000)
 
     before = target(total, {**wanted, node(99): alone(0)}, budget_watts)
     after = target(total, {**wanted, node(99): alone(more_watts)}, budget_watts)
@@ -153,7 +155,7 @@ def test_who_wants_more_gets_no_less_of_what_is_needed(
 
 @given(shares, racks, budgets)
 def test_ranks_of_a_gang_differ_by_rounding_alone(
-    total: int, wanted: dict[NodeId, Wants], budget_watts: int
+    total: int, wanted: dict[NodeId, PowerDemand], budget_watts: int
 ) -> None:
     aims = target(total, wanted, budget_watts)
     stopped = parked(total, wanted, budget_watts)
@@ -172,7 +174,7 @@ def test_ranks_of_a_gang_differ_by_rounding_alone(
 
 @given(shares, racks, budgets, some.lists(curves, min_size=10, max_size=10))
 def test_the_other_target_keeps_the_same_bounds(
-    total: int, wanted: dict[NodeId, Wants], budget_watts: int, fitted: list[Curve]
+    total: int, wanted: dict[NodeId, PowerDemand], budget_watts: int, fitted: list[Curve]
 ) -> None:
     by_node = dict(zip(wanted, fitted, strict=False))
 
@@ -208,7 +210,7 @@ def test_a_pairing_moves_what_fits_in_few_transfers(
         assert sum(one.shares for one in transfers if one.to == taker) <= amount
 
 
-def filled_by_floats(total: float, claimed: list[Claim]) -> list[float]:
+def filled_by_floats(total: float, claimed: list[ShareClaim]) -> list[float]:
     """Weighted max-min by bisection of the level: another way to the same answer."""
     low, high = 0.0, max(bound / weight for weight, _, bound in claimed) + 1
     for _ in range(200):
@@ -221,7 +223,7 @@ def filled_by_floats(total: float, claimed: list[Claim]) -> list[float]:
 
 
 @given(totals, claims.filter(bool))
-def test_a_fill_is_that_of_a_slower_rule(total: int, claimed: list[Claim]) -> None:
+def test_a_fill_is_that_of_a_slower_rule(total: int, claimed: list[ShareClaim]) -> None:
     if not sum(claim.low for claim in claimed) <= total:
         return
 

@@ -4,16 +4,16 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.rack.rebalancing import Market, bounded_wants
-from cluster.rack.rows import Row, Wants
+from cluster.rack.rebalancing import Rebalancer, bounded_wants
+from cluster.rack.rows import AccountReport, PowerDemand
 from cluster.rack.units import BudgetVersion
 from tests.support.builders.rack_rows import BUDGET, SHARES_PER_WATT, node, nodes, row, wants
 
 NOW = 100.0
 
 
-def market_of(*rows: Row) -> Market:
-    market = Market()
+def market_of(*rows: AccountReport) -> Rebalancer:
+    market = Rebalancer()
     for one in rows:
         market.hear(one, NOW)
     return market
@@ -59,7 +59,7 @@ def test_who_names_no_decreed_budget_is_counted_at_the_largest_that_was() -> Non
     ],
 )
 def test_nobody_wants_more_than_there_is_or_most_of_it_before_all_others(
-    said: Wants, counted: tuple[int, int, int]
+    said: PowerDemand, counted: tuple[int, int, int]
 ) -> None:
     bounded = bounded_wants(said, BUDGET.watts, 10)
 

@@ -6,8 +6,8 @@ from dataclasses import replace
 import pytest
 
 from cluster.base.ids import NodeId
-from cluster.rack.ledger.messages import Excess
-from cluster.rack.power_domain import Part
+from cluster.rack.ledger.messages import OverloadReport
+from cluster.rack.power_domain import PowerDomain
 from cluster.rack.power_effects import Effect, EmergencyChanged, PowerAlarm
 from cluster.rack.units import SHARES_TOTAL
 from tests.support.harness.ledger_bench import (
@@ -32,7 +32,7 @@ class Bench:
         self.log = founded_log()
         self.node = opened(own, self.log)
         self.effects: list[Effect] = []
-        self.part = Part(
+        self.part = PowerDomain(
             CURRENCY, self.node.ledger, effects=self.effects, rng=random.Random(1), now=NOW
         )
         self.part.hear_charter(self.log.charter, NOW)
@@ -69,7 +69,7 @@ def test_only_those_whose_turn_it_is_to_read_the_meter_are_followed(
         if member != own and member not in silent:
             bench.hear_row(opened(member, bench.log), NOW)
 
-    bench.part.hear_excess(witness, Excess(stamp=1 << 40, cut_ppm=100_000), NOW + 1)
+    bench.part.hear_excess(witness, OverloadReport(stamp=1 << 40, cut_ppm=100_000), NOW + 1)
 
     changes = [one for one in bench.effects if isinstance(one, EmergencyChanged)]
     assert bool(changes) == is_followed

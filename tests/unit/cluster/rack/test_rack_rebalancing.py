@@ -10,12 +10,12 @@ from cluster.base.ids import NodeId
 from cluster.rack.rebalancing import (
     GRACE_SECONDS,
     ROW_ALIVE_SECONDS,
-    Gift,
-    Market,
+    ProposedTransfer,
+    Rebalancer,
     burst_deadband_watts,
     deadband_watts,
 )
-from cluster.rack.rows import Row
+from cluster.rack.rows import AccountReport
 from cluster.rack.throughput import Curve, throughput_target
 from cluster.rack.units import BudgetVersion, Epoch
 from tests.support.builders.rack_rows import (
@@ -33,15 +33,18 @@ NOW = 100.0
 SMALLER = BudgetVersion(sequence=2, watts=7_000)
 
 
-def market(*rows: Row) -> Market:
-    heard = Market()
+def market(*rows: AccountReport) -> Rebalancer:
+    heard = Rebalancer()
     for one in rows:
         heard.hear(one, NOW)
     return heard
 
 
 def gifts(
-    own: Row, *others: Row, members: Sequence[NodeId] = (), last_in: dict[int, int] | None = None
+    own: AccountReport,
+    *others: AccountReport,
+    members: Sequence[NodeId] = (),
+    last_in: dict[int, int] | None = None,
 ) -> dict[int, float]:
     """To whom how many watts are given."""
     among = members or sorted(one.node_id for one in (own, *others))
@@ -79,7 +82,7 @@ def test_every_donor_gives_its_own_part() -> None:
         pytest.param(row(2, 1000, 3000, epoch=Epoch(2, 0)), id="it is in another epoch"),
     ],
 )
-def test_nothing_is_planned_with_a_node_that_cannot_trade(other: Row) -> None:
+def test_nothing_is_planned_with_a_node_that_cannot_trade(other: AccountReport) -> None:
     assert gifts(row(1, 3000, 1000), other) == {}
 
 
@@ -90,7 +93,7 @@ def test_nothing_is_planned_with_a_node_that_fell_silent() -> None:
     in_time = heard.gives(own, nodes(2), BUDGET.watts, NOW + ROW_ALIVE_SECONDS, last_in={})
     too_late = heard.gives(own, nodes(2), BUDGET.watts, NOW + ROW_ALIVE_SECONDS + 0.1, last_in={})
 
-    assert in_time == (Gift(to=node(2), shares=2000 * SHARES_PER_WATT),)
+    assert in_time == (ProposedTransfer(to=node(2), shares=2000 * SHARES_PER_WATT),)
     assert too_late == ()
 
 
@@ -265,17 +268,17 @@ def test_short_are_all_who_lack_of_their_demand_even_if_there_is_no_more() -> No
 
 def test_another_aim_makes_another_market() -> None:
     curves = {node(1): Curve(knee_ratio=0.25)}
-    heard = Market(partial(throughput_target, curves=curves))
+    heard = Rebalancer(partial(throughput_target, curves=curves))
     heard.hear(row(2, 1500, 4000), NOW)
 
     given = heard.gives(row(1, 1500, 4000), nodes(2), BUDGET.watts, NOW, last_in={})
 
-    assert given == (Gift(to=node(2), shares=500 * SHARES_PER_WATT),)
+    assert given == (ProposedTransfer(to=node(2), shares=500 * SHARES_PER_WATT),)
 
 
 def covered(
-    own: Row,
-    *others: Row,
+    own: AccountReport,
+    *others: AccountReport,
     versions: Sequence[BudgetVersion] = (BUDGET, SMALLER),
     known_for_seconds: float = 60.0,
     now: float = NOW + 60,
@@ -286,7 +289,7 @@ def covered(
     )
 
 
-def current(number: int, own_watts: int) -> Row:
+def current(number: int, own_watts: int) -> AccountReport:
     return row(number, own_watts, version=SMALLER)
 
 

@@ -4,8 +4,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as some
 
 from cluster.base.ids import NodeId
-from cluster.rack.rebalancing import Market
-from cluster.rack.rows import Promise, Row, Wants
+from cluster.rack.rebalancing import Rebalancer
+from cluster.rack.rows import AccountReport, PendingTransfer, PowerDemand
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, watts_of
 from tests.support.builders.rack_rows import node
 
@@ -15,7 +15,7 @@ NOW = 50.0
 
 
 @some.composite
-def racks(draw: some.DrawFn) -> list[Row]:
+def racks(draw: some.DrawFn) -> list[AccountReport]:
     """Rows of a whole currency: shares that come to the total, and any wants."""
     count = draw(some.integers(2, 10))
     cuts = sorted(
@@ -24,7 +24,7 @@ def racks(draw: some.DrawFn) -> list[Row]:
     owned = [high - low for low, high in zip([0, *cuts], [*cuts, SHARES_TOTAL], strict=True)]
     rows = []
     for number, shares in enumerate(owned, 1):
-        wants = Wants(
+        wants = PowerDemand(
             demand_watts=draw(some.integers(0, 4000)),
             minimum_watts=draw(some.sampled_from((0, 0, 0, 300))),
             maximum_watts=draw(some.sampled_from((1000, 4000))),
@@ -36,10 +36,10 @@ def racks(draw: some.DrawFn) -> list[Row]:
             part = draw(some.integers(1, shares))
             to = node(draw(some.integers(1, count)))
             if to != node(number):
-                promises = (Promise(to=to, sequence=1, shares=part),)
+                promises = (PendingTransfer(to=to, sequence=1, shares=part),)
                 shares -= part
         rows.append(
-            Row(
+            AccountReport(
                 node_id=node(number),
                 stamp=1,
                 epoch=FIRST_EPOCH,
@@ -52,11 +52,11 @@ def racks(draw: some.DrawFn) -> list[Row]:
     return rows
 
 
-def all_gifts(rows: list[Row], members: list[NodeId]) -> dict[tuple[NodeId, NodeId], int]:
+def all_gifts(rows: list[AccountReport], members: list[NodeId]) -> dict[tuple[NodeId, NodeId], int]:
     """What each begins to give, by its own view of the same rows."""
     given: dict[tuple[NodeId, NodeId], int] = {}
     for own in rows:
-        market = Market()
+        market = Rebalancer()
         for row in rows:
             if row.node_id != own.node_id:
                 market.hear(row, NOW)
@@ -65,14 +65,16 @@ def all_gifts(rows: list[Row], members: list[NodeId]) -> dict[tuple[NodeId, Node
     return given
 
 
-def settled(row: Row, given: dict[tuple[NodeId, NodeId], int], rows: list[Row]) -> Row:
+def settled(
+    row: AccountReport, given: dict[tuple[NodeId, NodeId], int], rows: list[AccountReport]
+) -> AccountReport:
     """The row once every transfer has arrived."""
     shares = row.shares
     for other in rows:
         shares += sum(one.shares for one in other.promises if one.to == row.node_id)
     for (giver, to), amount in given.items():
         shares += amount * ((to == row.node_id) - (giver == row.node_id))
-    return Row(
+    return AccountReport(
         node_id=row.node_id,
         stamp=row.stamp + 1,
         epoch=row.epoch,
@@ -83,7 +85,7 @@ def settled(row: Row, given: dict[tuple[NodeId, NodeId], int], rows: list[Row]) 
 
 
 @given(racks())
-def test_nobody_gives_more_than_it_has_or_to_itself(rows: list[Row]) -> None:
+def test_nobody_gives_more_than_it_has_or_to_itself(rows: list[AccountReport]) -> None:
     given = all_gifts(rows, [row.node_id for row in rows])
 
     for row in rows:
@@ -94,7 +96,9 @@ def test_nobody_gives_more_than_it_has_or_to_itself(rows: list[Row]) -> None:
 
 
 @given(racks())
-def test_equal_rows_make_few_transfers_and_nobody_both_gives_and_takes(rows: list[Row]) -> None:
+def test_equal_rows_make_few_transfers_and_nobody_both_gives_and_takes(
+    rows: list[AccountReport],
+) -> None:
     given = all_gifts(rows, [row.node_id for row in rows])
 
     givers = {giver for giver, _ in given}
@@ -104,7 +108,7 @@ def test_equal_rows_make_few_transfers_and_nobody_both_gives_and_takes(rows: lis
 
 
 @given(racks())
-def test_the_order_of_members_changes_nothing(rows: list[Row]) -> None:
+def test_the_order_of_members_changes_nothing(rows: list[AccountReport]) -> None:
     members = [row.node_id for row in rows]
 
     assert all_gifts(rows, members) == all_gifts(rows, members[::-1])
@@ -112,7 +116,7 @@ def test_the_order_of_members_changes_nothing(rows: list[Row]) -> None:
 
 @settings(max_examples=60)
 @given(racks())
-def test_a_market_comes_to_rest(rows: list[Row]) -> None:
+def test_a_market_comes_to_rest(rows: list[AccountReport]) -> None:
     members = [row.node_id for row in rows]
     total = sum(settled(row, {}, rows).shares for row in rows)
 
@@ -129,12 +133,12 @@ def test_a_market_comes_to_rest(rows: list[Row]) -> None:
 
 @given(racks(), some.integers(0, 12_000), some.integers(0, 10))
 def test_those_who_confirmed_cover_all_that_the_others_may_draw(
-    rows: list[Row], smaller_watts: int, confirmed_count: int
+    rows: list[AccountReport], smaller_watts: int, confirmed_count: int
 ) -> None:
     newest = BudgetVersion(sequence=2, watts=smaller_watts)
     rows = [settled(row, {}, rows) for row in rows]
     known = [
-        Row(
+        AccountReport(
             node_id=row.node_id,
             stamp=row.stamp,
             epoch=row.epoch,
@@ -146,7 +150,7 @@ def test_those_who_confirmed_cover_all_that_the_others_may_draw(
     members = [row.node_id for row in rows]
     covered = 0
     for own in known[: confirmed_count + 1]:
-        market = Market()
+        market = Rebalancer()
         for row in known:
             market.hear(row, NOW)
         covered += market.coverage(own, members, (VERSION, newest), 60.0, NOW + 60, last_in={})

@@ -14,12 +14,12 @@ from cluster.rack.model import (
     GpuDigest,
     JobCounts,
     NodeState,
-    RackPower,
+    RackBudgetSummary,
     RackState,
     Total,
 )
 from cluster.rack.report import NodeReport, decode_report, encode_report
-from cluster.rack.summary import Heard, summarise
+from cluster.rack.summary import ObservedNode, summarise
 from cluster.rack.wire import (
     decode_node_state,
     decode_rack_state,
@@ -126,7 +126,7 @@ def test_what_is_not_a_number_is_unknown() -> None:
 
 def heard(
     draw: float | None, *, status: str = "alive", age: float = 0.5, estimated: bool = False
-) -> Heard:
+) -> ObservedNode:
     state = NodeState(
         agent_version="0.2.0",
         power_draw_watts=draw,
@@ -135,11 +135,11 @@ def heard(
         gpu_count=8,
         temperature_max_celsius=60.0 + (draw or 0.0) / 100,
     )
-    return Heard(status=status, state=state, age_seconds=age)
+    return ObservedNode(status=status, state=state, age_seconds=age)
 
 
 def test_a_sum_says_over_how_many_it_is() -> None:
-    silent = Heard(status="suspect", state=None, age_seconds=None)
+    silent = ObservedNode(status="suspect", state=None, age_seconds=None)
 
     rack = summarise(RackId("r01"), [heard(500.0), heard(None), heard(700.0, age=3.0), silent])
 
@@ -150,7 +150,7 @@ def test_a_sum_says_over_how_many_it_is() -> None:
 
 
 def test_nobody_who_told_is_unknown_and_not_zero() -> None:
-    rack = summarise(RackId("r01"), [Heard(status="alive", state=None, age_seconds=None)])
+    rack = summarise(RackId("r01"), [ObservedNode(status="alive", state=None, age_seconds=None)])
 
     assert rack.power_draw_watts.value is None
     assert rack.gpu_count is None
@@ -169,7 +169,7 @@ def test_jobs_of_a_node_that_failed_are_held_up_and_those_of_others_are_not() ->
     told = NodeState(agent_version="0.2.0", jobs=jobs)
 
     rack = summarise(
-        RackId("r01"), [Heard(status=one, state=told, age_seconds=1.0) for one in states]
+        RackId("r01"), [ObservedNode(status=one, state=told, age_seconds=1.0) for one in states]
     )
 
     assert rack.jobs == JobCounts(running=6, migrating=2, held=6, queued=4)
@@ -178,7 +178,7 @@ def test_jobs_of_a_node_that_failed_are_held_up_and_those_of_others_are_not() ->
 def test_jobs_that_no_agent_counts_are_unknown_and_not_none() -> None:
     told = NodeState(agent_version="0.2.0")
 
-    rack = summarise(RackId("r01"), [Heard(status="failed", state=told, age_seconds=1.0)])
+    rack = summarise(RackId("r01"), [ObservedNode(status="failed", state=told, age_seconds=1.0)])
 
     assert rack.jobs == JobCounts()
 
@@ -198,9 +198,11 @@ def test_one_estimate_makes_the_sum_an_estimate() -> None:
 
 @given(states, some.integers(0, 30))
 def test_a_rack_comes_back_as_it_was(state: NodeState, age: int) -> None:
-    rack = summarise(RackId("r01"), [Heard(status="alive", state=state, age_seconds=float(age))])
+    rack = summarise(
+        RackId("r01"), [ObservedNode(status="alive", state=state, age_seconds=float(age))]
+    )
 
-    rack = replace(rack, power=RackPower(budget_watts=9e3, stranded_watts=0.0, grade="A"))
+    rack = replace(rack, power=RackBudgetSummary(budget_watts=9e3, stranded_watts=0.0, grade="A"))
     read = decode_rack_state(encode_rack_state(rack))
 
     assert (read.counts, read.jobs, read.power) == (rack.counts, rack.jobs, rack.power)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.rack.rows import Wants
+from cluster.rack.rows import PowerDemand
 from cluster.rack.throughput import Curve, throughput_target
 from tests.support.builders.rack_rows import BUDGET, SHARES_PER_WATT, node, wants
 
@@ -10,7 +10,7 @@ ROOT = Curve(exponent=0.5)
 
 
 def targets_in_watts(
-    total_watts: int, claimed: dict[int, Wants], curves: dict[int, Curve]
+    total_watts: int, claimed: dict[int, PowerDemand], curves: dict[int, Curve]
 ) -> dict[int, float]:
     aims = throughput_target(
         total_watts * SHARES_PER_WATT,

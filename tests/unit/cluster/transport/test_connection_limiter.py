@@ -9,15 +9,15 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 from cluster.base.ids import NodeId
 from cluster.gossip.messages import Address
 from cluster.transport.connection_limiter import (
-    Doorstep,
-    DoorstepLimits,
+    ConnectionLimiter,
+    HandshakeRate,
     MemberHosts,
-    Pace,
+    PeerConnectionLimits,
     network_of,
 )
 
 ONE, OTHER, THIRD = NodeId(bytes(16)), NodeId(bytes(15) + b"1"), NodeId(bytes(15) + b"2")
-SMALL = DoorstepLimits(known_max=4, known_per_node_max=3, waiting_max=4)
+SMALL = PeerConnectionLimits(known_max=4, known_per_node_max=3, waiting_max=4)
 
 
 def is_ours(host: str) -> bool:
@@ -27,9 +27,9 @@ def is_ours(host: str) -> bool:
 class Hall:
     """A doorstep with few places, and callers who stay for half a minute if they may."""
 
-    def __init__(self, nursery: trio.Nursery, limits: DoorstepLimits = SMALL) -> None:
+    def __init__(self, nursery: trio.Nursery, limits: PeerConnectionLimits = SMALL) -> None:
         self.nursery = nursery
-        self.doorstep = Doorstep(limits, is_at_member=is_ours)
+        self.doorstep = ConnectionLimiter(limits, is_at_member=is_ours)
         self.gone: list[str] = []
         self.refused: list[str] = []
 
@@ -155,10 +155,10 @@ async def test_so_many_handshakes_are_begun_in_a_second(
     host_of: Callable[[int], str], let_in: int, autojump_clock: MockClock
 ) -> None:
     await trio.sleep(60.0)
-    doorstep = Doorstep(
-        DoorstepLimits(
-            per_network=Pace(burst_count=5.0, per_second=2.0),
-            all_strangers=Pace(burst_count=8.0, per_second=2.0),
+    doorstep = ConnectionLimiter(
+        PeerConnectionLimits(
+            per_network=HandshakeRate(burst_count=5.0, per_second=2.0),
+            all_strangers=HandshakeRate(burst_count=8.0, per_second=2.0),
         ),
         is_at_member=is_ours,
     )
@@ -172,7 +172,7 @@ async def test_so_many_handshakes_are_begun_in_a_second(
 
 
 async def test_hundreds_may_join_at_once_behind_one_address(autojump_clock: MockClock) -> None:
-    doorstep = Doorstep()
+    doorstep = ConnectionLimiter()
 
     assert sum(doorstep.admits("127.0.0.1") for _ in range(1000)) >= 400
 

@@ -11,21 +11,21 @@ from cluster.gossip.messages import (
     Ack,
     Address,
     Application,
-    Kind,
+    BucketSummary,
+    DigestPage,
     Message,
     Nack,
-    OperatorNews,
-    Page,
+    OperatorBroadcast,
     Ping,
     PingRequest,
     Relayed,
     StateDigest,
-    Summary,
+    StatementKind,
     Version,
 )
 from cluster.gossip.statements import sign_statement
 from cluster.gossip.wire import encode_message, join_messages
-from cluster.transport.traffic import CLASSES, Direction, class_of
+from cluster.transport.traffic import CLASSES, TrafficCounters, class_of
 
 CLUSTER = ClusterId(b"the-test-cluster")
 SIGNER = KeyedHashKeyring().new_signer(random.Random(1).randbytes)
@@ -38,7 +38,7 @@ def datagram_of(message: Message) -> bytes:
     return seal(payload, cluster_id=CLUSTER, sender=NODE, version=VERSION, signer=SIGNER)
 
 
-def statement_of(kind: Kind, body_bytes: int = 20) -> Message:
+def statement_of(kind: StatementKind, body_bytes: int = 20) -> Message:
     return sign_statement(kind, VERSION, (bytes(body_bytes),), cluster_id=CLUSTER, signer=SIGNER)
 
 
@@ -52,18 +52,18 @@ def statement_of(kind: Kind, body_bytes: int = 20) -> Message:
         ),
         pytest.param(Nack(nonce=1), "probe", id="nack"),
         pytest.param(Relayed(datagram=bytes(300)), "probe", id="relayed"),
-        pytest.param(Summary(buckets=(0,) * 64), "reconciliation", id="summary"),
-        pytest.param(Page(begin=b"", end=b"", entries=()), "reconciliation", id="page"),
+        pytest.param(BucketSummary(buckets=(0,) * 64), "reconciliation", id="summary"),
+        pytest.param(DigestPage(begin=b"", end=b"", entries=()), "reconciliation", id="page"),
         pytest.param(StateDigest(entries=()), "reconciliation", id="state-digest"),
-        pytest.param(OperatorNews(record=b"r"), "operator", id="operator"),
+        pytest.param(OperatorBroadcast(record=b"r"), "operator", id="operator"),
         pytest.param(Application(channel=1, priority=0, payload=b""), "application", id="layers"),
-        pytest.param(statement_of(Kind.MEMBER), "member", id="member"),
-        pytest.param(statement_of(Kind.MEMBER, 400), "member", id="long-member"),
-        pytest.param(statement_of(Kind.LEFT), "member", id="left"),
-        pytest.param(statement_of(Kind.STATE, 600), "state", id="state"),
-        pytest.param(statement_of(Kind.SUMMARY), "summary", id="rack-summary"),
-        pytest.param(statement_of(Kind.SUSPECT), "claim", id="suspect"),
-        pytest.param(statement_of(Kind.FAILED), "claim", id="failed"),
+        pytest.param(statement_of(StatementKind.MEMBER), "member", id="member"),
+        pytest.param(statement_of(StatementKind.MEMBER, 400), "member", id="long-member"),
+        pytest.param(statement_of(StatementKind.LEFT), "member", id="left"),
+        pytest.param(statement_of(StatementKind.STATE, 600), "state", id="state"),
+        pytest.param(statement_of(StatementKind.SUMMARY), "summary", id="rack-summary"),
+        pytest.param(statement_of(StatementKind.SUSPECT), "claim", id="suspect"),
+        pytest.param(statement_of(StatementKind.FAILED), "claim", id="failed"),
     ],
 )
 def test_a_datagram_has_the_class_of_its_first_message(message: Message, name: str) -> None:
@@ -80,7 +80,7 @@ def test_any_bytes_have_one_of_a_few_classes() -> None:
 
 
 def test_datagrams_and_bytes_are_counted_by_class() -> None:
-    direction = Direction()
+    direction = TrafficCounters()
 
     for one in (b"junk", datagram_of(Nack(nonce=1)), datagram_of(Nack(nonce=1))):
         direction.count(one)

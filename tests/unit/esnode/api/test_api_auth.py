@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.api.auth import Door
+from esnode.api.auth import AuthPolicy
 from esnode.api.web import Request
 
 
@@ -26,6 +26,6 @@ def test_the_token_is_asked_for_whatever_the_case_of_its_scheme(
     headers = [(b"host", b"localhost"), (b"authorization", given.encode())]
     request = Request({"type": "http", "client": ("127.0.0.1", 1), "headers": headers})
 
-    refusal = Door(token="sesame").refusal(request)
+    refusal = AuthPolicy(token="sesame").refusal(request)
 
     assert (None if refusal is None else refusal.status_code) == code

@@ -8,8 +8,8 @@ import pytest
 import structlog
 import trio
 
-from esnode.api.auth import Door, Guarded
-from esnode.api.request_body import order_of
+from esnode.api.auth import AuthMiddleware, AuthPolicy
+from esnode.api.request_body import json_body
 from esnode.api.server import Server
 from esnode.api.web import App, Request, Response, event_stream
 from tests.support.fakes.http_servers import RESET, all_gone, all_of, serving
@@ -43,7 +43,7 @@ def server_of(patience_seconds: float = 75.0) -> Server:
 
     @app.post("/order")
     async def order(request: Request) -> Response:
-        return Response(str(await order_of(request)))
+        return Response(str(await json_body(request)))
 
     return Server(app, keep_alive_seconds=patience_seconds)
 
@@ -151,7 +151,7 @@ async def test_a_post_completes_after_its_client_disconnects():
 )
 async def test_no_spelling_of_a_path_bypasses_the_token(path):
     app = App()
-    app.add_middleware(Guarded, door=Door(token="secret"))
+    app.add_middleware(AuthMiddleware, door=AuthPolicy(token="secret"))
 
     @app.get("/v1/jobs/{job}")
     async def job(request):

@@ -8,7 +8,7 @@ import trio
 from trio.testing import MockClock
 
 from esnode.api.node import KEEP_ALIVE_SECONDS, stream
-from esnode.api.snapshot_cache import KEPT_EVENTS, Board
+from esnode.api.snapshot_cache import KEPT_EVENTS, SnapshotCache
 from tests.support.builders.boards import board_with, post
 
 
@@ -58,7 +58,7 @@ async def test_a_client_resumes_after_the_event_it_saw_last(
         assert await take(events, 1 + len(expected)) == ["retry: 2000", *expected]
 
 
-async def later(board: Board) -> None:
+async def later(board: SnapshotCache) -> None:
     await trio.sleep(1.0)
     post(board, 4)
 

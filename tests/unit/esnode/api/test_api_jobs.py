@@ -6,7 +6,7 @@ from typing import Any
 import httpx
 
 from esnode.api.jobs import add_job_views
-from esnode.api.request_body import BadOrder, order_of
+from esnode.api.request_body import BadRequest, json_body
 from esnode.api.web import App, Request, Response
 
 
@@ -30,9 +30,9 @@ async def test_an_order_in_which_a_key_stands_twice_is_refused_as_in_yaml() -> N
 
     @app.post("/order")
     async def order(request: Request) -> Response:
-        return Response(str(await order_of(request)))
+        return Response(str(await json_body(request)))
 
-    app.explain(BadOrder, lambda error: Response(str(error), 400))
+    app.explain(BadRequest, lambda error: Response(str(error), 400))
 
     answer = await client_of(app).post("/order", content=b'{"spec": {"name": "a", "name": "b"}}')
 

@@ -9,7 +9,7 @@ from trio.testing import MockClock
 
 from esnode.api.metrics import with_metrics
 from esnode.api.negotiate import MAXIMUM_QUERY_BYTES, wants_gzip, wants_openmetrics
-from esnode.api.snapshot_cache import Board
+from esnode.api.snapshot_cache import SnapshotCache
 from esnode.metrics import GROUPS, METRICS, OPENMETRICS, TEXT, Selection
 from tests.support.builders.boards import board_with, post, scrape
 from tests.support.builders.expositions import samples_of
@@ -234,7 +234,7 @@ async def test_a_bad_query_is_one_line(query: str, expected: str) -> None:
 
 
 async def test_a_scrape_before_the_first_tick_waits_for_it(autojump_clock: MockClock) -> None:
-    board = Board(run_id="run1")
+    board = SnapshotCache(run_id="run1")
     answers: list[int] = []
 
     async def ask() -> None:
@@ -250,7 +250,7 @@ async def test_a_scrape_before_the_first_tick_waits_for_it(autojump_clock: MockC
 
 
 async def test_a_scrape_of_an_agent_that_ends_before_its_first_tick_is_refused() -> None:
-    board = Board(run_id="run1")
+    board = SnapshotCache(run_id="run1")
     board.close()
 
     answer = await scrape(board)

@@ -11,13 +11,13 @@ import trio
 from trio.testing import MockClock
 
 from esnode.api.node import INDEX, make_app
-from esnode.api.snapshot_cache import Board
+from esnode.api.snapshot_cache import SnapshotCache
 from esnode.readings.sample import SourceStatus
 from tests.support.builders.boards import board_with, lonely, post, snapshot_of
 
 
 @asynccontextmanager
-async def client_of(board: Board) -> AsyncIterator[httpx.AsyncClient]:
+async def client_of(board: SnapshotCache) -> AsyncIterator[httpx.AsyncClient]:
     transport = httpx.ASGITransport(app=make_app(board, *lonely(Path("/nowhere"))))
     async with httpx.AsyncClient(transport=transport, base_url="http://node") as client:
         yield client
@@ -38,7 +38,7 @@ async def test_the_status_is_the_document_of_the_latest_tick(path: str) -> None:
 
 
 async def test_the_status_of_an_agent_that_ends_is_refused() -> None:
-    board = Board(run_id="run1")
+    board = SnapshotCache(run_id="run1")
     board.close()
 
     async with client_of(board) as client:
@@ -84,7 +84,7 @@ async def test_a_wrong_method_is_json_that_says_which_are_allowed() -> None:
 async def test_the_agent_is_well_while_it_ticks(
     autojump_clock: MockClock, age: float, code: int, word: str
 ) -> None:
-    board = Board(run_id="run1")
+    board = SnapshotCache(run_id="run1")
     post(board, 1, at=trio.current_time())
     await trio.sleep(age)
 
@@ -96,7 +96,7 @@ async def test_the_agent_is_well_while_it_ticks(
 
 
 async def test_an_agent_without_a_tick_is_neither_well_nor_ready() -> None:
-    async with client_of(Board(run_id="run1")) as client:
+    async with client_of(SnapshotCache(run_id="run1")) as client:
         health, ready = await client.get("/healthz"), await client.get("/readyz")
 
     assert (health.status_code, health.json()["tick_age_seconds"]) == (503, None)
@@ -130,7 +130,7 @@ def source(collector: str, last: float | None, **more: object) -> SourceStatus:
 async def test_readiness_is_that_data_is_fresh(
     sources: list[SourceStatus], stale: list[str]
 ) -> None:
-    board = Board(run_id="run1")
+    board = SnapshotCache(run_id="run1")
     post(board, 1, snapshot_of(*sources))
 
     async with client_of(board) as client:
@@ -141,7 +141,7 @@ async def test_readiness_is_that_data_is_fresh(
 
 
 async def test_readiness_tells_health_apart() -> None:
-    board = Board(run_id="run1")
+    board = SnapshotCache(run_id="run1")
     post(board, 1, snapshot_of(source("cpu", 99.0, state="failed")))
 
     async with client_of(board) as client:

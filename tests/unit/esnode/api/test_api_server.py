@@ -10,8 +10,8 @@ import trio
 from esnode.api.connection import Client
 from esnode.api.metrics import Receive, Scope, Send, with_metrics
 from esnode.api.node import make_app
-from esnode.api.server import Server, _holder_of
-from esnode.api.snapshot_cache import Board
+from esnode.api.server import Server, _client_key
+from esnode.api.snapshot_cache import SnapshotCache
 from tests.support.builders.boards import lonely
 from tests.support.fakes.http_servers import RESET, all_gone, all_of, serving
 
@@ -20,7 +20,7 @@ ASK = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"
 
 @pytest.mark.parametrize("path", ["/healthz", "/nowhere"])
 async def test_a_connection_that_was_answered_and_is_idle_is_closed(path: str) -> None:
-    board = Board(run_id="test")
+    board = SnapshotCache(run_id="test")
     app = make_app(board, *lonely(Path("/nowhere")))
     async with serving(Server(with_metrics(board, app), keep_alive_seconds=0.2)) as connect:
         client = await connect()
@@ -116,4 +116,4 @@ async def test_whoever_holds_most_places_gives_one_up_also_a_stream() -> None:
 def test_who_holds_a_place_is_told_by_the_address(
     one: Client, other: Client, is_same: bool
 ) -> None:
-    assert (_holder_of(one) == _holder_of(other)) is is_same
+    assert (_client_key(one) == _client_key(other)) is is_same

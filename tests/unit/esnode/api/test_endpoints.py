@@ -7,16 +7,16 @@ import trio
 
 from esnode.api import endpoints
 from esnode.api.endpoints import announce
-from esnode.runtime.state_dir import StateFolder, announced_address
+from esnode.runtime.state_dir import StateDirectory, announced_address
 
 
 async def test_the_address_is_left_in_the_folder_once_there_is_room(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(endpoints, "AGAIN_SECONDS", 0.01)
+    monkeypatch.setattr(endpoints, "RETRY_SECONDS", 0.01)
     in_the_way = tmp_path / "agent.json"
     in_the_way.mkdir()
-    state = StateFolder(tmp_path)
+    state = StateDirectory(tmp_path)
 
     async with trio.open_nursery() as nursery:
         with trio.fail_after(5):

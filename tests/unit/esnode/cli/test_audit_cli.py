@@ -8,10 +8,10 @@ from click.testing import CliRunner, Result
 
 from esnode.cli import cli
 from esnode.control.audit import AuditJournal
-from esnode.control.audit.entries import entry_after, entry_before, entry_note, entry_would
+from esnode.control.audit.entries import entry_after, entry_before, entry_dry_run, entry_note
 from esnode.control.audit.files import file_of
-from esnode.control.guardrails.types import Result as Outcome
-from esnode.control.guardrails.types import Would
+from esnode.control.guardrails.types import ActionResult as Outcome
+from esnode.control.guardrails.types import DryRun
 from tests.support.builders.acting_cases import proposal, rules, ticket_of
 
 
@@ -29,7 +29,7 @@ def fill(folder: Path) -> Path:
     audit = AuditJournal(folder / "control", lambda: 1_800_000_000.0)
     ticket = ticket_of(rules().judge(proposal(), 100.0))
     audit.add(entry_note("paused by alice"))
-    audit.add(entry_would(proposal(target="gpu GPU-b"), Would(line="would drain")))
+    audit.add(entry_dry_run(proposal(target="gpu GPU-b"), DryRun(line="would drain")))
     audit.add(entry_before(ticket, by="agent"))
     audit.add(
         entry_after(

@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from esnode.api.status import describe
 from esnode.cli import cli
 from esnode.cli.live import at_size
-from esnode.cli.shared.text import printable, say_painted, table, wrapped
+from esnode.cli.shared.text import echo_colored, printable, table, wrapped
 from esnode.readings.snapshot import Snapshot
 from tests.support.fakes.agent_api import pretended_agent
 
@@ -93,6 +93,6 @@ def test_a_value_of_the_configuration_stands_in_its_line_and_colours_nothing(
 
 
 def test_a_screen_keeps_our_colours_alone(capsys: pytest.CaptureFixture[str]) -> None:
-    say_painted("\x1b[31mred\x1b[0m\x1b]0;title\x07")
+    echo_colored("\x1b[31mred\x1b[0m\x1b]0;title\x07")
 
     assert capsys.readouterr().out == "red?]0;title?\n"

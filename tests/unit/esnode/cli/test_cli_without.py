@@ -9,7 +9,7 @@ from click.testing import CliRunner, Result
 from esnode.api.status import describe
 from esnode.cli import cli
 from esnode.readings.snapshot import Snapshot
-from esnode.telemetry.scheduler import Collection
+from esnode.telemetry.scheduler import CollectorScheduler
 from tests.support.fakes.agent_api import pretended_agent
 
 STATUS = describe(
@@ -72,7 +72,7 @@ def test_what_is_right_in_the_file_counts_beside_a_mistake(tmp_path: Path) -> No
 def test_diagnostics_need_no_agent_in_the_folder_that_is_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    nothing_read = Collection(clock=lambda: 0.0).reading()
+    nothing_read = CollectorScheduler(clock=lambda: 0.0).reading()
     monkeypatch.setattr("esnode.cli.diagnostics.read_once", lambda _: nothing_read)
 
     result = run("diagnostics", "--json", "--state-dir", str(tmp_path))

@@ -9,14 +9,14 @@ import pytest
 from esnode.cli.cluster.columns import MEMBER_COLUMNS, NODE_COLUMNS, RACK_COLUMNS
 from esnode.cli.cluster.filter import parse_filter
 from esnode.cli.cluster.node import render_node
-from esnode.cli.cluster.screen import Wish, render, summary, views, warnings
-from esnode.cli.cluster.table import Look, lay_out
+from esnode.cli.cluster.screen import StatusOptions, render, summary, views, warnings
+from esnode.cli.cluster.table import TableStyle, lay_out
 from esnode.cli.shared.cluster_text import (
     Units,
+    cell_text,
     colored,
     long_watts,
     plain,
-    printable,
     quantity,
     short_duration,
     watts,
@@ -33,7 +33,7 @@ from tests.support.builders.cluster_documents import (
 from tests.support.builders.cluster_documents import quantity as given
 from tests.support.builders.cluster_documents import quantity as known
 
-WIDE = Wish(look=Look())
+WIDE = StatusOptions(look=TableStyle())
 
 
 @pytest.mark.parametrize(
@@ -92,25 +92,25 @@ def test_time_spans_are_short(seconds: float | None, expected: str) -> None:
 
 
 def test_a_text_of_another_machine_cannot_steer_the_terminal() -> None:
-    assert printable("0.4\x1b[2J\nx") == "0.4?[2J?x"
+    assert cell_text("0.4\x1b[2J\nx") == "0.4?[2J?x"
 
 
 def test_a_node_of_which_nothing_is_known_shows_dashes_and_no_zero() -> None:
     row = silent_node("n09")
 
-    table = lay_out([row], NODE_COLUMNS[:14], Look(has_header=False))
+    table = lay_out([row], NODE_COLUMNS[:14], TableStyle(has_header=False))
 
     assert table.text.split() == ["n09", "r01", "alive", *["-"] * 11]
 
 
 def test_what_a_silent_node_said_last_is_marked() -> None:
-    table = lay_out([node("n05", state="failed")], NODE_COLUMNS[:12], Look(has_header=False))
+    table = lay_out([node("n05", state="failed")], NODE_COLUMNS[:12], TableStyle(has_header=False))
 
     assert table.text.split()[5:] == ["3.21k?", "3.40k?", "8/8?", "92?", "71?", "81?", "6?"]
 
 
 def test_the_summary_names_state_view_and_what_there_is() -> None:
-    text = summary(small_cluster(), Look())
+    text = summary(small_cluster(), TableStyle())
 
     assert text.splitlines() == [
         "CLUSTER prod-a (7c1e0000)  degraded  view 4182ab90, agreed by 11 of 12   "
@@ -130,7 +130,7 @@ def test_watts_go_on_below_where_the_screen_ends() -> None:
         "stranded_watts": known(1_450.0),
     }
 
-    lines = summary(document, Look(width=80)).splitlines()
+    lines = summary(document, TableStyle(width=80)).splitlines()
 
     assert [line for line in lines if "kW" in line or "oldest" in line] == [
         " power  38.2 kW of 42.0 kW in caps (91 %)  budget 45.0 kW (6.80 kW left)",
@@ -144,8 +144,10 @@ def test_caps_of_a_part_of_the_nodes_are_no_measure_of_what_all_draw() -> None:
     document["cluster"]["power"] |= {"draw_watts": known(5720.0), "cap_watts": part}
     row = rack("r01", power={"draw_watts": known(5720.0), "cap_watts": part})
 
-    assert " power  5.72 kW  caps ~2.85 kW (some nodes only)  oldest" in summary(document, Look())
-    assert lay_out([row], RACK_COLUMNS[2:5], Look(has_header=False)).text.split() == [
+    assert " power  5.72 kW  caps ~2.85 kW (some nodes only)  oldest" in summary(
+        document, TableStyle()
+    )
+    assert lay_out([row], RACK_COLUMNS[2:5], TableStyle(has_header=False)).text.split() == [
         "5.72k", "~2.85k", "-",
     ]  # fmt: skip
 
@@ -160,7 +162,7 @@ def test_a_cluster_of_which_little_is_known_is_not_made_up() -> None:
         "jobs": dict.fromkeys(("running", "migrating", "held", "queued")),
     }
 
-    assert summary(document, Look()).splitlines() == [
+    assert summary(document, TableStyle()).splitlines() == [
         "CLUSTER prod-a (7c1e0000)  healthy  view -   asked n03  12:04:31Z",
         " nodes  1: 1 alive",
         " power  -",
@@ -171,13 +173,13 @@ def test_a_cluster_of_which_little_is_known_is_not_made_up() -> None:
 def test_being_cut_off_stands_in_capitals() -> None:
     document = status_document(node("n01"), state="isolated")
 
-    assert "  ISOLATED  " in summary(document, Look())
+    assert "  ISOLATED  " in summary(document, TableStyle())
 
 
 def test_racks_count_those_that_work_of_those_that_should() -> None:
     row = rack("r02", "alive", "degraded", "failed", "left", "removed")
 
-    table = lay_out([row], RACK_COLUMNS[:10], Look(has_header=False))
+    table = lay_out([row], RACK_COLUMNS[:10], TableStyle(has_header=False))
 
     assert table.text.split() == [
         "r02", "2/3", "12.9k", "14.0k", "92", "1.10k", "ok", "32/32", "84", "detail", "2s",
@@ -189,7 +191,9 @@ def test_every_line_of_the_tables_fits_the_terminal(width: int) -> None:
     document = small_cluster()
     document["nodes"].append(node("gpu-17.hall-2.a-rather-long-name", flags=["a", "b", "c" * 40]))
 
-    lines = render(document, Wish(parts=("racks", "nodes"), look=Look(width=width))).splitlines()
+    lines = render(
+        document, StatusOptions(parts=("racks", "nodes"), look=TableStyle(width=width))
+    ).splitlines()
 
     assert all(len(line) <= width for line in lines if not line.startswith("!"))
     header = next(line for line in lines if line.startswith("NODE"))
@@ -197,7 +201,7 @@ def test_every_line_of_the_tables_fits_the_terminal(width: int) -> None:
 
 
 def test_columns_for_which_there_is_no_room_are_named() -> None:
-    text = render(small_cluster(), Wish(parts=("nodes",), look=Look(width=80)))
+    text = render(small_cluster(), StatusOptions(parts=("nodes",), look=TableStyle(width=80)))
 
     assert "(no room for ver, cap, vram, score)" in text
 
@@ -211,7 +215,7 @@ def test_columns_that_say_nothing_go_first() -> None:
         )
     ]
 
-    table = lay_out(rows, NODE_COLUMNS[:14], Look(width=62))
+    table = lay_out(rows, NODE_COLUMNS[:14], TableStyle(width=62))
 
     assert table.left_out == ("VER", "DRAW", "CAP", "FLAGS")
 
@@ -220,7 +224,7 @@ def test_colours_are_added_to_the_words_and_never_stand_for_them() -> None:
     document = small_cluster()
 
     bare = render(document, WIDE)
-    painted = render(document, dataclasses.replace(WIDE, look=Look(paint=colored)))
+    painted = render(document, dataclasses.replace(WIDE, look=TableStyle(paint=colored)))
 
     assert "\x1b[31mfailed" in painted
     import click
@@ -235,7 +239,7 @@ def test_warnings_stand_below_the_worst_first() -> None:
             warning("c-d", "warning", "n05", "suspect"),
             warning("e-f", "critical", "r02", "draws more than its cap"),
         ],
-        Look(),
+        TableStyle(),
     )
 
     assert text.splitlines() == [
@@ -249,7 +253,7 @@ def test_warnings_stand_below_the_worst_first() -> None:
 def test_a_long_warning_is_broken_between_words(width: int) -> None:
     text = "its agent was stopped or starts anew, or the machine is down, or it is gone for good"
 
-    lines = warnings([warning("a", "warning", "n05", text)], Look(width=width)).splitlines()
+    lines = warnings([warning("a", "warning", "n05", text)], TableStyle(width=width)).splitlines()
 
     assert len(lines) > 1
     assert all(len(line) <= width for line in lines)
@@ -259,7 +263,7 @@ def test_a_long_warning_is_broken_between_words(width: int) -> None:
 def test_flags_are_read_before_figures_of_less_use() -> None:
     rows = [node("n05", state="suspect", accusers=["n01", "n03"], flags=["stale"])]
 
-    table = lay_out(rows, NODE_COLUMNS[:14], Look(width=80))
+    table = lay_out(rows, NODE_COLUMNS[:14], TableStyle(width=80))
 
     assert "stale,accused-by-2" in table.text
     assert "VRAM" in table.left_out
@@ -284,7 +288,7 @@ def test_views_that_differ_are_told_with_what_differs() -> None:
         ],
     )
 
-    assert views(document, Look()).splitlines() == [
+    assert views(document, TableStyle()).splitlines() == [
         "VIEWS  2 of 4 members answered, 1 see the same; 1 not queried yet: run the command again",
         " n02: no answer",
         " n03: view ffff0000, sees 2 alive, 1 failed",
@@ -347,7 +351,9 @@ def test_an_agent_that_leaves_a_field_out_is_still_shown(path: tuple[Any, ...]) 
 
 
 def test_members_have_headings_like_all_tables() -> None:
-    text = lay_out([node("n01", is_asked=True), silent_node("n09")], MEMBER_COLUMNS, Look()).text
+    text = lay_out(
+        [node("n01", is_asked=True), silent_node("n09")], MEMBER_COLUMNS, TableStyle()
+    ).text
 
     assert text.splitlines()[0].split() == [
         "NODE", "ADDRESS", "STATE", "RACK", "VERSION", "ID", "SEEN",
@@ -358,6 +364,8 @@ def test_members_have_headings_like_all_tables() -> None:
 def test_a_filter_that_lets_nothing_through_says_so() -> None:
     """As `cluster status` hands it over: the rows are chosen before they are drawn."""
     document = small_cluster() | {"nodes": [], "warnings": []}
-    wish = Wish(look=Look(), parts=("nodes",), condition=parse_filter("draw>3k", NODE_COLUMNS))
+    wish = StatusOptions(
+        look=TableStyle(), parts=("nodes",), condition=parse_filter("draw>3k", NODE_COLUMNS)
+    )
 
     assert render(document, wish) == "(no rows match --filter)"

@@ -11,14 +11,14 @@ import pytest
 import trio
 from click.testing import CliRunner, Result
 
-from esnode.api.guardrails import PATH, add_rules_orders, add_rules_view
-from esnode.api.request_body import BadOrder
+from esnode.api.guardrails import PATH, add_guardrail_controls, add_guardrail_views
+from esnode.api.request_body import BadRequest
 from esnode.api.web import App, Response
 from esnode.cli import cli
 from esnode.cli.control import status_lines
 from esnode.control import audit
-from esnode.control.audit import Entry
-from esnode.control.executor import Acting
+from esnode.control.audit import AuditEntry
+from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.rules import EVERYTHING
 from esnode.control.guardrails.types import Mode
 from esnode.control.kill_switch import read_pauses
@@ -37,18 +37,20 @@ def run(folder: Path, *words: str) -> Result:
     return CliRunner().invoke(cli, ["--state-dir", str(folder), *words])
 
 
-def client_of(acting: Acting) -> httpx.AsyncClient:
+def client_of(acting: ActionExecutor) -> httpx.AsyncClient:
     app = App()
-    add_rules_view(app, acting)
-    add_rules_orders(app, acting)
+    add_guardrail_views(app, acting)
+    add_guardrail_controls(app, acting)
 
-    app.explain(BadOrder, lambda error: Response(str(error), 400))
+    app.explain(BadRequest, lambda error: Response(str(error), 400))
     transport = httpx.ASGITransport(app=app)
     return httpx.AsyncClient(transport=transport, base_url="http://node")
 
 
 @asynccontextmanager
-async def living(folder: Path, mode: Mode = Mode.ENFORCE) -> AsyncIterator[tuple[Bench, Acting]]:
+async def living(
+    folder: Path, mode: Mode = Mode.ENFORCE
+) -> AsyncIterator[tuple[Bench, ActionExecutor]]:
     bench = Bench(folder)
     async with bench.life(mode) as acting:
         yield bench, acting
@@ -170,13 +172,13 @@ def test_why_keeps_no_more_lines_than_it_prints(
     alive: weakref.WeakValueDictionary[int, Fields] = weakref.WeakValueDictionary()
     most = 0
 
-    def many(folder: Path) -> Iterator[Entry]:
+    def many(folder: Path) -> Iterator[AuditEntry]:
         nonlocal most
         for number in range(200):
             fields = Fields(id=f"act-{number}", target="gpu GPU-a")
             alive[number] = fields
             most = max(most, len(alive))
-            yield Entry(file="audit.log", line_number=number, fields=fields)
+            yield AuditEntry(file="audit.log", line_number=number, fields=fields)
             del fields
 
     monkeypatch.setattr(audit.reader, "read_entries", many)

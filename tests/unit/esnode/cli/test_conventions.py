@@ -143,7 +143,7 @@ def test_since_filters_events(agent, monkeypatch, command, path, schema):
         assert json.loads(run(f"{command} --since {since}").stdout)["events"] == expected
 
     def stream(*_, **__):
-        yield from (client.ServedEvent(event_id="", data=json.dumps(event)) for event in events)
+        yield from (client.ServerSentEvent(event_id="", data=json.dumps(event)) for event in events)
         raise KeyboardInterrupt
 
     monkeypatch.setattr(client, "follow", stream)

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.cli.demo.cluster import Demo, Machine
+from esnode.cli.demo.cluster import DemoCluster, DemoNode
 from tests.support.builders.cluster_documents import node, status_document
 
 
@@ -12,10 +12,10 @@ def test_who_was_in_doubt_while_all_started_has_met_the_others(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     document = status_document(node("n1"), node("n2", state="degraded"))
-    monkeypatch.setattr(Machine, "is_running", True)
-    monkeypatch.setattr(Machine, "ask", lambda _machine: document)
+    monkeypatch.setattr(DemoNode, "is_running", True)
+    monkeypatch.setattr(DemoNode, "ask", lambda _machine: document)
     monkeypatch.setattr("esnode.cli.demo.cluster.SETTLE_SECONDS", 0.2)
 
-    demo = Demo(tmp_path, nodes=2, racks=1, hardware="h100x2")
+    demo = DemoCluster(tmp_path, nodes=2, racks=1, hardware="h100x2")
 
     assert demo.settled() == document

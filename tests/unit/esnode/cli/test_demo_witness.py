@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.cli.demo.budget_checker import BOARDS, SUPPLY_RATIO, Witness
+from esnode.cli.demo.budget_checker import BOARDS, SUPPLY_RATIO, BudgetChecker
 from esnode.drivers.simulated.machine import LimitSet, Machine
 from esnode.drivers.simulated.parts import PARTS, SUPPLY_EFFICIENCY_RATIO
 from esnode.drivers.simulated.store import Store
@@ -48,8 +48,8 @@ def inlet_watts(*limits: int) -> float:
     return (sum(limits) + len(limits) * CHASSIS_WATTS) / SUPPLY_RATIO
 
 
-def witness(paths: Sequence[Path], *, allowed_watts: float, since: float = 10.0) -> Witness:
-    return Witness(paths, allowed_watts=allowed_watts, since_seconds=since)
+def witness(paths: Sequence[Path], *, allowed_watts: float, since: float = 10.0) -> BudgetChecker:
+    return BudgetChecker(paths, allowed_watts=allowed_watts, since_seconds=since)
 
 
 def test_the_figures_are_those_of_the_parts() -> None:

@@ -14,8 +14,8 @@ from esnode import client
 from esnode.api.jobs import REFUSED
 from esnode.cli import cli
 from esnode.cli.job import migrate, submit, views
-from esnode.client import Door
-from esnode.migration.cluster_peers import ASK_SECONDS
+from esnode.client import AgentEndpoint
+from esnode.migration.cluster_peers import RPC_TIMEOUT_SECONDS
 from esnode.runtime.clock import unix_seconds
 from esnode.workloads import ids
 from tests.support.fakes.agent_api import Answer, PretendedAgent, pretended_agent
@@ -165,7 +165,9 @@ def test_a_job_that_is_not_taken_in_is_no_wrong_usage(
     ("order", "path", "bound_seconds"),
     [
         pytest.param(("migrate", "counter"), "move", 3 * RESERVE_SECONDS, id="three-targets"),
-        pytest.param(("job", "where", "counter"), "whereabouts", ASK_SECONDS, id="everybody"),
+        pytest.param(
+            ("job", "where", "counter"), "whereabouts", RPC_TIMEOUT_SECONDS, id="everybody"
+        ),
     ],
 )
 def test_who_has_other_nodes_asked_waits_longer_than_the_agent_does(
@@ -175,12 +177,12 @@ def test_who_has_other_nodes_asked_waits_longer_than_the_agent_does(
     path: str,
     bound_seconds: float,
 ) -> None:
-    def listen(door: Door, path: str, **options: Any) -> dict[str, Any]:
+    def listen(door: AgentEndpoint, path: str, **options: Any) -> dict[str, Any]:
         waits[path.rpartition("/")[2]] = options.get("timeout_seconds", client.TIMEOUT_SECONDS)
         return ask(door, path, **options)
 
-    ask, waits = client.ask, dict[str, float]()
-    monkeypatch.setattr(client, "ask", listen)
+    ask, waits = client.request_document, dict[str, float]()
+    monkeypatch.setattr(client, "request_document", listen)
 
     run(*order)
 
@@ -214,7 +216,7 @@ def test_a_move_that_is_stuck_shows_since_when_it_goes_on(agent: PretendedAgent)
 def test_who_follows_a_move_is_told_what_holds_it_up(
     agent: PretendedAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(migrate, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(migrate, "POLL_SECONDS", 0.01)
     steps = iter([trip(detail="Connection refused"), trip(outcome="aborted", detail="gone")])
     agent.answers[f"/v1/jobs/{JOB}/move"] = moves(trip())
     agent.answers["/v1/migrations"] = lambda: moves(next(steps))

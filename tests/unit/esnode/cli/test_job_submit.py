@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from esnode.cli import cli
-from esnode.client import AgentUnreachable, ask, socket_door
+from esnode.client import AgentUnreachable, request_document, socket_endpoint
 from tests.support.fakes.agent_api import pretended_agent
 
 
@@ -67,7 +67,7 @@ def test_an_order_over_which_the_agent_breaks_off_may_still_be_done(tmp_path: Pa
             AgentUnreachable, match=r"closed the connection .*the request may still take effect"
         ),
     ):
-        ask(socket_door(tmp_path / "agent.sock"), "/order", schema="x", order={})
+        request_document(socket_endpoint(tmp_path / "agent.sock"), "/order", schema="x", order={})
 
 
 def test_who_hands_in_a_job_that_cannot_start_is_told_as_by_lint(tmp_path: Path) -> None:

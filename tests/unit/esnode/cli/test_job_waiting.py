@@ -6,13 +6,13 @@ from typing import Any
 import pytest
 
 from esnode.cli.job import submit
-from esnode.client import AgentUnreachable, Door
+from esnode.client import AgentEndpoint, AgentUnreachable
 
 
 def test_who_waits_is_told_once_that_the_agent_does_not_answer(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    def fetch(door: Door, job_id: str) -> dict[str, Any]:
+    def fetch(door: AgentEndpoint, job_id: str) -> dict[str, Any]:
         if answers:
             return {"phase": answers.pop(), "state": "running"}
         raise AgentUnreachable
@@ -26,6 +26,6 @@ def test_who_waits_is_told_once_that_the_agent_does_not_answer(
     monkeypatch.setattr(submit, "fetch_job", fetch)
     monkeypatch.setattr(time, "sleep", pause)
 
-    submit._wait(Door(base_url="http://localhost"), "j")
+    submit._wait(AgentEndpoint(base_url="http://localhost"), "j")
 
     assert capsys.readouterr().err == "running ...\nthe agent does not answer ...\n"

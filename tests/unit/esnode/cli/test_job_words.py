@@ -6,7 +6,7 @@ import pytest
 
 from esnode import client
 from esnode.cli.job.client import find_job
-from esnode.client import Door
+from esnode.client import AgentEndpoint
 
 
 def job(job_id: str, phase: str, name: str = "ticker") -> dict[str, Any]:
@@ -25,18 +25,18 @@ def job(job_id: str, phase: str, name: str = "ticker") -> dict[str, Any]:
 def test_a_word_means_one_job(
     monkeypatch: pytest.MonkeyPatch, jobs: list[dict[str, Any]], word: str, meant: str
 ) -> None:
-    monkeypatch.setattr(client, "ask", lambda *_, **__: {"jobs": jobs})
+    monkeypatch.setattr(client, "request_document", lambda *_, **__: {"jobs": jobs})
 
-    assert find_job(Door(base_url="http://unused"), word) == meant
+    assert find_job(AgentEndpoint(base_url="http://unused"), word) == meant
 
 
 def test_two_that_live_under_one_name_are_told_apart_by_their_ids(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     jobs = [job("01a", "running"), job("01b", "queued")]
-    monkeypatch.setattr(client, "ask", lambda *_, **__: {"jobs": jobs})
+    monkeypatch.setattr(client, "request_document", lambda *_, **__: {"jobs": jobs})
 
     with pytest.raises(SystemExit):
-        find_job(Door(base_url="http://unused"), "ticker")
+        find_job(AgentEndpoint(base_url="http://unused"), "ticker")
 
     assert "names 2 jobs: 01a, 01b" in capsys.readouterr().err

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.identity.operator_records import OperatorAdded, Other
-from cluster.rack.ledger.commands import BudgetSet, Founded
+from cluster.identity.operator_records import OpaqueCommand, OperatorAdded
+from cluster.rack.ledger.commands import BudgetSet, GenesisCommand
 from tests.support.builders.power_documents import RACK, currency_document, founded, power_document
 from tests.support.fakes.agent_api import PretendedAgent
 from tests.support.harness.cluster_machines import Machine
@@ -49,7 +49,7 @@ def test_a_genesis_is_shown_and_then_stands_in_the_log(
     assert "shared  15,500 W  traded between nodes" in result.stderr
     assert "gpu-04: in this rack but assigned no slot" in result.stderr
     records = [type(one.record.statement) for one in agent.log().records]
-    assert records == [OperatorAdded, Other]
+    assert records == [OperatorAdded, OpaqueCommand]
     assert charter(agent).founded == founded()
 
 
@@ -90,7 +90,7 @@ def test_files_of_other_kinds_say_the_same(
 
     assert machine.power("genesis", "--file", name, *UNDER_BUDGET).exit_code == 0
     decree = last_decree(agent)
-    assert isinstance(decree, Founded)
+    assert isinstance(decree, GenesisCommand)
     assert (decree.budget_watts, decree.margin_ppm) == (9000, 30_000)
 
 

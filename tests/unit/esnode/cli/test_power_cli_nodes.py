@@ -8,11 +8,11 @@ from typing import Any
 import pytest
 
 from cluster.identity.credentials import load_operator
-from cluster.rack.ledger.commands import BudgetSet, Joined, Retired
+from cluster.rack.ledger.commands import BudgetSet, JoinCommand, RetireCommand
 from cluster.rack.units import FIRST_EPOCH
-from esnode.cli.cluster.admission import Speaker
-from esnode.cli.power.client import look_around, sign
-from esnode.client import socket_door
+from esnode.cli.cluster.admission import OperatorSession
+from esnode.cli.power.client import fetch_power_context, sign
+from esnode.client import socket_endpoint
 from tests.support.builders.cluster_documents import node, rack, status_document
 from tests.support.builders.power_documents import (
     RACK,
@@ -54,7 +54,7 @@ def test_a_node_joins_a_slot(machine: Machine, agent: PretendedAgent) -> None:
     result = machine.power("join", "gpu-04", "--slot", "u41", *UNDER_BUDGET)
 
     assert result.exit_code == 0, result.output
-    assert last_decree(agent) == Joined(
+    assert last_decree(agent) == JoinCommand(
         currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH
     )
 
@@ -73,7 +73,7 @@ def test_a_machine_that_is_off_is_retired_and_replaced(
     assert result.exit_code == 0, result.output
     assert "add       gpu-04 into slot u03" in result.stderr
     decree = last_decree(agent)
-    assert isinstance(decree, Retired)
+    assert isinstance(decree, RetireCommand)
     assert (decree.out, decree.added) == ((node_id(3),), ((node_id(4), "u03"),))
 
 
@@ -185,10 +185,12 @@ def test_an_order_is_not_signed_after_records_that_nobody_looked_at(
     machine: Machine, agent: PretendedAgent, capsys: pytest.CaptureFixture[str]
 ) -> None:
     found(machine, agent)
-    speaks = Speaker(
-        door=socket_door(agent.socket_path), path=machine.keys, folder=load_operator(machine.keys)
+    speaks = OperatorSession(
+        door=socket_endpoint(agent.socket_path),
+        path=machine.keys,
+        folder=load_operator(machine.keys),
     )
-    looked = look_around(speaks)
+    looked = fetch_power_context(speaks)
     machine.run("revoke", "gpu-04", "--yes")
 
     with pytest.raises(SystemExit) as ended:

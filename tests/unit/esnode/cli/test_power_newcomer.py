@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from esnode.cli.shared.slot_advice import place_line
+from esnode.cli.shared.slot_advice import slot_hint
 from tests.support.fakes.agent_api import joined_answer, pretended_agent
 from tests.support.harness.cluster_machines import Machine, found, new_machine, token_of
 
@@ -28,19 +28,19 @@ def node(**more: str) -> dict[str, str]:
 
 @pytest.mark.parametrize("state", ["empty", "off"])
 def test_a_free_slot_is_named_with_the_order_that_gives_it(state: str) -> None:
-    line = place_line(power({"slot": "u07", "node_id": None, "state": state}), node())
+    line = slot_hint(power({"slot": "u07", "node_id": None, "state": state}), node())
 
     assert line.endswith("`esnode power join gpu-04 --slot u07`")
 
 
 def test_a_full_rack_suggests_a_new_slot() -> None:
-    assert place_line(power(), node()).endswith("`esnode power join gpu-04 --slot u02`")
+    assert slot_hint(power(), node()).endswith("`esnode power join gpu-04 --slot u02`")
 
 
 def test_nothing_is_said_to_who_has_a_slot_or_needs_none() -> None:
-    assert place_line(power(), node(id="a" * 32)) == ""
-    assert place_line(power(), node(rack="r02")) == ""
-    assert place_line({"currencies": []}, node()) == ""
+    assert slot_hint(power(), node(id="a" * 32)) == ""
+    assert slot_hint(power(), node(rack="r02")) == ""
+    assert slot_hint({"currencies": []}, node()) == ""
 
 
 def test_join_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,14 +5,14 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from esnode.cli.cluster.table import Look
-from esnode.cli.power.client import Look as LookAround
-from esnode.cli.power.gate import judge
+from esnode.cli.cluster.table import TableStyle
+from esnode.cli.power.client import PowerContext as LookAround
+from esnode.cli.power.gate import evaluate_gate
 from esnode.cli.power.screen import render
-from esnode.cli.power.wizard import ask_all
-from esnode.power.admin.errors import CannotOrder
+from esnode.cli.power.wizard import prompt_rack_spec
+from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.explanation import explain
-from esnode.power.admin.genesis_file import Wish, WishedSlot
+from esnode.power.admin.genesis_file import RackSpec, SlotSpec
 from tests.support.builders.power_documents import (
     currency_document,
     founded,
@@ -22,7 +22,7 @@ from tests.support.builders.power_documents import (
     switch_document,
 )
 
-WIDE = Look()
+WIDE = TableStyle()
 
 
 def document(**more: Any) -> dict[str, Any]:
@@ -128,7 +128,7 @@ def test_reasons_and_alarms_are_told_in_full_within_the_screen(width: int) -> No
     slots = [slot_document(f"u0{number}", number, state="silent", why=why) for number in (1, 2)]
     alarm = f"gpu:1: does not answer; {why}, and nothing bounds the machine while it is so"
 
-    shown = render(document(slots=slots, alarms=[alarm]), Look(width=width))
+    shown = render(document(slots=slots, alarms=[alarm]), TableStyle(width=width))
 
     assert all(len(line) <= width for line in shown.splitlines())
     words = " ".join(shown.split())
@@ -137,7 +137,7 @@ def test_reasons_and_alarms_are_told_in_full_within_the_screen(width: int) -> No
 
 
 def test_a_narrow_terminal_loses_what_matters_least_and_says_so() -> None:
-    narrow = render(document(), Look(width=60))
+    narrow = render(document(), TableStyle(width=60))
 
     table = narrow[narrow.index("SLOT") :]
     assert all(len(line) <= 60 for line in table.splitlines())
@@ -146,7 +146,7 @@ def test_a_narrow_terminal_loses_what_matters_least_and_says_so() -> None:
 
 
 def test_colours_are_never_the_only_sign() -> None:
-    painted = render(document(), Look(paint=lambda text, word: f"<{word}>{text}</>"))
+    painted = render(document(), TableStyle(paint=lambda text, word: f"<{word}>{text}</>"))
 
     assert "<ok>enforcing" in painted
     assert "<healthy>grade A</>" in painted
@@ -260,7 +260,7 @@ def test_a_node_without_a_slot_is_parked_and_says_what_helps() -> None:
 
 def test_without_a_budget_there_is_nothing_to_explain() -> None:
     assert explain(power_document(), "gpu-01")[0].startswith("r01 has no power budget")
-    with pytest.raises(CannotOrder, match="gpu-09 has no slot in rack r01"):
+    with pytest.raises(PowerCommandError, match="gpu-09 has no slot in rack r01"):
         explain(document(), "gpu-09")
 
 
@@ -287,13 +287,13 @@ def test_the_gate_is_open_only_where_both_are_said(
     told = power_document(founded()) | {"state": state, "gate": {"is_open": is_open, "reason": ""}}
     told["cap"] |= {"is_settled": is_settled}
 
-    assert judge(told)[0] is expected
+    assert evaluate_gate(told)[0] is expected
 
 
 def test_a_node_in_no_slot_starts_no_work_whatever_its_gate_says() -> None:
     outside = document(slots=[slot_document("u02", 2)]) | {"state": "parked"}
 
-    is_open, line = judge(outside)
+    is_open, line = evaluate_gate(outside)
 
     assert not is_open
     assert "`esnode power join gpu-01 --slot SLOT`" in line
@@ -312,21 +312,21 @@ def look_around(*numbers: int) -> LookAround:
     )
 
 
-def ask(typed: str) -> Wish:
+def ask(typed: str) -> RackSpec:
     with CliRunner().isolation(input=typed):
-        return ask_all(look_around(1, 2), None)
+        return prompt_rack_spec(look_around(1, 2), None)
 
 
 def test_enter_takes_what_is_proposed() -> None:
     wish = ask("\n" * 20)
 
-    assert wish == Wish(
+    assert wish == RackSpec(
         currency="rack:r01",
         budget_watts=13_700,
         margin_ppm=30_000,
         slots=(
-            WishedSlot(name="u01", node="gpu-01", floor_watts=2400),
-            WishedSlot(name="u02", node="gpu-02", floor_watts=2400),
+            SlotSpec(name="u01", node="gpu-01", floor_watts=2400),
+            SlotSpec(name="u02", node="gpu-02", floor_watts=2400),
         ),
     )
 
@@ -338,9 +338,9 @@ def test_answers_are_asked_again_until_they_can_be_read() -> None:
 
     assert (wish.budget_watts, wish.margin_ppm) == (12_000, 50_000)
     assert wish.slots == (
-        WishedSlot(name="a1", node="gpu-01", floor_watts=2400),
-        WishedSlot(name="u40", floor_watts=500, is_static=True),
-        WishedSlot(name="u41", floor_watts=900),
+        SlotSpec(name="a1", node="gpu-01", floor_watts=2400),
+        SlotSpec(name="u40", floor_watts=500, is_static=True),
+        SlotSpec(name="u41", floor_watts=900),
     )
 
 

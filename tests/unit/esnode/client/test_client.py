@@ -15,12 +15,12 @@ from esnode.client import (
     AgentRefused,
     AgentStopped,
     AgentUnreachable,
-    ServedEvent,
-    ask,
+    ServerSentEvent,
     fetch,
     follow,
-    socket_door,
-    url_door,
+    request_document,
+    socket_endpoint,
+    url_endpoint,
 )
 from esnode.runtime.clock import monotonic_seconds
 from tests.support.fakes.agent_api import NO_CLUSTER, pretended_agent
@@ -64,7 +64,9 @@ def test_a_server_that_drips_does_not_hold_the_command(
 
 def test_an_order_that_is_not_answered_in_time_may_still_be_done(dripping_server: str) -> None:
     with pytest.raises(AgentUnreachable, match="the request may still take effect"):
-        ask(url_door(dripping_server), "/x", schema="x", order={}, timeout_seconds=0.3)
+        request_document(
+            url_endpoint(dripping_server), "/x", schema="x", order={}, timeout_seconds=0.3
+        )
 
 
 SCHEMA = "esnode.cluster_leave/"
@@ -73,7 +75,9 @@ LEFT = (200, {"schema": "esnode.cluster_leave/1", "informed": 1})
 
 def test_an_order_goes_through_the_socket(tmp_path: Path) -> None:
     with pretended_agent(tmp_path, answers={"/order": LEFT}) as agent:
-        answer = ask(socket_door(agent.socket_path), "/order", schema=SCHEMA, order={"a": 1})
+        answer = request_document(
+            socket_endpoint(agent.socket_path), "/order", schema=SCHEMA, order={"a": 1}
+        )
 
     assert answer["informed"] == 1
     assert agent.orders == [("/order", {"a": 1})]
@@ -85,14 +89,14 @@ def test_a_socket_that_nobody_holds_is_an_agent_that_is_stopped(tmp_path: Path) 
         left_behind.bind(str(path))
         left_behind.close()
 
-        for door in (socket_door(path), socket_door(tmp_path / "agent.sock")):
+        for door in (socket_endpoint(path), socket_endpoint(tmp_path / "agent.sock")):
             with pytest.raises(AgentStopped, match="start one with `esnode agent`"):
-                ask(door, "/order", schema=SCHEMA, order={})
+                request_document(door, "/order", schema=SCHEMA, order={})
 
 
 def test_a_path_too_long_for_a_socket_is_said_to_be() -> None:
     with pytest.raises(AgentUnreachable, match="at most 107 bytes; give the agent a shorter"):
-        ask(socket_door(Path("/" + "x" * 120)), "/order", schema=SCHEMA)
+        request_document(socket_endpoint(Path("/" + "x" * 120)), "/order", schema=SCHEMA)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
@@ -101,7 +105,9 @@ def test_a_socket_for_others_says_who_may(tmp_path: Path) -> None:
         os.seteuid(65534)
         try:
             with pytest.raises(AgentForbids, match="and the group esnode"):
-                ask(socket_door(agent.socket_path), "/order", schema=SCHEMA, order={})
+                request_document(
+                    socket_endpoint(agent.socket_path), "/order", schema=SCHEMA, order={}
+                )
         finally:
             os.seteuid(0)
 
@@ -138,7 +144,7 @@ def test_a_refusal_is_told_in_the_agents_own_words(
         pretended_agent(tmp_path, answers={"/order": answer}) as agent,
         pytest.raises(kind, match=line) as caught,
     ):
-        ask(url_door(agent.url), "/order", schema=SCHEMA)
+        request_document(url_endpoint(agent.url), "/order", schema=SCHEMA)
 
     assert caught.value.code == code
 
@@ -157,11 +163,13 @@ def test_a_stream_gives_its_events_and_ends(tmp_path: Path) -> None:
         "data: d",
     ]
     with pretended_agent(tmp_path, streams=[lines]) as agent:
-        events = list(follow(url_door(agent.url), "/v1/cluster/events?follow=1", last_event_id="6"))
+        events = list(
+            follow(url_endpoint(agent.url), "/v1/cluster/events?follow=1", last_event_id="6")
+        )
 
     assert events == [
-        ServedEvent(event_id="7", data="a\nb"),
-        ServedEvent(event_id="7", data="c"),
+        ServerSentEvent(event_id="7", data="a\nb"),
+        ServerSentEvent(event_id="7", data="c"),
     ]
     assert agent.followed_from == ["6"]
 
@@ -182,7 +190,7 @@ def test_a_stream_that_falls_silent_is_an_agent_that_does_not_answer(
 
         thread = threading.Thread(target=answer_and_wait)
         thread.start()
-        stream = follow(url_door(f"http://127.0.0.1:{listener.getsockname()[1]}"), "/events")
+        stream = follow(url_endpoint(f"http://127.0.0.1:{listener.getsockname()[1]}"), "/events")
 
         assert next(stream).data == "x"
         with pytest.raises(AgentUnreachable, match=r"did not answer within 0\.3 s"):

@@ -11,9 +11,9 @@ import pytest
 
 from esnode.control.audit import AuditFailed, AuditJournal, is_about, read_entries, verify
 from esnode.control.audit.chain import FIRST
-from esnode.control.audit.entries import entry_after, entry_before, entry_would
+from esnode.control.audit.entries import entry_after, entry_before, entry_dry_run
 from esnode.control.audit.files import file_of, files_in
-from esnode.control.guardrails.types import Mode, Result, Would
+from esnode.control.guardrails.types import ActionResult, DryRun, Mode
 from tests.support.builders.acting_cases import proposal, rules, ticket_of
 
 AT = 1_800_000_000.0
@@ -221,7 +221,7 @@ def test_an_action_is_two_lines_with_one_id(tmp_path: Path) -> None:
     audit.add(
         entry_after(
             ticket,
-            Result.DONE,
+            ActionResult.DONE,
             read_back="500 W",
             effect="4 C less",
             has_effect=True,
@@ -253,7 +253,7 @@ def test_an_action_is_two_lines_with_one_id(tmp_path: Path) -> None:
 def test_lines_are_found_by_what_they_are_about(tmp_path: Path, what: str, is_it: bool) -> None:
     assert rules(Mode.OBSERVE).mode("cooling") is Mode.OBSERVE
     audit = journal(tmp_path)
-    audit.add(entry_would(proposal(), Would(line="would drain")))
+    audit.add(entry_dry_run(proposal(), DryRun(line="would drain")))
 
     (entry,) = read_entries(tmp_path)
 

@@ -6,15 +6,15 @@ from pathlib import Path
 
 import pytest
 
-from esnode.control.cooling.limits import HeldLimits
-from esnode.control.cooling.policy import Kept
+from esnode.control.cooling.limits import ThermalLimits
+from esnode.control.cooling.policy import SavedGpuThermalState
 from esnode.power.audit import PowerAudit
-from esnode.power.cap_writer import PowerHardware
-from esnode.power.controller import Powering
-from esnode.power.dependencies import Means, PowerTerms
-from esnode.power.devices import Devices
-from esnode.power.gate import Gate
-from esnode.power.ledger_store import PowerLogs
+from esnode.power.cap_writer import CapWriter
+from esnode.power.controller import PowerController
+from esnode.power.dependencies import NodePowerSettings, PowerDependencies
+from esnode.power.devices import PowerDevices
+from esnode.power.gate import PowerGate
+from esnode.power.ledger_store import LedgerStore
 from esnode.power.setter import Journal, PowerSetter
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 
@@ -24,12 +24,12 @@ class Bench:
     """A GPU of 700 W that was held at 600 W for heat, and the agent that has just begun."""
 
     backend: MemoryDevices
-    power: Powering
-    limits: HeldLimits
+    power: PowerController
+    limits: ThermalLimits
     clock: list[float]
 
     @property
-    def gate(self) -> Gate:
+    def gate(self) -> PowerGate:
         return self.power.means.gate
 
     async def write(self) -> list[int]:
@@ -41,27 +41,27 @@ class Bench:
 async def begin(folder: Path, device: MemoryDevice) -> Bench:
     backend, clock = MemoryDevices({"gpu0": device}), [100.0]
     setter = PowerSetter([backend], Journal(folder))
-    devices = Devices(settle_seconds=2.0, rest_watts=100)
-    hardware = PowerHardware(setter, devices, clock=lambda: clock[0], tell=lambda told: None)
-    means = Means(
-        terms=PowerTerms(settle_seconds=2.0),
-        gate=Gate(),
-        logs=PowerLogs(folder, lambda line: None),
+    devices = PowerDevices(settle_seconds=2.0, rest_watts=100)
+    hardware = CapWriter(setter, devices, clock=lambda: clock[0], tell=lambda told: None)
+    means = PowerDependencies(
+        terms=NodePowerSettings(settle_seconds=2.0),
+        gate=PowerGate(),
+        logs=LedgerStore(folder, lambda line: None),
         audit=PowerAudit(folder, lambda: 0.0),
         clock=lambda: clock[0],
         rng=random.Random(7),
         read_boot_id=lambda: "b1",
     )
-    power = Powering(means, hardware)
+    power = PowerController(means, hardware)
     await hardware.discover()
-    limits = HeldLimits(power)
+    limits = ThermalLimits(power)
     limits.resume("gpu0", 600, 700)
     return Bench(backend, power, limits, clock)
 
 
 def kept_watts(bench: Bench) -> int | None:
     """The ceiling that the next agent reads."""
-    kept = Kept(
+    kept = SavedGpuThermalState(
         gpu="gpu0",
         level="hot",
         ceiling_watts=None,

@@ -6,10 +6,14 @@ from dataclasses import replace
 import pytest
 
 from esnode.control.guardrails.leases import Lease, LeaseKind, Leases
-from esnode.control.guardrails.rules import EVERYTHING, Pause, Rules
-from esnode.control.guardrails.state_store import BadMemory, decode_memory, encode_memory
-from esnode.control.guardrails.types import Do, Mode, Skip
-from esnode.workloads.protected_processes import Described, forbidden_line
+from esnode.control.guardrails.rules import EVERYTHING, Guardrails, Pause
+from esnode.control.guardrails.state_store import (
+    InvalidGuardrailState,
+    decode_guardrail_state,
+    encode_guardrail_state,
+)
+from esnode.control.guardrails.types import Execute, Mode, Skip
+from esnode.workloads.protected_processes import ProcessAttributes, protection_reason
 from tests.support.builders.acting_cases import COOLING, REAPING, proposal, rules, ticket_of
 
 LEASE = Lease(
@@ -21,7 +25,7 @@ LEASE = Lease(
     changed="closed",
     until_seconds=200.0,
 )
-JOB = Described(
+JOB = ProcessAttributes(
     pid=4242,
     parent_pid=900,
     uid=1001,
@@ -33,11 +37,13 @@ JOB = Described(
 )
 
 
-def again(held: Rules, *, now: float, elapsed: float, leases: tuple[Lease, ...] = ()) -> Rules:
+def again(
+    held: Guardrails, *, now: float, elapsed: float, leases: tuple[Lease, ...] = ()
+) -> Guardrails:
     """The rules of the next process, `now` on its own clock."""
-    document = json.loads(json.dumps(encode_memory(held.memory, leases, 200.0)))
-    memory, _ = decode_memory(document, now=now, elapsed_seconds=elapsed)
-    return Rules(
+    document = json.loads(json.dumps(encode_guardrail_state(held.memory, leases, 200.0)))
+    memory, _ = decode_guardrail_state(document, now=now, elapsed_seconds=elapsed)
+    return Guardrails(
         (REAPING, COOLING),
         {"reaping": Mode.ENFORCE, "cooling": Mode.ENFORCE},
         now=now,
@@ -78,7 +84,7 @@ def test_what_was_being_done_is_told_as_unknown_and_may_be_tried_again() -> None
     assert after.interrupted == ((ticket.id, "gpu GPU-a"),)
     assert isinstance(after.judge(proposal(), 59.0), Skip)
     verdict = after.judge(proposal(), 60.0)
-    assert isinstance(verdict, Do)
+    assert isinstance(verdict, Execute)
     assert verdict.ticket.id != ticket.id
 
 
@@ -95,10 +101,10 @@ def test_what_was_being_done_is_told_as_unknown_and_may_be_tried_again() -> None
     ],
 )
 def test_a_memory_that_is_none_is_refused_in_one_line(change: dict[str, object], line: str) -> None:
-    document = encode_memory(rules().memory, (), 0.0) | change
+    document = encode_guardrail_state(rules().memory, (), 0.0) | change
 
-    with pytest.raises(BadMemory, match=line):
-        decode_memory(document, now=0.0, elapsed_seconds=0.0)
+    with pytest.raises(InvalidGuardrailState, match=line):
+        decode_guardrail_state(document, now=0.0, elapsed_seconds=0.0)
 
 
 def test_a_lease_expires_and_stays_until_it_was_put_back() -> None:
@@ -133,9 +139,9 @@ def test_one_lease_or_all_are_ended_by_a_word() -> None:
 
 
 def test_leases_outlive_a_restart_with_what_is_left_of_them() -> None:
-    document = json.loads(json.dumps(encode_memory(rules().memory, (LEASE,), 150.0)))
+    document = json.loads(json.dumps(encode_guardrail_state(rules().memory, (LEASE,), 150.0)))
 
-    _, leases = decode_memory(document, now=1000.0, elapsed_seconds=20.0)
+    _, leases = decode_guardrail_state(document, now=1000.0, elapsed_seconds=20.0)
 
     assert leases == (replace(LEASE, until_seconds=1030.0),)
 
@@ -145,7 +151,7 @@ def test_no_lease_can_be_one_of_power_or_clocks() -> None:
 
 
 def test_a_plain_job_of_a_user_may_be_touched() -> None:
-    assert forbidden_line(JOB) is None
+    assert protection_reason(JOB) is None
 
 
 @pytest.mark.parametrize(
@@ -178,11 +184,11 @@ def test_a_plain_job_of_a_user_may_be_touched() -> None:
 def test_what_the_machine_needs_may_never_be_touched(change: dict[str, object], line: str) -> None:
     described = replace(JOB, **change)  # type: ignore[arg-type]  # by name
 
-    assert line in (forbidden_line(described) or "")
+    assert line in (protection_reason(described) or "")
 
 
 def test_listing_a_system_user_lifts_that_rule_alone() -> None:
     service = replace(JOB, uid=998)
 
-    assert forbidden_line(service, allowed_uids=(998,)) is None
-    assert forbidden_line(replace(service, name="sshd"), allowed_uids=(998,)) is not None
+    assert protection_reason(service, allowed_uids=(998,)) is None
+    assert protection_reason(replace(service, name="sshd"), allowed_uids=(998,)) is not None

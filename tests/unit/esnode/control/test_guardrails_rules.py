@@ -2,8 +2,16 @@
 
 import pytest
 
-from esnode.control.guardrails.rules import EVERYTHING, Pause, Rules
-from esnode.control.guardrails.types import FEATURES, Do, Evidence, Mode, Result, Skip, Would
+from esnode.control.guardrails.rules import EVERYTHING, Guardrails, Pause
+from esnode.control.guardrails.types import (
+    FEATURES,
+    ActionResult,
+    DryRun,
+    Evidence,
+    Execute,
+    Mode,
+    Skip,
+)
 from tests.support.builders.acting_cases import (
     COOLING,
     REAPING,
@@ -22,7 +30,7 @@ def reason(verdict: object) -> str:
 
 
 def test_what_this_version_can_do_observes_by_default() -> None:
-    rules = Rules(FEATURES, now=0.0)
+    rules = Guardrails(FEATURES, now=0.0)
 
     assert [rules.mode(feature.name) for feature in FEATURES] == [Mode.OBSERVE] * len(FEATURES)
 
@@ -31,8 +39,8 @@ def test_what_this_version_can_do_observes_by_default() -> None:
     ("mode", "kind"),
     [
         pytest.param(Mode.OFF, Skip, id="off"),
-        pytest.param(Mode.OBSERVE, Would, id="observe"),
-        pytest.param(Mode.ENFORCE, Do, id="enforce"),
+        pytest.param(Mode.OBSERVE, DryRun, id="observe"),
+        pytest.param(Mode.ENFORCE, Execute, id="enforce"),
     ],
 )
 def test_the_mode_says_how_far_it_goes(mode: Mode, kind: type) -> None:
@@ -56,7 +64,7 @@ def test_without_fresh_evidence_nothing_is_done(facts: tuple[Evidence, ...], wor
 
 
 def test_evidence_of_exactly_three_intervals_is_fresh() -> None:
-    assert isinstance(rules().judge(proposal(facts=(evidence(age=15.0),)), 100.0), Do)
+    assert isinstance(rules().judge(proposal(facts=(evidence(age=15.0),)), 100.0), Execute)
 
 
 def test_nothing_is_done_within_a_minute_of_a_start_a_wake_or_a_step_of_the_clock() -> None:
@@ -68,7 +76,7 @@ def test_nothing_is_done_within_a_minute_of_a_start_a_wake_or_a_step_of_the_cloc
     unsettled = held.judge(proposal(target="gpu GPU-b"), 159.0)
 
     assert reason(at_start) == "settling"
-    assert isinstance(after, Do)
+    assert isinstance(after, Execute)
     assert reason(unsettled) == "settling"
 
 
@@ -78,7 +86,7 @@ def test_a_condition_has_to_last_and_a_gap_begins_it_anew() -> None:
     words = [held.judge(proposal("reaping"), now) for now in (100.0, 109.0, 145.0, 154.0, 155.0)]
 
     assert [reason(word) for word in words[:4]] == ["dwell"] * 4
-    assert isinstance(words[4], Do)
+    assert isinstance(words[4], Execute)
 
 
 def test_what_is_being_done_is_not_done_twice_and_then_cools_down() -> None:
@@ -87,7 +95,7 @@ def test_what_is_being_done_is_not_done_twice_and_then_cools_down() -> None:
     ticket = ticket_of(held.judge(proposal("reaping"), 110.0))
 
     during = held.judge(proposal("reaping"), 111.0)
-    held.done(ticket, Result.DONE, has_effect=True, now=112.0)
+    held.done(ticket, ActionResult.DONE, has_effect=True, now=112.0)
     after = held.judge(proposal("reaping"), 113.0)
     for now in range(120, 170, 10):
         held.judge(proposal("reaping"), float(now))
@@ -95,7 +103,7 @@ def test_what_is_being_done_is_not_done_twice_and_then_cools_down() -> None:
 
     assert reason(during) == "in-progress"
     assert reason(after) == "cooldown"
-    assert isinstance(later, Do)
+    assert isinstance(later, Execute)
 
 
 def test_observing_says_it_once_per_cool_down_and_costs_no_budget() -> None:
@@ -103,7 +111,7 @@ def test_observing_says_it_once_per_cool_down_and_costs_no_budget() -> None:
 
     words = [held.judge(proposal("reaping"), 100.0 + now) for now in range(0, 61, 5)]
 
-    assert sum(isinstance(word, Would) for word in words) == 1
+    assert sum(isinstance(word, DryRun) for word in words) == 1
     assert held.remaining_count("reaping", 200.0) == 3
     assert held.actions["reaping", "observe", "would"] == 1
 
@@ -122,9 +130,9 @@ def test_a_pause_stops_all_or_one_until_it_is_ended() -> None:
     after = held.judge(proposal(), 130.0)
 
     assert reason(one) == "paused"
-    assert isinstance(other, Do)
+    assert isinstance(other, Execute)
     assert reason(all_of_them) == "paused"
-    assert isinstance(after, Do)
+    assert isinstance(after, Execute)
 
 
 def test_to_resume_one_feature_does_not_end_a_pause_of_all() -> None:
@@ -145,11 +153,11 @@ def test_a_spent_budget_makes_it_observe_with_one_alarm_until_somebody_looks() -
     an_hour_later = held.mode("reaping")
     held.resume("reaping")
 
-    assert [isinstance(word, Do) for word in words[:3]] == [True] * 3
+    assert [isinstance(word, Execute) for word in words[:3]] == [True] * 3
     assert isinstance(words[3], Skip)
     assert words[3].reason == "budget"
     assert "switched to observe mode" in words[3].alarm
-    assert isinstance(after, Would)
+    assert isinstance(after, DryRun)
     assert an_hour_later is Mode.OBSERVE
     assert held.mode("reaping") is Mode.ENFORCE
 
@@ -173,7 +181,7 @@ def test_one_owner_of_gpus_in_ten_minutes() -> None:
     nobodys = held.judge(proposal(target="d"), 103.0)
     later = held.judge(proposal(target="c", owner="bob"), 701.0)
 
-    assert [isinstance(one, Do) for one in (first, same, nobodys, later)] == [True] * 4
+    assert [isinstance(one, Execute) for one in (first, same, nobodys, later)] == [True] * 4
     assert reason(other) == "owner"
 
 
@@ -182,7 +190,7 @@ def test_an_action_without_effect_three_times_in_a_row_is_given_up_for_that_targ
     alarms = []
     for now in (100.0, 101.0, 102.0):
         ticket = ticket_of(held.judge(proposal(), now))
-        alarms.append(held.done(ticket, Result.DONE, has_effect=False, now=now))
+        alarms.append(held.done(ticket, ActionResult.DONE, has_effect=False, now=now))
 
     given_up = held.judge(proposal(), 103.0)
     elsewhere = held.judge(proposal(target="gpu GPU-b"), 103.0)
@@ -191,17 +199,17 @@ def test_an_action_without_effect_three_times_in_a_row_is_given_up_for_that_targ
     assert alarms[:2] == ["", ""]
     assert "disabled for this target" in alarms[2]
     assert reason(given_up) == "no-effect"
-    assert isinstance(elsewhere, Do)
-    assert isinstance(held.judge(proposal(), 104.0), Do)
+    assert isinstance(elsewhere, Execute)
+    assert isinstance(held.judge(proposal(), 104.0), Execute)
 
 
 def test_an_effect_in_between_or_an_unknown_one_does_not_give_up() -> None:
     held = rules()
     for now, effect in enumerate([False, False, True, False, None, False]):
         ticket = ticket_of(held.judge(proposal(), 100.0 + now))
-        assert held.done(ticket, Result.DONE, has_effect=effect, now=100.0 + now) == ""
+        assert held.done(ticket, ActionResult.DONE, has_effect=effect, now=100.0 + now) == ""
 
-    assert isinstance(held.judge(proposal(), 110.0), Do)
+    assert isinstance(held.judge(proposal(), 110.0), Execute)
 
 
 def test_what_could_not_be_written_down_was_not_done() -> None:
@@ -212,7 +220,7 @@ def test_what_could_not_be_written_down_was_not_done() -> None:
 
     assert held.remaining_count("cooling", 100.0) == COOLING.per_hour_count
     assert held.skipped["cooling", "no-audit"] == 1
-    assert isinstance(held.judge(proposal(), 101.0), Do)
+    assert isinstance(held.judge(proposal(), 101.0), Execute)
 
 
 def test_what_is_remembered_is_bounded_and_what_stands_is_recent() -> None:
@@ -226,4 +234,4 @@ def test_what_is_remembered_is_bounded_and_what_stands_is_recent() -> None:
 
 def test_a_feature_that_is_not_there_is_our_own_mistake() -> None:
     with pytest.raises(KeyError):
-        Rules((REAPING,), now=0.0).judge(proposal("cooling"), 100.0)
+        Guardrails((REAPING,), now=0.0).judge(proposal("cooling"), 100.0)

@@ -3,7 +3,7 @@ from pathlib import Path
 import pytest
 
 from esnode.drivers.files import Unreadable, read_text
-from esnode.drivers.hwmon import HwmonChip, KeptChips, list_chips, read_power, read_temperatures
+from esnode.drivers.hwmon import ChipCache, HwmonChip, list_chips, read_power, read_temperatures
 from esnode.readings.host import TemperatureReading
 from esnode.readings.power import PowerSensorReading
 from tests.support.builders.host_trees import FOLDER, write_chip, write_tree
@@ -237,7 +237,7 @@ def test_chips_are_looked_at_again_only_when_a_driver_came_or_went(tmp_path: Pat
         return read_text(path)
 
     write_chip(tmp_path, "hwmon0", "platform/a.0", {"name": "a\n", "temp1_input": "1000\n"})
-    chips = KeptChips(str(tmp_path), count)
+    chips = ChipCache(str(tmp_path), count)
     first = chips.list()
     looked = len(read)
 

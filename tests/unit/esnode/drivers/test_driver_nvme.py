@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.drivers.nvme import ADMIN_COMMAND, LOG_BYTES, NEEDS_RIGHT, NvmeDrives
+from esnode.drivers.nvme import ADMIN_COMMAND, LOG_BYTES, NEEDS_PRIVILEGE, NvmeDrives
 from esnode.readings.hardware import HardwareReading, NvmeHealth
 from esnode.telemetry.collectors.hardware import HardwareCollector
 from tests.support.builders.host_trees import root_of, write_tree
@@ -78,7 +78,7 @@ def test_without_the_right_no_drive_is_asked_again(tmp_path: Path, code: int) ->
 
     assert len(asked) == 1
     assert reading.drives[0].health is None
-    assert reasons(reading) == {"drive_wear": NEEDS_RIGHT}
+    assert reasons(reading) == {"drive_wear": NEEDS_PRIVILEGE}
 
 
 def test_a_drive_that_hangs_or_refuses_takes_no_other_along(tmp_path: Path) -> None:

@@ -209,7 +209,7 @@ def test_a_refused_value_is_absent_alone_with_its_function_and_code(
     word: str,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(slow_fields, "SELDOM_SECONDS", 0.0)
+    monkeypatch.setattr(slow_fields, "CACHE_SECONDS", 0.0)
     driver = NvmlDriver()
     whole = read_first(driver)
     gpu.codes[function] = code
@@ -314,7 +314,7 @@ def test_what_hardly_changes_is_asked_for_again_once_its_time_is_over(
         gpu.codes[function] = UNKNOWN
 
     soon = read_first(driver)
-    monkeypatch.setattr(slow_fields, "SELDOM_SECONDS", 0.0)
+    monkeypatch.setattr(slow_fields, "CACHE_SECONDS", 0.0)
     later = read_first(driver)
 
     assert (soon.is_ecc_enabled, soon.utilization_ratio) == (True, None)
@@ -332,7 +332,7 @@ def test_an_error_of_the_moment_hides_a_lasting_value_no_longer_than_others(
     first = read_first(driver)
     del gpu.codes["nvmlDeviceGetPowerManagementLimitConstraints"]
 
-    now[0] += slow_fields.SELDOM_SECONDS
+    now[0] += slow_fields.CACHE_SECONDS
     second = read_first(driver)
 
     assert first.power_limit_max_watts is None
@@ -342,7 +342,7 @@ def test_an_error_of_the_moment_hides_a_lasting_value_no_longer_than_others(
 def test_what_a_split_device_does_not_give_is_asked_for_once_it_is_whole_again(
     gpu: StandInGpu, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(slow_fields, "SELDOM_SECONDS", 0.0)
+    monkeypatch.setattr(slow_fields, "CACHE_SECONDS", 0.0)
     driver = NvmlDriver()
     gpu.scalars["nvmlDeviceGetMigMode"] = 1
     gpu.codes["nvmlDeviceGetUtilizationRates"] = NOT_SUPPORTED
@@ -366,7 +366,7 @@ def test_an_error_that_stays_is_asked_about_as_seldom_as_what_lasts(
     gpu.codes["nvmlDeviceGetPowerManagementLimitConstraints"] = UNKNOWN
     for _ in range(60):
         read_first(driver)
-        now[0] += slow_fields.SELDOM_SECONDS
+        now[0] += slow_fields.CACHE_SECONDS
 
     # After 0, 1, 3, 7 and 15 of them, and then after twelve more each time.
     assert library.calls["nvmlDeviceGetPowerManagementLimitConstraints"] == 8

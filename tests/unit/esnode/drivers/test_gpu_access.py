@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from esnode.drivers.access import GpuAccess, SwitchedGpus
+from esnode.drivers.access import GatedGpuDriver, GpuAccess
 from esnode.drivers.base import DriverUnavailable, PowerLimitRefused
-from esnode.drivers.device_files import Holder, find_holders
+from esnode.drivers.device_files import DeviceHolder, find_holders
 from esnode.drivers.nvml import NvmlDriver
 from tests.support.fakes.nvml import StandInNvml, install
 from tests.support.fakes.nvml_gpu import make_gpus
@@ -31,7 +31,7 @@ class Clock:
 
 def test_letting_go_closes_every_driver_and_refuses_whatever_is_asked(library: StandInNvml) -> None:
     access = GpuAccess()
-    drivers = [SwitchedGpus(NvmlDriver(), access) for _ in range(2)]
+    drivers = [GatedGpuDriver(NvmlDriver(), access) for _ in range(2)]
     gpu, _ = (driver.discover().gpus[0] for driver in drivers)
     assert library.open_count == 2
 
@@ -55,7 +55,7 @@ def test_letting_go_closes_every_driver_and_refuses_whatever_is_asked(library: S
 def test_they_are_allowed_again_once_the_time_is_over(library: StandInNvml) -> None:
     clock = Clock()
     access = GpuAccess(clock=clock)
-    driver = SwitchedGpus(NvmlDriver(), access)
+    driver = GatedGpuDriver(NvmlDriver(), access)
     access.let_go(60.0)
 
     clock.now += 59.0
@@ -88,7 +88,7 @@ def test_a_configuration_without_gpus_opens_none(library: StandInNvml) -> None:
     access.is_wanted = False
 
     with pytest.raises(DriverUnavailable, match="enable_gpu is off"):
-        SwitchedGpus(NvmlDriver(), access).discover()
+        GatedGpuDriver(NvmlDriver(), access).discover()
 
     assert library.sessions == 0
 
@@ -109,7 +109,7 @@ def test_holders_of_device_files_are_found_by_the_process_table(tmp_path: Path) 
     holders = find_holders(9, tmp_path)
 
     assert holders.found == (
-        Holder(pid=7, name="nvidia-persiste", files=("/dev/nvidia1",)),
-        Holder(pid=12, name="python", files=("/dev/nvidia0", "/dev/nvidiactl")),
+        DeviceHolder(pid=7, name="nvidia-persiste", files=("/dev/nvidia1",)),
+        DeviceHolder(pid=12, name="python", files=("/dev/nvidia0", "/dev/nvidiactl")),
     )
     assert holders.unseen_count == 0

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.drivers.descriptor_cache import KeptFiles
+from esnode.drivers.descriptor_cache import DescriptorCache
 from esnode.drivers.files import Unreadable
 
 
@@ -18,7 +18,7 @@ def open_files() -> int:
 def test_a_value_is_read_anew_and_no_file_is_opened_again(tmp_path: Path) -> None:
     path = tmp_path / "value"
     path.write_text("1\n")
-    read = KeptFiles()
+    read = DescriptorCache()
     assert read(str(path)) == "1\n"
     before = open_files()
 
@@ -40,7 +40,7 @@ def few_descriptors() -> Iterator[int]:
 def test_all_readers_together_leave_most_descriptors_to_others(
     tmp_path: Path, few_descriptors: int
 ) -> None:
-    readers = [KeptFiles() for _ in range(5)]
+    readers = [DescriptorCache() for _ in range(5)]
     before = open_files()
 
     for number in range(80):
@@ -52,7 +52,7 @@ def test_all_readers_together_leave_most_descriptors_to_others(
 
 
 def test_what_a_round_does_not_ask_for_is_closed(tmp_path: Path) -> None:
-    read = KeptFiles()
+    read = DescriptorCache()
     (tmp_path / "stays").write_text("1")
     read(str(tmp_path / "stays"))
     before = open_files()
@@ -70,7 +70,7 @@ def test_what_a_round_does_not_ask_for_is_closed(tmp_path: Path) -> None:
 def test_files_are_closed_with_their_reader(tmp_path: Path) -> None:
     (tmp_path / "value").write_text("1")
     before = open_files()
-    read = KeptFiles()
+    read = DescriptorCache()
     read(str(tmp_path / "value"))
 
     del read
@@ -79,7 +79,7 @@ def test_files_are_closed_with_their_reader(tmp_path: Path) -> None:
 
 
 def test_what_cannot_be_read_says_why(tmp_path: Path) -> None:
-    read = KeptFiles()
+    read = DescriptorCache()
 
     for path in (str(tmp_path / "none"), str(tmp_path), "a\0b"):
         found = read(path)

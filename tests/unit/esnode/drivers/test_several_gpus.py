@@ -7,10 +7,10 @@ import pytest
 
 from esnode.api.status.gpu import describe_gpu
 from esnode.drivers.base import DriverUnavailable, GpuDriver
-from esnode.drivers.composite import SeveralGpus
+from esnode.drivers.composite import CompositeGpuDriver
 from esnode.drivers.drm import Amd, DrmDriver
 from esnode.drivers.nvml import NvmlDriver
-from esnode.metrics import View
+from esnode.metrics import MetricsView
 from esnode.readings.gpu import GpuInventory
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.telemetry.collectors.gpu import GpuCollector
@@ -47,7 +47,7 @@ class Broken:
 
 def test_nvidias_come_first_and_each_index_is_given_once(tmp_path: Path) -> None:
     with install(StandInNvml(make_gpus(2))):
-        inventory = SeveralGpus((NvmlDriver(procfs_path=tmp_path), amd(tmp_path))).discover()
+        inventory = CompositeGpuDriver((NvmlDriver(procfs_path=tmp_path), amd(tmp_path))).discover()
 
     assert [(gpu.index, gpu.vendor) for gpu in inventory.gpus] == [
         (0, "nvidia"),
@@ -61,7 +61,7 @@ def test_nvidias_come_first_and_each_index_is_given_once(tmp_path: Path) -> None
 
 def test_each_card_is_told_with_its_own_drivers_version(tmp_path: Path) -> None:
     with install(StandInNvml(make_gpus(1))):
-        driver = SeveralGpus((NvmlDriver(procfs_path=tmp_path), amd(tmp_path, 1)))
+        driver = CompositeGpuDriver((NvmlDriver(procfs_path=tmp_path), amd(tmp_path, 1)))
         inventory = driver.discover()
         states = [
             GpuState(uuid=gpu.uuid, is_up=True, index=gpu.index, reading=driver.read(gpu))
@@ -72,7 +72,7 @@ def test_each_card_is_told_with_its_own_drivers_version(tmp_path: Path) -> None:
     )
 
     identities = [describe_gpu(state, inventory)["identity"] for state in states]
-    samples = served(View(snapshot=snapshot))
+    samples = served(MetricsView(snapshot=snapshot))
 
     assert [one["driver_version"] for one in identities] == ["590.48.01", "6.12.0"]  # type: ignore[index]
     none = {"library_version": "", "cuda_version": ""}
@@ -84,7 +84,7 @@ def test_one_vendor_alone_is_as_if_there_were_no_others(tmp_path: Path) -> None:
     driver = amd(tmp_path)
     nvidia = Broken(driver, is_absent=True)
 
-    inventory = SeveralGpus((nvidia, driver)).discover()  # type: ignore[arg-type]  # by getattr
+    inventory = CompositeGpuDriver((nvidia, driver)).discover()  # type: ignore[arg-type]  # by getattr
 
     assert inventory == driver.discover()
 
@@ -94,7 +94,7 @@ def test_a_driver_that_goes_leaves_its_cards_missed_and_the_others_in_place(
 ) -> None:
     nvidia = Broken(amd(tmp_path / "a"))
     nvidia.is_off = False
-    driver = SeveralGpus((nvidia, amd(tmp_path / "b")))  # type: ignore[arg-type]  # by getattr
+    driver = CompositeGpuDriver((nvidia, amd(tmp_path / "b")))  # type: ignore[arg-type]  # by getattr
     collector = GpuCollector(driver)
     before = collector.discover()
 
@@ -111,7 +111,7 @@ def test_a_driver_that_goes_leaves_its_cards_missed_and_the_others_in_place(
 def test_a_driver_that_never_worked_is_named_and_nothing_is_missed(tmp_path: Path) -> None:
     driver = amd(tmp_path)
 
-    inventory = SeveralGpus((Broken(driver), driver)).discover()  # type: ignore[arg-type]
+    inventory = CompositeGpuDriver((Broken(driver), driver)).discover()  # type: ignore[arg-type]
 
     assert inventory.lost == ()
     assert [one.what for one in inventory.absent] == ["driver:nvml"]
@@ -122,7 +122,7 @@ def test_a_machine_without_any_says_why_for_each(tmp_path: Path) -> None:
     nowhere = DrmDriver(Amd(sysfs=tmp_path), sysfs=tmp_path)
 
     with pytest.raises(DriverUnavailable, match="no graphics cards") as caught:
-        SeveralGpus((Broken(nowhere, is_absent=True), nowhere)).discover()  # type: ignore[arg-type]
+        CompositeGpuDriver((Broken(nowhere, is_absent=True), nowhere)).discover()  # type: ignore[arg-type]
 
     assert caught.value.is_absent
     assert "the module is not loaded" in str(caught.value)

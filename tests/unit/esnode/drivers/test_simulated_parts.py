@@ -7,8 +7,8 @@ from esnode.drivers.simulated.parts import (
     MIXED,
     PARTS,
     UnknownSpec,
+    board_variation,
     canonical_spec,
-    individual,
     parse_spec,
 )
 
@@ -92,9 +92,9 @@ def test_more_power_is_never_slower() -> None:
 
 
 def test_boards_of_one_part_differ_a_little_and_always_the_same() -> None:
-    boards = [individual("h100", f"GPU-{i}") for i in range(50)]
+    boards = [board_variation("h100", f"GPU-{i}") for i in range(50)]
 
-    assert boards == [individual("h100", f"GPU-{i}") for i in range(50)]
+    assert boards == [board_variation("h100", f"GPU-{i}") for i in range(50)]
     assert len({board.idle_watts for board in boards}) > 30
     assert all(0.95 * 69.6 <= board.idle_watts <= 1.05 * 69.6 for board in boards)
     assert all(0.97 <= board.demand_ratio <= 1.0 for board in boards)

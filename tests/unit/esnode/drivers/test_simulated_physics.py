@@ -3,7 +3,7 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.drivers.simulated.changes import as_of, boot_id, create, follow
+from esnode.drivers.simulated.changes import apply_event, as_of, boot_id, create
 from esnode.drivers.simulated.machine import (
     ChangeRefused,
     CoolingSet,
@@ -18,7 +18,7 @@ from esnode.drivers.simulated.machine import (
     PendingLimit,
     Rebooted,
 )
-from esnode.drivers.simulated.parts import individual
+from esnode.drivers.simulated.parts import board_variation
 from esnode.drivers.simulated.physics import (
     advance,
     chassis_power_watts,
@@ -36,13 +36,13 @@ def new_machine(spec: str = "h100x1") -> Machine:
 
 def after(machine: Machine, *steps: tuple[float, Event]) -> Machine:
     for at_seconds, event in steps:
-        machine = follow(machine, event, at_seconds)
+        machine = apply_event(machine, event, at_seconds)
     return machine
 
 
 MACHINE = new_machine()
 UUID = MACHINE.gpus[0].uuid
-BOARD = individual("h100", UUID)
+BOARD = board_variation("h100", UUID)
 FULL_LOAD = LoadSet(gpu=UUID, load=Load(ratio=1.0))
 FULL_WATTS = 700 * BOARD.demand_ratio
 
@@ -190,7 +190,7 @@ def test_a_gpu_that_overheats_even_when_idle_shuts_down_and_stays_off_until_a_re
     assert off.gpus[0].temperature_celsius < 95.0
     cured = after(hot, (600.0, CoolingSet(gpu=UUID, cooling_ratio=1.0)))
     assert advance(cured, 900.0).gpus[0].is_lost
-    rebooted = follow(cured, Rebooted(host_boot_id="boot-a", is_host_reboot=False), 900.0)
+    rebooted = apply_event(cured, Rebooted(host_boot_id="boot-a", is_host_reboot=False), 900.0)
     assert not rebooted.gpus[0].is_lost
 
 
@@ -209,7 +209,7 @@ def test_a_reboot_loses_limits_loads_and_counters_but_not_the_heat() -> None:
         (0.0, FaultInjected(gpu=UUID, kind="hang")),
     )
 
-    rebooted = follow(machine, Rebooted(host_boot_id="boot-a", is_host_reboot=False), 60.0)
+    rebooted = apply_event(machine, Rebooted(host_boot_id="boot-a", is_host_reboot=False), 60.0)
     gpu = rebooted.gpus[0]
     assert (gpu.limit_requested_watts, gpu.limit_in_force_watts, gpu.limits_pending) == (
         700,
@@ -322,7 +322,7 @@ def test_clear_ends_standing_faults_and_keeps_counts() -> None:
 )
 def test_what_the_machine_cannot_do_is_refused_in_one_line(event: Event, reason: str) -> None:
     with pytest.raises(ChangeRefused, match=reason) as caught:
-        follow(MACHINE, event, 1.0)
+        apply_event(MACHINE, event, 1.0)
 
     assert "\n" not in str(caught.value)
 
@@ -335,7 +335,7 @@ def test_a_gpu_that_refuses_limits_keeps_its_old_one() -> None:
     )
 
     with pytest.raises(ChangeRefused, match="refuses power limits"):
-        follow(machine, LimitSet(gpu=UUID, watts=300), 6.0)
+        apply_event(machine, LimitSet(gpu=UUID, watts=300), 6.0)
     assert caps_in_force_watts(machine, 6.0) == {UUID: 400}
 
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from esnode.drivers.simulated.changes import create, follow
+from esnode.drivers.simulated.changes import apply_event, create
 from esnode.drivers.simulated.codec import SavedState, decode_state, encode_state
 from esnode.drivers.simulated.machine import (
     CoolingSet,
@@ -49,7 +49,7 @@ def tell(story: list[tuple[float, Event]]) -> list[Machine]:
     """The machine after each event, each some seconds after the one before it."""
     machines = [MACHINE]
     for wait_seconds, event in story:
-        machines.append(follow(machines[-1], event, machines[-1].at_seconds + wait_seconds))
+        machines.append(apply_event(machines[-1], event, machines[-1].at_seconds + wait_seconds))
     return machines
 
 

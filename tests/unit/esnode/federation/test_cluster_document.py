@@ -5,17 +5,17 @@ from dataclasses import replace
 import pytest
 
 from cluster.base.ids import NodeName, RackId
-from cluster.gossip.effects import Status
-from cluster.rack.model import NodeState, RackPower, RackState, Total
+from cluster.gossip.effects import MemberStatus
+from cluster.rack.model import NodeState, RackBudgetSummary, RackState, Total
 from esnode.federation.status import (
-    OtherView,
-    Told,
+    RemoteView,
+    ReportedNodeState,
     describe_cluster,
     describe_one_rack,
     disagreements,
 )
-from esnode.federation.status_warnings import Troubles
-from esnode.power.status import Slots
+from esnode.federation.status_warnings import ClusterFaults
+from esnode.power.status import BudgetConsumers
 from tests.support.builders.cluster_known import (
     OWN,
     R01,
@@ -31,7 +31,7 @@ from tests.support.builders.identities import DAY, NOW
 
 
 def test_a_healthy_cluster_says_so_and_adds_up() -> None:
-    told = {2: Told(state=STATE, age_seconds=0.5)}
+    told = {2: ReportedNodeState(state=STATE, age_seconds=0.5)}
 
     document = describe_cluster(known(member(2), told=told))
 
@@ -67,7 +67,7 @@ def test_what_nobody_told_is_null_everywhere() -> None:
 
 
 def test_a_sum_over_a_part_of_the_nodes_is_an_estimate_and_says_of_how_many() -> None:
-    document = describe_cluster(known(member(2), member(3, Status.FAILED)))
+    document = describe_cluster(known(member(2), member(3, MemberStatus.FAILED)))
 
     draw = document["racks"][0]["power"]["draw_watts"]
     assert draw["value"] == 800.0
@@ -78,20 +78,24 @@ def test_a_sum_over_a_part_of_the_nodes_is_an_estimate_and_says_of_how_many() ->
 @pytest.mark.parametrize(
     ("status", "code"),
     [
-        pytest.param(Status.SUSPECT, "node-suspect", id="suspect"),
-        pytest.param(Status.FAILED, "node-failed", id="failed"),
-        pytest.param(Status.DEGRADED, "node-degraded", id="degraded"),
+        pytest.param(MemberStatus.SUSPECT, "node-suspect", id="suspect"),
+        pytest.param(MemberStatus.FAILED, "node-failed", id="failed"),
+        pytest.param(MemberStatus.DEGRADED, "node-degraded", id="degraded"),
     ],
 )
-def test_a_node_in_trouble_degrades_the_cluster_and_is_named(status: Status, code: str) -> None:
+def test_a_node_in_trouble_degrades_the_cluster_and_is_named(
+    status: MemberStatus, code: str
+) -> None:
     document = describe_cluster(known(member(2), member(3), member(4, status)))
 
     assert document["cluster"]["state"] == "degraded"
     assert code in codes(document)
 
 
-@pytest.mark.parametrize("status", [Status.LEFT, Status.REMOVED])
-def test_who_has_gone_in_order_is_no_trouble_and_not_part_of_the_total(status: Status) -> None:
+@pytest.mark.parametrize("status", [MemberStatus.LEFT, MemberStatus.REMOVED])
+def test_who_has_gone_in_order_is_no_trouble_and_not_part_of_the_total(
+    status: MemberStatus,
+) -> None:
     document = describe_cluster(known(member(2), member(3, status)))
 
     assert document["cluster"]["state"] == "healthy"
@@ -100,7 +104,7 @@ def test_who_has_gone_in_order_is_no_trouble_and_not_part_of_the_total(status: S
 
 
 def test_the_smaller_side_of_a_cut_knows_that_it_is_isolated() -> None:
-    gone = [member(number, Status.FAILED) for number in range(3, 7)]
+    gone = [member(number, MemberStatus.FAILED) for number in range(3, 7)]
 
     document = describe_cluster(known(member(2), *gone))
 
@@ -108,7 +112,7 @@ def test_the_smaller_side_of_a_cut_knows_that_it_is_isolated() -> None:
 
 
 def test_a_rack_without_a_reachable_node_is_dark() -> None:
-    document = describe_cluster(known(member(2), member(3, Status.FAILED, R02)))
+    document = describe_cluster(known(member(2), member(3, MemberStatus.FAILED, R02)))
 
     racks = {rack["id"]: rack for rack in document["racks"]}
     assert racks["r02"]["state"] == "dark"
@@ -138,7 +142,7 @@ def test_a_rack_that_did_not_answer_is_shown_by_what_its_speaker_told() -> None:
 
 def test_a_rack_that_stopped_answering_is_shown_by_what_its_speaker_told_since() -> None:
     summary = RackState(rack=R02, power_draw_watts=Total(value=650.0, known_count=1))
-    before = known(member(2, rack=R02), told={2: Told(state=STATE, age_seconds=900.0)})
+    before = known(member(2, rack=R02), told={2: ReportedNodeState(state=STATE, age_seconds=900.0)})
     seen = replace(before, summaries={R02: (node_id(2), summary, 4.0)})
 
     document = describe_cluster(seen)
@@ -153,7 +157,7 @@ def test_a_budget_gives_headroom_only_when_every_node_told() -> None:
     summary = RackState(
         rack=R02,
         power_draw_watts=Total(value=5000.0, known_count=1),
-        power=RackPower(budget_watts=9000.0),
+        power=RackBudgetSummary(budget_watts=9000.0),
     )
     whole = replace(known(member(3, rack=R02)), summaries={R02: (node_id(3), summary, 0.0)})
     part = replace(
@@ -174,16 +178,20 @@ def test_a_budget_gives_headroom_only_when_every_node_told() -> None:
 @pytest.mark.parametrize(
     ("slots", "headroom"),
     [
-        pytest.param(Slots(holders=frozenset({node_id(3)})), None, id="it stands in a slot"),
-        pytest.param(Slots(), 8200.0, id="it was retired"),
-        pytest.param(Slots(unmetered_watts=400), 7800.0, id="a switch draws as well"),
+        pytest.param(
+            BudgetConsumers(holders=frozenset({node_id(3)})), None, id="it stands in a slot"
+        ),
+        pytest.param(BudgetConsumers(), 8200.0, id="it was retired"),
+        pytest.param(BudgetConsumers(unmetered_watts=400), 7800.0, id="a switch draws as well"),
     ],
 )
 def test_who_left_may_draw_on_the_budget_until_it_is_retired(
-    slots: Slots, headroom: float | None
+    slots: BudgetConsumers, headroom: float | None
 ) -> None:
     seen = replace(
-        known(member(3, Status.LEFT)), power=RackPower(budget_watts=9000.0), slots={R01: slots}
+        known(member(3, MemberStatus.LEFT)),
+        power=RackBudgetSummary(budget_watts=9000.0),
+        slots={R01: slots},
     )
 
     document = describe_cluster(seen)
@@ -194,7 +202,7 @@ def test_who_left_may_draw_on_the_budget_until_it_is_retired(
 
 
 def test_a_rack_whose_budget_is_not_held_is_degraded() -> None:
-    seen = replace(known(member(2)), power=RackPower(budget_watts=9000.0, grade="C"))
+    seen = replace(known(member(2)), power=RackBudgetSummary(budget_watts=9000.0, grade="C"))
 
     assert describe_cluster(seen)["racks"][0]["state"] == "degraded"
 
@@ -211,7 +219,7 @@ def test_a_rack_whose_budget_is_not_held_is_degraded() -> None:
 def test_an_agent_that_was_only_just_stopped_is_not_given_up(
     seconds: float, severity: str, says: str
 ) -> None:
-    gone = replace(member(3, Status.FAILED), status_age_seconds=seconds)
+    gone = replace(member(3, MemberStatus.FAILED), status_age_seconds=seconds)
 
     warnings = describe_cluster(known(member(2), gone))["warnings"]
 
@@ -222,7 +230,7 @@ def test_an_agent_that_was_only_just_stopped_is_not_given_up(
 
 def test_where_others_see_it_otherwise_is_told() -> None:
     views = [
-        OtherView(
+        RemoteView(
             node_id=node_id(2),
             name="n2",
             digest=0xABCDEF,
@@ -234,8 +242,8 @@ def test_where_others_see_it_otherwise_is_told() -> None:
             ),
             age_seconds=0.5,
         ),
-        OtherView(node_id=node_id(3), name="n3", age_seconds=0.5),
-        OtherView(node_id=node_id(4), name="n4"),
+        RemoteView(node_id=node_id(3), name="n3", age_seconds=0.5),
+        RemoteView(node_id=node_id(4), name="n4"),
     ]
 
     document = describe_cluster(known(member(2), member(3)), views)
@@ -254,7 +262,7 @@ def test_a_certificate_that_ends_soon_is_told_in_time() -> None:
     seen = replace(
         known(member(2)),
         now_unix_seconds=late,
-        troubles=Troubles(shared_names={}, now_unix_seconds=late),
+        troubles=ClusterFaults(shared_names={}, now_unix_seconds=late),
     )
 
     document = describe_cluster(seen)
@@ -278,7 +286,7 @@ def test_a_certificate_that_ends_soon_is_told_in_time() -> None:
     ],
 )
 def test_a_degraded_node_is_said_to_be_what_it_is(flaps_ratio: float, text: str) -> None:
-    unwell = replace(member(4, Status.DEGRADED), flaps_ratio=flaps_ratio)
+    unwell = replace(member(4, MemberStatus.DEGRADED), flaps_ratio=flaps_ratio)
 
     assert text in texts(describe_cluster(known(member(2), unwell)))
 
@@ -287,7 +295,7 @@ def test_two_live_machines_of_one_name_are_a_conflict() -> None:
     twin = replace(member(9), name=OWN.name)
     seen = replace(
         known(member(2), twin),
-        troubles=Troubles(
+        troubles=ClusterFaults(
             shared_names={OWN.name: (OWN.node_id, twin.node_id)}, now_unix_seconds=float(NOW)
         ),
     )
@@ -299,7 +307,7 @@ def test_two_live_machines_of_one_name_are_a_conflict() -> None:
 
 
 def test_a_forgotten_key_is_not_shown_once_it_is_gone() -> None:
-    seen = known(member(2), member(3, Status.FAILED))
+    seen = known(member(2), member(3, MemberStatus.FAILED))
     forgotten = frozenset({(NodeName("n3"), node_id(3)), (NodeName("n2"), node_id(2))})
     seen = replace(seen, view=replace(seen.view, forgotten=forgotten))
 
@@ -309,7 +317,7 @@ def test_a_forgotten_key_is_not_shown_once_it_is_gone() -> None:
 
 
 def test_one_rack_has_its_own_nodes_and_warnings() -> None:
-    seen = known(member(2), member(3, Status.FAILED, R02), member(4, rack=R02))
+    seen = known(member(2), member(3, MemberStatus.FAILED, R02), member(4, rack=R02))
 
     document = describe_one_rack(seen, R02)
 
@@ -320,19 +328,19 @@ def test_one_rack_has_its_own_nodes_and_warnings() -> None:
 
 
 def test_agents_far_apart_in_version_are_told() -> None:
-    told = {2: Told(state=replace(STATE, agent_version="0.5.1"), age_seconds=0.1)}
+    told = {2: ReportedNodeState(state=replace(STATE, agent_version="0.5.1"), age_seconds=0.1)}
 
     assert "version-skew" in codes(describe_cluster(known(member(2), told=told)))
 
 
 def test_a_mate_that_answers_but_does_not_tell_is_stale() -> None:
-    told = {2: Told(state=STATE, age_seconds=25.0)}
+    told = {2: ReportedNodeState(state=STATE, age_seconds=25.0)}
 
     assert "node-stale" in codes(describe_cluster(known(member(2), told=told)))
 
 
 def test_a_key_that_two_machines_use_is_told_where_it_is_noticed() -> None:
-    troubles = Troubles(shared_names={}, is_contested=True, now_unix_seconds=float(NOW))
+    troubles = ClusterFaults(shared_names={}, is_contested=True, now_unix_seconds=float(NOW))
 
     document = describe_cluster(replace(known(member(2)), troubles=troubles))
 
@@ -346,7 +354,7 @@ def test_a_key_that_two_machines_use_is_told_where_it_is_noticed() -> None:
 def test_what_a_disk_has_lost_is_a_warning_until_a_member_has_answered(
     has_answer: bool, state: str
 ) -> None:
-    troubles = Troubles(
+    troubles = ClusterFaults(
         shared_names={},
         losses=("operator.log: 99 bytes were damaged",),
         has_answer_since_loss=has_answer,

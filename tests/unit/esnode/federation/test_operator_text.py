@@ -6,13 +6,13 @@ import pytest
 
 from cluster.base.ids import OperatorId
 from cluster.identity.operator_records import (
+    OpaqueCommand,
     OperatorAdded,
     OperatorRecord,
-    Other,
     log_root,
     sign_record,
 )
-from cluster.rack.ledger.commands import BudgetSet, Decree, Joined, Retired
+from cluster.rack.ledger.commands import BudgetSet, JoinCommand, PowerCommand, RetireCommand
 from cluster.rack.units import FIRST_EPOCH
 from esnode.federation.operator_text import record_line
 from tests.support.builders.identities import NOW
@@ -65,12 +65,12 @@ def test_a_certificate_that_cannot_be_read_has_no_name() -> None:
             id="settling",
         ),
         pytest.param(
-            Joined(currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH),
+            JoinCommand(currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH),
             "node a4a4a4a4 was assigned to slot u41 of rack:r01",
             id="join",
         ),
         pytest.param(
-            Retired(
+            RetireCommand(
                 currency=RACK,
                 epoch=FIRST_EPOCH,
                 rank=1,
@@ -83,12 +83,12 @@ def test_a_certificate_that_cannot_be_read_has_no_name() -> None:
         ),
     ],
 )
-def test_what_was_said_about_power_is_read_out(decree: Decree, said: str) -> None:
+def test_what_was_said_about_power_is_read_out(decree: PowerCommand, said: str) -> None:
     assert record_line(Log().say(decree)).endswith(f": {said}")
 
 
 def test_a_node_is_called_by_its_name_where_it_is_known() -> None:
-    said = Log().say(Joined(currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH))
+    said = Log().say(JoinCommand(currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH))
 
     line = record_line(said, lambda _: "gpu-04")
 
@@ -97,6 +97,6 @@ def test_a_node_is_called_by_its_name_where_it_is_known() -> None:
 
 def test_a_decree_that_nobody_obeys_is_called_so() -> None:
     signed = Log().say(founded())
-    broken = replace(signed.record, statement=Other(kind="power-budget", body=b"\x93"))
+    broken = replace(signed.record, statement=OpaqueCommand(kind="power-budget", body=b"\x93"))
 
     assert "malformed power-budget, ignored" in record_line(replace(signed, record=broken))

@@ -8,15 +8,15 @@ import yaml
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from esnode.api.auth import door_of
+from esnode.api.auth import auth_policy_of
 from esnode.inputs import files
 from esnode.inputs.documents import parse_json, parse_toml, parse_yaml
 from esnode.inputs.errors import BadDocument
-from esnode.power.admin.errors import CannotOrder
-from esnode.power.admin.genesis_file import NAME_PATHS, read_wish
+from esnode.power.admin.errors import PowerCommandError
+from esnode.power.admin.genesis_file import NAME_PATHS, read_rack_spec
 from esnode.telemetry.collectors.textfile import TextfileCollector
 from esnode.workloads.spec_parser import SpecRefused, read_spec, spec_notes
-from esnode.workloads.state import kept_spec, read_kept_spec
+from esnode.workloads.state import decode_stored_spec, encode_stored_spec
 from tests.support.builders.config_files import load_all, problems_of
 
 SEEDED = settings(derandomize=True, deadline=None)
@@ -31,7 +31,7 @@ BOMB = "a0: &a0 [x]\n" + "".join(f"a{n + 1}: &a{n + 1} [{f'*a{n},' * 9}]\n" for 
 
 def rack(path, content):
     path.write_bytes(content.encode() if isinstance(content, str) else content)
-    return read_wish(files.load_document(path, verbatim=NAME_PATHS))
+    return read_rack_spec(files.load_document(path, verbatim=NAME_PATHS))
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
@@ -86,7 +86,7 @@ def test_bad_documents(tmp_path, kind, text, cause):
 
 @pytest.mark.parametrize("kind", RACKS)
 def test_unquoted_number_with_a_thousands_point_is_refused(tmp_path, kind):
-    with pytest.raises(CannotOrder, match=r"'1\.000' is ambiguous"):
+    with pytest.raises(PowerCommandError, match=r"'1\.000' is ambiguous"):
         rack(tmp_path / f"rack.{kind}", RACKS[kind].replace("400", "1.000"))
 
 
@@ -119,7 +119,7 @@ def test_command_and_environment_stay_as_written(word):
     spec = read_spec(f"name: a\ncommand: [x, {word}]\nenvironment: {{ON: {word}, EMPTY: }}")
     assert spec.command == ("x", word)
     assert dict(spec.environment) == {"ON": word, "EMPTY": ""}
-    assert read_kept_spec(kept_spec(spec)) == spec
+    assert decode_stored_spec(encode_stored_spec(spec)) == spec
 
 
 def test_json_command_stays_as_written():
@@ -139,7 +139,7 @@ def test_stored_spec_keeps_its_meaning():
         '{"name":"a","command":["x"],"memory":64000,"stop":{"grace":"1.125s"},'
         '"placement":{"nodes":["GPU_1"]}}'
     )
-    spec = read_kept_spec(stored)
+    spec = decode_stored_spec(stored)
     assert (spec.memory_bytes, spec.stop_grace_seconds, spec.nodes) == (64000, 1.125, ("GPU_1",))
 
 
@@ -199,7 +199,7 @@ def test_only_the_first_errors_are_reported(tmp_path):
 def test_empty_token_disables_control_over_tcp(tmp_path):
     config = load_all(tmp_path, file='[orchestrator]\nenabled = true\ntoken = ""').config
     assert config.orchestrator_token is None
-    assert door_of(config) is None
+    assert auth_policy_of(config) is None
 
 
 @SEEDED

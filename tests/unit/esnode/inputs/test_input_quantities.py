@@ -11,7 +11,7 @@ from esnode.cli.cluster import measures
 from esnode.cli.cluster.status import seconds_of
 from esnode.cli.shared import params
 from esnode.config import ConfigError, load
-from esnode.config.values import word_duration
+from esnode.config.values import format_duration
 from esnode.inputs import quantities
 from esnode.inputs.errors import BadValue
 from esnode.power.admin.quantities import BadQuantity, read_watts
@@ -116,7 +116,7 @@ def test_printed_watts_round_trip(watts):
 @SEEDED
 @given(st.floats(min_value=0, allow_infinity=False))
 def test_stored_durations_round_trip(seconds):
-    assert quantities.parse_seconds(word_duration(seconds)) == seconds
+    assert quantities.parse_seconds(format_duration(seconds)) == seconds
 
 
 @SEEDED

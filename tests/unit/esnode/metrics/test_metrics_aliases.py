@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.metrics import View, served_metrics
+from esnode.metrics import MetricsView, served_metrics
 from esnode.metrics.aliases import times
 from esnode.readings.gpu import GpuInventory
 from esnode.readings.sample import Reading, SourceStatus
 from esnode.readings.snapshot import GpuState, Snapshot
-from esnode.telemetry.derive.gpu import GpuFold
-from esnode.telemetry.events.counters import Count, EventStats
+from esnode.telemetry.derive.gpu import GpuDeriver
+from esnode.telemetry.events.counters import EventCount, EventStats
 from tests.support.builders.expositions import Series, by_name, series, served
 from tests.support.builders.samples import bare_gpu, gpus_at, sample
 from tests.support.builders.snapshots import gpu_identity, gpu_uuid, rich_snapshot, rich_view
@@ -165,7 +165,7 @@ def test_a_gpu_that_does_not_answer_has_no_alias_values(samples: dict[Series, fl
 
 @pytest.mark.parametrize("has_been_read", [True, False])
 def test_dcgms_last_xid_is_served_of_the_gpu_that_is_lost(*, has_been_read: bool) -> None:
-    fold = GpuFold()
+    fold = GpuDeriver()
     if has_been_read:
         fold.fold(gpus_at(0.0, {0: bare_gpu(0)}), now=0.0)
     found = GpuInventory(driver="nvml", gpus=(gpu_identity(0),), found_count=1)
@@ -174,8 +174,10 @@ def test_dcgms_last_xid_is_served_of_the_gpu_that_is_lost(*, has_been_read: bool
         sources=(SourceStatus(collector="gpu", target=gpu_uuid(0), state="failed", reason="lost"),),
     )
     gpus = fold.fold(lost, now=10.0)
-    xid = Count(device=gpu_uuid(0), kind="xid", code=79, events_total=1, last_at_unix_seconds=1.0)
-    view = View(
+    xid = EventCount(
+        device=gpu_uuid(0), kind="xid", code=79, events_total=1, last_at_unix_seconds=1.0
+    )
+    view = MetricsView(
         snapshot=Snapshot(taken_at_seconds=10.0, sequence=1, gpus=gpus),
         events=EventStats(counts=(xid,), is_listening=True),
     )
@@ -193,7 +195,9 @@ def test_what_nothing_is_known_of_is_not_said_to_be_well() -> None:
     state = GpuState(uuid=gpu_uuid(0), is_up=True, index=0, reading=reading)
     snapshot = Snapshot(taken_at_seconds=0.0, sequence=0, gpus=(state,))
 
-    samples = served(View(snapshot=snapshot), served_metrics(("esnode-core",), is_kubernetes=False))
+    samples = served(
+        MetricsView(snapshot=snapshot), served_metrics(("esnode-core",), is_kubernetes=False)
+    )
 
     flags = {name for (name, _) in samples if "degradation" in name}
     assert flags == {"esnode_degradation_score"}

@@ -10,13 +10,13 @@ from esnode.metrics import (
     EVERYTHING,
     METRICS,
     PROFILES,
-    Dropped,
+    DroppedSeries,
     Renderer,
     Selection,
     served_metrics,
 )
-from esnode.metrics.model import Sample, View
-from esnode.metrics.render import KEPT_SELECTIONS, format_value
+from esnode.metrics.model import MetricsView, Sample
+from esnode.metrics.render import CACHED_SELECTIONS, format_value
 from esnode.readings.host import CpuReading
 from esnode.readings.snapshot import Snapshot
 from tests.support.builders.expositions import (
@@ -109,7 +109,7 @@ def test_what_is_unknown_is_absent_and_never_zero() -> None:
         jobs=None,
         control=None,
         events=None,
-        dropped=Dropped(),
+        dropped=DroppedSeries(),
     )
 
     samples = served(nothing)
@@ -145,7 +145,7 @@ def test_what_is_not_a_finite_number_is_never_served(value: float) -> None:
 def test_a_family_that_fails_once_keeps_no_change_from_the_others() -> None:
     divisors = [1, 0, 1]
 
-    def read(view: View) -> list[Sample]:
+    def read(view: MetricsView) -> list[Sample]:
         return [((), view.snapshot.sequence / divisors.pop(0))]
 
     renderer = Renderer((replace(METRICS[0], name="esnode_first", labels=(), read=read), *METRICS))
@@ -181,10 +181,10 @@ def test_a_body_is_made_once_and_shared() -> None:
 def test_ever_new_selections_do_not_fill_the_memory() -> None:
     exposition = Renderer(METRICS).render(rich_view())
 
-    for number in range(10 * KEPT_SELECTIONS):
+    for number in range(10 * CACHED_SELECTIONS):
         exposition.body(selection=Selection(groups=frozenset({"gpu", str(number)})))
 
-    assert len(exposition._bodies) <= 4 * KEPT_SELECTIONS
+    assert len(exposition._bodies) <= 4 * CACHED_SELECTIONS
 
 
 @pytest.mark.parametrize(
@@ -309,5 +309,5 @@ def test_what_is_kept_from_the_body_before_is_what_would_be_read_anew() -> None:
 
             body = kept.render(view).body()
 
-            fresh = replace(view, dropped=Dropped(total=dict(view.dropped.total)))
+            fresh = replace(view, dropped=DroppedSeries(total=dict(view.dropped.total)))
             assert body == Renderer(metrics).render(fresh).body(), part.name

@@ -3,7 +3,7 @@
 from dataclasses import replace
 
 from esnode.api.status import describe
-from esnode.metrics import METRICS, Dropped, Renderer, View, served_metrics
+from esnode.metrics import METRICS, DroppedSeries, MetricsView, Renderer, served_metrics
 from esnode.readings.snapshot import Snapshot
 from tests.support.builders.expositions import Series, by_name, samples_of, series
 from tests.support.builders.snapshots import mounted, rich_snapshot, rich_view
@@ -12,7 +12,7 @@ FAMILY = "esnode_filesystem_size_bytes"
 DROPPED = "esnode_metrics_series_dropped_total"
 
 
-def with_mounts(*names: str) -> View:
+def with_mounts(*names: str) -> MetricsView:
     mounts = tuple(mounted(f"/mnt/{name}") for name in names)
     return rich_view(replace(Snapshot(taken_at_seconds=0.0, sequence=1), filesystems=mounts))
 
@@ -37,7 +37,7 @@ def test_series_that_were_served_go_on_and_new_ones_get_the_room_that_is_left() 
 
 
 def test_what_is_left_out_is_counted_in_the_same_body() -> None:
-    dropped = Dropped()
+    dropped = DroppedSeries()
     renderer = Renderer(served_metrics(("dcgm",), is_kubernetes=False), series_max=3)
 
     def counted(*names: str) -> dict[Series, float]:
@@ -60,7 +60,7 @@ def test_the_aliases_of_a_family_are_counted_as_well() -> None:
 
 
 def test_a_machine_with_few_series_has_no_word_of_it() -> None:
-    view = replace(rich_view(), dropped=Dropped())
+    view = replace(rich_view(), dropped=DroppedSeries())
 
     samples = samples_of(Renderer(METRICS).render(view).body().decode())
 

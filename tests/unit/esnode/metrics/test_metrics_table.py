@@ -7,7 +7,7 @@ from collections import Counter
 import pytest
 
 from esnode.metrics import ALIASES, GROUPS, METRICS, PROFILES, Metric, served_metrics
-from esnode.metrics.alias_rows import ALONE
+from esnode.metrics.alias_rows import NO_EQUIVALENT_HELP
 from esnode.metrics.aliases import DCGM, ESNODE_CORE, KUBERNETES
 from esnode.metrics.render import UNITS, unit_of
 from esnode.readings.snapshot import Snapshot
@@ -175,6 +175,6 @@ def test_a_name_of_node_exporter_names_a_successor_that_exists_or_says_that_it_h
     metric: Metric,
 ) -> None:
     if metric.successor is None:
-        assert metric.help == ALONE
+        assert metric.help == NO_EQUIVALENT_HELP
     else:
         assert metric.successor in {metric.name for metric in METRICS}

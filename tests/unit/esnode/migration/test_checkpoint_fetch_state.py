@@ -8,12 +8,12 @@ import pytest
 from esnode.migration.checkpoints.fetch_state import (
     RANGE_BYTES_FIRST,
     RANGE_BYTES_MIN,
-    Ask,
     Chunk,
-    Fetching,
+    FetchAborted,
+    FetchRequest,
     FetchSettings,
+    FetchState,
     Finished,
-    GivenUp,
     Wait,
 )
 from esnode.migration.checkpoints.manifest import CHUNK_BYTES, FileEntry, Manifest, chunks_of
@@ -24,7 +24,7 @@ KIB = 1024
 
 def fetching(
     *sizes_bytes: int, verified: Collection[Chunk] = (), settings: FetchSettings | None = None
-) -> Fetching:
+) -> FetchState:
     entries = tuple(
         FileEntry(
             path=f"f{number}",
@@ -34,7 +34,7 @@ def fetching(
         )
         for number, size in enumerate(sizes_bytes)
     )
-    return Fetching(
+    return FetchState(
         Manifest(entries=entries),
         verified,
         settings=settings or FetchSettings(),
@@ -43,18 +43,20 @@ def fetching(
     )
 
 
-def ask(of: Fetching, now: float = 100.0) -> Ask:
+def ask(of: FetchState, now: float = 100.0) -> FetchRequest:
     step = of.next(now)
-    assert isinstance(step, Ask), step
+    assert isinstance(step, FetchRequest), step
     return step
 
 
-def store(of: Fetching, question: Ask, now: float, *, wrong: Collection[Chunk] = ()) -> None:
+def store(
+    of: FetchState, question: FetchRequest, now: float, *, wrong: Collection[Chunk] = ()
+) -> None:
     complete = of.stored(question.number)
     of.checked(complete, [one for one in complete if one in wrong], now)
 
 
-def ranges(of: Ask) -> list[tuple[int, int, int, int]]:
+def ranges(of: FetchRequest) -> list[tuple[int, int, int, int]]:
     return [(one.entry, one.chunk, one.offset_bytes, one.size_bytes) for one in of.pieces]
 
 
@@ -177,8 +179,10 @@ def test_a_minute_without_a_verified_byte_is_the_end_however_much_comes() -> Non
         store(one, question, now)
         now += 3.0
 
-    assert one.next(160.0) == GivenUp(line="no byte was verified for 60 s; the source is too slow")
-    assert isinstance(one.next(161.0), GivenUp)
+    assert one.next(160.0) == FetchAborted(
+        line="no byte was verified for 60 s; the source is too slow"
+    )
+    assert isinstance(one.next(161.0), FetchAborted)
 
 
 def test_a_verified_chunk_starts_the_minute_anew() -> None:
@@ -186,8 +190,8 @@ def test_a_verified_chunk_starts_the_minute_anew() -> None:
     question = ask(one)
     store(one, question, 150.0)
 
-    assert isinstance(one.next(205.0), Ask)
-    assert isinstance(one.next(210.0), GivenUp)
+    assert isinstance(one.next(205.0), FetchRequest)
+    assert isinstance(one.next(210.0), FetchAborted)
 
 
 def test_refusals_in_a_row_are_the_end_with_the_words_of_the_other() -> None:
@@ -200,7 +204,7 @@ def test_refusals_in_a_row_are_the_end_with_the_words_of_the_other() -> None:
         step = one.next(now)
         now = step.until_seconds if isinstance(step, Wait) else now
 
-    assert one.next(now) == GivenUp(line="there: not for you")
+    assert one.next(now) == FetchAborted(line="there: not for you")
 
 
 def test_a_wrong_chunk_begins_anew_and_three_times_is_the_end() -> None:
@@ -212,7 +216,7 @@ def test_a_wrong_chunk_begins_anew_and_three_times_is_the_end() -> None:
         store(one, question, 100.0, wrong=[(0, 0)])
 
     step = one.next(100.0)
-    assert isinstance(step, GivenUp)
+    assert isinstance(step, FetchAborted)
     assert step.line.startswith("f0: chunk 0 failed its checksum 3 times")
     assert one.progress(100.0).verified_bytes == 0
 
@@ -229,7 +233,7 @@ def test_a_pace_is_not_exceeded_by_more_than_a_burst(mib_per_second: int) -> Non
         if isinstance(step, Wait):
             now = step.until_seconds
             continue
-        assert isinstance(step, Ask)
+        assert isinstance(step, FetchRequest)
         asked_bytes += step.size_bytes
         allowed_bytes = rate * (now - 100.0 + 0.05) + max(RANGE_BYTES_MIN, rate * 0.05)
         assert asked_bytes <= allowed_bytes + 1

@@ -4,7 +4,7 @@ import pytest
 
 from cluster.base.codec import encode_document
 from cluster.base.errors import Malformed
-from esnode.migration.checkpoints.errors import shown
+from esnode.migration.checkpoints.errors import escape_name
 from esnode.migration.checkpoints.manifest import (
     CHUNK_BYTES,
     CONTENT_BYTES_MAX,
@@ -127,5 +127,5 @@ def test_bytes_that_are_no_manifest_are_refused(change) -> None:  # type: ignore
 
 
 def test_a_name_that_a_stranger_chose_cannot_draw_on_a_screen() -> None:
-    assert shown("a\n\x1b[2Jb\u202e") == "a\\n\\x1b[2Jb\\u202e"
-    assert len(shown("a" * 1000)) < 200
+    assert escape_name("a\n\x1b[2Jb\u202e") == "a\\n\\x1b[2Jb\\u202e"
+    assert len(escape_name("a" * 1000)) < 200

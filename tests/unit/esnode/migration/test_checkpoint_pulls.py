@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 import trio
 
-from esnode.migration.checkpoints.client import PullFailed
+from esnode.migration.checkpoints.client import DownloadFailed
 from esnode.migration.checkpoints.errors import CheckpointRefused
 from esnode.migration.checkpoints.fetch_state import FetchSettings
 from esnode.migration.checkpoints.manifest import CHUNK_BYTES
 from esnode.migration.checkpoints.server import NO_SUCH_OFFER
 from esnode.migration.checkpoints.staging import StagingLimits
-from esnode.migration.checkpoints.transport import CarryFailed
+from esnode.migration.checkpoints.transport import TransferFailed
 from tests.support.builders.checkpoint_trees import (
     MIB,
     STRANGER,
@@ -134,7 +134,7 @@ async def test_a_giver_whose_bytes_are_always_wrong_is_given_up(tmp_path: Path) 
     def flip(number: int, parts: tuple[bytes, ...]) -> tuple[bytes, ...]:
         return (b"x" * 5000,) if number > 1 else parts
 
-    with pytest.raises(PullFailed) as caught:
+    with pytest.raises(DownloadFailed) as caught:
         await bench.pull(ShortCut(bench.serving, change=flip)).run()
 
     assert str(caught.value) == (
@@ -150,7 +150,7 @@ async def test_an_answer_of_another_length_is_none(length: int, tmp_path: Path) 
         return (bytes(length),) if number > 1 else parts
 
     settings = FetchSettings(retry_seconds_min=0.01, retry_seconds_max=0.02, stall_seconds=0.3)
-    with pytest.raises(PullFailed) as caught:
+    with pytest.raises(DownloadFailed) as caught:
         await bench.pull(ShortCut(bench.serving, change=cut), settings).run()
 
     assert f"received {length} bytes, expected 5000" in str(caught.value)
@@ -160,7 +160,7 @@ async def test_nobody_but_the_taker_gets_a_byte(tmp_path: Path) -> None:
     bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
     way = ShortCut(bench.serving, asker=Asker(STRANGER))
 
-    with pytest.raises(PullFailed) as caught:
+    with pytest.raises(DownloadFailed) as caught:
         await bench.pull(way).run()
 
     assert str(caught.value) == f"cannot fetch the manifest: there: {NO_SUCH_OFFER}"
@@ -171,7 +171,7 @@ async def test_after_a_withdrawal_nothing_is_given(tmp_path: Path) -> None:
     bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
     bench.serving.withdraw(bench.ticket.passage)
 
-    with pytest.raises(PullFailed):
+    with pytest.raises(DownloadFailed):
         await bench.pull().run()
 
     assert bench.serving.refused_total == 5
@@ -188,7 +188,7 @@ async def test_a_file_that_changes_meanwhile_ends_the_transfer_with_its_name(
             with (source / "big").open("r+b") as file:
                 file.write(b"changed")
 
-    with pytest.raises(PullFailed) as caught:
+    with pytest.raises(DownloadFailed) as caught:
         await bench.pull(ShortCut(bench.serving, before=change)).run()
 
     assert str(caught.value) == (
@@ -204,7 +204,7 @@ async def test_a_file_that_changes_unseen_is_found_by_its_hash(tmp_path: Path) -
         file.write(b"x")
     os.utime(source / "one", ns=(before.st_atime_ns, before.st_mtime_ns))
 
-    with pytest.raises(PullFailed, match="failed its checksum"):
+    with pytest.raises(DownloadFailed, match="failed its checksum"):
         await bench.pull().run()
 
 
@@ -213,10 +213,10 @@ async def test_a_silent_giver_is_given_up_after_a_while(tmp_path: Path) -> None:
 
     async def fail(number: int) -> None:
         if number > 3:
-            raise CarryFailed("there: no answer within 10 s")
+            raise TransferFailed("there: no answer within 10 s")
 
     settings = FetchSettings(retry_seconds_min=0.01, retry_seconds_max=0.05, stall_seconds=0.3)
-    with pytest.raises(PullFailed) as caught:
+    with pytest.raises(DownloadFailed) as caught:
         await bench.pull(ShortCut(bench.serving, before=fail), settings).run()
 
     assert str(caught.value) == "no byte was verified for 0.3 s: there: no answer within 10 s"

@@ -14,7 +14,7 @@ from esnode.migration.checkpoints.manifest import MANIFEST_BYTES_MAX
 from esnode.migration.outbound import NoCheckpoint
 from esnode.workloads.adapters import AdapterFailed
 from esnode.workloads.job import Job, Owner
-from esnode.workloads.records import Ended, Forgotten, Result
+from esnode.workloads.records import Ended, JobExpired, Result
 from tests.support.builders.checkpoint_trees import content_of
 from tests.support.harness.agents import needs_root
 from tests.support.harness.checkpoint_nodes import NOBODY, ROOT, Node, Wire, fetch_of, read
@@ -310,7 +310,7 @@ async def test_the_folder_of_a_job_goes_after_the_job_is_forgotten(
         assert node.folder(forgotten).exists()
         ended = {"job": forgotten.id, "epoch": 1, "at_unix_seconds": node.unix()}
         node.journal.book.apply(Ended(**ended, result=Result.STOPPED, reason="asked"))
-        node.journal.book.apply(Forgotten(**ended))
+        node.journal.book.apply(JobExpired(**ended))
         await until(lambda: not node.folder(forgotten).exists())
 
     assert (node.folder(known) / "work/counter").read_text() == "41"

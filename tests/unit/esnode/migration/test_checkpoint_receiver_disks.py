@@ -7,7 +7,7 @@ import pytest
 
 from esnode.migration import checkpoint_receiver as luggage_module
 from esnode.migration import verified_checkpoints
-from esnode.migration.checkpoints.blocking import DiskSilent
+from esnode.migration.checkpoints.blocking import DiskTimeout
 from tests.support.harness.checkpoint_nodes import Node, Wire
 from tests.support.harness.hosts import until
 from tests.unit.esnode.migration.test_checkpoint_receiver import saved
@@ -16,7 +16,7 @@ from tests.unit.esnode.migration.test_checkpoint_receiver import saved
 async def test_a_disk_that_is_silent_at_the_start_is_asked_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    silent = [DiskSilent("jobs: the disk has not answered")]
+    silent = [DiskTimeout("jobs: the disk has not answered")]
 
     def read_proved(path: Path) -> frozenset[bytes]:
         if silent:

@@ -8,16 +8,16 @@ import pytest
 from cluster.base.errors import PeerFault
 from esnode.migration.checkpoints.manifest import Digest
 from esnode.migration.checkpoints.requests import (
+    CheckpointRequest,
     ManifestRange,
-    Passage,
     Piece,
     Pieces,
-    Question,
-    encode_question,
+    TransferId,
+    encode_checkpoint_request,
     is_token,
     make_token,
 )
-from esnode.migration.checkpoints.server import NO_SUCH_OFFER, Offer
+from esnode.migration.checkpoints.server import NO_SUCH_OFFER, CheckpointOffer
 from tests.support.builders.checkpoint_trees import (
     SECRET,
     STRANGER,
@@ -30,7 +30,7 @@ from tests.support.builders.checkpoint_trees import (
 )
 
 CONTENT = bytes_of(1, 100_000)
-PASSAGE = Passage(job="j-1", epoch=2, digest=Digest(bytes(32)))
+PASSAGE = TransferId(job="j-1", epoch=2, digest=Digest(bytes(32)))
 
 
 @pytest.fixture
@@ -48,12 +48,14 @@ async def ask(
     bench: Bench,
     wanted: ManifestRange | Pieces,
     *,
-    passage: Passage | None = None,
+    passage: TransferId | None = None,
     asker: Asker | None = None,
 ) -> bytes:
     ticket = bench.ticket
-    question = Question(passage=passage or ticket.passage, token=ticket.token, wanted=wanted)
-    parts = await bench.serving.answer(asker or Asker(TAKER), encode_question(question))
+    question = CheckpointRequest(
+        passage=passage or ticket.passage, token=ticket.token, wanted=wanted
+    )
+    parts = await bench.serving.answer(asker or Asker(TAKER), encode_checkpoint_request(question))
     return b"".join(parts)
 
 
@@ -66,7 +68,7 @@ async def test_exactly_the_bytes_asked_for_are_given(bench: Bench) -> None:
 
 
 async def test_of_shared_files_the_description_alone_is_given(bench: Bench) -> None:
-    offer = Offer(
+    offer = CheckpointOffer(
         passage=bench.ticket.passage,
         taker_id=TAKER,
         place=bench.place,
@@ -126,7 +128,9 @@ def test_a_token_depends_on_the_secret_and_on_all_that_it_says() -> None:
 
 async def test_answers_that_nobody_takes_are_counted_until_they_are_dropped(bench: Bench) -> None:
     ticket = bench.ticket
-    question = encode_question(Question(passage=ticket.passage, token=ticket.token, wanted=piece()))
+    question = encode_checkpoint_request(
+        CheckpointRequest(passage=ticket.passage, token=ticket.token, wanted=piece())
+    )
     held = [await bench.serving.answer(Asker(TAKER), question) for _ in range(4)]
 
     with pytest.raises(PeerFault, match="too many pending responses"):

@@ -7,25 +7,25 @@ from pathlib import Path
 
 import pytest
 
-from esnode.migration.checkpoints.blocking import Threads
-from esnode.migration.checkpoints.errors import CheckpointRefused, NotTheSame
+from esnode.migration.checkpoints.blocking import DiskThreadPool
+from esnode.migration.checkpoints.errors import CheckpointRefused, ManifestMismatch
 from esnode.migration.checkpoints.manifest import CHUNK_BYTES, Digest, FileEntry, Manifest
-from esnode.migration.checkpoints.restore import Owner, lay_out
-from esnode.migration.checkpoints.safe_open import Place
-from esnode.migration.checkpoints.shared_storage import prove, put_on_disk, sample
-from esnode.migration.checkpoints.tree import take
+from esnode.migration.checkpoints.restore import FileOwner, restore_checkpoint
+from esnode.migration.checkpoints.safe_open import TreeLocation
+from esnode.migration.checkpoints.shared_storage import sample, sync_checkpoint, verify_shared
+from esnode.migration.checkpoints.tree import hash_tree
 from tests.support.builders.checkpoint_trees import content_of, offered, some_tree
 
 DIGEST = Digest(bytes(32))
 
 
 async def test_who_sees_the_same_files_proves_it_by_reading_them(tmp_path: Path) -> None:
-    threads = Threads()
-    place = Place(base=some_tree(tmp_path / "shared"))
-    await put_on_disk(place, threads)
-    taken = await take(place, threads)
+    threads = DiskThreadPool()
+    place = TreeLocation(base=some_tree(tmp_path / "shared"))
+    await sync_checkpoint(place, threads)
+    taken = await hash_tree(place, threads)
 
-    proof = await prove(place, taken.manifest, taken.digest, threads)
+    proof = await verify_shared(place, taken.manifest, taken.digest, threads)
 
     assert not proof.is_sampled
     assert proof.checked_bytes == taken.manifest.content_bytes
@@ -47,13 +47,13 @@ async def test_who_sees_the_same_files_proves_it_by_reading_them(tmp_path: Path)
 async def test_who_sees_other_files_is_told_which(
     change: Callable[[Path], object], line: str, tmp_path: Path
 ) -> None:
-    threads = Threads()
-    taken = await take(Place(base=some_tree(tmp_path / "giver")), threads)
-    place = Place(base=some_tree(tmp_path / "taker"))
+    threads = DiskThreadPool()
+    taken = await hash_tree(TreeLocation(base=some_tree(tmp_path / "giver")), threads)
+    place = TreeLocation(base=some_tree(tmp_path / "taker"))
     change(place.base)
 
-    with pytest.raises(NotTheSame) as caught:
-        await prove(place, taken.manifest, taken.digest, threads)
+    with pytest.raises(ManifestMismatch) as caught:
+        await verify_shared(place, taken.manifest, taken.digest, threads)
 
     assert line in str(caught.value)
 
@@ -79,9 +79,9 @@ async def test_a_staged_checkpoint_is_laid_out_with_modes_and_owner(tmp_path: Pa
     source = some_tree(tmp_path / "source")
     bench = await offered(source, tmp_path / "state")
     staged = await bench.pull().run()
-    owner = Owner(user_id=12345, group_id=23456) if os.geteuid() == 0 else None
+    owner = FileOwner(user_id=12345, group_id=23456) if os.geteuid() == 0 else None
 
-    await lay_out(staged, tmp_path / "work", owner, bench.threads)
+    await restore_checkpoint(staged, tmp_path / "work", owner, bench.threads)
 
     assert content_of(tmp_path / "work") == content_of(source)
     for path in (tmp_path / "work").rglob("*"):
@@ -95,10 +95,10 @@ async def test_a_staged_checkpoint_is_laid_out_with_modes_and_owner(tmp_path: Pa
 async def test_what_a_job_does_to_its_files_does_not_reach_the_staged_ones(tmp_path: Path) -> None:
     bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
     staged = await bench.pull().run()
-    await lay_out(staged, tmp_path / "work", None, bench.threads)
+    await restore_checkpoint(staged, tmp_path / "work", None, bench.threads)
     (tmp_path / "work/run.sh").write_bytes(b"changed")
 
-    await lay_out(staged, tmp_path / "again", None, bench.threads)
+    await restore_checkpoint(staged, tmp_path / "again", None, bench.threads)
 
     assert content_of(tmp_path / "again") == content_of(tmp_path / "source")
 
@@ -109,11 +109,11 @@ async def test_a_laying_out_that_was_killed_begins_anew(tmp_path: Path) -> None:
     (tmp_path / ".work.new/model").mkdir(parents=True)
     (tmp_path / ".work.new/left").touch()
 
-    await lay_out(staged, tmp_path / "work", None, bench.threads)
+    await restore_checkpoint(staged, tmp_path / "work", None, bench.threads)
 
     assert content_of(tmp_path / "work") == content_of(tmp_path / "source")
     with pytest.raises(CheckpointRefused, match="work: already exists; move it away first"):
-        await lay_out(staged, tmp_path / "work", None, bench.threads)
+        await restore_checkpoint(staged, tmp_path / "work", None, bench.threads)
 
 
 async def test_a_damaged_manifest_is_not_believed(tmp_path: Path) -> None:
@@ -122,4 +122,4 @@ async def test_a_damaged_manifest_is_not_believed(tmp_path: Path) -> None:
     (staged.folder / "manifest").write_bytes(b"damaged")
 
     with pytest.raises(CheckpointRefused, match="is damaged; remove"):
-        await lay_out(staged, tmp_path / "work", None, bench.threads)
+        await restore_checkpoint(staged, tmp_path / "work", None, bench.threads)

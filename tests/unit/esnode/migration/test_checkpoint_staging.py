@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.migration.checkpoints.errors import CheckpointRefused, NoRoom, NotTheSame
+from esnode.migration.checkpoints.errors import CheckpointRefused, ManifestMismatch, NoDiskSpace
 from esnode.migration.checkpoints.manifest import (
     Digest,
     FileEntry,
@@ -15,20 +15,27 @@ from esnode.migration.checkpoints.manifest import (
     digest_of,
     encode_manifest,
 )
-from esnode.migration.checkpoints.staging import Claim, Staged, Staging, StagingLimits
-from esnode.migration.checkpoints.writer import Filling
+from esnode.migration.checkpoints.staging import (
+    DeclaredSize,
+    StagedCheckpoint,
+    StagingArea,
+    StagingLimits,
+)
+from esnode.migration.checkpoints.writer import CheckpointWriter
 
 GIB = 2**30
 LIMITS = StagingLimits(budget_bytes=10 * GIB, free_bytes_min=5 * GIB)
 
 
-def claim(number: int, content_bytes: int = GIB) -> Claim:
+def claim(number: int, content_bytes: int = GIB) -> DeclaredSize:
     digest = Digest(bytes([number]) * 32)
-    return Claim(digest=digest, manifest_bytes=100, content_bytes=content_bytes, entries_count=1)
+    return DeclaredSize(
+        digest=digest, manifest_bytes=100, content_bytes=content_bytes, entries_count=1
+    )
 
 
-def staging(folder: Path, free_bytes: int = 100 * GIB) -> Staging:
-    return Staging(folder, LIMITS, free=lambda _: free_bytes)
+def staging(folder: Path, free_bytes: int = 100 * GIB) -> StagingArea:
+    return StagingArea(folder, LIMITS, free=lambda _: free_bytes)
 
 
 def test_room_is_taken_and_found_again_after_a_restart(tmp_path: Path) -> None:
@@ -47,7 +54,7 @@ def test_claims_share_one_budget(tmp_path: Path) -> None:
     place = staging(tmp_path)
     place.claim(claim(1, 6 * GIB))
 
-    with pytest.raises(NoRoom) as caught:
+    with pytest.raises(NoDiskSpace) as caught:
         place.claim(claim(2, 4 * GIB))
 
     assert str(caught.value) == (
@@ -61,7 +68,7 @@ def test_some_of_the_disk_stays_free_also_of_what_is_only_promised(tmp_path: Pat
     place = staging(tmp_path, free_bytes=8 * GIB)
     place.claim(claim(1, 2 * GIB))
 
-    with pytest.raises(NoRoom) as caught:
+    with pytest.raises(NoDiskSpace) as caught:
         place.claim(claim(2, GIB))
 
     assert "of which 5368709120 must stay free; free some disk space" in str(caught.value)
@@ -129,11 +136,11 @@ MANIFEST = Manifest(
 )
 
 
-def filling(folder: Path, **other: int) -> Filling:
+def filling(folder: Path, **other: int) -> CheckpointWriter:
     encoded = encode_manifest(MANIFEST)
     sizes = {"manifest_bytes": len(encoded), "content_bytes": 3, "entries_count": 2} | other
-    staged = staging(folder).claim(Claim(digest=digest_of(encoded), **sizes))
-    return Filling(staged, MANIFEST)
+    staged = staging(folder).claim(DeclaredSize(digest=digest_of(encoded), **sizes))
+    return CheckpointWriter(staged, MANIFEST)
 
 
 @pytest.mark.parametrize("field", ["manifest_bytes", "content_bytes", "entries_count"])
@@ -146,22 +153,24 @@ def test_the_manifest_of_another_checkpoint_is_refused(tmp_path: Path) -> None:
     staged = staging(tmp_path).claim(claim(1))
 
     with pytest.raises(CheckpointRefused, match="manifest digest mismatch"):
-        Filling(staged, MANIFEST).prepare()
+        CheckpointWriter(staged, MANIFEST).prepare()
 
 
-def put_link(staged: Staged) -> None:
+def put_link(staged: StagedCheckpoint) -> None:
     (staged.folder / "tree/d/f").unlink()
     (staged.folder / "tree/d/f").symlink_to("/etc/hostname")
 
 
-def put_folder_link(staged: Staged) -> None:
+def put_folder_link(staged: StagedCheckpoint) -> None:
     (staged.folder / "tree/d/f").unlink()
     (staged.folder / "tree/d").rmdir()
     (staged.folder / "tree/d").symlink_to("/tmp")
 
 
 @pytest.mark.parametrize("trick", [put_link, put_folder_link])
-def test_nothing_is_written_through_a_link(trick: Callable[[Staged], None], tmp_path: Path) -> None:
+def test_nothing_is_written_through_a_link(
+    trick: Callable[[StagedCheckpoint], None], tmp_path: Path
+) -> None:
     one = filling(tmp_path)
     one.prepare()
     trick(one.staged)
@@ -187,5 +196,5 @@ def test_a_tree_with_other_names_or_lengths_is_not_finished(
     one.finish()
     change(one.staged.folder / "tree")
 
-    with pytest.raises(NotTheSame, match=line):
+    with pytest.raises(ManifestMismatch, match=line):
         one.finish()

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.migration.checkpoints.blocking import DiskSilent, Threads
+from esnode.migration.checkpoints.blocking import DiskThreadPool, DiskTimeout
 from esnode.migration.checkpoints.errors import CheckpointRefused
 from esnode.migration.checkpoints.manifest import (
     FileEntry,
@@ -17,13 +17,13 @@ from esnode.migration.checkpoints.manifest import (
     decode_manifest,
     digest_of,
 )
-from esnode.migration.checkpoints.safe_open import Place
-from esnode.migration.checkpoints.tree import Taken, survey, take
+from esnode.migration.checkpoints.safe_open import TreeLocation
+from esnode.migration.checkpoints.tree import HashedTree, hash_tree, scan_tree
 from tests.support.builders.checkpoint_trees import MIB, bytes_of, make_tree, some_tree
 
 
-async def taken(folder: Path) -> Taken:
-    return await take(Place(base=folder), Threads())
+async def taken(folder: Path) -> HashedTree:
+    return await hash_tree(TreeLocation(base=folder), DiskThreadPool())
 
 
 async def test_a_tree_is_described_with_modes_links_and_hashes(tmp_path: Path) -> None:
@@ -140,7 +140,7 @@ async def test_a_folder_that_a_job_chose_may_be_no_link(tmp_path: Path) -> None:
     (tmp_path / "work/checkpoint").symlink_to(tmp_path / "elsewhere")
 
     with pytest.raises(CheckpointRefused, match="work/checkpoint"):
-        await take(Place(base=tmp_path / "work", within="checkpoint"), Threads())
+        await hash_tree(TreeLocation(base=tmp_path / "work", within="checkpoint"), DiskThreadPool())
 
 
 async def test_a_missing_folder_is_one_line(tmp_path: Path) -> None:
@@ -151,23 +151,23 @@ async def test_a_missing_folder_is_one_line(tmp_path: Path) -> None:
 async def test_a_file_that_grows_while_it_is_described_is_refused(tmp_path: Path) -> None:
     folder = make_tree(tmp_path / "source", {"a": bytes_of(1, 100), "b": b"2"})
 
-    class Growing(Threads):
+    class Growing(DiskThreadPool):
         async def run(self, what, work, *, seconds=None):  # type: ignore[no-untyped-def]  # as its base
-            if isinstance(work, partial) and work.func is not survey:
+            if isinstance(work, partial) and work.func is not scan_tree:
                 with (folder / "a").open("ab") as file:
                     file.write(b"more")
             return await super().run(what, work, seconds=seconds)
 
     with pytest.raises(CheckpointRefused, match="has changed since the checkpoint was taken"):
-        await take(Place(base=folder), Growing())
+        await hash_tree(TreeLocation(base=folder), Growing())
 
 
 async def test_a_disk_that_does_not_answer_is_not_waited_for() -> None:
     read, write = os.pipe()
-    threads = Threads(seconds=0.1)
+    threads = DiskThreadPool(seconds=0.1)
 
     try:
-        with pytest.raises(DiskSilent) as caught:
+        with pytest.raises(DiskTimeout) as caught:
             await threads.run("/data", lambda: os.read(read, 1))
     finally:
         os.write(write, b"x")

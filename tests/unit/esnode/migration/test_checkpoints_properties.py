@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 
 from cluster.base.codec import encode_document
 from cluster.base.errors import Malformed
-from esnode.migration.checkpoints.errors import NotTheSame
+from esnode.migration.checkpoints.errors import ManifestMismatch
 from esnode.migration.checkpoints.fetch_state import (
-    Ask,
     Chunk,
-    Fetching,
+    FetchRequest,
     FetchSettings,
+    FetchState,
     Finished,
     Wait,
 )
@@ -37,15 +37,15 @@ from esnode.migration.checkpoints.paths import fault_of_link, fault_of_path
 from esnode.migration.checkpoints.requests import (
     PIECES_MAX,
     RANGE_BYTES_MAX,
+    CheckpointRequest,
     ManifestRange,
-    Passage,
     Piece,
     Pieces,
-    Question,
-    decode_question,
-    encode_question,
+    TransferId,
+    decode_checkpoint_request,
+    encode_checkpoint_request,
 )
-from esnode.migration.checkpoints.restore import lay_out
+from esnode.migration.checkpoints.restore import restore_checkpoint
 from tests.support.builders.checkpoint_trees import (
     MIB,
     Bench,
@@ -160,9 +160,9 @@ pieces = st.builds(
     size_bytes=st.integers(1, 1000),
 )
 questions = st.builds(
-    Question,
+    CheckpointRequest,
     passage=st.builds(
-        Passage,
+        TransferId,
         job=st.text("abc-0", min_size=1, max_size=64),
         epoch=st.integers(0, 2**32),
         digest=st.binary(min_size=32, max_size=32),
@@ -180,20 +180,20 @@ questions = st.builds(
 
 
 @given(questions)
-def test_a_question_comes_back_from_its_bytes(question: Question) -> None:
-    assert decode_question(encode_question(question)) == question
+def test_a_question_comes_back_from_its_bytes(question: CheckpointRequest) -> None:
+    assert decode_checkpoint_request(encode_checkpoint_request(question)) == question
 
 
 @given(questions, st.data())
 def test_a_damaged_question_is_a_question_or_one_kind_of_error(
-    question: Question, data: st.DataObject
+    question: CheckpointRequest, data: st.DataObject
 ) -> None:
-    encoded = bytearray(encode_question(question))
+    encoded = bytearray(encode_checkpoint_request(question))
     for _ in range(data.draw(st.integers(1, 3))):
         encoded[data.draw(st.integers(0, len(encoded) - 1))] = data.draw(st.integers(0, 255))
 
     try:
-        found = decode_question(bytes(encoded))
+        found = decode_checkpoint_request(bytes(encoded))
     except Malformed:
         return
     if isinstance(found.wanted, Pieces):
@@ -218,12 +218,12 @@ def test_every_byte_is_asked_for_until_it_has_come_and_only_then_again(
     )
     manifest, now = Manifest(entries=entries), 0.0
     limits = FetchSettings(window_count=window_count, stall_seconds=1e9, spoils_max=100)
-    fetching = Fetching(manifest, [], settings=limits, rng=random.Random(1), now=now)
-    flying: list[Ask] = []
+    fetching = FetchState(manifest, [], settings=limits, rng=random.Random(1), now=now)
+    flying: list[FetchRequest] = []
     come: dict[Chunk, set[tuple[int, int]]] = {}
 
     while not isinstance(step := fetching.next(now), Finished):
-        if isinstance(step, Ask):
+        if isinstance(step, FetchRequest):
             flying.append(step)
             assert len(flying) <= window_count
             assert 0 < step.size_bytes <= RANGE_BYTES_MAX
@@ -314,8 +314,8 @@ def test_a_job_is_never_started_from_a_damaged_byte(source: Path, number: int, p
             bench = await offered(source, Path(folder))
             staged = await bench.pull().run()
             flip_in(staged.folder, number, place)
-            with pytest.raises(NotTheSame):
-                await lay_out(staged, Path(folder) / "work", None, bench.threads)
+            with pytest.raises(ManifestMismatch):
+                await restore_checkpoint(staged, Path(folder) / "work", None, bench.threads)
             assert not (Path(folder) / "work").exists()
 
     trio.run(play)

@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from cluster.base.errors import PeerFault
 from cluster.identity.enrolment import add_operator
-from esnode.migration.admission import Account, MachineJudge
+from esnode.migration.admission import JobAdmission, LocalAccounts
 from esnode.migration.forwarding import ForwardedRequests, forward
 from esnode.migration.forwarding_wire import JobRequest, Reply, seal, unseal, verify_operator
-from esnode.workloads.state import Book
+from esnode.workloads.state import JobTable
 from tests.support.builders.identities import Lab
 from tests.support.builders.job_records import JOB, OTHER, submitted
 
@@ -58,11 +58,11 @@ async def send(*envelopes, trust="users", seconds=0):
         with trio.fail_after(10):
             return b"".join(await server.answer(PEER, data))
 
-    work = SimpleNamespace(book=Book([submitted(user="alice")]), begun=begun)
+    work = SimpleNamespace(book=JobTable([submitted(user="alice")]), begun=begun)
     peers = SimpleNamespace(own=lambda: OWNER, ask=ask)
-    account = Account(own_uid=0, name_of={1000: "alice"}.get)
+    account = LocalAccounts(own_uid=0, name_of={1000: "alice"}.get)
     unused = dict.fromkeys(("placer", "unix_clock", "why_closed", "check_room"))
-    judge = MachineJudge(work=work, account=account, takes=trust, **unused)
+    judge = JobAdmission(work=work, account=account, takes=trust, **unused)
     server = ForwardedRequests(
         work=work, neighbours=peers, judge=judge, verify_operator=verify, execute=execute
     )

@@ -6,20 +6,20 @@ from types import SimpleNamespace
 from typing import Any
 
 from cluster.base.ids import NodeId
-from esnode.migration.admission import TAKES_ALL, Account, MachineJudge, at_its_best
-from esnode.migration.job_wire import encode_work
+from esnode.migration.admission import TAKES_ALL, JobAdmission, LocalAccounts, with_healthy_gpus
+from esnode.migration.job_wire import encode_job
 from esnode.workloads.job import Job, Owner, Phase
 from esnode.workloads.machine import NodeName
 from esnode.workloads.scheduler.filters import GIB, usable_gpus
-from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.request import ResourceRequest
 from esnode.workloads.spec import JobSpec
-from esnode.workloads.state import Book
+from esnode.workloads.state import JobTable
 from tests.support.builders.job_records import JOB, NOW
 from tests.support.builders.placing_places import gpu, machine
 
 GIVER = NodeId(b"g" * 16)
 SPEC = JobSpec(name="train", command=("true",))
-NEED = Need(job="a", gpu_count=1, gpu_models=("h100",), gpu_memory_bytes=40 * GIB)
+NEED = ResourceRequest(job="a", gpu_count=1, gpu_models=("h100",), gpu_memory_bytes=40 * GIB)
 
 
 def test_a_gpu_that_is_silent_or_hot_for_a_moment_does_not_have_a_job_declined() -> None:
@@ -29,7 +29,7 @@ def test_a_gpu_that_is_silent_or_hot_for_a_moment_does_not_have_a_job_declined()
     place = replace(machine(), gpus=(silent, hot, away))
 
     assert usable_gpus(NEED, place) == ()
-    assert len(usable_gpus(NEED, at_its_best(place, NEED))) == 3
+    assert len(usable_gpus(NEED, with_healthy_gpus(place, NEED))) == 3
 
 
 def test_a_gpu_that_could_never_have_it_is_still_none() -> None:
@@ -37,20 +37,20 @@ def test_a_gpu_that_could_never_have_it_is_still_none() -> None:
     other = replace(gpu(1), model="NVIDIA A10")
     place = replace(machine(), gpus=(small, other))
 
-    assert usable_gpus(NEED, at_its_best(place, NEED)) == ()
+    assert usable_gpus(NEED, with_healthy_gpus(place, NEED)) == ()
 
 
 async def test_what_a_machine_lacked_once_is_looked_for_again(tmp_path: Path) -> None:
     """Somebody mounts the folder, and the job comes again with the same words."""
     data = tmp_path / "data"
     job = Job(id=JOB, epoch=1, phase=Phase.QUEUED, spec=SPEC, owner=Owner(uid=0, gid=0))
-    work = encode_work(job, NOW, (str(data),))
-    workloads: Any = SimpleNamespace(trouble="", snapshot=object(), book=Book())
+    work = encode_job(job, NOW, (str(data),))
+    workloads: Any = SimpleNamespace(trouble="", snapshot=object(), book=JobTable())
     placer: Any = SimpleNamespace(node=NodeName)
-    judge = MachineJudge(
+    judge = JobAdmission(
         work=workloads,
         placer=placer,
-        account=Account(own_uid=0, name_of=lambda uid: "root"),
+        account=LocalAccounts(own_uid=0, name_of=lambda uid: "root"),
         takes=TAKES_ALL,
         unix_clock=lambda: NOW,
         why_closed=lambda: "",

@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.migration.backoff import pause_left_seconds
+from esnode.migration.backoff import backoff_remaining_seconds
 
 NOW = 1_800_000_000.0
 
@@ -18,4 +18,4 @@ NOW = 1_800_000_000.0
     ],
 )
 def test_the_pause_grows_and_ends(vain_count: int, ago_seconds: float, left_seconds: float) -> None:
-    assert pause_left_seconds(vain_count, NOW - ago_seconds, NOW) == left_seconds
+    assert backoff_remaining_seconds(vain_count, NOW - ago_seconds, NOW) == left_seconds

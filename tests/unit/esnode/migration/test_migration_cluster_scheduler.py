@@ -12,13 +12,13 @@ import trio.testing
 from cluster.base.ids import NodeId
 from cluster.rack.model import NodeState
 from esnode.migration import cluster_scheduler
-from esnode.migration.cluster_scheduler import Seeker
+from esnode.migration.cluster_scheduler import ClusterScheduler
 from esnode.migration.machine_wire import encode_machine
-from esnode.migration.peers import AskFailed, Neighbour
+from esnode.migration.peers import PeerNode, PeerRequestFailed
 from esnode.workloads.dependencies import JobRefused
-from esnode.workloads.scheduler.machine import MachinePlace
+from esnode.workloads.scheduler.machine import NodeCapacity
 from esnode.workloads.spec import JobSpec
-from esnode.workloads.state import Book
+from esnode.workloads.state import JobTable
 from tests.support.builders.job_records import JOB, NOW, SPEC, declined, submitted
 from tests.support.builders.placing_places import gpus, machine, running, with_jobs
 from tests.support.harness.hosts import until
@@ -28,7 +28,7 @@ async def test_no_place_is_looked_for_for_a_job_that_is_not_known_here() -> None
     """It was declined, and an operator asks where it could go."""
     unused: Any = None
     neighbours: Any = SimpleNamespace(own=object)
-    seeker = Seeker(
+    seeker = ClusterScheduler(
         work=unused,
         placer=unused,
         neighbours=neighbours,
@@ -38,7 +38,7 @@ async def test_no_place_is_looked_for_for_a_job_that_is_not_known_here() -> None
         rng=random.Random(1),
         why_closed=lambda: "",
     )
-    job = Book([declined()]).get(JOB)
+    job = JobTable([declined()]).get(JOB)
     assert job is not None
 
     assert await seeker.look(job) == []
@@ -49,14 +49,14 @@ class Bench:
     """A node with a job that waits, beside one that can be asked."""
 
     spec: JobSpec
-    there: MachinePlace
-    here: MachinePlace
+    there: NodeCapacity
+    here: NodeCapacity
     now: float = NOW + 60.0
     free_count: int = 0
     asked_count: int = 0
     is_silent: bool = False
     is_ready: bool = True
-    more: tuple[MachinePlace, ...] = ()
+    more: tuple[NodeCapacity, ...] = ()
     """Of further nodes."""
     is_refused_there: bool = False
     """Rather than not sent at all."""
@@ -79,21 +79,21 @@ class Bench:
     async def ask(self, node_id: NodeId, *_: object) -> bytes:
         self.asked_count += 1
         if self.is_silent:
-            raise AskFailed("it does not answer")
+            raise PeerRequestFailed("it does not answer")
         return encode_machine((self.there, *self.more)[node_id[0] - 2])
 
-    def others(self) -> tuple[Neighbour, ...]:
+    def others(self) -> tuple[PeerNode, ...]:
         state = NodeState(agent_version="1", gpu_count=8, gpu_busy_count=8 - self.free_count)
         return tuple(
-            Neighbour(node_id=NodeId(bytes([number]) * 16), name=name, rack="r1", state=state)
+            PeerNode(node_id=NodeId(bytes([number]) * 16), name=name, rack="r1", state=state)
             for number, name in enumerate(("other", "third", "fourth")[: 1 + len(self.more)], 2)
         )
 
-    def seeker(self) -> Seeker:
-        own = Neighbour(node_id=NodeId(b"\x01" * 16), name="own", rack="r1")
+    def seeker(self) -> ClusterScheduler:
+        own = PeerNode(node_id=NodeId(b"\x01" * 16), name="own", rack="r1")
         begun = trio.Event()
         begun.set()
-        book = Book([submitted(spec=self.spec)])
+        book = JobTable([submitted(spec=self.spec)])
         work: Any = SimpleNamespace(book=book, snapshot=object(), trouble="", begun=begun, waits={})
         work.wake = lambda: None
         neighbours: Any = SimpleNamespace(
@@ -107,7 +107,7 @@ class Bench:
         mover: Any = SimpleNamespace(
             why_not=lambda job: "", begin=self.begin, is_ready=self.is_ready
         )
-        return Seeker(
+        return ClusterScheduler(
             work=work,
             placer=placer,
             neighbours=neighbours,
@@ -132,7 +132,7 @@ FAST = machine("n2", gpus(model="NVIDIA B200"))
     ],
 )
 async def test_it_is_known_how_much_faster_a_patient_job_could_go_elsewhere(
-    there: MachinePlace,
+    there: NodeCapacity,
 ) -> None:
     bench = Bench(spec=PATIENT, there=there, here=SLOW)
     seeker = bench.seeker()

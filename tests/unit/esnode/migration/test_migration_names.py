@@ -6,19 +6,19 @@ from typing import Any
 import pytest
 
 from cluster.base.ids import NodeId
-from esnode.migration.peers import Neighbour
-from esnode.migration.service import Moves
+from esnode.migration.peers import PeerNode
+from esnode.migration.service import MigrationService
 from esnode.workloads.dependencies import JobRefused
 
-C1 = Neighbour(node_id=NodeId(bytes.fromhex("ab" * 16)), name="c1", rack="r")
-C2 = Neighbour(node_id=NodeId(bytes.fromhex("c1" * 16)), name="c2", rack="r")
+C1 = PeerNode(node_id=NodeId(bytes.fromhex("ab" * 16)), name="c1", rack="r")
+C2 = PeerNode(node_id=NodeId(bytes.fromhex("c1" * 16)), name="c2", rack="r")
 
 
 @pytest.fixture
-def moves() -> Moves:
+def moves() -> MigrationService:
     neighbours: Any = SimpleNamespace(others=lambda: (C1, C2), own=lambda: None)
     unused: Any = None
-    return Moves(
+    return MigrationService(
         mover=unused,
         seeker=unused,
         answering=unused,
@@ -33,11 +33,11 @@ def moves() -> Moves:
     )
 
 
-def test_a_name_means_its_node_although_anothers_id_begins_like_it(moves: Moves) -> None:
+def test_a_name_means_its_node_although_anothers_id_begins_like_it(moves: MigrationService) -> None:
     assert moves.find_node("c1") is C1
 
 
-def test_the_beginning_of_an_id_is_enough(moves: Moves) -> None:
+def test_the_beginning_of_an_id_is_enough(moves: MigrationService) -> None:
     assert moves.find_node("C1C1") is C2
     with pytest.raises(JobRefused, match="known: c1, c2"):
         moves.find_node("c3")

@@ -2,17 +2,22 @@
 
 from cluster.base.ids import NodeId
 from cluster.rack.model import NodeState
-from esnode.migration.node_selection import ASKED_MAX, HEAR_SECONDS, FreeGpus, candidates
-from esnode.migration.peers import Neighbour
+from esnode.migration.node_selection import (
+    QUERIED_NODES_MAX,
+    TRIGGER_INTERVAL_SECONDS,
+    FreeGpus,
+    candidates,
+)
+from esnode.migration.peers import PeerNode
 from tests.support.builders.placing_places import need
 
-OWN = Neighbour(node_id=NodeId(b"\x00" * 16), name="own", rack="r0")
+OWN = PeerNode(node_id=NodeId(b"\x00" * 16), name="own", rack="r0")
 
 
-def node(number: int, rack: int, free: int | None) -> Neighbour:
+def node(number: int, rack: int, free: int | None) -> PeerNode:
     """Its rack is our own if that is 0."""
     state = NodeState(agent_version="1", gpu_count=8, gpu_busy_count=8 - (free or 0))
-    return Neighbour(
+    return PeerNode(
         node_id=NodeId(bytes([number, rack]) + bytes(14)),
         name=f"n{number}",
         rack=f"r{rack}",
@@ -21,7 +26,7 @@ def node(number: int, rack: int, free: int | None) -> Neighbour:
     )
 
 
-def cluster(free_racks: tuple[int, ...], racks: int = 9) -> list[Neighbour]:
+def cluster(free_racks: tuple[int, ...], racks: int = 9) -> list[PeerNode]:
     """Ten nodes a rack, of which only some racks have free GPUs; our own has none."""
     return [
         node(number, rack, 2 if rack in free_racks else 0)
@@ -35,7 +40,7 @@ def test_free_gpus_of_any_rack_are_found_by_a_job_that_has_waited() -> None:
         for turn in range(256):
             asked = candidates(need(), OWN, cluster((free,)), turn, are_full_asked=True)
             assert f"r{free}" in [one.rack for one in asked]
-            assert len(asked) == ASKED_MAX
+            assert len(asked) == QUERIED_NODES_MAX
 
 
 def test_full_racks_are_asked_in_turn_whether_others_have_free_gpus_or_not() -> None:
@@ -62,11 +67,11 @@ def test_the_node_that_is_known_to_be_fast_is_asked_each_time() -> None:
     for turn in range(256):
         asked = candidates(need(), OWN, others, turn, known=known.node_id.hex())
         assert known in asked
-        assert len(asked) == len({one.node_id for one in asked}) == ASKED_MAX
+        assert len(asked) == len({one.node_id for one in asked}) == QUERIED_NODES_MAX
 
 
 def test_a_gpu_that_becomes_free_right_after_another_is_heard_of_a_little_later() -> None:
-    def free(*counts: int) -> list[Neighbour]:
+    def free(*counts: int) -> list[PeerNode]:
         return [node(number, 0, count) for number, count in enumerate(counts, start=1)]
 
     heard = FreeGpus()
@@ -75,6 +80,6 @@ def test_a_gpu_that_becomes_free_right_after_another_is_heard_of_a_little_later(
     assert heard.are_more(free(1, 0), 101.0)
     assert not heard.are_more(free(1, 1), 102.0)
     assert not heard.are_more(free(0, 1), 103.0)
-    assert heard.are_more(free(0, 1), 101.0 + HEAR_SECONDS)
+    assert heard.are_more(free(0, 1), 101.0 + TRIGGER_INTERVAL_SECONDS)
     assert not heard.are_more(free(0, 1), 200.0)
     assert heard.are_more(free(1, 1), 201.0)

@@ -12,16 +12,16 @@ import trio
 
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.ids import NodeId
-from esnode.migration.outbound import CheckpointOf
-from esnode.migration.outbound_manager import Mover
-from esnode.migration.peers import AskFailed
-from esnode.migration.replacement import Replacer, Stage
-from esnode.migration.replicas import Copies
+from esnode.migration.outbound import CheckpointProvider
+from esnode.migration.outbound_manager import OutboundManager
+from esnode.migration.peers import PeerRequestFailed
+from esnode.migration.replacement import ReplacementStage, Replacer
+from esnode.migration.replicas import ReplacementJobs
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.job import Job, Owner, Phase
 from esnode.workloads.journal import JobJournal
-from esnode.workloads.manager import Workloads
-from esnode.workloads.records import Ended, Handed, Released, Result, Starting
+from esnode.workloads.manager import WorkloadManager
+from esnode.workloads.records import Ended, HandedOver, Released, Result, Starting
 from esnode.workloads.spec_parser import spec_of
 
 OTHER = NodeId(b"o" * 16)
@@ -61,14 +61,14 @@ class Pair:
             tell=lambda *_: None,
             drain=self._drain,
         )
-        self.work = Workloads(means)
+        self.work = WorkloadManager(means)
         self.work.trouble = ""
         self.work.begun.set()
         self.says: tuple[str, str] | None = ("running", "status 503")
         """The phase of the second copy and why it is silent; None for no answer."""
         self.heirs: dict[str, str] = {}
         """Who has taken the place of a second copy, by its id."""
-        self.copies = Copies(work=self.work, unix_clock=lambda: NOW)
+        self.copies = ReplacementJobs(work=self.work, unix_clock=lambda: NOW)
         self.replacer = Replacer(
             work=self.work,
             neighbours=self,  # type: ignore[arg-type]
@@ -89,7 +89,7 @@ class Pair:
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
         if self.says is None:
-            raise AskFailed("no answer")
+            raise PeerRequestFailed("no answer")
         match decode_document(body):
             case (1, str() as name, *_) if name in self.heirs:
                 return encode_document((1, "ended", "", OTHER, self.heirs[name]))
@@ -112,7 +112,7 @@ class Pair:
         copy = await self.copies.make(first)
         if not is_away:
             return first, copy
-        await add(Handed(job=copy.id, epoch=2, to_node=OTHER.hex(), to_name="n2", **about))
+        await add(HandedOver(job=copy.id, epoch=2, to_node=OTHER.hex(), to_name="n2", **about))
         if is_confirmed:
             await add(Released(job=copy.id, epoch=2, **about))
         return first, self.work.find(copy.id)
@@ -121,17 +121,17 @@ class Pair:
         ended = Ended(job=job.id, epoch=1, at_unix_seconds=NOW, result=result, reason="")
         await self.work.means.journal.add(ended)
 
-    def mover(self) -> Mover:
-        return Mover(
+    def mover(self) -> OutboundManager:
+        return OutboundManager(
             work=self.work,
             neighbours=self,  # type: ignore[arg-type]
             clock=trio.current_time,
             unix_clock=lambda: NOW,
-            checkpoint_of=CheckpointOf(),
+            checkpoint_of=CheckpointProvider(),
             tell=lambda *_: None,
         )
 
-    def stage(self) -> Stage | None:
+    def stage(self) -> ReplacementStage | None:
         known = list(self.replacer.known.values())
         return known[0].stage if known else None
 
@@ -148,16 +148,16 @@ async def test_the_first_is_stopped_only_once_the_second_answers_and_it_is_drain
     async with trio.open_nursery() as nursery:
         nursery.start_soon(pair.replacer.run, cleared)
         await trio.sleep(30)
-        assert (pair.stage(), pair.phase(first)) == (Stage.STARTING, Phase.RUNNING)
+        assert (pair.stage(), pair.phase(first)) == (ReplacementStage.STARTING, Phase.RUNNING)
 
         pair.says = ("running", "")
         await trio.sleep(30)
-        assert (pair.stage(), pair.phase(first)) == (Stage.DRAINING, Phase.RUNNING)
+        assert (pair.stage(), pair.phase(first)) == (ReplacementStage.DRAINING, Phase.RUNNING)
         assert pair.work.tenders[first.id].stage == "draining"
 
         pair.drained.set()
         await trio.sleep(5)
-        assert (pair.stage(), pair.phase(first)) == (Stage.STOPPING, Phase.STOPPING)
+        assert (pair.stage(), pair.phase(first)) == (ReplacementStage.STOPPING, Phase.STOPPING)
         nursery.cancel_scope.cancel()
 
 
@@ -171,12 +171,12 @@ async def test_the_first_takes_requests_again_if_the_second_falls_silent_meanwhi
     async with trio.open_nursery() as nursery:
         nursery.start_soon(pair.replacer.run, cleared)
         await trio.sleep(10)
-        assert pair.stage() is Stage.DRAINING
+        assert pair.stage() is ReplacementStage.DRAINING
 
         pair.says = None
         await trio.sleep(10)
 
-        assert (pair.stage(), pair.phase(first)) == (Stage.STARTING, Phase.RUNNING)
+        assert (pair.stage(), pair.phase(first)) == (ReplacementStage.STARTING, Phase.RUNNING)
         assert pair.work.tenders[first.id].stage == ""
         nursery.cancel_scope.cancel()
 
@@ -194,7 +194,7 @@ async def test_a_second_that_has_ended_is_given_up_and_the_next_waits_a_while(
         await trio.sleep(10)
         nursery.cancel_scope.cancel()
 
-    assert (pair.stage(), pair.phase(first)) == (Stage.GIVEN_UP, Phase.RUNNING)
+    assert (pair.stage(), pair.phase(first)) == (ReplacementStage.GIVEN_UP, Phase.RUNNING)
     assert pair.copies.why_not(first) == ""
     assert "ended with code 1" in pair.copies.why_paused(first.id)
 
@@ -242,7 +242,7 @@ async def test_another_second_may_be_made_once_the_node_of_the_last_is_silent_fo
 
     assert "is already on n2" in early
     assert pair.copies.why_not(first) == ""
-    assert (pair.stage(), pair.phase(first)) == (Stage.GIVEN_UP, Phase.RUNNING)
+    assert (pair.stage(), pair.phase(first)) == (ReplacementStage.GIVEN_UP, Phase.RUNNING)
 
 
 async def test_a_second_that_was_replaced_itself_is_followed_to_its_heir(
@@ -257,7 +257,7 @@ async def test_a_second_that_was_replaced_itself_is_followed_to_its_heir(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(pair.replacer.run, cleared)
         await trio.sleep(10)
-        assert (pair.stage(), pair.phase(first)) == (Stage.STOPPING, Phase.STOPPING)
+        assert (pair.stage(), pair.phase(first)) == (ReplacementStage.STOPPING, Phase.STOPPING)
         nursery.cancel_scope.cancel()
 
     # Whoever waits for this first copy, as a second of its own, is told where to look.

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.base.errors import Malformed
-from esnode.migration.job_wire import decode_owner, decode_work, encode_owner, encode_work
+from esnode.migration.job_wire import decode_job, decode_owner, encode_job, encode_owner
 from esnode.migration.machine_wire import decode_machine, encode_machine
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job, Owner, Phase
@@ -32,7 +32,7 @@ HUGE = {"name": "x", "command": ["x"], "devices": {"gpu_memory": "9" * 400 + "TB
 
 
 def test_a_job_travels_with_its_owner_its_age_and_its_moves() -> None:
-    work = decode_work(encode_work(JOB, 1_800_000_500.0, saved_bytes=7))
+    work = decode_job(encode_job(JOB, 1_800_000_500.0, saved_bytes=7))
 
     assert work.spec == JOB.spec
     assert work.saved_bytes == 7
@@ -44,7 +44,7 @@ def test_a_job_travels_with_its_owner_its_age_and_its_moves() -> None:
 def test_a_job_that_never_ran_was_not_moved_by_going_elsewhere() -> None:
     waiting = replace(JOB, attempt=0, moved_unix_seconds=())
 
-    assert decode_work(encode_work(waiting, 1_800_000_500.0)).moved_unix_seconds == ()
+    assert decode_job(encode_job(waiting, 1_800_000_500.0)).moved_unix_seconds == ()
 
 
 @pytest.mark.parametrize(
@@ -64,10 +64,10 @@ def test_a_job_that_never_ran_was_not_moved_by_going_elsewhere() -> None:
     ids=lambda one: str(one)[:40],
 )
 def test_a_job_that_cannot_be_is_refused_in_one_line(change: dict[str, object], words: str) -> None:
-    document = json.loads(encode_work(JOB, 1.0)) | change
+    document = json.loads(encode_job(JOB, 1.0)) | change
 
     with pytest.raises(Malformed, match=words):
-        decode_work(json.dumps(document).encode())
+        decode_job(json.dumps(document).encode())
 
 
 def test_whose_work_is_asked_about_is_read_back() -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.power.limits.arbiter import Claim, Source, arbitrate, narrow
+from esnode.power.limits.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
 from esnode.readings.limits import LimitRange
 
 RANGE = LimitRange(
@@ -10,27 +10,30 @@ RANGE = LimitRange(
 )
 
 
-def claim(source: Source, watts: int) -> Claim:
-    return Claim(source=source, watts=watts)
+def claim(source: ClaimSource, watts: int) -> LimitClaim:
+    return LimitClaim(source=source, watts=watts)
 
 
 @pytest.mark.parametrize(
     ("claims", "watts", "source"),
     [
-        pytest.param([(Source.THERMAL, 500)], 500, Source.THERMAL, id="one"),
+        pytest.param([(ClaimSource.THERMAL, 500)], 500, ClaimSource.THERMAL, id="one"),
         pytest.param(
-            [(Source.OTHER, 400), (Source.THERMAL, 500)], 400, Source.OTHER, id="the-lowest"
+            [(ClaimSource.OTHER, 400), (ClaimSource.THERMAL, 500)],
+            400,
+            ClaimSource.OTHER,
+            id="the-lowest",
         ),
         pytest.param(
-            [(Source.DEVICE, 400), (Source.THERMAL, 400)],
+            [(ClaimSource.DEVICE, 400), (ClaimSource.THERMAL, 400)],
             400,
-            Source.THERMAL,
+            ClaimSource.THERMAL,
             id="of-two-alike-the-first-by-rank",
         ),
     ],
 )
 def test_the_lowest_claim_binds_in_whatever_order_they_come(
-    claims: list[tuple[Source, int]], watts: int, source: Source
+    claims: list[tuple[ClaimSource, int]], watts: int, source: ClaimSource
 ) -> None:
     for order in (claims, claims[::-1]):
         binding = arbitrate([claim(*one) for one in order])
@@ -56,6 +59,6 @@ def test_without_claims_the_range_stays_as_it_is() -> None:
 def test_a_claim_lowers_the_end_of_a_range_and_never_raises_it(
     watts: int, least: int, most: int
 ) -> None:
-    left = narrow(RANGE, claim(Source.THERMAL, watts))
+    left = narrow(RANGE, claim(ClaimSource.THERMAL, watts))
 
     assert (left.minimum_watts, left.maximum_watts) == (least, most)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.power.limits.compliance import WAIT_SECONDS, Obedience
+from esnode.power.limits.compliance import WAIT_SECONDS, ComplianceMonitor
 
 SETTLE_SECONDS = 2.0
 
@@ -11,9 +11,9 @@ def play(
     limits: list[tuple[float, int | None]],
     draws: list[tuple[float, float]],
     until: float,
-) -> tuple[Obedience, list[str]]:
+) -> tuple[ComplianceMonitor, list[str]]:
     """A GPU at 700 W takes these limits, and draws so much, each at its time."""
-    obedience, lines = Obedience(SETTLE_SECONDS), []
+    obedience, lines = ComplianceMonitor(SETTLE_SECONDS), []
     obedience.limited("gpu0", 700, -100.0)
     events = sorted([(at, 0, watts) for at, watts in limits] + [(at, 1, w) for at, w in draws])
     for at, is_draw, watts in events:

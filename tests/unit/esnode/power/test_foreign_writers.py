@@ -1,11 +1,11 @@
 from itertools import pairwise
 
 from esnode.power.limits.external_writers import (
-    CameBack,
-    ForeignWriters,
-    GivenUp,
-    LowerAgain,
-    LowerRespected,
+    ExternallyLowered,
+    ExternallyRaised,
+    ExternalWriters,
+    LimitContested,
+    LimitReset,
 )
 from esnode.readings.limits import EnforcedLimit
 
@@ -14,17 +14,17 @@ def found(enforced: int | None, requested: int | None = None) -> list[EnforcedLi
     return [EnforcedLimit(device="a", enforced_watts=enforced, requested_watts=requested)]
 
 
-def writers(ours: int = 400) -> ForeignWriters:
-    made = ForeignWriters(settle_seconds=2.0)
+def writers(ours: int = 400) -> ExternalWriters:
+    made = ExternalWriters(settle_seconds=2.0)
     made.wrote("a", ours, now=0.0)
     return made
 
 
-def insist(foreign: ForeignWriters, now: float) -> float:
+def insist(foreign: ExternalWriters, now: float) -> float:
     """Let somebody raise the device and ourselves lower it, until the device is given up."""
     for _ in range(3):
         (finding,) = foreign.judge(found(700, 700), now)
-        assert isinstance(finding, LowerAgain)
+        assert isinstance(finding, ExternallyRaised)
         foreign.wrote("a", finding.watts, now)
         now += 3.0
     foreign.judge(found(700, 700), now)
@@ -39,7 +39,7 @@ def test_what_is_as_we_set_it_is_no_news() -> None:
 
 
 def test_a_device_that_we_never_wrote_is_not_judged() -> None:
-    assert ForeignWriters().judge(found(700, 700), 10.0) == ()
+    assert ExternalWriters().judge(found(700, 700), 10.0) == ()
 
 
 def test_nothing_is_judged_before_a_write_has_settled() -> None:
@@ -60,7 +60,7 @@ def test_a_lower_limit_is_respected_and_told_once() -> None:
     second = foreign.judge(found(300, 300), 11.0)
 
     assert first == (
-        LowerRespected(device="a", ours_watts=400, found_watts=300, is_out_of_band=False),
+        ExternallyLowered(device="a", ours_watts=400, found_watts=300, is_out_of_band=False),
     )
     assert (
         first[0].reason == "limited to 300 W by an unknown writer, below the requested 400 W; "
@@ -132,10 +132,10 @@ def test_a_higher_limit_is_lowered_three_times_and_then_given_up() -> None:
         foreign.wrote("a", 400, now)
 
     assert findings == [
-        LowerAgain(device="a", watts=400, found_watts=700, attempt_count=1),
-        LowerAgain(device="a", watts=400, found_watts=700, attempt_count=2),
-        LowerAgain(device="a", watts=400, found_watts=700, attempt_count=3),
-        GivenUp(device="a", ours_watts=400, found_watts=700),
+        ExternallyRaised(device="a", watts=400, found_watts=700, attempt_count=1),
+        ExternallyRaised(device="a", watts=400, found_watts=700, attempt_count=2),
+        ExternallyRaised(device="a", watts=400, found_watts=700, attempt_count=3),
+        LimitContested(device="a", ours_watts=400, found_watts=700),
     ]
     assert foreign.is_given_up("a")
     assert findings[-1].reason.endswith("the device is counted at 700 W and lowered every 60 s")
@@ -160,7 +160,7 @@ def test_ten_minutes_of_peace_begin_the_count_anew() -> None:
     foreign.judge(found(400, 400), 610.0)
     (finding,) = foreign.judge(found(700, 700), 620.0)
 
-    assert isinstance(finding, LowerAgain)
+    assert isinstance(finding, ExternallyRaised)
     assert finding.attempt_count == 1
 
 
@@ -172,7 +172,7 @@ def test_less_than_ten_minutes_of_peace_do_not() -> None:
     foreign.judge(found(400, 400), 609.0)
     (finding,) = foreign.judge(found(700, 700), 609.5)
 
-    assert isinstance(finding, LowerAgain)
+    assert isinstance(finding, ExternallyRaised)
     assert finding.attempt_count == 2
 
 
@@ -195,7 +195,7 @@ def test_a_given_up_device_stays_so_while_it_is_found_higher_and_is_lowered_once
     lowered = []
     for second in range(1, 601):
         for finding in foreign.judge(found(700, 700), now + second):
-            assert isinstance(finding, LowerAgain)
+            assert isinstance(finding, ExternallyRaised)
             lowered.append(second)
             foreign.wrote("a", 400, now + second)
 
@@ -212,13 +212,13 @@ def test_a_limit_that_was_out_of_sight_and_returns_higher_is_nobodys() -> None:
         foreign.judge([EnforcedLimit(device="a", enforced_watts=None, requested_watts=None)], now)
 
         assert foreign.judge(found(700, 700), now + 5.0) == (
-            CameBack(device="a", ours_watts=400, found_watts=700),
+            LimitReset(device="a", ours_watts=400, found_watts=700),
         )
         foreign.wrote("a", 400, now + 5.0)
 
     assert not foreign.is_given_up("a")
     (finding,) = foreign.judge(found(700, 700), 400.0)
-    assert isinstance(finding, LowerAgain)
+    assert isinstance(finding, ExternallyRaised)
 
 
 def test_a_lower_limit_is_respected_also_after_it_was_out_of_sight() -> None:
@@ -227,7 +227,7 @@ def test_a_lower_limit_is_respected_also_after_it_was_out_of_sight() -> None:
 
     (finding,) = foreign.judge(found(300, 300), 20.0)
 
-    assert isinstance(finding, LowerRespected)
+    assert isinstance(finding, ExternallyLowered)
 
 
 def test_after_an_operators_release_a_lower_limit_is_set_again_too() -> None:
@@ -237,7 +237,7 @@ def test_after_an_operators_release_a_lower_limit_is_set_again_too() -> None:
     foreign.release("a")
 
     assert foreign.judge(found(300, 300), 20.0) == (
-        CameBack(device="a", ours_watts=400, found_watts=300),
+        LimitReset(device="a", ours_watts=400, found_watts=300),
     )
     assert foreign.ceiling_watts("a") is None
 

@@ -6,18 +6,18 @@ import pytest
 import trio
 import trio.testing
 
-from esnode.power.gate import FILE, Gate, closed_line, gate_document
+from esnode.power.gate import FILE, PowerGate, closed_line, gate_document
 
 
 def test_a_gate_is_shut_until_somebody_knows_better() -> None:
-    gate = Gate()
+    gate = PowerGate()
 
     assert not gate.is_open
     assert gate.reason == "the agent is starting"
 
 
 async def test_whoever_waits_is_let_through_when_it_opens() -> None:
-    gate = Gate()
+    gate = PowerGate()
     passed: list[str] = []
 
     async def pass_through() -> None:
@@ -36,7 +36,7 @@ async def test_whoever_waits_is_let_through_when_it_opens() -> None:
 
 
 async def test_every_change_is_seen_and_nothing_else() -> None:
-    gate = Gate("shut")
+    gate = PowerGate("shut")
     changes: list[str] = []
 
     async def watch() -> None:
@@ -58,14 +58,14 @@ async def test_every_change_is_seen_and_nothing_else() -> None:
     assert gate.is_governed
 
 
-def written(folder: Path, gate: Gate, boot_id: str = "boot-1") -> Path:
+def written(folder: Path, gate: PowerGate, boot_id: str = "boot-1") -> Path:
     file = folder / FILE
     file.write_text(gate_document(gate, boot_id=boot_id))
     return file
 
 
-def governed(reason: str) -> Gate:
-    gate = Gate()
+def governed(reason: str) -> PowerGate:
+    gate = PowerGate()
     if reason:
         gate.close(reason, is_governed=True)
     else:
@@ -95,7 +95,7 @@ def test_the_file_speaks_for_its_own_boot(
 
 
 def test_a_machine_that_nobody_governs_may_work(tmp_path: Path) -> None:
-    gate = Gate()
+    gate = PowerGate()
     gate.open()
 
     assert closed_line(tmp_path / "absent", boot_id="boot-1") is None

@@ -7,8 +7,8 @@ import pytest
 import trio
 
 from esnode.power import audit as audit_module
-from esnode.power.audit import PowerAudit, keep_gate_file
-from esnode.power.gate import FILE, Gate, closed_line
+from esnode.power.audit import PowerAudit, sync_gate_file
+from esnode.power.gate import FILE, PowerGate, closed_line
 from tests.support.harness.hosts import until
 
 
@@ -80,7 +80,7 @@ def test_lines_that_nobody_writes_are_bounded(tmp_path: Path) -> None:
 
 
 async def test_the_gate_file_follows_the_gate(tmp_path: Path) -> None:
-    gate = Gate("not yet")
+    gate = PowerGate("not yet")
     file = tmp_path / "power" / FILE
 
     def says(is_open: bool) -> bool:
@@ -90,7 +90,7 @@ async def test_the_gate_file_follows_the_gate(tmp_path: Path) -> None:
             return False
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(keep_gate_file, gate, file.parent, lambda: "boot-1")
+        nursery.start_soon(sync_gate_file, gate, file.parent, lambda: "boot-1")
         await until(lambda: says(False))
         gate.open(is_governed=True)
         await until(lambda: says(True))
@@ -105,13 +105,13 @@ async def test_a_disk_that_refused_the_gate_file_is_asked_again(
 ) -> None:
     """Nothing else would ever write it: the gate may stay as it is for months."""
     monkeypatch.setattr(audit_module, "GATE_RETRY_SECONDS", 0.01)
-    gate = Gate("shut")
+    gate = PowerGate("shut")
     gate.open(is_governed=True)
     in_the_way = tmp_path / f".{FILE}.new"
     in_the_way.mkdir()
 
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(keep_gate_file, gate, tmp_path, lambda: "boot-1")
+        nursery.start_soon(sync_gate_file, gate, tmp_path, lambda: "boot-1")
         await until((tmp_path / FILE).exists)
         assert closed_line(tmp_path / FILE, boot_id="boot-1") is not None
         in_the_way.rmdir()

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from esnode.power.demand_estimator import Wishes
-from esnode.power.devices import Devices
+from esnode.power.demand_estimator import NodeDemandEstimator
+from esnode.power.devices import PowerDevices
 from esnode.power.draws import DeviceLoad
 from esnode.readings.limits import EnforcedLimit
 from tests.support.harness.setter_bench import SetterBench, at
@@ -13,7 +13,7 @@ from tests.unit.esnode.power.test_power_devices import EXACT, Machine, limits_of
 from tests.unit.esnode.power.test_power_loads import snapshot
 
 
-def idle_for(devices: Devices, seconds: int) -> None:
+def idle_for(devices: PowerDevices, seconds: int) -> None:
     for second in range(1, seconds):
         devices.rest.observe(
             draw_watts=500.0, devices_watts=400.0, cap_watts=None, efficiency=EXACT,
@@ -32,7 +32,7 @@ def idle_for(devices: Devices, seconds: int) -> None:
 def test_an_idle_meter_lowers_nothing_that_bounds_the_machine(
     rest_watts: int | None, counted_watts: int
 ) -> None:
-    devices = Devices(settle_seconds=2.0, rest_watts=rest_watts, efficiency=EXACT)
+    devices = PowerDevices(settle_seconds=2.0, rest_watts=rest_watts, efficiency=EXACT)
     devices.found([limits_of("gpu0"), limits_of("gpu1")])
 
     idle_for(devices, 4000)
@@ -184,7 +184,7 @@ def test_a_bound_is_measured_once_every_device_was_seen_below_its_limit() -> Non
 def test_a_gpu_without_a_range_leaves_the_machine_unbounded(
     rest_watts: int | None, says_none: bool, line: str | None
 ) -> None:
-    devices = Devices(settle_seconds=2.0, rest_watts=rest_watts, efficiency=EXACT)
+    devices = PowerDevices(settle_seconds=2.0, rest_watts=rest_watts, efficiency=EXACT)
     devices.found([limits_of("gpu0")])
     devices.seen([EnforcedLimit(device="gpu0", enforced_watts=700, requested_watts=700)], 0.0)
 
@@ -209,9 +209,9 @@ def test_a_gpu_that_is_found_later_counts_from_then_on() -> None:
 
 def test_watts_that_no_journal_lets_a_machine_take_are_wanted_no_more(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, gpu=at(300))
-    devices = Devices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
+    devices = PowerDevices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
     devices.found(bench.ranges().ranges)
-    wishes = Wishes()
+    wishes = NodeDemandEstimator()
     held_back = snapshot(300, 400, reasons=("sw_power_cap",))
     bench.journal.path.unlink(missing_ok=True)
     bench.journal.path.mkdir()  # nothing can be written there

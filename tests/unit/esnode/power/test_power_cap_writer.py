@@ -6,8 +6,8 @@ import pytest
 import trio
 
 from cluster.rack.actuator import HardwareRefused
-from esnode.power.cap_writer import OBEY_SECONDS_MIN, TOLD_MAX, PowerHardware
-from esnode.power.devices import Devices
+from esnode.power.cap_writer import APPLY_SECONDS_MIN, RECENT_NOTICES_MAX, CapWriter
+from esnode.power.devices import PowerDevices
 from esnode.power.limits.supply import Efficiency
 from esnode.power.setter import Journal, PowerSetter
 from esnode.runtime.clock import boottime_seconds
@@ -47,9 +47,11 @@ async def test_a_cap_that_is_overtaken_is_not_waited_for(
     tmp_path: Path, is_overtaken: bool, is_waited_for: bool
 ) -> None:
     device = MemoryDevice(is_late=True)
-    devices = Devices(settle_seconds=0.2, rest_watts=100, efficiency=Efficiency(points=((0, 1.0),)))
+    devices = PowerDevices(
+        settle_seconds=0.2, rest_watts=100, efficiency=Efficiency(points=((0, 1.0),))
+    )
     setter = PowerSetter([MemoryDevices({"gpu": device})], Journal(tmp_path))
-    hardware = PowerHardware(setter, devices, clock=boottime_seconds, tell=lambda told: None)
+    hardware = CapWriter(setter, devices, clock=boottime_seconds, tell=lambda told: None)
     await hardware.discover()
     began = trio.current_time()
 
@@ -57,24 +59,26 @@ async def test_a_cap_that_is_overtaken_is_not_waited_for(
         500, "a test", lambda in_force, begun: None, is_overtaken=lambda: is_overtaken
     )
 
-    assert (trio.current_time() - began >= OBEY_SECONDS_MIN) == is_waited_for
+    assert (trio.current_time() - began >= APPLY_SECONDS_MIN) == is_waited_for
     assert (device.requested_watts, in_force) == (400, 800)
 
 
 async def test_who_fights_over_a_limit_for_months_fills_no_memory(tmp_path: Path) -> None:
     device, now, told = MemoryDevice(), [0.0], list[str]()
-    devices = Devices(settle_seconds=0.2, rest_watts=100, efficiency=Efficiency(points=((0, 1.0),)))
+    devices = PowerDevices(
+        settle_seconds=0.2, rest_watts=100, efficiency=Efficiency(points=((0, 1.0),))
+    )
     setter = PowerSetter([MemoryDevices({"gpu": device})], Journal(tmp_path))
-    hardware = PowerHardware(
+    hardware = CapWriter(
         setter, devices, clock=lambda: now[0], tell=lambda one: told.append(one.line)
     )
     await hardware.discover()
     await hardware.set_cap(800, "a test", lambda *_: None, is_overtaken=lambda: True)
 
-    for watts in range(690, 690 - TOLD_MAX - 20, -1):
+    for watts in range(690, 690 - RECENT_NOTICES_MAX - 20, -1):
         now[0] += 100.0
         device.enforced_watts = device.requested_watts = watts
         await hardware.look()
 
-    assert len(told) == TOLD_MAX + 20
-    assert len(hardware._told) == TOLD_MAX
+    assert len(told) == RECENT_NOTICES_MAX + 20
+    assert len(hardware._told) == RECENT_NOTICES_MAX

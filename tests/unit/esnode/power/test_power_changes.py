@@ -5,19 +5,19 @@ from typing import Any
 
 import pytest
 
-from cluster.rack.ledger.commands import BudgetSet, Joined, Retired, encode_decree
-from cluster.rack.units import FIRST_EPOCH, CurrencyId, Epoch
-from esnode.power.admin.budgets import find_charter, lowest_budget_watts, plan_budget
-from esnode.power.admin.errors import CannotOrder
-from esnode.power.admin.inventory import CurrencyKnown, Machine, SlotKnown
-from esnode.power.admin.memberships import Newcomer, RetirePlan, plan_join, plan_retire
+from cluster.rack.ledger.commands import BudgetSet, JoinCommand, RetireCommand, encode_power_command
+from cluster.rack.units import FIRST_EPOCH, Epoch, PowerDomainId
+from esnode.power.admin.budgets import find_domain_config, lowest_budget_watts, plan_budget
+from esnode.power.admin.errors import PowerCommandError
+from esnode.power.admin.inventory import InventoryDomain, InventoryNode, InventorySlot
+from esnode.power.admin.memberships import RetirePlan, SlotAssignment, plan_join, plan_retire
 from tests.support.builders.power_documents import RACK, Log, charter_of, founded, machine, node_id
 
 MACHINES = (machine(1), machine(2), machine(3), machine(4))
 SWITCH_AND_EMPTY = 1500
 
 
-def slot(number: int, **more: Any) -> SlotKnown:
+def slot(number: int, **more: Any) -> InventorySlot:
     known: dict[str, Any] = {
         "slot": f"u{number:02}",
         "node_id": node_id(number),
@@ -30,11 +30,11 @@ def slot(number: int, **more: Any) -> SlotKnown:
         "epoch": FIRST_EPOCH,
         "age_seconds": 0.4,
     }
-    return SlotKnown(**(known | more))
+    return InventorySlot(**(known | more))
 
 
-def known(*slots: SlotKnown, epoch: Epoch | None = FIRST_EPOCH) -> CurrencyKnown:
-    return CurrencyKnown(
+def known(*slots: InventorySlot, epoch: Epoch | None = FIRST_EPOCH) -> InventoryDomain:
+    return InventoryDomain(
         currency=RACK, epoch=epoch, version=1, slots=slots or (slot(1), slot(2), slot(3))
     )
 
@@ -57,7 +57,7 @@ def test_the_lowest_budget_pays_for_all_floors_and_the_margin() -> None:
 
     assert lowest == 4640  # 4500 / 0.97
     plan_budget(charter, lowest, known=known(), machines=MACHINES, settles=())
-    with pytest.raises(CannotOrder, match=r"4,639 W is too low.*the minimum is 4,640 W"):
+    with pytest.raises(PowerCommandError, match=r"4,639 W is too low.*the minimum is 4,640 W"):
         plan_budget(charter, lowest - 1, known=known(), machines=MACHINES, settles=())
 
 
@@ -117,25 +117,27 @@ def test_a_fork_is_settled_by_naming_its_other_ends() -> None:
     ],
 )
 def test_a_rack_without_a_budget_is_told(text: str, says: str) -> None:
-    with pytest.raises(CannotOrder, match=says):
-        find_charter(text, {}, ("r01",))
+    with pytest.raises(PowerCommandError, match=says):
+        find_domain_config(text, {}, ("r01",))
 
 
 def test_a_rack_is_found_by_its_name_and_by_that_of_its_currency() -> None:
     charter = charter_of(founded())
     charters = {RACK: charter}
 
-    assert find_charter("r01", charters, ("r01",)) is charter
-    assert find_charter("rack:r01", charters, ("r01",)) is charter
+    assert find_domain_config("r01", charters, ("r01",)) is charter
+    assert find_domain_config("rack:r01", charters, ("r01",)) is charter
 
 
 # -- joining --------------------------------------------------------------------------------------
 
 
-def join(charter_decrees: tuple[Any, ...], machine: Machine, slot_name: str, **more: Any) -> Joined:
+def join(
+    charter_decrees: tuple[Any, ...], machine: InventoryNode, slot_name: str, **more: Any
+) -> JoinCommand:
     return plan_join(
         charter_of(*charter_decrees),
-        Newcomer(machine=machine, slot=slot_name),
+        SlotAssignment(machine=machine, slot=slot_name),
         known=more.get("known", known()),
         machines=MACHINES,
     )
@@ -144,11 +146,11 @@ def join(charter_decrees: tuple[Any, ...], machine: Machine, slot_name: str, **m
 def test_a_node_joins_an_empty_slot_in_the_present_epoch() -> None:
     decree = join((founded(),), machine(4), "u41")
 
-    assert decree == Joined(currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH)
+    assert decree == JoinCommand(currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH)
     assert node_id(4) in charter_of(founded(), decree).members_of(FIRST_EPOCH)
 
 
-OPEN = Retired(
+OPEN = RetireCommand(
     currency=RACK, epoch=FIRST_EPOCH, rank=0, members=(node_id(1), node_id(2), node_id(3)),
     out=(node_id(3),),
 )  # fmt: skip
@@ -184,9 +186,9 @@ OPEN = Retired(
     ],
 )
 def test_a_join_that_would_be_ignored_is_refused(
-    decrees: tuple[Any, ...], who: Machine, where: str, says: str
+    decrees: tuple[Any, ...], who: InventoryNode, where: str, says: str
 ) -> None:
-    with pytest.raises(CannotOrder, match=says):
+    with pytest.raises(PowerCommandError, match=says):
         join(decrees, who, where)
 
 
@@ -194,7 +196,7 @@ def test_a_retired_identity_does_not_come_back() -> None:
     second = Epoch(2, 0)
     told = known(slot(1, epoch=second), slot(2, epoch=second), epoch=second)
 
-    with pytest.raises(CannotOrder, match="gpu-03 was retired under this identity"):
+    with pytest.raises(PowerCommandError, match="gpu-03 was retired under this identity"):
         join((founded(), OPEN), machine(3), "u03", known=told)
 
 
@@ -204,7 +206,7 @@ OFF = machine(3, state="failed", heard_seconds=400.0)
 HERE = (machine(1), machine(2), OFF, machine(4))
 
 
-def retire(*decrees: Any, who: Machine = OFF, **more: Any) -> RetirePlan:
+def retire(*decrees: Any, who: InventoryNode = OFF, **more: Any) -> RetirePlan:
     options: dict[str, Any] = {
         "evidence": "outlet 3 is switched off",
         "newcomer": None,
@@ -218,7 +220,7 @@ def retire(*decrees: Any, who: Machine = OFF, **more: Any) -> RetirePlan:
 def test_a_machine_that_is_off_retires() -> None:
     plan = retire()
 
-    assert plan.decree == Retired(
+    assert plan.decree == RetireCommand(
         currency=RACK,
         epoch=FIRST_EPOCH,
         rank=0,
@@ -227,11 +229,11 @@ def test_a_machine_that_is_off_retires() -> None:
         evidence="outlet 3 is switched off",
     )
     assert (plan.gone, plan.signers, plan.absent) == (("gpu-03",), ("gpu-01", "gpu-02"), ())
-    encode_decree(plan.decree)
+    encode_power_command(plan.decree)
 
 
 def test_a_replacement_comes_into_the_slot_and_signs() -> None:
-    plan = retire(newcomer=Newcomer(machine=machine(4), slot="u03"))
+    plan = retire(newcomer=SlotAssignment(machine=machine(4), slot="u03"))
 
     assert plan.decree.added == ((node_id(4), "u03"),)
     assert plan.signers == ("gpu-01", "gpu-02", "gpu-04")
@@ -241,7 +243,7 @@ def test_a_replacement_comes_into_the_slot_and_signs() -> None:
 def test_a_second_death_makes_a_superset_of_the_next_rank() -> None:
     second = machine(2, state="failed", heard_seconds=90.0)
     machines = (machine(1), second, OFF, machine(4))
-    first = retire(newcomer=Newcomer(machine=machine(4), slot="u03")).decree
+    first = retire(newcomer=SlotAssignment(machine=machine(4), slot="u03")).decree
 
     plan = retire(founded(), first, who=second, machines=machines)
 
@@ -254,7 +256,7 @@ def test_a_second_death_makes_a_superset_of_the_next_rank() -> None:
 
 def test_a_newcomer_that_dies_before_the_epoch_ends_is_left_out_of_the_next_rank() -> None:
     dead = machine(4, state="failed", heard_seconds=90.0)
-    first = retire(newcomer=Newcomer(machine=machine(4), slot="u03")).decree
+    first = retire(newcomer=SlotAssignment(machine=machine(4), slot="u03")).decree
 
     plan = retire(founded(), first, who=dead, machines=(machine(1), machine(2), OFF, dead))
 
@@ -273,9 +275,9 @@ def test_a_newcomer_that_dies_before_the_epoch_ends_is_left_out_of_the_next_rank
     ],
 )
 def test_who_may_still_draw_power_is_not_retired_even_if_an_operator_insists(
-    who: Machine, says: str
+    who: InventoryNode, says: str
 ) -> None:
-    with pytest.raises(CannotOrder, match=says):
+    with pytest.raises(PowerCommandError, match=says):
         retire(who=who, is_insisting=True)
 
 
@@ -283,7 +285,7 @@ def test_absent_signers_are_named_unless_an_operator_insists() -> None:
     machines = (machine(1), machine(2, state="failed", heard_seconds=75.0), OFF)
     told = known(slot(1), slot(2, age_seconds=75.0), slot(3, age_seconds=400.0))
 
-    with pytest.raises(CannotOrder, match=r"within 60 s: gpu-02 \(75 s ago\)"):
+    with pytest.raises(PowerCommandError, match=r"within 60 s: gpu-02 \(75 s ago\)"):
         retire(machines=machines, known=told)
     plan = retire(machines=machines, known=told, is_insisting=True)
     assert plan.absent == ("gpu-02 (75 s ago)",)
@@ -292,7 +294,7 @@ def test_absent_signers_are_named_unless_an_operator_insists() -> None:
 def test_a_signer_that_was_never_heard_is_named_so() -> None:
     told = known(slot(1), slot(2, age_seconds=None), slot(3))
 
-    with pytest.raises(CannotOrder, match=f"{node_id(2).short} .never seen."):
+    with pytest.raises(PowerCommandError, match=f"{node_id(2).short} .never seen."):
         retire(machines=(machine(1), OFF), known=told)
 
 
@@ -311,9 +313,9 @@ def test_a_signer_that_was_never_heard_is_named_so() -> None:
     ],
 )  # fmt: skip
 def test_nothing_is_signed_while_epochs_differ(
-    told: CurrencyKnown, decrees: tuple[Any, ...], says: str
+    told: InventoryDomain, decrees: tuple[Any, ...], says: str
 ) -> None:
-    with pytest.raises(CannotOrder, match=says):
+    with pytest.raises(PowerCommandError, match=says):
         retire(*decrees, known=told)
 
 
@@ -329,7 +331,7 @@ def test_a_silent_member_that_stayed_in_the_old_epoch_can_be_retired_in_the_new_
 
 
 def test_the_same_machine_is_not_retired_twice() -> None:
-    with pytest.raises(CannotOrder, match=r"gpu-03 .* is already retired"):
+    with pytest.raises(PowerCommandError, match=r"gpu-03 .* is already retired"):
         retire(founded(), OPEN)
 
 
@@ -337,23 +339,23 @@ def test_somebody_has_to_stay() -> None:
     alone = founded(1)
     off = machine(1, state="failed", is_asked=False)
 
-    with pytest.raises(CannotOrder, match="at least one member must remain"):
+    with pytest.raises(PowerCommandError, match="at least one member must remain"):
         retire(alone, who=off, known=known(slot(1)), is_insisting=True)
 
 
 def test_evidence_is_one_line() -> None:
-    with pytest.raises(CannotOrder, match="--evidence must be one line"):
+    with pytest.raises(PowerCommandError, match="--evidence must be one line"):
         retire(evidence="two\nlines")
 
 
 def test_currencies_of_several_racks_take_nodes_of_each() -> None:
-    row = CurrencyId("row:3")
+    row = PowerDomainId("row:3")
     charter = charter_of(founded())
     of_row = replace(charter, founded=replace(charter.founded, currency=row))
 
     decree = plan_join(
         of_row,
-        Newcomer(machine=machine(4, rack="r02"), slot="u41"),
+        SlotAssignment(machine=machine(4, rack="r02"), slot="u41"),
         known=replace(known(), currency=row),
         machines=MACHINES,
     )

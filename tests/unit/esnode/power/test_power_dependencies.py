@@ -7,9 +7,14 @@ from pathlib import Path
 import pytest
 
 from esnode.power.audit import PowerAudit
-from esnode.power.dependencies import ALARMS_MAX, SHOWN_SECONDS, Means, PowerTerms
-from esnode.power.gate import Gate
-from esnode.power.ledger_store import PowerLogs
+from esnode.power.dependencies import (
+    ALARMS_MAX,
+    SHOWN_SECONDS,
+    NodePowerSettings,
+    PowerDependencies,
+)
+from esnode.power.gate import PowerGate
+from esnode.power.ledger_store import LedgerStore
 
 
 @dataclass
@@ -33,11 +38,11 @@ def told() -> list[str]:
 
 
 @pytest.fixture
-def means(tmp_path: Path, clock: Clock, told: list[str]) -> Means:
-    return Means(
-        terms=PowerTerms(settle_seconds=1.0),
-        gate=Gate(),
-        logs=PowerLogs(tmp_path, told.append),
+def means(tmp_path: Path, clock: Clock, told: list[str]) -> PowerDependencies:
+    return PowerDependencies(
+        terms=NodePowerSettings(settle_seconds=1.0),
+        gate=PowerGate(),
+        logs=LedgerStore(tmp_path, told.append),
         audit=PowerAudit(tmp_path, clock),
         clock=clock,
         rng=random.Random(1),
@@ -47,7 +52,7 @@ def means(tmp_path: Path, clock: Clock, told: list[str]) -> Means:
 
 
 def test_what_stands_is_told_once_and_gone_soon_after_its_cause(
-    means: Means, clock: Clock, told: list[str]
+    means: PowerDependencies, clock: Clock, told: list[str]
 ) -> None:
     seen = []
     for _ in range(60):
@@ -61,7 +66,7 @@ def test_what_stands_is_told_once_and_gone_soon_after_its_cause(
     assert means.alarms == ()
 
 
-def test_what_has_happened_is_shown_for_an_hour(means: Means, clock: Clock) -> None:
+def test_what_has_happened_is_shown_for_an_hour(means: PowerDependencies, clock: Clock) -> None:
     means.alarm("the machine has started anew")
     clock.now += SHOWN_SECONDS - 1.0
     before = means.alarms
@@ -70,7 +75,7 @@ def test_what_has_happened_is_shown_for_an_hour(means: Means, clock: Clock) -> N
     assert (before, means.alarms) == (("the machine has started anew",), ())
 
 
-def test_the_latest_alarms_are_kept(means: Means) -> None:
+def test_the_latest_alarms_are_kept(means: PowerDependencies) -> None:
     lines = [f"line {number}" for number in range(ALARMS_MAX + 3)]
     for line in lines:
         means.alarm(line)

@@ -2,9 +2,9 @@
 
 import pytest
 
-from esnode.power.devices import Devices
+from esnode.power.devices import PowerDevices
 from esnode.power.draws import DeviceLoad
-from esnode.power.limits.external_writers import GivenUp, LowerAgain
+from esnode.power.limits.external_writers import ExternallyRaised, LimitContested
 from esnode.power.limits.supply import Efficiency
 from esnode.readings.limits import (
     EnforcedLimit,
@@ -31,7 +31,7 @@ class Machine:
     """Two devices that obey at once; the rest of the machine draws 100 W."""
 
     def __init__(self, *kinds: Kind) -> None:
-        self.devices = Devices(settle_seconds=SETTLE_SECONDS, rest_watts=100, efficiency=EXACT)
+        self.devices = PowerDevices(settle_seconds=SETTLE_SECONDS, rest_watts=100, efficiency=EXACT)
         self.names = [f"{kind}{place}" for place, kind in enumerate(kinds or ("gpu", "gpu"))]
         self.devices.found(
             limits_of(name, "cpu" if name.startswith("cpu") else "gpu") for name in self.names
@@ -167,7 +167,12 @@ def test_somebody_who_goes_on_raising_a_device_makes_it_count_at_what_is_found()
         findings += machine.see(10.0 * round_)
         machine.write(10.0 * round_ + 1)
 
-    assert [type(one) for one in findings] == [LowerAgain, LowerAgain, LowerAgain, GivenUp]
+    assert [type(one) for one in findings] == [
+        ExternallyRaised,
+        ExternallyRaised,
+        ExternallyRaised,
+        LimitContested,
+    ]
     machine.in_force["gpu0"] = 650
     machine.see(60.0)
     machine.write(61.0)
@@ -232,7 +237,7 @@ def test_who_raises_all_devices_again_and_again_is_lowered_each_minute_and_count
 def test_the_range_of_a_machine_counts_its_worst_rest(
     rest_watts: int | None, lowest: int, highest: int
 ) -> None:
-    devices = Devices(settle_seconds=2.0, rest_watts=rest_watts, efficiency=EXACT)
+    devices = PowerDevices(settle_seconds=2.0, rest_watts=rest_watts, efficiency=EXACT)
     devices.found([limits_of("gpu0"), limits_of("gpu1")])
 
     for second in range(1, 2000):

@@ -2,11 +2,11 @@
 
 import pytest
 
-from esnode.power.draws import DeviceLoad, Draws
+from esnode.power.draws import DeviceLoad, DrawTracker
 from esnode.readings.limits import EnforcedLimit
 
 
-def look(draws: Draws, watts: int | None, at: float, *, is_held_back: bool = False) -> None:
+def look(draws: DrawTracker, watts: int | None, at: float, *, is_held_back: bool = False) -> None:
     said = EnforcedLimit(
         device="gpu0",
         enforced_watts=700,
@@ -22,7 +22,7 @@ def look(draws: Draws, watts: int | None, at: float, *, is_held_back: bool = Fal
     [pytest.param(0.2, 600.0, id="of a job"), pytest.param(0.4, 100.0, id="its end")],
 )
 def test_a_short_pause_is_none(pause_seconds: float, expected: float) -> None:
-    draws = Draws(2.0)
+    draws = DrawTracker(2.0)
     look(draws, 600, 10.0)
 
     look(draws, 100, 10.0 + pause_seconds)
@@ -31,7 +31,7 @@ def test_a_short_pause_is_none(pause_seconds: float, expected: float) -> None:
 
 
 def test_a_device_that_says_its_draw_in_snapshots_alone_is_known_by_them() -> None:
-    draws = Draws(2.0)
+    draws = DrawTracker(2.0)
     look(draws, None, 10.0)
 
     draws.loaded({"gpu0": DeviceLoad(draw_watts=300.0, is_capped=True, age_seconds=1.0)}, 10.5)
@@ -41,7 +41,7 @@ def test_a_device_that_says_its_draw_in_snapshots_alone_is_known_by_them() -> No
 
 
 def test_looks_that_have_ended_say_no_more_than_a_snapshot() -> None:
-    draws = Draws(2.0)
+    draws = DrawTracker(2.0)
     look(draws, 600, 10.0)
 
     draws.loaded({"gpu0": DeviceLoad(draw_watts=80.0, is_capped=False, age_seconds=1.0)}, 20.0)
@@ -50,7 +50,7 @@ def test_looks_that_have_ended_say_no_more_than_a_snapshot() -> None:
 
 
 def test_work_that_begins_is_news_once_and_so_is_its_end() -> None:
-    draws = Draws(2.0)
+    draws = DrawTracker(2.0)
     news = []
     for at, watts in ((10.0, 80), (10.2, 600), (10.4, 605), (10.6, 80), (11.2, 80), (11.4, 80)):
         look(draws, watts, at)
@@ -60,7 +60,7 @@ def test_work_that_begins_is_news_once_and_so_is_its_end() -> None:
 
 
 def test_a_device_that_is_held_back_is_news_though_it_draws_as_before() -> None:
-    draws = Draws(2.0)
+    draws = DrawTracker(2.0)
     look(draws, 400, 10.0)
     draws.has_news()
 

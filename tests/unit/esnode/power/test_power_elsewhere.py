@@ -8,17 +8,17 @@ import pytest
 
 from cluster.base.ids import RackId
 from cluster.rack.model import NodeState
-from esnode.power.status_remote import ToldNode, describe_power_elsewhere
+from esnode.power.status_remote import RemoteNodeReport, describe_remote_rack_power
 from tests.support.builders.rack_documents import CHARTER, RACK, A, B, row_of
 
 R01 = RackId("r01")
 STATE = NodeState(agent_version="0", power_draw_watts=2500.0, power_cap_watts=4000.0)
 
 
-def told(name: str, row_owner: object = None) -> ToldNode:
+def told(name: str, row_owner: object = None) -> RemoteNodeReport:
     owner = A if row_owner is None else row_owner
     state = replace(STATE, power_rows=((RACK, row_of(owner)),))  # type: ignore[arg-type]  # an id
-    return ToldNode(name=name, state=state, age_seconds=0.5)
+    return RemoteNodeReport(name=name, state=state, age_seconds=0.5)
 
 
 @pytest.mark.parametrize(
@@ -35,9 +35,9 @@ def told(name: str, row_owner: object = None) -> ToldNode:
     ],
 )  # fmt: skip
 def test_a_rack_is_graded_by_what_its_own_nodes_told(
-    nodes: Mapping[Any, ToldNode], grade: str, states: list[str]
+    nodes: Mapping[Any, RemoteNodeReport], grade: str, states: list[str]
 ) -> None:
-    described: Any = describe_power_elsewhere(R01, {RACK: CHARTER}, nodes)
+    described: Any = describe_remote_rack_power(R01, {RACK: CHARTER}, nodes)
 
     (currency,) = described["currencies"]
     assert currency["grade"] == grade
@@ -52,9 +52,12 @@ def test_a_rack_is_graded_by_what_its_own_nodes_told(
     ],
 )
 def test_what_nobody_told_is_not_called_unprotected(
-    charters: Mapping[Any, Any], nodes: Mapping[Any, ToldNode], is_answered: bool, is_governed: bool
+    charters: Mapping[Any, Any],
+    nodes: Mapping[Any, RemoteNodeReport],
+    is_answered: bool,
+    is_governed: bool,
 ) -> None:
-    described = describe_power_elsewhere(R01, charters, nodes)
+    described = describe_remote_rack_power(R01, charters, nodes)
 
     assert described["currencies"] == []
     assert (described["is_answered"], described["is_governed"]) == (is_answered, is_governed)

@@ -6,14 +6,14 @@ from fractions import Fraction
 
 import pytest
 
-from cluster.rack.ledger.commands import Founded, Slot, encode_decree
+from cluster.rack.ledger.commands import GenesisCommand, Slot, encode_power_command
 from cluster.rack.units import SHARES_TOTAL
-from esnode.power.admin.errors import CannotOrder
+from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.genesis import plan_genesis
-from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT, read_wish
+from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT, read_rack_spec
 from esnode.power.admin.genesis_text import write_proposal
-from esnode.power.admin.inventory import Machine
-from esnode.power.admin.proposal import Own, propose
+from esnode.power.admin.inventory import InventoryNode
+from esnode.power.admin.proposal import LocalPowerBounds, propose
 from esnode.power.admin.quantities import BadQuantity, read_part, read_watts, read_weight
 from tests.support.builders.power_documents import RACK, charter_of, founded, machine, node_id
 
@@ -44,8 +44,8 @@ floor = 1000
 """
 
 
-def plan(text: str, machines: Sequence[Machine] = MACHINES):  # type: ignore[no-untyped-def]
-    return plan_genesis(read_wish(tomllib.loads(text)), machines, {})
+def plan(text: str, machines: Sequence[InventoryNode] = MACHINES):  # type: ignore[no-untyped-def]
+    return plan_genesis(read_rack_spec(tomllib.loads(text)), machines, {})
 
 
 @pytest.mark.parametrize(
@@ -94,7 +94,7 @@ def test_parts_are_exact_and_weights_whole() -> None:
 def test_a_file_becomes_a_record_that_adds_up() -> None:
     planned = plan(FILE)
 
-    assert planned.founded == Founded(
+    assert planned.founded == GenesisCommand(
         currency=RACK,
         budget_watts=20_000,
         margin_ppm=50_000,
@@ -106,7 +106,7 @@ def test_a_file_becomes_a_record_that_adds_up() -> None:
         ),
         shares=((node_id(1), SHARES_TOTAL // 2), (node_id(2), SHARES_TOTAL // 2)),
     )
-    encode_decree(planned.founded)
+    encode_power_command(planned.founded)
 
 
 def test_what_will_happen_is_said_in_whole_watts_that_add_up() -> None:
@@ -191,7 +191,7 @@ REFUSED = [
 
 @pytest.mark.parametrize(("old", "new", "says"), REFUSED)
 def test_what_does_not_add_up_is_refused_in_a_line(old: str, new: str, says: str) -> None:
-    with pytest.raises(CannotOrder) as refused:
+    with pytest.raises(PowerCommandError) as refused:
         plan(FILE.replace(old, new, 1))
 
     assert any(says in line for line in refused.value.lines), refused.value.lines
@@ -202,7 +202,7 @@ def test_shares_that_do_not_add_up_are_refused_with_their_sum() -> None:
         '"gpu-02"', '"gpu-02"\nshare = "50 %"'
     )
 
-    with pytest.raises(CannotOrder, match="shares add up to 110 %, not to 100 %"):
+    with pytest.raises(PowerCommandError, match="shares add up to 110 %, not to 100 %"):
         plan(text)
 
 
@@ -213,7 +213,7 @@ def test_every_mistake_of_a_file_is_told_at_once() -> None:
         .replace("watts = 500", "")
     )
 
-    with pytest.raises(CannotOrder) as refused:
+    with pytest.raises(PowerCommandError) as refused:
         plan(text)
 
     assert len(refused.value.lines) == 4
@@ -223,16 +223,16 @@ def test_every_mistake_of_a_file_is_told_at_once() -> None:
 def test_a_node_of_another_rack_is_refused_in_a_rack_but_not_in_a_row() -> None:
     machines = (machine(1), machine(2, rack="r02"))
 
-    with pytest.raises(CannotOrder, match="slot u02: gpu-02 is in rack r02, not in r01"):
+    with pytest.raises(PowerCommandError, match="slot u02: gpu-02 is in rack r02, not in r01"):
         plan(FILE, machines)
     row = plan(FILE.replace('rack = "r01"', 'currency = "row:3"'), machines)
     assert row.founded.currency == "row:3"
 
 
 def test_a_second_genesis_is_refused() -> None:
-    wish = read_wish(tomllib.loads(FILE))
+    wish = read_rack_spec(tomllib.loads(FILE))
 
-    with pytest.raises(CannotOrder, match="rack:r01 already has a power budget"):
+    with pytest.raises(PowerCommandError, match="rack:r01 already has a power budget"):
         plan_genesis(wish, MACHINES, {RACK: charter_of(founded())})
 
 
@@ -245,11 +245,11 @@ def test_a_reimaged_machine_is_the_key_that_was_not_removed() -> None:
 def test_two_keys_of_one_name_are_not_guessed_at() -> None:
     machines = (machine(1), machine(7, name="gpu-02", state="failed"), machine(2))
 
-    with pytest.raises(CannotOrder, match="'gpu-02' is ambiguous"):
+    with pytest.raises(PowerCommandError, match="'gpu-02' is ambiguous"):
         plan(FILE, machines)
 
 
-OWN = Own(
+OWN = LocalPowerBounds(
     lowest_watts=2400, highest_watts=7100, gpu_minimum_watts=1600, gpu_maximum_watts=5600,
     gpu_count=8,
 )  # fmt: skip
@@ -286,7 +286,7 @@ def test_a_proposed_file_can_be_read_and_founded() -> None:
     text = write_proposal(proposal)
     planned = plan(text)
 
-    assert read_wish(tomllib.loads(text)) == proposal.wish
+    assert read_rack_spec(tomllib.loads(text)) == proposal.wish
     assert planned.founded.margin_ppm == MARGIN_PPM_DEFAULT
     assert planned.founded.budget_watts == 7100 + 2 * (1000 + 5600)
 
@@ -296,12 +296,12 @@ def test_a_proposal_offers_a_slot_for_a_later_machine() -> None:
     _, _, offered = text.partition("# An empty slot reserves")
     spare = "\n".join(line.removeprefix("# ") for line in offered.split("\n")[1:4])
 
-    slots = read_wish(tomllib.loads(f"{text}\n{spare}")).slots
+    slots = read_rack_spec(tomllib.loads(f"{text}\n{spare}")).slots
 
     assert (slots[-1].name, slots[-1].node) == ("u04", None)
     assert slots[-1].floor_watts == max(one.floor_watts for one in slots[:-1])
 
 
 def test_a_rack_without_nodes_cannot_be_proposed() -> None:
-    with pytest.raises(CannotOrder, match="no node is in rack r09; racks with nodes are r01"):
+    with pytest.raises(PowerCommandError, match="no node is in rack r09; racks with nodes are r01"):
         propose("r09", MACHINES, OWN)

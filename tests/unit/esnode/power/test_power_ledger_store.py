@@ -8,15 +8,15 @@ import trio
 from cluster.base.durable import RecordLog
 from cluster.base.files import node_folder
 from cluster.base.ids import NodeId
-from cluster.rack.ledger.state import Entry, MemberAdded, Opened, Started
+from cluster.rack.ledger.state import LedgerEntry, MemberAdded, Opened, Started
 from cluster.rack.ledger.state_wire import encode_entry
-from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, CurrencyId
+from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, PowerDomainId
 from esnode.power import ledger_store as logs_module
-from esnode.power.ledger_store import KIND, MARK, Ledgers, LedgerUnusable, PowerLogs
+from esnode.power.ledger_store import KIND, MARK, LedgerStore, LedgerUnusable, LoadedLedgers
 from tests.support.harness.hosts import until
 
 OWN, OTHER = NodeId(bytes(range(16))), NodeId(bytes(range(1, 17)))
-RACK, FEED = CurrencyId("rack:r01"), CurrencyId("feed/a")
+RACK, FEED = PowerDomainId("rack:r01"), PowerDomainId("feed/a")
 OPENED = Opened(
     epoch=FIRST_EPOCH,
     members=(OWN, OTHER),
@@ -32,20 +32,20 @@ class Disk:
         self.folder = folder
         node_folder(folder).mkdir(mode=0o700, exist_ok=True)
         self.said: list[str] = []
-        self.kept: list[tuple[CurrencyId, int]] = []
-        self.logs = PowerLogs(folder, self.said.append)
+        self.kept: list[tuple[PowerDomainId, int]] = []
+        self.logs = LedgerStore(folder, self.said.append)
 
     @property
     def path(self) -> Path:
         return self.folder / "power" / "ledger-rack:r01.log"
 
-    def begin(self, own: NodeId = OWN, *named: CurrencyId) -> Ledgers:
+    def begin(self, own: NodeId = OWN, *named: PowerDomainId) -> LoadedLedgers:
         return self.logs.begin(own, RACK, frozenset(named))
 
-    def note(self, currency: CurrencyId, number: int) -> None:
+    def note(self, currency: PowerDomainId, number: int) -> None:
         self.kept.append((currency, number))
 
-    async def write(self, *entries: Entry, currency: CurrencyId = RACK) -> None:
+    async def write(self, *entries: LedgerEntry, currency: PowerDomainId = RACK) -> None:
         wanted = len(self.kept) + len(entries)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.logs.run, OWN, self.note)
@@ -64,7 +64,7 @@ async def test_a_life_that_ended_while_the_disk_hung_takes_nothing_from_the_next
     disk: Disk,
 ) -> None:
     """Whose turn it is then is nobody's choice: the late one must not read after the next has."""
-    found: dict[str, Ledgers | LedgerUnusable] = {}
+    found: dict[str, LoadedLedgers | LedgerUnusable] = {}
 
     def begin(name: str) -> None:
         try:
@@ -79,7 +79,7 @@ async def test_a_life_that_ended_while_the_disk_hung_takes_nothing_from_the_next
                 await trio.sleep(0.05)
 
     assert isinstance(found["late"], LedgerUnusable)
-    assert isinstance(found["next"], Ledgers)
+    assert isinstance(found["next"], LoadedLedgers)
 
 
 def test_the_first_start_begins_an_empty_ledger_and_marks_the_key(disk: Disk) -> None:
@@ -130,7 +130,7 @@ async def test_what_was_written_is_there_after_a_start(disk: Disk) -> None:
     ],
 )
 def test_a_ledger_that_is_gone_is_lost_and_not_begun_anew(
-    disk: Disk, named: tuple[CurrencyId, ...]
+    disk: Disk, named: tuple[PowerDomainId, ...]
 ) -> None:
     disk.begin()
     disk.path.unlink()

@@ -4,14 +4,14 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.power.demand_estimator import Wishes
-from esnode.power.devices import Devices
+from esnode.power.demand_estimator import NodeDemandEstimator
+from esnode.power.devices import PowerDevices
 from esnode.power.draws import DeviceLoad
 from esnode.power.limits.split import NodePart
 from esnode.power.limits.supply import Efficiency
-from esnode.power.limits.uncapped_load import Rest
+from esnode.power.limits.uncapped_load import UncappedLoadEstimator
 from esnode.power.loads import (
-    Learning,
+    UncappedLoadSampler,
     device_loads,
     gpus_without_limit,
     held_back_watts,
@@ -55,7 +55,7 @@ def snapshot(
 
 
 def learned(*seen: tuple[Snapshot, float | None]) -> int:
-    rest, learning = Rest(100), Learning()
+    rest, learning = UncappedLoadEstimator(100), UncappedLoadSampler()
     for second, (one, devices_watts) in enumerate(seen, 1):
         learning.observe(rest, one, devices_watts, kept=None, efficiency=EXACT, now=float(second))
     return rest.watts
@@ -104,7 +104,7 @@ def test_nothing_is_learned_from(seen: list[tuple[Snapshot, float | None]]) -> N
 
 
 def test_the_meter_speaks_for_the_machine_and_else_its_devices_do() -> None:
-    rest = Rest(100)
+    rest = UncappedLoadEstimator(100)
 
     metered = node_draw(snapshot(500, 900), 500.0, rest, EXACT)
     modelled = node_draw(snapshot(500, None), 500.0, rest, EXACT)
@@ -146,9 +146,9 @@ def test_a_device_that_is_held_back_could_draw_what_its_limit_keeps_from_it(
 
 
 def test_wishes_are_told_above_the_floor_and_never_beyond_the_hardware() -> None:
-    devices = Devices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
+    devices = PowerDevices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
     devices.found([LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)])
-    wishes = Wishes(priority=2)
+    wishes = NodeDemandEstimator(priority=2)
     busy = snapshot(650, 750, reasons=("sw_power_cap",))
 
     wishes.take(busy, devices, is_settled=False, now=1.0)
@@ -160,12 +160,12 @@ def test_wishes_are_told_above_the_floor_and_never_beyond_the_hardware() -> None
 
 
 def test_what_work_was_promised_is_asked_of_the_rack_also_while_nothing_draws_it() -> None:
-    devices = Devices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
+    devices = PowerDevices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
     devices.found([LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)])
     idle = snapshot(60, 160)
     wants = []
     for promised in (0, 150):
-        wishes = Wishes(promised_watts=lambda promised=promised: promised)
+        wishes = NodeDemandEstimator(promised_watts=lambda promised=promised: promised)
         wishes.take(idle, devices, is_settled=False, now=1.0)
         wants.append(wishes.wants(devices, 300, is_short=False, now=1.0))
 
@@ -184,7 +184,7 @@ def test_what_work_was_promised_is_asked_of_the_rack_also_while_nothing_draws_it
 def test_what_was_drawn_before_a_cap_had_settled_is_no_excess_over_it(
     age_seconds: float, surplus_watts: int
 ) -> None:
-    rest, learning = Rest(100), Learning()
+    rest, learning = UncappedLoadEstimator(100), UncappedLoadSampler()
     seen = snapshot(500, 750, meter_age_seconds=age_seconds)
 
     for now in (10.0, 10.5):
@@ -194,11 +194,11 @@ def test_what_was_drawn_before_a_cap_had_settled_is_no_excess_over_it(
 
 
 def test_a_cap_counts_as_kept_from_when_it_was_known_to_have_settled() -> None:
-    devices = Devices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
+    devices = PowerDevices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
     devices.found([LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)])
     devices.cap_watts = 600
     devices.seen([EnforcedLimit(device="gpu", enforced_watts=500, requested_watts=500)], 0.0)
-    wishes = Wishes()
+    wishes = NodeDemandEstimator()
     over = snapshot(500, 700, meter_age_seconds=0.5)
     surplus: list[int] = []
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.power.mounts import file_system_of, fleeting_line
+from esnode.power.mounts import ephemeral_reason, file_system_of
 
 LINES = [
     "22 1 259:2 / / rw,relatime shared:1 - ext4 /dev/nvme0n1p2 rw",
@@ -35,7 +35,7 @@ def test_the_writable_layer_of_a_container_is_fleeting(tmp_path: Path) -> None:
     mounts = tmp_path / "mountinfo"
     mounts.write_text("\n".join(CONTAINER))
 
-    line = fleeting_line(Path("/var/lib/esnode"), mounts)
+    line = ephemeral_reason(Path("/var/lib/esnode"), mounts)
 
     assert line == "state_dir /var/lib/esnode is on overlay, which does not survive a reboot"
 
@@ -44,5 +44,5 @@ def test_a_disk_stays_and_a_kernel_that_says_nothing_is_believed(tmp_path: Path)
     mounts = tmp_path / "mountinfo"
     mounts.write_text("\n".join(LINES))
 
-    assert fleeting_line(Path("/var/lib/esnode"), mounts) is None
-    assert fleeting_line(Path("/var/lib/esnode"), tmp_path / "absent") is None
+    assert ephemeral_reason(Path("/var/lib/esnode"), mounts) is None
+    assert ephemeral_reason(Path("/var/lib/esnode"), tmp_path / "absent") is None

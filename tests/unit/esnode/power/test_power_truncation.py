@@ -2,30 +2,30 @@
 
 from cluster.base.ids import NodeId
 from cluster.gossip.outbox import OPAQUE_BYTES_MAX
-from cluster.rack.ledger.messages import Told, decode_message
+from cluster.rack.ledger.messages import AccountUpdate, decode_message
 from cluster.rack.model import FLAGS_MAX, GPUS_MAX, GpuDigest, NodeState
-from cluster.rack.rows import Credit, Promise, Row, Wants
-from cluster.rack.units import FIRST_EPOCH, BudgetVersion, CurrencyId
+from cluster.rack.rows import AccountReport, Credit, PendingTransfer, PowerDemand
+from cluster.rack.units import FIRST_EPOCH, BudgetVersion, PowerDomainId
 from cluster.rack.wire import decode_node_state, encode_node_state
 from esnode.power.truncation import STATE_BYTES_MAX, fit_message, fit_state
 
-RACK = CurrencyId("rack:" + "r" * 32)
+RACK = PowerDomainId("rack:" + "r" * 32)
 
 
 def node(number: int) -> NodeId:
     return NodeId(number.to_bytes(16, "big"))
 
 
-def crowded_row(lines: int) -> Row:
-    return Row(
+def crowded_row(lines: int) -> AccountReport:
+    return AccountReport(
         node_id=node(1),
         stamp=2**60,
         epoch=FIRST_EPOCH,
         shares=10**9,
         version=BudgetVersion(sequence=9, watts=10**8),
-        wants=Wants(demand_watts=10**6, maximum_watts=10**6, gang="g" * 40),
+        wants=PowerDemand(demand_watts=10**6, maximum_watts=10**6, gang="g" * 40),
         promises=tuple(
-            Promise(to=node(at), sequence=2**40, shares=10**9) for at in range(2, lines + 2)
+            PendingTransfer(to=node(at), sequence=2**40, shares=10**9) for at in range(2, lines + 2)
         ),
         credits=tuple(Credit(giver=node(at), sequence=2**40) for at in range(2, lines + 2)),
     )
@@ -51,12 +51,12 @@ def full_state() -> NodeState:
 
 
 def test_a_crowded_message_loses_promises_and_no_shares() -> None:
-    data = fit_message(RACK, Told(row=crowded_row(24)))
+    data = fit_message(RACK, AccountUpdate(row=crowded_row(24)))
 
     assert data is not None
     assert len(data) <= OPAQUE_BYTES_MAX
     _, told = decode_message(data)
-    assert isinstance(told, Told)
+    assert isinstance(told, AccountUpdate)
     assert told.row.shares == 10**9
     assert 6 <= len(told.row.promises) < 24
 
@@ -73,7 +73,7 @@ def test_a_state_of_16_gpus_still_carries_the_account() -> None:
 
 
 def test_a_state_without_room_goes_without_accounts() -> None:
-    rows = tuple((CurrencyId(f"feed-{at}:" + "r" * 30), crowded_row(1)) for at in range(8))
+    rows = tuple((PowerDomainId(f"feed-{at}:" + "r" * 30), crowded_row(1)) for at in range(8))
 
     assert fit_state(full_state(), rows).power_rows == ()
 

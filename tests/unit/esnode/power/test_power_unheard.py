@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.power.limits.external_writers import LowerRespected
+from esnode.power.limits.external_writers import ExternallyLowered
 from esnode.readings.limits import EnforcedLimit, Limit, LimitRefused, LimitWritten
 from tests.unit.esnode.power.test_power_devices import BUSY, IDLE, Machine
 
@@ -78,7 +78,7 @@ def test_a_limit_that_a_device_refused_is_not_ours_when_somebody_sets_it() -> No
     machine.devices.answered(refused, 20.0)
     machine.in_force["gpu0"] = lowerings[0].watts
 
-    assert [type(one) for one in machine.see(30.0)] == [LowerRespected]
+    assert [type(one) for one in machine.see(30.0)] == [ExternallyLowered]
 
 
 def test_a_device_that_was_out_of_sight_is_not_raised_before_the_others_have_settled() -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.power.limits.rejected_raises import TRY_POSTPONED_SECONDS, TRY_SECONDS, RefusedRaises
+from esnode.power.limits.rejected_raises import TRY_POSTPONED_SECONDS, TRY_SECONDS, RejectedRaises
 
 
 @pytest.mark.parametrize(
@@ -17,7 +17,7 @@ from esnode.power.limits.rejected_raises import TRY_POSTPONED_SECONDS, TRY_SECON
 def test_a_device_refuses_once_it_did_so_again_and_again(
     at_seconds: list[float], expected: bool
 ) -> None:
-    raises = RefusedRaises()
+    raises = RejectedRaises()
 
     for at in at_seconds:
         raises.refused("gpu0", at)
@@ -27,7 +27,7 @@ def test_a_device_refuses_once_it_did_so_again_and_again(
 
 
 def test_it_is_tried_again_less_and_less_often() -> None:
-    raises = RefusedRaises()
+    raises = RejectedRaises()
     for at in (0.0, 3.0, 6.0):
         raises.refused("gpu0", at)
     first = 6.0 + TRY_SECONDS
@@ -41,7 +41,7 @@ def test_it_is_tried_again_less_and_less_often() -> None:
 
 
 def test_one_raise_that_is_taken_ends_it() -> None:
-    raises = RefusedRaises()
+    raises = RejectedRaises()
     for at in (0.0, 3.0, 6.0):
         raises.refused("gpu0", at)
 
@@ -51,7 +51,7 @@ def test_one_raise_that_is_taken_ends_it() -> None:
 
 
 def test_a_device_that_was_not_even_asked_is_tried_again_soon_however_often() -> None:
-    raises = RefusedRaises()
+    raises = RejectedRaises()
     for at in range(100):
         raises.refused("gpu0", float(at), is_postponed=True)
 

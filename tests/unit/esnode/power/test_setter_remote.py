@@ -27,7 +27,7 @@ from esnode.power.setter import (
     Reply,
     Request,
     SetLimits,
-    SetterGone,
+    SetterUnavailable,
     serve_setter,
 )
 from esnode.power.setter.messages import decode_reply, encode_request
@@ -108,9 +108,9 @@ def test_a_setter_that_does_not_answer_is_given_up_for_good() -> None:
     with theirs:
         remote = RemoteSetter(ours, deadline_seconds=0.1)
 
-        with pytest.raises(SetterGone, match=r"did not answer within 0\.1 s"):
+        with pytest.raises(SetterUnavailable, match=r"did not answer within 0\.1 s"):
             remote.ask(ReadLimits())
-        with pytest.raises(SetterGone, match="did not answer"):
+        with pytest.raises(SetterUnavailable, match="did not answer"):
             remote.ask(ReadLimits())
 
 
@@ -127,7 +127,7 @@ def test_a_setter_that_dribbles_does_not_stretch_the_deadline() -> None:
     thread = threading.Thread(target=dribble)
     thread.start()
     try:
-        with pytest.raises(SetterGone, match="did not answer within"):
+        with pytest.raises(SetterUnavailable, match="did not answer within"):
             RemoteSetter(ours, deadline_seconds=0.3).ask(ReadLimits())
     finally:
         stop.set()
@@ -152,7 +152,7 @@ def test_an_answer_that_cannot_be_right_ends_the_connection(answer: bytes, reaso
     theirs.sendall(answer)
     theirs.shutdown(socket.SHUT_WR)
 
-    with theirs, pytest.raises(SetterGone, match=reason):
+    with theirs, pytest.raises(SetterUnavailable, match=reason):
         RemoteSetter(ours, deadline_seconds=WAIT_SECONDS).ask(ReadLimits())
 
 
@@ -161,7 +161,7 @@ def test_a_closed_client_asks_no_more(tmp_path: Path) -> None:
         remote = RemoteSetter(ours)
         remote.close()
 
-        with pytest.raises(SetterGone, match="was closed"):
+        with pytest.raises(SetterUnavailable, match="was closed"):
             remote.ask(ReadLimits())
 
 
@@ -247,7 +247,7 @@ def test_a_process_of_its_own_sets_limits_that_outlive_it(tmp_path: Path) -> Non
         written = remote.ask(order(400, device))
         process.kill()
         process.wait(WAIT_SECONDS)
-        with pytest.raises(SetterGone):
+        with pytest.raises(SetterUnavailable):
             remote.ask(ReadLimits())
     finally:
         remote.close()

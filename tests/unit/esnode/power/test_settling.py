@@ -2,12 +2,12 @@
 
 import pytest
 
-from esnode.power.limits.settling import WATCH_SECONDS, SettleSeen, Settling
+from esnode.power.limits.settling import WATCH_SECONDS, ObservedSettleTime, SettleTimeTracker
 
 
-def after(draws: list[tuple[float, float]]) -> SettleSeen | None:
+def after(draws: list[tuple[float, float]]) -> ObservedSettleTime | None:
     """A GPU is lowered to 400 W at 100 s; it then draws so much at these times."""
-    settling = Settling()
+    settling = SettleTimeTracker()
     settling.limited("gpu0", 400, is_lowering=True, now=100.0)
     for at, watts in draws:
         settling.drew({"gpu0": (watts, 0.1)}, at + 0.1)
@@ -39,7 +39,7 @@ def test_a_lowering_shows_by_draws_above_and_then_below_the_new_limit(
 
 
 def test_a_raise_in_between_makes_it_prove_nothing() -> None:
-    settling = Settling()
+    settling = SettleTimeTracker()
     settling.limited("gpu0", 400, is_lowering=True, now=100.0)
     settling.drew({"gpu0": (600.0, 0.0)}, 100.5)
     settling.limited("gpu0", 700, is_lowering=False, now=101.0)
@@ -49,7 +49,7 @@ def test_a_raise_in_between_makes_it_prove_nothing() -> None:
 
 
 def test_the_slowest_of_a_hundred_is_left_out() -> None:
-    settling = Settling()
+    settling = SettleTimeTracker()
     for number in range(100):
         began = 100.0 * number
         settling.limited("gpu0", 400, is_lowering=True, now=began)
@@ -57,6 +57,6 @@ def test_the_slowest_of_a_hundred_is_left_out() -> None:
         settling.drew({"gpu0": (600.0, 0.0)}, began + slow)
         settling.drew({"gpu0": (390.0, 0.0)}, began + slow + 0.5)
 
-    assert settling.seen == SettleSeen(
+    assert settling.seen == ObservedSettleTime(
         at_least_seconds=0.5, at_most_seconds=1.0, lowerings_count=100
     )

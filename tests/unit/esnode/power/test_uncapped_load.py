@@ -1,23 +1,28 @@
 import pytest
 
 from esnode.power.limits.supply import Efficiency
-from esnode.power.limits.uncapped_load import Rest
+from esnode.power.limits.uncapped_load import UncappedLoadEstimator
 
 FLAT = Efficiency(points=((0, 0.8),))
 
 
 def look(
-    rest: Rest, now: float, *, draw: float, devices: float | None, cap: int | None = None
+    rest: UncappedLoadEstimator,
+    now: float,
+    *,
+    draw: float,
+    devices: float | None,
+    cap: int | None = None,
 ) -> None:
     rest.observe(draw_watts=draw, devices_watts=devices, cap_watts=cap, efficiency=FLAT, now=now)
 
 
 def test_the_data_sheet_counts_until_something_is_seen() -> None:
-    assert Rest(2000).watts == 2000
+    assert UncappedLoadEstimator(2000).watts == 2000
 
 
 def test_the_worst_seen_counts_at_once_with_a_margin() -> None:
-    rest = Rest(1000)
+    rest = UncappedLoadEstimator(1000)
 
     look(rest, 0.0, draw=5000.0, devices=1999.0)
 
@@ -26,7 +31,7 @@ def test_the_worst_seen_counts_at_once_with_a_margin() -> None:
 
 
 def test_what_was_learned_is_forgotten_slowly() -> None:
-    rest = Rest(1000)
+    rest = UncappedLoadEstimator(1000)
     look(rest, 0.0, draw=5000.0, devices=2000.0)
     worst = rest.watts
 
@@ -38,7 +43,7 @@ def test_what_was_learned_is_forgotten_slowly() -> None:
 
 
 def test_a_device_that_does_not_say_what_it_draws_teaches_nothing() -> None:
-    rest = Rest(1000)
+    rest = UncappedLoadEstimator(1000)
 
     look(rest, 0.0, draw=5000.0, devices=None)
 
@@ -46,7 +51,7 @@ def test_a_device_that_does_not_say_what_it_draws_teaches_nothing() -> None:
 
 
 def test_an_excess_over_the_cap_is_added_each_second_until_the_cap_holds() -> None:
-    rest = Rest(1000)
+    rest = UncappedLoadEstimator(1000)
 
     for second in range(4):
         look(rest, float(second), draw=4100.0, devices=None, cap=4000)
@@ -56,7 +61,7 @@ def test_an_excess_over_the_cap_is_added_each_second_until_the_cap_holds() -> No
 
 
 def test_an_excess_that_nobody_saw_is_not_integrated() -> None:
-    rest = Rest(1000)
+    rest = UncappedLoadEstimator(1000)
     look(rest, 0.0, draw=4100.0, devices=None, cap=4000)
 
     look(rest, 3600.0, draw=4100.0, devices=None, cap=4000)
@@ -65,7 +70,7 @@ def test_an_excess_that_nobody_saw_is_not_integrated() -> None:
 
 
 def test_the_surplus_never_exceeds_the_cap() -> None:
-    rest = Rest(1000)
+    rest = UncappedLoadEstimator(1000)
 
     for second in range(100):
         look(rest, float(second), draw=9000.0, devices=None, cap=4000)
@@ -74,7 +79,7 @@ def test_the_surplus_never_exceeds_the_cap() -> None:
 
 
 def test_the_surplus_goes_back_while_the_cap_holds() -> None:
-    rest = Rest(1000)
+    rest = UncappedLoadEstimator(1000)
     for second in range(4):
         look(rest, float(second), draw=4100.0, devices=None, cap=4000)
 
@@ -89,7 +94,7 @@ def test_the_surplus_goes_back_while_the_cap_holds() -> None:
 
 
 def test_a_clock_that_stands_still_changes_nothing() -> None:
-    rest = Rest(1000)
+    rest = UncappedLoadEstimator(1000)
     look(rest, 5.0, draw=4100.0, devices=None, cap=4000)
 
     look(rest, 5.0, draw=4100.0, devices=None, cap=4000)

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from esnode.runtime.state_dir import (
-    StateFolder,
+    StateDirectory,
     StateInUse,
     StateUnusable,
     announced_address,
@@ -16,10 +16,10 @@ from esnode.runtime.state_dir import (
 
 
 def test_a_second_agent_is_told_who_holds_the_folder(tmp_path: Path) -> None:
-    first = StateFolder(tmp_path)
+    first = StateDirectory(tmp_path)
     try:
         with pytest.raises(StateInUse) as caught:
-            StateFolder(tmp_path)
+            StateDirectory(tmp_path)
     finally:
         first.close()
 
@@ -35,7 +35,7 @@ def test_a_folder_is_made_for_its_owner_only_and_is_free_again_after_the_end(
     path = tmp_path / "a" / "b"
 
     for _ in range(2):
-        StateFolder(path).close()
+        StateDirectory(path).close()
 
     assert path.stat().st_mode & 0o777 == 0o711
 
@@ -45,7 +45,7 @@ def test_a_file_in_place_of_the_folder_is_one_line(tmp_path: Path) -> None:
     path.touch()
 
     with pytest.raises(StateUnusable) as caught:
-        StateFolder(path)
+        StateDirectory(path)
 
     assert str(caught.value) == f"{path}: File exists"
 
@@ -59,7 +59,7 @@ def test_a_file_in_place_of_the_folder_is_one_line(tmp_path: Path) -> None:
     ],
 )
 def test_a_running_agent_is_found_by_its_folder(tmp_path: Path, listening: str, asked: str) -> None:
-    folder = StateFolder(tmp_path)
+    folder = StateDirectory(tmp_path)
     folder.announce([listening], "0.1.0")
 
     found = announced_address(tmp_path)
@@ -70,7 +70,7 @@ def test_a_running_agent_is_found_by_its_folder(tmp_path: Path, listening: str, 
 
 
 def test_an_agent_without_room_for_its_address_is_there_all_the_same(tmp_path: Path) -> None:
-    folder = StateFolder(tmp_path)
+    folder = StateDirectory(tmp_path)
     is_there, found = has_agent(tmp_path), announced_address(tmp_path)
     folder.close()
 
@@ -82,7 +82,7 @@ def test_an_agent_without_room_for_its_address_is_there_all_the_same(tmp_path: P
 def test_the_word_of_a_killed_agent_is_not_believed_even_when_its_pid_lives_again(
     tmp_path: Path,
 ) -> None:
-    StateFolder(tmp_path).close()
+    StateDirectory(tmp_path).close()
     (tmp_path / "agent.json").write_text(
         json.dumps({"pid": os.getpid(), "addresses": ["http://127.0.0.1:9100"]})
     )

@@ -4,7 +4,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from esnode.runtime.timer import sleep_to_beat
+from esnode.runtime.timer import sleep_aligned
 
 
 async def test_looks_that_began_at_different_times_are_taken_together(
@@ -17,7 +17,7 @@ async def test_looks_that_began_at_different_times_are_taken_together(
         own: list[float] = [trio.current_time()]
         looks.append(own)
         for _ in range(3):
-            await sleep_to_beat(2.0)
+            await sleep_aligned(2.0)
             own.append(trio.current_time())
 
     async with trio.open_nursery() as nursery:

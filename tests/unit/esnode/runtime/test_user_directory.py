@@ -6,7 +6,7 @@ from functools import partial
 import pytest
 import trio
 
-from esnode.runtime.user_directory import DirectorySilent, ask_directory, name_of
+from esnode.runtime.user_directory import UserLookupTimeout, name_of, run_user_lookup
 
 
 async def test_users_have_names_and_strangers_numbers() -> None:
@@ -27,10 +27,10 @@ async def test_a_directory_that_hangs_holds_up_nobody() -> None:
 
         nursery.start_soon(beat)
         for _ in range(6):  # more than there are threads for it
-            with pytest.raises(DirectorySilent):
-                await ask_directory(partial(wakes.wait, 30.0), deadline_seconds=0.05)
+            with pytest.raises(UserLookupTimeout):
+                await run_user_lookup(partial(wakes.wait, 30.0), deadline_seconds=0.05)
         nursery.cancel_scope.cancel()
     wakes.set()
 
     assert beats > 6
-    assert await ask_directory(lambda: "back") == "back"
+    assert await run_user_lookup(lambda: "back") == "back"

@@ -8,7 +8,7 @@ from esnode.readings.app import AppReading
 from esnode.telemetry.collectors.app import parse_exposition
 from esnode.telemetry.collectors.app_dialects import (
     SERIES_MAX,
-    Sample,
+    ScrapedSample,
     is_of_interest,
     read_samples,
 )
@@ -177,8 +177,8 @@ def test_an_endpoint_without_tokens_says_so() -> None:
     ],
 )
 def test_a_sum_with_an_unusable_part_is_absent(bad: float) -> None:
-    def count(name: str, value: float, rank: str) -> Sample:
-        return Sample(name=name, labels={"model_name": "m", "rank": rank}, value=value)
+    def count(name: str, value: float, rank: str) -> ScrapedSample:
+        return ScrapedSample(name=name, labels={"model_name": "m", "rank": rank}, value=value)
 
     reading = read_samples(
         "here",

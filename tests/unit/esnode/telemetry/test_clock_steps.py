@@ -6,17 +6,17 @@ import pytest
 
 from esnode.readings.hardware import ClockReading
 from esnode.telemetry.collectors.base import CollectFailed
-from esnode.telemetry.collectors.clock import ClockCollector, Discipline
-from esnode.telemetry.derive.clock import ClockFold
+from esnode.telemetry.collectors.clock import ClockCollector, ClockDiscipline
+from esnode.telemetry.derive.clock import ClockDeriver
 from tests.support.builders.samples import sample
 
-DISCIPLINE = Discipline(
+DISCIPLINE = ClockDiscipline(
     state=0, status=0x2001, offset=-12_000, frequency=65536 * 25, maximum_error=12_500,
     estimated_error=250, constant=7, tick=10_000, tai=37,
 )  # fmt: skip
 
 
-def refuse() -> Discipline:
+def refuse() -> ClockDiscipline:
     raise PermissionError(1, "Operation not permitted")
 
 
@@ -60,7 +60,7 @@ def test_a_service_filter_that_would_end_the_agent_for_asking_is_found_out_first
         looked.append(True)
         return True
 
-    def die() -> Discipline:
+    def die() -> ClockDiscipline:
         raise AssertionError("the process would be gone")
 
     collector = ClockCollector(ask=die, is_deadly=is_deadly)
@@ -78,7 +78,7 @@ def test_clocks_that_were_read_far_apart_say_nothing() -> None:
 
 
 def test_a_step_of_the_wall_clock_is_counted_once() -> None:
-    fold = ClockFold()
+    fold = ClockDeriver()
     leads = (1000.0, 1000.0002, 997.5, 997.5, 997.5001)
 
     found = [

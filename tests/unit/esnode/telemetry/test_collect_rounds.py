@@ -5,8 +5,8 @@ import trio
 from trio.testing import MockClock
 
 from cluster.base.structs import replace
-from esnode.telemetry.scheduler import Collection, Plan
-from esnode.telemetry.worker import Call, InlineCrew
+from esnode.telemetry.scheduler import CollectionPlan, CollectorScheduler
+from esnode.telemetry.worker import Call, InlineWorkerPool
 from tests.support.fakes.sources import Fan, Single, collect_for, plan_of, virtual
 
 
@@ -40,7 +40,7 @@ async def test_turns_are_at_fixed_times_and_each_comes_once(
 
 
 async def test_a_turn_that_was_missed_is_left_out(autojump_clock: MockClock) -> None:
-    class LateOnce(InlineCrew):
+    class LateOnce(InlineWorkerPool):
         is_late = True
 
         async def run(self, calls) -> None:  # type: ignore[no-untyped-def]
@@ -50,7 +50,7 @@ async def test_a_turn_that_was_missed_is_left_out(autojump_clock: MockClock) -> 
                 await trio.sleep(2.5)
 
     source = Single("cpu")
-    collection = Collection(clock=trio.current_time, crew=LateOnce())
+    collection = CollectorScheduler(clock=trio.current_time, crew=LateOnce())
 
     await collect_for(collection, plan_of(source, interval=1.0), 5.5)
 
@@ -83,7 +83,9 @@ async def test_rounds_come_just_before_each_beat_where_others_look_at_it(
 ) -> None:
     await trio.sleep(0.3)
     source = Single("cpu")
-    collection = Collection(clock=trio.current_time, crew=InlineCrew(), before_beat_seconds=0.1)
+    collection = CollectorScheduler(
+        clock=trio.current_time, crew=InlineWorkerPool(), before_beat_seconds=0.1
+    )
 
     await collect_for(collection, plan_of(source, interval=1.0), 3.0)
 
@@ -96,7 +98,7 @@ async def test_a_slow_source_has_a_thread_of_its_own_until_it_answers_as_quickly
     alone: list[float] = []
     takes_seconds = 0.0
 
-    class Watched(InlineCrew):
+    class Watched(InlineWorkerPool):
         def start(self, call: Call) -> None:
             alone.append(trio.current_time())
             super().start(call)
@@ -107,9 +109,11 @@ async def test_a_slow_source_has_a_thread_of_its_own_until_it_answers_as_quickly
         clock_skew[0] += takes_seconds
         return "value"
 
-    collection = Collection(clock=lambda: trio.current_time() + clock_skew[0], crew=Watched())
+    collection = CollectorScheduler(
+        clock=lambda: trio.current_time() + clock_skew[0], crew=Watched()
+    )
     plan = plan_of(Single("ipmi", answer), interval=1.0)
-    slow = Plan(collectors=tuple(replace(one, is_slow=True) for one in plan.collectors))
+    slow = CollectionPlan(collectors=tuple(replace(one, is_slow=True) for one in plan.collectors))
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(collect_for, collection, slow, 5.5)

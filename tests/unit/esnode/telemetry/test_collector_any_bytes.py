@@ -13,7 +13,7 @@ from esnode.drivers.pod_resources import KubeletError, parse_pod_resources
 from esnode.readings.host import Absence
 from esnode.telemetry.collectors.allocations import JobFilesCollector
 from esnode.telemetry.collectors.base import CollectFailed
-from esnode.telemetry.collectors.cgroups import WorkCollector
+from esnode.telemetry.collectors.cgroups import CgroupCollector
 from esnode.telemetry.collectors.cpu import CpuCollector
 from esnode.telemetry.collectors.disk import DiskCollector
 from esnode.telemetry.collectors.filesystem import FilesystemCollector
@@ -119,7 +119,7 @@ READERS: dict[str, tuple[str, Callable[[HostRoot], Reading]]] = {
         lambda root: SystemCollector(root).read(),
     ),
     "numa": ("node0", lambda root: NumaCollector(root).read()),
-    "work": ("cgroup proc/812", lambda root: WorkCollector(root, has_processes=True).read()),
+    "work": ("cgroup proc/812", lambda root: CgroupCollector(root, has_processes=True).read()),
     "power": ("powercap hwmon", lambda root: PowerCollector(root).read()),
 }
 """Subject to the words in the names of its files, and how it is read."""

@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler
 
 import pytest
 
-from esnode.readings.app import AppReading, TokenCount, word_endpoint
+from esnode.readings.app import AppReading, TokenCount, display_url
 from esnode.telemetry.collectors.app import AppCollector, AppTarget, parse_exposition
 from esnode.telemetry.collectors.base import CollectFailed
 from tests.support.fakes.metrics_servers import (
@@ -262,7 +262,7 @@ def test_credentials_are_sent_and_never_shown() -> None:
     ],
 )
 def test_an_endpoint_is_what_may_be_shown_of_a_url(url: str, endpoint: str) -> None:
-    assert word_endpoint(url) == endpoint
+    assert display_url(url) == endpoint
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from esnode.telemetry.collectors.network_detail import (
     parse_nfs,
     parse_udp_queues,
 )
-from esnode.telemetry.collectors.sockets import parse_protocols_6, parse_sockets, parse_tracking
+from esnode.telemetry.collectors.sockets import parse_conntrack, parse_protocols_6, parse_sockets
 from tests.support.builders.host_trees import root_of, write_tree
 
 NET = "sys/class/net"
@@ -100,7 +100,7 @@ def test_counters_of_sockets_are_named_after_their_protocol() -> None:
 
 
 def test_tracked_connections_are_those_of_all_cpus_and_losses_their_sum() -> None:
-    assert parse_tracking("entries  drop\n00000021 00000001\n00000021 0000000a\n") == {
+    assert parse_conntrack("entries  drop\n00000021 00000001\n00000021 0000000a\n") == {
         "entries": 33,
         "drop": 11,
     }

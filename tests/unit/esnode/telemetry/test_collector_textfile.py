@@ -10,9 +10,9 @@ from hypothesis import strategies as st
 from prometheus_client.parser import text_string_to_metric_families
 
 from esnode.metrics import METRICS
-from esnode.metrics.written import has_error
+from esnode.metrics.textfile import has_error
 from esnode.readings.snapshot import Snapshot
-from esnode.readings.textfile import TextfileReading, WrittenFamily
+from esnode.readings.textfile import TextfileFamily, TextfileReading
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.textfile import (
     FILE_BYTES_MAX,
@@ -179,7 +179,7 @@ def test_a_folder_that_is_not_there_is_told(tmp_path: Path) -> None:
 
 @given(text=st.one_of(st.text(), st.text(alphabet='ab{}="\\,\n 1.e+#TYPE', max_size=60)))
 def test_any_text_is_refused_or_can_be_read_by_a_scraper(text: str) -> None:
-    families: tuple[WrittenFamily, ...] = ()
+    families: tuple[TextfileFamily, ...] = ()
     with suppress(BadLine):
         families = parse_text(text)
     for family in families:

@@ -5,7 +5,7 @@ import shutil
 from pathlib import Path
 
 from esnode.readings.work import WorkReading
-from esnode.telemetry.collectors.cgroups import WorkCollector
+from esnode.telemetry.collectors.cgroups import CgroupCollector
 from esnode.telemetry.collectors.root import HostRoot
 from tests.support.builders.host_trees import root_of, write_tree
 
@@ -24,7 +24,7 @@ def groups(*paths: str, base: str = "sys/fs/cgroup") -> dict[str, str | bytes | 
 
 
 def read(tree: Path, **options: bool) -> WorkReading:
-    return WorkCollector(root_of(tree), ticks_per_second=100, **options).read()
+    return CgroupCollector(root_of(tree), ticks_per_second=100, **options).read()
 
 
 def names(reading: WorkReading) -> list[tuple[str, str]]:
@@ -140,13 +140,13 @@ def test_processes_are_read_only_when_wanted_and_with_any_name(tmp_path: Path) -
 
 
 def test_this_machine_has_this_process() -> None:
-    reading = WorkCollector(HostRoot(), has_processes=True).read()
+    reading = CgroupCollector(HostRoot(), has_processes=True).read()
 
     assert os.getpid() in [process.pid for process in reading.processes]
 
 
 def test_groups_that_come_and_go_leave_no_file_open(tmp_path: Path) -> None:
-    collector = WorkCollector(root_of(write_tree(tmp_path, groups("/a.service"))))
+    collector = CgroupCollector(root_of(write_tree(tmp_path, groups("/a.service"))))
     collector.read()
     before = len(os.listdir("/proc/self/fd"))
 

@@ -4,9 +4,15 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.readings.events import GpuTrouble
+from esnode.readings.events import GpuFault
 from esnode.readings.gpu import GpuReading
-from esnode.readings.snapshot import DiskUsage, Flag, GpuState, InterfaceUsage, RatesState
+from esnode.readings.snapshot import (
+    DegradationFlag,
+    DiskUsage,
+    GpuState,
+    InterfaceUsage,
+    RatesState,
+)
 from esnode.telemetry.degradation import KINDS, Thresholds, diagnose
 from tests.support.builders.samples import bare_gpu
 from tests.support.builders.snapshots import gpu_uuid
@@ -33,19 +39,27 @@ def disk(busy: float | None = None, latency: float | None = None) -> RatesState:
     [
         pytest.param(
             disk(busy=0.8),
-            [Flag(kind="disk_busy", subject="sda", detail="busy 80% of the time")],
+            [DegradationFlag(kind="disk_busy", subject="sda", detail="busy 80% of the time")],
             id="busy-disk",
         ),
         pytest.param(disk(busy=0.79), [], id="not-busy-enough"),
         pytest.param(
             disk(latency=0.05),
-            [Flag(kind="disk_latency", subject="sda", detail="requests took 50 ms on average")],
+            [
+                DegradationFlag(
+                    kind="disk_latency", subject="sda", detail="requests took 50 ms on average"
+                )
+            ],
             id="slow-disk",
         ),
         pytest.param(disk(), [], id="a-disk-of-which-nothing-is-known"),
         pytest.param(
             RatesState(interfaces=(InterfaceUsage(interface="eth0", drops_per_second=1.0),)),
-            [Flag(kind="network_drops", subject="eth0", detail="1.0 packets dropped per second")],
+            [
+                DegradationFlag(
+                    kind="network_drops", subject="eth0", detail="1.0 packets dropped per second"
+                )
+            ],
             id="drops",
         ),
         pytest.param(
@@ -54,7 +68,7 @@ def disk(busy: float | None = None, latency: float | None = None) -> RatesState:
         pytest.param(
             RatesState(tcp_retransmission_ratio=0.02),
             [
-                Flag(
+                DegradationFlag(
                     kind="tcp_retransmissions",
                     subject="",
                     detail="2.0% of TCP segments retransmitted",
@@ -64,13 +78,15 @@ def disk(busy: float | None = None, latency: float | None = None) -> RatesState:
         ),
         pytest.param(
             RatesState(swap_pages_per_second=256.0),
-            [Flag(kind="swap", subject="", detail="256 pages swapped per second")],
+            [DegradationFlag(kind="swap", subject="", detail="256 pages swapped per second")],
             id="swapping",
         ),
         pytest.param(RatesState(swap_pages_per_second=255.0), [], id="a-little-swapping"),
     ],
 )
-def test_a_figure_at_its_threshold_raises_a_flag(rates: RatesState, expected: list[Flag]) -> None:
+def test_a_figure_at_its_threshold_raises_a_flag(
+    rates: RatesState, expected: list[DegradationFlag]
+) -> None:
     assert list(diagnose(rates, (), THRESHOLDS).flags) == expected
 
 
@@ -149,7 +165,7 @@ def test_every_flag_is_of_a_known_kind_and_can_be_asked_for() -> None:
     )
     states = (gpu(bare_gpu(0, throttle_reasons=("hw_slowdown",)), has_new_ecc_errors=True),)
 
-    troubles = (GpuTrouble(gpu="GPU-0", line="Xid 79: reboot the node"),)
+    troubles = (GpuFault(gpu="GPU-0", line="Xid 79: reboot the node"),)
 
     health = diagnose(rates, states, THRESHOLDS, troubles)
 

@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuProcess, Keeper
+from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuProcess, ProcessOwner
 from esnode.readings.gpu_detail import ComputeInstance, GpuDetail, GpuInstance
 from esnode.readings.sample import Reading
 from esnode.readings.snapshot import GpuJobs, GpuState
 from esnode.readings.work import Allocation, AllocationReading, WorkReading
-from esnode.telemetry.derive.allocations import KEEP_SECONDS, find_gpu, fold_gpu_jobs
+from esnode.telemetry.derive.allocations import RETENTION_SECONDS, derive_gpu_jobs, find_gpu
 from tests.support.builders.samples import bare_gpu, sample
 
 UUID = "GPU-5a1e3f00-0000-0000-0000-00000000000"
@@ -44,7 +44,7 @@ def test_a_device_is_known_by_all_its_names(device: str, uuid: str | None) -> No
     assert find_gpu(device, GPUS, {"MIG-265a219d-a49f": f"{UUID}3"})[0] == uuid
 
 
-def on_gpu(index: int, *keepers: Keeper) -> GpuState:
+def on_gpu(index: int, *keepers: ProcessOwner) -> GpuState:
     processes = tuple(
         GpuProcess(
             pid=100 + at, kind="compute", name="x", memory_used_bytes=1, keeper=keeper, user="1000"
@@ -71,7 +71,7 @@ def who(jobs: GpuJobs) -> list[tuple[str, str, str]]:
 def test_all_pods_that_share_a_device_are_listed() -> None:
     reading = pods((f"{UUID}0::0", "a"), (f"{UUID}0::1", "b"), (f"{UUID}1", "c"))
 
-    found = fold_gpu_jobs(reading, (), now=1.0)
+    found = derive_gpu_jobs(reading, (), now=1.0)
 
     assert who(found) == [
         ("0", "kubernetes", "a"),
@@ -83,17 +83,17 @@ def test_all_pods_that_share_a_device_are_listed() -> None:
 def test_the_last_word_of_a_silent_kubelet_stays_with_its_age_for_a_while() -> None:
     reading = pods(("nvidia7", "a"))
 
-    late = fold_gpu_jobs(reading, (), now=600.0)
+    late = derive_gpu_jobs(reading, (), now=600.0)
 
     assert [one.age_seconds for one in late.jobs] == [600.0]
-    assert fold_gpu_jobs(reading, (), now=KEEP_SECONDS + 1).jobs == ()
+    assert derive_gpu_jobs(reading, (), now=RETENTION_SECONDS + 1).jobs == ()
 
 
 def test_the_process_table_tells_of_those_whom_no_scheduler_names() -> None:
-    pod = Keeper(kind="kubernetes", name="3f2a9c1e-7b1d")
-    service = Keeper(kind="systemd", name="vllm.service")
+    pod = ProcessOwner(kind="kubernetes", name="3f2a9c1e-7b1d")
+    service = ProcessOwner(kind="systemd", name="vllm.service")
 
-    found = fold_gpu_jobs(
+    found = derive_gpu_jobs(
         pods((f"{UUID}0", "a")), (on_gpu(0, pod), on_gpu(1, pod, service, service)), now=1.0
     )
 
@@ -109,8 +109,8 @@ def test_a_pod_that_only_its_processes_tell_of_still_has_its_name() -> None:
     work = WorkReading(pods=(("3f2a9c1e-7b1d", "team-a", "llama-0"),))
     reading = Reading(gpu=INVENTORY, work=sample(work, 0.0))
 
-    (job,) = fold_gpu_jobs(
-        reading, (on_gpu(0, Keeper(kind="kubernetes", name="3f2a9c1e-7b1d")),), now=1.0
+    (job,) = derive_gpu_jobs(
+        reading, (on_gpu(0, ProcessOwner(kind="kubernetes", name="3f2a9c1e-7b1d")),), now=1.0
     ).jobs
 
     assert (job.namespace, job.pod, job.job_id) == ("team-a", "llama-0", "3f2a9c1e-7b1d")
@@ -120,7 +120,7 @@ def test_a_slurm_job_that_is_known_twice_is_shown_once_with_its_user() -> None:
     files = tuple(Allocation(device=str(gpu), kind="hpc", job="4711") for gpu in (0, 1))
     reading = Reading(gpu=INVENTORY, job_files=sample(AllocationReading(allocations=files), 0.0))
 
-    found = fold_gpu_jobs(reading, (on_gpu(0, Keeper(kind="slurm", name="4711")),), now=1.0)
+    found = derive_gpu_jobs(reading, (on_gpu(0, ProcessOwner(kind="slurm", name="4711")),), now=1.0)
 
     assert who(found) == [("0", "slurm", "4711"), ("1", "hpc", "4711")]
     assert found.jobs[0].user == "1000"
@@ -129,7 +129,7 @@ def test_a_slurm_job_that_is_known_twice_is_shown_once_with_its_user() -> None:
 def test_a_device_that_fits_no_gpu_is_told_and_not_guessed() -> None:
     reading = replace(pods(("nvidia7", "a")), gpu=None)
 
-    found = fold_gpu_jobs(reading, (), now=1.0)
+    found = derive_gpu_jobs(reading, (), now=1.0)
 
     assert (found.jobs, found.unplaced) == ((), ("nvidia7",))
 
@@ -139,7 +139,7 @@ def test_a_mig_instance_is_shown_with_the_gpu_that_it_is_a_part_of() -> None:
     instance = GpuInstance(gpu_instance=7, profile="1g.10gb", compute_instances=(compute,))
     detail = GpuDetail(uuid=f"{UUID}0", instances=(instance,))
 
-    found = fold_gpu_jobs(
+    found = derive_gpu_jobs(
         pods(("MIG-1", "a"), ("MIG-2", "b")), (replace(on_gpu(0), detail=detail),), now=1.0
     )
 

@@ -5,7 +5,7 @@ import pytest
 from esnode.readings.app import AppReading, TokenCount
 from esnode.readings.sample import Reading
 from esnode.readings.snapshot import AppState
-from esnode.telemetry.derive.app import WINDOW_SECONDS, AppFold
+from esnode.telemetry.derive.app import WINDOW_SECONDS, AppDeriver
 from esnode.telemetry.derive.power import EnergyPrice
 from tests.support.builders.samples import sample
 
@@ -27,7 +27,7 @@ def scrape(url: str, **tokens: float) -> AppReading:
 
 
 def run(
-    fold: AppFold,
+    fold: AppDeriver,
     *rounds: tuple[float, Reading, float | None],
     price: EnergyPrice = NO_PRICE,
 ) -> AppState:
@@ -38,7 +38,7 @@ def run(
 
 def test_the_rate_is_all_tokens_over_the_window() -> None:
     state = run(
-        AppFold(),
+        AppDeriver(),
         (0.0, server(0.0, prompt=1000, generation=0), 0.0),
         (10.0, server(10.0, prompt=1500, generation=100), 3000.0),
     )
@@ -49,7 +49,7 @@ def test_the_rate_is_all_tokens_over_the_window() -> None:
 
 
 def test_one_scrape_says_nothing_of_a_rate() -> None:
-    state = run(AppFold(), (0.0, server(0.0, generation=5000), 0.0))
+    state = run(AppDeriver(), (0.0, server(0.0, generation=5000), 0.0))
 
     assert state.tokens_per_second is None
     assert [e.endpoint for e in state.endpoints] == ["a"]
@@ -57,7 +57,7 @@ def test_one_scrape_says_nothing_of_a_rate() -> None:
 
 def test_a_server_that_restarted_counts_from_zero() -> None:
     state = run(
-        AppFold(),
+        AppDeriver(),
         (0.0, server(0.0, generation=5000), 0.0),
         (5.0, server(5.0, generation=5100), 100.0),
         (10.0, server(10.0, generation=50), 200.0),
@@ -68,7 +68,7 @@ def test_a_server_that_restarted_counts_from_zero() -> None:
 
 def test_a_model_that_appears_brings_no_burst() -> None:
     state = run(
-        AppFold(),
+        AppDeriver(),
         (0.0, server(0.0, generation=0), None),
         (10.0, server(10.0, generation=100, prompt=1_000_000), None),
     )
@@ -77,7 +77,7 @@ def test_a_model_that_appears_brings_no_burst() -> None:
 
 
 def test_a_server_that_was_away_brings_no_burst_of_its_absence() -> None:
-    fold = AppFold()
+    fold = AppDeriver()
     last_of_b = sample(scrape("b", generation=0), 0.0)
     for now in range(0, 41, 5):
         answering = sample(scrape("a", generation=now * 10), float(now))
@@ -94,7 +94,7 @@ def test_a_server_that_was_away_brings_no_burst_of_its_absence() -> None:
 
 def test_without_energy_there_is_no_token_per_joule_and_no_price_of_a_token() -> None:
     state = run(
-        AppFold(),
+        AppDeriver(),
         (0.0, server(0.0, generation=0), None),
         (10.0, server(10.0, generation=100), None),
         price=EnergyPrice(price_per_kilowatt_hour=0.2, carbon_grams_per_kilowatt_hour=400),
@@ -110,7 +110,7 @@ def test_a_tokens_price_is_its_share_of_the_nodes_energy() -> None:
     price = EnergyPrice(price_per_kilowatt_hour=0.36, carbon_grams_per_kilowatt_hour=360.0)
 
     state = run(
-        AppFold(),
+        AppDeriver(),
         (0.0, server(0.0, generation=0), 0.0),
         (10.0, server(10.0, generation=1000), 10_000.0),
         price=price,
@@ -122,7 +122,7 @@ def test_a_tokens_price_is_its_share_of_the_nodes_energy() -> None:
 
 def test_no_tokens_for_much_energy_is_zero_and_has_no_price() -> None:
     state = run(
-        AppFold(),
+        AppDeriver(),
         (0.0, server(0.0, generation=7), 0.0),
         (10.0, server(10.0, generation=7), 1000.0),
         price=EnergyPrice(price_per_kilowatt_hour=0.2),
@@ -133,7 +133,7 @@ def test_no_tokens_for_much_energy_is_zero_and_has_no_price() -> None:
 
 
 def test_the_window_slides() -> None:
-    fold = AppFold()
+    fold = AppDeriver()
     for step in range(41):
         now = step * 5.0
         state = run(fold, (now, server(now, generation=now * 10), now * 100))
@@ -145,7 +145,7 @@ def test_the_window_slides() -> None:
 
 
 def test_a_server_that_stopped_answering_has_no_rate() -> None:
-    fold = AppFold()
+    fold = AppDeriver()
     run(
         fold,
         (0.0, server(0.0, generation=0), 0.0),
@@ -158,7 +158,7 @@ def test_a_server_that_stopped_answering_has_no_rate() -> None:
 
 
 def test_ticks_between_two_scrapes_change_nothing() -> None:
-    fold = AppFold()
+    fold = AppDeriver()
     first, second = server(0.0, generation=0), server(5.0, generation=50)
     run(fold, (0.0, first, 0.0), (5.0, second, 500.0))
 

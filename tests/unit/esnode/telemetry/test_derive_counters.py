@@ -6,9 +6,9 @@ from esnode.telemetry.derive.counters import (
     Integral,
     SpanTracker,
     WrappingEnergy,
-    held,
     increase,
     rate_per_second,
+    suppress_small_decrease,
 )
 from tests.support.builders.samples import sample
 
@@ -113,7 +113,7 @@ def test_a_rate_over_no_time_is_unknown() -> None:
 def test_a_counter_that_steps_back_a_little_is_held(
     before: float, after: float, expected: float
 ) -> None:
-    assert held(before, after, 1.0) == expected
+    assert suppress_small_decrease(before, after, 1.0) == expected
 
 
 @pytest.mark.parametrize(

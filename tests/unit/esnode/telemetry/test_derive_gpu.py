@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.metrics import View
+from esnode.metrics import MetricsView
 from esnode.readings.gpu import EccCount, GpuReading
 from esnode.readings.sample import Reading
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.telemetry.derive.gpu import (
     ECC_MEMORY_SECONDS,
-    GpuFold,
+    GpuDeriver,
     total_draw_watts,
     uncorrected_errors,
 )
@@ -19,7 +19,7 @@ from tests.support.builders.samples import bare_gpu, gpus_at, source
 from tests.support.builders.snapshots import gpu_identity, gpu_uuid
 
 
-def only(fold: GpuFold, reading: Reading, now: float) -> GpuState:
+def only(fold: GpuDeriver, reading: Reading, now: float) -> GpuState:
     (state,) = fold.fold(reading, now=now)
     return state
 
@@ -37,7 +37,7 @@ def uncorrected(errors: int) -> tuple[EccCount, ...]:
 
 
 def test_throttled_time_is_half_of_the_interval_for_each_end_that_shows_it() -> None:
-    fold = GpuFold()
+    fold = GpuDeriver()
     steps: list[tuple[float, tuple[str, ...]]] = [
         (0.0, ()),
         (4.0, ("sw_power_cap",)),
@@ -52,7 +52,7 @@ def test_throttled_time_is_half_of_the_interval_for_each_end_that_shows_it() -> 
 
 
 def test_throttled_time_of_a_gap_is_left_out() -> None:
-    fold = GpuFold()
+    fold = GpuDeriver()
     only(fold, at(0.0, throttle_reasons=("sw_power_cap",)), 0.0)
 
     state = only(fold, at(100.0, throttle_reasons=("sw_power_cap",)), 100.0)
@@ -61,13 +61,13 @@ def test_throttled_time_of_a_gap_is_left_out() -> None:
 
 
 def test_energy_is_the_devices_own_counter_when_it_has_one() -> None:
-    state = only(GpuFold(), at(0.0, energy_joules_total=1e6, power_average_watts=100.0), 0.0)
+    state = only(GpuDeriver(), at(0.0, energy_joules_total=1e6, power_average_watts=100.0), 0.0)
 
     assert (state.energy_joules_total, state.energy_source) == (1e6, "counter")
 
 
 def test_energy_is_integrated_where_the_device_does_not_count() -> None:
-    fold = GpuFold()
+    fold = GpuDeriver()
     only(fold, at(0.0, power_instant_watts=100.0), 0.0)
 
     state = only(fold, at(10.0, power_average_watts=300.0), 10.0)
@@ -76,14 +76,16 @@ def test_energy_is_integrated_where_the_device_does_not_count() -> None:
 
 
 def test_the_counter_of_a_whole_module_is_not_taken_for_the_gpus() -> None:
-    fold = GpuFold()
+    fold = GpuDeriver()
     superchip = replace(gpu_identity(0), is_superchip=True)
     for at_seconds, joules in ((0.0, 1e6), (10.0, 1e6 + 9000.0)):
         told = bare_gpu(0, energy_joules_total=joules, power_average_watts=300.0)
         reading = gpus_at(at_seconds, {0: replace(told, identity=superchip)})
         state = only(fold, reading, at_seconds)
 
-    samples = served(View(snapshot=Snapshot(taken_at_seconds=10.0, sequence=1, gpus=(state,))))
+    samples = served(
+        MetricsView(snapshot=Snapshot(taken_at_seconds=10.0, sequence=1, gpus=(state,)))
+    )
 
     assert (state.energy_joules_total, state.energy_source) == (3000.0, "integrated")
     assert by_name(samples, "esnode_gpu_energy_joules_total") == [3000.0]
@@ -93,7 +95,7 @@ def test_the_counter_of_a_whole_module_is_not_taken_for_the_gpus() -> None:
 
 
 def test_a_superchip_that_is_known_late_is_not_charged_for_its_module_from_then_on() -> None:
-    fold = GpuFold()
+    fold = GpuDeriver()
     only(fold, at(0.0, energy_joules_total=1e6, power_average_watts=300.0), 0.0)
     superchip = replace(gpu_identity(0), is_superchip=True)
     told = bare_gpu(0, energy_joules_total=1e6 + 9000.0, power_average_watts=300.0)
@@ -104,7 +106,7 @@ def test_a_superchip_that_is_known_late_is_not_charged_for_its_module_from_then_
 
 
 def test_a_counter_that_cannot_be_read_once_is_unknown_and_not_another_total() -> None:
-    fold = GpuFold()
+    fold = GpuDeriver()
     only(fold, at(0.0, energy_joules_total=1e6, power_average_watts=100.0), 0.0)
 
     without = only(fold, at(5.0, power_average_watts=100.0), 5.0)
@@ -115,13 +117,13 @@ def test_a_counter_that_cannot_be_read_once_is_unknown_and_not_another_total() -
 
 
 def test_a_device_that_tells_neither_has_no_energy() -> None:
-    state = only(GpuFold(), at(0.0, temperature_celsius=40.0), 0.0)
+    state = only(GpuDeriver(), at(0.0, temperature_celsius=40.0), 0.0)
 
     assert (state.energy_joules_total, state.energy_source) == (None, "")
 
 
 def test_a_new_uncorrected_error_flags_the_gpu_for_a_while() -> None:
-    fold = GpuFold()
+    fold = GpuDeriver()
     seen = [
         only(fold, at(now, ecc=uncorrected(errors)), now).has_new_ecc_errors
         for now, errors in [
@@ -137,14 +139,14 @@ def test_a_new_uncorrected_error_flags_the_gpu_for_a_while() -> None:
 
 
 def test_errors_found_at_the_start_or_after_a_driver_reload_are_not_new() -> None:
-    fold = GpuFold()
+    fold = GpuDeriver()
 
     for now, errors in ((0.0, 9), (10.0, 0), (20.0, 0)):
         assert not only(fold, at(now, ecc=uncorrected(errors)), now).has_new_ecc_errors
 
 
 def test_an_error_that_came_while_the_count_was_unreadable_is_still_new() -> None:
-    fold = GpuFold()
+    fold = GpuDeriver()
     only(fold, at(0.0, ecc=uncorrected(0)), 0.0)
     only(fold, at(10.0), 10.0)
 
@@ -189,7 +191,7 @@ def test_uncorrected_errors_are_those_since_the_driver_was_loaded(
 def test_a_gpu_that_did_not_answer_lately_is_down_with_its_reason(
     reading: Reading, now: float, reason: str
 ) -> None:
-    state = only(GpuFold(), reading, now)
+    state = only(GpuDeriver(), reading, now)
 
     assert (state.is_up, state.reading, state.reason) == (False, None, reason)
     assert state.index == 0
@@ -198,7 +200,7 @@ def test_a_gpu_that_did_not_answer_lately_is_down_with_its_reason(
 def test_a_gpu_that_was_not_asked_yet_is_neither_up_nor_down() -> None:
     reading = gpus_at(0.0, {}, states={0: source(f"gpu:{gpu_uuid(0)}", "pending")})
 
-    state = only(GpuFold(), reading, 1.0)
+    state = only(GpuDeriver(), reading, 1.0)
 
     assert (state.is_up, state.reading, state.reason) == (None, None, "not read yet")
     assert state.index == 0
@@ -209,13 +211,13 @@ def test_gpus_are_in_the_drivers_order_and_those_without_a_place_come_last() -> 
     unknown = source("gpu:GPU-unlisted", "pending")
     reading = replace(reading, sources=(unknown, *reading.sources))
 
-    states = GpuFold().fold(reading, now=0.0)
+    states = GpuDeriver().fold(reading, now=0.0)
 
     assert [state.index for state in states] == [0, 1, 2, 10, None]
 
 
 def test_a_gpu_keeps_its_place_while_the_list_is_stale() -> None:
-    fold = GpuFold()
+    fold = GpuDeriver()
     fold.fold(gpus_at(0.0, {1: bare_gpu(1), 0: bare_gpu(0)}), now=0.0)
     later = replace(gpus_at(30.0, {1: bare_gpu(1), 0: bare_gpu(0)}), gpu=None)
 
@@ -223,7 +225,7 @@ def test_a_gpu_keeps_its_place_while_the_list_is_stale() -> None:
 
 
 def test_a_gpu_that_is_gone_is_not_shown_and_its_totals_go_on_when_it_is_back() -> None:
-    fold = GpuFold()
+    fold = GpuDeriver()
     only(fold, at(0.0, power_average_watts=100.0), 0.0)
     only(fold, at(10.0, power_average_watts=100.0), 10.0)
 
@@ -259,6 +261,6 @@ TELLING: dict[int, GpuReading] = {
     ],
 )
 def test_the_total_draw_is_of_all_gpus_or_unknown(reading: Reading, expected: float | None) -> None:
-    states = GpuFold().fold(reading, now=0.0)
+    states = GpuDeriver().fold(reading, now=0.0)
 
     assert total_draw_watts(reading, states, now=0.0) == expected

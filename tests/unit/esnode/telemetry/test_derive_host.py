@@ -15,7 +15,7 @@ from esnode.readings.host import (
 from esnode.readings.sample import Reading
 from esnode.telemetry.derive.counters import Span
 from esnode.telemetry.derive.host import (
-    HostFold,
+    HostDeriver,
     busy_ratio,
     cpu_usage,
     disk_usages,
@@ -78,7 +78,7 @@ def test_each_core_and_each_node_has_its_own_utilisation() -> None:
 
 
 def test_the_processors_counters_are_held_when_they_step_back_a_little() -> None:
-    fold = HostFold()
+    fold = HostDeriver()
     held = []
     for at, user in ((0.0, 10.0), (5.0, 9.5), (10.0, 12.0), (15.0, 1.0)):
         reading = Reading(cpu=cpu_at(at, user, 100.0))
@@ -91,7 +91,7 @@ def test_the_processors_counters_are_held_when_they_step_back_a_little() -> None
 
 
 def test_each_processors_counters_are_held_too() -> None:
-    fold = HostFold()
+    fold = HostDeriver()
     held = []
     for at, user in ((0.0, 10.0), (5.0, 9.5), (10.0, 12.0), (15.0, 1.0)):
         cpu, _ = fold.fold_cpu(Reading(cpu=cpu_at(at, user, 100.0, cpus=2)), now=at)
@@ -102,7 +102,7 @@ def test_each_processors_counters_are_held_too() -> None:
 
 
 def test_the_counters_are_held_across_a_reading_without_them() -> None:
-    fold = HostFold()
+    fold = HostDeriver()
     fold.fold_cpu(Reading(cpu=cpu_at(0.0, 10.0, 100.0)), now=0.0)
     fold.fold_cpu(Reading(cpu=sample(CpuReading(load1=1.0), 5.0)), now=5.0)
 
@@ -115,7 +115,7 @@ def test_the_counters_are_held_across_a_reading_without_them() -> None:
 
 
 def test_the_same_sample_gives_the_same_answer_at_each_tick() -> None:
-    fold = HostFold()
+    fold = HostDeriver()
     first = Reading(cpu=cpu_at(0.0, 0.0, 0.0))
     second = Reading(cpu=cpu_at(5.0, 1.0, 4.0))
 
@@ -127,7 +127,7 @@ def test_the_same_sample_gives_the_same_answer_at_each_tick() -> None:
 
 
 def test_a_stale_processor_says_nothing() -> None:
-    fold = HostFold()
+    fold = HostDeriver()
     reading = Reading(cpu=cpu_at(0.0, 1.0, 1.0))
     fold.fold_cpu(reading, now=0.0)
 
@@ -253,7 +253,7 @@ def test_swapping_is_what_goes_in_and_out(
 
 
 def test_rates_are_absent_after_the_first_sample_and_after_a_gap() -> None:
-    fold = HostFold()
+    fold = HostDeriver()
 
     def rates(at: float) -> tuple[object, ...]:
         reading = Reading(disk=sample(DISK, at), network=sample(NETWORK, at))

@@ -15,7 +15,7 @@ from esnode.readings.sample import Reading
 from esnode.readings.snapshot import PowerState
 from esnode.telemetry.derive.power import (
     EnergyPrice,
-    PowerFold,
+    PowerDeriver,
     choose_node_power,
     supply_input_watts,
 )
@@ -138,7 +138,7 @@ def test_the_inputs_of_supplies_are_summed_and_nothing_else(
 
 
 def fold_once(
-    fold: PowerFold,
+    fold: PowerDeriver,
     reading: Reading,
     now: float,
     *,
@@ -160,7 +160,7 @@ def fold_once(
 def test_without_a_meter_a_model_estimates_and_says_so() -> None:
     reading = Reading(cpu=cpu_at(0.0, 0.0, 0.0, cpus=10))
 
-    node = fold_once(PowerFold(), reading, 1.0, cpu_ratio=0.5, gpu_watts=500.0).node
+    node = fold_once(PowerDeriver(), reading, 1.0, cpu_ratio=0.5, gpu_watts=500.0).node
 
     assert node is not None
     assert (node.source, node.is_estimated) == ("model", True)
@@ -168,7 +168,7 @@ def test_without_a_meter_a_model_estimates_and_says_so() -> None:
 
 
 def test_the_model_takes_measured_processors_when_there_are_any() -> None:
-    fold = PowerFold()
+    fold = PowerDeriver()
     zones = [
         zone(0),
         zone(0, path="intel-rapl:0:0", name="core"),
@@ -186,7 +186,7 @@ def test_the_model_takes_measured_processors_when_there_are_any() -> None:
 
 
 def test_before_the_load_is_known_the_model_says_nothing() -> None:
-    state = fold_once(PowerFold(), Reading(cpu=cpu_at(0.0, 0.0, 0.0)), 0.0)
+    state = fold_once(PowerDeriver(), Reading(cpu=cpu_at(0.0, 0.0, 0.0)), 0.0)
 
     assert state.node is None
 
@@ -194,14 +194,14 @@ def test_before_the_load_is_known_the_model_says_nothing() -> None:
 def test_the_model_does_not_pass_the_machine_without_its_gpus_for_the_whole() -> None:
     reading = Reading(cpu=cpu_at(0.0, 0.0, 0.0))
 
-    state = fold_once(PowerFold(), reading, 0.0, cpu_ratio=0.5, gpu_watts=None, envelope=9.0)
+    state = fold_once(PowerDeriver(), reading, 0.0, cpu_ratio=0.5, gpu_watts=None, envelope=9.0)
 
     assert (state.node, state.is_envelope_exceeded) == (None, None)
     assert state.node_energy_joules_total is None
 
 
 def test_two_sockets_with_the_same_zone_names_are_counted_apart() -> None:
-    fold = PowerFold()
+    fold = PowerDeriver()
     first = [zone(0), zone(0, path="intel-rapl:1", socket=1)]
     second = [zone(500_000_000), zone(1_000_000_000, path="intel-rapl:1", socket=1)]
 
@@ -215,7 +215,7 @@ def test_two_sockets_with_the_same_zone_names_are_counted_apart() -> None:
 
 
 def test_a_zone_that_was_away_goes_on_from_its_total() -> None:
-    fold = PowerFold()
+    fold = PowerDeriver()
     fold_once(fold, Reading(power=zones_at(0.0, zone(0))), 0.0)
     fold_once(fold, Reading(power=zones_at(5.0, zone(500_000_000))), 5.0)
     fold_once(fold, Reading(power=zones_at(10.0)), 10.0)
@@ -226,7 +226,7 @@ def test_a_zone_that_was_away_goes_on_from_its_total() -> None:
 
 
 def test_stale_zones_are_not_shown() -> None:
-    assert fold_once(PowerFold(), Reading(power=zones_at(0.0, zone(0))), 60.0).zones == ()
+    assert fold_once(PowerDeriver(), Reading(power=zones_at(0.0, zone(0))), 60.0).zones == ()
 
 
 def metered(at: float, watts: float) -> Reading:
@@ -234,7 +234,7 @@ def metered(at: float, watts: float) -> Reading:
 
 
 def test_energy_is_the_area_under_the_meters_own_samples() -> None:
-    fold = PowerFold()
+    fold = PowerDeriver()
     totals = [
         fold_once(fold, metered(taken, watts), now).node_energy_joules_total
         for now, taken, watts in [
@@ -251,7 +251,7 @@ def test_energy_is_the_area_under_the_meters_own_samples() -> None:
 
 
 def test_each_joule_is_charged_at_the_tariff_of_its_moment() -> None:
-    fold = PowerFold()
+    fold = PowerDeriver()
     kilowatt_hour = 3_600_000.0
     cheap = EnergyPrice(
         price_per_kilowatt_hour=0.1, currency="EUR", carbon_grams_per_kilowatt_hour=400.0
@@ -268,7 +268,7 @@ def test_each_joule_is_charged_at_the_tariff_of_its_moment() -> None:
 
 
 def test_without_a_tariff_there_is_no_cost_and_with_one_it_starts_at_nothing() -> None:
-    fold = PowerFold()
+    fold = PowerDeriver()
     fold_once(fold, metered(0.0, 1000.0), 0.0)
     without = fold_once(fold, metered(10.0, 1000.0), 10.0)
     priced = fold_once(
@@ -293,6 +293,6 @@ def test_an_envelope_is_exceeded_only_when_both_are_known(
 ) -> None:
     reading = Reading() if watts is None else metered(0.0, watts)
 
-    state = fold_once(PowerFold(), reading, 0.0, envelope=envelope)
+    state = fold_once(PowerDeriver(), reading, 0.0, envelope=envelope)
 
     assert state.is_envelope_exceeded is exceeded

@@ -6,11 +6,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from esnode.metrics import METRICS, View
-from esnode.telemetry.derive.counters import Integral, WrappingEnergy, held
+from esnode.metrics import METRICS, MetricsView
+from esnode.telemetry.derive.counters import Integral, WrappingEnergy, suppress_small_decrease
 from esnode.telemetry.derive.host import busy_ratio
 from esnode.telemetry.derive.power import EnergyPrice
-from esnode.telemetry.pipeline import Agent, AgentSettings
+from esnode.telemetry.pipeline import PipelineSettings, TelemetryPipeline
 from tests.support.builders.expositions import Series, meant_by
 from tests.support.harness.node_stories import STEPS, Step, Story
 
@@ -43,7 +43,7 @@ of the time before the agent. 8 kW is the most that a story's chassis draws."""
 def test_no_counter_goes_back_or_begins_with_what_was_before_the_agent(
     steps: list[Step],
 ) -> None:
-    agent, story = Agent(AgentSettings()), Story()
+    agent, story = TelemetryPipeline(PipelineSettings()), Story()
     began = story.now
     last: dict[Series, float] = {}
 
@@ -54,7 +54,7 @@ def test_no_counter_goes_back_or_begins_with_what_was_before_the_agent(
             del last[series]
         snapshot = agent.tick(reading, now=story.now).snapshot
 
-        for series, value in meant_by(View(snapshot=snapshot), COUNTERS):
+        for series, value in meant_by(MetricsView(snapshot=snapshot), COUNTERS):
             if series in last:
                 assert value >= last[series], series
             elif series[0] in BEGINS_WITHIN:
@@ -65,7 +65,7 @@ def test_no_counter_goes_back_or_begins_with_what_was_before_the_agent(
 @settings(max_examples=80, deadline=None)
 @given(st.lists(STEPS, min_size=2, max_size=40))
 def test_no_more_energy_is_counted_than_was_used(steps: list[Step]) -> None:
-    agent, story = Agent(AgentSettings()), Story()
+    agent, story = TelemetryPipeline(PipelineSettings()), Story()
     began = story.now
 
     for step in steps:
@@ -144,7 +144,7 @@ def test_a_busy_share_is_a_share_or_unknown(
 def test_a_held_counter_steps_back_only_by_more_than_the_tolerance(
     before: float, after: float, tolerance: float
 ) -> None:
-    kept = held(before, after, tolerance)
+    kept = suppress_small_decrease(before, after, tolerance)
 
     assert kept in (before, after)
     assert kept >= before or before - after > tolerance

@@ -5,7 +5,7 @@ import pytest
 from esnode.readings.sample import Reading
 from esnode.readings.snapshot import PowerState, RaplZoneState, WorkState
 from esnode.readings.work import GroupReading, WorkReading
-from esnode.telemetry.derive.work import WorkFold
+from esnode.telemetry.derive.work import CgroupDeriver
 from tests.support.builders.samples import cpu_at, sample
 
 EVERY_SECONDS = 10.0
@@ -35,7 +35,7 @@ class Machine:
     """Four processors, read every ten seconds."""
 
     def __init__(self, *, count_max: int = 10) -> None:
-        self.fold = WorkFold()
+        self.fold = CgroupDeriver()
         self.count_max = count_max
         self.now = 0.0
 

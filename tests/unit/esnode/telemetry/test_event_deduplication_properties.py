@@ -6,8 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from esnode.telemetry.events.deduplication import WINDOW_SECONDS
-from esnode.telemetry.events.reports import DRIVER, KERNEL_LOG, Report
-from esnode.telemetry.events.state import EventBook
+from esnode.telemetry.events.reports import DRIVER, KERNEL_LOG, EventReport
+from esnode.telemetry.events.state import EventTracker
 
 GPU = "GPU-11111111-2222-3333-4444-555555555555"
 ADDRESS = "0000:18:00"
@@ -24,19 +24,19 @@ FAULTS = st.lists(
 """(when, what, how late the driver tells of it, how late the log does)."""
 
 
-def told(source: str, code: int, at: float, *, is_echo: bool = False) -> Report:
+def told(source: str, code: int, at: float, *, is_echo: bool = False) -> EventReport:
     device = GPU if source == DRIVER else ADDRESS
-    return Report(
+    return EventReport(
         source=source, kind="xid", at_unix_seconds=at, device=device, code=code, is_echo=is_echo
     )
 
 
-def counted(book: EventBook) -> dict[int | None, int]:
+def counted(book: EventTracker) -> dict[int | None, int]:
     return {one.code: one.events_total for one in book.counts()}
 
 
-def book_that_knows_the_gpu() -> EventBook:
-    book = EventBook()
+def book_that_knows_the_gpu() -> EventTracker:
+    book = EventTracker()
     book.name(ADDRESS, GPU)
     return book
 

@@ -3,16 +3,16 @@
 import pytest
 
 from esnode.readings.events import GPU_EVENT_KINDS
-from esnode.telemetry.events.kinds import Told, explain
+from esnode.telemetry.events.kinds import EventSignature, explain
 from esnode.telemetry.events.nvlink import explain_link, read_link_report
-from esnode.telemetry.events.remedies import LINES, Remedy, Severity
+from esnode.telemetry.events.remedies import REMEDY_TEXT, Remedy, Severity
 from esnode.telemetry.events.reports import NODE_EVENT_KINDS
 from esnode.telemetry.events.sxids import SXIDS, explain_sxid
 from esnode.telemetry.events.xids import XIDS, explain_xid
 
 
 def test_every_entry_says_what_to_do_in_whole_words() -> None:
-    assert set(LINES) == set(Remedy)
+    assert set(REMEDY_TEXT) == set(Remedy)
     for code, meaning in XIDS.items():
         assert meaning.code == code
         assert meaning.name
@@ -75,7 +75,7 @@ def test_the_parts_of_a_link_error_are_read() -> None:
     ],
 )
 def test_a_recovery_action_is_taken_by_its_words(words: str, remedy: Remedy) -> None:
-    told = Told(kind="xid", code=154, text=f"GPU recovery action changed {words}")
+    told = EventSignature(kind="xid", code=154, text=f"GPU recovery action changed {words}")
 
     assert explain(told).remedy is remedy
 
@@ -85,13 +85,15 @@ def test_a_switch_has_its_parts_and_few_remedies() -> None:
     assert explain_sxid(24007).remedy is Remedy.RESET_GPU
     assert explain_sxid(20001).severity is Severity.INFO
     assert explain_sxid(99999).severity is Severity.UNKNOWN
-    harmless = Told(kind="sxid", code=11001, text="Non-fatal, Link 3 ingress invalid command")
+    harmless = EventSignature(
+        kind="sxid", code=11001, text="Non-fatal, Link 3 ingress invalid command"
+    )
     assert explain(harmless).severity is Severity.INFO
 
 
 @pytest.mark.parametrize("kind", [*GPU_EVENT_KINDS, *NODE_EVENT_KINDS])
 def test_every_kind_of_event_is_explained(kind: str) -> None:
-    assert explain(Told(kind=kind, code=79)).severity is not Severity.UNKNOWN or kind in (
+    assert explain(EventSignature(kind=kind, code=79)).severity is not Severity.UNKNOWN or kind in (
         "sxid",
         "recovery_action",
     )

@@ -16,7 +16,7 @@ from esnode.telemetry.event_watch.sources import (
     DEADLINE_SECONDS,
     DriverSource,
     KernelLogSource,
-    Progress,
+    SourceHealth,
 )
 
 
@@ -64,7 +64,7 @@ async def test_a_log_that_fails_again_and_again_leaves_no_file_open(
 @pytest.mark.parametrize("before", ["nothing", "good", "failed", "unavailable"])
 async def test_a_hang_is_told_whatever_was_before(before: str) -> None:
     clock = Clock()
-    progress = Progress("kernel_log", clock)
+    progress = SourceHealth("kernel_log", clock)
     if before == "good":
         progress.good()
     elif before != "nothing":

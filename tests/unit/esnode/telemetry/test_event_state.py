@@ -5,21 +5,27 @@ from dataclasses import replace
 import pytest
 
 from esnode.telemetry.events.counters import SERIES_MAX, event_counts
-from esnode.telemetry.events.reports import DRIVER, KERNEL_LOG, DriverLoaded, Naming, Report
-from esnode.telemetry.events.state import KEPT_EVENTS, EventBook
+from esnode.telemetry.events.reports import (
+    DRIVER,
+    KERNEL_LOG,
+    DriverLoaded,
+    EventReport,
+    GpuAddressMapping,
+)
+from esnode.telemetry.events.state import RETAINED_EVENTS, EventTracker
 
 GPU = "GPU-11111111-2222-3333-4444-555555555555"
 ADDRESS = "0000:18:00"
 
 
-def xid(code: int, at: float, text: str = "", device: str = GPU) -> Report:
-    return Report(
+def xid(code: int, at: float, text: str = "", device: str = GPU) -> EventReport:
+    return EventReport(
         source=KERNEL_LOG, kind="xid", at_unix_seconds=at, device=device, code=code, text=text
     )
 
 
 def test_a_lost_gpu_is_in_trouble_until_the_machine_boots() -> None:
-    book = EventBook()
+    book = EventTracker()
 
     news = book.take([xid(79, 100.0)], 100.0)
 
@@ -41,14 +47,16 @@ def test_a_lost_gpu_is_in_trouble_until_the_machine_boots() -> None:
             id="the-driver-says-so",
         ),
         pytest.param(
-            Report(source=DRIVER, kind="recovery_action", code=0, device=GPU, at_unix_seconds=110),
+            EventReport(
+                source=DRIVER, kind="recovery_action", code=0, device=GPU, at_unix_seconds=110
+            ),
             id="the-device-says-so",
         ),
         pytest.param(DriverLoaded(at_unix_seconds=110.0), id="the-driver-is-loaded-anew"),
     ],
 )
-def test_a_trouble_ends_with_its_cause(end: Report | DriverLoaded) -> None:
-    book = EventBook()
+def test_a_trouble_ends_with_its_cause(end: EventReport | DriverLoaded) -> None:
+    book = EventTracker()
     book.take([xid(119, 100.0)], 100.0)
     assert len(book.troubles()) == 1
 
@@ -58,20 +66,20 @@ def test_a_trouble_ends_with_its_cause(end: Report | DriverLoaded) -> None:
 
 
 def test_a_gpu_that_counts_its_energy_from_nothing_has_been_reset() -> None:
-    book = EventBook()
+    book = EventTracker()
     book.read_energy(GPU, 5000.0, 90.0)
     book.take([xid(119, 100.0)], 100.0)
 
     book.read_energy(GPU, 5100.0, 101.0)
     assert len(book.troubles()) == 1
-    next_agent = EventBook(book.keep())
+    next_agent = EventTracker(book.keep())
     next_agent.read_energy(GPU, 12.0, 200.0)
 
     assert next_agent.troubles() == ()
 
 
 def test_a_gpu_that_was_reset_before_anybody_watched_is_well() -> None:
-    book = EventBook()
+    book = EventTracker()
     month_seconds = 30 * 86400.0
     book.take([xid(95, 0.0), xid(95, 0.0, device="GPU-2")], month_seconds)
 
@@ -82,7 +90,7 @@ def test_a_gpu_that_was_reset_before_anybody_watched_is_well() -> None:
 
 
 def test_what_was_reported_before_the_machine_booted_is_counted_and_no_trouble() -> None:
-    book = EventBook()
+    book = EventTracker()
 
     book.take([xid(79, 100.0), xid(119, 300.0, device="GPU-2")], 400.0, booted_at=200.0)
 
@@ -91,7 +99,7 @@ def test_what_was_reported_before_the_machine_booted_is_counted_and_no_trouble()
 
 
 def test_a_lost_gpu_of_which_the_driver_goes_on_to_speak_is_lost_once() -> None:
-    book = EventBook()
+    book = EventTracker()
     echo = replace(xid(79, 0.0, "GPU has fallen off the bus"), is_echo=True)
 
     news = [
@@ -107,7 +115,7 @@ def test_a_lost_gpu_of_which_the_driver_goes_on_to_speak_is_lost_once() -> None:
 
 
 def test_a_gpu_that_the_driver_finds_dead_as_it_is_loaded_stays_lost() -> None:
-    book = EventBook()
+    book = EventTracker()
     book.take([xid(119, 50.0, device="GPU-2")], 50.0)
 
     book.take([xid(79, 100.0), DriverLoaded(at_unix_seconds=100.2)], 100.2)
@@ -116,7 +124,7 @@ def test_a_gpu_that_the_driver_finds_dead_as_it_is_loaded_stays_lost() -> None:
 
 
 def test_a_program_that_fails_is_no_trouble_of_the_gpu() -> None:
-    book = EventBook()
+    book = EventTracker()
 
     book.take([xid(31, 100.0), xid(13, 100.0), xid(94, 100.0)], 100.0)
 
@@ -125,11 +133,11 @@ def test_a_program_that_fails_is_no_trouble_of_the_gpu() -> None:
 
 
 def test_what_was_told_of_an_address_is_the_gpus_once_its_name_is_known() -> None:
-    book = EventBook()
+    book = EventTracker()
     book.take([xid(119, 100.0, device=ADDRESS)], 100.0)
     assert book.troubles()[0].gpu == ADDRESS
 
-    book.take([Naming(address=ADDRESS, uuid=GPU)], 100.1)
+    book.take([GpuAddressMapping(address=ADDRESS, uuid=GPU)], 100.1)
     book.take([replace(xid(119, 100.2), source=DRIVER)], 100.2)
 
     assert [(one.device, one.events_total) for one in book.counts()] == [(GPU, 1)]
@@ -138,7 +146,7 @@ def test_what_was_told_of_an_address_is_the_gpus_once_its_name_is_known() -> Non
 
 
 def test_the_same_within_a_minute_is_one_event_that_happened_often() -> None:
-    book = EventBook()
+    book = EventTracker()
 
     news = [event for at in range(0, 300, 10) for event in book.take([xid(31, at)], at)]
 
@@ -148,19 +156,19 @@ def test_the_same_within_a_minute_is_one_event_that_happened_often() -> None:
 
 
 def test_a_flood_of_invented_devices_is_bounded() -> None:
-    book = EventBook()
+    book = EventTracker()
     flood = [xid(79, i * 0.01, device=f"{i:04x}:00:00") for i in range(2 * SERIES_MAX)]
 
     book.take(flood, 50.0)
 
     assert len(book.counts()) == SERIES_MAX
-    assert len(book.events()) == KEPT_EVENTS
+    assert len(book.events()) == RETAINED_EVENTS
     assert len(book.troubles()) <= 64
 
 
 def test_quiet_events_are_counted_and_not_listed() -> None:
-    book = EventBook()
-    clock = Report(source=DRIVER, kind="clock", at_unix_seconds=1.0, device=GPU)
+    book = EventTracker()
+    clock = EventReport(source=DRIVER, kind="clock", at_unix_seconds=1.0, device=GPU)
 
     book.take([clock] * 50, 1.0)
 
@@ -169,10 +177,13 @@ def test_quiet_events_are_counted_and_not_listed() -> None:
 
 
 def test_the_next_agent_goes_on_where_this_one_was() -> None:
-    first = EventBook()
-    first.take([replace(xid(79, 100.0), source=DRIVER), Naming(address=ADDRESS, uuid=GPU)], 100.0)
+    first = EventTracker()
+    first.take(
+        [replace(xid(79, 100.0), source=DRIVER), GpuAddressMapping(address=ADDRESS, uuid=GPU)],
+        100.0,
+    )
 
-    second = EventBook(first.keep())
+    second = EventTracker(first.keep())
     news = second.take([xid(79, 100.1, device=ADDRESS), xid(31, 130.0)], 130.0)
 
     assert [(one.code, one.events_total) for one in second.counts()] == [(79, 1), (31, 1)]

@@ -13,37 +13,44 @@ from hypothesis import strategies as st
 
 from esnode.runtime.clock import monotonic_seconds
 from esnode.telemetry.event_watch import EventWatch
-from esnode.telemetry.event_watch.flight_files import FILES_MAX, keep_flight, newest_id, read_flight
-from esnode.telemetry.event_watch.kernel_log import LogClocks, Position
+from esnode.telemetry.event_watch.flight_files import (
+    FILES_MAX,
+    load_recording,
+    newest_id,
+    save_recording,
+)
+from esnode.telemetry.event_watch.kernel_log import KernelLogPosition, LogClocks
 from esnode.telemetry.event_watch.state_store import (
     FILE,
     FOLDER,
-    BadMemory,
-    LaterMemory,
-    Memory,
-    keep_memory,
-    read_memory,
+    InvalidEventState,
+    NewerEventState,
+    StoredEventState,
+    load_event_state,
+    save_event_state,
 )
-from esnode.telemetry.event_watch.watch import WatchMeans
-from esnode.telemetry.events.flight_recorder import AFTER_SECONDS, Flight, FlightRecorder
+from esnode.telemetry.event_watch.watch import EventWatchDependencies
+from esnode.telemetry.events.flight_recorder import AFTER_SECONDS, FlightRecorder, FlightRecording
 from esnode.telemetry.events.kernel_text import read_message
-from esnode.telemetry.events.reports import KERNEL_LOG, Naming, Report
-from esnode.telemetry.events.state import EventBook
+from esnode.telemetry.events.reports import KERNEL_LOG, EventReport, GpuAddressMapping
+from esnode.telemetry.events.state import EventTracker
 from tests.support.builders.snapshots import gpu_uuid, rich_snapshot
 
 XID = "NVRM: Xid (PCI:0000:f1:00): {code}, something\n"
 
 
-def a_memory() -> Memory:
-    book = EventBook()
+def a_memory() -> StoredEventState:
+    book = EventTracker()
     reports = [
-        Report(source=KERNEL_LOG, kind="xid", code=79, device="0000:18:00", at_unix_seconds=5.0),
-        Report(source=KERNEL_LOG, kind="oom_kill", text="Killed", at_unix_seconds=6.0),
+        EventReport(
+            source=KERNEL_LOG, kind="xid", code=79, device="0000:18:00", at_unix_seconds=5.0
+        ),
+        EventReport(source=KERNEL_LOG, kind="oom_kill", text="Killed", at_unix_seconds=6.0),
     ]
-    book.take([*reports, Naming(address="0000:18:00", uuid=gpu_uuid(0))], 7.0)
-    return Memory(
+    book.take([*reports, GpuAddressMapping(address="0000:18:00", uuid=gpu_uuid(0))], 7.0)
+    return StoredEventState(
         boot_id="boot-a",
-        position=Position(log="boot-a", number=7, offset_seconds=1.5),
+        position=KernelLogPosition(log="boot-a", number=7, offset_seconds=1.5),
         gaps_total=1,
         lost_messages_total=9,
         book=book.keep(),
@@ -51,26 +58,26 @@ def a_memory() -> Memory:
 
 
 def test_what_is_kept_is_read_back(tmp_path: Path) -> None:
-    keep_memory(tmp_path, a_memory())
+    save_event_state(tmp_path, a_memory())
 
-    assert read_memory(tmp_path) == a_memory()
+    assert load_event_state(tmp_path) == a_memory()
     assert (tmp_path / FILE).stat().st_mode & 0o777 == 0o600
 
 
 def test_a_flood_of_wide_texts_on_every_gpu_is_read_back(tmp_path: Path) -> None:
-    book = EventBook()
+    book = EventTracker()
     codes = (13, 31, 43, 45, 48, 94, 95, 63)
     for gpu in range(16):
         for code in codes:
             line = f"NVRM: Xid (PCI:0000:{gpu:02x}:00): {code}, " + "\U0001f525" * 2000
             report = read_message(line, 1000.0)
-            assert isinstance(report, Report)
+            assert isinstance(report, EventReport)
             book.take([replace(report, at_unix_seconds=1000 + i / 100) for i in range(600)], 1010.0)
-    flood = Memory(book=book.keep())
+    flood = StoredEventState(book=book.keep())
 
-    keep_memory(tmp_path, flood)
+    save_event_state(tmp_path, flood)
 
-    assert read_memory(tmp_path) == flood
+    assert load_event_state(tmp_path) == flood
 
 
 DAMAGE = (
@@ -88,18 +95,18 @@ def test_a_damaged_file_is_refused_as_such_or_read(
     tmp_path_factory: pytest.TempPathFactory, data: st.DataObject
 ) -> None:
     folder = tmp_path_factory.mktemp("events")
-    keep_memory(folder, a_memory())
+    save_event_state(folder, a_memory())
     document = json.loads((folder / FILE).read_text())
     document[data.draw(st.sampled_from(sorted(document)))] = data.draw(DAMAGE)
     (folder / FILE).write_text(json.dumps(document))
 
-    with contextlib.suppress(BadMemory):
-        read_memory(folder)
+    with contextlib.suppress(InvalidEventState):
+        load_event_state(folder)
 
 
 def watch_over(folder: Path, log: Path, told: list[str] | None = None) -> EventWatch:
     return EventWatch(
-        WatchMeans(
+        EventWatchDependencies(
             folder=folder,
             kernel_log_path=str(log),
             driver=None,
@@ -146,8 +153,8 @@ async def test_a_file_of_a_later_version_is_left_alone_and_events_are_still_serv
     (tmp_path / FOLDER / FILE).write_text(later)
     watch = watch_over(tmp_path, log)
 
-    with pytest.raises(LaterMemory):
-        read_memory(tmp_path / FOLDER)
+    with pytest.raises(NewerEventState):
+        load_event_state(tmp_path / FOLDER)
     await run_until(watch, lambda: total(watch) == 1)
 
     assert (tmp_path / FOLDER / FILE).read_text() == later
@@ -163,7 +170,7 @@ async def test_a_damaged_file_is_set_aside(tmp_path: Path) -> None:
     await run_until(watch, lambda: total(watch) == 1)
 
     assert (tmp_path / FOLDER / f"{FILE}.unreadable").exists()
-    assert [one.code for one in read_memory(tmp_path / FOLDER).book.events] == [31]
+    assert [one.code for one in load_event_state(tmp_path / FOLDER).book.events] == [31]
 
 
 async def test_a_disk_that_refuses_costs_what_is_kept_and_not_what_is_served(
@@ -195,7 +202,7 @@ def test_a_flight_has_the_minute_before_and_the_minute_after() -> None:
     uuid = gpu_uuid(0)
     snapshot = rich_snapshot()
 
-    def tick(now: float) -> tuple[Flight, ...]:
+    def tick(now: float) -> tuple[FlightRecording, ...]:
         gpus = tuple(
             replace(gpu, reading=gpu.reading and replace(gpu.reading), age_seconds=0.0)
             for gpu in snapshot.gpus
@@ -219,9 +226,11 @@ def test_a_flight_has_the_minute_before_and_the_minute_after() -> None:
 
 def test_old_flights_make_room_for_new_ones(tmp_path: Path) -> None:
     for event_id in range(1, FILES_MAX + 6):
-        keep_flight(tmp_path, Flight(event_id=event_id, gpu="GPU-1", began_at_unix_seconds=1.0))
+        save_recording(
+            tmp_path, FlightRecording(event_id=event_id, gpu="GPU-1", began_at_unix_seconds=1.0)
+        )
 
     assert newest_id(tmp_path) == FILES_MAX + 5
-    assert read_flight(tmp_path, 5) is None
-    assert read_flight(tmp_path, 6) is not None
+    assert load_recording(tmp_path, 5) is None
+    assert load_recording(tmp_path, 6) is not None
     assert len(list((tmp_path / "flights").iterdir())) == FILES_MAX

@@ -19,7 +19,7 @@ from esnode.readings.snapshot import GpuState
 from esnode.telemetry.collectors.base import CollectFailed
 from esnode.telemetry.collectors.gpu import GpuCollector
 from esnode.telemetry.collectors.gpu_detail import GpuDetailCollector
-from esnode.telemetry.derive.gpu import GpuFold
+from esnode.telemetry.derive.gpu import GpuDeriver
 from tests.support.builders.expositions import Series, series, served
 from tests.support.builders.samples import bare_gpu, gpus_at, sample
 from tests.support.builders.snapshots import gpu_uuid, rich_snapshot, rich_view
@@ -37,7 +37,7 @@ def told_at(seconds: float, **fields: Any) -> Reading:
 
 
 def fold(*readings: tuple[float, Reading]) -> GpuState:
-    folding = GpuFold()
+    folding = GpuDeriver()
     for now, reading in readings:
         (state,) = folding.fold(reading, now=now)
     return state

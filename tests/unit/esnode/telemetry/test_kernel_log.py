@@ -11,12 +11,12 @@ import pytest
 from esnode.telemetry.event_watch.kernel_log import (
     MESSAGES_AT_ONCE,
     DeviceLog,
+    KernelLogPosition,
     KernelLogUnavailable,
     LogClocks,
-    Position,
     open_log,
 )
-from esnode.telemetry.events.reports import Report
+from esnode.telemetry.events.reports import EventReport
 
 CLOCKS = LogClocks(unix_seconds=lambda: 1_000_500.0, monotonic_seconds=lambda: 500.0)
 XID = "NVRM: Xid (PCI:0000:18:00): {code}, something"
@@ -26,7 +26,7 @@ def record(sequence: int, text: str, seconds: float = 400.0) -> bytes:
     return f"3,{sequence},{int(seconds * 1e6)},-;{text}\n SUBSYSTEM=pci\n".encode()
 
 
-def device(*answers: bytes | int, position: Position | None = None) -> DeviceLog:
+def device(*answers: bytes | int, position: KernelLogPosition | None = None) -> DeviceLog:
     """A log that gives these records, or fails with these errors, and then has no more."""
     left: Iterator[bytes | int] = iter((*answers, errno.EAGAIN))
 
@@ -40,19 +40,24 @@ def device(*answers: bytes | int, position: Position | None = None) -> DeviceLog
 
 
 def codes(log: DeviceLog) -> list[int | None]:
-    return [one.code for one in log.read().findings if isinstance(one, Report)]
+    return [one.code for one in log.read().findings if isinstance(one, EventReport)]
 
 
 def test_a_log_is_read_on_behind_what_was_read_of_it() -> None:
-    before = Position(log="boot-a", number=11)
+    before = KernelLogPosition(log="boot-a", number=11)
     records = [record(number, XID.format(code=number)) for number in (10, 11, 12, 13)]
 
     assert codes(device(*records, position=before)) == [12, 13]
-    assert codes(device(*records, position=Position(log="boot-b", number=11))) == [10, 11, 12, 13]
+    assert codes(device(*records, position=KernelLogPosition(log="boot-b", number=11))) == [
+        10,
+        11,
+        12,
+        13,
+    ]
 
 
 def test_where_the_boot_is_not_known_the_whole_log_is_read() -> None:
-    before = Position(log="", number=11)
+    before = KernelLogPosition(log="", number=11)
     log = DeviceLog("/dev/kmsg", -1, "", before, CLOCKS, read=lambda handle, size: b"")
 
     assert log.position is None
@@ -64,7 +69,7 @@ def test_what_was_overwritten_is_a_gap_of_known_size() -> None:
     batch = log.read()
 
     assert (batch.gaps_count, batch.lost_count) == (1, 49)
-    assert log.position == Position(log="boot-a", number=61, offset_seconds=1_000_000.0)
+    assert log.position == KernelLogPosition(log="boot-a", number=61, offset_seconds=1_000_000.0)
 
 
 def test_a_record_that_is_too_long_is_passed_over() -> None:
@@ -79,8 +84,8 @@ def test_a_message_of_before_has_its_own_time_and_one_of_now_has_the_present() -
     (old,) = log.read().findings
     (new,) = log.read().findings
 
-    assert isinstance(old, Report)
-    assert isinstance(new, Report)
+    assert isinstance(old, EventReport)
+    assert isinstance(new, EventReport)
     assert (old.at_unix_seconds, new.at_unix_seconds) == (1_000_400.0, 1_000_500.0)
 
 
@@ -97,12 +102,14 @@ def test_a_file_is_followed_through_rotation(tmp_path: Path) -> None:
     path.write_text(f"[    1.0] {XID.format(code=31)}\n[    2.0] {XID.format(code=48)}")
     log = open_log(str(path), "", None, CLOCKS)
 
-    assert [one.code for one in log.read().findings if isinstance(one, Report)] == [31]
+    assert [one.code for one in log.read().findings if isinstance(one, EventReport)] == [31]
     with path.open("a") as file:
         file.write("\n")
     path.rename(tmp_path / "kern.log.1")
     path.write_text(f"[    3.0] {XID.format(code=62)}\n")
-    found = [one.code for _ in range(3) for one in log.read().findings if isinstance(one, Report)]
+    found = [
+        one.code for _ in range(3) for one in log.read().findings if isinstance(one, EventReport)
+    ]
 
     assert found == [48, 62]
     position = log.position
@@ -112,9 +119,9 @@ def test_a_file_is_followed_through_rotation(tmp_path: Path) -> None:
     again.close()
 
 
-def reports_of(path: Path, *, clocks: LogClocks = CLOCKS) -> list[Report]:
+def reports_of(path: Path, *, clocks: LogClocks = CLOCKS) -> list[EventReport]:
     log = open_log(str(path), "", None, clocks)
-    found = [one for one in log.read().findings if isinstance(one, Report)]
+    found = [one for one in log.read().findings if isinstance(one, EventReport)]
     log.close()
     return found
 
@@ -177,7 +184,7 @@ def test_another_file_in_the_place_of_one_that_was_read_is_read_from_its_beginni
     batch = again.read()
     again.close()
 
-    assert [one.code for one in batch.findings if isinstance(one, Report)] == [48, 62, 63]
+    assert [one.code for one in batch.findings if isinstance(one, EventReport)] == [48, 62, 63]
     assert batch.gaps_count == 1
 
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from esnode.telemetry.events.kernel_lines import read_line
 from esnode.telemetry.events.kernel_text import read_message
-from esnode.telemetry.events.reports import DriverLoaded, Finding, Naming, Report
+from esnode.telemetry.events.reports import DriverLoaded, EventReport, Finding, GpuAddressMapping
 from tests.conftest import SHARED_FIXTURES
 
 OWN = Path(__file__).resolve().parents[3] / "support/kernel_logs" / "lost-gpu.log"
@@ -26,16 +26,16 @@ def findings_of(path: Path) -> list[Finding]:
     return found
 
 
-def report_of(text: str) -> Report:
+def report_of(text: str) -> EventReport:
     finding = read_message(text, 1.0)
-    assert isinstance(finding, Report), text
+    assert isinstance(finding, EventReport), text
     return finding
 
 
 def test_a_whole_log_gives_each_report_and_nothing_else() -> None:
     findings = findings_of(OWN)
 
-    reports = [one for one in findings if isinstance(one, Report)]
+    reports = [one for one in findings if isinstance(one, EventReport)]
     assert [(one.kind, one.code, one.device, one.is_echo) for one in reports] == [
         ("xid", 31, "0000:18:00", False),
         ("xid", 79, "0000:18:00", False),
@@ -48,7 +48,7 @@ def test_a_whole_log_gives_each_report_and_nothing_else() -> None:
     assert reports[0].process == "python3 (pid 4711)"
     assert reports[1].process == ""
     assert reports[0].at_unix_seconds == 6.00001
-    assert findings[0] == Naming(
+    assert findings[0] == GpuAddressMapping(
         address="0000:18:00", uuid="GPU-11111111-2222-3333-4444-555555555555"
     )
 
@@ -56,7 +56,7 @@ def test_a_whole_log_gives_each_report_and_nothing_else() -> None:
 @pytest.mark.skipif(not RECORDED.is_dir(), reason="the recorded kernel logs are not here")
 def test_the_logs_of_real_machines_give_their_xids() -> None:
     found = {
-        path.name: Counter(one.code for one in findings_of(path) if isinstance(one, Report))
+        path.name: Counter(one.code for one in findings_of(path) if isinstance(one, EventReport))
         for path in sorted(RECORDED.iterdir())
     }
 

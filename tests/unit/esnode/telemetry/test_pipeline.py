@@ -6,20 +6,20 @@ from esnode.readings.host import DiskReading, MemoryReading
 from esnode.readings.power import DcmiPowerReading, IpmiReading
 from esnode.readings.sample import Reading
 from esnode.telemetry.degradation import Thresholds
-from esnode.telemetry.pipeline import Agent, AgentSettings, Change
+from esnode.telemetry.pipeline import PipelineSettings, TelemetryChange, TelemetryPipeline
 from tests.support.builders.samples import bare_gpu, cpu_at, gpus_at, sample, source
 from tests.support.builders.snapshots import DISK, MEMORY, NETWORK, NUMA, gpu_uuid, mounted
 
-SETTINGS = AgentSettings()
+SETTINGS = PipelineSettings()
 
 
-def changes(agent: Agent, reading: Reading, now: float) -> list[tuple[str, str, str]]:
+def changes(agent: TelemetryPipeline, reading: Reading, now: float) -> list[tuple[str, str, str]]:
     tick = agent.tick(reading, now=now)
     return [(change.subject, change.before, change.after) for change in tick.changes]
 
 
 def test_each_tick_has_its_number_and_its_time() -> None:
-    agent = Agent(SETTINGS)
+    agent = TelemetryPipeline(SETTINGS)
 
     ticks = [agent.tick(Reading(), now=now) for now in (10.0, 11.0)]
 
@@ -38,7 +38,9 @@ def test_what_was_read_is_shown_and_what_was_not_is_absent() -> None:
         filesystems={"/b": sample(mounted("/b"), 0.0), "/a": sample(mounted("/a"), 0.0)},
     )
 
-    snapshot = Agent(replace(SETTINGS, tags=(("row", "7"),))).tick(reading, now=1.0).snapshot
+    snapshot = (
+        TelemetryPipeline(replace(SETTINGS, tags=(("row", "7"),))).tick(reading, now=1.0).snapshot
+    )
 
     assert snapshot.memory == MEMORY
     assert snapshot.numa == NUMA
@@ -54,7 +56,7 @@ def test_a_part_that_is_too_old_vanishes_and_its_fresh_neighbours_stay() -> None
         network=sample(NETWORK, 0.0),
         filesystems={"/": sample(mounted("/"), 0.0)},
     )
-    agent = Agent(SETTINGS)
+    agent = TelemetryPipeline(SETTINGS)
 
     fresh = agent.tick(reading, now=17.0).snapshot
     stale = agent.tick(reading, now=17.1).snapshot
@@ -65,7 +67,7 @@ def test_a_part_that_is_too_old_vanishes_and_its_fresh_neighbours_stay() -> None
 
 
 def test_a_source_that_changes_is_told_once() -> None:
-    agent = Agent(SETTINGS)
+    agent = TelemetryPipeline(SETTINGS)
     ok = Reading(sources=(source("cpu"),))
     failed = Reading(sources=(source("cpu", "failed", "no /proc/stat"),))
 
@@ -83,19 +85,22 @@ def test_a_source_that_changes_is_told_once() -> None:
 def test_the_reason_comes_with_the_change() -> None:
     reading = Reading(sources=(source("cpu", "failed", "no /proc/stat"),))
 
-    (change,) = Agent(SETTINGS).tick(reading, now=0.0).changes
+    (change,) = TelemetryPipeline(SETTINGS).tick(reading, now=0.0).changes
 
-    assert change == Change(
+    assert change == TelemetryChange(
         subject="source cpu", before="pending", after="failed", detail="no /proc/stat"
     )
 
 
 def test_a_source_that_has_not_answered_yet_is_no_news() -> None:
-    assert changes(Agent(SETTINGS), Reading(sources=(source("cpu", "pending"),)), 0.0) == []
+    assert (
+        changes(TelemetryPipeline(SETTINGS), Reading(sources=(source("cpu", "pending"),)), 0.0)
+        == []
+    )
 
 
 def test_a_target_that_goes_is_told_and_so_is_its_return() -> None:
-    agent = Agent(SETTINGS)
+    agent = TelemetryPipeline(SETTINGS)
     present = Reading(sources=(source("filesystem:/data"),))
 
     told = [changes(agent, reading, now=0.0) for reading in (present, Reading(), present)]
@@ -107,7 +112,7 @@ def test_a_target_that_goes_is_told_and_so_is_its_return() -> None:
 
 
 def test_a_flag_is_told_when_it_is_raised_and_when_its_cause_ends() -> None:
-    agent = Agent(SETTINGS)
+    agent = TelemetryPipeline(SETTINGS)
     name = f"flag gpu_throttle {gpu_uuid(0)}"
 
     def reading(at: float, *reasons: str) -> Reading:
@@ -129,7 +134,7 @@ def test_a_flag_is_told_when_it_is_raised_and_when_its_cause_ends() -> None:
 
 
 def test_a_flag_of_a_gpu_that_is_lost_is_cleared() -> None:
-    agent = Agent(SETTINGS)
+    agent = TelemetryPipeline(SETTINGS)
     agent.tick(gpus_at(0.0, {0: bare_gpu(0, throttle_reasons=("hw_slowdown",))}), now=0.0)
 
     tick = agent.tick(
@@ -141,7 +146,7 @@ def test_a_flag_of_a_gpu_that_is_lost_is_cleared() -> None:
 
 
 def test_an_exceeded_envelope_is_told_with_both_figures() -> None:
-    agent = Agent(replace(SETTINGS, envelope_watts=500.0))
+    agent = TelemetryPipeline(replace(SETTINGS, envelope_watts=500.0))
 
     def reading(watts: float) -> Reading:
         dcmi = DcmiPowerReading(
@@ -158,7 +163,7 @@ def test_an_exceeded_envelope_is_told_with_both_figures() -> None:
     cleared = agent.tick(reading(400.0), now=2.0).changes
 
     assert raised == (
-        Change(
+        TelemetryChange(
             subject="flag power_envelope",
             before="clear",
             after="raised",
@@ -170,7 +175,7 @@ def test_an_exceeded_envelope_is_told_with_both_figures() -> None:
 
 
 def test_new_settings_hold_from_the_next_tick_on() -> None:
-    agent = Agent(SETTINGS)
+    agent = TelemetryPipeline(SETTINGS)
     pages = [MemoryReading(swap_in_pages_total=n, swap_out_pages_total=0) for n in (0, 500, 1000)]
     agent.tick(Reading(memory=sample(pages[0], 0.0)), now=0.0)
     before = agent.tick(Reading(memory=sample(pages[1], 5.0)), now=5.0).snapshot.health
@@ -182,7 +187,7 @@ def test_new_settings_hold_from_the_next_tick_on() -> None:
 
 
 def test_the_load_the_draw_and_the_rates_reach_the_snapshot() -> None:
-    agent = Agent(SETTINGS)
+    agent = TelemetryPipeline(SETTINGS)
     later = DiskReading(
         devices=(replace(DISK.devices[0], io_time_seconds_total=5.625),),
     )

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.telemetry.collectors.process_owners import keeper_of, read_keeper
+from esnode.telemetry.collectors.process_owners import parse_process_owner, read_process_owner
 
 POD = "3f2a9c1e-7b1d-4c55-9b0a-1f2e3d4c5b6a"
 CONTAINER = "4f1c2d3e4a5b6c7d8e9f0a1b2c3d4e5f6a7b8c9d0e1f2a3b4c5d6e7f8a9b0c1d"
@@ -58,14 +58,22 @@ CONTAINER = "4f1c2d3e4a5b6c7d8e9f0a1b2c3d4e5f6a7b8c9d0e1f2a3b4c5d6e7f8a9b0c1d"
     ],
 )
 def test_who_looks_after_a_process_is_read_from_its_groups(path, line):
-    keepers = {keeper_of(f"0::{path}\n"), keeper_of(f"3:cpu:/\n1:name=systemd:{path}\n0::/\n")}
+    keepers = {
+        parse_process_owner(f"0::{path}\n"),
+        parse_process_owner(f"3:cpu:/\n1:name=systemd:{path}\n0::/\n"),
+    }
 
     assert [None if one is None else one.line for one in keepers] == [line]
 
 
 def test_a_process_that_is_gone_has_nobody(tmp_path: Path):
-    assert read_keeper(tmp_path, os.getpid()) is None
+    assert read_process_owner(tmp_path, os.getpid()) is None
 
 
 def test_junk_is_nobodys():
-    assert keeper_of("") is keeper_of("::::\n:\nx") is keeper_of("\ufffd" * 5000) is None
+    assert (
+        parse_process_owner("")
+        is parse_process_owner("::::\n:\nx")
+        is parse_process_owner("\ufffd" * 5000)
+        is None
+    )

@@ -4,15 +4,15 @@ import pytest
 
 from esnode.config import Config
 from esnode.telemetry.registry import Hardware, make_plan
-from esnode.telemetry.scheduler import Plan
+from esnode.telemetry.scheduler import CollectionPlan
 
 
-def plan_of(**settings: object) -> Plan:
+def plan_of(**settings: object) -> CollectionPlan:
     config = Config(**settings)  # type: ignore[arg-type]
     return make_plan(config, Hardware(config, {}))
 
 
-def intervals(plan: Plan) -> dict[str, float]:
+def intervals(plan: CollectionPlan) -> dict[str, float]:
     return {planned.collector.name: planned.interval_seconds for planned in plan.collectors}
 
 

@@ -11,20 +11,20 @@ from trio.testing import MockClock
 from esnode.readings.sample import SourceStatus
 from esnode.runtime.clock import monotonic_seconds
 from esnode.telemetry.collectors.base import CollectFailed
-from esnode.telemetry.scheduler import Collection, Plan
-from esnode.telemetry.worker import Crew
+from esnode.telemetry.scheduler import CollectionPlan, CollectorScheduler
+from esnode.telemetry.worker import WorkerPool
 from tests.support.fakes.sources import Fan, Hang, Single, collect_for, plan_of, virtual
 
 
-def real() -> Collection:
-    return Collection(clock=monotonic_seconds, crew=Crew(patience_seconds=0.01))
+def real() -> CollectorScheduler:
+    return CollectorScheduler(clock=monotonic_seconds, crew=WorkerPool(patience_seconds=0.01))
 
 
-def statuses(collection: Collection) -> dict[str, SourceStatus]:
+def statuses(collection: CollectorScheduler) -> dict[str, SourceStatus]:
     return {status.name: status for status in collection.reading().sources}
 
 
-def is_in(collection: Collection, name: str, state: str) -> bool:
+def is_in(collection: CollectorScheduler, name: str, state: str) -> bool:
     return any(s.name == name and s.state == state for s in collection.reading().sources)
 
 
@@ -177,7 +177,7 @@ async def test_the_targets_of_a_collector_that_is_turned_off_are_gone(
 async def test_a_plan_without_collectors_waits_for_the_next(autojump_clock: MockClock) -> None:
     collection = virtual()
 
-    await collect_for(collection, Plan(disabled=("cpu",)), 60.0)
+    await collect_for(collection, CollectionPlan(disabled=("cpu",)), 60.0)
 
     assert collection.reading().disabled == ("cpu",)
 

@@ -9,10 +9,10 @@ from structlog.testing import capture_logs
 
 from esnode.runtime.clock import monotonic_seconds
 from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
-from esnode.telemetry.worker import Call, Crew, InlineCrew, Terms, Worker
+from esnode.telemetry.worker import Call, InlineWorkerPool, PollTiming, Worker, WorkerPool
 from tests.support.fakes.sources import Hang
 
-TERMS = Terms(interval_seconds=5.0, deadline_seconds=2.0, stale_after_seconds=17.0)
+TERMS = PollTiming(interval_seconds=5.0, deadline_seconds=2.0, stale_after_seconds=17.0)
 
 
 class Bench:
@@ -203,7 +203,7 @@ async def test_a_round_is_made_in_its_order() -> None:
     order: list[int] = []
     calls = calls_of(*(lambda n=n: order.append(n) for n in range(20)))
 
-    await Crew().run(calls)
+    await WorkerPool().run(calls)
 
     assert order == list(range(20))
     assert all(call.is_done for call in calls)
@@ -211,7 +211,7 @@ async def test_a_round_is_made_in_its_order() -> None:
 
 async def test_an_empty_round_is_over_at_once() -> None:
     with trio.fail_after(1):
-        await Crew().run([])
+        await WorkerPool().run([])
 
 
 async def test_a_call_that_hangs_keeps_its_thread_and_the_round_goes_on() -> None:
@@ -219,7 +219,7 @@ async def test_a_call_that_hangs_keeps_its_thread_and_the_round_goes_on() -> Non
         calls = calls_of(lambda: "a", first, lambda: "b", second, lambda: "c")
 
         with trio.fail_after(5):
-            await Crew(patience_seconds=0.01).run(calls)
+            await WorkerPool(patience_seconds=0.01).run(calls)
 
         assert [call.is_done for call in calls] == [True, False, True, False, True]
         assert [call.begun_at_seconds is not None for call in calls] == [True] * 5
@@ -232,7 +232,7 @@ async def test_a_call_that_hangs_keeps_its_thread_and_the_round_goes_on() -> Non
 async def test_a_call_that_raises_does_not_end_the_round() -> None:
     calls = calls_of(raising(CollectFailed("no")), lambda: "value")
 
-    await Crew().run(calls)
+    await WorkerPool().run(calls)
 
     assert [str(call.error) for call in calls] == ["no", "None"]
 
@@ -242,7 +242,7 @@ async def test_calls_that_were_not_begun_are_dropped_when_the_round_is_cancelled
         calls = calls_of(hang, lambda: "value")
 
         with trio.move_on_after(0.02):
-            await Crew(patience_seconds=5.0).run(calls)
+            await WorkerPool(patience_seconds=5.0).run(calls)
 
         assert [call.is_dropped for call in calls] == [False, True]
     await until(lambda: calls[0].is_done)
@@ -252,7 +252,7 @@ async def test_calls_that_were_not_begun_are_dropped_when_the_round_is_cancelled
 async def test_a_slow_call_has_a_thread_of_its_own_from_the_start() -> None:
     with Hang() as hang:
         (slow,) = calls_of(hang)
-        crew = Crew()
+        crew = WorkerPool()
         crew.start(slow)
         (quick,) = calls_of(lambda: "value")
 
@@ -265,7 +265,7 @@ async def test_a_slow_call_has_a_thread_of_its_own_from_the_start() -> None:
 async def test_an_inline_crew_makes_its_calls_on_the_spot() -> None:
     order: list[str] = []
     slow, quick = calls_of(lambda: order.append("slow"), lambda: order.append("quick"))
-    crew = InlineCrew()
+    crew = InlineWorkerPool()
 
     crew.start(slow)
     await crew.run([quick])

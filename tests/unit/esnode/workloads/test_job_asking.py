@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from esnode.workloads.supervisor import loop
-from esnode.workloads.supervisor.loop import Keeper
+from esnode.workloads.supervisor.loop import JobSupervisor
 
 LAUNCH: dict[str, Any] = {
     "job": "j",
@@ -33,11 +33,11 @@ def test_a_job_hears_its_signal_before_strangers_are_asked_and_has_its_whole_gra
 
     monkeypatch.setattr(loop, "monotonic_seconds", lambda: clock[0])
     monkeypatch.setattr(loop, "descendants", lambda: {7: 1})
-    monkeypatch.setattr(loop, "named", named)
+    monkeypatch.setattr(loop, "tagged_processes", named)
     monkeypatch.setattr(
         loop, "signal_each", lambda found, number: done.append((number.name, list(found)))
     )
-    one = Keeper(LAUNCH)
+    one = JobSupervisor(LAUNCH)
     monkeypatch.setattr(one, "keep", lambda: None)
 
     one.end("stopped")

@@ -13,7 +13,7 @@ import trio
 from esnode.workloads import manager
 from esnode.workloads.ids import JobId
 from esnode.workloads.journal import JobJournal
-from esnode.workloads.manager import Workloads
+from esnode.workloads.manager import WorkloadManager
 
 
 class Crowded:
@@ -46,7 +46,7 @@ async def test_a_machine_that_cannot_be_looked_at_delays_jobs_and_ends_nobody(
         meter=None,
         unix_clock=trio.current_time,
     )
-    work = Workloads(means)
+    work = WorkloadManager(means)
 
     with trio.fail_after(20):
         async with trio.open_nursery() as nursery:

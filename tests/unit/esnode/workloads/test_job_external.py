@@ -7,19 +7,19 @@ import pytest
 
 from esnode.config import Config
 from esnode.readings.app import AppReading, TokenCount
-from esnode.readings.gpu import GpuIdentity, GpuProcess, GpuReading, Keeper
+from esnode.readings.gpu import GpuIdentity, GpuProcess, GpuReading, ProcessOwner
 from esnode.readings.snapshot import AppState, GpuState, Snapshot
 from esnode.telemetry.registry import with_job_urls
 from esnode.workloads.document import JobView, summarize
-from esnode.workloads.external import Others
+from esnode.workloads.external import ExternalWorkloads
 from esnode.workloads.metering import JobMeter, metrics_urls_of
-from esnode.workloads.state import Book
-from esnode.workloads.usage_store import NAME, read_use
+from esnode.workloads.state import JobTable
+from esnode.workloads.usage_store import NAME, load_usage
 from tests.support.builders.job_records import JOB, SPEC, starting, submitted
 
-UNIT = Keeper(kind="systemd", name="vllm.service")
-SLURM = Keeper(kind="slurm", name="4711")
-OURS = Keeper(kind="esnode", name=JOB)
+UNIT = ProcessOwner(kind="systemd", name="vllm.service")
+SLURM = ProcessOwner(kind="slurm", name="4711")
+OURS = ProcessOwner(kind="esnode", name=JOB)
 
 
 def process(pid, keeper, memory=1 << 30):
@@ -53,11 +53,11 @@ def tokens(total, endpoint="http://127.0.0.1:8000/metrics", of=""):
 
 
 def held_job(spec=SPEC):
-    return Book([submitted(spec=spec), starting()]).get(JOB)
+    return JobTable([submitted(spec=spec), starting()]).get(JOB)
 
 
 def test_a_unit_and_a_slurm_job_are_counted_each_with_its_gpus():
-    others = Others()
+    others = ExternalWorkloads()
     for joules in (1000.0, 1600.0):
         others.take(
             snapshot(
@@ -75,7 +75,7 @@ def test_a_unit_and_a_slurm_job_are_counted_each_with_its_gpus():
 
 
 def test_of_a_shared_gpu_nobody_knows_who_draws_what():
-    others = Others()
+    others = ExternalWorkloads()
     for joules in (1000.0, 1600.0):
         others.take(snapshot(gpu("GPU-1", joules, process(7, UNIT), process(9, SLURM))), ())
 
@@ -83,7 +83,7 @@ def test_of_a_shared_gpu_nobody_knows_who_draws_what():
 
 
 def test_what_others_used_while_a_gpu_was_not_theirs_is_not_counted():
-    others = Others()
+    others = ExternalWorkloads()
     for joules, keeper in ((0.0, UNIT), (10.0, UNIT), (5000.0, SLURM), (9000.0, UNIT)):
         others.take(
             snapshot(gpu("GPU-1", joules, process(7, keeper)), gpu("GPU-2", 0.0, process(8, UNIT))),
@@ -96,7 +96,7 @@ def test_what_others_used_while_a_gpu_was_not_theirs_is_not_counted():
 
 def test_jobs_of_ours_are_nobody_elses_and_strangers_beside_them_are_seen():
     job = held_job()
-    others = Others()
+    others = ExternalWorkloads()
 
     others.take(
         snapshot(gpu("GPU-a", 0.0, process(7, OURS), process(8, None), process(9, SLURM))), [job]
@@ -108,7 +108,7 @@ def test_jobs_of_ours_are_nobody_elses_and_strangers_beside_them_are_seen():
 
 
 def test_an_endpoint_that_says_whose_it_is_counts_there():
-    others = Others()
+    others = ExternalWorkloads()
     for joules, total in ((0.0, 100.0), (50.0, 300.0)):
         apps = [tokens(total, of="vllm.service"), tokens(9 * total, of="4711"), tokens(7 * total)]
         others.take(snapshot(gpu("GPU-1", joules, process(7, UNIT)), apps=apps), ())
@@ -163,7 +163,7 @@ async def test_damaged_counts_of_a_run_are_none(tmp_path, text):
     (tmp_path / NAME).write_text(text.replace("{", '{"epoch": 1, "attempt": 1, "gpu_joules": {}, '))
     job, meter = held_job(SPEC), JobMeter()
 
-    meter.begin(job, await read_use(tmp_path))
+    meter.begin(job, await load_usage(tmp_path))
 
     assert meter.use_of(job).energy_joules is None
 

@@ -4,8 +4,8 @@ import os
 
 import pytest
 
-from cluster.base.durable import DurableFailed
-from esnode.workloads.job import Contradicted, Phase
+from cluster.base.durable import StorageError
+from esnode.workloads.job import InvalidJobTransition, Phase
 from esnode.workloads.journal import JobJournal, JournalUnusable
 from tests.support.builders.job_records import JOB, NOW, OTHER, ended, starting, stopped, submitted
 
@@ -48,7 +48,7 @@ async def test_a_record_that_does_not_follow_is_not_written(tmp_path):
     journal = await filled(tmp_path)
     size = journal.path.stat().st_size
 
-    with pytest.raises(Contradicted):
+    with pytest.raises(InvalidJobTransition):
         await journal.add(starting(attempt=2))
 
     assert journal.path.stat().st_size == size
@@ -59,7 +59,7 @@ async def test_a_disk_that_refuses_changes_nothing(tmp_path):
     aside = tmp_path / "aside"
     journal.folder.rename(aside)
 
-    with pytest.raises(DurableFailed):
+    with pytest.raises(StorageError):
         await journal.add(ended())
 
     assert journal.book.get(JOB).phase is Phase.RUNNING

@@ -6,11 +6,11 @@ from math import inf
 
 import pytest
 
-from esnode.workloads.adapters import Given, StartRefused
+from esnode.workloads.adapters import JobAllocation, StartRefused
 from esnode.workloads.job import Job, Owner, Phase
 from esnode.workloads.launch import (
     LAUNCH_SCHEMA,
-    Process,
+    ProcessIdentity,
     StateUnreadable,
     launch_document,
     read_state,
@@ -28,7 +28,7 @@ JOB_HERE = Job(
     owner=Owner(uid=1000, gid=100, groups=(100, 44), user="alice"),
     attempt=3,
 )
-GIVEN = Given(gpus=("GPU-a", "GPU-b"), cpus=(0, 1), boot_id="b1")
+GIVEN = JobAllocation(gpus=("GPU-a", "GPU-b"), cpus=(0, 1), boot_id="b1")
 STATE = {
     "schema": "esnode.job_state/1",
     "job": JOB,
@@ -107,8 +107,8 @@ def test_a_state_is_read_as_it_was_kept(tmp_path):
 
     assert state is not None
     assert (state.epoch, state.attempt, state.phase) == (2, 3, "ended")
-    assert state.supervisor == Process(pid=10, start_ticks=100, boot_id="b1")
-    assert state.main == Process(pid=11, start_ticks=101, boot_id="b1")
+    assert state.supervisor == ProcessIdentity(pid=10, start_ticks=100, boot_id="b1")
+    assert state.main == ProcessIdentity(pid=11, start_ticks=101, boot_id="b1")
     assert (state.exit_code, state.exit_signal, state.exit_reason) == (3, None, "exited")
 
 

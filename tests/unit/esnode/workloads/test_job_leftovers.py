@@ -6,11 +6,11 @@ import json
 import pytest
 
 from esnode.workloads.cgroups import Cgroups
-from esnode.workloads.leftovers import Remains, Runs, is_locked, split_group
+from esnode.workloads.leftovers import JobEpochs, LeftoverProcesses, is_locked, split_group
 from tests.support.builders.job_records import JOB, OTHER
 
 NO_GROUPS = Cgroups(kind="none")
-RUNS = Runs(job=JOB, highest=2)
+RUNS = JobEpochs(job=JOB, highest=2)
 
 
 def group(parent, job=JOB, epoch=1, pids=""):
@@ -42,7 +42,7 @@ def test_a_group_that_cannot_be_read_is_no_proof(tmp_path):
     path = group(parent)
     (path / "cgroup.procs").unlink()
     (path / "cgroup.procs").mkdir()
-    remains = Remains(tmp_path / "jobs", Cgroups(kind="v2", parents=(parent,)))
+    remains = LeftoverProcesses(tmp_path / "jobs", Cgroups(kind="v2", parents=(parent,)))
 
     line = remains.why_not_dead(RUNS)
 
@@ -54,7 +54,7 @@ def test_groups_that_cannot_be_listed_now_are_left_for_later(tmp_path):
     parent = tmp_path / "groups"
     parent.write_text("in the way")
 
-    Remains(tmp_path / "jobs", Cgroups(kind="v2", parents=(parent,))).clean(RUNS)
+    LeftoverProcesses(tmp_path / "jobs", Cgroups(kind="v2", parents=(parent,))).clean(RUNS)
 
 
 def test_empty_groups_of_any_epoch_so_far_are_a_proof_and_are_taken_away(tmp_path):
@@ -63,7 +63,7 @@ def test_empty_groups_of_any_epoch_so_far_are_a_proof_and_are_taken_away(tmp_pat
         group(parent, epoch=epoch)
         (parent / f"{JOB}-{epoch}" / "cgroup.procs").unlink()  # a real group's cannot be in the way
     group(parent, OTHER)
-    remains = Remains(tmp_path / "jobs", Cgroups(kind="v2", parents=(parent,)))
+    remains = LeftoverProcesses(tmp_path / "jobs", Cgroups(kind="v2", parents=(parent,)))
 
     assert remains.why_not_dead(RUNS) == ""
     remains.clean(RUNS)
@@ -93,16 +93,16 @@ def test_a_supervisor_that_has_the_job_is_in_the_way_of_a_proof(tmp_path, state,
 
     with (folder / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        assert Remains(tmp_path, NO_GROUPS).why_not_dead(RUNS) == line
+        assert LeftoverProcesses(tmp_path, NO_GROUPS).why_not_dead(RUNS) == line
 
-    assert Remains(tmp_path, NO_GROUPS).why_not_dead(RUNS) == ""
+    assert LeftoverProcesses(tmp_path, NO_GROUPS).why_not_dead(RUNS) == ""
 
 
 def test_groups_of_jobs_that_are_another_agents_are_left(tmp_path):
     parent = tmp_path / "groups"
     group(parent, OTHER)
 
-    lines = Remains(tmp_path / "jobs", Cgroups(kind="v2", parents=(parent,))).sweep({})
+    lines = LeftoverProcesses(tmp_path / "jobs", Cgroups(kind="v2", parents=(parent,))).sweep({})
 
     assert lines == ()
     assert (parent / f"{OTHER}-1").is_dir()

@@ -6,25 +6,25 @@ from cluster.base.codec import encode_document
 from cluster.base.errors import Malformed
 from cluster.base.structs import replace
 from esnode.migration.listing_wire import (
-    TOLD_BYTES_MAX,
+    RESPONSE_BYTES_MAX,
     ListedJob,
-    decode_told,
+    decode_job_list,
     describe_listed,
-    each_once,
-    encode_told,
+    encode_job_list,
     listed,
+    merge_job_lists,
     select,
 )
 from esnode.workloads.document import JobView, summarize
 from esnode.workloads.ids import JobId
-from esnode.workloads.state import Book
+from esnode.workloads.state import JobTable
 from tests.support.builders.job_records import JOB, NOW, OTHER, ended, handed, starting, submitted
 
 THIRD = JobId("01jd0000000000000000000002")
 
 
 def views(*records: object, **more: object) -> list[JobView]:
-    return [JobView(job=job, **more) for job in Book(records)]  # type: ignore[arg-type]
+    return [JobView(job=job, **more) for job in JobTable(records)]  # type: ignore[arg-type]
 
 
 def one(**more: object) -> ListedJob:
@@ -46,7 +46,7 @@ def test_no_more_is_told_than_everybody_may_see() -> None:
 def test_an_answer_is_read_as_it_was_told() -> None:
     told = [one(), one(priority=None, gpu_count=None, started_unix_seconds=int(NOW))]
 
-    assert decode_told(encode_told(told, 7)) == (told, 7)
+    assert decode_job_list(encode_job_list(told, 7)) == (told, 7)
 
 
 def test_those_that_run_come_first_and_those_that_are_over_only_if_wanted() -> None:
@@ -63,7 +63,7 @@ def test_what_does_not_fit_in_an_answer_is_counted() -> None:
 
     told, more_count = select([view] * 500, is_all=False)
 
-    assert len(encode_told(told, more_count)) <= TOLD_BYTES_MAX + 100
+    assert len(encode_job_list(told, more_count)) <= RESPONSE_BYTES_MAX + 100
     assert len(told) > 50
     assert len(told) + more_count == 500
 
@@ -74,10 +74,10 @@ def test_a_job_on_its_way_is_listed_once_where_it_is() -> None:
     taker = one(epoch=giver.epoch)
     before = one(epoch=giver.epoch - 1, phase="running")
 
-    assert each_once({"n1": [giver], "n2": [taker]}) == [("n2", taker)]
-    assert each_once({"n2": [taker], "n1": [giver]}) == [("n2", taker)]
-    assert each_once({"n1": [giver]}) == [("n1", giver)]
-    assert each_once({"n2": [taker], "n1": [before]}) == [("n2", taker)]
+    assert merge_job_lists({"n1": [giver], "n2": [taker]}) == [("n2", taker)]
+    assert merge_job_lists({"n2": [taker], "n1": [giver]}) == [("n2", taker)]
+    assert merge_job_lists({"n1": [giver]}) == [("n1", giver)]
+    assert merge_job_lists({"n2": [taker], "n1": [before]}) == [("n2", taker)]
 
 
 @pytest.mark.parametrize(
@@ -98,4 +98,4 @@ def test_a_job_on_its_way_is_listed_once_where_it_is() -> None:
 )
 def test_an_answer_that_is_none_is_refused(document: tuple[object, ...]) -> None:
     with pytest.raises(Malformed):
-        decode_told(encode_document(document))  # type: ignore[arg-type]
+        decode_job_list(encode_document(document))  # type: ignore[arg-type]

@@ -8,15 +8,15 @@ from esnode.readings.gpu import GpuIdentity, GpuProcess, GpuReading
 from esnode.readings.gpu_detail import GpuDetail, GpuNeighbour
 from esnode.readings.host import CpuReading, CpuTimes
 from esnode.readings.snapshot import CpuUsage, GpuState, Snapshot
-from esnode.workloads.decisions import Leave
+from esnode.workloads.decisions import JobActionPermit
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Phase
-from esnode.workloads.local_scheduler import LocalPlacer
-from esnode.workloads.machine import NodeName, PowerRoom, extra_watts
-from esnode.workloads.records import Purpose
-from esnode.workloads.scheduler.patience import Pace
-from esnode.workloads.scheduler.preemption import Policy, Preemption
-from esnode.workloads.state import Book
+from esnode.workloads.local_scheduler import LocalScheduler
+from esnode.workloads.machine import NodeName, PowerHeadroom, extra_watts
+from esnode.workloads.records import StopPurpose
+from esnode.workloads.scheduler.patience import NodeSpeed
+from esnode.workloads.scheduler.preemption import Preemption, PreemptionPolicy
+from esnode.workloads.state import JobTable
 from tests.support.builders.job_records import (
     JOB,
     NOW,
@@ -58,17 +58,17 @@ def machine(*gpus: GpuState) -> Snapshot:
     return Snapshot(taken_at_seconds=0.0, sequence=1, gpus=gpus)
 
 
-def placer(*, power: PowerRoom | None = None, **more) -> LocalPlacer:
-    return LocalPlacer(
+def placer(*, power: PowerHeadroom | None = None, **more) -> LocalScheduler:
+    return LocalScheduler(
         node=lambda: NodeName(id="ab", name="n1", rack="r01"),
-        power=lambda: power or PowerRoom(),
+        power=lambda: power or PowerHeadroom(),
         boot_id=lambda: "b1",
         **more,
     )
 
 
-def book(*records) -> Book:
-    return Book(records)
+def book(*records) -> JobTable:
+    return JobTable(records)
 
 
 def waits_of(decided, job=JOB) -> str:
@@ -91,7 +91,7 @@ def test_a_gpu_that_somebody_else_uses_is_not_free_whatever_the_journal_says():
 
 @pytest.mark.parametrize("why_not", ["", "control_preemption is observe"])
 def test_a_place_that_is_kept_for_another_nodes_job_is_asked_of_nobody(why_not):
-    made = placer(why_no_preemption=lambda: why_not, policy=Policy())
+    made = placer(why_no_preemption=lambda: why_not, policy=PreemptionPolicy())
     coming = book(submitted(spec=VICTIM, at=NOW - 5000)).get(JOB)
     assert made.keep_place(coming, book(), machine(gpu(0)), NOW) == ()
 
@@ -135,7 +135,7 @@ def test_a_gpu_that_does_not_answer_is_given_to_nobody():
 
 
 def test_a_job_whose_minimum_cannot_be_had_waits_for_watts_and_one_that_needs_less_starts():
-    room = PowerRoom(cap_watts=1000, lowest_watts=900)
+    room = PowerHeadroom(cap_watts=1000, lowest_watts=900)
     hungry = submitted(spec=replace(SPEC, minimum_watts=600))
     modest = submitted(OTHER, spec=replace(SPEC, minimum_watts=250))
 
@@ -146,7 +146,7 @@ def test_a_job_whose_minimum_cannot_be_had_waits_for_watts_and_one_that_needs_le
 
 
 def test_what_a_running_job_was_promised_is_not_promised_again():
-    room = PowerRoom(cap_watts=1200, lowest_watts=900)
+    room = PowerHeadroom(cap_watts=1200, lowest_watts=900)
     spec = replace(SPEC, minimum_watts=400)
     records = (submitted(spec=spec), starting(gpus=("GPU-0",)), submitted(OTHER, spec=spec))
 
@@ -164,7 +164,7 @@ PREEMPTING = (
 
 
 def preempting(why_not: str):
-    made = placer(why_no_preemption=lambda: why_not, policy=Policy())
+    made = placer(why_no_preemption=lambda: why_not, policy=PreemptionPolicy())
     return made.decide(book(*PREEMPTING), machine(gpu(0)), NOW)
 
 
@@ -174,7 +174,7 @@ def test_a_job_that_may_run_again_makes_room_and_is_promised_to_be_on_again():
     (room,) = decided.rooms
     (making,) = room.makings
     assert (room.for_job, room.level) == (OTHER, "L6")
-    assert (making.job, making.purpose) == (JOB, Purpose.REQUEUE)
+    assert (making.job, making.purpose) == (JOB, StopPurpose.REQUEUE)
     assert "waiter" in making.reason
     assert making.promised_by_unix_seconds > NOW
     assert "lost work: all" in making.line
@@ -183,7 +183,7 @@ def test_a_job_that_may_run_again_makes_room_and_is_promised_to_be_on_again():
 def test_what_would_be_done_is_worked_out_where_it_is_only_observed_and_the_rules_are_asked():
     (room,) = preempting("control_preemption is observe").rooms
 
-    assert room.told(Leave(why_not="it is observed")).startswith("would preempt victim")
+    assert room.told(JobActionPermit(why_not="it is observed")).startswith("would preempt victim")
 
 
 def test_where_nobody_may_be_asked_at_all_nothing_is_worked_out():
@@ -191,7 +191,7 @@ def test_where_nobody_may_be_asked_at_all_nothing_is_worked_out():
 
 
 def test_who_made_room_is_spared_and_the_place_is_for_whom_it_was_made():
-    made = placer(why_no_preemption=lambda: "", policy=Policy())
+    made = placer(why_no_preemption=lambda: "", policy=PreemptionPolicy())
     (room,) = made.decide(book(*PREEMPTING), machine(gpu(0)), NOW).rooms
 
     made.made_room(room, NOW)
@@ -201,7 +201,7 @@ def test_who_made_room_is_spared_and_the_place_is_for_whom_it_was_made():
 
 def test_a_job_that_could_go_much_faster_elsewhere_does_not_start_here_while_it_has_patience():
     patient = submitted(spec=replace(SPEC, gpu_count=1, load="compute", patience_seconds=600.0))
-    made = placer(pace_elsewhere=lambda _: Pace(work=1e6, node="cd", name="fast"))
+    made = placer(pace_elsewhere=lambda _: NodeSpeed(work=1e6, node="cd", name="fast"))
 
     def starts(at):
         return [one.job for one in made.decide(book(patient), machine(gpu(0)), at).starts]
@@ -215,8 +215,8 @@ def test_a_job_that_could_go_much_faster_elsewhere_does_not_start_here_while_it_
 
 def test_only_a_job_that_comes_for_a_kept_place_goes_before_those_that_wait_here():
     """One that was promised that others make room is subject to the rules, which may refuse."""
-    made = placer(why_no_preemption=lambda: "", policy=Policy())
-    coming = replace(Book([submitted()]).get(JOB), phase=Phase.RUNNING)
+    made = placer(why_no_preemption=lambda: "", policy=PreemptionPolicy())
+    coming = replace(JobTable([submitted()]).get(JOB), phase=Phase.RUNNING)
     started = starting(OTHER, gpus=("GPU-0",), at=NOW - 5000)
     running = book(submitted(OTHER, spec=VICTIM, at=NOW - 5000), started)
     first = submitted(OTHER, spec=WAITER)
@@ -237,7 +237,7 @@ def test_only_a_job_that_comes_for_a_kept_place_goes_before_those_that_wait_here
 
 def test_room_is_no_longer_for_a_job_that_waits_here_no_more():
     made = placer()
-    coming = replace(Book([submitted()]).get(JOB), phase=Phase.RUNNING)
+    coming = replace(JobTable([submitted()]).get(JOB), phase=Phase.RUNNING)
     made.keep_place(coming, book(), machine(gpu(0)), NOW)
     made.expect(JOB)
 
@@ -247,7 +247,7 @@ def test_room_is_no_longer_for_a_job_that_waits_here_no_more():
 
 
 def test_others_are_told_what_it_takes_to_have_somebody_make_room_here():
-    made = placer(why_no_preemption=lambda: "", policy=Policy(preemptions_per_hour=1))
+    made = placer(why_no_preemption=lambda: "", policy=PreemptionPolicy(preemptions_per_hour=1))
     aged = book(submitted(spec=VICTIM, at=NOW - 3600), starting(gpus=("GPU-0",), at=NOW - 1200))
 
     def told(at):
@@ -315,7 +315,7 @@ def test_who_has_just_saved_makes_room_before_who_would_lose_hours():
     def goes(**saved_at):
         made = placer(
             why_no_preemption=lambda: "",
-            policy=Policy(),
+            policy=PreemptionPolicy(),
             saved_at=lambda job: saved_at.get("of_first") if job == JOB else None,
         )
         (room,) = made.decide(running, machine(gpu(0), gpu(1)), NOW).rooms
@@ -327,10 +327,10 @@ def test_who_has_just_saved_makes_room_before_who_would_lose_hours():
 
 
 def test_the_same_room_is_promised_to_one_job_of_other_nodes_alone():
-    made = placer(why_no_preemption=lambda: "", policy=Policy())
+    made = placer(why_no_preemption=lambda: "", policy=PreemptionPolicy())
     running = book(submitted(spec=VICTIM, at=NOW - 5000), starting(gpus=("GPU-0",), at=NOW - 5000))
     first, second = (
-        replace(Book([submitted(one, spec=WAITER)]).get(one), phase=Phase.RUNNING)
+        replace(JobTable([submitted(one, spec=WAITER)]).get(one), phase=Phase.RUNNING)
         for one in (OTHER, JobId(OTHER[:-1] + "2"))
     )
 

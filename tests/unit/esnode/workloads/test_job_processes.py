@@ -11,7 +11,7 @@ import pytest
 
 from esnode.workloads import processes
 from esnode.workloads.supervisor import processes as seen_by_supervisor
-from esnode.workloads.supervisor.processes import Environments
+from esnode.workloads.supervisor.processes import EnvironmentReader
 from tests.support.harness.agents import wait_until
 
 pytestmark = pytest.mark.xdist_group("named processes")
@@ -56,7 +56,7 @@ def test_nobody_is_missed_because_nothing_more_can_be_opened(sleeper, monkeypatc
     monkeypatch.setattr(type(processes.PROC), "iterdir", lambda folder: listed)
 
     with nothing_can_be_opened(), pytest.raises(OSError, match="Too many open files"):
-        processes.find_named()
+        processes.find_tagged()
 
 
 def stat_line(state, threads, ticks):
@@ -158,7 +158,7 @@ def test_who_carries_the_name_of_a_job_is_found(tmp_path, environment, found):
     (tmp_path / "self").mkdir()
     (tmp_path / "9").mkdir()  # went away between two looks
 
-    named = processes.find_named(tmp_path)
+    named = processes.find_tagged(tmp_path)
 
     assert [(one.job, one.epoch) for one in named] == found
     assert all((one.pid, one.start_ticks, one.uid) == (7, 500, os.getuid()) for one in named)
@@ -168,12 +168,14 @@ def test_who_becomes_another_program_all_the_time_is_found_at_every_look(tmp_pat
     script = tmp_path / "again.sh"
     script.write_text(f"exec /bin/sh {script}\n")
     names = {"ESNODE_JOB_ID": JOB, "ESNODE_JOB_EPOCH": "1"}
-    environments = Environments()
+    environments = EnvironmentReader()
     with subprocess.Popen(["/bin/sh", script], env=names) as process:
         try:
             for _ in range(300):
-                assert process.pid in [one.pid for one in processes.find_named()]
-                assert process.pid in seen_by_supervisor.named(JOB, 1, os.getuid(), environments)
+                assert process.pid in [one.pid for one in processes.find_tagged()]
+                assert process.pid in seen_by_supervisor.tagged_processes(
+                    JOB, 1, os.getuid(), environments
+                )
         finally:
             process.kill()
 
@@ -204,7 +206,7 @@ def test_a_name_is_found_behind_however_much_else(bytes_before: int) -> None:
     names = {**rest, "ESNODE_JOB_ID": JOB, "ESNODE_JOB_EPOCH": "7"}
     with subprocess.Popen(["sleep", "600"], env=names) as process:
         try:
-            found = {one.pid: one.epoch for one in processes.find_named()}
+            found = {one.pid: one.epoch for one in processes.find_tagged()}
             assert found[process.pid] == 7
         finally:
             process.kill()
@@ -216,12 +218,12 @@ def test_the_supervisor_finds_who_carries_its_name_but_no_later_epoch():
             ["sleep", "600"], env={"ESNODE_JOB_ID": JOB, "ESNODE_JOB_EPOCH": str(epoch)}
         )
 
-    environments = Environments()
+    environments = EnvironmentReader()
     with run(1) as first, run(2) as second, run(3) as third:
         try:
 
             def found():
-                return seen_by_supervisor.named(JOB, 2, os.getuid(), environments)
+                return seen_by_supervisor.tagged_processes(JOB, 2, os.getuid(), environments)
 
             wait_until(lambda: len(found()) == 2, seconds=5, why="both")
             assert sorted(found()) == sorted((first.pid, second.pid))

@@ -8,27 +8,33 @@ from esnode.migration.listing_wire import listed
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.document import JobView, describe_job, summarize
 from esnode.workloads.job import Phase
-from esnode.workloads.records import Overtaken, Purpose, Result, decode_record, encode_record
-from esnode.workloads.state import Book
-from esnode.workloads.stopping import StopOrder, resume_record, stop_record
+from esnode.workloads.records import (
+    ReclaimedByPeer,
+    Result,
+    StopPurpose,
+    decode_record,
+    encode_record,
+)
+from esnode.workloads.state import JobTable
+from esnode.workloads.stopping import StopRequest, resume_record, stop_record
 from tests.support.builders.job_records import JOB, NOW, ended, starting, stop_asked, submitted
 
 STOPPED = (
     submitted(),
     starting(),
-    stop_asked(purpose=Purpose.END),
+    stop_asked(purpose=StopPurpose.END),
     ended(result=Result.STOPPED, progress_lost="5 s"),
 )
-CANCEL = StopOrder(purpose=Purpose.CANCEL, by="alice", reason="")
+CANCEL = StopRequest(purpose=StopPurpose.CANCEL, by="alice", reason="")
 
 
 def resume(records, may_restart=True):
-    return resume_record(Book(records).get(JOB), "alice", NOW, may_restart=may_restart)
+    return resume_record(JobTable(records).get(JOB), "alice", NOW, may_restart=may_restart)
 
 
 def test_a_resumed_job_and_its_lost_progress_survive_replay_and_compaction():
-    book = Book(decode_record(encode_record(record)) for record in (*STOPPED, resume(STOPPED)))
-    job = Book(book.sum_up(NOW)).get(JOB)
+    book = JobTable(decode_record(encode_record(record)) for record in (*STOPPED, resume(STOPPED)))
+    job = JobTable(book.sum_up(NOW)).get(JOB)
     assert (job.phase, job.result, job.gpus, job.progress_lost) == (Phase.QUEUED, None, (), "5 s")
 
 
@@ -38,8 +44,14 @@ def test_a_resumed_job_and_its_lost_progress_survive_replay_and_compaction():
         (STOPPED[:2], "is running"),
         ((*STOPPED[:2], ended()), "has succeeded"),
         ((*STOPPED[:2], stop_asked(), STOPPED[3]), "was cancelled"),
-        ((submitted(), stop_record(Book([submitted()]).get(JOB), CANCEL, NOW)), "was cancelled"),
-        ((*STOPPED, Overtaken(job=JOB, epoch=9, at_unix_seconds=NOW, to_node="ab")), "is gone"),
+        (
+            (submitted(), stop_record(JobTable([submitted()]).get(JOB), CANCEL, NOW)),
+            "was cancelled",
+        ),
+        (
+            (*STOPPED, ReclaimedByPeer(job=JOB, epoch=9, at_unix_seconds=NOW, to_node="ab")),
+            "is gone",
+        ),
     ],
 )
 def test_a_job_is_not_resumed_if_it_would_run_twice(records, cause):
@@ -54,13 +66,13 @@ def test_starting_over_needs_consent():
 
 def test_a_migration_does_not_override_a_stop():
     with pytest.raises(JobRefused, match="being stopped"):
-        stop_record(Book(STOPPED[:3]).get(JOB), replace(CANCEL, purpose=Purpose.MOVE), NOW)
+        stop_record(JobTable(STOPPED[:3]).get(JOB), replace(CANCEL, purpose=StopPurpose.MOVE), NOW)
 
 
 @pytest.mark.parametrize(
     "error", ["run --token SECRET: No such file or directory", "workdir: 'SECRET' is relative"]
 )
 def test_only_the_owner_sees_the_command_that_failed_to_start(error):
-    view = JobView(job=replace(Book(STOPPED).get(JOB), reason=f"cannot start: {error}"))
+    view = JobView(job=replace(JobTable(STOPPED).get(JOB), reason=f"cannot start: {error}"))
     assert "SECRET" not in f"{summarize(view)} {listed(view)}"
     assert error in describe_job(view)["reason"]

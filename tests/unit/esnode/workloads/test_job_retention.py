@@ -7,8 +7,8 @@ import trio
 
 from esnode.workloads import retention
 from esnode.workloads.journal import JobJournal
-from esnode.workloads.retention import NAME, Seen, forget_for_ever, old_ends
-from esnode.workloads.state import Book
+from esnode.workloads.retention import NAME, RetentionClock, expiry_records, run_retention
+from esnode.workloads.state import JobTable
 from tests.support.builders.job_records import JOB, NOW, ended, submitted
 
 HOUR, DAY = 3600.0, 86_400.0
@@ -23,14 +23,14 @@ def looked(seen, days, *, now=None):
 
 
 def forgets(seen, ended_at=NOW):
-    book = Book([submitted(at=ended_at), ended(at=ended_at)])
-    return [one.job for one in old_ends(book, seen)] == [JOB]
+    book = JobTable([submitted(at=ended_at), ended(at=ended_at)])
+    return [one.job for one in expiry_records(book, seen)] == [JOB]
 
 
 @pytest.fixture
 def first():
     """The look at which the job is first seen to be over."""
-    return Seen(last_unix_seconds=NOW).at(NOW, [JOB])
+    return RetentionClock(last_unix_seconds=NOW).at(NOW, [JOB])
 
 
 def test_an_end_is_forgotten_after_a_week(first):
@@ -73,7 +73,7 @@ def test_a_machine_that_was_off_for_a_month_still_shows_how_its_jobs_ended(first
     ],
 )
 async def test_what_cannot_be_read_was_never_seen(tmp_path, monkeypatch, kept):
-    monkeypatch.setattr(retention, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(retention, "POLL_SECONDS", 0.01)
     journal = JobJournal(tmp_path, lambda: NOW)
     journal.load()
     await journal.add(submitted(at=DAY))
@@ -82,13 +82,13 @@ async def test_what_cannot_be_read_was_never_seen(tmp_path, monkeypatch, kept):
         (journal.folder / NAME).write_text(kept)
 
     with trio.move_on_after(0.2):
-        await forget_for_ever(journal, lambda: NOW, {})
+        await run_retention(journal, lambda: NOW, {})
 
     assert journal.book.get(JOB) is not None
 
 
 async def test_for_how_long_it_has_looked_outlives_the_agent(tmp_path, monkeypatch):
-    monkeypatch.setattr(retention, "LOOK_SECONDS", 0.01)
+    monkeypatch.setattr(retention, "POLL_SECONDS", 0.01)
     journal = JobJournal(tmp_path, lambda: NOW)
     journal.load()
     await journal.add(submitted(at=NOW))
@@ -97,7 +97,7 @@ async def test_for_how_long_it_has_looked_outlives_the_agent(tmp_path, monkeypat
     (journal.folder / NAME).write_text(json.dumps(kept))
 
     with trio.move_on_after(0.5):
-        await forget_for_ever(journal, lambda: NOW + 8 * DAY, {})
+        await run_retention(journal, lambda: NOW + 8 * DAY, {})
 
     assert journal.book.get(JOB) is None
     assert json.loads((journal.folder / NAME).read_text())["total_seconds"] == 8.5 * DAY

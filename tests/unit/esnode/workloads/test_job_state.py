@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from esnode.workloads.job import Contradicted, Phase
-from esnode.workloads.records import Forgotten, Purpose, Result, decode_record, encode_record
-from esnode.workloads.state import Book
+from esnode.workloads.job import InvalidJobTransition, Phase
+from esnode.workloads.records import JobExpired, Result, StopPurpose, decode_record, encode_record
+from esnode.workloads.state import JobTable
 from tests.support.builders.job_records import (
     JOB,
     NOW,
@@ -28,7 +28,7 @@ def phase_of(book):
 
 
 def test_a_job_is_queued_runs_and_ends():
-    book = Book([submitted()])
+    book = JobTable([submitted()])
     assert phase_of(book) is Phase.QUEUED
 
     book.apply(starting())
@@ -40,7 +40,7 @@ def test_a_job_is_queued_runs_and_ends():
 
 
 def test_a_job_that_made_room_is_queued_again_and_what_it_used_is_added_up():
-    book = Book([submitted(), starting(), stop_asked(purpose=Purpose.REQUEUE)])
+    book = JobTable([submitted(), starting(), stop_asked(purpose=StopPurpose.REQUEUE)])
     assert phase_of(book) is Phase.STOPPING
 
     book.apply(stopped(energy_joules=3.0, promised_by_unix_seconds=NOW + 60))
@@ -74,24 +74,24 @@ def test_a_job_that_made_room_is_queued_again_and_what_it_used_is_added_up():
         pytest.param([submitted()], stopped(), id="queued again without having run"),
         pytest.param(
             [submitted()],
-            Forgotten(job=JOB, epoch=1, at_unix_seconds=NOW),
+            JobExpired(job=JOB, epoch=1, at_unix_seconds=NOW),
             id="forgotten while it is wanted",
         ),
     ],
 )
 def test_what_would_make_two_copies_or_none_is_refused(records, next_record):
-    book = Book(records)
+    book = JobTable(records)
     before = list(book)
 
-    with pytest.raises(Contradicted):
+    with pytest.raises(InvalidJobTransition):
         book.check(next_record)
-    with pytest.raises(Contradicted):
+    with pytest.raises(InvalidJobTransition):
         book.apply(next_record)
     assert list(book) == before
 
 
 def test_a_right_that_was_given_away_comes_back_with_a_higher_epoch():
-    book = Book([submitted(), handed(), released()])
+    book = JobTable([submitted(), handed(), released()])
     assert phase_of(book) is Phase.GONE
 
     book.apply(submitted(epoch=3, from_node="cd" * 16))
@@ -100,7 +100,7 @@ def test_a_right_that_was_given_away_comes_back_with_a_higher_epoch():
 
 
 def test_a_right_that_nobody_took_is_this_nodes_again():
-    book = Book([submitted(), handed(), reowned()])
+    book = JobTable([submitted(), handed(), reowned()])
 
     assert (phase_of(book), book.get(JOB).epoch) == (Phase.QUEUED, 3)
     book.apply(starting(epoch=3))
@@ -118,11 +118,11 @@ HISTORIES = [
 
 @pytest.mark.parametrize("records", HISTORIES)
 def test_a_book_that_was_summed_up_is_the_same_book(records):
-    book = Book(records)
+    book = JobTable(records)
 
     summed = [decode_record(encode_record(record)) for record in book.sum_up(NOW)]
 
-    assert list(Book(summed)) == list(book)
+    assert list(JobTable(summed)) == list(book)
 
 
 @pytest.mark.parametrize("records", HISTORIES)
@@ -138,9 +138,9 @@ def test_a_record_of_a_later_version_keeps_what_this_one_knows():
 
 def test_a_job_that_a_later_version_summed_up_keeps_what_this_one_knows():
     """Who goes back to the version before finds the jobs, and not a journal that contradicts."""
-    book = Book([submitted(), starting(), stop_asked()])
+    book = JobTable([submitted(), starting(), stop_asked()])
     (summed,) = book.sum_up(NOW)
     later = summed.state.replace('"uid"', '"colour":"red","uid"').replace('"by"', '"why":1,"by"')
     later = later.replace('"attempt"', '"shape":"round","attempt"')
 
-    assert list(Book([replace(summed, state=later)])) == list(book)
+    assert list(JobTable([replace(summed, state=later)])) == list(book)

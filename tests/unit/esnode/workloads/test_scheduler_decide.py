@@ -13,23 +13,26 @@ from esnode.workloads.scheduler.decide import (
     decide,
     explain_places,
 )
-from esnode.workloads.scheduler.machine import MachinePlace, PowerPlace, release
-from esnode.workloads.scheduler.preemption import History, Policy, Preemption
-from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.machine import NodeCapacity, PowerCapacity, release
+from esnode.workloads.scheduler.preemption import Preemption, PreemptionHistory, PreemptionPolicy
+from esnode.workloads.scheduler.request import ResourceRequest
 from tests.support.builders.placing_places import gpus, machine, need, running, with_jobs
 
 NOW = 50_000.0
 
 
 def passed(
-    needs: list[Need], *machines: MachinePlace, history: History | None = None, **options: Any
+    needs: list[ResourceRequest],
+    *machines: NodeCapacity,
+    history: PreemptionHistory | None = None,
+    **options: Any,
 ) -> dict[str, Decision]:
-    made = decide(needs, machines, history or History(), NOW, **options)
+    made = decide(needs, machines, history or PreemptionHistory(), NOW, **options)
     assert [one.job for one in made] == list(dict.fromkeys(one.job for one in made))
     return {one.job: one for one in made}
 
 
-def come(job: str, gpu_count: int = 1, *, waited: float = 0.0, **values: Any) -> Need:
+def come(job: str, gpu_count: int = 1, *, waited: float = 0.0, **values: Any) -> ResourceRequest:
     return need(job, gpu_count, waiting_since_seconds=NOW - waited, **values)
 
 
@@ -59,7 +62,7 @@ def test_the_queue_is_gone_through_in_its_order() -> None:
 
 
 def test_the_watts_of_a_rack_are_given_once() -> None:
-    power = PowerPlace(
+    power = PowerCapacity(
         draw_watts=2000.0,
         obtainable_watts=2200.0,
         transferable_watts=200.0,
@@ -97,7 +100,7 @@ def test_without_machines_a_job_is_told_so() -> None:
     }
 
 
-def half_full(**values: Any) -> MachinePlace:
+def half_full(**values: Any) -> NodeCapacity:
     """Four of eight GPUs are held, by one job that is expected to end in 1000 s."""
     job = running("long", 0, 1, 2, 3, is_preemptible=False, **values)
     return with_jobs(machine(), job)
@@ -215,7 +218,7 @@ def test_while_room_is_being_made_nobody_else_is_driven_out() -> None:
 
 
 def test_while_a_share_of_power_is_being_lowered_nobody_else_is_asked() -> None:
-    power = PowerPlace(draw_watts=2000.0, obtainable_watts=2050.0, supply_efficiency_ratio=1.0)
+    power = PowerCapacity(draw_watts=2000.0, obtainable_watts=2050.0, supply_efficiency_ratio=1.0)
     jobs = (running("a", 0), running("b", 1))
     before = with_jobs(machine(power=power), *jobs)
     after = replace(before, running=(replace(jobs[0], is_pressed=True), jobs[1]))
@@ -231,7 +234,7 @@ def test_while_a_share_of_power_is_being_lowered_nobody_else_is_asked() -> None:
 
 def test_the_budget_of_a_node_holds_within_a_pass() -> None:
     place = with_jobs(machine(places=gpus(2)), running("a", 0), running("b", 1))
-    policy = Policy(preemptions_per_hour=1)
+    policy = PreemptionPolicy(preemptions_per_hour=1)
 
     made = passed([come("first", priority=8), come("second", priority=8)], place, policy=policy)
 
@@ -252,7 +255,7 @@ def test_room_is_made_where_the_least_is_lost() -> None:
 
 def test_once_the_victim_is_gone_the_job_is_placed_and_the_victim_waits() -> None:
     before = with_jobs(machine(places=gpus(1)), running("a", 0))
-    history = History(preemptions=(Preemption(job="a", node="n1", at_seconds=NOW),))
+    history = PreemptionHistory(preemptions=(Preemption(job="a", node="n1", at_seconds=NOW),))
     needs = [come("new", priority=8), come("a", priority=2)]
 
     made = passed(needs, release(before, ["a"]), history=history)
@@ -265,8 +268,8 @@ def test_the_same_is_decided_in_whatever_order_it_is_told() -> None:
     needs = [come(f"j{number}", 1 + number % 4, priority=number % 5) for number in range(20)]
     machines = [machine(f"n{number}", gpus(4)) for number in range(5)]
 
-    one = decide(needs, machines, History(), NOW)
-    other = decide(needs[::-1], machines[::-1], History(), NOW)
+    one = decide(needs, machines, PreemptionHistory(), NOW)
+    other = decide(needs[::-1], machines[::-1], PreemptionHistory(), NOW)
 
     assert one == other
 

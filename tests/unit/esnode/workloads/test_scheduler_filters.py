@@ -5,8 +5,8 @@ from typing import Any
 
 import pytest
 
-from esnode.workloads.scheduler.filters import fit, settle
-from esnode.workloads.scheduler.machine import PowerPlace
+from esnode.workloads.scheduler.filters import apply_allocation, fit
+from esnode.workloads.scheduler.machine import PowerCapacity
 from tests.support.builders.placing_places import GIB, gpu, gpus, machine, need, running, with_jobs
 
 
@@ -163,7 +163,9 @@ def test_reasons_of_gpus_are_counted_together() -> None:
 def test_a_job_starts_only_if_its_least_power_can_be_had(
     obtainable: float, is_admitted: bool
 ) -> None:
-    power = PowerPlace(draw_watts=2000.0, obtainable_watts=obtainable, supply_efficiency_ratio=1.0)
+    power = PowerCapacity(
+        draw_watts=2000.0, obtainable_watts=obtainable, supply_efficiency_ratio=1.0
+    )
 
     fitted = fit(need(), machine(power=power))
 
@@ -174,18 +176,18 @@ def test_a_job_starts_only_if_its_least_power_can_be_had(
 
 
 def test_what_was_promised_and_is_not_drawn_yet_counts() -> None:
-    power = PowerPlace(draw_watts=2000.0, obtainable_watts=2200.0, supply_efficiency_ratio=1.0)
+    power = PowerCapacity(draw_watts=2000.0, obtainable_watts=2200.0, supply_efficiency_ratio=1.0)
     first = need("first")
     before = machine(power=power)
 
-    after = settle(first, before, fit(first, before), now=0.0)
+    after = apply_allocation(first, before, fit(first, before), now=0.0)
 
     assert after.committed_watts == 2130.0
     assert [one.what for one in fit(need("second"), after).refusals] == ["watts"]
 
 
 def test_what_it_loses_in_the_supply_counts() -> None:
-    power = PowerPlace(draw_watts=0.0, obtainable_watts=1000.0, supply_efficiency_ratio=0.5)
+    power = PowerCapacity(draw_watts=0.0, obtainable_watts=1000.0, supply_efficiency_ratio=0.5)
 
     assert fit(need(gpu_count=2), machine(power=power)).added_watts == 520.0
 
@@ -202,7 +204,7 @@ def test_what_it_loses_in_the_supply_counts() -> None:
 def test_unknown_watts_refuse_where_a_cap_has_to_be_kept(
     power: dict[str, Any], place: dict[str, Any], line: str
 ) -> None:
-    capped = replace(PowerPlace(cap_watts=5000.0, draw_watts=100.0), **power)
+    capped = replace(PowerCapacity(cap_watts=5000.0, draw_watts=100.0), **power)
 
     fitted = fit(need(), machine(places=[gpu(**place)], power=capped))
 
@@ -211,13 +213,13 @@ def test_unknown_watts_refuse_where_a_cap_has_to_be_kept(
 
 
 def test_unknown_watts_refuse_nobody_where_nothing_is_capped() -> None:
-    place = machine(places=[gpu(lowest_watts=None, draw_watts=None)], power=PowerPlace())
+    place = machine(places=[gpu(lowest_watts=None, draw_watts=None)], power=PowerCapacity())
 
     assert fit(need(), place).refusals == ()
 
 
 def test_gpus_that_can_be_admitted_are_found_behind_those_that_cannot() -> None:
-    power = PowerPlace(draw_watts=500.0, obtainable_watts=600.0, supply_efficiency_ratio=1.0)
+    power = PowerCapacity(draw_watts=500.0, obtainable_watts=600.0, supply_efficiency_ratio=1.0)
     small = gpu(1, model="NVIDIA L40S", lowest_watts=100.0, island=None)
 
     fitted = fit(need(), machine(places=[gpu(0), small], power=power))
@@ -227,6 +229,6 @@ def test_gpus_that_can_be_admitted_are_found_behind_those_that_cannot() -> None:
 
 
 def test_a_job_without_gpus_does_not_depend_on_watts() -> None:
-    power = PowerPlace(cap_watts=100.0, draw_watts=None)
+    power = PowerCapacity(cap_watts=100.0, draw_watts=None)
 
     assert fit(need(gpu_count=0, cpu_count=1), machine(power=power)).refusals == ()

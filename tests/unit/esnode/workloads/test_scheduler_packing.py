@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from esnode.workloads.scheduler.machine import GpuPlace
+from esnode.workloads.scheduler.machine import GpuCapacity
 from esnode.workloads.scheduler.packing import packings, stranded_count
 from tests.support.builders.placing_places import gpu, gpus
 
@@ -12,7 +12,7 @@ PLAIN = {"island": None, "switch": None, "numa_node": None}
 
 
 def chosen(
-    count: int, free: Sequence[GpuPlace], every: Sequence[GpuPlace]
+    count: int, free: Sequence[GpuCapacity], every: Sequence[GpuCapacity]
 ) -> tuple[str, list[int]]:
     best = next(packings(count, free, every))
     return best.level, [one.index for one in best.gpus]

@@ -6,8 +6,8 @@ import pytest
 
 from esnode.migration.node_selection import why_patient
 from esnode.workloads.scheduler.decide import Placed, Waiting, decide
-from esnode.workloads.scheduler.machine import MachinePlace
-from esnode.workloads.scheduler.preemption import History
+from esnode.workloads.scheduler.machine import NodeCapacity
+from esnode.workloads.scheduler.preemption import PreemptionHistory
 from tests.support.builders.placing_places import gpus, machine, need, running, with_jobs
 
 NOW = 50_000.0
@@ -16,9 +16,9 @@ FAST = machine("n2", gpus(model="NVIDIA B200"), name="fast")
 BUSY = with_jobs(FAST, running("other", *range(8), is_preemptible=False))
 
 
-def decided(*machines: MachinePlace, waited: float = 60.0, **values: object) -> Placed | Waiting:
+def decided(*machines: NodeCapacity, waited: float = 60.0, **values: object) -> Placed | Waiting:
     one = need(patience_seconds=600.0, waiting_since_seconds=NOW - waited, load="compute")
-    (made,) = decide([replace(one, **values)], machines, History(), NOW)  # type: ignore[arg-type]
+    (made,) = decide([replace(one, **values)], machines, PreemptionHistory(), NOW)  # type: ignore[arg-type]
     assert isinstance(made, Placed | Waiting)
     return made
 

@@ -5,16 +5,22 @@ from typing import Any
 
 import pytest
 
-from esnode.workloads.scheduler.machine import MachinePlace, PowerPlace, Running
-from esnode.workloads.scheduler.preemption import History, Plan, Policy, Preemption, plan
+from esnode.workloads.scheduler.machine import NodeCapacity, PowerCapacity, RunningJob
+from esnode.workloads.scheduler.preemption import (
+    Preemption,
+    PreemptionHistory,
+    PreemptionPlan,
+    PreemptionPolicy,
+    plan,
+)
 from esnode.workloads.scheduler.preemption_levels import STEP_OF, STEPS
 from tests.support.builders.placing_places import GIB, gpus, machine, need, running, with_jobs
 
 NOW = 100_000.0
-POLICY = Policy()
+POLICY = PreemptionPolicy()
 
 
-def full(*jobs: Running, **values: Any) -> MachinePlace:
+def full(*jobs: RunningJob, **values: Any) -> NodeCapacity:
     """Four GPUs, all of which these jobs and others have that nobody may drive out."""
     taken = [uuid for job in jobs for uuid in job.gpus]
     rest = [index for index in range(4) if f"g{index}" not in taken]
@@ -22,18 +28,18 @@ def full(*jobs: Running, **values: Any) -> MachinePlace:
     return with_jobs(machine(places=gpus(4), **values), *jobs, *others)
 
 
-def victims(made: Plan | None) -> list[tuple[str, str]]:
+def victims(made: PreemptionPlan | None) -> list[tuple[str, str]]:
     return [] if made is None else [(one.job, one.level) for one in made.victims]
 
 
-def started(job: str, *indexes: int, ago: float = 100.0, **values: Any) -> Running:
+def started(job: str, *indexes: int, ago: float = 100.0, **values: Any) -> RunningJob:
     return running(job, *indexes, started_at_seconds=NOW - ago, **values)
 
 
 def test_a_job_that_fits_drives_nobody_out() -> None:
     place = with_jobs(machine(), running("a", 0))
 
-    assert plan(need(priority=9), place, History(), POLICY, NOW) is None
+    assert plan(need(priority=9), place, PreemptionHistory(), POLICY, NOW) is None
 
 
 @pytest.mark.parametrize(
@@ -51,13 +57,13 @@ def test_who_is_never_a_victim(values: dict[str, Any]) -> None:
     place = full(started("a", 0, **values))
     fresh = need(priority=5, waiting_since_seconds=NOW)
 
-    assert plan(fresh, place, History(), POLICY, NOW) is None
+    assert plan(fresh, place, PreemptionHistory(), POLICY, NOW) is None
 
 
 def test_age_alone_drives_nobody_out() -> None:
     aged = need(priority=2, waiting_since_seconds=0.0)
 
-    assert plan(aged, full(started("a", 0)), History(), POLICY, NOW) is None
+    assert plan(aged, full(started("a", 0)), PreemptionHistory(), POLICY, NOW) is None
 
 
 @pytest.mark.parametrize(
@@ -71,7 +77,7 @@ def test_age_alone_drives_nobody_out() -> None:
 def test_nobody_makes_room_that_would_be_of_no_use(wanted: dict[str, Any]) -> None:
     place = full(started("a", 0), started("b", 1))
 
-    assert plan(need(priority=5, **wanted), place, History(), POLICY, NOW) is None
+    assert plan(need(priority=5, **wanted), place, PreemptionHistory(), POLICY, NOW) is None
 
 
 @pytest.mark.parametrize(
@@ -88,19 +94,19 @@ def test_nobody_makes_room_that_would_be_of_no_use(wanted: dict[str, Any]) -> No
 def test_the_order_of_victims(first: dict[str, Any], second: dict[str, Any]) -> None:
     place = full(started("b", 1, **second), started("a", 0, **first))
 
-    assert victims(plan(need(priority=5), place, History(), POLICY, NOW)) == [("a", "L4")]
+    assert victims(plan(need(priority=5), place, PreemptionHistory(), POLICY, NOW)) == [("a", "L4")]
 
 
 def test_of_equal_losses_the_one_with_fewer_gpus_goes() -> None:
     place = full(started("a", 0, 1, ago=0.0), started("b", 2, ago=0.0))
 
-    assert victims(plan(need(priority=5), place, History(), POLICY, NOW)) == [("b", "L4")]
+    assert victims(plan(need(priority=5), place, PreemptionHistory(), POLICY, NOW)) == [("b", "L4")]
 
 
 def test_a_victim_that_turns_out_not_to_be_needed_stays() -> None:
     place = full(started("small", 0, ago=10.0), started("large", 1, 2, ago=20.0))
 
-    made = plan(need(gpu_count=2, priority=5), place, History(), POLICY, NOW)
+    made = plan(need(gpu_count=2, priority=5), place, PreemptionHistory(), POLICY, NOW)
 
     assert victims(made) == [("large", "L4")]
 
@@ -112,7 +118,7 @@ def test_a_gang_goes_whole() -> None:
         started("alone", 2, ago=500.0),
     )
 
-    made = plan(need(priority=5), place, History(), POLICY, NOW)
+    made = plan(need(priority=5), place, PreemptionHistory(), POLICY, NOW)
 
     assert victims(made) == [("rank0", "L4"), ("rank1", "L4")]
 
@@ -124,9 +130,13 @@ def test_a_victim_is_stopped_by_the_mildest_step_that_it_allows() -> None:
         started("neither", 2, has_checkpoint=False),
     )
 
-    made = plan(need(gpu_count=2, priority=5), place, History(), POLICY, NOW)
+    made = plan(need(gpu_count=2, priority=5), place, PreemptionHistory(), POLICY, NOW)
     allowed = plan(
-        need(gpu_count=3, priority=5), place, History(), Policy(is_stopping_allowed=True), NOW
+        need(gpu_count=3, priority=5),
+        place,
+        PreemptionHistory(),
+        PreemptionPolicy(is_stopping_allowed=True),
+        NOW,
     )
 
     assert victims(made) == [("repeats", "L6"), ("saves", "L4")]
@@ -138,7 +148,7 @@ def test_a_victim_is_stopped_by_the_mildest_step_that_it_allows() -> None:
 def test_a_plan_tells_what_is_lost_the_grace_and_the_promise() -> None:
     place = full(started("a", 0, 1, ago=300.0, saved_at_seconds=NOW - 60, grace_seconds=45.0))
 
-    made = plan(need(priority=5), place, History(), POLICY, NOW)
+    made = plan(need(priority=5), place, PreemptionHistory(), POLICY, NOW)
 
     assert made is not None
     (victim,) = made.victims
@@ -152,15 +162,15 @@ def test_a_plan_tells_what_is_lost_the_grace_and_the_promise() -> None:
     )
 
 
-def watts_short(*jobs: Running) -> MachinePlace:
-    power = PowerPlace(draw_watts=2000.0, obtainable_watts=2050.0, supply_efficiency_ratio=1.0)
+def watts_short(*jobs: RunningJob) -> NodeCapacity:
+    power = PowerCapacity(draw_watts=2000.0, obtainable_watts=2050.0, supply_efficiency_ratio=1.0)
     return with_jobs(machine(power=power), *jobs)
 
 
 def test_where_only_watts_are_short_a_lower_share_of_power_is_enough() -> None:
     place = watts_short(started("a", 0), started("b", 1, ago=10.0))
 
-    made = plan(need(priority=5), place, History(), POLICY, NOW)
+    made = plan(need(priority=5), place, PreemptionHistory(), POLICY, NOW)
 
     assert victims(made) == [("b", "L1")]
     assert made is not None
@@ -169,9 +179,9 @@ def test_where_only_watts_are_short_a_lower_share_of_power_is_enough() -> None:
 
 
 def test_a_lower_share_of_power_needs_no_budget() -> None:
-    none = Policy(preemptions_per_hour=0)
+    none = PreemptionPolicy(preemptions_per_hour=0)
 
-    made = plan(need(priority=5), watts_short(started("a", 0)), History(), none, NOW)
+    made = plan(need(priority=5), watts_short(started("a", 0)), PreemptionHistory(), none, NOW)
 
     assert victims(made) == [("a", "L1")]
 
@@ -180,7 +190,9 @@ def test_a_lower_share_of_power_needs_no_budget() -> None:
 def test_a_job_without_gpus_is_stopped_and_never_halted(memory_bytes: int) -> None:
     batch = started("batch", cpu_count=60, memory_bytes=memory_bytes)
 
-    made = plan(need(gpu_count=0, cpu_count=32, priority=5), full(batch), History(), POLICY, NOW)
+    made = plan(
+        need(gpu_count=0, cpu_count=32, priority=5), full(batch), PreemptionHistory(), POLICY, NOW
+    )
 
     assert victims(made) == [("batch", "L4")]
 
@@ -188,7 +200,7 @@ def test_a_job_without_gpus_is_stopped_and_never_halted(memory_bytes: int) -> No
 def test_a_gpu_job_is_never_halted_however_shortly_the_newcomer_stays() -> None:
     wanted = need(priority=5, gpu_memory_bytes=8 * GIB, runs_for_seconds=60.0)
 
-    made = plan(wanted, full(started("a", 0)), History(), POLICY, NOW)
+    made = plan(wanted, full(started("a", 0)), PreemptionHistory(), POLICY, NOW)
 
     assert victims(made) == [("a", "L4")]
 
@@ -203,7 +215,9 @@ def test_a_node_makes_room_a_bounded_number_of_times_in_an_hour() -> None:
     elsewhere = (replace(recent[0], node="n2"), *recent[1:])
 
     def made(history: tuple[Preemption, ...]) -> list[tuple[str, str]]:
-        return victims(plan(need(priority=5), place, History(preemptions=history), POLICY, NOW))
+        return victims(
+            plan(need(priority=5), place, PreemptionHistory(preemptions=history), POLICY, NOW)
+        )
 
     assert made(recent) == []
     assert made(older) == [("a", "L4")]
@@ -225,7 +239,7 @@ def test_who_has_made_room_is_immune_for_a_time(
     times: int, since_start: float, is_victim: bool
 ) -> None:
     place = full(started("a", 0, ago=since_start))
-    history = History(
+    history = PreemptionHistory(
         preemptions=tuple(
             Preemption(job="a", node="n2", at_seconds=NOW - 40_000.0 - number)
             for number in range(times)
@@ -242,7 +256,7 @@ def test_what_was_done_by_a_clock_that_was_ahead_protects_nobody_for_the_differe
     )
     place = full(started("a", 0, ago=-86_400.0), started("b", 1, saved_at_seconds=later))
 
-    made = plan(need(priority=5), place, History(preemptions=ahead), POLICY, NOW)
+    made = plan(need(priority=5), place, PreemptionHistory(preemptions=ahead), POLICY, NOW)
 
     assert victims(made) == [("a", "L4")]
 

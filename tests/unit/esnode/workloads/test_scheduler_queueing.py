@@ -10,10 +10,10 @@ from esnode.workloads.scheduler.queueing import (
     RESERVATIONS_MAX,
     RESERVING_SECONDS,
     effective_priority,
-    may_pass,
+    may_backfill,
+    may_reserve,
     order,
     ready_at_seconds,
-    sets_aside,
 )
 from tests.support.builders.placing_places import machine, need, running
 
@@ -91,7 +91,7 @@ def test_who_goes_first(first: dict[str, Any], second: dict[str, Any]) -> None:
 def test_who_sets_something_aside(already: int, waited: float, expected: bool) -> None:
     one = need(waiting_since_seconds=NOW - waited)
 
-    assert sets_aside(one, already, NOW) is expected
+    assert may_reserve(one, already, NOW) is expected
 
 
 @pytest.mark.parametrize(
@@ -127,4 +127,4 @@ def test_when_gpus_are_expected_to_be_free(missing: int, expected: float) -> Non
     ],
 )
 def test_who_may_pass(runs_for: float | None, ready_at: float, expected: bool) -> None:
-    assert may_pass(need(runs_for_seconds=runs_for), ready_at, NOW) is expected
+    assert may_backfill(need(runs_for_seconds=runs_for), ready_at, NOW) is expected

@@ -7,16 +7,22 @@ from hypothesis import strategies as st
 
 from esnode.workloads.scheduler.decide import Placed, Preempt, Waiting, decide
 from esnode.workloads.scheduler.filters import fit
-from esnode.workloads.scheduler.machine import GpuPlace, MachinePlace, PowerPlace, Running, release
+from esnode.workloads.scheduler.machine import (
+    GpuCapacity,
+    NodeCapacity,
+    PowerCapacity,
+    RunningJob,
+    release,
+)
 from esnode.workloads.scheduler.packing import packings, stranded_count
-from esnode.workloads.scheduler.preemption import History, Policy, plan
+from esnode.workloads.scheduler.preemption import PreemptionHistory, PreemptionPolicy, plan
 from esnode.workloads.scheduler.queueing import (
     AGED_PRIORITY_MAX,
     AGEING_SECONDS,
     effective_priority,
     order,
 )
-from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.request import ResourceRequest
 from esnode.workloads.scheduler.scoring import candidate, explain
 from tests.support.builders.placing_places import GIB, gpu, machine
 
@@ -25,7 +31,7 @@ small = st.none() | st.integers(0, 2)
 
 
 @st.composite
-def gpu_places(draw: st.DrawFn, *, is_linked: bool = False) -> tuple[GpuPlace, ...]:
+def gpu_places(draw: st.DrawFn, *, is_linked: bool = False) -> tuple[GpuCapacity, ...]:
     """GPUs of some topology; linked ones differ in nothing else."""
     count = draw(st.integers(0, 8))
     if is_linked:
@@ -49,17 +55,17 @@ def gpu_places(draw: st.DrawFn, *, is_linked: bool = False) -> tuple[GpuPlace, .
 
 
 @st.composite
-def machines(draw: st.DrawFn, number: int = 0) -> MachinePlace:
+def machines(draw: st.DrawFn, number: int = 0) -> NodeCapacity:
     """A machine with some jobs on it, of which each has its GPUs for itself."""
     places = list(draw(gpu_places()))
-    jobs: list[Running] = []
+    jobs: list[RunningJob] = []
     free = [one.uuid for one in places]
     for which in range(draw(st.integers(0, 4))):
         taken = free[: draw(st.integers(0, 3))]
         free = free[len(taken) :]
         gang = draw(st.sampled_from(("", "", "g")))
         jobs.append(
-            Running(
+            RunningJob(
                 job=f"m{number}-{which}",
                 gpus=tuple(taken),
                 cpu_count=draw(st.integers(0, 8)),
@@ -90,7 +96,7 @@ def machines(draw: st.DrawFn, number: int = 0) -> MachinePlace:
         cpu_busy_count=draw(st.none() | st.floats(0.0, 64.0)),
         memory_reserved_bytes=sum(job.memory_bytes for job in jobs),
         memory_available_bytes=draw(st.none() | st.integers(0, 1024 * GIB)),
-        power=PowerPlace(
+        power=PowerCapacity(
             draw_watts=draw(st.none() | st.floats(0.0, 3000.0)),
             obtainable_watts=draw(st.none() | st.floats(transferable, 6000.0)),
             transferable_watts=transferable,
@@ -102,8 +108,8 @@ def machines(draw: st.DrawFn, number: int = 0) -> MachinePlace:
 
 
 @st.composite
-def needs(draw: st.DrawFn, number: int = 0) -> Need:
-    return Need(
+def needs(draw: st.DrawFn, number: int = 0) -> ResourceRequest:
+    return ResourceRequest(
         job=f"j{number}",
         gpu_count=draw(st.integers(0, 8)),
         gpu_memory_bytes=draw(st.sampled_from((0, 0, 40 * GIB))),
@@ -158,7 +164,7 @@ def test_no_islands_are_mixed_where_one_is_enough(places, count, data) -> None:
 @settings(max_examples=60, deadline=None)
 @given(queues, fleets)
 def test_nothing_is_given_twice_or_beyond_what_there_is(queue, fleet) -> None:
-    made = decide(queue, fleet, History(), NOW)
+    made = decide(queue, fleet, PreemptionHistory(), NOW)
 
     wanted = {need.job: need for need in queue}
     for place in fleet:
@@ -179,7 +185,7 @@ def test_nothing_is_given_twice_or_beyond_what_there_is(queue, fleet) -> None:
 @settings(max_examples=60, deadline=None)
 @given(queues, fleets)
 def test_no_machine_and_no_rack_gives_watts_that_it_has_not(queue, fleet) -> None:
-    made = decide(queue, fleet, History(), NOW)
+    made = decide(queue, fleet, PreemptionHistory(), NOW)
 
     beyond: dict[str, float] = {}
     for place in fleet:
@@ -208,9 +214,9 @@ def test_the_order_in_which_things_are_told_does_not_matter(queue, fleet, rng) -
     rng.shuffle(mixed_queue)
     rng.shuffle(mixed_fleet)
 
-    made = decide(queue, fleet, History(), NOW)
+    made = decide(queue, fleet, PreemptionHistory(), NOW)
 
-    assert made == decide(mixed_queue, mixed_fleet, History(), NOW)
+    assert made == decide(mixed_queue, mixed_fleet, PreemptionHistory(), NOW)
     assert [one.job for one in made] == [need.job for need in order(queue, NOW)]
     assert all(one.lines for one in made if isinstance(one, Waiting))
 
@@ -218,7 +224,7 @@ def test_the_order_in_which_things_are_told_does_not_matter(queue, fleet, rng) -
 @settings(max_examples=120, deadline=None)
 @given(needs(), machines())
 def test_a_plan_takes_no_more_than_is_needed_and_only_from_who_may_be_asked(wanted, place) -> None:
-    made = plan(wanted, place, History(), Policy(), NOW)
+    made = plan(wanted, place, PreemptionHistory(), PreemptionPolicy(), NOW)
 
     if made is None:
         return
@@ -246,7 +252,7 @@ def test_a_plan_takes_no_more_than_is_needed_and_only_from_who_may_be_asked(want
 def test_no_victim_of_a_pass_is_asked_twice(wanted, fleet) -> None:
     others = [replace(wanted, job=f"k{number}", priority=9) for number in range(4)]
 
-    made = decide(others, fleet, History(), NOW)
+    made = decide(others, fleet, PreemptionHistory(), NOW)
 
     victims = [one.job for plan_ in made if isinstance(plan_, Preempt) for one in plan_.victims]
     assert len(victims) == len(dict.fromkeys(victims))

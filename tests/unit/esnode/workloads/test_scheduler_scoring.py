@@ -6,19 +6,21 @@ from typing import Any
 import pytest
 
 from esnode.workloads.scheduler.filters import fit
-from esnode.workloads.scheduler.machine import MachinePlace, PowerPlace
-from esnode.workloads.scheduler.request import Need
+from esnode.workloads.scheduler.machine import NodeCapacity, PowerCapacity
+from esnode.workloads.scheduler.request import ResourceRequest
 from esnode.workloads.scheduler.scoring import TERMS, best, candidate, explain
 from tests.support.builders.placing_places import GIB, gpus, machine, need, running, with_jobs
 
 
-def chosen(wanted: Need, *machines: MachinePlace) -> str:
+def chosen(wanted: ResourceRequest, *machines: NodeCapacity) -> str:
     candidates = [candidate(wanted, one, fit(wanted, one)) for one in machines]
     return candidates[best(wanted, candidates)].machine.node
 
 
-def power(obtainable: float) -> PowerPlace:
-    return PowerPlace(draw_watts=2000.0, obtainable_watts=obtainable, supply_efficiency_ratio=1.0)
+def power(obtainable: float) -> PowerCapacity:
+    return PowerCapacity(
+        draw_watts=2000.0, obtainable_watts=obtainable, supply_efficiency_ratio=1.0
+    )
 
 
 @pytest.mark.parametrize(
@@ -98,7 +100,7 @@ def test_every_term_of_every_candidate_can_be_printed() -> None:
     wanted = need(data=("/data/a",))
     places = [
         machine("n1", resident={"/data/a": 3 * GIB}),
-        machine("n2", gpus(margin_celsius=None), power=PowerPlace()),
+        machine("n2", gpus(margin_celsius=None), power=PowerCapacity()),
     ]
 
     rows = explain(wanted, [candidate(wanted, one, fit(wanted, one)) for one in places])

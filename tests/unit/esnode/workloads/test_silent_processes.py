@@ -14,14 +14,14 @@ import pytest
 
 from esnode.workloads import processes
 from esnode.workloads.cgroups import Cgroups
-from esnode.workloads.leftovers import Remains, Runs
+from esnode.workloads.leftovers import JobEpochs, LeftoverProcesses
 from esnode.workloads.supervisor import processes as by_supervisor
-from esnode.workloads.supervisor.processes import Environments
+from esnode.workloads.supervisor.processes import EnvironmentReader
 from tests.support.builders.job_records import JOB
 from tests.support.harness.agents import wait_until
 
 STAT = "7 (a) S 1 " + "0 " * 15 + "1 0 500 0"
-RUNS = Runs(job=JOB, highest=2)
+RUNS = JobEpochs(job=JOB, highest=2)
 
 
 @pytest.fixture
@@ -45,11 +45,11 @@ def proc(tmp_path, monkeypatch):
 
 
 def found(proc, environments):
-    return sorted(one.pid for one in processes.look_for_named(environments, proc).named)
+    return sorted(one.pid for one in processes.scan_tagged(environments, proc).named)
 
 
 def silent(proc, environments):
-    return processes.look_for_named(environments, proc).silent
+    return processes.scan_tagged(environments, proc).silent
 
 
 def answers_late(proc):
@@ -63,14 +63,14 @@ def thread_count():
 
 
 def test_who_hangs_is_left_out_and_the_others_are_found(proc):
-    environments = Environments()
+    environments = EnvironmentReader()
 
     assert found(proc, environments) == [7, 9]
     assert silent(proc, environments) == {8: 500}
 
 
 def test_who_hangs_is_asked_by_one_thread_alone(proc):
-    environments = Environments()
+    environments = EnvironmentReader()
     before = thread_count()
 
     for _ in range(5):
@@ -80,7 +80,7 @@ def test_who_hangs_is_asked_by_one_thread_alone(proc):
 
 
 def test_who_was_only_slow_is_found_later(proc):
-    environments = Environments()
+    environments = EnvironmentReader()
     found(proc, environments)
 
     answers_late(proc)
@@ -94,7 +94,7 @@ def test_who_was_only_slow_is_found_later(proc):
 
 
 def test_another_process_with_the_pid_of_one_that_hung_is_asked(proc):
-    environments = Environments()
+    environments = EnvironmentReader()
     found(proc, environments)
 
     (proc / "8" / "stat").write_text(STAT.replace("500", "501"))
@@ -108,7 +108,7 @@ def test_without_another_thread_it_is_waited_for(proc, monkeypatch):
 
     monkeypatch.setattr(by_supervisor._thread, "start_new_thread", none_left)
 
-    answers, left_out = Environments().read([7, 9], str(proc))
+    answers, left_out = EnvironmentReader().read([7, 9], str(proc))
 
     assert (list(answers), left_out) == ([7, 9], {})
 
@@ -118,7 +118,7 @@ def only_who_hangs(proc, monkeypatch):
     for pid in (7, 9):
         (proc / str(pid) / "environ").write_text("")
         (proc / str(pid) / "stat").write_text(STAT.replace(" S ", " Z "))
-    monkeypatch.setattr(processes.look_for_named, "__defaults__", (proc,))
+    monkeypatch.setattr(processes.scan_tagged, "__defaults__", (proc,))
     monkeypatch.setattr(processes.owner_of, "__defaults__", (proc,))
 
 
@@ -147,7 +147,9 @@ def test_a_job_is_not_held_up_by_strangers_that_hang(
     keep_state(tmp_path / "jobs" / JOB, begun_at_ticks)
     parents = (tmp_path / "groups",) if kind == "v2" else ()
 
-    line = Remains(tmp_path / "jobs", Cgroups(kind=kind, parents=parents)).why_not_dead(RUNS)
+    line = LeftoverProcesses(tmp_path / "jobs", Cgroups(kind=kind, parents=parents)).why_not_dead(
+        RUNS
+    )
 
     wanted = "process 8 may belong to the job, but hangs and cannot be inspected"
     assert line == (wanted if is_in_doubt else "")
@@ -157,7 +159,7 @@ def test_who_answers_right_after_the_look_is_in_doubt_all_the_same(proc, tmp_pat
     """It was not found, so nothing says that it is not of the job."""
     only_who_hangs(proc, monkeypatch)
     keep_state(tmp_path / "jobs" / JOB, 400)
-    read = Environments.read
+    read = EnvironmentReader.read
 
     def read_then_answer(environments, *arguments):
         seen = read(environments, *arguments)
@@ -166,9 +168,9 @@ def test_who_answers_right_after_the_look_is_in_doubt_all_the_same(proc, tmp_pat
             wait_until(lambda: not environments._silent, seconds=5, why="its answer")
         return seen
 
-    monkeypatch.setattr(Environments, "read", read_then_answer)
+    monkeypatch.setattr(EnvironmentReader, "read", read_then_answer)
 
-    line = Remains(tmp_path / "jobs", Cgroups(kind="none")).why_not_dead(RUNS)
+    line = LeftoverProcesses(tmp_path / "jobs", Cgroups(kind="none")).why_not_dead(RUNS)
 
     assert line == "process 8 may belong to the job, but hangs and cannot be inspected"
 
@@ -183,7 +185,7 @@ def test_who_forks_and_ends_before_it_is_asked_is_found_by_its_child(proc, monke
 
     monkeypatch.setattr(by_supervisor, "environment_of", fork_away)
 
-    assert found(proc, Environments()) == [9, 10]
+    assert found(proc, EnvironmentReader()) == [9, 10]
 
 
 def test_many_that_hang_cost_no_more_time_than_one(proc, monkeypatch):
@@ -192,10 +194,10 @@ def test_many_that_hang_cost_no_more_time_than_one(proc, monkeypatch):
         (proc / str(pid)).mkdir()
         (proc / str(pid) / "stat").write_text(STAT)
         os.mkfifo(proc / str(pid) / "environ")
-    environments = Environments()
+    environments = EnvironmentReader()
     begun = time.monotonic()  # noqa: TID251  # a test's own watch
 
-    seen = processes.look_for_named(environments, proc)
+    seen = processes.scan_tagged(environments, proc)
 
     assert time.monotonic() - begun < 5.0  # noqa: TID251  # one after another: 10 s at least
     assert sorted(one.pid for one in seen.named) == [7, 9]
@@ -205,7 +207,7 @@ def test_many_that_hang_cost_no_more_time_than_one(proc, monkeypatch):
 
 
 def test_several_that_look_at_once_wait_for_one_answer(proc):
-    environments = Environments()
+    environments = EnvironmentReader()
     before = thread_count()
     seen = []
     lookers = [
@@ -232,4 +234,4 @@ def test_who_was_never_asked_is_not_taken_for_silent(proc, monkeypatch):
 
     monkeypatch.setattr(by_supervisor, "_thread", Late)
 
-    assert found(proc, Environments()) == [7, 9]
+    assert found(proc, EnvironmentReader()) == [7, 9]

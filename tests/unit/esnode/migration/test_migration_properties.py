@@ -3,7 +3,7 @@
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from simulations.migration.bounded_model import Plan, SmallState, SmallWorld
+from simulations.migration.bounded_model import MigrationModel, MigrationModelState, Plan
 
 PLAN = Plan(
     name="any",
@@ -16,7 +16,7 @@ PLAN = Plan(
     declines=3,
     waits=12,
 )
-WORLD = SmallWorld(PLAN)
+WORLD = MigrationModel(PLAN)
 
 
 @given(st.lists(st.integers(min_value=0, max_value=10_000), max_size=250))
@@ -47,7 +47,7 @@ def test_once_all_is_well_every_hand_over_ends(choices: list[int]) -> None:
     assert [trip.departure.step for node in state.nodes for trip in node.trips.values()] == []
 
 
-def _after_a_calm_round(state: SmallState) -> SmallState:
+def _after_a_calm_round(state: MigrationModelState) -> MigrationModelState:
     """Everybody is up, every message arrives once more, disks keep what they are given."""
     for what in ("restart", "write", "end", "stage", "arrive"):
         for event in [one for one in WORLD.events(state) if one[0] == what]:

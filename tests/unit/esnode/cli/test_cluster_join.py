@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from esnode.runtime.state_dir import StateFolder
+from esnode.runtime.state_dir import StateDirectory
 from tests.support.fakes.agent_api import PretendedAgent, joined_answer, pretended_agent
 from tests.support.harness.cluster_machines import Machine, found, new_machine, token_of
 
@@ -105,7 +105,7 @@ def test_an_agent_without_a_control_socket_is_not_written_under(
 ) -> None:
     token = token_of(founded)
     second = Machine(tmp_path / "second")
-    held = StateFolder(second.state)
+    held = StateDirectory(second.state)
 
     result = second.run("join", "--name", "gpu-02", typed=token)
     held.close()

@@ -4,16 +4,16 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.gossip.effects import Status
-from cluster.rack.model import RackPower
+from cluster.gossip.effects import MemberStatus
+from cluster.rack.model import RackBudgetSummary
 from esnode.cli.cluster.health import exit_code
 from esnode.cli.cluster.screen import summary
-from esnode.cli.cluster.table import Look
-from esnode.control.cooling.monitor import HeatWatch
-from esnode.control.guardrails.rules import Rules
+from esnode.cli.cluster.table import TableStyle
+from esnode.control.cooling.monitor import ThermalMonitor
+from esnode.control.guardrails.rules import Guardrails
 from esnode.control.guardrails.types import FEATURES, Evidence, Mode, Proposal
 from esnode.control.status_conditions import controller_conditions, gpu_conditions
-from esnode.federation.status import Told, describe_cluster
+from esnode.federation.status import ReportedNodeState, describe_cluster
 from esnode.readings.snapshot import RatesState
 from esnode.telemetry.degradation import Thresholds, diagnose
 from tests.support.builders.cluster_known import R02, STATE, codes, known, member
@@ -32,7 +32,7 @@ from tests.unit.esnode.workloads.test_job_local_scheduler import gpu, machine
     ],
 )
 def test_heat_is_reported_apart_from_power_capping(margin, reasons, flags, score):
-    watch = HeatWatch(lambda feature: "off", lambda line: None)
+    watch = ThermalMonitor(lambda feature: "off", lambda line: None)
     snapshot = machine(gpu(0, temperature_margin_celsius=margin, throttle_reasons=reasons))
     for second in range(5):
         watch.tick(snapshot, second)
@@ -56,7 +56,7 @@ def propose(rules, feature):
 @pytest.mark.parametrize("feature", [feature.name for feature in FEATURES])
 @pytest.mark.parametrize("mode", Mode)
 def test_an_observing_controller_names_its_setting_while_it_would_act(feature, mode):
-    rules = Rules(FEATURES, {feature: mode}, now=0.0, settling_seconds=0.0)
+    rules = Guardrails(FEATURES, {feature: mode}, now=0.0, settling_seconds=0.0)
     propose(rules, feature)
 
     named = [f'control_{feature} = "enforce"' in c.text for c in controller_conditions(rules, 20)]
@@ -65,7 +65,7 @@ def test_an_observing_controller_names_its_setting_while_it_would_act(feature, m
 
 
 def test_a_rate_limited_controller_is_resumed_not_reconfigured():
-    rules = Rules(FEATURES, {"thermal": Mode.ENFORCE}, now=0.0, settling_seconds=0.0)
+    rules = Guardrails(FEATURES, {"thermal": Mode.ENFORCE}, now=0.0, settling_seconds=0.0)
     rules.memory.tripped["thermal"] = "too many actions"
     propose(rules, "thermal")
 
@@ -85,16 +85,16 @@ def test_a_rate_limited_controller_is_resumed_not_reconfigured():
 )
 def test_overheating_in_another_rack_degrades_the_cluster(flags, celsius, code):
     state = replace(STATE, flags=flags, temperature_max_celsius=celsius)
-    told = {2: Told(state=state, age_seconds=1.0)}
+    told = {2: ReportedNodeState(state=state, age_seconds=1.0)}
     document = describe_cluster(known(member(2, rack=R02), told=told))
 
     assert exit_code(document, None) == exit_code(document, ["gpu-overheating"]) == code
     assert document["racks"][1]["state"] == ("degraded" if code else "ok")
-    assert codes(describe_cluster(known(member(2, Status.LEFT), told=told))) == []
+    assert codes(describe_cluster(known(member(2, MemberStatus.LEFT), told=told))) == []
 
 
 def capped(cluster, cap_watts):
-    state, power = replace(STATE, power_cap_watts=cap_watts), RackPower(budget_watts=1500.0)
+    state, power = replace(STATE, power_cap_watts=cap_watts), RackBudgetSummary(budget_watts=1500.0)
     return describe_cluster(replace(cluster, own_state=state, power=power))
 
 
@@ -107,8 +107,8 @@ def test_caps_above_the_budget_degrade_an_idle_rack(others, cap_watts, code):
 
 
 def test_the_header_compares_caps_with_the_draw_of_capped_racks_only():
-    cluster = known(member(2, rack=R02), told={2: Told(state=STATE, age_seconds=1.0)})
+    cluster = known(member(2, rack=R02), told={2: ReportedNodeState(state=STATE, age_seconds=1.0)})
 
-    text = summary(capped(cluster, 1000.0), Look())
+    text = summary(capped(cluster, 1000.0), TableStyle())
 
     assert "1.60 kW  capped racks (1/2): 800 W of 1.00 kW in caps (80 %)" in text

@@ -7,8 +7,8 @@ import pytest
 
 from esnode.config import Config
 from esnode.daemon import power_factory
-from esnode.daemon.power_factory import make_powering
-from esnode.power.dependencies import Hardwareless
+from esnode.daemon.power_factory import make_power_controller
+from esnode.power.dependencies import NoPowerHardware
 from esnode.telemetry.registry import Hardware
 
 SIMULATED = Config(hardware="simulated:h100x2")
@@ -36,11 +36,11 @@ SIMULATED = Config(hardware="simulated:h100x2")
     ],
 )
 def test_why_a_machine_never_trades(tmp_path: Path, config: Config, reason: str) -> None:
-    powering = make_powering(config, Hardware(config, {}), tmp_path, lambda line: None)
+    powering = make_power_controller(config, Hardware(config, {}), tmp_path, lambda line: None)
 
     assert powering.static_reason == reason
     assert powering.means.terms.is_observing == (config.power_control != "enforce")
-    assert isinstance(powering.hardware, Hardwareless) == (not config.enable_gpu)
+    assert isinstance(powering.hardware, NoPowerHardware) == (not config.enable_gpu)
     assert list(tmp_path.iterdir()) == []
 
 
@@ -53,11 +53,11 @@ def test_the_operators_figures_reach_the_parts(tmp_path: Path) -> None:
         power_rest_watts=900.0,
     )
 
-    powering = make_powering(config, Hardware(config, {}), tmp_path, lambda line: None)
+    powering = make_power_controller(config, Hardware(config, {}), tmp_path, lambda line: None)
 
     terms = powering.means.terms
     assert (terms.settle_seconds, terms.priority, terms.limit_watts) == (3.5, 2, 4000)
-    assert not isinstance(powering.hardware, Hardwareless)
+    assert not isinstance(powering.hardware, NoPowerHardware)
     assert powering.hardware.devices.chassis.rest_watts == 900
 
 
@@ -68,7 +68,7 @@ def test_a_machine_has_not_started_anew_because_nothing_more_can_be_opened(
     boot_id.write_text("this-boot\n")
     monkeypatch.setattr(power_factory, "BOOT_ID", boot_id)
     config = Config(enable_gpu=False)
-    means = make_powering(config, Hardware(config, {}), tmp_path, lambda line: None).means
+    means = make_power_controller(config, Hardware(config, {}), tmp_path, lambda line: None).means
 
     before = means.read_boot_id()
     boot_id.unlink()

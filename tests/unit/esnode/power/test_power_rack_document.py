@@ -5,12 +5,12 @@ from dataclasses import replace
 import pytest
 
 from cluster.base.ids import NodeId
-from cluster.rack.ledger.commands import Retired
+from cluster.rack.ledger.commands import RetireCommand
 from cluster.rack.ledger.state import NO_VERSION
-from cluster.rack.rows import Promise
-from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, CurrencyId, Epoch
-from esnode.power.limits.settling import SettleSeen
-from esnode.power.status import SCHEMA, PowerKnown, RowFact
+from cluster.rack.rows import PendingTransfer
+from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch, PowerDomainId
+from esnode.power.limits.settling import ObservedSettleTime
+from esnode.power.status import SCHEMA, PowerStatus, RowFact
 from esnode.power.status_rack import slots_of
 from tests.support.builders.rack_documents import (
     CHARTER,
@@ -73,7 +73,7 @@ def test_the_node_is_told_in_watts_of_the_whole_machine() -> None:
 def test_a_settle_time_that_is_too_short_is_told(
     at_least_seconds: float, alarms: list[str]
 ) -> None:
-    seen = SettleSeen(
+    seen = ObservedSettleTime(
         at_least_seconds=at_least_seconds,
         at_most_seconds=at_least_seconds + 0.5,
         lowerings_count=40,
@@ -104,7 +104,7 @@ def test_a_rack_that_is_enforced_and_metered() -> None:
 
 
 C = NodeId(b"c" * 16)
-FEED = CurrencyId("feed-a:r01")
+FEED = PowerDomainId("feed-a:r01")
 
 
 @pytest.mark.parametrize(
@@ -129,7 +129,7 @@ def test_a_live_machine_of_the_rack_in_no_slot_is_named(
 
 
 def test_a_retired_machine_that_is_heard_is_not_off() -> None:
-    retired = Retired(
+    retired = RetireCommand(
         currency=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
     )
 
@@ -192,7 +192,7 @@ def test_modelled_draws_are_grade_b() -> None:
         pytest.param(with_rows(row_of(A), row_of(B, is_frozen=True)), "closing", "A", id="closing"),
     ],
 )
-def test_a_slot_in_a_word(known: PowerKnown, state: str, grade: str) -> None:
+def test_a_slot_in_a_word(known: PowerStatus, state: str, grade: str) -> None:
     described = currency(known)
 
     assert described["slots"][1]["state"] == state
@@ -255,7 +255,7 @@ def test_who_is_silent_keeps_its_watts_and_they_are_stranded() -> None:
 
 
 def test_what_is_under_way_between_the_living_is_not_stranded() -> None:
-    promised = Promise(to=B, sequence=1, shares=HALF // 2)
+    promised = PendingTransfer(to=B, sequence=1, shares=HALF // 2)
     rows = (row_of(A, shares=HALF // 2, promises=(promised,)), row_of(B))
 
     assert currency(with_rows(*rows))["stranded_watts"] == 0
@@ -270,7 +270,7 @@ def test_a_quarantined_node_says_why() -> None:
 
 
 def test_an_open_retirement_names_who_is_waited_for() -> None:
-    retired = Retired(
+    retired = RetireCommand(
         currency=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
     )
     known = replace(
@@ -286,7 +286,7 @@ def test_an_open_retirement_names_who_is_waited_for() -> None:
 
 
 def test_a_node_outside_of_everything_claims_nothing() -> None:
-    described = document(PowerKnown(state="ungoverned", detail="no budget"))
+    described = document(PowerStatus(state="ungoverned", detail="no budget"))
 
     assert described["currencies"] == []
     assert described["cap"]["in_force_watts"] is None
@@ -295,7 +295,7 @@ def test_a_node_outside_of_everything_claims_nothing() -> None:
 
 
 def test_who_stands_in_a_slot_draws_on_the_budget_until_it_is_retired() -> None:
-    retired = Retired(
+    retired = RetireCommand(
         currency=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
     )
 

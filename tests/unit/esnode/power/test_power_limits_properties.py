@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from esnode.power.devices import Devices
+from esnode.power.devices import PowerDevices
 from esnode.power.draws import DeviceLoad
 from esnode.power.limits.supply import Efficiency
 from esnode.readings.limits import (
@@ -50,7 +50,7 @@ class Machine:
         self.rng, self.now = rng, 0.0
         self.gpus = {f"gpu{place}": Gpu() for place in range(rng.randint(2, 4))}
         self.cap_watts = REST_WATTS + rng.randint(250, 600) * len(self.gpus)
-        self.devices = Devices(
+        self.devices = PowerDevices(
             settle_seconds=SETTLE_SECONDS,
             rest_watts=REST_WATTS,
             efficiency=Efficiency(points=((0, 1.0),)),

@@ -1,6 +1,6 @@
 """What is asked for each second costs no walk through a large cluster."""
 
-from cluster.gossip.effects import Status
+from cluster.gossip.effects import MemberStatus
 from simulations import faults
 from simulations.fleet import Fleet
 from simulations.observations import view_of
@@ -19,7 +19,7 @@ def test_parts_say_what_the_whole_view_says() -> None:
     mates, standing = outlook.mates(now), outlook.standing(now)
 
     assert mates == tuple(one for one in whole.members if one.rack == node.introduction.rack)
-    assert Status.FAILED in {one.status for one in whole.members}
+    assert MemberStatus.FAILED in {one.status for one in whole.members}
     assert standing.digest == whole.digest
     assert standing.is_speaker == whole.is_speaker
     assert outlook.steady_seconds(now) == min(one.status_age_seconds for one in whole.members)

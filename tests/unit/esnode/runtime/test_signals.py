@@ -5,7 +5,7 @@ import sys
 
 SIGNAL_AT_TRIOS_END = """
 import signal, trio
-from esnode.runtime.signals import run_outlasting_signals
+from esnode.runtime.signals import run_with_graceful_shutdown
 
 async def main():
     tell_interpreter = signal.set_wakeup_fd
@@ -14,7 +14,7 @@ async def main():
         return tell_interpreter(fd, **options)
     signal.set_wakeup_fd = tell_late
 
-run_outlasting_signals(main, is_stopping=lambda: True)
+run_with_graceful_shutdown(main, is_stopping=lambda: True)
 print("ended")
 """
 

@@ -2,13 +2,13 @@
 
 import pytest
 
-from esnode.control.cooling.policy import Care, ThermalCare
-from esnode.readings.thermal_severity import Level, Look, worst_of
+from esnode.control.cooling.policy import ThermalDecision, ThermalPolicy
+from esnode.readings.thermal_severity import ThermalLevel, ThermalSample, worst_of
 
 GPU = "GPU-a"
 
 
-def look(at: float, margin: float | None = 20.0, **more: object) -> Look:
+def look(at: float, margin: float | None = 20.0, **more: object) -> ThermalSample:
     values: dict[str, object] = {
         "minimum_watts": 200,
         "maximum_watts": 700,
@@ -17,17 +17,17 @@ def look(at: float, margin: float | None = 20.0, **more: object) -> Look:
         "is_slowed_by_heat": False,
         **more,
     }
-    return Look(gpu=GPU, at_seconds=at, **values)  # type: ignore[arg-type]  # by name
+    return ThermalSample(gpu=GPU, at_seconds=at, **values)  # type: ignore[arg-type]  # by name
 
 
 class Life:
     """One GPU's care under a clock that only goes on."""
 
     def __init__(self) -> None:
-        self.care = ThermalCare()
+        self.care = ThermalPolicy()
         self.now = 0.0
 
-    def feel(self, margin: float | None, seconds: float = 1.0, **more: object) -> Care:
+    def feel(self, margin: float | None, seconds: float = 1.0, **more: object) -> ThermalDecision:
         """A margin, looked at every second for so long; what is said at the end of it."""
         until = self.now + seconds
         while self.now < until:
@@ -35,7 +35,7 @@ class Life:
             (care,) = self.care.take([look(self.now, margin, **more)], self.now)
         return care
 
-    def wait(self, seconds: float) -> Care:
+    def wait(self, seconds: float) -> ThermalDecision:
         """Nobody looks."""
         self.now += seconds
         (care,) = self.care.take([], self.now)
@@ -45,30 +45,36 @@ class Life:
 @pytest.mark.parametrize(
     ("seen", "level"),
     [
-        pytest.param(look(0.0, 8.5), Level.OK, id="margin-enough"),
-        pytest.param(look(0.0, 8.0), Level.WARM, id="margin-8"),
-        pytest.param(look(0.0, 4.0), Level.HOT, id="margin-4"),
-        pytest.param(look(0.0, 2.0), Level.SEVERE, id="margin-2"),
-        pytest.param(look(0.0, 0.0), Level.CRITICAL, id="margin-0"),
-        pytest.param(look(0.0, -3.0), Level.CRITICAL, id="margin-below-0"),
+        pytest.param(look(0.0, 8.5), ThermalLevel.OK, id="margin-enough"),
+        pytest.param(look(0.0, 8.0), ThermalLevel.WARM, id="margin-8"),
+        pytest.param(look(0.0, 4.0), ThermalLevel.HOT, id="margin-4"),
+        pytest.param(look(0.0, 2.0), ThermalLevel.SEVERE, id="margin-2"),
+        pytest.param(look(0.0, 0.0), ThermalLevel.CRITICAL, id="margin-0"),
+        pytest.param(look(0.0, -3.0), ThermalLevel.CRITICAL, id="margin-below-0"),
         pytest.param(
-            look(0.0, 20.0, core_celsius=99.0, slowdown_celsius=89.0), Level.OK, id="margin-first"
+            look(0.0, 20.0, core_celsius=99.0, slowdown_celsius=89.0),
+            ThermalLevel.OK,
+            id="margin-first",
         ),
         pytest.param(
-            look(0.0, None, core_celsius=83.0, slowdown_celsius=89.0), Level.HOT, id="slowdown"
+            look(0.0, None, core_celsius=83.0, slowdown_celsius=89.0),
+            ThermalLevel.HOT,
+            id="slowdown",
         ),
         pytest.param(
-            look(0.0, None, core_celsius=83.0, shutdown_celsius=95.0), Level.HOT, id="shutdown"
+            look(0.0, None, core_celsius=83.0, shutdown_celsius=95.0),
+            ThermalLevel.HOT,
+            id="shutdown",
         ),
-        pytest.param(look(0.0, None, core_celsius=79.9), Level.OK, id="fixed-79.9"),
-        pytest.param(look(0.0, None, core_celsius=80.0), Level.WARM, id="fixed-80"),
-        pytest.param(look(0.0, None, core_celsius=85.0), Level.HOT, id="fixed-85"),
-        pytest.param(look(0.0, None, core_celsius=90.0), Level.CRITICAL, id="fixed-90"),
-        pytest.param(look(0.0, 20.0, memory_celsius=92.0), Level.HOT, id="memory"),
-        pytest.param(look(0.0, 20.0, inlet_celsius=60.0), Level.WARM, id="inlet-never-more"),
+        pytest.param(look(0.0, None, core_celsius=79.9), ThermalLevel.OK, id="fixed-79.9"),
+        pytest.param(look(0.0, None, core_celsius=80.0), ThermalLevel.WARM, id="fixed-80"),
+        pytest.param(look(0.0, None, core_celsius=85.0), ThermalLevel.HOT, id="fixed-85"),
+        pytest.param(look(0.0, None, core_celsius=90.0), ThermalLevel.CRITICAL, id="fixed-90"),
+        pytest.param(look(0.0, 20.0, memory_celsius=92.0), ThermalLevel.HOT, id="memory"),
+        pytest.param(look(0.0, 20.0, inlet_celsius=60.0), ThermalLevel.WARM, id="inlet-never-more"),
     ],
 )
-def test_the_worst_sensor_says_the_level(seen: Look, level: Level) -> None:
+def test_the_worst_sensor_says_the_level(seen: ThermalSample, level: ThermalLevel) -> None:
     worst = worst_of(seen.warmths)
 
     assert worst is not None
@@ -100,7 +106,7 @@ def test_three_of_four_looks_are_enough() -> None:
 
 
 def test_where_looks_are_rare_ten_seconds_are_enough() -> None:
-    care = ThermalCare()
+    care = ThermalPolicy()
     care.take([look(0.0, 3.0)], 0.0)
 
     (after,) = care.take([look(10.0, 3.0)], 10.0)
@@ -109,7 +115,7 @@ def test_where_looks_are_rare_ten_seconds_are_enough() -> None:
 
 
 def test_the_same_look_shown_again_does_not_count_twice() -> None:
-    care = ThermalCare()
+    care = ThermalPolicy()
     for now in (0.0, 1.0, 2.0, 3.0):
         (after,) = care.take([look(0.0, 1.0)], now)
 

@@ -3,16 +3,16 @@
 from collections.abc import Callable, Collection, Iterable, Iterator
 
 from cluster.base.structs import replace
-from esnode.metrics.model import Metric, Sample, Value, View, each, families
+from esnode.metrics.model import Metric, MetricsView, Sample, Value, each, families
 from esnode.readings.snapshot import Snapshot
-from esnode.readings.textfile import TextfileReading, WrittenFamily, WrittenFile
+from esnode.readings.textfile import TextfileFamily, TextfileReading, TextfileStatus
 
 GROUP = "textfile"
 Block = tuple[Metric, tuple[str, str], str]
 """A family, its headers in both formats, and its lines."""
 
 
-def written_blocks(reading: TextfileReading | None, taken: Collection[str]) -> Iterator[Block]:
+def textfile_blocks(reading: TextfileReading | None, taken: Collection[str]) -> Iterator[Block]:
     """Yield textfile families, skipping names in `taken`: a duplicate would fail the scrape."""
     families = reading.families if reading else ()
     names = {family.name for family in families}.union(taken)
@@ -26,7 +26,7 @@ def written_blocks(reading: TextfileReading | None, taken: Collection[str]) -> I
         yield _block(family, bare)
 
 
-def _block(family: WrittenFamily, bare: str) -> Block:
+def _block(family: TextfileFamily, bare: str) -> Block:
     name, text = family.name, family.help or "Written by a script."
     kind = "unknown" if family.kind == "untyped" else family.kind
     metric = Metric(name=name, kind=family.kind, help=text, group=GROUP, read=lambda view: ())
@@ -46,7 +46,7 @@ def _quoted(text: str) -> str:
     return text.replace('"', '\\"')
 
 
-def of_files(get: Callable[[WrittenFile], Value]) -> Callable[[View], Iterable[Sample]]:
+def of_files(get: Callable[[TextfileStatus], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
     """Read one series per textfile."""
     return each(lambda s: (((f.file,), get(f)) for f in (s.textfile.files if s.textfile else ())))
 
@@ -56,7 +56,7 @@ def has_error(snapshot: Snapshot) -> Value:
     return bool(snapshot.textfile.absent) if snapshot.textfile else None
 
 
-WRITTEN = families(
+TEXTFILE = families(
     GROUP, ("file",),
     ("textfile_modified_time_seconds", "gauge", "Modification time (Unix) of a file in textfile_dir; an old value suggests that its script stopped running.", of_files(lambda f: f.modified_time_seconds)),
     ("textfile_served", "gauge", "1 if the file is exported, 0 if it has an invalid line; see /status for details.", of_files(lambda f: f.is_served)),

@@ -9,22 +9,22 @@ import trio
 import trio.testing
 
 from cluster.base.ids import NodeName, RackId
-from cluster.gossip.effects import Status
+from cluster.gossip.effects import MemberStatus
 from cluster.gossip.messages import Address
-from cluster.gossip.view import GossipView, MemberView, Standing
+from cluster.gossip.view import GossipView, LocalGossipStatus, MemberView
 from cluster.identity.operator_log import OperatorLog
 from cluster.membership.peer import PeerView
-from cluster.rack.model import RackPower
+from cluster.rack.model import RackBudgetSummary
 from cluster.rack.report import NodeReport, encode_report
 from cluster.rack.wire import encode_node_state
 from cluster.transport.connection import StreamFailed
-from esnode.federation.service import Peering
+from esnode.federation.service import ClusterService
 from esnode.federation.stats import state_ages
 from esnode.federation.view import DETAIL_SECONDS, VIEWS_SECONDS, ClusterView
 from tests.support.builders.cluster_known import OWN, R01, R02, STATE, known, member, node_id
 
 if TYPE_CHECKING:
-    from cluster.node.host import Host
+    from cluster.node.host import ClusterHost
 
 R03 = RackId("r03")
 
@@ -52,7 +52,7 @@ class AskedHost:
     def view(self) -> PeerView:
         return self.seen.view
 
-    def standing(self) -> Standing:
+    def standing(self) -> LocalGossipStatus:
         return self.seen.view.gossip
 
     def observed_elsewhere(self) -> None:
@@ -67,11 +67,11 @@ class AskedHost:
         return answer
 
     @property
-    def peering(self) -> Peering:
-        host = cast("Host", self)
+    def peering(self) -> ClusterService:
+        host = cast("ClusterHost", self)
         return cast(
-            "Peering",
-            SimpleNamespace(running=lambda: host, own_state=STATE, rack_power=RackPower()),
+            "ClusterService",
+            SimpleNamespace(running=lambda: host, own_state=STATE, rack_power=RackBudgetSummary()),
         )
 
 
@@ -176,7 +176,7 @@ async def test_an_answer_is_compared_with_what_was_seen_here_at_that_time(
     view = ClusterView(host.peering)
     await view.document(is_everybody_asked=True)
 
-    later = known(member(2), member(3, Status.SUSPECT))
+    later = known(member(2), member(3, MemberStatus.SUSPECT))
     gossip = replace(later.view.gossip, digest=7)
     host.seen = replace(later, view=replace(later.view, gossip=gossip))
     await trio.sleep(5.0)

@@ -1,12 +1,12 @@
 """What the agent does about hot GPUs: nothing where it may not, no new work where it may."""
 
-from esnode.control.cooling.monitor import HeatWatch
+from esnode.control.cooling.monitor import ThermalMonitor
 from tests.unit.esnode.workloads.test_job_local_scheduler import gpu, machine
 
 
-def watched(rules: str, *, margin: float) -> tuple[HeatWatch, list[str]]:
+def watched(rules: str, *, margin: float) -> tuple[ThermalMonitor, list[str]]:
     told: list[str] = []
-    watch = HeatWatch(lambda feature: rules, told.append)
+    watch = ThermalMonitor(lambda feature: rules, told.append)
     for second in range(12):
         hot = machine(
             gpu(0, temperature_margin_celsius=margin), gpu(1, temperature_margin_celsius=40.0)
@@ -39,7 +39,9 @@ def test_cool_gpus_are_not_talked_about():
 
 
 def migration_only():
-    return HeatWatch(lambda feature: "" if feature == "migration" else "observe", lambda line: None)
+    return ThermalMonitor(
+        lambda feature: "" if feature == "migration" else "observe", lambda line: None
+    )
 
 
 def run(watch, seconds, margin):

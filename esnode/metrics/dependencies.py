@@ -5,42 +5,42 @@ Snapshot fields that were not collected again are the same objects, so identity 
 
 from dataclasses import fields
 
-from esnode.metrics.model import View
+from esnode.metrics.model import MetricsView
 from esnode.readings.snapshot import Snapshot
 
 _OF_SNAPSHOT = frozenset(field.name for field in fields(Snapshot))
-_OF_VIEW = frozenset(field.name for field in fields(View)) - {"snapshot", "dropped"} | {
+_OF_VIEW = frozenset(field.name for field in fields(MetricsView)) - {"snapshot", "dropped"} | {
     "details",
     "outcomes",
 }
 assert not _OF_SNAPSHOT & _OF_VIEW
 
-ANYTHING = ""
+UNTRACKED = ""
 """Placeholder for untracked attributes, which always count as changed."""
 
 
-class Watched:
+class AccessTracker:
     """A proxy for a view or snapshot that records which attributes are read."""
 
     __slots__ = ("_names", "_of")
 
-    def __init__(self, of: View | Snapshot, names: set[str]) -> None:
+    def __init__(self, of: MetricsView | Snapshot, names: set[str]) -> None:
         self._of = of
         self._names = names
 
     def __getattr__(self, name: str) -> object:
         if name == "snapshot":
-            return Watched(self._of.snapshot, self._names)  # type: ignore[union-attr]  # a view
+            return AccessTracker(self._of.snapshot, self._names)  # type: ignore[union-attr]  # a view
         is_compared = name in _OF_SNAPSHOT or name in _OF_VIEW
-        self._names.add(name if is_compared else ANYTHING)
+        self._names.add(name if is_compared else UNTRACKED)
         return getattr(self._of, name)
 
 
-def changed_names(before: View | None, now: View) -> frozenset[str]:
+def changed_names(before: MetricsView | None, now: MetricsView) -> frozenset[str]:
     """Return the names of the attributes that differ between two views."""
     if before is None:
-        return _OF_SNAPSHOT | _OF_VIEW | {ANYTHING}
+        return _OF_SNAPSHOT | _OF_VIEW | {UNTRACKED}
     old, new = before.snapshot, now.snapshot
     changed = {name for name in _OF_SNAPSHOT if getattr(old, name) is not getattr(new, name)}
     changed |= {name for name in _OF_VIEW if getattr(before, name) != getattr(now, name)}
-    return frozenset(changed | {ANYTHING})
+    return frozenset(changed | {UNTRACKED})

@@ -5,7 +5,7 @@ from collections import Counter
 
 from cluster.base.ids import ClusterId, NodeId
 from cluster.base.signatures import KeyedHashKeyring, Signer
-from cluster.gossip.envelope import Door, Envelope, Reason, seal
+from cluster.gossip.envelope import DatagramAuthenticator, DropReason, Envelope, seal
 from cluster.gossip.messages import Address, Version
 from cluster.gossip.settings import GossipSettings
 
@@ -29,7 +29,7 @@ class Street:
         }
         self.sent: Counter[NodeId] = Counter()
         self.heard: Counter[NodeId] = Counter()
-        self.door = Door(
+        self.door = DatagramAuthenticator(
             cluster_id=CLUSTER,
             own_id=NodeId(bytes(16)),
             verifier=keyring,
@@ -68,7 +68,7 @@ class Street:
             if isinstance(one, bytes):
                 self.knock(one, now)
             else:
-                looked_at += self.door.verify(lambda: False, one, now) is Reason.SIGNATURE
+                looked_at += self.door.verify(lambda: False, one, now) is DropReason.SIGNATURE
         return looked_at
 
 

@@ -2,9 +2,9 @@
 
 from dataclasses import replace
 
-from cluster.gossip.effects import Status
-from cluster.rack.model import JobCounts, RackPower, RackState, Total
-from esnode.federation.status import Told, describe_cluster
+from cluster.gossip.effects import MemberStatus
+from cluster.rack.model import JobCounts, RackBudgetSummary, RackState, Total
+from esnode.federation.status import ReportedNodeState, describe_cluster
 from tests.support.builders.cluster_known import R02, STATE, codes, known, member, node_id
 
 
@@ -13,13 +13,13 @@ def test_the_cluster_counts_its_jobs_and_the_watts_that_nobody_can_use() -> None
     summary = RackState(
         rack=R02,
         jobs=JobCounts(running=5, migrating=1, held=3, queued=0),
-        power=RackPower(budget_watts=9000.0, stranded_watts=450.0, grade="C"),
+        power=RackBudgetSummary(budget_watts=9000.0, stranded_watts=450.0, grade="C"),
     )
     seen = replace(
         known(member(3, rack=R02)),
         own_state=own,
         summaries={R02: (node_id(3), summary, 0.0)},
-        power=RackPower(budget_watts=7000.0, stranded_watts=0.0, grade="A"),
+        power=RackBudgetSummary(budget_watts=7000.0, stranded_watts=0.0, grade="A"),
     )
 
     document = describe_cluster(seen)
@@ -35,7 +35,7 @@ def test_a_rack_above_its_budget_is_told_although_only_a_part_of_it_is_heard() -
     summary = RackState(
         rack=R02,
         power_draw_watts=Total(value=9500.0, known_count=1),
-        power=RackPower(budget_watts=9000.0),
+        power=RackBudgetSummary(budget_watts=9000.0),
     )
     nodes = (member(3, rack=R02), member(4, rack=R02))
     seen = replace(known(*nodes), summaries={R02: (node_id(3), summary, 0.0)})
@@ -45,7 +45,9 @@ def test_a_rack_above_its_budget_is_told_although_only_a_part_of_it_is_heard() -
 
 def test_a_node_that_failed_says_how_many_jobs_are_held_up_with_it() -> None:
     told = replace(STATE, jobs=JobCounts(running=2, queued=1))
-    gone = known(member(2, Status.FAILED), told={2: Told(state=told, age_seconds=9.0)})
+    gone = known(
+        member(2, MemberStatus.FAILED), told={2: ReportedNodeState(state=told, age_seconds=9.0)}
+    )
 
     warning = next(
         one for one in describe_cluster(gone)["warnings"] if one["code"] == "node-failed"

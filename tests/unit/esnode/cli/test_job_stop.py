@@ -8,14 +8,14 @@ from click.testing import CliRunner
 
 from esnode import client
 from esnode.cli import cli
-from esnode.client import AgentRefused, Door
+from esnode.client import AgentEndpoint, AgentRefused
 
 
 @pytest.mark.parametrize("command", ["stop", "cancel"])
 def test_a_job_that_has_just_ended_keeps_no_other_one_running(
     command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def ask(door: Door, path: str, *, schema: str, order: object = None) -> dict[str, Any]:
+    def ask(door: AgentEndpoint, path: str, *, schema: str, order: object = None) -> dict[str, Any]:
         if path == "/v1/jobs":
             return {"jobs": [{"id": job, "phase": "running"} for job in ("a", "over", "b")]}
         if order is None:
@@ -25,7 +25,7 @@ def test_a_job_that_has_just_ended_keeps_no_other_one_running(
             raise AgentRefused("job over has ended", status=409, code="refused")
         return {"name": job, "state": "stopping"}
 
-    monkeypatch.setattr(client, "ask", ask)
+    monkeypatch.setattr(client, "request_document", ask)
 
     order = ["job", command, "--state-dir", str(tmp_path), "a", "over", "b"]
     result = CliRunner().invoke(cli, order)

@@ -10,8 +10,8 @@ from click.testing import CliRunner, Result
 from esnode.cli import cli
 from esnode.cli.shared.gpu_names import named_gpus
 from esnode.control.audit import AuditJournal
-from esnode.control.audit.entries import entry_would
-from esnode.control.guardrails.types import Evidence, Mode, Proposal, Would
+from esnode.control.audit.entries import entry_dry_run
+from esnode.control.guardrails.types import DryRun, Evidence, Mode, Proposal
 from esnode.control.status import describe_control
 from tests.support.builders.acting_cases import rules
 from tests.support.fakes.agent_api import PretendedAgent, pretended_agent
@@ -66,7 +66,7 @@ def test_why_says_each_deed_and_its_gpu_once(
     agent: PretendedAgent, tmp_path: Path, what: str
 ) -> None:
     audit = AuditJournal(tmp_path / "state" / "control", lambda: 1_800_000_000.0)
-    audit.add(entry_would(less_power(493), Would(line="would lower its power limit to 493 W")))
+    audit.add(entry_dry_run(less_power(493), DryRun(line="would lower its power limit to 493 W")))
 
     known = run("why", what)
 
@@ -82,7 +82,7 @@ def test_why_says_each_deed_and_its_gpu_once(
 
 def test_why_is_a_document_for_programs(agent: PretendedAgent, tmp_path: Path) -> None:
     audit = AuditJournal(tmp_path / "state" / "control", lambda: 1_800_000_000.0)
-    audit.add(entry_would(less_power(493), Would(line="would lower its power limit to 493 W")))
+    audit.add(entry_dry_run(less_power(493), DryRun(line="would lower its power limit to 493 W")))
 
     known = json.loads(run("why", "counter", "--json").stdout)
 

@@ -12,10 +12,10 @@ import trio
 
 from esnode.control import executor
 from esnode.control.audit import verify
-from esnode.control.executor import Acting
+from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.leases import Lease, LeaseKind
 from esnode.control.guardrails.rules import EVERYTHING, Pause
-from esnode.control.guardrails.types import Do, Mode, Result, Skip, Verdict, Would
+from esnode.control.guardrails.types import ActionResult, DryRun, Execute, Mode, Skip, Verdict
 from tests.support.builders.acting_cases import proposal, ticket_of
 from tests.support.harness.acting_bench import Bench
 
@@ -44,7 +44,7 @@ LEASE = Lease(
 )
 
 
-async def until_paused(acting: Acting, feature: str) -> None:
+async def until_paused(acting: ActionExecutor, feature: str) -> None:
     with trio.fail_after(WITHIN_SECONDS):
         while acting.rules.pause_of(feature) is None:  # noqa: ASYNC110  # nobody is told of it
             await trio.sleep(0.02)
@@ -59,7 +59,9 @@ async def test_a_deed_has_a_line_before_it_and_one_after(bench: Bench) -> None:
         ticket = ticket_of(await acting.judge(proposal()))
         before = bench.entries("before")
         bench.pass_by(2.5)
-        await acting.done(ticket, Result.DONE, read_back="500 W", effect="4 C", has_effect=True)
+        await acting.done(
+            ticket, ActionResult.DONE, read_back="500 W", effect="4 C", has_effect=True
+        )
 
     assert [one.text("id") for one in before] == [ticket.id]
     (after,) = bench.entries("after")
@@ -72,7 +74,7 @@ async def test_what_would_be_done_is_in_the_audit_too(bench: Bench) -> None:
     async with bench.life(Mode.OBSERVE) as acting:
         verdict = await acting.judge(proposal())
 
-    assert isinstance(verdict, Would)
+    assert isinstance(verdict, DryRun)
     assert [one.text("line") for one in bench.entries("would")] == ["would drain: gpu GPU-a"]
 
 
@@ -103,13 +105,13 @@ async def test_a_disk_that_is_silent_at_the_start_is_waited_for_and_nothing_lent
     async with bench.life() as acting:
         await acting.lend(LEASE)
     monkeypatch.setattr(executor, "DISK_SECONDS", 0.05)
-    read, times = Acting._read_memory, iter((0.2,))
+    read, times = ActionExecutor._read_memory, iter((0.2,))
 
-    def read_slowly(acting: Acting) -> object:
+    def read_slowly(acting: ActionExecutor) -> object:
         time.sleep(next(times, 0.0))
         return read(acting)
 
-    monkeypatch.setattr(Acting, "_read_memory", read_slowly)
+    monkeypatch.setattr(ActionExecutor, "_read_memory", read_slowly)
     async with bench.life() as acting:
         assert [one.id for one in acting.leases.all] == [LEASE.id]
 
@@ -127,7 +129,7 @@ async def test_without_room_for_its_line_a_deed_is_not_done(bench: Bench) -> Non
         again = await acting.judge(proposal())
 
     assert why(refused) == "no-audit"
-    assert isinstance(again, Do)
+    assert isinstance(again, Execute)
 
 
 async def test_a_file_that_a_person_touches_stops_everything_at_once(bench: Bench) -> None:
@@ -160,7 +162,7 @@ async def test_a_signal_stops_everything_within_a_second_and_over_restarts(bench
         resumed = await acting.judge(proposal())
 
     assert why(after) == "paused"
-    assert isinstance(resumed, Do)
+    assert isinstance(resumed, Execute)
 
 
 async def test_a_pause_by_command_says_who_and_why_and_is_in_the_audit(bench: Bench) -> None:
@@ -226,7 +228,7 @@ async def test_a_memory_that_cannot_be_read_pauses_until_somebody_looked(
 
     assert why(paused) == "paused"
     assert len(bench.alarms) == 1
-    assert isinstance(after, Do)
+    assert isinstance(after, Execute)
     assert (bench.control / "memory.json.unreadable").exists()
 
 

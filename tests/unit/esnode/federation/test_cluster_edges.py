@@ -10,22 +10,29 @@ import pytest
 import trio
 import trio.testing
 
-from cluster.base.files import IdentityUnusable
+from cluster.base.files import CredentialsError
 from cluster.base.ids import NodeId, parse_node_name
-from cluster.gossip.effects import MemberChanged, Paused, Status
+from cluster.gossip.effects import MemberChanged, MemberStatus, Paused
 from cluster.gossip.messages import Address
 from cluster.identity.credentials import load_node
-from cluster.membership.peer import Alarm, Withdrawn
-from cluster.node.lifecycle import EntryRefused, enter, has_left, mark_left, renew_here, unmark_left
+from cluster.membership.peer import Alarm, LocalNodeExcluded
+from cluster.node.lifecycle import (
+    EnrolmentRefused,
+    enrol_node,
+    has_left,
+    mark_left,
+    renew_local_node,
+    unmark_left,
+)
 from cluster.transport import resolver
-from cluster.transport.resolver import Announced, look_up, own_address
+from cluster.transport.resolver import AdvertisedAddress, look_up, own_address
 from esnode.api.control_socket import (
     ControlSocketUnusable,
     close_control_socket,
     is_allowed,
     open_control_socket,
 )
-from esnode.federation.events import KEPT_EVENTS, ClusterEvents
+from esnode.federation.events import RETAINED_EVENTS, ClusterEvents
 from tests.support.builders.identities import DAY, NOW, R02, Lab
 
 N2 = parse_node_name("n2")
@@ -65,7 +72,7 @@ def test_where_a_node_is_found(
 
 
 def entered(lab: Lab, folder: Path, name: str = "n2") -> None:
-    enter(
+    enrol_node(
         folder,
         lab.invite(),
         parse_node_name(name),
@@ -80,7 +87,7 @@ async def test_of_a_name_only_addresses_are_announced_that_the_socket_serves() -
     async def find(_names: object) -> tuple[Address, ...]:
         return answers.pop(0)
 
-    announced = Announced(Address("0.0.0.0:7947"), "gpu-01", find=find)
+    announced = AdvertisedAddress(Address("0.0.0.0:7947"), "gpu-01", find=find)
 
     assert await announced.find(()) == "192.0.2.7:7947"
     assert announced.trouble is None
@@ -104,7 +111,7 @@ async def test_a_name_that_is_not_found_for_a_while_does_not_move_the_node() -> 
         assert names == ("gpu-01.example:7947",)
         return answers.pop(0)
 
-    announced = Announced(Address("0.0.0.0:7947"), "gpu-01.example", find=find)
+    announced = AdvertisedAddress(Address("0.0.0.0:7947"), "gpu-01.example", find=find)
 
     assert await announced.find(()) == "192.0.2.7:7947"
     assert announced.trouble is None
@@ -119,7 +126,7 @@ async def test_a_name_of_several_addresses_stays_at_one_of_them() -> None:
     async def find(names: Sequence[str]) -> tuple[Address, ...]:
         return answers.pop(0)
 
-    announced = Announced(Address("0.0.0.0:7947"), "gpu-01:7947", find=find)
+    announced = AdvertisedAddress(Address("0.0.0.0:7947"), "gpu-01:7947", find=find)
 
     assert [await announced.find(()) for _ in range(3)] == [first, first, second]
 
@@ -128,7 +135,7 @@ def test_a_machine_becomes_a_node_once(tmp_path: Path) -> None:
     lab, folder = Lab(), tmp_path / "identity"
     entered(lab, folder)
 
-    with pytest.raises(EntryRefused, match="already"):
+    with pytest.raises(EnrolmentRefused, match="already"):
         entered(lab, folder)
 
     assert load_node(folder).identity.name == "n2"
@@ -158,7 +165,7 @@ def test_who_has_left_does_not_come_back_as_somebody_else(tmp_path: Path, case: 
     before = load_node(folder)
 
     other = Lab(seed=2, name="other") if case == "another-cluster" else lab
-    with pytest.raises(EntryRefused, match="away first"):
+    with pytest.raises(EnrolmentRefused, match="away first"):
         entered(other, folder, "n2" if case == "another-cluster" else "n3")
 
     assert has_left(folder)
@@ -169,8 +176,8 @@ def test_a_renewal_is_for_the_same_rack(tmp_path: Path) -> None:
     lab, folder = Lab(), tmp_path / "identity"
     entered(lab, folder)
 
-    with pytest.raises(EntryRefused, match="rack r02"):
-        renew_here(
+    with pytest.raises(EnrolmentRefused, match="rack r02"):
+        renew_local_node(
             folder,
             lab.invite(R02),
             now_unix_seconds=NOW + DAY,
@@ -179,7 +186,7 @@ def test_a_renewal_is_for_the_same_rack(tmp_path: Path) -> None:
 
 
 def test_a_mark_that_cannot_be_made_is_told(tmp_path: Path) -> None:
-    with pytest.raises(IdentityUnusable):
+    with pytest.raises(CredentialsError):
         mark_left(tmp_path / "nowhere")
     unmark_left(tmp_path)  # there is none
 
@@ -223,7 +230,7 @@ def test_effects_for_people_become_events_and_others_do_not() -> None:
     events = ClusterEvents(lambda: float(NOW))
     node_id = NodeId(b"n" * 16)
     change = MemberChanged(
-        node_id=node_id, before=Status.ALIVE, after=Status.SUSPECT, reason="silent"
+        node_id=node_id, before=MemberStatus.ALIVE, after=MemberStatus.SUSPECT, reason="silent"
     )
 
     made = [
@@ -231,7 +238,7 @@ def test_effects_for_people_become_events_and_others_do_not() -> None:
         for effect in (
             change,
             Paused(pause_seconds=4.2),
-            Withdrawn(reason="revoked"),
+            LocalNodeExcluded(reason="revoked"),
             Alarm(line="a fork"),
         )
     ]
@@ -246,7 +253,7 @@ def test_an_event_names_the_node_that_it_is_about_or_where_it_happened() -> None
     events = ClusterEvents(lambda: float(NOW))
     events.begin("n01", "began")
     node_id = NodeId(b"n" * 16)
-    change = MemberChanged(node_id=node_id, before=None, after=Status.ALIVE, reason="joined")
+    change = MemberChanged(node_id=node_id, before=None, after=MemberStatus.ALIVE, reason="joined")
 
     events.hear(change, named)
     events.hear(Paused(pause_seconds=4.2), named)
@@ -259,12 +266,12 @@ def test_an_event_names_the_node_that_it_is_about_or_where_it_happened() -> None
 def test_only_the_last_events_are_kept_and_numbers_go_on() -> None:
     events = ClusterEvents(lambda: float(NOW))
     first = events.add("alarm", "cluster", reason="0")
-    for number in range(1, KEPT_EVENTS + 5):
+    for number in range(1, RETAINED_EVENTS + 5):
         events.add("alarm", "cluster", reason=str(number))
 
     kept = events.after(0)
 
-    assert len(kept) == KEPT_EVENTS
+    assert len(kept) == RETAINED_EVENTS
     assert events.after(int(str(kept[-3]["id"]))) == kept[-2:]
     assert int(str(kept[0]["id"])) == int(str(first["id"])) + 5
 

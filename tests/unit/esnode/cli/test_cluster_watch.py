@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from esnode.runtime.clock import monotonic_seconds
-from esnode.runtime.state_dir import StateFolder
+from esnode.runtime.state_dir import StateDirectory
 from tests.support.builders.cluster_documents import node, status_document
 from tests.support.fakes.agent_api import NO_CLUSTER, PretendedAgent, pretended_agent
 from tests.support.harness.agents import REPOSITORY, clean_environment
@@ -82,7 +82,7 @@ def test_watching_goes_on_while_the_agent_restarts(machine: Machine, tmp_path: P
 def test_an_agent_that_comes_back_on_another_port_is_found_by_its_folder(
     machine: Machine, tmp_path: Path
 ) -> None:
-    folder = StateFolder(machine.state)
+    folder = StateDirectory(machine.state)
     words = ("status", "--watch", "0.2", "--json", "--state-dir", str(machine.state))
     machine.agent_url = ""
     with pretended_agent(tmp_path / "a", answers={"/v1/cluster": (200, HEALTHY)}) as agent:

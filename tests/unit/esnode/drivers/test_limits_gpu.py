@@ -115,7 +115,7 @@ def test_a_device_that_was_never_there_is_a_fault(bench: GpuBench) -> None:
 def test_a_passing_error_keeps_no_limit_from_being_lowered(
     tmp_path: Path, code: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(slow_fields, "SELDOM_SECONDS", 0.0)
+    monkeypatch.setattr(slow_fields, "CACHE_SECONDS", 0.0)
     gpus = nvml_gpu.make_gpus(1)
     with install(StandInNvml(gpus)):
         limits = GpuLimits(NvmlDriver(procfs_path=tmp_path))
@@ -138,7 +138,7 @@ def test_a_passing_error_keeps_no_limit_from_being_lowered(
 def test_a_device_that_says_that_it_takes_no_limit_has_no_range(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(slow_fields, "SELDOM_SECONDS", 0.0)
+    monkeypatch.setattr(slow_fields, "CACHE_SECONDS", 0.0)
     gpus = nvml_gpu.make_gpus(1)
     gpus[0].codes["nvmlDeviceGetPowerManagementLimitConstraints"] = nvml_gpu.NOT_SUPPORTED
     with install(StandInNvml(gpus)):
