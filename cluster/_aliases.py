@@ -2,11 +2,11 @@
 
 MODULES = {
     "cluster.addresses": "cluster.transport.addresses",
-    "cluster.asking": "cluster.membership.sync_request",
+    "cluster.asking": "cluster.membership.peer",
     "cluster.assembly": "cluster.node.factory",
     "cluster.binding": "cluster.transport.binding",
     "cluster.codec": "cluster.base.codec",
-    "cluster.comparing": "cluster.membership.log_sync",
+    "cluster.comparing": "cluster.membership.peer",
     "cluster.conversation": "cluster.transport.connection",
     "cluster.countersigned": "cluster.membership.admission_store",
     "cluster.credentials": "cluster.identity.credentials",
@@ -17,7 +17,7 @@ MODULES = {
     "cluster.entry": "cluster.node.lifecycle",
     "cluster.errors": "cluster.base.errors",
     "cluster.exchanges": "cluster.node.sync",
-    "cluster.gate": "cluster.node.epoch_gate",
+    "cluster.gate": "cluster.node.host",
     "cluster.gossip.answers": "cluster.gossip.handlers",
     "cluster.gossip.beliefs": "cluster.gossip.state_merge",
     "cluster.gossip.defence": "cluster.gossip.refutation",
@@ -31,6 +31,7 @@ MODULES = {
     "cluster.gossip.introduction": "cluster.gossip.member_identity",
     "cluster.gossip.outlook": "cluster.gossip.queries",
     "cluster.gossip.own": "cluster.gossip.local_node",
+    "cluster.gossip.probe": "cluster.gossip.failure_detector",
     "cluster.gossip.rebirth": "cluster.gossip.refutation",
     "cluster.gossip.roll": "cluster.gossip.sampling",
     "cluster.gossip.rumors": "cluster.gossip.broadcast_queue",
@@ -60,8 +61,10 @@ MODULES = {
     "cluster.rack.ledger.book_wire": "cluster.rack.ledger.state_wire",
     "cluster.rack.ledger.charter": "cluster.rack.ledger.domain_config",
     "cluster.rack.ledger.decrees": "cluster.rack.ledger.commands",
+    "cluster.rack.ledger.opening": "cluster.rack.ledger.ledger",
     "cluster.rack.ledger.recollections": "cluster.rack.ledger.rollback_detection",
     "cluster.rack.ledger.words": "cluster.rack.ledger.closing_statements",
+    "cluster.rack.matching": "cluster.rack.rebalancing",
     "cluster.rack.migration.arrivals": "cluster.rack.migration.destination",
     "cluster.rack.migration.decide": "cluster.rack.migration.policy",
     "cluster.rack.migration.decrees": "cluster.rack.migration.commands",
@@ -134,6 +137,9 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "cluster.gossip.failure_detector": {
         "Detector": "FailureDetector",
+        "Errand": "PendingPing",
+        "Favour": "IndirectProbe",
+        "Round": "ProbeRound",
     },
     "cluster.gossip.fields": {
         "U64_MAX": "cluster.base.fields:U64_MAX",
@@ -173,11 +179,6 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "cluster.gossip.outbox": {
         "news_key": "broadcast_key",
-    },
-    "cluster.gossip.probe": {
-        "Errand": "PendingPing",
-        "Favour": "IndirectProbe",
-        "Round": "ProbeRound",
     },
     "cluster.gossip.probe_targets": {
         "Targets": "ProbeTargetSelector",
@@ -292,14 +293,15 @@ NAMES: dict[str, dict[str, str]] = {
         "Shown": "ValidatedChain",
         "ShownChains": "CertificateStore",
     },
-    "cluster.membership.log_sync": {
-        "Comparing": "LogSyncTimer",
-    },
     "cluster.membership.peer": {
+        "Comparing": "LogSyncTimer",
         "Exchange": "StartSync",
         "OperatorSpoke": "OperatorRecordAccepted",
         "PersistPapers": "PersistRecords",
         "Withdrawn": "LocalNodeExcluded",
+        "ask_for": "build_sync_request",
+        "read_said": "parse_statements",
+        "send_on": "build_push_requests",
     },
     "cluster.membership.record_store": {
         "Dossiers": "RecordStore",
@@ -321,11 +323,6 @@ NAMES: dict[str, dict[str, str]] = {
         "NOTHING": "EMPTY_DELTA",
         "introduce": "to_member_identity",
     },
-    "cluster.membership.sync_request": {
-        "ask_for": "build_sync_request",
-        "read_said": "parse_statements",
-        "send_on": "build_push_requests",
-    },
     "cluster.membership.sync_scheduler": {
         "Crowd": "JoinBatchTimer",
         "asks_for_all": "is_full_sync",
@@ -335,21 +332,19 @@ NAMES: dict[str, dict[str, str]] = {
         "narrow_wish": "narrow_sync",
         "take_wish": "pop_next_sync",
     },
-    "cluster.node.epoch_gate": {
-        "Gate": "EpochGate",
-        "unless_mute": "drop_blocked_sends",
-    },
     "cluster.node.factory": {
         "judge_with": "make_chain_validator",
     },
     "cluster.node.host": {
         "Answer": "MemberRpcHandler",
+        "Gate": "EpochGate",
         "Host": "ClusterHost",
         "LOOK_ALONE_SECONDS": "RESOLVE_ALONE_SECONDS",
         "LOOK_SECONDS": "RESOLVE_SECONDS",
         "PAPERS": "SYNC_RPC",
         "PAPERS_AT_FIRST": "SYNC_BATCH_MIN",
         "PAPERS_AT_ONCE": "SYNC_BATCH_MAX",
+        "unless_mute": "drop_blocked_sends",
     },
     "cluster.node.join_batcher": {
         "Reception": "JoinBatcher",

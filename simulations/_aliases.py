@@ -2,6 +2,9 @@
 
 MODULES = {
     "simulations.exploring": "simulations.model_checker",
+    "simulations.hardware": "simulations.fleet",
+    "simulations.hooks": "simulations.fleet",
+    "simulations.keys": "simulations.fleet",
     "simulations.migration.mistakes": "simulations.migration.mutants",
     "simulations.migration.small_world": "simulations.migration.bounded_model",
     "simulations.migration.storm": "simulations.migration.chaos",
@@ -10,6 +13,7 @@ MODULES = {
     "simulations.office": "simulations.authority",
     "simulations.power.contrasts": "simulations.power.comparisons",
     "simulations.power.desk": "simulations.power.operator",
+    "simulations.power.gangs": "simulations.power.scenarios",
     "simulations.power.mistakes": "simulations.power.mutants",
     "simulations.power.parted": "simulations.power.partition",
     "simulations.power.rivals": "simulations.power.baselines",

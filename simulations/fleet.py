@@ -8,10 +8,11 @@ cheaper.
 import math
 import random
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import field
 
-from cluster.base.ids import NodeId
-from cluster.base.signatures import Verifier
-from cluster.base.structs import replace
+from cluster.base.ids import NodeId, NodeName, RackId
+from cluster.base.signatures import KeyedHashKeyring, RandomBytes, Signer, Verifier
+from cluster.base.structs import dataclass, replace
 from cluster.gossip.effects import (
     Deliver,
     Equivocated,
@@ -26,11 +27,13 @@ from cluster.gossip.effects import (
     Send,
 )
 from cluster.gossip.inputs import Datagram, Input, PortUnreachable
+from cluster.gossip.member_identity import MemberIdentity
 from cluster.gossip.messages import Address, Version
 from cluster.gossip.settings import GossipSettings
 from cluster.gossip.shared_baseline import EMPTY_BASELINE, SharedBaseline, build_baseline
 from cluster.identity import operator_records
 from cluster.identity.chains import IssuingRights
+from cluster.identity.keyring import Ed25519Signer, Ed25519Verifier
 from cluster.membership.peer import (
     Alarm,
     Effect,
@@ -44,14 +47,54 @@ from cluster.membership.records import encode_membership_record
 from simulations.authority import UNIX_BEGIN_SECONDS, SimulatedAuthority
 from simulations.core import Core, enrol_all, make_core
 from simulations.forgery import member_record
-from simulations.hardware import make_nodes
-from simulations.hooks import Hooks
-from simulations.keys import Keys
 from simulations.network import Network
-from simulations.node import SOCKET_BUFFER_COUNT, Node
+from simulations.node import SOCKET_BUFFER_COUNT, Clock, Node
 from simulations.signature_log import SignatureLog
 from simulations.streams import Streams
 from simulations.world import World
+
+_MILLION = 1_000_000
+_OFFSET_SECONDS_MAX = 1e6
+"""Maximum host uptime at the start of a run."""
+
+
+class Keys:
+    """Generates node keys and verifies both kinds of signature."""
+
+    def __init__(self, *, are_real: bool = False) -> None:
+        self._are_real = are_real
+        self._hashed = KeyedHashKeyring()
+        self._hashed_keys: dict[bytes, None] = {}
+        self._real = Ed25519Verifier()
+
+    def new_signer(self, random_bytes: RandomBytes) -> Signer:
+        """Generate a node key."""
+        if self._are_real:
+            return Ed25519Signer.generate(random_bytes)
+        signer = self._hashed.new_signer(random_bytes)
+        self._hashed_keys[signer.public_key] = None
+        return signer
+
+    def verify(self, *, public_key: bytes, signature: bytes, message: bytes) -> bool:
+        """Verify a keyed-hash or Ed25519 signature."""
+        verifier = self._hashed if public_key in self._hashed_keys else self._real
+        return verifier.verify(public_key=public_key, signature=signature, message=message)
+
+
+@dataclass(slots=True)
+class Hooks:
+    """Callbacks by event type."""
+
+    sent: list[Callable[[Node, Address, bytes], None]] = field(default_factory=list)
+    """A node sent a datagram."""
+    changed: list[Callable[[Node, MemberChanged], None]] = field(default_factory=list)
+    """A member's status changed in a node's view."""
+    removed: list[Callable[[Node, NodeId], None]] = field(default_factory=list)
+    """A node received a removal record."""
+    learned: list[Callable[[Node], None]] = field(default_factory=list)
+    """A node persisted new membership records."""
+    stepped: list[Callable[[Node], None]] = field(default_factory=list)
+    """A node finished handling an input."""
 
 
 class Fleet:
@@ -384,3 +427,38 @@ class Fleet:
         receiver.received_total += 1
         receiver.received_bytes += len(datagram)
         self.hand_in(receiver, Datagram(source=sender.address, data=datagram))
+
+
+def make_nodes(
+    count: int,
+    *,
+    rack_size: int,
+    new_signer: Callable[[], Signer],
+    hardware: random.Random,
+    drift_ppm: float,
+) -> list[Node]:
+    """Create `count` nodes, filling racks in order."""
+    return [
+        _make_node(number, rack_size, new_signer(), _clock(hardware, drift_ppm))
+        for number in range(count)
+    ]
+
+
+def _make_node(number: int, rack_size: int, signer: Signer, clock: Clock) -> Node:
+    introduction = MemberIdentity(
+        node_id=NodeId.of_public_key(signer.public_key),
+        public_key=signer.public_key,
+        name=NodeName(f"n{number:03}"),
+        rack=RackId(f"r{number // rack_size:02}"),
+    )
+    address = Address(f"10.{number >> 16}.{number >> 8 & 255}.{number & 255}:7947")
+    return Node(number, signer, introduction, address, clock)
+
+
+def _clock(hardware: random.Random, drift_ppm: float) -> Clock:
+    if not drift_ppm:
+        return Clock()
+    return Clock(
+        rate_ratio=1.0 + hardware.uniform(-drift_ppm, drift_ppm) / _MILLION,
+        offset_seconds=hardware.uniform(0.0, _OFFSET_SECONDS_MAX),
+    )

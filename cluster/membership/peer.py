@@ -11,6 +11,7 @@ from dataclasses import field
 from typing import TypeAlias
 
 from cluster.base.errors import Malformed, PeerFault
+from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId, NodeName
 from cluster.base.structs import dataclass
 from cluster.gossip import effects as gossip_effects
@@ -18,13 +19,14 @@ from cluster.gossip.effects import FetchCertificates, OperatorRecordReceived
 from cluster.gossip.inputs import Input
 from cluster.gossip.messages import Address, Application, Statement
 from cluster.gossip.outbox import OPAQUE_BYTES_MAX
+from cluster.gossip.statements import read_statement
 from cluster.gossip.swim import Swim
 from cluster.gossip.view import GossipView
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.operator_records import SignedRecord
 from cluster.identity.refusals import ValidationFailure
-from cluster.membership.log_sync import LogSyncTimer
 from cluster.membership.records import (
+    OFFER_MAX,
     Chain,
     MembershipRecord,
     SyncRequest,
@@ -33,18 +35,56 @@ from cluster.membership.records import (
     encode_membership_record,
     encode_wanted,
     read_wanted,
+    unwrap_statements,
     wrap_statement,
 )
 from cluster.membership.roster import Roster
 from cluster.membership.roster_delta import EMPTY_DELTA, RosterDelta
-from cluster.membership.sync_request import (
-    build_push_requests,
-    build_sync_request,
-    parse_statements,
-)
 
 _OFFERS = 8
 """Stream fanout for records too large for a datagram. Each recipient forwards once."""
+_PACE_SECONDS = 20.0
+_PACE_AFTER_LOSS_SECONDS = 1.0
+"""Applies until a sync succeeds."""
+OFFERED_BYTES_MAX = 14 * 1024
+"""Leaves room in one frame for the fingerprints."""
+OFFERS_BYTES_MAX = 48 * 1024
+"""The limit for requests without fingerprints."""
+
+
+class LogSyncTimer:
+    """The timer for operator log syncs.
+
+    After local data loss a sync starts immediately, because a revocation may have been lost.
+    """
+
+    def __init__(self, rng: random.Random) -> None:
+        self._rng = rng
+        self.has_lost_papers = False
+        """Set before `start` if records were lost on disk; cleared by a successful sync."""
+        self.due_seconds = math.inf
+
+    def start(self, now: float) -> None:
+        """Schedule the first sync."""
+        wait_seconds = _PACE_SECONDS * self._rng.random()
+        self.due_seconds = now if self.has_lost_papers else now + wait_seconds
+
+    def take_turn(self, now: float) -> bool:
+        """Return whether a sync is due and, if so, schedule the next."""
+        if now < self.due_seconds:
+            return False
+        self._wait(now)
+        return True
+
+    def hear_answer(self, now: float) -> None:
+        """Record a successful sync. Every sync includes missing operator records."""
+        self.has_lost_papers = False
+        self._wait(now)
+
+    def _wait(self, now: float) -> None:
+        pace_seconds = _PACE_AFTER_LOSS_SECONDS if self.has_lost_papers else _PACE_SECONDS
+        # Wide jitter desynchronizes nodes that joined together.
+        self.due_seconds = now + pace_seconds * (0.5 + self._rng.random())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -390,3 +430,43 @@ class Peer:
         chosen = self._rng.sample(here, min(count, len(here)))
         own = (self._own.node_id,)
         return [StartSync(ask=address, node_ids=own, offered=offered) for address in chosen]
+
+
+def build_sync_request(
+    node_ids: tuple[NodeId, ...], *, marks: tuple[bytes, ...], papers: Iterable[bytes]
+) -> SyncRequest:
+    """Build a request with as many of the leading records as fit."""
+    offered: list[bytes] = []
+    left_bytes = OFFERED_BYTES_MAX
+    for paper in dict.fromkeys(papers):
+        left_bytes -= len(paper)
+        if left_bytes < 0:
+            break  # the peer can request the rest
+        offered.append(paper)
+    return SyncRequest(node_ids=node_ids, marks=marks, offered=tuple(offered))
+
+
+def build_push_requests(papers: Iterable[bytes], own_id: NodeId) -> list[SyncRequest]:
+    """Split records across as many requests as needed."""
+    batches: list[list[bytes]] = []
+    left_bytes = 0
+    for paper in papers:
+        if not batches or len(batches[-1]) >= OFFER_MAX or len(paper) > left_bytes:
+            batches.append([])
+            left_bytes = OFFERS_BYTES_MAX
+        batches[-1].append(paper)
+        left_bytes -= len(paper)
+    return [SyncRequest(node_ids=(own_id,), offered=tuple(batch)) for batch in batches]
+
+
+def parse_statements(parts: Iterable[bytes]) -> tuple[Statement, ...]:
+    """Parse the gossip statements in a sync message, skipping malformed ones."""
+    said: list[Statement] = []
+    for encoded in unwrap_statements(parts):
+        try:
+            statement = read_statement(encoded)
+        except DecodeError:
+            continue
+        if statement is not None:
+            said.append(statement)
+    return tuple(said)

@@ -18,7 +18,8 @@ from cluster.base.errors import PeerFault
 from cluster.base.files import node_folder
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.gossip.effects import LeaveEnded, PersistEpoch, PersistHighWaterMarks
+from cluster.gossip.effects import LeaveEnded, PersistEpoch, PersistHighWaterMarks, Send
+from cluster.gossip.inputs import Input
 from cluster.gossip.messages import Address
 from cluster.gossip.settings import GossipSettings
 from cluster.gossip.view import LocalGossipStatus, MemberView
@@ -31,6 +32,7 @@ from cluster.membership.peer import (
     Caller,
     Effect,
     LocalNodeExcluded,
+    Peer,
     PeerView,
     PersistRecords,
     StartSync,
@@ -43,7 +45,6 @@ from cluster.membership.records import (
     encode_request,
 )
 from cluster.membership.sync_scheduler import narrow_sync
-from cluster.node.epoch_gate import EpochGate, drop_blocked_sends
 from cluster.node.factory import chain_of, make_peer
 from cluster.node.join_batcher import JoinBatcher
 from cluster.node.state_store import ClusterStateStore
@@ -73,6 +74,40 @@ WITHDRAWN = (ValidationRule.REVOKED, ValidationRule.REMOVED)
 
 MemberRpcHandler = Callable[[NodeIdentity, bytes], Awaitable[Iterable[bytes]]]
 """An RPC handler for members; raises `PeerFault` to reject a request."""
+
+
+class EpochGate:
+    """Wraps a `Peer`, dropping its sends while an incarnation write is pending.
+
+    Gossip repairs dropped datagrams, whereas reusing a number after a crash would be equivocation.
+    """
+
+    def __init__(self, peer: Peer, writing: ClusterStateWriter) -> None:
+        self._peer = peer
+        self._writing = writing
+
+    def receive(self, came: Input, now: float) -> list[Effect]:
+        """Handle a network input."""
+        return drop_blocked_sends(self._peer.receive(came, now), self._writing)
+
+    def advance(self, now: float) -> list[Effect]:
+        """Run due timers."""
+        return drop_blocked_sends(self._peer.advance(now), self._writing)
+
+    def deadline(self) -> float | None:
+        """Return when `advance` is next due."""
+        return self._peer.deadline()
+
+
+def drop_blocked_sends(effects: Iterable[Effect], writing: ClusterStateWriter) -> list[Effect]:
+    """Filter out sends that would use an unpersisted incarnation number."""
+    kept: list[Effect] = []
+    is_mute = writing.is_mute
+    for effect in effects:
+        is_mute = is_mute or isinstance(effect, PersistEpoch)
+        if not (is_mute and isinstance(effect, Send)):
+            kept.append(effect)
+    return kept
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,11 +5,11 @@ sequence, then in its balance. Counting them twice causes oscillation.
 """
 
 from collections.abc import Callable, Container, Mapping, Sequence
+from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.rack.fair_share import target
-from cluster.rack.matching import pair
 from cluster.rack.rows import AccountReport, PowerDemand
 from cluster.rack.units import SHARES_TOTAL, BudgetVersion, shares_of, watts_of
 
@@ -28,6 +28,38 @@ GRACE_SECONDS = 3.0
 
 AllocationPolicy = Callable[[int, Mapping[NodeId, PowerDemand], int], Mapping[NodeId, int]]
 """Maps (total shares, demands, budget watts) to targets. Must be the same on every node."""
+
+
+class Transfer(NamedTuple):
+    """A proposed transfer of shares.
+
+    The north-west corner rule yields fewer transfers than participants (G. B. Dantzig, Linear
+    Programming and Extensions, chapter 14).
+    """
+
+    giver: NodeId
+    to: NodeId
+    shares: int
+
+
+def pair(donors: Mapping[NodeId, int], takers: Mapping[NodeId, int]) -> tuple[Transfer, ...]:
+    """Match surpluses to deficits in node ID order, leaving any remainder unmatched."""
+    transfers: list[Transfer] = []
+    waiting = iter(sorted(takers))
+    to, missing = next(waiting, None), 0
+    if to is not None:
+        missing = takers[to]
+    for giver in sorted(donors):
+        spare = donors[giver]
+        while to is not None and spare > 0:
+            moved = min(spare, missing)
+            if moved > 0:
+                transfers.append(Transfer(giver, to, moved))
+            spare, missing = spare - moved, missing - moved
+            if missing <= 0:
+                to = next(waiting, None)
+                missing = 0 if to is None else takers[to]
+    return tuple(transfers)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -100,12 +100,6 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
         )
         return json_response(document)
 
-    _add_peer_queries(app, moves, workloads)
-
-
-def _add_peer_queries(app: App, moves: MigrationService, workloads: WorkloadManager) -> None:
-    """Add the routes that query other nodes."""
-
     @app.get("/v1/migrations/held/{node}")
     async def staying(request: Request) -> Response:
         node = _node_of(request.path_params["node"])

@@ -74,16 +74,40 @@ def make_migration_service(
         checkpoint_of=offers,
         tell=tell,
     )
-    seeker = _cluster_scheduler(work, placer, neighbours, mover)
+    seeker = ClusterScheduler(
+        work=work,
+        placer=placer,
+        neighbours=neighbours,
+        mover=mover,
+        clock=boottime_seconds,
+        unix_clock=unix_seconds,
+        rng=random.Random(secrets.randbits(64)),
+        why_closed=partial(why_closed, neighbours),
+    )
     answering = _inbound(config, work, placer, neighbours, luggage, tell)
     standing = OwnershipMonitor(
         work=work, neighbours=neighbours, unix_clock=unix_seconds, tell=tell
     )
-    replacer = _replacer(mover, tell)
+    replacer = Replacer(
+        work=mover.work,
+        neighbours=mover.neighbours,
+        copies=mover.copies,
+        is_leaving=lambda job: job in mover.trips,
+        unix_clock=unix_seconds,
+        tell=tell,
+    )
     rules = EvictionAuthorizer(
         acting, interval_seconds=config.scrape_interval, on_heat_evacuation=heat.exclude
     )
-    evacuator = _evacuator(seeker, mover, plight, rules)
+    evacuator = Evacuator(
+        work=mover.work,
+        mover=mover,
+        seeker=seeker,
+        condition=plight.look,
+        rules=rules,
+        clock=boottime_seconds,
+        unix_clock=unix_seconds,
+    )
     staying = BlockedJobs(
         work=work,
         held=lambda: [one for one in evacuator.held if JobId(one.job) not in mover.trips],
@@ -118,49 +142,6 @@ def _excluded_gpus(plight: ConditionMonitor, acting: ActionExecutor) -> dict[str
     """GPUs that get no new jobs, with the reason: a job placed there would have to move."""
     failing = {} if acting.rules_line("migration") else plight.look().failing
     return {**failing, **plight.heat.refusals()}
-
-
-def _evacuator(
-    seeker: ClusterScheduler,
-    mover: OutboundManager,
-    plight: ConditionMonitor,
-    rules: EvictionAuthorizer,
-) -> Evacuator:
-    return Evacuator(
-        work=mover.work,
-        mover=mover,
-        seeker=seeker,
-        condition=plight.look,
-        rules=rules,
-        clock=boottime_seconds,
-        unix_clock=unix_seconds,
-    )
-
-
-def _replacer(mover: OutboundManager, tell: Callable[[str, JobId, str], None]) -> Replacer:
-    return Replacer(
-        work=mover.work,
-        neighbours=mover.neighbours,
-        copies=mover.copies,
-        is_leaving=lambda job: job in mover.trips,
-        unix_clock=unix_seconds,
-        tell=tell,
-    )
-
-
-def _cluster_scheduler(
-    work: WorkloadManager, placer: LocalScheduler, neighbours: ClusterPeers, mover: OutboundManager
-) -> ClusterScheduler:
-    return ClusterScheduler(
-        work=work,
-        placer=placer,
-        neighbours=neighbours,
-        mover=mover,
-        clock=boottime_seconds,
-        unix_clock=unix_seconds,
-        rng=random.Random(secrets.randbits(64)),
-        why_closed=partial(why_closed, neighbours),
-    )
 
 
 def _inbound(

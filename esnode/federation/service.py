@@ -13,7 +13,7 @@ import structlog
 import trio
 
 from cluster.base.durable import StorageError
-from cluster.base.errors import PeerFault
+from cluster.base.errors import Malformed, PeerFault
 from cluster.base.files import CredentialsError, node_folder
 from cluster.base.ids import NodeId, parse_node_name
 from cluster.gossip.effects import Rejected
@@ -24,9 +24,10 @@ from cluster.identity.operator_records import read_signed_record
 from cluster.identity.tokens import parse_token
 from cluster.membership.peer import Effect
 from cluster.node import lifecycle
-from cluster.node.host import ClusterHost, HostSettings
+from cluster.node.host import ClusterHost, HostSettings, MemberRpcHandler
 from cluster.node.host import MemberRpcHandler as MemberAnswer
 from cluster.node.lifecycle import EnrolmentRefused, enrol_node, has_left, is_node
+from cluster.rack.migration.messages import printable
 from cluster.rack.model import NodeState, RackBudgetSummary
 from cluster.rack.report import RACK, VIEW
 from cluster.rack.wire import encode_node_state, encode_rack_state
@@ -37,7 +38,6 @@ from esnode.federation.events import ClusterEvents
 from esnode.federation.operator_text import record_line
 from esnode.federation.renewal import RENEWAL, CertificateRenewer
 from esnode.federation.reports import own_summary, rack_reports, view_reports
-from esnode.federation.rpc_guard import guarded
 from esnode.inputs.names import fold_name
 from esnode.power.controller import PowerController
 from esnode.power.view import rack_power_of
@@ -391,3 +391,18 @@ class ClusterService:
         is_withdrawn = self.trouble_code == "withdrawn" or (host and host.withdrawn is not None)
         if is_withdrawn and is_node(node_folder(self._folder)):
             lifecycle.archive_identity(self._folder, now_unix_seconds=int(unix_seconds()))
+
+
+def guarded(answer: MemberRpcHandler) -> MemberRpcHandler:
+    """Wrap an RPC handler so that any error reaches the caller as a one-line `PeerFault`."""
+
+    async def answer_safely(asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        try:
+            return await answer(asker, body)
+        except (PeerFault, Malformed) as fault:
+            raise PeerFault(printable(str(fault))) from None
+        except Exception as error:
+            log.exception("question_not_answered", asker=asker.name)
+            raise PeerFault(f"internal error: {type(error).__name__}") from None
+
+    return answer_safely

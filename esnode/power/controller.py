@@ -17,9 +17,9 @@ from cluster.rack.ledger.state import LedgerState
 from cluster.rack.model import NodeState
 from cluster.rack.units import PowerDomainId
 from esnode.power.audit import sync_gate_file
+from esnode.power.cap_writer import CapWriter
 from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDependencies
 from esnode.power.devices import PowerDevices
-from esnode.power.fail_safe import hold_lowest
 from esnode.power.governor import POWER_CHANNEL, PowerGovernor
 from esnode.power.ledger_store import LedgerUnusable
 from esnode.power.loads import gpus_without_persistence
@@ -54,6 +54,8 @@ PERSISTENCE_OFF = (
 )
 OFFLINE_DELAY_SECONDS = 3.0
 """Wait for the cluster host before enforcing the cap offline."""
+HOLD_SECONDS = 1.0
+"""Interval for reapplying the cap, to undo external raises and driver reloads."""
 
 
 class PowerController:
@@ -370,3 +372,26 @@ class PowerController:
 def rack_domain(host: ClusterHost | OfflineHost) -> PowerDomainId:
     """Return the power domain of this node's rack."""
     return PowerDomainId(f"rack:{host.keys.identity.rack}")
+
+
+async def hold_lowest(hardware: CapWriter, floor_watts: int | None, reason: str) -> None:
+    """Enforce the lower of the node's lowest cap and its slot's floor, until cancelled.
+
+    With an unknown allocation only the lowest cap is safe, and a reboot resets devices to defaults.
+    """
+    devices = hardware.devices
+    while True:
+        await hardware.look()
+        lowest = devices.lowest_watts
+        cap_watts = lowest if floor_watts is None else min(lowest, floor_watts)
+        await hardware.set_cap(cap_watts, reason, _ignore, is_overtaken=_is_true)
+        await trio.sleep(HOLD_SECONDS)
+
+
+def _ignore(in_force_watts: int | None, begun: float) -> None:
+    """Discard a poll result: no shares are traded and the gate is closed."""
+
+
+def _is_true() -> bool:
+    """Skip the wait for confirmation; the next iteration checks again."""
+    return True

@@ -8,8 +8,7 @@ cap are reported as the whole cap.
 
 from collections.abc import Iterable, Mapping
 
-from cluster.base.structs import replace
-from esnode.power.device_view import DeviceView
+from cluster.base.structs import dataclass, replace
 from esnode.power.draws import DeviceLoad, DrawTracker
 from esnode.power.limits.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
 from esnode.power.limits.external_writers import SETTLE_SECONDS, ExternalWriters, Finding
@@ -27,6 +26,21 @@ from esnode.power.limits.supply import Efficiency
 from esnode.power.limits.uncapped_load import UncappedLoadEstimator
 from esnode.power.uncapped_load import EFFICIENCY, UncappedLoadBound
 from esnode.readings.limits import EnforcedLimit, Limit, LimitOutcome, LimitRange, LimitRefused
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeviceView:
+    """A device's power limit and draw, for display."""
+
+    range: LimitRange
+    enforced_watts: int | None
+    draw_watts: float | None
+    set_by: str
+    """``esnode``, ``other``, ``default``, or ``unknown`` if the limit is unreadable."""
+    is_given_up: bool
+    is_refusing: bool
+    """The device rejects raises, so its unused power goes to other devices."""
+    refusal: str
 
 
 class PowerDevices:

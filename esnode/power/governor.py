@@ -18,20 +18,29 @@ from cluster.gossip.effects import Deliver
 from cluster.gossip.messages import Application
 from cluster.identity.keyring import Ed25519Verifier
 from cluster.node.host import ClusterHost
-from cluster.rack.actuator import Actuator
+from cluster.rack.actuator import Actuator, GateClosed, GateOpened, HardwareRefused
 from cluster.rack.ledger.messages import ClosingMessage, decode_message
 from cluster.rack.ledger.state import LedgerState
 from cluster.rack.power import RackPower
 from cluster.rack.power_domain import row_of
-from cluster.rack.power_effects import Constraint, Effect, PersistEntry, SendMessage, SetCap
+from cluster.rack.power_effects import (
+    Constraint,
+    Effect,
+    EmergencyChanged,
+    EntryPersisted,
+    PersistEntry,
+    PowerAlarm,
+    SendMessage,
+    SetCap,
+)
 from cluster.rack.units import PowerDomainId
 from esnode.power.cap_writer import CapWriter
 from esnode.power.dependencies import PowerDependencies, log
 from esnode.power.draws import PEAK_SECONDS
+from esnode.power.ledger_audit import describe_entry
 from esnode.power.metering import rack_reading
 from esnode.power.offline import OfflineHost
 from esnode.power.rack_state import Rows, floor_of
-from esnode.power.reporting import report_effect
 from esnode.power.truncation import fit_message
 from esnode.readings.snapshot import Snapshot
 
@@ -379,3 +388,34 @@ class PowerGovernor:
         for node_id in to:
             host.submit(host.peer.send_application(node_id, message, host.now))
             self._means.counts["sent"] += 1
+
+
+def report_effect(effect: Effect, means: PowerDependencies) -> None:
+    """Report one effect."""
+    match effect:
+        case EntryPersisted(currency=currency, entry=entry):
+            means.counts[type(entry).__name__] += 1
+            if (described := describe_entry(entry)) is not None:
+                kind, fields = described
+                means.audit.add(kind, currency=currency, **fields)
+        case EmergencyChanged(currency=currency, cut_ppm=cut_ppm, reason=reason):
+            means.counts["emergencies"] += 1
+            log.warning("power_emergency", currency=currency, cut_ppm=cut_ppm, detail=reason)
+            means.audit.add("emergency", currency=currency, cut_ppm=cut_ppm, reason=reason)
+            means.tell(
+                f"{currency}: emergency power throttle is now {cut_ppm / 10_000:.1f}%: {reason}"
+            )
+        case PowerAlarm(line=line):
+            means.alarm(line)
+        case GateOpened():
+            means.gate.open(is_governed=True)
+            means.audit.add("gate", is_open=True)
+        case GateClosed(reason=reason):
+            means.gate.close(reason, is_governed=True)
+            means.audit.add("gate", is_open=False, reason=reason)
+        case HardwareRefused(wanted_watts=wanted, in_force_watts=in_force):
+            means.counts["refusals"] += 1
+            means.audit.add("refused", wanted_watts=wanted, in_force_watts=in_force)
+            log.warning("power_refused", wanted_watts=wanted, in_force_watts=in_force)
+        case _:
+            pass

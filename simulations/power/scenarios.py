@@ -8,7 +8,6 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from simulations.power.chaos import STEP_CRASH_RATIO, PowerChaos
 from simulations.power.comparisons import CONTRASTS, TRACE_SECONDS, Meter, draw_trace
-from simulations.power.gangs import form_gangs, spread_of
 from simulations.power.machine import MAXIMUM_WATTS
 from simulations.power.measure import (
     draw_watts,
@@ -39,6 +38,7 @@ STATIC_WATTS = 6500
 """Maximum draw of a machine that cannot be capped."""
 GANG_NODES = 4
 FEED_RATIO, PART_RATIO = 0.9, 0.6
+DEMAND_RATIOS = (0.6, 1.0)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -393,3 +393,28 @@ SCENARIOS: Mapping[str, Scenario] = {
         ("contrasts", run_comparisons),
     )
 }
+
+
+def form_gangs(site: Site, size: int) -> list[list[PowerNode]]:
+    """Group all nodes into gangs of `size`, with demand above their fair share."""
+    nodes = list(site.nodes.values())
+    for place, node in enumerate(nodes):
+        node.gang, node.weight = f"job {place // size}", 4
+        ratio = site.chance.uniform(*DEMAND_RATIOS)
+        node.machine.demand_watts = int(ratio * node.machine.maximum_watts)
+        node.push_wants()
+    return [nodes[at : at + size] for at in range(0, len(nodes), size)]
+
+
+def spread_of(gangs: list[list[PowerNode]]) -> tuple[float, float]:
+    """Return the largest spread of cap/demand within a gang, and the total watts wasted."""
+    worst, wasted = 0.0, 0.0
+    for gang in gangs:
+        speeds = [min(1.0, one.machine.limit_watts / one.machine.demand_watts) for one in gang]
+        slowest = min(speeds)
+        worst = max(worst, max(speeds) - slowest)
+        wasted += sum(
+            (speed - slowest) * one.machine.demand_watts
+            for one, speed in zip(gang, speeds, strict=True)
+        )
+    return worst, wasted

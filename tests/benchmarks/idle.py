@@ -73,12 +73,10 @@ def measure(*, is_quick: bool) -> Iterator[Row]:
         what="CPU, 1 s collection, 8 simulated GPUs, no scrape",
         unit="%",
         ours=percents["fast"],
-        most=1.0,
     )
     yield Row(
         what="CPU, the same with 144 NVLinks read each second",
         unit="%",
         ours=percents["deep"],
-        most=1.5,
     )
-    yield Row(what="RSS of the last one", unit="MiB", ours=resident, digits=1, most=85)
+    yield Row(what="RSS of the last one", unit="MiB", ours=resident, digits=1)

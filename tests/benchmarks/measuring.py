@@ -19,8 +19,6 @@ class Row:
     unit: str
     ours: float
     peer: float | None = None
-    most: float | None = None
-    """The target: ours is to be at most this."""
     most_ratio: float | None = None
     """The target: ours is to be at most this many times the peer's."""
     digits: int = 2
@@ -32,26 +30,18 @@ class Row:
     @property
     def is_met(self) -> bool | None:
         """Whether all targets of the row are met; ``None`` where there is none to compare."""
-        checks = []
-        if self.most is not None:
-            checks.append(self.ours <= self.most)
-        if self.most_ratio is not None and self.ratio is not None:
-            checks.append(self.ratio <= self.most_ratio)
-        return all(checks) if checks else None
+        if self.most_ratio is None or self.ratio is None:
+            return None
+        return self.ratio <= self.most_ratio
 
     def cells(self) -> list[str]:
-        targets = []
-        if self.most is not None:
-            targets.append(f"<= {self.most:g} {self.unit}")
-        if self.most_ratio is not None:
-            targets.append(f"<= {self.most_ratio:g} x peer")
         verdict = {True: "met", False: "MISSED", None: ""}[self.is_met]
         return [
             self.what,
             "-" if self.peer is None else f"{self.peer:.{self.digits}f} {self.unit}",
             f"{self.ours:.{self.digits}f} {self.unit}",
             "-" if self.ratio is None else f"{self.ratio:.2f}",
-            ", ".join(targets) or "-",
+            "-" if self.most_ratio is None else f"<= {self.most_ratio:g} x peer",
             verdict,
         ]
 

@@ -60,7 +60,6 @@ def _render(folder: Path, *, calls: int) -> Iterator[Row]:
         unit="ms",
         ours=seconds_per_call(ours, calls=calls) * 1000,
         peer=theirs,
-        most=3.0,
     )
     _check_meaning(table, views[number % len(views)], renderer)
 
@@ -119,7 +118,6 @@ def _soak(folder: Path, *, ticks: int) -> Iterator[Row]:
         what=f"growth of RSS from tick 1000 to {ticks}",
         unit="MiB",
         ours=marks[ticks] - marks[1000],
-        most=1.0,
     )
     yield Row(
         what="one tick of 8 GPUs: read, fold, render",

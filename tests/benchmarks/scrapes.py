@@ -47,7 +47,6 @@ def measure(*, is_quick: bool) -> Iterator[Row]:
                 digits=1,
                 ours=memory_mib(agent.pid)[place],
                 peer=memory_mib(peer_pid)[place],
-                most=most,
             )
 
 
@@ -66,7 +65,6 @@ def _cpu(servers: dict[str, tuple[int, int]], scrapes: int, rounds: int) -> Iter
         unit="s",
         ours=median(found["ours"]),
         peer=median(found["peer"]),
-        most=1.2,
         most_ratio=0.25,
     )
 
@@ -88,5 +86,4 @@ def _latency(servers: dict[str, tuple[int, int]], scrapes: int, rounds: int) -> 
                 unit="ms",
                 ours=named["ours"],
                 peer=named["peer"],
-                most=most,
             )

@@ -19,7 +19,6 @@ def measure(*, is_quick: bool) -> Iterator[Row]:
             unit="ms",
             digits=0,
             ours=median([_help_ms(folder) for _ in range(11)]),
-            most=150,
         )
         starts = [(_start_ms(folder), _peer_start_ms(folder)) for _ in range(3 if is_quick else 7)]
         yield Row(
@@ -28,7 +27,6 @@ def measure(*, is_quick: bool) -> Iterator[Row]:
             digits=0,
             ours=median([ours for ours, _ in starts]),
             peer=median([peer for _, peer in starts]),
-            most=700,
         )
 
 

@@ -12,8 +12,7 @@ from cluster.identity.operator_records import NodeApproved, NodeRemoved, NodeRev
 from cluster.membership.records import Chain
 from simulations import faults
 from simulations.authority import SimulatedAuthority
-from simulations.fleet import Fleet
-from simulations.keys import Keys
+from simulations.fleet import Fleet, Keys
 from simulations.node import Node
 from simulations.observations import AllSee, status_of
 

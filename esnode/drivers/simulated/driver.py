@@ -1,11 +1,11 @@
 """`GpuDriver` for the simulated machine, with extra methods for jobs to apply load."""
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from esnode.drivers.base import DeviceFault, DriverUnavailable, PowerLimitRefused
-from esnode.drivers.simulated.changes import as_of, boot_id, check_limit, find_gpu
+from esnode.drivers.simulated.changes import XID_FELL_OFF_BUS, as_of, boot_id, check_limit, find_gpu
 from esnode.drivers.simulated.clocks import Clocks
 from esnode.drivers.simulated.detail import read_detail
 from esnode.drivers.simulated.machine import (
@@ -27,9 +27,8 @@ from esnode.drivers.simulated.physics import (
     performance_ratio,
 )
 from esnode.drivers.simulated.readout import identify, read_limit, read_out
-from esnode.drivers.simulated.reports import EventDetector
 from esnode.drivers.simulated.store import NoMachine, Store, StoreFailed
-from esnode.readings.events import GpuEvent
+from esnode.readings.events import RECOVERY_ACTION, XID, GpuEvent
 from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.host import Absence
@@ -44,6 +43,46 @@ DRIVER_VERSION = "590.48.01"
 LIBRARY_VERSION = "12.590.48.01"
 CUDA_VERSION = "13.1"
 """Versions from the capture on which the models are based."""
+
+
+class EventDetector:
+    """Emits each event once, starting from the first poll."""
+
+    def __init__(self) -> None:
+        self._machine: Machine | None = None
+
+    def take(self, machine: Machine) -> tuple[GpuEvent, ...]:
+        """Return the events since the previous call."""
+        before, self._machine = self._machine, machine
+        if before is None or machine is before:
+            return ()
+        last = {gpu.uuid: gpu for gpu in before.gpus}
+        return tuple(
+            event
+            for gpu in machine.gpus
+            if gpu.uuid in last and gpu is not last[gpu.uuid]
+            for event in _between(last[gpu.uuid], gpu)
+        )
+
+
+def _between(before: Gpu, after: Gpu) -> Iterator[GpuEvent]:
+    uuid = after.uuid
+    if (before.is_lost and not after.is_lost) or (before.xids and not after.xids):
+        yield GpuEvent(gpu=uuid, kind=RECOVERY_ACTION, code=0)
+    known = next(
+        count
+        for count in range(min(len(before.xids), len(after.xids)), -1, -1)
+        if before.xids[len(before.xids) - count :] == after.xids[:count]
+    )
+    codes = [xid.code for xid in after.xids[known:]]
+    if after.is_lost and not before.is_lost and XID_FELL_OFF_BUS not in codes:
+        codes.append(XID_FELL_OFF_BUS)
+    for code in codes:
+        yield GpuEvent(gpu=uuid, kind=XID, code=code)
+    if after.ecc_corrected_volatile_total > before.ecc_corrected_volatile_total:
+        yield GpuEvent(gpu=uuid, kind="ecc_single_bit")
+    if after.ecc_uncorrected_volatile_total > before.ecc_uncorrected_volatile_total:
+        yield GpuEvent(gpu=uuid, kind="ecc_double_bit")
 
 
 def read_process_name(pid: int) -> str | None:

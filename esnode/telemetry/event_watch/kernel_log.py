@@ -10,11 +10,12 @@ import hashlib
 import os
 import re
 import stat
+import time
 from collections.abc import Callable, Iterator
+from datetime import datetime
 from pathlib import Path
 
 from cluster.base.structs import dataclass
-from esnode.telemetry.event_watch.log_dates import read_date
 from esnode.telemetry.events.kernel_lines import KernelLine, read_line
 from esnode.telemetry.events.kernel_text import read_message
 from esnode.telemetry.events.reports import Finding
@@ -31,6 +32,8 @@ FIRST_BYTES_MAX = 16 << 20
 """Only this much of a file's tail is read on first open."""
 _CONTINUED = re.compile(rb"\n +(?=NVRM: )")
 """`dmesg` writes a message of several lines like this."""
+_AHEAD_SECONDS = 86400.0
+"""Tolerance for clock and time zone skew; later dates belong to the previous year."""
 
 
 class KernelLogUnavailable(Exception):
@@ -303,3 +306,28 @@ def _head_of(handle: int) -> str:
     head, found, _ = os.pread(handle, HEAD_BYTES_MAX, 0).partition(b"\n")
     is_whole = found or len(head) == HEAD_BYTES_MAX
     return hashlib.blake2b(head, digest_size=8).hexdigest() if is_whole else ""
+
+
+def read_date(text: str, now: float) -> float | None:
+    """Parse an RFC 3339, RFC 3164 or ``dmesg -T`` date into Unix time.
+
+    RFC 3164 has no year, so the latest matching date up to `now` (Unix time) is used. The default
+    time zone is local.
+    """
+    try:
+        return datetime.fromisoformat(text.replace(",", ".")).timestamp()
+    except (ValueError, OverflowError):
+        pass
+    year = time.localtime(now).tm_year
+    for dated, form in (
+        (text, "%a %b %d %H:%M:%S %Y"),
+        (f"{year} {text}", "%Y %b %d %H:%M:%S"),
+        (f"{year - 1} {text}", "%Y %b %d %H:%M:%S"),
+    ):
+        try:
+            seconds = time.mktime(time.strptime(dated, form))
+        except (ValueError, OverflowError):
+            continue
+        if seconds <= now + _AHEAD_SECONDS:
+            return seconds
+    return None

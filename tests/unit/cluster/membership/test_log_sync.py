@@ -2,7 +2,7 @@
 
 import random
 
-from cluster.membership.log_sync import LogSyncTimer
+from cluster.membership.peer import LogSyncTimer
 
 
 def turns(comparing: LogSyncTimer, until: int) -> list[int]:

@@ -2,17 +2,17 @@
 
 from cluster.base.codec import encode_document
 from cluster.gossip.messages import StatementKind
+from cluster.membership.peer import (
+    OFFERS_BYTES_MAX,
+    build_push_requests,
+    build_sync_request,
+    parse_statements,
+)
 from cluster.membership.records import (
     OFFER_MAX,
     decode_membership_records,
     unwrap_statements,
     wrap_statement,
-)
-from cluster.membership.sync_request import (
-    OFFERS_BYTES_MAX,
-    build_push_requests,
-    build_sync_request,
-    parse_statements,
 )
 from tests.fuzz.peers import Peers
 

@@ -9,7 +9,7 @@ from hypothesis import strategies as some
 
 from cluster.base.ids import NodeId
 from cluster.rack.fair_share import ShareClaim, parked, split, target, water_fill
-from cluster.rack.matching import pair
+from cluster.rack.rebalancing import pair
 from cluster.rack.rows import PowerDemand
 from cluster.rack.throughput import Curve, throughput_target
 from cluster.rack.units import SHARES_TOTAL, shares_of

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.rack.matching import Transfer, pair
+from cluster.rack.rebalancing import Transfer, pair
 from tests.support.builders.rack_rows import node
 
 
