@@ -1,11 +1,9 @@
 """Public, read-only routes for cluster and rack status."""
 
 import base64
-import json
-from collections.abc import AsyncGenerator, Sequence
+from collections.abc import AsyncGenerator
 
-import trio
-
+from esnode.api.event_feed import feed_options, follow_feed
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response, event_stream
 from esnode.federation.events import ClusterEvents
@@ -47,9 +45,8 @@ def add_cluster_routes(app: App, peering: ClusterService, view: ClusterView) -> 
 
     @app.get("/v1/cluster/events")
     async def cluster_events(request: Request) -> Response:
-        after = _number(request.query_params.get("after") or request.headers.get("Last-Event-ID"))
-        is_stream = "text/event-stream" in request.headers.get("Accept", "")
-        if not is_stream and request.query_params.get("follow") != "1":
+        after, is_stream = feed_options(request)
+        if not is_stream:
             return json_response(
                 {"schema": EVENTS_SCHEMA, "events": list(peering.events.after(after))}
             )
@@ -89,24 +86,6 @@ def describe_log(peering: ClusterService) -> Document:
     }
 
 
-async def follow(events: ClusterEvents, after: int) -> AsyncGenerator[bytes, None]:
+def follow(events: ClusterEvents, after: int) -> AsyncGenerator[bytes, None]:
     """Yield the stored events after an id, then new ones, as server-sent events."""
-    yield b"retry: 2000\n\n"
-    while True:
-        new: Sequence[Document] = ()
-        with trio.move_on_after(KEEP_ALIVE_SECONDS) as waiting:
-            new = await events.newer(after)
-        if new:
-            for event in new:
-                after = int(str(event["id"]))
-                yield f"id: {after}\ndata: {json.dumps(event)}\n\n".encode()
-        elif waiting.cancelled_caught:
-            yield b": keep-alive\n\n"
-        else:
-            return
-
-
-def _number(text: str | None) -> int:
-    if text is not None and text.isascii() and text.isdigit() and len(text) < 18:
-        return int(text)
-    return 0
+    return follow_feed(events.newer, after, KEEP_ALIVE_SECONDS)

@@ -1,0 +1,39 @@
+"""Event lists that clients can poll or follow as server-sent events."""
+
+import json
+from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
+
+import trio
+
+from esnode.api.web import Request
+from esnode.runtime.documents import Document
+
+
+def event_id(text: str | None) -> int:
+    """Parse an event id; anything else means the start of the list."""
+    return int(text) if text and text.isascii() and text.isdigit() and len(text) < 18 else 0
+
+
+def feed_options(request: Request) -> tuple[int, bool]:
+    """Return the last event id the client has seen, and whether it wants a stream."""
+    query, headers = request.query_params, request.headers
+    is_stream = "text/event-stream" in headers.get("Accept", "") or query.get("follow") == "1"
+    return event_id(query.get("after") or headers.get("Last-Event-ID")), is_stream
+
+
+async def follow_feed(
+    newer: Callable[[int], Awaitable[Sequence[Document]]], after: int, keep_alive_seconds: float
+) -> AsyncGenerator[bytes, None]:
+    """Yield the events after an id as server-sent events, until `newer` returns none."""
+    yield b"retry: 2000\n\n"
+    while True:
+        new: Sequence[Document] = ()
+        with trio.move_on_after(keep_alive_seconds) as waiting:
+            new = await newer(after)
+        for event in new:
+            after = int(str(event["id"]))
+            yield f"id: {after}\ndata: {json.dumps(event)}\n\n".encode()
+        if waiting.cancelled_caught:
+            yield b": keep-alive\n\n"
+        elif not new:
+            return
