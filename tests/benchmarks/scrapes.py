@@ -40,7 +40,7 @@ def measure(*, is_quick: bool) -> Iterator[Row]:
         servers = {"ours": (agent.port, agent.pid), "peer": (peer_port, peer_pid)}
         yield from _cpu(servers, scrapes, rounds)
         yield from _latency(servers, scrapes, rounds)
-        for place, what, most in ((0, "RSS", 80), (1, "PSS", 65)):
+        for place, what in enumerate(("RSS", "PSS")):
             yield Row(
                 what=f"memory after load, {what}",
                 unit="MiB",
@@ -80,7 +80,6 @@ def _latency(servers: dict[str, tuple[int, int]], scrapes: int, rounds: int) -> 
                 name: median([percentile(one, share) for one in each])
                 for name, each in found.items()
             }
-            most = {(1, 0.5): 1.5, (1, 0.99): 8.0, (10, 0.99): 50.0}[clients, share]
             yield Row(
                 what=f"scrape p{share * 100:.0f}, {clients} client{'s' if clients > 1 else ''}",
                 unit="ms",

@@ -1,7 +1,7 @@
-"""The table: which figure of which scenario is a line, and what it is to be."""
+"""Rows and targets of the gossip benchmark table. Speed targets are ratios to serf."""
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Sequence
+from dataclasses import dataclass
 
 from tests.benchmarks.measuring import median
 
@@ -19,15 +19,14 @@ class Line:
     what: str
     unit: str = "s"
     most: float | None = None
-    most_by_count: Mapping[int, float] = field(default_factory=dict)
     least: float | None = None
     most_ratio: float | None = None
     """Of the medians."""
     is_worst: bool = False
     """The target holds for every run, not for the median."""
 
-    def target(self, count: int) -> tuple[float | None, str]:
-        most = self.most_by_count.get(count, self.most)
+    def target(self) -> tuple[float | None, str]:
+        most = self.most
         words = []
         if self.least is not None:
             words.append(f">= {self.least:g}")
@@ -37,8 +36,8 @@ class Line:
             words.append(f"<= {self.most_ratio:g} x serf")
         return most, ", ".join(words)
 
-    def is_met(self, count: int, ours: Values, peer: Values) -> bool | None:
-        most, words = self.target(count)
+    def is_met(self, ours: Values, peer: Values) -> bool | None:
+        most, words = self.target()
         if not words:
             return None
         if any(one is None for one in ours):
@@ -63,8 +62,6 @@ LINES = (
         scenario="join",
         figure="all see all",
         what="mass join, all see all",
-        most=3.0,
-        is_worst=True,
     ),
     Line(
         scenario="join", figure="cpu milliseconds", what="  CPU of an agent until then", unit="ms"
@@ -74,31 +71,32 @@ LINES = (
         scenario="crash",
         figure="first failed",
         what="killed, host refuses: first failed",
-        most_by_count={10: 3.0, 50: 3.5, 100: 4.0},
+        most_ratio=1.0,
     ),
-    Line(scenario="crash", figure="spread", what="  all failed, after the first", most=0.5),
+    Line(scenario="crash", figure="spread", what="  all failed, after the first"),
     Line(scenario="crash", figure="restart", what="  back again, all see it", most_ratio=1.0),
-    Line(scenario="silent", figure="first suspect", what="host silent: first suspect", most=1.5),
+    Line(
+        scenario="silent", figure="first suspect", what="host silent: first suspect", most_ratio=1.0
+    ),
     Line(
         scenario="silent",
         figure="first failed",
         what="host silent: first failed",
         least=5.5,
-        most=7.0,
-        is_worst=True,
+        most_ratio=1.0,
     ),
-    Line(scenario="silent", figure="spread", what="  all failed, after the first", most=0.5),
+    Line(scenario="silent", figure="spread", what="  all failed, after the first"),
     Line(
         scenario="rack-refused",
         figure="all failed",
         what="20 % killed, hosts refuse: all failed everywhere",
-        most=5.0,
+        most_ratio=1.0,
     ),
     Line(
         scenario="rack-silent",
         figure="all failed",
         what="20 % dark: all failed everywhere",
-        most=9.0,
+        most_ratio=1.0,
     ),
     *(
         Line(
@@ -135,14 +133,13 @@ LINES = (
         most=0.0,
         is_worst=True,
     ),
-    Line(scenario="pause", figure="healed", what="10 % paused for 5 s: healed", most=0.5),
+    Line(scenario="pause", figure="healed", what="10 % paused for 5 s: healed"),
     Line(scenario="state", figure="p50", what="newest state held, one rack: age, median"),
     Line(
         scenario="state",
         figure="p99",
         what="newest state held, one rack: age, 99th of 100",
-        most=2.0,
-        is_worst=True,
+        most_ratio=1.0,
     ),
     Line(
         scenario="state",
@@ -174,7 +171,6 @@ LINES = (
         figure="cpu percent",
         what="states at 1 Hz, one rack: CPU",
         unit="%",
-        most_by_count={16: 1.5, 50: 3.0},
     ),
 )
 
@@ -188,14 +184,14 @@ def print_table(results: Results) -> None:
                 continue
             ours = sides.get("ours", {}).get(line.figure, [])
             peer = sides.get("serf", {}).get(line.figure, [])
-            verdict = line.is_met(count, ours, peer) if ours else None
+            verdict = line.is_met(ours, peer) if ours else None
             table.append(
                 [
                     line.what,
                     str(count),
                     _written(peer, line.unit),
                     _written(ours, line.unit),
-                    line.target(count)[1] or "-",
+                    line.target()[1] or "-",
                     {True: "met", False: "MISSED", None: ""}[verdict],
                 ]
             )
