@@ -74,7 +74,9 @@ class KeyId(bytes):
         written = text.strip().lower()
         if not re.fullmatch(rf"[0-9a-f]{{{2 * KEY_ID_BYTES}}}", written):
             digits = 2 * KEY_ID_BYTES
-            raise Malformed(f"{_quote(text)} is not {_noun(cls)}: {digits} hexadecimal digits")
+            raise Malformed(
+                f"{_quote(text)} is not {_noun(cls)}: expected {digits} hexadecimal digits"
+            )
         return cls(bytes.fromhex(written))
 
     @property

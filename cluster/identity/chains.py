@@ -163,7 +163,9 @@ def validate_authority(
         return refused
     if certificate.authority_key_id != certificate.subject_key_id:
         return _refused(
-            ValidationRule.PROFILE, "authority key id differs from subject key id", certificate
+            ValidationRule.PROFILE,
+            "not self-signed: authority key id differs from subject key id",
+            certificate,
         )
     try:
         name = parse_cluster_name(certificate.common_name or "")

@@ -31,11 +31,7 @@ AllocationPolicy = Callable[[int, Mapping[NodeId, PowerDemand], int], Mapping[No
 
 
 class Transfer(NamedTuple):
-    """A proposed transfer of shares.
-
-    The north-west corner rule yields fewer transfers than participants (G. B. Dantzig, Linear
-    Programming and Extensions, chapter 14).
-    """
+    """A proposed transfer of shares."""
 
     giver: NodeId
     to: NodeId
@@ -43,7 +39,11 @@ class Transfer(NamedTuple):
 
 
 def pair(donors: Mapping[NodeId, int], takers: Mapping[NodeId, int]) -> tuple[Transfer, ...]:
-    """Match surpluses to deficits in node ID order, leaving any remainder unmatched."""
+    """Match surpluses to deficits in node ID order, leaving any remainder unmatched.
+
+    The north-west corner rule yields fewer transfers than participants (G. B. Dantzig, Linear
+    Programming and Extensions, chapter 14).
+    """
     transfers: list[Transfer] = []
     waiting = iter(sorted(takers))
     to, missing = next(waiting, None), 0

@@ -88,7 +88,7 @@ def why(
             echo(fitted(named_gpus(line, now.gpu_indices)))
     if not now.decisions and not before and not now.power_cap:
         hint = f"; `esnode job explain {what}` explains its placement" if now.is_job else ""
-        note(f"no decisions about {what}, current or in {folder}{hint}")
+        note(f"no decisions about {what} are active or recorded in {folder}{hint}")
         ctx.exit(EXIT_DEGRADED)
 
 

@@ -207,7 +207,7 @@ class ClusterService:
 
     def explain_unusable(self, line: str) -> None:
         """Record that the agent cannot join a cluster because its state directory is unusable."""
-        self._explain(f"state_dir: {line}; without it this agent is in no cluster")
+        self._explain(f"state_dir: {line}; clustering is disabled")
 
     def _explain(self, line: str, *, code: str = "no-cluster", is_trouble: bool = False) -> None:
         if is_trouble and line != self.trouble:

@@ -128,7 +128,7 @@ class MigrationService:
             raise JobRefused(f"the job is already on {text}")
         if not found:
             names = ", ".join(one.name for one in others) or "none"
-            raise JobRefused(f"no node {text!r} that accepts jobs is known; known: {names}")
+            raise JobRefused(f"node {text!r} is unknown or accepts no jobs; candidates: {names}")
         if len(found) > 1:
             raise JobRefused(f"{text!r} matches more than one node; use the node id")
         if not found[0].is_here:

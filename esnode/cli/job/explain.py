@@ -167,7 +167,7 @@ def _placement_lines(document: dict[str, Any], explained: dict[str, Any]) -> lis
     if not rows:
         return lines
     total = sum(one["contribution"] for one in explained["terms"])
-    as_if = f", as if it were placed now{_elsewhere(explained)}" if is_live or told else ""
+    as_if = f" if the job were scheduled now{_elsewhere(explained)}" if is_live or told else ""
     text = table(("TERM", "VALUE", "RATIO", "WEIGHT", "POINTS"), rows, right=(1, 2, 3, 4))
     head = f"  this node scores {total:.2f} points{as_if}:"
     return [*lines, head, *(f"    {line}" for line in text.split("\n"))]
@@ -189,7 +189,7 @@ def _gpus(explained: dict[str, Any]) -> list[str]:
         margin = one["margin_celsius"]
         side = "below" if margin is None or margin >= 0 else "above"
         cool = "" if margin is None else f", {abs(margin):.0f} C {side} its limit"
-        word = "has this job" if one["is_its"] else one["refusal"] or f"is free{cool}"
+        word = "runs this job" if one["is_its"] else one["refusal"] or f"is free{cool}"
         lines.append(f"    GPU {one['index']} {word}{cool if one['is_its'] else ''}")
     shared = SHARED.get(explained.get("gpus_share", ""))
     return lines + ([f"  its GPUs {shared}"] if shared else [])

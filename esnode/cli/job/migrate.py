@@ -71,7 +71,7 @@ def migrate(
       esnode migrate ticker --to n2
 
     Exit codes: 0 migrated (or --no-wait), 1 not migrated or the job failed to write a checkpoint,
-    2 usage, 3 agent unreachable, 4 not allowed.
+    2 usage, 3 agent unreachable, 4 not allowed. A dry run exits 0 even if no node qualifies.
     """
     from esnode.client import request_document
 

@@ -106,7 +106,7 @@ def _summary(one: Mapping[str, Any], look: TableStyle) -> str:
         (
             "shared",
             _watts(one.get("shared_watts"), look),
-            f"less {words} margin and {_watts(one.get('floors_watts'), look)} of floors",
+            f"after {words} margin and {_watts(one.get('floors_watts'), look)} of floors",
         ),
         ("caps", _watts(one.get("caps_watts"), look), "in force, static loads included"),
         (

@@ -160,7 +160,7 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
         source = cap.get("draw_source") or "unknown source"
         sentences.append(
             f"The node draws {watts_text(round(draw))}, {percent_text(draw / in_force)} of its "
-            f"cap (from {source})."
+            f"cap (source: {source})."
         )
     for key, words in (
         ("cover_watts", "is withheld until all nodes confirm the lower budget"),

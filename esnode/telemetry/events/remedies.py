@@ -61,7 +61,7 @@ REMEDY_TEXT = {
     Remedy.UPDATE_SOFTWARE: "update the driver and firmware to compatible versions",
     Remedy.FOLLOW_RECOVERY_ACTION: "follow the accompanying Xid 154; if there is none, restart "
     "the application",
-    Remedy.CONTACT_MAKER: "send the output of nvidia-bug-report.sh to the vendor",
+    Remedy.CONTACT_MAKER: "contact the vendor (for a GPU, send the output of nvidia-bug-report.sh)",
 }
 
 FAULT_REMEDIES = frozenset(

@@ -42,12 +42,20 @@ def test_ids_are_ordered_as_they_are_written() -> None:
     ("kind", "text", "line"),
     [
         pytest.param(
-            NodeId, "630dcd29", "'630dcd29' is not a node id: 32 hexadecimal digits", id="short"
+            NodeId,
+            "630dcd29",
+            "'630dcd29' is not a node id: expected 32 hexadecimal digits",
+            id="short",
         ),
         pytest.param(
-            ClusterId, "x" * 32, f"'{'x' * 32}' is not a cluster id: 32 hexadecimal digits", id="x"
+            ClusterId,
+            "x" * 32,
+            f"'{'x' * 32}' is not a cluster id: expected 32 hexadecimal digits",
+            id="x",
         ),
-        pytest.param(OperatorId, "", "'' is not an operator id: 32 hexadecimal digits", id="empty"),
+        pytest.param(
+            OperatorId, "", "'' is not an operator id: expected 32 hexadecimal digits", id="empty"
+        ),
     ],
 )
 def test_what_is_no_id_is_said_in_one_line(kind: type[NodeId], text: str, line: str) -> None:

@@ -88,7 +88,7 @@ def test_verify_names_the_first_broken_place(tmp_path: Path) -> None:
     result = run(tmp_path, "verify")
 
     assert result.exit_code == 1
-    assert f"corrupt at {path}:2: does not follow" in result.stderr
+    assert f"corrupt at {path}:2: hash chain is broken" in result.stderr
     assert "Traceback" not in result.output
 
 

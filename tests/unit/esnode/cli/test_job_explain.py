@@ -71,7 +71,7 @@ def test_points_of_a_job_that_runs_say_for_which_gpus_they_are(agent: PretendedA
     elsewhere = explain(agent, job(), explained(36.0, 53.0, terms=[TERM], gpus_now=[GPUS[1]]))
     same = explain(agent, job(), explained(36.0, 53.0, terms=[TERM], gpus_now=[GPUS[0]]))
 
-    head = "  this node scores 0.20 points, as if it were placed now"
+    head = "  this node scores 0.20 points if the job were scheduled now"
     assert f"{head} on GPU 1:" in elsewhere
     assert f"{head}:" in same
 
@@ -82,7 +82,7 @@ def test_a_job_that_runs_on_a_hot_gpu_does_not_need_one(agent: PretendedAgent) -
     assert explain(agent, job(), explained(-2.0, 5.0, filters=refused)) == [
         f"train ({JOB}) is running.",
         "  queued now, it would wait: needs 1 GPU, and 0 of 2 are free",
-        "    GPU 0 has this job, 2 C above its limit",
+        "    GPU 0 runs this job, 2 C above its limit",
         "    GPU 1 is free, 5 C below its limit",
         "  rules: thermal: lower its power limit: GPU 0  "
         "dry run, no action taken (control_thermal is in observe mode)",

@@ -36,7 +36,7 @@ def test_the_whole_screen() -> None:
         "\n"
         "RACK:R01  grade A: enforced and metered   epoch 1.0\n"
         " budget    20.0 kW         from operator log record 2\n"
-        " shared    15.5 kW         less 0 % margin and 4.50 kW of floors\n"
+        " shared    15.5 kW         after 0 % margin and 4.50 kW of floors\n"
         " caps      20.0 kW         in force, static loads included\n"
         " draw      9.00 kW (45 %)  3/3 nodes reporting\n"
         " headroom  10.5 kW         budget less draw and static loads\n"
@@ -180,7 +180,7 @@ def test_the_own_cap_is_explained_from_shares_to_hardware() -> None:
         "is highest).",
         "The hardware enforces 5,990 W; the cap has settled.",
         "Limiting factor: shares of rack:r01 (6,000 W).",
-        "The node draws 3,000 W, 50.1 % of its cap (from simulated).",
+        "The node draws 3,000 W, 50.1 % of its cap (source: simulated).",
     ]
 
 
