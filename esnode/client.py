@@ -100,10 +100,10 @@ def fetch(base_url: str, path: str, **headers: str) -> httpx.Response:
         AgentUnreachable: the connection failed or timed out.
         AgentRefused: the status is not 200.
     """
-    door = url_endpoint(base_url)
-    with _one_line_errors(door, TIMEOUT_SECONDS):
-        response = _send(door, "GET", path, headers=headers, timeout_seconds=TIMEOUT_SECONDS)
-    _check_response(door, path, response)
+    endpoint = url_endpoint(base_url)
+    with _one_line_errors(endpoint, TIMEOUT_SECONDS):
+        response = _send(endpoint, "GET", path, headers=headers, timeout_seconds=TIMEOUT_SECONDS)
+    _check_response(endpoint, path, response)
     return response
 
 
@@ -177,7 +177,7 @@ def follow(door: AgentEndpoint, path: str, *, last_event_id: str = "") -> Iterat
 
 
 def _send(
-    door: AgentEndpoint,
+    endpoint: AgentEndpoint,
     method: str,
     path: str,
     *,
@@ -191,27 +191,27 @@ def _send(
     if order is not None:
         content = json.dumps(order)  # ASCII-escaped: arguments may not be valid UTF-8
         headers = {"Content-Type": "application/json", **(headers or {})}
-    with _client(door, lambda: ends_at - monotonic_seconds()) as client:
-        return client.request(method, door.base_url + path, headers=headers, content=content)
+    with _client(endpoint, lambda: ends_at - monotonic_seconds()) as client:
+        return client.request(method, endpoint.base_url + path, headers=headers, content=content)
 
 
-def _client(door: AgentEndpoint, remaining_seconds: Callable[[], float]) -> httpx.Client:
+def _client(endpoint: AgentEndpoint, remaining_seconds: Callable[[], float]) -> httpx.Client:
     try:
-        parse_url(door.base_url)  # an out-of-range port would pass httpx and wrap around
+        parse_url(endpoint.base_url)  # an out-of-range port would pass httpx and wrap around
     except BadValue:
-        raise httpx.UnsupportedProtocol(door.base_url) from None
+        raise httpx.UnsupportedProtocol(endpoint.base_url) from None
     path = (
         None
-        if door.socket_path is None
-        else _probe_socket(door, door.socket_path, remaining_seconds())
+        if endpoint.socket_path is None
+        else _probe_socket(endpoint, endpoint.socket_path, remaining_seconds())
     )
-    tls = _tls_context() if door.base_url.startswith("https:") else None
+    tls = _tls_context() if endpoint.base_url.startswith("https:") else None
     transport = DeadlineTransport(remaining_seconds, tls, path)
     # Ignore proxy environment variables.
     return httpx.Client(transport=transport, trust_env=False)
 
 
-def _probe_socket(door: AgentEndpoint, path: Path, timeout_seconds: float) -> str:
+def _probe_socket(endpoint: AgentEndpoint, path: Path, timeout_seconds: float) -> str:
     """Probe the Unix socket first, because httpcore leaks its socket if the connect fails."""
     if len(os.fsencode(path)) > _SOCKET_PATH_BYTES_MAX:
         raise AgentUnreachable(
@@ -232,7 +232,7 @@ def _probe_socket(door: AgentEndpoint, path: Path, timeout_seconds: float) -> st
         ) from None
     except OSError as error:
         raise AgentStopped(
-            f"no agent answers at {path} ({error.strerror}); start one with `{door.start}`, or "
+            f"no agent answers at {path} ({error.strerror}); start one with `{endpoint.start}`, or "
             "select another with --state-dir"
         ) from None
     return str(path)
@@ -265,16 +265,20 @@ def _one_line_errors(
         raise _translate_error(door, error, later) from None
 
 
-def _translate_error(door: AgentEndpoint, error: httpx.HTTPError, later: str) -> AgentUnreachable:
+def _translate_error(
+    endpoint: AgentEndpoint, error: httpx.HTTPError, later: str
+) -> AgentUnreachable:
     is_connected = not isinstance(error, httpx.ConnectError)
-    if door.socket_path is not None or (is_connected and later):
+    if endpoint.socket_path is not None or (is_connected and later):
         said = later if is_connected else ""
-        return AgentUnreachable(f"the agent at {door.shown} closed the connection ({error}){said}")
+        return AgentUnreachable(
+            f"the agent at {endpoint.shown} closed the connection ({error}){said}"
+        )
     cause = _system_error(error)
     is_refused = cause is not None and cause.errno == errno.ECONNREFUSED
     kind = AgentStopped if is_refused else AgentUnreachable
     return kind(
-        f"no agent answers at {door.shown} ({error}); start one with `esnode agent`, or name "
+        f"no agent answers at {endpoint.shown} ({error}); start one with `esnode agent`, or name "
         "another with --agent URL"
     )
 
@@ -289,7 +293,7 @@ def _system_error(error: BaseException) -> OSError | None:
     return None
 
 
-def _check_response(door: AgentEndpoint, path: str, response: httpx.Response) -> None:
+def _check_response(endpoint: AgentEndpoint, path: str, response: httpx.Response) -> None:
     status = response.status_code
     if status == 200:
         return
@@ -300,29 +304,31 @@ def _check_response(door: AgentEndpoint, path: str, response: httpx.Response) ->
     except (ValueError, KeyError, TypeError, AttributeError):
         text = response.text.strip().splitlines()[:1]
         said = f": {text[0][:200]}" if text else ""
-        line = f"{door.shown}{path} answered {status}{said}"
+        line = f"{endpoint.shown}{path} answered {status}{said}"
         if status == 404:  # an agent's 404 is JSON
-            line = _another_program(door)
+            line = _another_program(endpoint)
     else:
         line = "".join(c if c.isprintable() else " " for c in line)[:_LINE_CHARACTERS_MAX]
         if not code:  # single-node routes have no error code
-            line = f"{door.shown}{path} answered {status}: {line}"
+            line = f"{endpoint.shown}{path} answered {status}: {line}"
     if code == "node-unreachable":
         raise AgentUnreachable(line)
     kind = AgentForbids if status in (401, 403) else AgentRefused
     raise kind(line, status=status, code=code)
 
 
-def _read_document(door: AgentEndpoint, response: httpx.Response, schema: str) -> dict[str, Any]:
+def _read_document(
+    endpoint: AgentEndpoint, response: httpx.Response, schema: str
+) -> dict[str, Any]:
     try:
         document = json.loads(response.content)
         found = document["schema"]
     except (ValueError, KeyError, TypeError, RecursionError):
         found = ""
     if not str(found).startswith(schema):
-        raise AgentRefused(_another_program(door))
+        raise AgentRefused(_another_program(endpoint))
     return dict(document)
 
 
-def _another_program(door: AgentEndpoint) -> str:
-    return f"the server at {door.shown} is not an esnode agent; select one with --agent URL"
+def _another_program(endpoint: AgentEndpoint) -> str:
+    return f"the server at {endpoint.shown} is not an esnode agent; select one with --agent URL"

@@ -212,7 +212,7 @@ class Fleet:
         if isinstance(core, Peer):
             self.streams.begin(node)
             self.do(node, core.start(now, now_unix_seconds=self.now_unix_seconds))
-            self._tell_removed(node, tuple(core.roster.withdrawals()))
+            self._notify_removed(node, tuple(core.roster.withdrawals()))
         else:
             self.do(node, core.start(now))
             if node.known:
@@ -260,7 +260,7 @@ class Fleet:
         removed = self.removals.get(record)
         if node.gossip is None or removed is None:
             return
-        self._tell_removed(node, (removed,))
+        self._notify_removed(node, (removed,))
         self.do(node, node.gossip.relay_operator_record(record, self.local(node)))
         self.do(node, node.gossip.exclude(removed, "removed", self.local(node)))
 
@@ -370,7 +370,7 @@ class Fleet:
             case OperatorRecordAccepted(record=record):
                 told.records.append(encode_membership_record(record))
                 if self.office is not None:
-                    self._tell_removed(node, self.office.removed_by(record.record.statement))
+                    self._notify_removed(node, self.office.removed_by(record.record.statement))
             case LocalNodeExcluded(reason=reason):
                 node.withdrawn = reason
                 node.end()
@@ -401,7 +401,7 @@ class Fleet:
         for tell in self.hooks.changed:
             tell(node, change)
 
-    def _tell_removed(self, node: Node, removed: tuple[NodeId, ...]) -> None:
+    def _notify_removed(self, node: Node, removed: tuple[NodeId, ...]) -> None:
         for node_id in removed:
             for tell in self.hooks.removed:
                 tell(node, node_id)

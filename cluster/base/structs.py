@@ -104,11 +104,11 @@ else:
             elif one.default_factory is not dataclasses.MISSING:
                 own[key] = msgspec.field(default_factory=one.default_factory)
         if not all(one.repr for one in declared.values()):
-            own.setdefault("__repr__", _tell)
+            own.setdefault("__repr__", _describe)
         own["__dataclass_fields__"] = _Fields(declared)
         return own
 
-    def _tell(self: Any) -> str:
+    def _describe(self: Any) -> str:
         """Format an instance, omitting `repr=False` fields."""
         shown = [one.name for one in dataclasses.fields(self) if one.repr]
         told = ", ".join(f"{name}={getattr(self, name)!r}" for name in shown)

@@ -63,7 +63,7 @@ class GossipHandlers:
         self.views_equal_total = 0
         self.views_different_total = 0
         """Pings and acks whose digest differed from the local digest."""
-        self._farewell = farewell
+        self._graceful_leave = farewell
         self._settings = settings
         self._outbox = outbox
         self._beliefs = beliefs
@@ -83,7 +83,7 @@ class GossipHandlers:
             case Ack(nonce=nonce, view_digest=digest):
                 if self._detector.hear_ack(nonce, envelope.sender, envelope.datagram, now):
                     self._beliefs.door.anchor(envelope.sender)
-                    self._farewell.hear_ack(nonce)
+                    self._graceful_leave.hear_ack(nonce)
                     if self._may_sync(envelope.sender, digest, now):
                         self._outbox.send(source, [self._reconciler.summary()])
             case PingRequest():

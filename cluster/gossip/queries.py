@@ -42,7 +42,7 @@ class GossipQueries:
         self._beliefs = beliefs
         self._members = beliefs.members
         self._detector = detector
-        self._farewell = farewell
+        self._graceful_leave = farewell
         self._defence = defence
         self._answers = answers
 
@@ -65,7 +65,7 @@ class GossipQueries:
             health_score=self._detector.health.score,
             is_speaker=is_speaker(self._own, self._members),
             is_isolated=is_isolated(answered, now, has_others=self._beliefs.has_others()),
-            is_leaving=self._farewell.is_begun,
+            is_leaving=self._graceful_leave.is_begun,
             is_contested=self._defence.is_contested(now),
             checks_total=self._beliefs.door.checks_total,
             views_equal_total=self._answers.views_equal_total,

@@ -114,7 +114,7 @@ class Swim:
 
     def receive(self, came: Input, now: float) -> list[Effect]:
         """Handle a network input."""
-        if self._farewell.is_over:
+        if self._graceful_leave.is_over:
             return []
         self._notice_pause(now)
         match came:
@@ -130,7 +130,7 @@ class Swim:
 
     def advance(self, now: float) -> list[Effect]:
         """Run due timers."""
-        if self._farewell.is_over:
+        if self._graceful_leave.is_over:
             return []
         self._notice_pause(now)
         self._run_timers(now)
@@ -141,9 +141,9 @@ class Swim:
         return None if self._due_seconds == math.inf else self._due_seconds
 
     def _next_due(self) -> float:
-        if self._farewell.is_over:
+        if self._graceful_leave.is_over:
             return math.inf
-        parts = (self.contacts, self._states, self._heads, self._farewell, self._defence)
+        parts = (self.contacts, self._states, self._heads, self._graceful_leave, self._defence)
         due = min(self._detector.deadline(), *(part.due_seconds for part in parts))
         end = self._doubts.next_end()
         if end is not None:
@@ -246,7 +246,7 @@ class Swim:
     def leave(self, now: float) -> list[Effect]:
         """Start a graceful leave; `LeaveEnded` signals completion."""
         self._defence.announce(self._own.leave())
-        self._farewell.begin(self._rng, now)
+        self._graceful_leave.begin(self._rng, now)
         return self._finish(now)
 
     def _build_talk(self, seeds: tuple[Address, ...]) -> None:
@@ -265,7 +265,7 @@ class Swim:
             members=self._members,
             floors=self._beliefs.floors,
         )
-        self._farewell = GracefulLeave(
+        self._graceful_leave = GracefulLeave(
             own=self._own,
             settings=self._settings,
             outbox=self._outbox,
@@ -292,7 +292,7 @@ class Swim:
             rng=self._rng,
         )
         self._answers = GossipHandlers(
-            farewell=self._farewell,
+            farewell=self._graceful_leave,
             settings=self._settings,
             outbox=self._outbox,
             beliefs=self._beliefs,
@@ -304,7 +304,7 @@ class Swim:
             settings=self._settings,
             beliefs=self._beliefs,
             detector=self._detector,
-            farewell=self._farewell,
+            farewell=self._graceful_leave,
             defence=self._defence,
             answers=self._answers,
         )
@@ -342,13 +342,13 @@ class Swim:
             self._beliefs.forget(now)
         if self._outbox.news and now >= self._gossip_seconds:
             self._gossip(now)
-        if now >= self._farewell.due_seconds:
-            self._farewell.advance(now)
+        if now >= self._graceful_leave.due_seconds:
+            self._graceful_leave.advance(now)
 
     def _finish(self, now: float) -> list[Effect]:
         """Finish a call and return its effects. Any call may be the first after a pause."""
         self._notice_pause(now)
-        if not self._farewell.is_begun:
+        if not self._graceful_leave.is_begun:
             self._defence.advance(now)
         self._beliefs.flush_wanted()
         self._heads.notice(now)
@@ -378,7 +378,7 @@ class Swim:
         self._outbox.emit(Paused(pause_seconds=late))
         self._detector.begin_anew(now)
         self._doubts.begin_anew(now)
-        if not self._farewell.is_begun and not is_arriving:
+        if not self._graceful_leave.is_begun and not is_arriving:
             # Refute preemptively: peers probably suspected this node during the pause.
             self._defence.announce(self._own.refute())
         for member in self._members.draw(self._rng, self._settings.fanout_count):

@@ -97,16 +97,16 @@ class ClusterStateWriter:
                 if self.trouble is None:
                     self._complain(str(error))
                 self.trouble = str(error)
-                self._tell_tried()
+                self._notify_attempted()
                 await trio.sleep(RETRY_SECONDS)
                 self._write_now()
-            self._tell_tried()
+            self._notify_attempted()
 
     def _write_now(self) -> None:
         self._has_work.set()
         self._is_urgent.set()
 
-    def _tell_tried(self) -> None:
+    def _notify_attempted(self) -> None:
         tried, self._has_tried = self._has_tried, trio.Event()
         tried.set()
 

@@ -94,7 +94,7 @@ class StreamServer:
         self._answer = answer
         self._limits = limits or StreamLimits()
         self._note = note
-        self._doorstep = ConnectionLimiter(self._limits.callers, is_at_member=is_at_member)
+        self._limiter = ConnectionLimiter(self._limits.callers, is_at_member=is_at_member)
         self.traffic = StreamTraffic()
         self.connections_total: Counter[str] = Counter()
         """By result: `met`, `full`, `too-slow`, `malformed`, `failed`."""
@@ -104,12 +104,12 @@ class StreamServer:
     @property
     def connections_count(self) -> int:
         """The number of open connections."""
-        return self._doorstep.count
+        return self._limiter.count
 
     @property
     def has_room(self) -> bool:
         """Whether the server is well below its connection limit."""
-        return self._doorstep.has_room
+        return self._limiter.has_room
 
     async def run(
         self,
@@ -129,7 +129,7 @@ class StreamServer:
             await trio.aclose_forcefully(stream)
             return
         host, _ = split_address(source)
-        if not self._doorstep.admits(host):
+        if not self._limiter.admits(host):
             self.connections_total["full"] += 1
             await trio.aclose_forcefully(stream)
             return
@@ -152,10 +152,10 @@ class StreamServer:
         self._note(source, line)
 
     async def _converse(self, conversation: PeerConnection, host: str) -> None:
-        with self._doorstep.stand(host, self._limits.handshake_seconds):
+        with self._limiter.stand(host, self._limits.handshake_seconds):
             peer = await conversation.begin(self._introduce)
         node_id = node_id_of(peer.hello.certificate)
-        with self._doorstep.know(node_id) as may_stay:
+        with self._limiter.know(node_id) as may_stay:
             self.connections_total["met" if may_stay else "full"] += 1
             while may_stay:
                 request = await self._next_request(conversation, node_id)
@@ -166,7 +166,7 @@ class StreamServer:
     async def _next_request(
         self, conversation: PeerConnection, node_id: NodeId | None
     ) -> Request | None:
-        with self._doorstep.idle(node_id, self._limits.idle_seconds):
+        with self._limiter.idle(node_id, self._limits.idle_seconds):
             frame = await conversation.receive()
             if frame is not None and not isinstance(frame, Request):
                 raise Malformed("expected a request frame")

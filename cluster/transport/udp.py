@@ -139,7 +139,7 @@ class UdpDriver(Generic[_EffectT]):
     def _work(self) -> None:
         """Process input and due timers."""
         self._receive_batch()
-        self._tell_refused()
+        self._notify_refused()
         now = self._clock()
         if now >= self._due_seconds:
             self._note_lag(now - self._due_seconds)
@@ -223,7 +223,7 @@ class UdpDriver(Generic[_EffectT]):
                 return
             self.errors_total[why] += 1
 
-    def _tell_refused(self) -> None:
+    def _notify_refused(self) -> None:
         for _ in range(len(self._refused)):
             self._do(
                 self._core.receive(PortUnreachable(address=self._refused.popleft()), self._clock())

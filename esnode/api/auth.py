@@ -118,16 +118,16 @@ class AuthMiddleware:
 
     def __init__(self, app: ASGIApp, door: AuthPolicy) -> None:
         self._app = app
-        self._door = door
+        self._guard = door
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Pass the request on, or reject it."""
         if scope["type"] == "http" and _is_guarded(scope["method"], scope["path"]):
-            refusal = self._door.refusal(Request(scope))
+            refusal = self._guard.refusal(Request(scope))
             if refusal is not None:
                 await refusal(scope, receive, send)
                 return
-            scope.setdefault("state", {})["caller"] = await self._door.caller()
+            scope.setdefault("state", {})["caller"] = await self._guard.caller()
         await self._app(scope, receive, send)
 
 

@@ -148,13 +148,13 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
     @app.get("/v1/jobs/{job}/explain")
     async def explain(request: Request) -> Response:
         job: str = request.path_params["job"]
-        means, found = workloads.means, workloads.find(id_of(job))
+        deps, found = workloads.means, workloads.find(id_of(job))
         if not found.is_held:
             raise JobRefused(
                 f"job {found.id} is {found.phase} and no longer scheduled on this node"
             )
-        now = means.unix_clock()
-        document = means.placer.explain(found, workloads.book, workloads.snapshot, now)
+        now = deps.unix_clock()
+        document = deps.placer.explain(found, workloads.book, workloads.snapshot, now)
         return json_response(document | {"power_cap": describe_power_cap(workloads, found)})
 
 

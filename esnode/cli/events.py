@@ -72,20 +72,20 @@ def events(
     """
     if ctx.invoked_subcommand is not None:
         return
-    door = query_endpoint(ctx)
+    endpoint = query_endpoint(ctx)
     is_colored = wants_color(ctx)
     if gpu is not None and gpu.isdecimal():
-        gpu = _uuid_of(door, gpu)
+        gpu = _uuid_of(endpoint, gpu)
     if is_following:
         try:
-            _follow(ctx, door, gpu, since, is_colored=is_colored, as_json=as_json)
+            _follow(ctx, endpoint, gpu, since, is_colored=is_colored, as_json=as_json)
         except KeyboardInterrupt:
             return
         return
     from esnode.client import request_document
 
-    document = request_document(door, PATH, schema=SCHEMA)
-    with parsing_response(door.shown):
+    document = request_document(endpoint, PATH, schema=SCHEMA)
+    with parsing_response(endpoint.shown):
         shown = [
             one for one in document["events"] if _matches_gpu(one, gpu) and _is_recent(one, since)
         ]
@@ -114,12 +114,12 @@ def show(ctx: click.Context, event_id: int, *, as_json: bool) -> None:
     """
     from esnode.client import request_document
 
-    door = query_endpoint(ctx)
-    document = request_document(door, f"{PATH}/{event_id}", schema=SCHEMA)
+    endpoint = query_endpoint(ctx)
+    document = request_document(endpoint, f"{PATH}/{event_id}", schema=SCHEMA)
     if as_json:
         echo(json.dumps(document, indent=2))
         return
-    with parsing_response(door.shown):
+    with parsing_response(endpoint.shown):
         event, flight = document["event"], document["flight"]
         lines = ["the event is no longer retained"] if event is None else _details(event)
         lines += ["", *_flight_lines(flight)]
@@ -142,8 +142,8 @@ def resolve(ctx: click.Context, socket_path: str | None, gpu: str) -> None:
     """
     from esnode.client import request_document
 
-    door = control_endpoint(ctx, socket_path)
-    document = request_document(door, RESOLVE_PATH, schema=SCHEMA, order={"gpu": gpu})
+    endpoint = control_endpoint(ctx, socket_path)
+    document = request_document(endpoint, RESOLVE_PATH, schema=SCHEMA, order={"gpu": gpu})
     for line in document["resolved"]:
         echo(f"resolved: {line}")
 
@@ -172,7 +172,7 @@ def event_lines(event: Event, *, is_colored: bool) -> list[str]:
 
 def _follow(
     ctx: click.Context,
-    door: "AgentEndpoint",
+    endpoint: "AgentEndpoint",
     gpu: str | None,
     since: float | None,
     *,
@@ -186,7 +186,7 @@ def _follow(
     while True:
         why = "the agent ended the stream"
         try:
-            for served in client.follow(door, f"{PATH}?follow=1", last_event_id=last_id):
+            for served in client.follow(endpoint, f"{PATH}?follow=1", last_event_id=last_id):
                 if is_told:
                     note("reconnected to the agent")
                 has_answered, is_told = True, False
@@ -205,15 +205,15 @@ def _follow(
             note(f"{why}; reconnecting")
             is_told = True
         time.sleep(RECONNECT_SECONDS)
-        door = query_endpoint(ctx, known=door)
+        endpoint = query_endpoint(ctx, known=endpoint)
 
 
-def _uuid_of(door: "AgentEndpoint", index: str) -> str:
+def _uuid_of(endpoint: "AgentEndpoint", index: str) -> str:
     """Resolve a GPU index. Events are stored by UUID, because indices can change."""
     from esnode.client import request_document
 
-    document = request_document(door, "/v1/status", schema="esnode.status/")
-    with parsing_response(door.shown):
+    document = request_document(endpoint, "/v1/status", schema="esnode.status/")
+    with parsing_response(endpoint.shown):
         found = {one["gpu"]: str(one["uuid"]) for one in document["gpus"]}
     if index not in found:
         fail(f"--gpu {index}: no GPU has this index now; name it by its UUID, as `esnode events` "

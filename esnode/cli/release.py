@@ -51,9 +51,9 @@ def release(
         fail("pass either --for or --resume", code=EXIT_USAGE)
     order = {} if span is None else {"seconds": seconds_of("--for", span)}
     verb = "resume" if is_resuming else "release"
-    door = control_endpoint(ctx, socket_path)
+    endpoint = control_endpoint(ctx, socket_path)
     document = request_document(
-        door, f"{PATH}/{verb}", schema=SCHEMA, order=order, timeout_seconds=CLOSE_SECONDS
+        endpoint, f"{PATH}/{verb}", schema=SCHEMA, order=order, timeout_seconds=CLOSE_SECONDS
     )
     document |= other_gpu_holders(document["pid"])
     if as_json:

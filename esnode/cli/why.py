@@ -161,9 +161,9 @@ def _fetch_current(ctx: click.Context, what: str, socket_path: str | None) -> _C
     from esnode.control.audit import AuditEntry, is_about
 
     try:
-        door = control_endpoint(ctx, socket_path)
-        document = request_document(door, PATH, schema=SCHEMA)
-        jobs = fetch_jobs(door)["jobs"]
+        endpoint = control_endpoint(ctx, socket_path)
+        document = request_document(endpoint, PATH, schema=SCHEMA)
+        jobs = fetch_jobs(endpoint)["jobs"]
     except (AgentUnreachable, AgentRefused) as error:
         return _CurrentDecisions(trouble=str(error), meanings=(what,))
     indices = document.get("gpu_indices", {})

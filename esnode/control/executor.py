@@ -98,7 +98,7 @@ class ActionExecutor:
         self.trouble = "the control state has not been loaded yet"
         """An error that blocks all actions; otherwise empty."""
         self._audit = AuditJournal(self.folder, clocks.unix)
-        self._tell = tell
+        self._notify = tell
         self.restores = dict(restores or {})
         self._held: dict[str, Pause] = {}
         """In-memory pauses whose file could not be created. They last until resumed."""
@@ -272,7 +272,7 @@ class ActionExecutor:
                 await self.note(alarm, feature=proposal.feature)
                 await self._keep()
             case DryRun():
-                with self._telling():
+                with self._reporting():
                     await self._write_line(entry_dry_run(proposal, verdict))
             case Execute(ticket=ticket):
                 return await self._write_before(ticket, verdict)
@@ -316,7 +316,7 @@ class ActionExecutor:
             has_effect=has_effect,
             latency_seconds=now - ticket.at_seconds,
         )
-        with self._telling():
+        with self._reporting():
             await self._write_line(fields)
         if alarm:
             self._alarm(alarm)
@@ -371,11 +371,11 @@ class ActionExecutor:
     async def note(self, line: str, **fields: object) -> None:
         """Audit an event that is not an action."""
         log.info("control", line=line)
-        with self._telling():
+        with self._reporting():
             await self._write_line(entry_note(line, **fields))
 
     @contextlib.contextmanager
-    def _telling(self) -> Iterator[None]:
+    def _reporting(self) -> Iterator[None]:
         """Log and suppress audit write failures."""
         try:
             yield
@@ -384,7 +384,7 @@ class ActionExecutor:
 
     def _alarm(self, line: str) -> None:
         log.warning("control_alarm", line=line)
-        self._tell(line)
+        self._notify(line)
 
     async def _change_pause(self, change: Callable[..., str], *arguments: object) -> str:
         try:

@@ -62,10 +62,12 @@ def make_migration_service(
     placer = work.means.placer
     assert isinstance(placer, LocalScheduler)
     neighbours = ClusterPeers(peering, state_folder)
-    plight = ConditionMonitor(
+    monitor = ConditionMonitor(
         neighbours=neighbours, heat=heat, power=power, work=work, clock=boottime_seconds
     )
-    luggage, offers, serving = _checkpoint_transfer(config, work, placer, neighbours, state_folder)
+    checkpoints, offers, serving = _checkpoint_transfer(
+        config, work, placer, neighbours, state_folder
+    )
     mover = OutboundManager(
         work=work,
         neighbours=neighbours,
@@ -84,7 +86,7 @@ def make_migration_service(
         rng=random.Random(secrets.randbits(64)),
         why_closed=partial(why_closed, neighbours),
     )
-    answering = _inbound(config, work, placer, neighbours, luggage, tell)
+    answering = _inbound(config, work, placer, neighbours, checkpoints, tell)
     standing = OwnershipMonitor(
         work=work, neighbours=neighbours, unix_clock=unix_seconds, tell=tell
     )
@@ -103,7 +105,7 @@ def make_migration_service(
         work=mover.work,
         mover=mover,
         seeker=seeker,
-        condition=plight.look,
+        condition=monitor.look,
         rules=rules,
         clock=boottime_seconds,
         unix_clock=unix_seconds,
@@ -119,7 +121,7 @@ def make_migration_service(
         seeker=seeker,
         evacuator=evacuator,
         answering=answering,
-        luggage=luggage,
+        luggage=checkpoints,
         standing=standing,
         replacer=replacer,
         staying=staying,
@@ -127,21 +129,21 @@ def make_migration_service(
         neighbours=neighbours,
         is_sending=config.jobs_to_peers,
     )
-    placer.refusals = partial(_excluded_gpus, plight, acting)
+    placer.refusals = partial(_excluded_gpus, monitor, acting)
     placer.why_held_back = moves.why_held_back
     placer.pace_elsewhere = seeker.pace_elsewhere
-    work.means.power_shortfall = plight.power_shortfall
-    work.means.lay_out = luggage.lay_out
+    work.means.power_shortfall = monitor.power_shortfall
+    work.means.lay_out = checkpoints.lay_out
     peering.more_answers |= _rpc_handlers(answering, standing, replacer, staying, listing)
     peering.more_answers |= {CHECKPOINT_RPC: serving.answer}
     peering.more_answers[drain_plan.REQUEST] = partial(drain_plan.answer_peer, seeker)
     return moves
 
 
-def _excluded_gpus(plight: ConditionMonitor, acting: ActionExecutor) -> dict[str, str]:
+def _excluded_gpus(monitor: ConditionMonitor, acting: ActionExecutor) -> dict[str, str]:
     """GPUs that get no new jobs, with the reason: a job placed there would have to move."""
-    failing = {} if acting.rules_line("migration") else plight.look().failing
-    return {**failing, **plight.heat.refusals()}
+    failing = {} if acting.rules_line("migration") else monitor.look().failing
+    return {**failing, **monitor.heat.refusals()}
 
 
 def _inbound(
@@ -191,7 +193,7 @@ def _checkpoint_transfer(
     rate_mib = config.checkpoint_rate_mib_per_second
     rate = max(RATE_BYTES_PER_SECOND_MIN, rate_mib * 1024**2) if rate_mib else None
 
-    luggage = CheckpointReceiver(
+    checkpoints = CheckpointReceiver(
         work=work,
         neighbours=neighbours,
         staging=StagingArea(state_folder, limits),
@@ -203,7 +205,7 @@ def _checkpoint_transfer(
         settings=FetchSettings(rate_bytes_per_second_max=rate),
     )
     serving = CheckpointServer(secret=secrets.token_bytes(SECRET_BYTES), threads=threads)
-    return luggage, CheckpointSender(work, serving, threads, luggage), serving
+    return checkpoints, CheckpointSender(work, serving, threads, checkpoints), serving
 
 
 def _destination(

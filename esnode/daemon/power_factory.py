@@ -35,7 +35,7 @@ def make_power_controller(
 ) -> PowerController:
     """Build the power controller, without I/O."""
     audit = PowerAudit(state_folder / FOLDER, unix_seconds)
-    means = PowerDependencies(
+    deps = PowerDependencies(
         terms=NodePowerSettings(
             settle_seconds=config.power_settle,
             priority=config.power_priority,
@@ -44,7 +44,7 @@ def make_power_controller(
             is_observing=config.power_control != "enforce",
         ),
         gate=PowerGate(),
-        logs=LedgerStore(state_folder, lambda line: means.alarm(line, is_standing=True)),
+        logs=LedgerStore(state_folder, lambda line: deps.alarm(line, is_standing=True)),
         audit=audit,
         clock=boottime_seconds,
         rng=random.Random(secrets.randbits(64)),
@@ -53,7 +53,7 @@ def make_power_controller(
         is_let_go=lambda: hardware.access.refusal is not None,
         wishes=NodeDemandEstimator(priority=config.power_priority),
     )
-    return PowerController(means, _make_hardware(config, hardware, state_folder, means))
+    return PowerController(deps, _make_hardware(config, hardware, state_folder, deps))
 
 
 def _static_reason(config: Config, hardware: Hardware, state_folder: Path) -> str:
@@ -70,7 +70,7 @@ def _static_reason(config: Config, hardware: Hardware, state_folder: Path) -> st
 
 
 def _make_hardware(
-    config: Config, hardware: Hardware, state_folder: Path, means: PowerDependencies
+    config: Config, hardware: Hardware, state_folder: Path, deps: PowerDependencies
 ) -> MachineHardware:
     from esnode.drivers.limits.gpu import GpuLimits
     from esnode.drivers.limits.rapl import RaplLimits
@@ -89,9 +89,9 @@ def _make_hardware(
 
     def tell(told: DeviceNotice) -> None:
         if told.is_alarm:
-            means.alarm(told.line, is_standing=True)
+            deps.alarm(told.line, is_standing=True)
         else:
-            means.audit.add("device", line=told.line)
+            deps.audit.add("device", line=told.line)
 
     return CapWriter(setter, devices, clock=boottime_seconds, tell=tell)
 

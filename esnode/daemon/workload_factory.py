@@ -53,7 +53,7 @@ def make_workloads(
         why_no_preemption=partial(acting.rules_line, "preemption"),
         refusals=heat.refusals,
     )
-    means = WorkloadDependencies(
+    deps = WorkloadDependencies(
         journal=journal,
         adapter=_adapter(hardware, journal),
         placer=placer,
@@ -69,7 +69,7 @@ def make_workloads(
         why_left_on_gpus=GpuContexts(hardware.another_driver).why_left,
         tell=tell,
     )
-    workloads = WorkloadManager(means)
+    workloads = WorkloadManager(deps)
     placer.saved_at = workloads.saved_at
     power.means.wishes.promised_watts = lambda: extra_watts(workloads.book, workloads.snapshot)
     return workloads

@@ -54,7 +54,7 @@ class GpuReleaseManager:
         self._access = access
         self._path = state_folder / FILE
         self._read_boot_id = read_boot_id
-        self._tell = tell
+        self._notify = tell
 
     async def let_go(self, seconds: float) -> GpuReleaseStatus:
         """Release the GPUs for `seconds` (infinity: until `take_up`) and return the status."""
@@ -66,7 +66,9 @@ class GpuReleaseManager:
                 await trio.sleep(POLL_SECONDS)
         held = self.held(trouble)
         log.info("gpus_let_go", still_open=held.files)
-        self._tell("GPUs released by an operator" if not held.files else "GPU release in progress")
+        self._notify(
+            "GPUs released by an operator" if not held.files else "GPU release in progress"
+        )
         return held
 
     async def take_up(self) -> GpuReleaseStatus:
@@ -74,7 +76,7 @@ class GpuReleaseManager:
         trouble = await self._write(self._forget)
         self._access.take_up()
         log.info("gpus_taken_up")
-        self._tell("GPU access resumed")
+        self._notify("GPU access resumed")
         return self.held(trouble)
 
     def held(self, trouble: str = "") -> GpuReleaseStatus:

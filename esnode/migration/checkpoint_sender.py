@@ -39,7 +39,7 @@ class CheckpointSender(CheckpointProvider):
         self._work = work
         self._serving = serving
         self._threads = threads
-        self._luggage = luggage
+        self._checkpoints = luggage
         self._passages = dict[JobId, TransferId]()
 
     async def __call__(self, trip: OutboundMigration) -> Checkpoint | None:
@@ -58,7 +58,7 @@ class CheckpointSender(CheckpointProvider):
             owner_id_of(job.owner),
         )
         try:
-            await self._luggage.lay_out(job)  # the job may have arrived but never started
+            await self._checkpoints.lay_out(job)  # the job may have arrived but never started
             await sync_checkpoint(place, self._threads, owner_id=owner_id)
             taken = await hash_tree(place, self._threads, owner_id=owner_id)
         except (CheckpointRefused, AdapterFailed) as refused:

@@ -153,11 +153,11 @@ class OutboundMigration:
 
     async def run(self) -> None:
         """Run the migration to completion."""
-        means = self.means
-        self.began_unix_seconds = self.began_unix_seconds or means.unix_clock()
+        deps = self.means
+        self.began_unix_seconds = self.began_unix_seconds or deps.unix_clock()
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
-            effects = self.departure.start(means.clock())
+            effects = self.departure.start(deps.clock())
             while True:
                 self._note_step()
                 for effect in effects:
@@ -166,8 +166,8 @@ class OutboundMigration:
                     break
                 effects = await self._next_effects()
             nursery.cancel_scope.cancel()
-        self.ended_unix_seconds = means.unix_clock()
-        means.checkpoint_of.forget(self)
+        self.ended_unix_seconds = deps.unix_clock()
+        deps.checkpoint_of.forget(self)
 
     async def _next_effects(self) -> list[Effect]:
         departure, clock = self.departure, self.means.clock
@@ -306,19 +306,19 @@ class OutboundMigration:
 
     async def _give(self, data_digest: bytes) -> None:
         """Persist the ownership transfer before sending it. This is the point of no return."""
-        means, plan = self.means, self.departure.plan
-        own = means.neighbours.own()
+        deps, plan = self.means, self.departure.plan
+        own = deps.neighbours.own()
         if own is None:
             self._come(PersistFailed(reason="the source node is no longer in a cluster"))
             return
         try:
-            signed = means.neighbours.sign(ownership_token_for(plan, own.node_id, data_digest))
-            await means.work.means.journal.add(
+            signed = deps.neighbours.sign(ownership_token_for(plan, own.node_id, data_digest))
+            await deps.work.means.journal.add(
                 handed_record(
                     plan,
                     signed,
-                    means.neighbours.name_of(plan.to),
-                    now_unix_seconds=means.unix_clock(),
+                    deps.neighbours.name_of(plan.to),
+                    now_unix_seconds=deps.unix_clock(),
                 )
             )
         except (StorageError, InvalidJobTransition, PeerRequestFailed) as failed:

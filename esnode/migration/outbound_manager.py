@@ -238,7 +238,7 @@ class OutboundManager:
 
     def _begin(self, departure: MigrationSource, by: str, cause: str) -> OutboundMigration:
         assert self._nursery is not None
-        means = MigrationDependencies(
+        deps = MigrationDependencies(
             work=self.work,
             neighbours=self.neighbours,
             clock=self.clock,
@@ -246,7 +246,7 @@ class OutboundManager:
             checkpoint_of=self.checkpoint_of,
             tell=self._told,
         )
-        trip = OutboundMigration(means, departure, cause=cause, by=by)
+        trip = OutboundMigration(deps, departure, cause=cause, by=by)
         trip.began_unix_seconds = self.unix_clock()
         self.trips[trip.job] = trip
         self._nursery.start_soon(self._run_trip, trip)

@@ -68,7 +68,7 @@ class CapWriter:
         self._limiter = trio.CapacityLimiter(THREADS_MAX)
         """Cap writes must not wait for trio's default pool, which hung look-ups can exhaust."""
         self._clock = clock
-        self._tell = tell
+        self._notify = tell
         self._told: deque[str] = deque(maxlen=RECENT_NOTICES_MAX)
         self._given_up: dict[str, str] = {}
         """The latest `LimitContested` message per device."""
@@ -157,7 +157,7 @@ class CapWriter:
             self.devices.answered(reply.outcomes, self._clock())
             was_fine, self.journal_fault = self.journal_fault is None, reply.journal_fault
             if was_fine and self._journal_line:
-                self._tell(DeviceNotice(line=self._journal_line, is_alarm=True))
+                self._notify(DeviceNotice(line=self._journal_line, is_alarm=True))
 
     async def _ask(self, request: Request) -> Reply | None:
         try:
@@ -172,7 +172,7 @@ class CapWriter:
 
     def _note_trouble(self, trouble: str | None) -> None:
         if trouble is not None and trouble != self.trouble:
-            self._tell(DeviceNotice(line=trouble, is_alarm=True))
+            self._notify(DeviceNotice(line=trouble, is_alarm=True))
         self.trouble = trouble
 
     def _hear(self, finding: Finding) -> None:
@@ -181,4 +181,4 @@ class CapWriter:
             self._given_up[finding.device] = line
         if line not in self._told:
             self._told.append(line)
-            self._tell(DeviceNotice(line=line, is_alarm=isinstance(finding, LimitContested)))
+            self._notify(DeviceNotice(line=line, is_alarm=isinstance(finding, LimitContested)))

@@ -200,10 +200,10 @@ class PowerController:
 
     async def run(self) -> None:
         """Control this node's power until cancelled."""
-        means = self.means
+        deps = self.means
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(means.audit.run)
-            nursery.start_soon(sync_gate_file, means.gate, means.logs.folder, means.read_boot_id)
+            nursery.start_soon(deps.audit.run)
+            nursery.start_soon(sync_gate_file, deps.gate, deps.logs.folder, deps.read_boot_id)
             await self._discover()
             nursery.start_soon(self._keep_discovering)
             while True:
@@ -247,23 +247,23 @@ class PowerController:
 
     async def _begin_alone(self) -> None:
         """Without a host, enforce the cap from the local ledger if it may hold shares."""
-        means = self.means
-        holds_any = await means.logs.in_thread(means.logs.holds_any)
+        deps = self.means
+        holds_any = await deps.logs.in_thread(deps.logs.holds_any)
         if self.host is not None:
             return
         if not holds_any:
-            if not means.gate.is_governed:
-                means.gate.open()
+            if not deps.gate.is_governed:
+                deps.gate.open()
             return
         if self.static_reason:
             self._say_not_kept()
             return
-        if not means.gate.is_governed:
-            means.gate.close(OFFLINE, is_governed=True)
+        if not deps.gate.is_governed:
+            deps.gate.close(OFFLINE, is_governed=True)
         with trio.move_on_after(OFFLINE_DELAY_SECONDS):
             await self._host_changed.wait()
             return
-        alone = await means.logs.in_thread(open_offline_host, means.logs.state_folder)
+        alone = await deps.logs.in_thread(open_offline_host, deps.logs.state_folder)
         if self._host_changed.is_set():
             return
         with trio.CancelScope() as self._life:
@@ -273,12 +273,12 @@ class PowerController:
                 await self._take_part(alone)
 
     async def _take_part(self, host: ClusterHost | OfflineHost) -> None:
-        means, currency = self.means, rack_domain(host)
+        deps, currency = self.means, rack_domain(host)
         if self.static_reason or isinstance(self.hardware, NoPowerHardware):
-            if await means.logs.in_thread(means.logs.holds_any):
+            if await deps.logs.in_thread(deps.logs.holds_any):
                 self._say_not_kept()
-            elif not means.gate.is_governed:
-                means.gate.open()
+            elif not deps.gate.is_governed:
+                deps.gate.open()
             await self._watch(host, currency, is_once=False)
         while True:
             self._has_news = trio.Event()
@@ -288,9 +288,9 @@ class PowerController:
                 await self._wait_unusable(str(error))
                 continue
             self._named = frozenset()  # from now on, a missing log may belong to a new domain
-            means.heard.read_charters(host, currency)
-            if not means.heard.charters and not any(book.is_open for book in books.values()):
-                means.gate.open()
+            deps.heard.read_charters(host, currency)
+            if not deps.heard.charters and not any(book.is_open for book in books.values()):
+                deps.gate.open()
                 await self._watch(host, currency, is_once=True)
                 continue
             await self._govern(host, currency, books, is_lost=is_lost)
@@ -316,9 +316,9 @@ class PowerController:
 
     async def _hold_lowest(self, reason: str) -> None:
         """Enforce the lowest cap until cancelled, if the node may hold shares."""
-        means, own = self.means, None if self.host is None else self.host.keys.identity.node_id
-        charters = means.heard.charters.values()
-        may_hold = bool(charters) or await means.logs.in_thread(means.logs.holds_any)
+        deps, own = self.means, None if self.host is None else self.host.keys.identity.node_id
+        charters = deps.heard.charters.values()
+        may_hold = bool(charters) or await deps.logs.in_thread(deps.logs.holds_any)
         if may_hold and not isinstance(self.hardware, NoPowerHardware):
             floor = None if own is None else floor_of(charters, own)
             await hold_lowest(self.hardware, floor, reason)

@@ -69,7 +69,7 @@ class PowerGovernor:
         *,
         may_found: bool,
     ) -> None:
-        self._means = means
+        self._deps = means
         self._hardware = hardware
         self._host = host
         self._currency = currency
@@ -118,14 +118,14 @@ class PowerGovernor:
 
     async def run(self) -> None:
         """Run until cancelled or a restart is needed."""
-        means, now = self._means, self._means.clock()
-        means.gate.close(NOT_SET, is_governed=True)
+        deps, now = self._deps, self._deps.clock()
+        deps.gate.close(NOT_SET, is_governed=True)
         log.info("power_governed", rack=self._currency, floor_watts=self.floor_watts)
         with self._scope:
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
                 try:
-                    nursery.start_soon(means.logs.run, self._own, self._kept)
+                    nursery.start_soon(deps.logs.run, self._own, self._kept)
                     self._do(self.power.start(now))
                     await self._begin_cap()
                     nursery.start_soon(self._keep_cap)
@@ -136,8 +136,8 @@ class PowerGovernor:
 
     async def _begin_cap(self) -> None:
         """Give the core the enforced cap and the configured node limit."""
-        terms, in_force = self._means.terms, self._above_floor(await self._hardware.look())
-        now = self._means.clock()
+        terms, in_force = self._deps.terms, self._above_floor(await self._hardware.look())
+        now = self._deps.clock()
         self._do(self.power.observed(in_force, now))
         if terms.limit_watts is not None:
             watts = max(0, terms.limit_watts - self.floor_watts)
@@ -149,14 +149,14 @@ class PowerGovernor:
         self._scope.cancel()
 
     def _kept(self, currency: PowerDomainId, number: int) -> None:
-        self._do(self.power.kept(currency, number, self._means.clock()))
+        self._do(self.power.kept(currency, number, self._deps.clock()))
 
     async def _keep_time(self) -> None:
         """Advance the core at each of its deadlines."""
         while True:
             self._wake = trio.Event()
             due = self.power.deadline()
-            now = self._means.clock()
+            now = self._deps.clock()
             if due is None or due > now:
                 with trio.move_on_after(float("inf") if due is None else due - now):
                     await self._wake.wait()
@@ -167,7 +167,7 @@ class PowerGovernor:
 
     async def _keep_cap(self) -> None:
         """Write requested caps and poll the hardware in between."""
-        arranged = self._means.clock()
+        arranged = self._deps.clock()
         while True:
             with trio.move_on_after(POLL_SECONDS):
                 await self._has_order.wait()
@@ -178,9 +178,9 @@ class PowerGovernor:
                 continue
             if self._has_restarted():
                 return
-            begun = self._means.clock()
+            begun = self._deps.clock()
             in_force = self._above_floor(await self._hardware.look())
-            devices, now = self._hardware.devices, self._means.clock()
+            devices, now = self._hardware.devices, self._deps.clock()
             drawn = self._above_floor(devices.drawn_watts(now))
             self._do(self.power.observed(in_force, now, begun=begun, drawn_watts=drawn))
             self._hear_devices()
@@ -200,8 +200,8 @@ class PowerGovernor:
             self._seen_meanwhile,
             is_overtaken=lambda: self.actuator.is_lower_wanted(order.watts),
         )
-        self._means.counts["cap_writes"] += 1
-        self._means.audit.add(
+        self._deps.counts["cap_writes"] += 1
+        self._deps.audit.add(
             "cap",
             reason=order.reason,
             asked_watts=cap_watts,
@@ -209,22 +209,22 @@ class PowerGovernor:
             in_force_watts=in_force,
         )
         taken = self._hardware.devices.lowered_seconds
-        now = self._means.clock()
+        now = self._deps.clock()
         self._do(self.power.written(self._above_floor(in_force), now, taken_seconds=taken))
 
     def _has_restarted(self) -> bool:
         """Stop the governor and return True if the machine's boot ID changed."""
-        if self._means.read_boot_id() == self._boot_id:
+        if self._deps.read_boot_id() == self._boot_id:
             return False
-        self._means.alarm("the node rebooted and lost its power limits")
-        self._means.gate.close(NOT_SET, is_governed=True)
+        self._deps.alarm("the node rebooted and lost its power limits")
+        self._deps.gate.close(NOT_SET, is_governed=True)
         self._scope.cancel()
         return True
 
     def _seen_meanwhile(self, in_force_watts: int | None, begun: float) -> None:
         if self._has_restarted():
             return
-        in_force, now = self._above_floor(in_force_watts), self._means.clock()
+        in_force, now = self._above_floor(in_force_watts), self._deps.clock()
         drawn = self._above_floor(self._hardware.devices.drawn_watts(now))
         self._do(self.power.observed(in_force, now, begun=begun, drawn_watts=drawn))
         self._hear_devices()
@@ -244,11 +244,11 @@ class PowerGovernor:
 
     def hear_set_back(self) -> None:
         """Handle a newer incarnation of this node in gossip: a clone or a state rollback."""
-        self._means.alarm(
+        self._deps.alarm(
             "peers have seen a newer incarnation of this node: its disk or memory was rolled "
             "back, or another machine is using its key; checking the ledger against peer records"
         )
-        self._do(self.power.doubt(self._means.clock()))
+        self._do(self.power.doubt(self._deps.clock()))
 
     def hear_operators(self) -> None:
         """Schedule a reread of the operator log."""
@@ -268,12 +268,12 @@ class PowerGovernor:
             self._has_news = trio.Event()
 
     def _obey(self, *, are_kept: bool) -> None:
-        heard = self._means.heard
+        heard = self._deps.heard
         heard.read_charters(self._host, self._currency)
         if floor_of(heard.charters.values(), self._own) != self._slot_floor:
             self._scope.cancel()  # restart with the new floor
             return
-        now = self._means.clock()
+        now = self._deps.clock()
         self._do(self.power.hear_charters(heard.charters, now, are_kept=are_kept))
 
     async def _obey_what_is_kept(self) -> None:
@@ -289,12 +289,12 @@ class PowerGovernor:
         try:
             currency, message = decode_message(delivered.message.payload)
         except Malformed:
-            self._means.counts["malformed"] += 1
+            self._deps.counts["malformed"] += 1
             return
-        row, now = row_of(message), self._means.clock()
+        row, now = row_of(message), self._deps.clock()
         with self._guarded(delivered.sender.short):
             if row is not None and row.node_id == delivered.sender:
-                self._means.heard.hear_row(currency, row, now)
+                self._deps.heard.hear_row(currency, row, now)
             self._do(self.power.receive(delivered.sender, currency, message, now))
             self._let_go()
 
@@ -304,8 +304,8 @@ class PowerGovernor:
         try:
             yield
         except Exception as error:
-            self._means.counts["faults"] += 1
-            self._means.alarm(
+            self._deps.counts["faults"] += 1
+            self._deps.alarm(
                 f"dropped a power message from {sender} after an internal error: "
                 f"{type(error).__name__}; report this as a bug"
             )
@@ -313,17 +313,17 @@ class PowerGovernor:
 
     def tick(self, snapshot: Snapshot, rows: Rows) -> None:
         """Process the latest snapshot and peer ledger rows. Called every second."""
-        means, now = self._means, self._means.clock()
+        deps, now = self._deps, self._deps.clock()
         view = self.actuator.view(now)
         devices = self._hardware.devices
-        for line in means.wishes.take(snapshot, devices, is_settled=view.is_settled, now=now):
-            means.alarm(line, is_standing=True)
+        for line in deps.wishes.take(snapshot, devices, is_settled=view.is_settled, now=now):
+            deps.alarm(line, is_standing=True)
         self._is_known = True
         self._want()
         for currency, row in rows:
             with self._guarded(row.node_id.short):
                 self._do(self.power.hear_rows([(currency, row)], now))
-        reading = rack_reading(means.heard, self._currency, self._own, now)
+        reading = rack_reading(deps.heard, self._currency, self._own, now)
         if reading is not None:
             self._do(self.power.measured(self._currency, reading.watts, reading.age_seconds, now))
 
@@ -337,8 +337,8 @@ class PowerGovernor:
         """Report this node's demand, once a snapshot is available."""
         if not self._is_known:
             return
-        devices, now = self._hardware.devices, self._means.clock()
-        wants = self._means.wishes.wants(
+        devices, now = self._hardware.devices, self._deps.clock()
+        wants = self._deps.wishes.wants(
             devices, self.floor_watts, is_short=self.power.is_short, now=now
         )
         self._do(self.power.want(wants, now))
@@ -349,24 +349,24 @@ class PowerGovernor:
         self._wake.set()
 
     def _carry_out(self, effect: Effect) -> None:
-        means = self._means
+        deps = self._deps
         match effect:
             case PersistEntry(currency=currency, number=number, entry=entry):
-                means.logs.keep(currency, number, entry)
+                deps.logs.keep(currency, number, entry)
             case SendMessage():
                 self._send(effect)
             case SetCap():
                 self._order = effect
                 self._has_order.set()
             case _:
-                report_effect(effect, means)
+                report_effect(effect, deps)
 
     def _send(self, effect: SendMessage) -> None:
         payload = fit_message(effect.currency, effect.message)
         if payload is None:
-            self._means.counts["too_large"] += 1
+            self._deps.counts["too_large"] += 1
             if isinstance(effect.message, ClosingMessage):
-                self._means.alarm(
+                self._deps.alarm(
                     f"{effect.currency}: the closing statement does not fit into a datagram, so "
                     "the epoch cannot end; retire fewer nodes at a time, or report this as a bug"
                 )
@@ -387,7 +387,7 @@ class PowerGovernor:
             return  # the next governor resends required messages
         for node_id in to:
             host.submit(host.peer.send_application(node_id, message, host.now))
-            self._means.counts["sent"] += 1
+            self._deps.counts["sent"] += 1
 
 
 def report_effect(effect: Effect, means: PowerDependencies) -> None:

@@ -11,8 +11,8 @@ from esnode.power.status_rack import grade, stranded_watts
 
 def power_status_of(powering: PowerController) -> PowerStatus:
     """Return a snapshot of the controller's state."""
-    means, governed, host = powering.means, powering.governed, powering.host
-    now = means.clock()
+    deps, governed, host = powering.means, powering.governed, powering.host
+    now = deps.clock()
     view = None if governed is None else governed.power.view(now)
     state, detail = _state(powering, view)
     identity = None if host is None else host.keys.identity
@@ -20,8 +20,8 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         identity = governed.identity
     devices = None if isinstance(powering.hardware, NoPowerHardware) else powering.hardware.devices
     is_found = devices is not None and bool(devices.parts())
-    trouble = means.logs.trouble
-    draw = means.wishes.draw
+    trouble = deps.logs.trouble
+    draw = deps.wishes.draw
     return PowerStatus(
         state=state,
         detail=detail,
@@ -29,23 +29,23 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         node="" if identity is None else identity.name,
         rack="" if identity is None else identity.rack,
         node_id=None if identity is None else identity.node_id,
-        is_gate_open=means.gate.is_open,
-        gate_reason=means.gate.reason,
+        is_gate_open=deps.gate.is_open,
+        gate_reason=deps.gate.reason,
         floor_watts=None if governed is None else governed.floor_watts,
         lowest_watts=devices.lowest_watts if devices is not None and is_found else None,
         highest_watts=devices.highest_watts if devices is not None and is_found else None,
-        settle_seconds=means.terms.settle_seconds,
+        settle_seconds=deps.terms.settle_seconds,
         draw_watts=draw.watts,
         draw_source=draw.source,
         is_draw_measured=devices is not None and devices.is_draw_measured,
         settle_seen=None if devices is None else devices.draws.settling.seen,
         view=view,
         devices=() if devices is None else _device_facts(powering),
-        charters=means.heard.charters,
-        rows=means.heard.rows(now),
-        mates=means.heard.mates(now),
-        alarms=(*means.alarms, *(() if trouble is None else (trouble,))),
-        counts=dict(means.counts),
+        charters=deps.heard.charters,
+        rows=deps.heard.rows(now),
+        mates=deps.heard.mates(now),
+        alarms=(*deps.alarms, *(() if trouble is None else (trouble,))),
+        counts=dict(deps.counts),
         has_disk_trouble=trouble is not None,
     )
 
@@ -67,15 +67,15 @@ def rack_power_of(powering: PowerController) -> RackBudgetSummary:
 
 def _state(powering: PowerController, view: PowerView | None) -> tuple[str, str]:
     """Return the node's power state and an explanation."""
-    means = powering.means
-    if means.terms.is_observing:
+    deps = powering.means
+    if deps.terms.is_observing:
         return "observing", powering.static_reason
     if powering.static_reason:
         return "static", powering.static_reason
     if powering.trouble:
         return "unavailable", powering.trouble
     if view is None:
-        if powering.host is None and means.gate.is_governed:
+        if powering.host is None and deps.gate.is_governed:
             if powering.host_trouble:  # failed, not merely starting
                 return "unavailable", f"the cluster service cannot run: {powering.host_trouble}"
             return "starting", "the cluster service is not running; the last cap stays in place"

@@ -79,7 +79,7 @@ class WorkloadManager:
 
     async def run(self) -> None:
         """Manage jobs until cancelled; running jobs outlive the call."""
-        means = self.means
+        deps = self.means
         await self._begin()
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
@@ -88,8 +88,8 @@ class WorkloadManager:
                 self._tend(job, None, await load_usage(self.folder_of(job.id)))
             self.trouble = ""
             self.begun.set()
-            nursery.start_soon(run_retention, means.journal, means.unix_clock, self.tenders)
-            nursery.start_soon(persist_usage, means.meter, self._live, self.folder_of)
+            nursery.start_soon(run_retention, deps.journal, deps.unix_clock, self.tenders)
+            nursery.start_soon(persist_usage, deps.meter, self._live, self.folder_of)
             while True:
                 self._woken = trio.Event()
                 try:
@@ -201,7 +201,7 @@ class WorkloadManager:
         except InvalidJobTransition:
             return _same(self.find(job_id), spec, owner)  # concurrent duplicate submission
         job = self.find(job_id)
-        self._tell("submitted", job, f"by {owner.user or owner.uid}")
+        self._notify("submitted", job, f"by {owner.user or owner.uid}")
         self._has_new_jobs = True
         if len(self.waits) < LONG_QUEUE_COUNT:  # otherwise submissions are scheduled in batches
             self.wake()
@@ -253,7 +253,7 @@ class WorkloadManager:
         except InvalidJobTransition as contradicted:
             raise JobRefused(str(contradicted)) from None
         job = self.find(job_id)
-        self._tell("stopping" if job.is_live else "ended", job, job.reason)
+        self._notify("stopping" if job.is_live else "ended", job, job.reason)
         if job.id in self.tenders:
             self.tenders[job.id].wake()
         self.wake()
@@ -274,7 +274,7 @@ class WorkloadManager:
         except StorageError as failed:
             raise JobRefused(f"Job {job_id} was not resumed: {failed}") from None
         job = self.find(job_id)
-        self._tell("queued again", job, job.reason)
+        self._notify("queued again", job, job.reason)
         self.wake()
         return job
 
@@ -302,15 +302,15 @@ class WorkloadManager:
             await self._start(chosen)
 
     async def _make_room(self, room: PreemptionRequest) -> None:
-        means, waiting = self.means, self.book.get(room.for_job)
+        deps, waiting = self.means, self.book.get(room.for_job)
         if waiting is None or waiting.phase is not Phase.QUEUED:
             return
-        leave = await means.room_rules.ask(room, self.book, self.pids_of)
+        leave = await deps.room_rules.ask(room, self.book, self.pids_of)
         lines = self.waits.get(room.for_job, ())
         self.waits = {**self.waits, room.for_job: (*lines, room.told(leave))}
         if not leave.ticket:
             return
-        means.placer.made_room(room, means.unix_clock())
+        deps.placer.made_room(room, deps.unix_clock())
         for one in room.makings:
             try:
                 await self.stop(
@@ -320,7 +320,7 @@ class WorkloadManager:
             except JobRefused as refused:
                 log.warning("job_keeps_its_place", job=one.job, detail=str(refused))
         assert self._nursery is not None
-        self._nursery.start_soon(means.room_rules.follow, leave.ticket, room, self.book)
+        self._nursery.start_soon(deps.room_rules.follow, leave.ticket, room, self.book)
 
     def pids_of(self, job_id: JobId) -> tuple[int, ...]:
         """Return the job's pids from the last poll."""
@@ -352,28 +352,28 @@ class WorkloadManager:
             self.waits = {**self.waits, job.id: (f"cannot persist the job's start: {failed}",)}
             return
         job = self.find(job.id)
-        self._tell("started", job, ", ".join(job.gpus) or "no GPU")
+        self._notify("started", job, ", ".join(job.gpus) or "no GPU")
         self._tend(job, chosen.given, None)
 
     def _tend(self, job: Job, given: JobAllocation | None, kept: dict[str, Any] | None) -> None:
         assert self._nursery is not None
-        means = self.means
+        deps = self.means
         tender = JobRunner(
             RunnerDependencies(
-                journal=means.journal,
-                adapter=means.adapter,
-                gate=means.gate,
-                unix_clock=means.unix_clock,
-                read_boot_id=means.read_boot_id,
-                drain=means.drain,
-                lay_out=means.lay_out,
-                use_of=means.meter.use_of,
-                why_left_on_gpus=means.why_left_on_gpus,
+                journal=deps.journal,
+                adapter=deps.adapter,
+                gate=deps.gate,
+                unix_clock=deps.unix_clock,
+                read_boot_id=deps.read_boot_id,
+                drain=deps.drain,
+                lay_out=deps.lay_out,
+                use_of=deps.meter.use_of,
+                why_left_on_gpus=deps.why_left_on_gpus,
             ),
             job.id,
         )
         self.tenders[job.id] = tender
-        means.meter.begin(job, kept)
+        deps.meter.begin(job, kept)
         self._nursery.start_soon(self._run_tender, tender, given)
 
     async def _run_tender(self, tender: JobRunner, given: JobAllocation | None) -> None:
@@ -386,10 +386,10 @@ class WorkloadManager:
         self.others.left(tender.gpus)
         if job.phase is not Phase.GONE:  # otherwise the reclaim already emitted an event
             kind = "ended" if job.phase is Phase.ENDED else "queued again"
-            self._tell(kind, job, job.public_reason)
+            self._notify(kind, job, job.public_reason)
         self.wake()
 
-    def _tell(self, kind: str, job: Job, line: str) -> None:
+    def _notify(self, kind: str, job: Job, line: str) -> None:
         log.info("job_" + kind.replace(" ", "_"), job=job.id, name=job.name, detail=line)
         is_over = job.phase is Phase.ENDED and job.result is not None
         self.turns[str(job.result) if is_over else kind] += 1

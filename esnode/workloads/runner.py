@@ -77,7 +77,7 @@ class JobRunner:
     """Starts, monitors and stops one job attempt."""
 
     def __init__(self, means: RunnerDependencies, job: JobId) -> None:
-        self._means = means
+        self._deps = means
         self._id = job
         self._woken = trio.Event()
         self._limiter = trio.CapacityLimiter(1)
@@ -106,7 +106,7 @@ class JobRunner:
     @property
     def job(self) -> Job:
         """The job's persisted state."""
-        job = self._means.journal.book.get(self._id)
+        job = self._deps.journal.book.get(self._id)
         assert job is not None
         return job
 
@@ -167,13 +167,13 @@ class JobRunner:
 
     async def _start(self, given: JobAllocation) -> AttemptEnd | None:
         try:
-            await self._means.lay_out(self.job)
+            await self._deps.lay_out(self.job)
             job = self.job  # reload: the restore may have taken minutes
             if job.stop is not None or not job.is_live:
                 return AttemptEnd(reason=NOT_STARTED, is_own=False, has_run=False)
-            if not self._means.gate.is_open:
-                return AttemptEnd(reason=self._means.gate.reason, is_own=False, has_run=False)
-            self._saw(await self._ask(lambda: self._means.adapter.start(job, given)))
+            if not self._deps.gate.is_open:
+                return AttemptEnd(reason=self._deps.gate.reason, is_own=False, has_run=False)
+            self._saw(await self._ask(lambda: self._deps.adapter.start(job, given)))
         except StartRefused as refused:
             return AttemptEnd(reason=f"cannot start: {refused}", is_own=True, is_refused=True)
         except AdapterFailed as failed:
@@ -188,7 +188,7 @@ class JobRunner:
             if end is not None:
                 return end
             if not self.job.is_live:  # another node owns the job; keep killing it
-                await self._ask(lambda: self._means.adapter.kill(self.job))
+                await self._ask(lambda: self._deps.adapter.kill(self.job))
             stop = self._stop
             if stop is not None and stop.purpose is not self._stopping_for:
                 if self._stopping is not None:
@@ -203,7 +203,7 @@ class JobRunner:
     async def _look(self) -> AttemptEnd | None:
         """Return the attempt's end; None while it runs or its exit is unconfirmed."""
         job = self.job
-        seen = await self._ask(lambda: self._means.adapter.look(job))
+        seen = await self._ask(lambda: self._deps.adapter.look(job))
         self._saw(seen)
         if seen.is_ended:
             return await self._proved(_end_of(seen))
@@ -211,10 +211,10 @@ class JobRunner:
             unsaved = "" if self._has_saved else "no checkpoint within checkpoint.timeout"
             self.trouble = seen.trouble or self._why_unkept or unsaved
             return None
-        is_new_boot = self._means.read_boot_id() != job.boot_id
+        is_new_boot = self._deps.read_boot_id() != job.boot_id
         if not is_new_boot:
-            await self._ask(lambda: self._means.adapter.kill(job))
-        left = await self._ask(lambda: self._means.adapter.why_not_dead(job))
+            await self._ask(lambda: self._deps.adapter.kill(job))
+        left = await self._ask(lambda: self._deps.adapter.why_not_dead(job))
         self.trouble = f"cannot kill the job: {left}" if left else ""
         if left:
             return None
@@ -227,33 +227,33 @@ class JobRunner:
 
     async def _proved(self, end: AttemptEnd) -> AttemptEnd | None:
         """Return `end` once the driver has released the job's GPU contexts."""
-        left = await self._means.why_left_on_gpus(self.job.gpus, self._pids)
+        left = await self._deps.why_left_on_gpus(self.job.gpus, self._pids)
         self.trouble = f"the job has not released its GPUs: {left}" if left else ""
         return None if left else end
 
     async def _end_it(self, purpose: StopPurpose, scope: trio.CancelScope) -> None:
         """Drain, checkpoint, stop and finally kill the job; a cancel skips the first two."""
-        means, job = self._means, self.job
+        deps, job = self._deps, self.job
         assert job.spec is not None
         with scope:
             if purpose is not StopPurpose.CANCEL:
                 if job.spec.adapter == "engine":
                     self.stage = "draining"
                     with trio.move_on_after(job.spec.drain_timeout_seconds):
-                        await means.drain(job)
+                        await deps.drain(job)
                 age_seconds = trio.current_time() - self._saved_at_seconds
                 if job.spec.checkpoint == "app" and age_seconds > SAVED_JUST_NOW_SECONDS:
                     self.stage = "saving"
                     self._has_saved = await self._saved(job, job.spec.checkpoint_timeout_seconds)
             self.stage = "stopping"
-            await self._ask(lambda: means.adapter.stop(job))
+            await self._ask(lambda: deps.adapter.stop(job))
             await trio.sleep(job.spec.stop_grace_seconds + KILL_AFTER_SECONDS)
             while True:
-                await self._ask(lambda: means.adapter.kill(job))
+                await self._ask(lambda: deps.adapter.kill(job))
                 await trio.sleep(KILL_AFTER_SECONDS)
 
     async def _saved(self, job: Job, timeout_seconds: float) -> bool:
-        adapter = self._means.adapter
+        adapter = self._deps.adapter
         assert job.spec is not None
         try:
             with trio.move_on_after(timeout_seconds):
@@ -274,7 +274,7 @@ class JobRunner:
 
     async def _follow_saves(self) -> None:
         """Track the last checkpoint time in a separate thread, since that disk may hang."""
-        job, adapter = self.job, self._means.adapter
+        job, adapter = self.job, self._deps.adapter
         limiter = trio.CapacityLimiter(1)
         while job.spec is not None and job.spec.checkpoint == "app":
             self.saved_unix_seconds = await trio.to_thread.run_sync(
@@ -284,7 +284,7 @@ class JobRunner:
 
     async def _keep(self, end: AttemptEnd) -> None:
         """Persist the exit, retrying until that succeeds, then clean up."""
-        use = self._means.use_of(self.job)
+        use = self._deps.use_of(self.job)
         end = replace(
             end,
             energy_joules=use.energy_joules,
@@ -292,11 +292,11 @@ class JobRunner:
             has_saved=self._has_saved,
         )
         while self.job.is_live:  # otherwise already persisted before an internal error
-            stop, now = self._stop, self._means.unix_clock()
+            stop, now = self._stop, self._deps.unix_clock()
             job = replace(self.job, stop=stop)
             orders = [stop] if stop is not None and stop is not self.job.stop else []
             try:
-                await self._means.journal.add(
+                await self._deps.journal.add(
                     *orders, attempt_end_record(job, end, now_unix_seconds=now)
                 )
                 break
@@ -308,7 +308,7 @@ class JobRunner:
                     break  # already persisted
                 self.trouble = f"the job's exit is not persisted yet: {contradicted}"
                 await trio.sleep(RETRY_SECONDS)
-        await self._ask(lambda: self._means.adapter.clean(self.job))
+        await self._ask(lambda: self._deps.adapter.clean(self.job))
 
     def _saw(self, seen: AttemptStatus) -> None:
         self.seen = seen

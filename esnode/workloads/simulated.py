@@ -31,7 +31,7 @@ class OnSimulatedGpus:
 
     def __init__(self, adapter: Adapter, door: SimulatedLoadTarget) -> None:
         self._adapter = adapter
-        self._door = door
+        self._hardware = door
         self._put: dict[str, int | None] = {}
         """The pid whose load is on each GPU."""
 
@@ -127,7 +127,9 @@ class OnSimulatedGpus:
         memory_bytes: int | None = None,
     ) -> bool:
         try:
-            self._door.set_load(uuid, ratio, kind, owner_pid=owner_pid, memory_bytes=memory_bytes)
+            self._hardware.set_load(
+                uuid, ratio, kind, owner_pid=owner_pid, memory_bytes=memory_bytes
+            )
         except (DriverUnavailable, ValueError):
             return False  # retried on the next poll
         return True

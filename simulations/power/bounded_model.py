@@ -270,16 +270,16 @@ class PowerModel:
         node.limit_watts = _wanted_watts(node)
         node.showing_watts = shown if shown > node.limit_watts else 0
         node.is_told = True
-        self._tell_bound(state, place)
+        self._notify_bound(state, place)
 
     def _let_settle(self, state: PowerModelState, place: int) -> None:
         node = state.nodes[place]
         node.showing_watts = 0
         if node.is_told:
             node.assumed_watts = 0
-            self._tell_bound(state, place)
+            self._notify_bound(state, place)
 
-    def _tell_bound(self, state: PowerModelState, place: int) -> None:
+    def _notify_bound(self, state: PowerModelState, place: int) -> None:
         node = state.nodes[place]
         bound = max(node.limit_watts, node.showing_watts, node.assumed_watts)
         bound = max(0, bound - node.floor_offset_watts)

@@ -257,7 +257,7 @@ class Site:
             node.stop()
         node.is_dead = True
 
-    def _tell(self, nodes: list[PowerNode]) -> None:
+    def _notify(self, nodes: list[PowerNode]) -> None:
         up = [one for one in nodes if one.is_up]
         for node in self.chance.sample(up, min(2, len(up))):
             node.hear_records(self.desk.count)
@@ -276,7 +276,7 @@ class Site:
     def publish(self) -> None:
         """Hand the newest operator records to the checkers and to two nodes."""
         self._budgets_changed()
-        self._tell(list(self.nodes.values()))
+        self._notify(list(self.nodes.values()))
 
     def epoch(self) -> Epoch | None:
         """Return the live nodes' common epoch, or None if they disagree."""
@@ -306,7 +306,7 @@ class Site:
         self.counts["retirements"] += 1
         newcomer.records_kept_count = self.desk.count
         newcomer.start()
-        self._tell([one for one in self.living if one is not newcomer])
+        self._notify([one for one in self.living if one is not newcomer])
 
     def join(self) -> None:
         """Add a node with high demand to an empty slot."""
@@ -325,7 +325,7 @@ class Site:
         self.desk.join(node.node_id, free[0], epoch)
         node.records_kept_count = self.desk.count
         node.start()
-        self._tell(self.living)
+        self._notify(self.living)
 
     def shift(self, ratio: float = 0.5) -> None:
         """Idle a random fraction of the rack and raise the rest to full demand."""

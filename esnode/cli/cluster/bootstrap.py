@@ -324,12 +324,12 @@ def _known_seeds(ctx: click.Context, folder: "OperatorCredentials") -> tuple[str
     from esnode.client import AgentRefused, AgentUnreachable, request_document
 
     hint = "pass the agent's --state-dir, or a member's address with --seed HOST:PORT"
-    door = query_endpoint(ctx)
+    endpoint = query_endpoint(ctx)
     try:
-        document = request_document(door, "/v1/cluster", schema="esnode.cluster_status/")
+        document = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
     except (AgentRefused, AgentUnreachable) as error:
         fail(f"no members are known: {error}; {hint}", code=EXIT_USAGE)
-    with parsing_response(door.shown):
+    with parsing_response(endpoint.shown):
         cluster = document["cluster"]
         if cluster["id"] != str(folder.authority.cluster_id):
             fail(

@@ -167,12 +167,12 @@ def _follow(speaks: OperatorSession, node: dict[str, Any], wait: str) -> bool:
         time.sleep(FOLLOW_SECONDS)
 
 
-def _report_lost_progress(door: "AgentEndpoint") -> None:
+def _report_lost_progress(endpoint: "AgentEndpoint") -> None:
     """Name the jobs that lost progress in recent drains of a node."""
     from esnode.client import AgentRefused, AgentUnreachable, request_document
 
     try:
-        migrations = request_document(door, "/v1/migrations", schema="esnode.migrations/")[
+        migrations = request_document(endpoint, "/v1/migrations", schema="esnode.migrations/")[
             "migrations"
         ]
     except (AgentRefused, AgentUnreachable) as error:
@@ -190,13 +190,13 @@ def _job_counts(node: dict[str, Any]) -> str:
     return f"jobs: {', '.join(parts)}" if parts else "jobs that are not counted yet"
 
 
-def _blocked_jobs(door: "AgentEndpoint", node: dict[str, Any]) -> list[tuple[str, str]]:
+def _blocked_jobs(endpoint: "AgentEndpoint", node: dict[str, Any]) -> list[tuple[str, str]]:
     """Return the jobs that cannot leave and their reasons; empty if the request fails."""
     from esnode.client import AgentRefused, AgentUnreachable, request_document
 
     try:
         document = request_document(
-            door, f"/v1/migrations/held/{node['id']}", schema=STAYING_SCHEMA
+            endpoint, f"/v1/migrations/held/{node['id']}", schema=STAYING_SCHEMA
         )
     except (AgentRefused, AgentUnreachable):
         return []

@@ -41,14 +41,14 @@ def preview_drain(door: AgentEndpoint, node: str | None, *, as_json: bool) -> bo
     return all(plan["verdict"] not in ("blocked", "unknown") for plan in plans)
 
 
-def _fetch_plan(door: AgentEndpoint, node: dict[str, Any]) -> dict[str, Any]:
+def _fetch_plan(endpoint: AgentEndpoint, node: dict[str, Any]) -> dict[str, Any]:
     plan = {"id": node["id"], "name": node["name"], "verdict": "unknown", "jobs": None, "error": ""}
     if node["state"] in ("failed", "left", "removed"):
         return plan | {"error": f"the node is {node['state']}, and jobs may still be running on it"}
     path = f"/v1/cluster/drain-plan/{node['id']}"
     try:
         jobs = request_document(
-            door, path, schema="esnode.drain_plan/", timeout_seconds=TIMEOUT_SECONDS
+            endpoint, path, schema="esnode.drain_plan/", timeout_seconds=TIMEOUT_SECONDS
         )["jobs"]
     except AgentRefused as error:
         return plan | {"error": f"{error}. Check that the agent is reachable and up to date."}

@@ -51,17 +51,17 @@ def events(ctx: click.Context, follow: bool, since: str | None, as_json: bool) -
             start = parse_since(since)
     if after is not None and after < 0:
         raise click.BadParameter("an event id cannot be negative", param_hint="'--since'")
-    door = query_endpoint(ctx)
+    endpoint = query_endpoint(ctx)
     rows = EventLines(colored if wants_color(ctx) else plain, terminal_width())
     if follow:
         try:
             _follow(
-                lambda: query_endpoint(ctx, known=door), after, start, None if as_json else rows
+                lambda: query_endpoint(ctx, known=endpoint), after, start, None if as_json else rows
             )
         except KeyboardInterrupt:
             return
     else:
-        _list(door, after, start, rows, as_json=as_json)
+        _list(endpoint, after, start, rows, as_json=as_json)
 
 
 class EventLines:
@@ -116,7 +116,7 @@ def _what_and_why(event: Mapping[str, Any]) -> tuple[str, str]:
 
 
 def _list(
-    door: "AgentEndpoint",
+    endpoint: "AgentEndpoint",
     after: int | None,
     start: float | None,
     rows: EventLines,
@@ -125,8 +125,8 @@ def _list(
 ) -> None:
     from esnode.client import request_document
 
-    document = request_document(door, PATH, schema=SCHEMA)
-    with parsing_response(door.shown):
+    document = request_document(endpoint, PATH, schema=SCHEMA)
+    with parsing_response(endpoint.shown):
         shown = [
             one
             for one in document["events"]

@@ -174,11 +174,11 @@ def leave(ctx: click.Context, is_sure: bool, as_json: bool) -> None:
     """
     from esnode.client import AgentStopped, request_document
 
-    door = control_endpoint(ctx)
+    endpoint = control_endpoint(ctx)
     confirm("Take this machine out of its cluster?", is_sure=is_sure)
     try:
         left = request_document(
-            door,
+            endpoint,
             "/v1/control/cluster/leave",
             schema="esnode.cluster_leave/",
             order={},

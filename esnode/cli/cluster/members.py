@@ -38,9 +38,9 @@ def members(ctx: click.Context, as_json: bool) -> None:
     """
     from esnode.client import request_document
 
-    door = query_endpoint(ctx)
-    document = request_document(door, "/v1/cluster", schema=SCHEMA)
-    with parsing_response(door.shown):
+    endpoint = query_endpoint(ctx)
+    document = request_document(endpoint, "/v1/cluster", schema=SCHEMA)
+    with parsing_response(endpoint.shown):
         rows = sorted(document["nodes"], key=lambda node: (str(node["rack"]), str(node["name"])))
         code = exit_code(document, None)
     if as_json:
@@ -77,9 +77,9 @@ def rack(ctx: click.Context, /, rack_id: str, as_json: bool, **looks: Any) -> No
     with usage_errors():
         wish = parse_status_options(ctx, "nodes", **looks)
     path = f"/v1/racks/{quote(parse_rack(rack_id))}"
-    door = query_endpoint(ctx)
-    document = request_document(door, path, schema="esnode.rack_status/")
-    with parsing_response(door.shown):
+    endpoint = query_endpoint(ctx)
+    document = request_document(endpoint, path, schema="esnode.rack_status/")
+    with parsing_response(endpoint.shown):
         document = document | {"nodes": selected_rows(document["nodes"], wish)}
         screen, state = _render(document, wish), document["rack"]["state"]
     echo(json.dumps(document, indent=2) if as_json else screen)

@@ -253,9 +253,9 @@ def log(ctx: click.Context, as_json: bool) -> None:
     """
     from esnode.cli.shared.operator_log import fetch_log
 
-    door = query_endpoint(ctx)
-    document = fetch_log(door)
-    with parsing_response(door.shown):
+    endpoint = query_endpoint(ctx)
+    document = fetch_log(endpoint)
+    with parsing_response(endpoint.shown):
         lines = [cell_text(record["line"]) for record in document["records"]]
         forks = [cell_text(fork) for fork in document.get("forks") or ()]
     if as_json:

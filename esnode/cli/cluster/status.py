@@ -201,12 +201,14 @@ def _reader(
     return read
 
 
-def _read(door: "AgentEndpoint", path: str, seconds: float, wish: StatusOptions) -> dict[str, Any]:
+def _read(
+    endpoint: "AgentEndpoint", path: str, seconds: float, wish: StatusOptions
+) -> dict[str, Any]:
     """Fetch the status document, with its rows filtered and sorted."""
     from esnode.client import request_document
 
-    document = request_document(door, path, schema=SCHEMA, timeout_seconds=seconds)
-    with parsing_response(door.shown):
+    document = request_document(endpoint, path, schema=SCHEMA, timeout_seconds=seconds)
+    with parsing_response(endpoint.shown):
         # Validate the fields that rendering relies on.
         _ = document["cluster"]["state"], document["cluster"]["nodes"], document["warnings"]
         name = "racks" if wish.parts == ("racks",) else "nodes"

@@ -40,7 +40,7 @@ class Chaos:
         elif self._next_seconds is None:
             self._next_seconds = now + UP_SECONDS
         elif now >= self._next_seconds:
-            self._victim = self._strike(now)
+            self._victim = self._inject_fault(now)
 
     def end(self) -> None:
         """Restore the current victim."""
@@ -48,7 +48,7 @@ class Chaos:
             self._mend(self._victim.machine)
             self._victim = None
 
-    def _strike(self, now: float) -> _Victim | None:
+    def _inject_fault(self, now: float) -> _Victim | None:
         running = [one for one in self._machines if one.is_running]
         if not running:
             return None

@@ -35,10 +35,10 @@ def jobs(ctx: click.Context, *, is_all: bool, as_json: bool) -> None:
     """
     from esnode.client import request_document
 
-    door = query_endpoint(ctx)
+    endpoint = query_endpoint(ctx)
     path = f"{PATH}?all=1" if is_all else PATH
-    document = request_document(door, path, schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS)
-    with parsing_response(door.shown):
+    document = request_document(endpoint, path, schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS)
+    with parsing_response(endpoint.shown):
         screen = _table(document["jobs"])
         missing = list(_missing(document["nodes"]))
     if as_json:

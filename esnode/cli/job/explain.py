@@ -44,16 +44,16 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
       esnode job explain ticker
     """
     located = locate_job(ctx, socket_path, job)
-    door = located.owner.door
-    document = {**fetch_job(door, located.id), "node_name": located.owner.name or None}
+    endpoint = located.owner.door
+    document = {**fetch_job(endpoint, located.id), "node_name": located.owner.name or None}
     if document["phase"] == "gone" and document["to_node"]:
-        document["to_node"] = fetch_trace(door, document["id"])["node_name"]
-    explained = _explained(door, document)
-    places = _fetch_candidates(door, document)
+        document["to_node"] = fetch_trace(endpoint, document["id"])["node_name"]
+    explained = _explained(endpoint, document)
+    places = _fetch_candidates(endpoint, document)
     for node in located.nodes[:-1]:
         if not node.is_remote:  # the node that placed the job knows why
             places = places or _fetch_candidates(node.door, document)
-    decisions, indices = _decisions(door, document["id"])
+    decisions, indices = _decisions(endpoint, document["id"])
     if as_json:
         echo(json.dumps({**explained, "job": document, "places": places, "decisions": decisions}))
         return
@@ -80,19 +80,19 @@ def power_cap_line(cap: dict[str, int]) -> str:
     )
 
 
-def _explained(door: "AgentEndpoint", document: dict[str, Any]) -> dict[str, Any]:
+def _explained(endpoint: "AgentEndpoint", document: dict[str, Any]) -> dict[str, Any]:
     from esnode.client import request_document
 
     if document["phase"] not in HELD:
         return {"schema": f"{EXPLAINED_SCHEMA}1", "terms": [], "filters": [], "gpus": []}
-    return request_document(door, f"{PATH}/{document['id']}/explain", schema=EXPLAINED_SCHEMA)
+    return request_document(endpoint, f"{PATH}/{document['id']}/explain", schema=EXPLAINED_SCHEMA)
 
 
-def _fetch_candidates(door: "AgentEndpoint", document: dict[str, Any]) -> dict[str, Any] | None:
+def _fetch_candidates(endpoint: "AgentEndpoint", document: dict[str, Any]) -> dict[str, Any] | None:
     """Fetch the results of the last cluster placement attempt; None if there was none."""
     from esnode.client import request_document
 
-    found = request_document(door, f"{PATH}/{document['id']}/options", schema=OPTIONS_SCHEMA)
+    found = request_document(endpoint, f"{PATH}/{document['id']}/options", schema=OPTIONS_SCHEMA)
     return found if found["options"] else None
 
 
@@ -110,14 +110,14 @@ def _candidate_lines(places: dict[str, Any] | None) -> list[str]:
 
 
 def _decisions(
-    door: "AgentEndpoint", job: str
+    endpoint: "AgentEndpoint", job: str
 ) -> tuple[list[dict[str, Any]], dict[str, int | None]]:
     """Fetch recent guardrail decisions about the job, and GPU indices by UUID."""
     from esnode.cli.control import PATH as RULES
     from esnode.cli.control import SCHEMA
     from esnode.client import request_document
 
-    document = request_document(door, RULES, schema=SCHEMA)
+    document = request_document(endpoint, RULES, schema=SCHEMA)
     about = [one for one in document["decisions"] if job in (*one["about"], *one["target"].split())]
     return about, document.get("gpu_indices", {})
 

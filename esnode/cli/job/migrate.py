@@ -76,17 +76,21 @@ def migrate(
     from esnode.client import request_document
 
     found = locate_job(ctx, socket_path, job)
-    door, job_id = found.owner.door, found.id
+    endpoint, job_id = found.owner.door, found.id
     order = {"dry_run": dry_run, **({"to": to} if to else {})}
     send = partial(
-        request_document, door, f"{PATH}/{job_id}/move", order=order, timeout_seconds=PLACE_SECONDS
+        request_document,
+        endpoint,
+        f"{PATH}/{job_id}/move",
+        order=order,
+        timeout_seconds=PLACE_SECONDS,
     )
     if dry_run:
         document = send(schema=OPTIONS_SCHEMA)
         echo(json.dumps(document) if as_json else options_text(document))
         return
     again = f"esnode migrate {job_id}" + (f" --to {shlex.quote(to)}" if to else "")
-    with explain_if_migrated(door, job_id, again, to=to):
+    with explain_if_migrated(endpoint, job_id, again, to=to):
         document = send(schema=MOVES_SCHEMA)
     trip = document["migrations"][0]
     with message_on_interrupt(
@@ -94,9 +98,9 @@ def migrate(
     ):
         if not no_wait:
             # For a replicated server, the migration steps belong to the replacement job.
-            trip = _follow(door, trip, is_shown=not as_json and trip["job"] == job_id)
+            trip = _follow(endpoint, trip, is_shown=not as_json and trip["job"] == job_id)
         if trip["job"] != job_id:
-            _wait_for_replacement(ctx, door, trip, is_waiting=not no_wait, as_json=as_json)
+            _wait_for_replacement(ctx, endpoint, trip, is_waiting=not no_wait, as_json=as_json)
             return
     if as_json:
         echo(json.dumps({"schema": document["schema"], "migrations": [trip]}))
@@ -123,10 +127,10 @@ def migrations(
     """
     from esnode.client import request_document
 
-    door = control_endpoint(ctx, socket_path)
-    document = request_document(door, MOVES_PATH, schema=MOVES_SCHEMA)
+    endpoint = control_endpoint(ctx, socket_path)
+    document = request_document(endpoint, MOVES_PATH, schema=MOVES_SCHEMA)
     if job is not None:
-        job_id = find_job(door, job)
+        job_id = find_job(endpoint, job)
         document["migrations"] = [one for one in document["migrations"] if one["job"] == job_id]
         for name in ("places", "held"):
             document[name] = [one for one in document[name] if one["job"] == job_id]
@@ -154,7 +158,7 @@ def migrations(
         )
 
 
-def _follow(door: "AgentEndpoint", trip: dict[str, Any], *, is_shown: bool) -> dict[str, Any]:
+def _follow(endpoint: "AgentEndpoint", trip: dict[str, Any], *, is_shown: bool) -> dict[str, Any]:
     """Poll a migration until it ends, printing its progress."""
     told = ""
     began: tuple[float, int] | None = None
@@ -170,7 +174,7 @@ def _follow(door: "AgentEndpoint", trip: dict[str, Any], *, is_shown: bool) -> d
         if trip["outcome"] is not None:
             return trip
         time.sleep(POLL_SECONDS)
-        found = _fetch_migrations(door)["migrations"]
+        found = _fetch_migrations(endpoint)["migrations"]
         same = [one for one in found if one["decision"] == trip["decision"]]
         if not same:
             fail(
@@ -180,16 +184,18 @@ def _follow(door: "AgentEndpoint", trip: dict[str, Any], *, is_shown: bool) -> d
         trip = same[0]
 
 
-def _fetch_migrations(door: "AgentEndpoint") -> dict[str, Any]:
+def _fetch_migrations(endpoint: "AgentEndpoint") -> dict[str, Any]:
     """Fetch the migrations, with a long timeout in case the agent is busy."""
     from esnode.client import request_document
 
-    return request_document(door, MOVES_PATH, schema=MOVES_SCHEMA, timeout_seconds=FOLLOW_SECONDS)
+    return request_document(
+        endpoint, MOVES_PATH, schema=MOVES_SCHEMA, timeout_seconds=FOLLOW_SECONDS
+    )
 
 
 def _wait_for_replacement(
     ctx: click.Context,
-    door: "AgentEndpoint",
+    endpoint: "AgentEndpoint",
     trip: dict[str, Any],
     *,
     is_waiting: bool,
@@ -199,7 +205,7 @@ def _wait_for_replacement(
     told = ""
     is_given = trip["outcome"] in ("released", None)
     while True:
-        document = _fetch_migrations(door)
+        document = _fetch_migrations(endpoint)
         found = [one for one in document.get("replacements", ()) if one["copy"] == trip["job"]]
         line = _copy_line(found[0]) if found else f"{trip['name']}: its replacement is scheduled"
         is_over = bool(found) and found[0]["stage"] in COPY_OVER

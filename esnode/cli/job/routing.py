@@ -90,10 +90,10 @@ def search_jobs(
     """
     from esnode.client import AgentRefused, request_document
 
-    door = control_endpoint(ctx, socket_path)
-    records = matching_jobs(fetch_jobs(door)["jobs"], text)
+    endpoint = control_endpoint(ctx, socket_path)
+    records = matching_jobs(fetch_jobs(endpoint)["jobs"], text)
     local = [
-        LocatedJob(id=record["id"], nodes=(JobNode(name="", door=door, record=record),))
+        LocatedJob(id=record["id"], nodes=(JobNode(name="", door=endpoint, record=record),))
         for record in records
     ]
     if records and all(record["phase"] in OWNED_PHASES for record in records):
@@ -103,7 +103,7 @@ def search_jobs(
     path = f"/v1/control/jobs/locate?job={quote(text, errors='replace')}"
     try:
         found = request_document(
-            door, path, schema="esnode.job_locations/", timeout_seconds=LOCATE_SECONDS
+            endpoint, path, schema="esnode.job_locations/", timeout_seconds=LOCATE_SECONDS
         )
     except AgentRefused as refused:
         if refused.status == 404 or refused.code == "no-cluster":  # 404: an older agent
@@ -113,7 +113,7 @@ def search_jobs(
     histories = _histories(found["jobs"], found["unreachable"])
 
     def node_of(record: Mapping[str, Any]) -> JobNode:
-        routed = endpoint_for_node(ctx, door, via=found["node"], to=record["node"])
+        routed = endpoint_for_node(ctx, endpoint, via=found["node"], to=record["node"])
         return JobNode(name=record["node_name"], door=routed, record=record)
 
     return [

@@ -93,8 +93,8 @@ def submit(
 
     words = _after_dashes(file, command)
     spec = _spec_of_command(words, given) if words else _spec_of_file(file, given)
-    door = control_endpoint(ctx, socket_path)
-    document = _submit_spec(door, spec)
+    endpoint = control_endpoint(ctx, socket_path)
+    document = _submit_spec(endpoint, spec)
     job_id = str(document["id"])
     for note in () if as_json else spec_notes(spec):
         echo(f"note: {note}", err=True)
@@ -104,7 +104,7 @@ def submit(
             f"job {job_id} ({document['name']}) continues: follow it with `esnode job logs -f "
             f"{again}`, or stop it with `esnode job stop {again}`"
         ):
-            document = _wait(door, job_id)
+            document = _wait(endpoint, job_id)
     if as_json:
         echo(json.dumps(document))
     elif is_waiting:
@@ -209,7 +209,7 @@ def _text_of(file: str) -> str:
         raise SpecRefused((str(error),)) from None
 
 
-def _submit_spec(door: "AgentEndpoint", spec: "JobSpec") -> dict[str, Any]:
+def _submit_spec(endpoint: "AgentEndpoint", spec: "JobSpec") -> dict[str, Any]:
     from esnode.client import AgentStopped, AgentUnreachable, request_document
     from esnode.workloads.ids import make_job_id
     from esnode.workloads.spec_parser import document_of
@@ -220,7 +220,7 @@ def _submit_spec(door: "AgentEndpoint", spec: "JobSpec") -> dict[str, Any]:
     for number in range(1, TRIES + 1):
         try:
             with message_on_interrupt(unknown):
-                return request_document(door, PATH, schema=JOB_SCHEMA, order=order)
+                return request_document(endpoint, PATH, schema=JOB_SCHEMA, order=order)
         except AgentUnreachable as error:
             is_stopped = isinstance(error, AgentStopped)
             if is_stopped and number == 1:
@@ -231,7 +231,7 @@ def _submit_spec(door: "AgentEndpoint", spec: "JobSpec") -> dict[str, Any]:
     raise AssertionError("the last attempt returns or raises")
 
 
-def _wait(door: "AgentEndpoint", job_id: str) -> dict[str, Any]:
+def _wait(endpoint: "AgentEndpoint", job_id: str) -> dict[str, Any]:
     """Wait until the job ends, on any node, and return its document."""
     from esnode.client import AgentUnreachable
 
@@ -239,10 +239,10 @@ def _wait(door: "AgentEndpoint", job_id: str) -> dict[str, Any]:
     while True:
         pause_seconds = WATCH_SECONDS
         try:
-            document = fetch_job(door, job_id)
+            document = fetch_job(endpoint, job_id)
             if document["phase"] == "gone":
                 pause_seconds = WATCH_ELSEWHERE_SECONDS
-                found = fetch_trace(door, job_id)
+                found = fetch_trace(endpoint, job_id)
                 line = trace_line(found)
                 document |= {
                     "phase": found["phase"],

@@ -87,8 +87,8 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
       esnode job show ticker
     """
     found = locate_job(ctx, socket_path, job, with_history=True)
-    door = found.owner.door
-    document = {**fetch_job(door, found.id), "node_name": found.owner.name or None}
+    endpoint = found.owner.door
+    document = {**fetch_job(endpoint, found.id), "node_name": found.owner.name or None}
     # Each node records the losses of its own attempts.
     records = [*(node.record for node in found.nodes), document]
     latest = max(records, key=lambda record: record.get("progress_lost_at") or "")
@@ -100,7 +100,7 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
         echo(f"{name:<12}{one_line(value)}")
     if document["phase"] == "gone" and document["to_node"]:
         command = f"esnode job show {document['id']}"
-        note(f"the job {location_hint(fetch_trace(door, document['id']), command)}")
+        note(f"the job {location_hint(fetch_trace(endpoint, document['id']), command)}")
 
 
 @click.command()
@@ -131,16 +131,16 @@ def top(ctx: click.Context, socket_path: str | None, *, once: bool) -> None:
     \b
       esnode job top
     """
-    door = control_endpoint(ctx, socket_path)
+    endpoint = control_endpoint(ctx, socket_path)
     with until_interrupted():
-        _top(door, is_live=sys.stdout.isatty() and not once)
+        _top(endpoint, is_live=sys.stdout.isatty() and not once)
 
 
-def _top(door: "AgentEndpoint", *, is_live: bool) -> None:
+def _top(endpoint: "AgentEndpoint", *, is_live: bool) -> None:
     before: dict[str, tuple[float, float]] = {}
     while True:
         now = unix_seconds()
-        document = fetch_jobs(door)
+        document = fetch_jobs(endpoint)
         jobs = [one for one in document["jobs"] if one["state"] in LIVE_STATES]
         rows = [_top_row(one, before.get(one["id"]), now) for one in jobs]
         before = {

@@ -32,9 +32,9 @@ def explain(ctx: click.Context, node: str | None, as_json: bool) -> None:
     """
     from esnode.power.admin.explanation import explain as sentences_of
 
-    door = query_endpoint(ctx)
-    document = read_power(door)
-    with parsing_response(door.shown):
+    endpoint = query_endpoint(ctx)
+    document = read_power(endpoint)
+    with parsing_response(endpoint.shown):
         name = node or str(document["node"])
         sentences = [cell_text(one) for one in sentences_of(document, name)]
     if as_json:

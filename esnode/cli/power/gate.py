@@ -45,10 +45,10 @@ def gate(ctx: click.Context, timeout: str, as_json: bool, socket_path: str | Non
     """
     ends = monotonic_seconds() + seconds_of("--timeout", timeout)
     began = monotonic_seconds()
-    door = control_endpoint(ctx, socket_path)
+    endpoint = control_endpoint(ctx, socket_path)
     told = ""
     while True:
-        is_open, line = query_gate(door, max(0.1, ends - monotonic_seconds()))
+        is_open, line = query_gate(endpoint, max(0.1, ends - monotonic_seconds()))
         if is_open:
             break
         now = monotonic_seconds()

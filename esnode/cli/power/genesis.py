@@ -164,10 +164,10 @@ def _print_proposal(ctx: click.Context, rack: str | None, budget: str | None) ->
         watts = None if budget is None else read_watts(budget)
     except BadQuantity as bad:
         fail(f"--budget {bad}", code=EXIT_USAGE)
-    door = query_endpoint(ctx)
-    cluster = request_document(door, "/v1/cluster", schema="esnode.cluster_status/")
-    power = read_power(door)
-    with parsing_response(door.shown):
+    endpoint = query_endpoint(ctx)
+    cluster = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
+    power = read_power(endpoint)
+    with parsing_response(endpoint.shown):
         machines, own = read_machines(cluster), read_local_bounds(power)
     proposal = propose(rack or str(power["rack"]), machines, own, budget_watts=watts)
     echo(write_proposal(proposal), nl=False)

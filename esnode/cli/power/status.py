@@ -58,12 +58,12 @@ def status(
     cannot set its cap; 3 agent not reachable.
     """
     paint = colored if wants_color(ctx) else plain
-    door = query_endpoint(ctx)
-    read = partial(_read_rack, door, rack)
+    endpoint = query_endpoint(ctx)
+    read = partial(_read_rack, endpoint, rack)
 
     def show(document: dict[str, Any]) -> str:
         look = TableStyle(width=terminal_width(), units=Units(units), paint=paint)
-        with parsing_response(door.shown):
+        with parsing_response(endpoint.shown):
             if "asked_rack" in document:
                 return render_other_rack(document["rack"], str(document["asked_rack"]), look)
             return render(document, look, has_gpus=has_gpus)
@@ -90,17 +90,17 @@ def exit_code(document: dict[str, Any]) -> int:
     return EXIT_DEGRADED if is_bad else 0
 
 
-def _read_rack(door: "AgentEndpoint", rack: str | None) -> dict[str, Any]:
+def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> dict[str, Any]:
     """Fetch the power document of the local rack, or the totals and slots of another."""
     from esnode.client import AgentRefused, request_document
 
     if rack is None:
-        return read_power(door)
-    document = request_document(door, "/v1/cluster", schema="esnode.cluster_status/")
-    with parsing_response(door.shown):
+        return read_power(endpoint)
+    document = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
+    with parsing_response(endpoint.shown):
         asked = str(document["asked"]["rack"])
         if asked == rack:
-            return read_power(door)
+            return read_power(endpoint)
         found = next((one for one in document["racks"] if one["id"] == rack), None)
         if found is None:
             known = ", ".join(str(one["id"]) for one in document["racks"]) or "none"
@@ -108,7 +108,7 @@ def _read_rack(door: "AgentEndpoint", rack: str | None) -> dict[str, Any]:
         shown = {"schema": "esnode.power_rack/1", "asked_rack": asked, "rack": found}
     try:
         detail = request_document(
-            door, f"/v1/racks/{quote(rack)}/power", schema="esnode.power_rack/"
+            endpoint, f"/v1/racks/{quote(rack)}/power", schema="esnode.power_rack/"
         )
     except AgentRefused as error:
         if error.status != 404:  # 404: an older agent, which only has totals

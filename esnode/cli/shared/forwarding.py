@@ -32,7 +32,7 @@ def endpoint_for_node(
 
 def _wrap(
     ctx: click.Context,
-    door: "AgentEndpoint",
+    endpoint: "AgentEndpoint",
     via: str,
     to: str,
     path: str,
@@ -43,7 +43,7 @@ def _wrap(
     from esnode.migration.forwarding_wire import JobRequest, seal
 
     if _OPERATOR_KEYS not in ctx.meta:
-        ctx.meta[_OPERATOR_KEYS] = _operator_keys(ctx.meta.get(OPERATOR_DIR), door)
+        ctx.meta[_OPERATOR_KEYS] = _operator_keys(ctx.meta.get(OPERATOR_DIR), endpoint)
     request = JobRequest(
         via=via,
         to=to,
@@ -55,7 +55,7 @@ def _wrap(
     return dict(msgspec.to_builtins(seal(request, ctx.meta[_OPERATOR_KEYS])))
 
 
-def _operator_keys(folder: str | None, door: "AgentEndpoint") -> "OperatorKeys | None":
+def _operator_keys(folder: str | None, endpoint: "AgentEndpoint") -> "OperatorKeys | None":
     """Load the named operator key, or the caller's key for this cluster if there is one."""
     from cluster.base.files import CredentialsError, authority_folder
     from cluster.identity.credentials import load_operator
@@ -64,7 +64,7 @@ def _operator_keys(folder: str | None, door: "AgentEndpoint") -> "OperatorKeys |
     if folder is not None:
         return load_operator(Path(folder)).operator_keys
     status = request_document(
-        door, "/v1/cluster", schema="esnode.cluster_status/", timeout_seconds=STATUS_SECONDS
+        endpoint, "/v1/cluster", schema="esnode.cluster_status/", timeout_seconds=STATUS_SECONDS
     )
     path = authority_folder(config_home(), status["cluster"]["name"])
     try:

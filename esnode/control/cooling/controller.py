@@ -76,7 +76,7 @@ class CoolingController:
         self._work = work
         self._interval_seconds = interval_seconds
         self._unix_clock = unix_clock
-        self._tell = tell
+        self._notify = tell
         self._folder = acting.folder
         self._open: dict[str, _Episode] = {}
         self._kept_at = 0.0
@@ -383,7 +383,7 @@ class CoolingController:
 
     def _say(self, line: str) -> None:
         log.warning("heat", detail=line)
-        self._tell(line)
+        self._notify(line)
 
     def _say_once(self, opened: _Episode, line: str) -> None:
         if line not in opened.told:

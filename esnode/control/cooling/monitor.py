@@ -31,7 +31,7 @@ class ThermalMonitor:
         """`rules_line` returns why a controller cannot act; `tell` receives state changes."""
         self._care = ThermalPolicy(settings)
         self._rules_line = rules_line
-        self._tell = tell
+        self._notify = tell
         self._words: dict[str, str] = {}
         self.cares: tuple[ThermalDecision, ...] = ()
         """One per GPU seen or restored from disk."""
@@ -74,7 +74,7 @@ class ThermalMonitor:
                 end = f" (no action taken: {why_not})" if why_not else ""
                 lines = "; ".join(one.lines)
                 log.warning("gpu_heat", gpu=one.gpu, word=one.word, before=before, detail=lines)
-                self._tell(f"GPU {one.gpu} is {one.word}, was {before}: {lines}{end}")
+                self._notify(f"GPU {one.gpu} is {one.word}, was {before}: {lines}{end}")
 
     def settle(self, gpu: str, ceiling_watts: int | None) -> None:
         """Record the applied limit when it differs from the policy's target."""

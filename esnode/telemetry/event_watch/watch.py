@@ -74,7 +74,7 @@ class EventWatch:
     """Collects, persists and serves this node's hardware events."""
 
     def __init__(self, means: EventWatchDependencies) -> None:
-        self._means = means
+        self._deps = means
         self._folder: Path | None = means.folder / FOLDER
         self._book = EventTracker()
         self._recorder = FlightRecorder()
@@ -127,7 +127,7 @@ class EventWatch:
 
     def tick(self, snapshot: Snapshot) -> None:
         """Update GPU addresses, detect GPU resets and feed the flight recorder."""
-        now = self._means.clocks.unix_seconds()
+        now = self._deps.clocks.unix_seconds()
         inventory = snapshot.gpu_inventory
         if inventory is not None and inventory is not self._inventory:
             self._inventory = inventory
@@ -144,7 +144,7 @@ class EventWatch:
 
     def stats(self) -> EventStats:
         """Return the event counters for `/metrics`."""
-        served, has_log = self._served, bool(self._means.kernel_log_path)
+        served, has_log = self._served, bool(self._deps.kernel_log_path)
         return EventStats(
             counts=served.book.counts,
             is_listening=any(one.progress.status().state == "ok" for one in self._sources),
@@ -183,7 +183,7 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
         for one in resolved:
             self._book.settle(one.gpu)
             log.info("gpu_resolved", gpu=one.gpu, detail=one.line)
-            self._means.tell(f"GPU {one.gpu} fault cleared by an operator: {one.line}")
+            self._deps.tell(f"GPU {one.gpu} fault cleared by an operator: {one.line}")
         if resolved:
             self._urgent.set()
         return [one.line for one in resolved]
@@ -195,8 +195,8 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
         return await trio.to_thread.run_sync(flight_files.load_recording, self._folder, event_id)
 
     def _take(self, findings: list[Finding]) -> None:
-        now = self._means.clocks.unix_seconds()
-        booted_at = self._means.clocks.booted_at()
+        now = self._deps.clocks.unix_seconds()
+        booted_at = self._deps.clocks.booted_at()
         for event in self._book.take(findings, now, booted_at=booted_at):
             if event.at_unix_seconds >= booted_at:  # skip events of earlier boots
                 self._announce(event, now)
@@ -214,7 +214,7 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
         if not event.is_serious:
             return
         where = f"GPU {event.device}: " if event.device else ""
-        self._means.tell(f"{where}{title}: {meaning.advice}")
+        self._deps.tell(f"{where}{title}: {meaning.advice}")
         if event.device and now - event.at_unix_seconds <= FRESH_SECONDS:
             flight = self._recorder.begin(event.id, event.device, now)
             if flight is not None:
@@ -222,7 +222,7 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
 
     def _remember(self) -> None:
         """Load the persisted state. Runs in a thread before the sources start."""
-        self._boot_id = self._means.read_boot_id()
+        self._boot_id = self._deps.read_boot_id()
         if self._folder is None:
             return
         memory = StoredEventState()
@@ -275,7 +275,7 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
         self, folder: Path, memory: StoredEventState, flights: list[FlightRecording]
     ) -> None:
         """Write the state and recordings. Runs in a thread."""
-        self._boot_id = self._means.read_boot_id()  # a simulated machine can reboot
+        self._boot_id = self._deps.read_boot_id()  # a simulated machine can reboot
         try:
             save_event_state(folder, replace(memory, boot_id=self._boot_id))
             self._kept = memory
