@@ -17,7 +17,7 @@ from esnode.migration.peers import MigrationPeers, PeerNode
 from esnode.migration.reclaim import PeerJobRecord
 from esnode.migration.replacement import Replacement
 from esnode.migration.tracing import Trace
-from esnode.runtime.times import utc_text
+from esnode.runtime.times import optional_utc_text
 from esnode.workloads.job import Job
 from esnode.workloads.outcome import FAILED_SAVES
 
@@ -50,9 +50,9 @@ def describe_migration(trip: OutboundMigration, name: str) -> dict[str, Any]:
         "loss": trip.loss or None,
         "is_save_failed": trip.loss in FAILED_SAVES,
         "waiting_for": None if tender is None else tender.waiting_for or None,
-        "began_at": _time(trip.began_unix_seconds or None),
-        "ended_at": _time(trip.ended_unix_seconds),
-        "down_since": _time(trip.down_since_unix_seconds),
+        "began_at": optional_utc_text(trip.began_unix_seconds or None),
+        "ended_at": optional_utc_text(trip.ended_unix_seconds),
+        "down_since": optional_utc_text(trip.down_since_unix_seconds),
         "step_seconds": {name: round(one, 3) for name, one in trip.step_seconds.items()},
         "checkpoint_bytes": None if checkpoint is None else checkpoint.data_bytes,
         "verified_bytes": departure.verified_bytes,
@@ -81,7 +81,7 @@ def describe_replacement(one: Replacement) -> dict[str, Any]:
         "to_name": one.to_name or None,
         "stage": str(one.stage),
         "detail": one.detail,
-        "began_at": _time(one.began_unix_seconds),
+        "began_at": optional_utc_text(one.began_unix_seconds),
     }
 
 
@@ -195,7 +195,3 @@ def describe_trace(job: Job, found: Trace) -> dict[str, Any]:
         "reason": found.reason,
         "trouble": found.trouble,
     }
-
-
-def _time(unix_seconds: float | None) -> str | None:
-    return None if unix_seconds is None else utc_text(unix_seconds)

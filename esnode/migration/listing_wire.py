@@ -11,7 +11,7 @@ from cluster.base.errors import Malformed
 from cluster.base.structs import dataclass
 from cluster.rack.migration.messages import REASON_CHARACTERS_MAX, printable
 from cluster.rack.migration.ownership import read_epoch, read_job
-from esnode.runtime.times import utc_text
+from esnode.runtime.times import optional_utc_text
 from esnode.workloads.document import JobView, state_word
 from esnode.workloads.job import HELD, LIVE, Phase
 
@@ -136,9 +136,9 @@ def describe_listed(one: ListedJob) -> dict[str, Any]:
         "user": one.user,
         "priority": one.priority,
         "gpu_count": one.gpu_count,
-        "submitted_at": _time(one.submitted_unix_seconds),
-        "started_at": _time(one.started_unix_seconds),
-        "ended_at": _time(one.ended_unix_seconds),
+        "submitted_at": optional_utc_text(one.submitted_unix_seconds),
+        "started_at": optional_utc_text(one.started_unix_seconds),
+        "ended_at": optional_utc_text(one.ended_unix_seconds),
     }
 
 
@@ -202,7 +202,3 @@ def _text(text: str, characters_max: int) -> str:
 
 def _whole(unix_seconds: float | None) -> int | None:
     return None if unix_seconds is None else int(unix_seconds)
-
-
-def _time(unix_seconds: int | None) -> str | None:
-    return None if unix_seconds is None else utc_text(unix_seconds)

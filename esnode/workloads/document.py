@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from cluster.base.structs import dataclass
-from esnode.runtime.times import utc_text
+from esnode.runtime.times import optional_utc_text
 from esnode.workloads.adapters import AttemptStatus
 from esnode.workloads.external import ExternalWorkload
 from esnode.workloads.job import Job, Phase
@@ -64,7 +64,7 @@ def summarize(view: JobView) -> dict[str, Any]:
         "result": None if job.result is None else str(job.result),
         "reason": job.public_reason,
         "progress_lost": job.progress_lost or None,
-        "progress_lost_at": _time(job.progress_lost_unix_seconds),
+        "progress_lost_at": optional_utc_text(job.progress_lost_unix_seconds),
         "is_resumable": job.is_resumable,
         "waits": list(view.waits),
         "trouble": view.trouble,
@@ -73,10 +73,10 @@ def summarize(view: JobView) -> dict[str, Any]:
         "is_preemptible": None if job.spec is None else job.spec.is_preemptible,
         "gpu_count": None if job.spec is None else job.spec.gpu_count,
         "gpus": list(job.gpus),
-        "submitted_at": _time(job.submitted_unix_seconds or None),
-        "started_at": _time(job.started_unix_seconds),
-        "ended_at": _time(job.ended_unix_seconds),
-        "promised_by": _time(job.promised_by_unix_seconds or None),
+        "submitted_at": optional_utc_text(job.submitted_unix_seconds or None),
+        "started_at": optional_utc_text(job.started_unix_seconds),
+        "ended_at": optional_utc_text(job.ended_unix_seconds),
+        "promised_by": optional_utc_text(job.promised_by_unix_seconds or None),
         "attempt": job.attempt,
         "restarts": None if seen is None else seen.restarts,
         "requeues": job.requeues_count,
@@ -136,10 +136,6 @@ def _describe_other(work: ExternalWorkload) -> dict[str, Any]:
         "tokens": tokens,
         "tokens_per_joule": tokens / energy if tokens is not None and energy else None,
     }
-
-
-def _time(unix_seconds: float | None) -> str | None:
-    return None if unix_seconds is None else utc_text(unix_seconds)
 
 
 def _sum(before: float | None, now: float | None) -> float | None:

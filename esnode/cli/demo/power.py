@@ -1,6 +1,5 @@
 """Creates the demo's rack budgets, shifts load, and checks limits against hardware history."""
 
-import time
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
@@ -12,6 +11,7 @@ from esnode.cli.demo.cluster import DemoCluster, DemoFailed, DemoNode, wait_for
 from esnode.cli.demo.load import FULL, IDLE, apply_load
 from esnode.cli.power.client import fetch_power_context, sign
 from esnode.power.admin.errors import PowerCommandError
+from esnode.runtime.clock import boottime_seconds
 
 if TYPE_CHECKING:
     from esnode.power.admin.genesis_file import RackSpec
@@ -74,7 +74,7 @@ class DemoRacks:
             self._witnesses[rack] = BudgetChecker(
                 [machine.hardware_path for machine in machines],
                 allowed_watts=self._budgets_watts[rack] * margin,
-                since_seconds=_boottime_seconds(),
+                since_seconds=boottime_seconds(),
             )
 
     def _wait_protected(self, rack: str, machine: DemoNode) -> None:
@@ -116,7 +116,7 @@ class DemoRacks:
                 rack=rack,
                 budget_watts=self._budgets_watts[rack],
                 document=next(filter(None, map(_power, machines)), None),
-                verdict=self._witnesses[rack].look(_boottime_seconds()),
+                verdict=self._witnesses[rack].look(boottime_seconds()),
             )
             for rack, machines in self._demo.racks().items()
         ]
@@ -174,7 +174,3 @@ def _set_load(machine: DemoNode, *, is_busy: bool) -> None:
         apply_load(machine.folder, FULL if is_busy else IDLE)
     except StoreFailed:
         return
-
-
-def _boottime_seconds() -> float:
-    return time.clock_gettime(time.CLOCK_BOOTTIME)

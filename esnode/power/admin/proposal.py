@@ -10,6 +10,7 @@ from cluster.base.structs import dataclass
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT, RackSpec, SlotSpec
 from esnode.power.admin.inventory import MEMBER_STATES, Document, InventoryNode, find, integer_of
+from esnode.readings.limits import round_up
 
 REST_RATIO = 1.25
 """Assumed ratio of full-load to current non-GPU draw (fans, CPUs, memory)."""
@@ -115,11 +116,11 @@ def _propose_slot(
         and (machine.gpu_count, machine.gpu_limit_watts) == (asked.gpu_count, asked.gpu_limit_watts)
     )
     rest = _rest_watts(machine)
-    highest = _whole(machine.gpu_limit_watts)
+    highest = round_up(machine.gpu_limit_watts)
     if (machine.is_asked or is_alike) and own.gpu_maximum_watts is not None:
         highest = own.gpu_maximum_watts
     maximum = None if highest is None else _round_up(rest + highest)
-    said = own.highest_watts if machine.is_asked else _whole(machine.highest_watts)
+    said = own.highest_watts if machine.is_asked else round_up(machine.highest_watts)
     if said is not None:
         maximum = said
     floor, reason = _floor(machine, own, asked=asked, rest=rest, is_alike=is_alike, highest=highest)
@@ -190,10 +191,6 @@ def _budget(slots: Sequence[ProposedSlot], given: int | None) -> tuple[int, str]
 def _sum(values: Sequence[int | None]) -> int | None:
     known = [value for value in values if value is not None]
     return sum(known) if known and len(known) == len(values) else None
-
-
-def _whole(value: float | None) -> int | None:
-    return None if value is None else math.ceil(value)
 
 
 def _round_up(watts: float) -> int:
