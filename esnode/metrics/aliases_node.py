@@ -23,6 +23,7 @@ MEMORY_SIZES = (
     "Percpu", "HardwareCorrupted", "AnonHugePages", "ShmemHugePages", "ShmemPmdMapped",
     "FileHugePages", "FilePmdMapped", "Hugepagesize", "Hugetlb", "DirectMap4k", "DirectMap2M",
     "DirectMap1G", "Balloon", "SecPageTables", "Zswap", "Zswapped", "CmaTotal", "CmaFree",
+    "Unaccepted", "GPUActive", "GPUReclaim",
 )  # fmt: skip
 _RECEIVED = ("bytes", "packets", "errs", "drop", "fifo", "frame", "compressed", "multicast")
 _SENT = ("bytes", "packets", "errs", "drop", "fifo", "colls", "carrier", "compressed")
