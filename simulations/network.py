@@ -28,6 +28,20 @@ class Link:
         """Whether the link blocks all traffic, including streams."""
         return self.loss_ratio >= 1.0
 
+    def delays(self, chance: random.Random) -> list[float]:
+        """Draw the delay of each delivered copy of a datagram."""
+        copies = 2 if self.duplicate_ratio and chance.random() < self.duplicate_ratio else 1
+        delays = []
+        for _ in range(copies):
+            if self.loss_ratio and chance.random() < self.loss_ratio:
+                continue
+            span = self.delay_max_seconds - self.delay_min_seconds
+            delay = self.delay_min_seconds + span * chance.random()
+            if self.overtaken_ratio and chance.random() < self.overtaken_ratio:
+                delay += self.overtaken_seconds * chance.random()
+            delays.append(delay)
+        return delays
+
 
 CUT = Link(loss_ratio=1.0)
 HOME = 0
@@ -108,15 +122,4 @@ class Network:
 
     def delays(self, sender: Address, receiver: Address) -> list[float]:
         """Return the delay of each delivered copy of a datagram; empty if lost."""
-        chance, way = self._chance, self.way(sender, receiver)
-        copies = 2 if way.duplicate_ratio and chance.random() < way.duplicate_ratio else 1
-        delays = []
-        for _ in range(copies):
-            if way.loss_ratio and chance.random() < way.loss_ratio:
-                continue
-            span = way.delay_max_seconds - way.delay_min_seconds
-            delay = way.delay_min_seconds + span * chance.random()
-            if way.overtaken_ratio and chance.random() < way.overtaken_ratio:
-                delay += way.overtaken_seconds * chance.random()
-            delays.append(delay)
-        return delays
+        return self.way(sender, receiver).delays(self._chance)

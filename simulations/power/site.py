@@ -9,6 +9,7 @@ from cluster.rack.ledger.messages import Grant, decode_message, encode_message
 from cluster.rack.ledger.state import LedgerEntry
 from cluster.rack.power import RackPower
 from cluster.rack.units import Epoch, PowerDomainId
+from simulations.network import Link
 from simulations.power.checker import Checker
 from simulations.power.machine import MAXIMUM_WATTS, Machine
 from simulations.power.node import Datagram, PowerNode
@@ -59,7 +60,14 @@ class Site:
         self._replay_chance = self.world.chance("replays")
         self._latest: dict[NodeId, deque[tuple[NodeId, Datagram]]] = {}
         """Recent grants sent to each node, delivered or not."""
-        self._loss_ratio = loss_ratio
+        self._link = Link(
+            delay_min_seconds=LATENCY_SECONDS[0],
+            delay_max_seconds=LATENCY_SECONDS[1],
+            loss_ratio=loss_ratio,
+            duplicate_ratio=DOUBLE_RATIO,
+            overtaken_ratio=LATE_RATIO,
+            overtaken_seconds=LATE_SECONDS[1],
+        )
         self._step_crash_ratio = step_crash_ratio
         self._make = make
         self._ignores_gate = ignores_gate
@@ -172,16 +180,10 @@ class Site:
         self.counts["datagrams"] += 1
         if isinstance(datagram, tuple) and isinstance(datagram[1], Grant):
             self._latest.setdefault(to, deque(maxlen=REPLAYED_MAX)).append((sender, datagram))
-        chance = self._network_chance
-        if self._cut is not None and self._cut(sender, to):
-            self.counts["lost"] += 1
-            return
-        for _ in range(2 if chance.random() < DOUBLE_RATIO else 1):
-            if chance.random() < self._loss_ratio:
-                self.counts["lost"] += 1
-                continue
-            is_late = chance.random() < LATE_RATIO
-            wait_seconds = chance.uniform(*(LATE_SECONDS if is_late else LATENCY_SECONDS))
+        is_cut = self._cut is not None and self._cut(sender, to)
+        delays = [] if is_cut else self._link.delays(self._network_chance)
+        self.counts["lost"] += not delays
+        for wait_seconds in delays:
             self.world.after(wait_seconds, self._deliver, sender, to, datagram)
 
     def _deliver(self, sender: NodeId, to: NodeId, datagram: Datagram) -> None:

@@ -46,10 +46,11 @@ def test_disks_that_are_set_back_and_a_liar_break_no_budget(seed: int) -> None:
 
 
 def test_the_chaos_run_commits_layout_changes():
-    outcome = play(RunRequest(scenario="chaos", nodes=6, seed=1, loss_ratio=0.2))
+    # Several seeds, because a dead node blocks changes for the rest of its run.
+    runs = [play(RunRequest(scenario="chaos", nodes=6, seed=n, loss_ratio=0.2)) for n in (1, 2, 3)]
 
-    assert outcome.violations == ()
-    assert outcome.figures["changes_committed_total"] >= 3
+    assert not any(run.violations for run in runs)
+    assert sum(run.figures["changes_committed_total"] for run in runs) >= 9
 
 
 SLOWLY_CAUGHT = ("refund-on-time-out", "send-before-persist")
