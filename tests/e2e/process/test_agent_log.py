@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.harness.agents import AgentProcess, run_esnode, started_agent, wait_until
+from tests.support.harness.job_agents import order
 
 pytestmark = pytest.mark.process
 
@@ -63,6 +64,7 @@ def test_an_agent_whose_log_takes_nothing_serves_reloads_and_ends(
 def test_the_first_line_after_lost_ones_says_how_many(tmp_path: Path) -> None:
     reader = make_full_pipe(tmp_path / "hangs")
     with serving_agent(tmp_path, READER_HANGS) as agent:
+        order(agent, "list")  # control requests wait until start-up has been logged
         os.read(reader, 1 << 20)  # all that filled it
         agent.end()
         told = [json.loads(line) for line in os.read(reader, 1 << 16).splitlines()]

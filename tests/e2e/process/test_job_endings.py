@@ -159,7 +159,7 @@ def test_a_job_that_may_run_again_makes_room_for_a_more_important_one_and_comes_
         told = run_esnode(place, f"--state-dir={agent.state_dir}", "why", victim).stdout
 
     for part in (
-        "before  act-1  preemption: have work",
+        "before  act-1  preemption: preempt work",
         "after  act-1  preemption: done",
         "is queued",
         "was scheduled",

@@ -1,0 +1,23 @@
+"""Submissions to a long queue are scheduled in batches."""
+
+import httpx
+import pytest
+
+from esnode.workloads.manager import LONG_QUEUE_COUNT
+from tests.support.harness.agents import running_agent
+from tests.support.harness.job_agents import submit, wait_for
+
+pytestmark = pytest.mark.process
+
+
+def test_a_job_that_fits_starts_behind_a_long_queue(tmp_path):
+    spec = {"name": "blocked", "command": ["true"], "devices": {"gpu": 8}}
+    with running_agent(tmp_path, "--hardware=simulated:h100x2") as agent:
+        transport = httpx.HTTPTransport(uds=str(next(agent.state_dir.glob("*.sock"))))
+        with httpx.Client(transport=transport, base_url="http://localhost", timeout=30) as client:
+            for _ in range(LONG_QUEUE_COUNT + 50):
+                client.post("/v1/jobs", json={"spec": spec}).raise_for_status()
+
+        job = submit(agent, "true", "devices: {gpu: 1}\n")
+
+        wait_for(agent, job, "succeeded", seconds=60)
