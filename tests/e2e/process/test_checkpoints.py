@@ -72,6 +72,6 @@ def test_a_full_disk_is_one_line(free: int, line: str, tmp_path: Path) -> None:
 
     _, end, carried = done.stdout.splitlines()
     assert done.stderr == ""
-    assert end.startswith("NoRoom: ")
+    assert end.startswith("NoDiskSpace: ")
     assert line in end
     assert (int(carried.split()[1]) > 0) == bool(free)

@@ -79,7 +79,7 @@ def test_a_torn_end_of_a_ledger_is_cut_and_told_and_nothing_is_lost(rack: PowerR
     wait_until(lambda: rack.cap(FIRST) > 0, seconds=10, why="its cap has been read back")
 
     assert rack.ledger_path(FIRST).read_bytes().startswith(whole)
-    assert len(alarms(agent, f"cut a damaged end of {len(TORN_RECORD)} bytes")) >= 1
+    assert len(alarms(agent, f"truncated a damaged tail of {len(TORN_RECORD)} bytes")) >= 1
     assert abs(rack.cap(FIRST) - before) <= 50
     assert rack.grade(OTHER) in ("A", "B")
     assert rack.verdict().over == 0

@@ -225,7 +225,7 @@ async def test_a_machine_whose_invite_has_ended_comes_too_late(tmp_path: Path) -
             thief.send(thief.datagram(thief.member_record(Version(epoch=1, sequence=1))), target)
             await until_rejected(nodes.machines[0], DropReason.UNKNOWN)
 
-        assert "ended" in refused[caller.chain].line
+        assert "has expired" in refused[caller.chain].line
         assert "late" not in sees(target)
 
 

@@ -169,6 +169,7 @@ async def test_a_stranger_s_certificate_is_refused_by_either_side(tmp_path: Path
     async with serving(ours) as served:
         with pytest.raises(StreamFailed) as as_caller:
             await theirs.client().ask(served.address, "echo")
+        await until(lambda: served.server.connections_total.total() == 1)
     async with serving(theirs) as served_by_theirs:
         with pytest.raises(StreamFailed) as as_called:
             await ours.client().ask(served_by_theirs.address, "echo")

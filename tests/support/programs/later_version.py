@@ -55,12 +55,12 @@ CHANGES: dict[str, tuple[tuple[str, str], ...]] = {
     ),
     "rack/wire.py": (
         (
-            "(*fields, *_cut_silence(later)))\n\n\ndef decode_node_state",
+            "(*fields, *_trim_defaults(later)))\n\n\ndef decode_node_state",
             "(*fields, *later, 3))\n\n\ndef decode_node_state",
         ),
         ("        gpu.is_throttled,\n", "        gpu.is_throttled,\n        4,\n"),
         (
-            "(*fields, *_cut_silence(later)))\n\n\ndef decode_rack_state",
+            "(*fields, *_trim_defaults(later)))\n\n\ndef decode_rack_state",
             "(*fields, *later, 8))\n\n\ndef decode_rack_state",
         ),
         (
