@@ -69,7 +69,6 @@ def alarms(agent: AgentProcess, words: str) -> list[str]:
 def test_a_torn_end_of_a_ledger_is_cut_and_told_and_nothing_is_lost(rack: PowerRack) -> None:
     even = found(rack)
     let_watts_come(rack, even)
-    before = rack.cap(FIRST)
     kill(rack, FIRST)
     whole = rack.ledger_path(FIRST).read_bytes()
     rack.ledger_path(FIRST).write_bytes(whole + TORN_RECORD)
@@ -80,7 +79,11 @@ def test_a_torn_end_of_a_ledger_is_cut_and_told_and_nothing_is_lost(rack: PowerR
 
     assert rack.ledger_path(FIRST).read_bytes().startswith(whole)
     assert len(alarms(agent, f"truncated a damaged tail of {len(TORN_RECORD)} bytes")) >= 1
-    assert abs(rack.cap(FIRST) - before) <= 50
+    wait_until(  # shares may be in transit, so single caps vary
+        lambda: abs(sum(map(rack.cap, rack.agents)) - even * len(rack.agents)) <= 50,
+        seconds=30,
+        why="the caps add up to the same total as before",
+    )
     assert rack.grade(OTHER) in ("A", "B")
     assert rack.verdict().over == 0
 
