@@ -39,5 +39,5 @@ def test_a_name_means_its_node_although_anothers_id_begins_like_it(moves: Migrat
 
 def test_the_beginning_of_an_id_is_enough(moves: MigrationService) -> None:
     assert moves.find_node("C1C1") is C2
-    with pytest.raises(JobRefused, match="known: c1, c2"):
+    with pytest.raises(JobRefused, match="candidates: c1, c2"):
         moves.find_node("c3")
