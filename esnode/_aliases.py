@@ -51,14 +51,14 @@ MODULES = {
     "esnode.checks": "esnode.cli.checks",
     "esnode.cli.cluster_begin": "esnode.cli.cluster.bootstrap",
     "esnode.cli.cluster_certificate": "esnode.cli.cluster.certificate",
-    "esnode.cli.cluster_columns": "esnode.cli.cluster.columns",
+    "esnode.cli.cluster_columns": "esnode.display.columns",
     "esnode.cli.cluster_drain": "esnode.cli.cluster.drain",
     "esnode.cli.cluster_events": "esnode.cli.cluster.events",
-    "esnode.cli.cluster_filter": "esnode.cli.cluster.filter",
+    "esnode.cli.cluster_filter": "esnode.display.filter",
     "esnode.cli.cluster_health": "esnode.cli.cluster.health",
     "esnode.cli.cluster_issuer": "esnode.cli.cluster.issuer",
     "esnode.cli.cluster_jobs": "esnode.cli.job.cluster_jobs",
-    "esnode.cli.cluster_measures": "esnode.cli.cluster.measures",
+    "esnode.cli.cluster_measures": "esnode.display.measures",
     "esnode.cli.cluster_member": "esnode.cli.cluster.join",
     "esnode.cli.cluster_members": "esnode.cli.cluster.members",
     "esnode.cli.cluster_node": "esnode.cli.cluster.node",
@@ -70,8 +70,8 @@ MODULES = {
     "esnode.cli.cluster_records": "esnode.cli.shared.operator_log",
     "esnode.cli.cluster_screen": "esnode.cli.cluster.screen",
     "esnode.cli.cluster_status": "esnode.cli.cluster.status",
-    "esnode.cli.cluster_table": "esnode.cli.cluster.table",
-    "esnode.cli.cluster_text": "esnode.cli.shared.cluster_text",
+    "esnode.cli.cluster_table": "esnode.display.table",
+    "esnode.cli.cluster_text": "esnode.display.cluster_text",
     "esnode.cli.completion": "esnode.cli.shared.completion",
     "esnode.cli.context": "esnode.cli.shared.context",
     "esnode.cli.demo_chaos": "esnode.cli.demo.chaos",
@@ -81,7 +81,7 @@ MODULES = {
     "esnode.cli.demo_power": "esnode.cli.demo.power",
     "esnode.cli.demo_screen": "esnode.cli.demo.screen",
     "esnode.cli.demo_witness": "esnode.cli.demo.budget_checker",
-    "esnode.cli.gpu_names": "esnode.cli.shared.gpu_names",
+    "esnode.cli.gpu_names": "esnode.display.gpu_names",
     "esnode.cli.interrupts": "esnode.cli.shared.interrupts",
     "esnode.cli.job_explain": "esnode.cli.job.explain",
     "esnode.cli.job_logs": "esnode.cli.job.logs",
@@ -437,7 +437,7 @@ NAMES: dict[str, dict[str, str]] = {
         "order_rejoin": "request_rejoin",
         "waiting_line": "approval_hint",
     },
-    "esnode.cli.cluster.filter": {
+    "esnode.display.filter": {
         "Order": "SortOrder",
     },
     "esnode.cli.cluster.screen": {
@@ -447,7 +447,7 @@ NAMES: dict[str, dict[str, str]] = {
         "wish_of": "parse_status_options",
         "with_looks": "with_table_options",
     },
-    "esnode.cli.cluster.table": {
+    "esnode.display.table": {
         "Look": "TableStyle",
     },
     "esnode.cli.control": {
@@ -524,7 +524,7 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.cli.release": {
         "others_than": "other_gpu_holders",
     },
-    "esnode.cli.shared.cluster_text": {
+    "esnode.display.cluster_text": {
         "printable": "cell_text",
     },
     "esnode.cli.shared.completion": {

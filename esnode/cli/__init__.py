@@ -99,6 +99,9 @@ esnode {version}: telemetry of this machine, its GPUs and its power.
 """
 
 
+_DEFAULT_COMMAND = "default_command"
+
+
 class RootGroup(LazyCommands):
     """The root command group."""
 
@@ -177,7 +180,11 @@ def cli(ctx: click.Context, /, **options: Any) -> None:
     denied, 5 partitioned from the rest of the cluster.
     """
     remember_options(ctx, options)
-    if ctx.invoked_subcommand is None:
+    if ctx.invoked_subcommand is not None:
+        return
+    if default := cli.get_command(ctx, ctx.obj.get(_DEFAULT_COMMAND, "")):
+        ctx.invoke(default)
+    else:
         echo(GUIDE.format(version=__version__), nl=False)
 
 
@@ -211,6 +218,12 @@ def main() -> None:
         print(f"esnode: the output cannot be written: {error.strerror}", file=sys.stderr)
         os.dup2(os.open(os.devnull, os.O_WRONLY), 1)  # discard the final flush
         sys.exit(EXIT_DEGRADED)
+
+
+def core_main() -> None:
+    """The predecessor's command name, `esnode-core`: without a command it runs the agent."""
+    cli.context_settings["obj"] = {_DEFAULT_COMMAND: "agent"}
+    main()
 
 
 def _open_closed_streams() -> None:

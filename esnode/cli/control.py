@@ -9,11 +9,11 @@ from typing import Any
 import click
 
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_NOT_ALLOWED, EXIT_USAGE, fail
-from esnode.cli.shared.gpu_names import named_gpus
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import control_endpoint, exits_on_error, state_folder
 from esnode.cli.shared.options import with_socket as with_socket_option
 from esnode.cli.shared.text import echo, fitted, sanitize_document
+from esnode.display.gpu_names import named_gpus
 from esnode.runtime.clock import unix_seconds
 
 PATH = "/v1/control/rules"

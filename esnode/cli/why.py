@@ -14,9 +14,9 @@ from esnode.cli.job.client import fetch_jobs
 from esnode.cli.job.explain import power_cap_line
 from esnode.cli.job.routing import search_jobs, with_routing
 from esnode.cli.shared.context import EXIT_DEGRADED
-from esnode.cli.shared.gpu_names import named_gpus
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note
 from esnode.cli.shared.text import echo, fitted
+from esnode.display.gpu_names import named_gpus
 
 if TYPE_CHECKING:
     from esnode.control.audit import AuditEntry

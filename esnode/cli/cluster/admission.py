@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from cluster.base.structs import dataclass
-from esnode.cli.shared.cluster_text import find
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.node_lookup import (
     find_node,
@@ -35,6 +34,7 @@ from esnode.cli.shared.options import (
 )
 from esnode.cli.shared.params import folded
 from esnode.cli.shared.text import echo
+from esnode.display.cluster_text import find
 
 if TYPE_CHECKING:
     from cluster.identity.credentials import OperatorCredentials

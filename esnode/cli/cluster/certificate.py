@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster.base.structs import dataclass
-from esnode.cli.shared.cluster_text import utc_time
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import (
     as_owner_of,
@@ -18,6 +17,7 @@ from esnode.cli.shared.options import (
     with_operator_folder,
 )
 from esnode.cli.shared.text import echo, labelled
+from esnode.display.cluster_text import utc_time
 
 if TYPE_CHECKING:
     from cluster.identity.certificates import ParsedCertificate

@@ -8,9 +8,9 @@ import socket
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from esnode.cli.shared.cluster_text import utc_time
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import now_unix_seconds, random_bytes
+from esnode.display.cluster_text import utc_time
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeName

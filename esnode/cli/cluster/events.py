@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli.shared.cluster_text import Painter, cell_text, colored, cut, figure, plain
 from esnode.cli.shared.context import wants_color
 from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
 from esnode.cli.shared.since import is_since, parse_since
 from esnode.cli.shared.text import UNKNOWN, echo, echo_colored, table_row, terminal_width
+from esnode.display.cluster_text import Painter, cell_text, colored, cut, figure, plain
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint, ServerSentEvent

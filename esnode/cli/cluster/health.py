@@ -7,9 +7,9 @@ import difflib
 from collections.abc import Sequence
 from typing import Any
 
-from esnode.cli.cluster.filter import BadExpression
-from esnode.cli.shared.cluster_text import STALE_AFTER_SECONDS, figure, find, whole_figure
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_ISOLATED
+from esnode.display.cluster_text import STALE_AFTER_SECONDS, figure, find, whole_figure
+from esnode.display.filter import BadExpression
 
 NONE = "none"
 _OF_NODES = ("degraded", "suspect", "failed")

@@ -5,7 +5,6 @@ import sys
 
 import click
 
-from esnode.cli.shared.cluster_text import utc_time
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import (
@@ -18,6 +17,7 @@ from esnode.cli.shared.options import (
     with_operator_folder,
 )
 from esnode.cli.shared.text import echo
+from esnode.display.cluster_text import utc_time
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import read_file
 

@@ -8,15 +8,15 @@ from urllib.parse import quote
 
 import click
 
-from esnode.cli.cluster.columns import MEMBER_COLUMNS, NODE_COLUMNS, RACK_COLUMNS
 from esnode.cli.cluster.health import exit_code
 from esnode.cli.cluster.screen import StatusOptions, selected_rows, table_of, warnings
 from esnode.cli.cluster.status import SCHEMA, parse_status_options, usage_errors, with_table_options
-from esnode.cli.cluster.table import TableStyle, lay_out
-from esnode.cli.shared.cluster_text import colored, plain
 from esnode.cli.shared.context import EXIT_DEGRADED, wants_color
 from esnode.cli.shared.options import exits_on_error, parsing_response, query_endpoint
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
+from esnode.display.cluster_text import colored, plain
+from esnode.display.columns import MEMBER_COLUMNS, NODE_COLUMNS, RACK_COLUMNS
+from esnode.display.table import TableStyle, lay_out
 
 MEMBER_KEYS = (
     "id", "name", "rack", "state", "address", "version", "last_heard_seconds", "is_asked",

@@ -3,7 +3,8 @@
 from collections.abc import Mapping
 from typing import Any
 
-from esnode.cli.shared.cluster_text import (
+from esnode.cli.shared.text import UNKNOWN, labelled
+from esnode.display.cluster_text import (
     Painter,
     Units,
     cell_text,
@@ -17,7 +18,6 @@ from esnode.cli.shared.cluster_text import (
     quantity,
     short_duration,
 )
-from esnode.cli.shared.text import UNKNOWN, labelled
 
 
 def render_node(node: Mapping[str, Any], *, units: Units, paint: Painter) -> str:

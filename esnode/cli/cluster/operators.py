@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING
 import click
 
 from esnode.cli.cluster.admission import operator_session, print_accepted, with_signing_options
-from esnode.cli.shared.cluster_text import cell_text, utc_time
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import (
@@ -28,6 +27,7 @@ from esnode.cli.shared.options import (
 )
 from esnode.cli.shared.params import folded
 from esnode.cli.shared.text import echo, table
+from esnode.display.cluster_text import cell_text, utc_time
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeName

@@ -6,10 +6,8 @@ from dataclasses import field
 from typing import Any
 
 from cluster.base.structs import dataclass
-from esnode.cli.cluster.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
-from esnode.cli.cluster.filter import Condition, SortOrder, sort_rows
-from esnode.cli.cluster.table import TableStyle, choose_columns, lay_out, with_left_out
-from esnode.cli.shared.cluster_text import (
+from esnode.cli.shared.text import UNKNOWN, at_width
+from esnode.display.cluster_text import (
     cell_text,
     count,
     figure,
@@ -20,7 +18,9 @@ from esnode.cli.shared.cluster_text import (
     short_duration,
     whole_figure,
 )
-from esnode.cli.shared.text import UNKNOWN, at_width
+from esnode.display.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
+from esnode.display.filter import Condition, SortOrder, sort_rows
+from esnode.display.table import TableStyle, choose_columns, lay_out, with_left_out
 
 STATES = ("alive", "degraded", "suspect", "failed", "left", "removed")
 _INDENT = " " * len(" power  ")

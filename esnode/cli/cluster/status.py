@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
-from esnode.cli.cluster.filter import BadExpression, find_column, parse_filter, parse_order
 from esnode.cli.cluster.health import exit_code, parse_conditions
 from esnode.cli.cluster.node import render_node
 from esnode.cli.cluster.screen import StatusOptions, render, selected_rows
-from esnode.cli.cluster.table import TableStyle
-from esnode.cli.shared.cluster_text import Units, colored, plain
 from esnode.cli.shared.context import EXIT_USAGE, fail, wants_color
 from esnode.cli.shared.node_lookup import find_node
 from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
+from esnode.display.cluster_text import Units, colored, plain
+from esnode.display.filter import BadExpression, find_column, parse_filter, parse_order
+from esnode.display.table import TableStyle
 from esnode.inputs.errors import BadValue
 from esnode.inputs.quantities import parse_seconds
 from esnode.runtime.clock import monotonic_seconds

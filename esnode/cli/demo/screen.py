@@ -13,15 +13,15 @@ import click
 from cluster.base.structs import dataclass, replace
 from esnode.cli.cluster.health import exit_code
 from esnode.cli.cluster.screen import StatusOptions, render
-from esnode.cli.cluster.table import TableStyle
 from esnode.cli.demo.chaos import Chaos
 from esnode.cli.demo.cluster import DemoCluster, DemoFailed, running_demo
 from esnode.cli.demo.job import MigrationScenario
 from esnode.cli.demo.power import DemoRacks, DemoRackState
 from esnode.cli.live import Screen
-from esnode.cli.shared.cluster_text import colored, plain
 from esnode.cli.shared.context import EXIT_DEGRADED, fail, wants_color
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
+from esnode.display.cluster_text import colored, plain
+from esnode.display.table import TableStyle
 from esnode.runtime.clock import monotonic_seconds
 
 EVENTS_SHOWN = 8

@@ -16,7 +16,6 @@ from typing import Any
 
 from cluster.rack.migration.policy import STEADY_SECONDS
 from esnode.cli.cluster.screen import warnings
-from esnode.cli.cluster.table import TableStyle
 from esnode.cli.demo.cluster import DemoCluster, DemoFailed, DemoNode, running_demo, wait_for
 from esnode.cli.demo.load import IDLE, apply_load
 from esnode.cli.demo.power import DemoRacks
@@ -24,6 +23,7 @@ from esnode.cli.job.client import JOB_SCHEMA, JOBS_SCHEMA, PATH
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.text import echo, fitted, number, table, terminal_width
 from esnode.client import AgentRefused, AgentUnreachable, request_document
+from esnode.display.table import TableStyle
 from esnode.drivers.simulated.machine import CoolingSet
 from esnode.drivers.simulated.store import Store, StoreFailed
 from esnode.runtime.clock import monotonic_seconds, unix_seconds

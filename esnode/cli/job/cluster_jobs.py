@@ -7,9 +7,9 @@ from typing import Any
 import click
 
 from esnode.cli.job.views import HEADER, RIGHT, job_row
-from esnode.cli.shared.cluster_text import cut
 from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
 from esnode.cli.shared.text import echo, table, terminal_width
+from esnode.display.cluster_text import cut
 
 PATH = "/v1/cluster/jobs"
 SCHEMA = "esnode.cluster_jobs/"

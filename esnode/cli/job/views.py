@@ -13,7 +13,6 @@ import click
 from esnode.cli.job.client import LIVE_STATES, fetch_job, fetch_jobs
 from esnode.cli.job.routing import locate_job, with_routing
 from esnode.cli.job.trace import fetch_trace, location_hint
-from esnode.cli.shared.cluster_text import cut
 from esnode.cli.shared.interrupts import until_interrupted
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note, with_socket
 from esnode.cli.shared.text import (
@@ -26,6 +25,7 @@ from esnode.cli.shared.text import (
     size,
     table,
 )
+from esnode.display.cluster_text import cut
 from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:

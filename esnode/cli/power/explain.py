@@ -6,9 +6,9 @@ import textwrap
 import click
 
 from esnode.cli.power.client import exits_on_rejection, read_power
-from esnode.cli.shared.cluster_text import cell_text
 from esnode.cli.shared.options import exits_on_error, parsing_response, query_endpoint
 from esnode.cli.shared.text import echo, terminal_width
+from esnode.display.cluster_text import cell_text
 
 LINE_CHARACTERS = 100
 

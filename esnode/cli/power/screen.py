@@ -3,10 +3,9 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from esnode.cli.cluster.columns import ALWAYS, Column, Row
-from esnode.cli.cluster.table import TableStyle, lay_out, with_left_out
 from esnode.cli.power.text import figures, name_or
-from esnode.cli.shared.cluster_text import (
+from esnode.cli.shared.text import UNKNOWN, at_width
+from esnode.display.cluster_text import (
     Units,
     cell_text,
     count,
@@ -18,7 +17,8 @@ from esnode.cli.shared.cluster_text import (
     short_duration,
     watts,
 )
-from esnode.cli.shared.text import UNKNOWN, at_width
+from esnode.display.columns import ALWAYS, Column, Row
+from esnode.display.table import TableStyle, lay_out, with_left_out
 
 GRADE_WORDS = {"A": "healthy", "B": "healthy", "C": "critical"}
 STATE_WORDS = {

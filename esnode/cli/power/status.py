@@ -11,13 +11,13 @@ from urllib.parse import quote
 import click
 
 from esnode.cli.cluster.status import WATCH_SECONDS_MIN, seconds_of
-from esnode.cli.cluster.table import TableStyle
 from esnode.cli.power.client import read_power
 from esnode.cli.power.screen import render, render_other_rack
-from esnode.cli.shared.cluster_text import Units, colored, plain
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail, wants_color
 from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
+from esnode.display.cluster_text import Units, colored, plain
+from esnode.display.table import TableStyle
 from esnode.runtime.clock import monotonic_seconds
 
 if TYPE_CHECKING:

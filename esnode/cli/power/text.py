@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from esnode.cli.shared.cluster_text import cell_text
 from esnode.cli.shared.text import UNKNOWN, table
+from esnode.display.cluster_text import cell_text
 
 ENFORCED = ("enforcing", "static", "off", "empty")
 """Slot states in which the budget is enforced."""

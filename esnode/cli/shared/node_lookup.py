@@ -3,8 +3,8 @@
 import re
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from esnode.cli.shared.cluster_text import cell_text, find
 from esnode.cli.shared.context import EXIT_USAGE, fail
+from esnode.display.cluster_text import cell_text, find
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeId

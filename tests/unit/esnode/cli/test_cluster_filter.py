@@ -4,9 +4,9 @@ from typing import Any
 
 import pytest
 
-from esnode.cli.cluster.columns import NODE_COLUMNS
-from esnode.cli.cluster.filter import BadExpression, parse_filter, parse_order, sort_rows
 from esnode.cli.cluster.health import exit_code, parse_conditions
+from esnode.display.columns import NODE_COLUMNS
+from esnode.display.filter import BadExpression, parse_filter, parse_order, sort_rows
 from tests.support.builders.cluster_documents import (
     counts,
     node,

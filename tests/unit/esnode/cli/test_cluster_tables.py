@@ -6,12 +6,9 @@ from typing import Any
 
 import pytest
 
-from esnode.cli.cluster.columns import MEMBER_COLUMNS, NODE_COLUMNS, RACK_COLUMNS
-from esnode.cli.cluster.filter import parse_filter
 from esnode.cli.cluster.node import render_node
 from esnode.cli.cluster.screen import StatusOptions, render, summary, views, warnings
-from esnode.cli.cluster.table import TableStyle, lay_out
-from esnode.cli.shared.cluster_text import (
+from esnode.display.cluster_text import (
     Units,
     cell_text,
     colored,
@@ -21,6 +18,9 @@ from esnode.cli.shared.cluster_text import (
     short_duration,
     watts,
 )
+from esnode.display.columns import MEMBER_COLUMNS, NODE_COLUMNS, RACK_COLUMNS
+from esnode.display.filter import parse_filter
+from esnode.display.table import TableStyle, lay_out
 from tests.support.builders.cluster_documents import (
     UNKNOWN,
     node,

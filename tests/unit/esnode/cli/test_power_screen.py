@@ -5,11 +5,11 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from esnode.cli.cluster.table import TableStyle
 from esnode.cli.power.client import PowerContext as LookAround
 from esnode.cli.power.gate import evaluate_gate
 from esnode.cli.power.screen import render
 from esnode.cli.power.wizard import prompt_rack_spec
+from esnode.display.table import TableStyle
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.explanation import explain
 from esnode.power.admin.genesis_file import RackSpec, SlotSpec

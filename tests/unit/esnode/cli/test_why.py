@@ -8,11 +8,11 @@ import pytest
 from click.testing import CliRunner, Result
 
 from esnode.cli import cli
-from esnode.cli.shared.gpu_names import named_gpus
 from esnode.control.audit import AuditJournal
 from esnode.control.audit.entries import entry_dry_run
 from esnode.control.guardrails.types import DryRun, Evidence, Mode, Proposal
 from esnode.control.status import describe_control
+from esnode.display.gpu_names import named_gpus
 from tests.support.builders.acting_cases import rules
 from tests.support.fakes.agent_api import PretendedAgent, pretended_agent
 

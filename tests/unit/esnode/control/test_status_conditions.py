@@ -8,11 +8,11 @@ from cluster.gossip.effects import MemberStatus
 from cluster.rack.model import RackBudgetSummary
 from esnode.cli.cluster.health import exit_code
 from esnode.cli.cluster.screen import summary
-from esnode.cli.cluster.table import TableStyle
 from esnode.control.cooling.monitor import ThermalMonitor
 from esnode.control.guardrails.rules import Guardrails
 from esnode.control.guardrails.types import FEATURES, Evidence, Mode, Proposal
 from esnode.control.status_conditions import controller_conditions, gpu_conditions
+from esnode.display.table import TableStyle
 from esnode.federation.status import ReportedNodeState, describe_cluster
 from esnode.readings.snapshot import RatesState
 from esnode.telemetry.degradation import Thresholds, diagnose

@@ -8,10 +8,10 @@ import re
 from collections.abc import Callable, Sequence
 
 from cluster.base.structs import dataclass
-from esnode.cli.cluster.columns import Column, Row
-from esnode.cli.cluster.measures import Measure
-from esnode.cli.shared.cluster_text import Units
-from esnode.cli.shared.text import UNKNOWN
+from esnode.display.cluster_text import Units
+from esnode.display.columns import Column, Row
+from esnode.display.measures import Measure
+from esnode.display.text import UNKNOWN
 
 Condition = Callable[[Row], bool]
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from esnode.cli.shared.text import UNKNOWN, one_line
+from esnode.display.text import UNKNOWN, one_line
 
 STALE_AFTER_SECONDS = 20.0
 """Three collection rounds at the default 5 s, plus gossip delay."""

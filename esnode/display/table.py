@@ -7,9 +7,9 @@ the name is. Hidden columns are listed, so that they are not mistaken for missin
 from collections.abc import Sequence
 
 from cluster.base.structs import dataclass
-from esnode.cli.cluster.columns import ALWAYS, Column, Row
-from esnode.cli.shared.cluster_text import Painter, Units, cut, plain
-from esnode.cli.shared.text import COLUMN_GAP, UNKNOWN, table_row
+from esnode.display.cluster_text import Painter, Units, cut, plain
+from esnode.display.columns import ALWAYS, Column, Row
+from esnode.display.text import COLUMN_GAP, UNKNOWN, table_row
 
 _NAME_CHARACTERS_MIN = 8
 
@@ -55,11 +55,8 @@ def lay_out(
 ) -> Table:
     """Render a table. If `is_fixed`, no column is hidden."""
     cells = {column.name: [column.write(row, look.units) for row in rows] for column in columns}
-    natural = {name: max(map(len, (name, *texts))) for name, texts in cells.items()}
-    kept = list(columns)
-    if look.width is not None and not is_fixed:
-        kept = _fitting(kept, cells, natural, look.width)
-    widths = _widths(kept, natural, look.width)
+    widths = fit_columns(columns, cells, look.width, is_fixed=is_fixed)
+    kept = [column for column in columns if column.name in widths]
     lines = []
     if look.has_header:
         lines.append(_line(kept, widths, [column.name for column in kept]))
@@ -68,6 +65,21 @@ def lay_out(
         lines.append(_line(kept, widths, texts, look.paint))
     left_out = tuple(column.name for column in columns if column not in kept)
     return Table(text="\n".join(lines), left_out=left_out)
+
+
+def fit_columns(
+    columns: Sequence[Column],
+    cells: dict[str, list[str]],
+    width: int | None,
+    *,
+    is_fixed: bool = False,
+) -> dict[str, int]:
+    """Return the width of each column that fits, given the cell texts by column name."""
+    natural = {name: max(map(len, (name, *texts))) for name, texts in cells.items()}
+    kept = list(columns)
+    if width is not None and not is_fixed:
+        kept = _fitting(kept, cells, natural, width)
+    return _widths(kept, natural, width)
 
 
 def _fitting(

@@ -4,8 +4,7 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeAlias
 
 from cluster.base.structs import dataclass, replace
-from esnode.cli.cluster.measures import CELSIUS, NUMBER, PART, PERCENT, SECONDS, WATTS, Measure
-from esnode.cli.shared.cluster_text import (
+from esnode.display.cluster_text import (
     Units,
     cell_text,
     celsius,
@@ -19,7 +18,8 @@ from esnode.cli.shared.cluster_text import (
     watts,
     whole_figure,
 )
-from esnode.cli.shared.text import UNKNOWN
+from esnode.display.measures import CELSIUS, NUMBER, PART, PERCENT, SECONDS, WATTS, Measure
+from esnode.display.text import UNKNOWN
 
 Row: TypeAlias = Mapping[str, Any]
 """One node or rack of the document."""

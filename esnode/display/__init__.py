@@ -1,0 +1,1 @@
+"""Value formatting and table layout, shared by the CLI and the console."""

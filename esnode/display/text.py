@@ -1,0 +1,130 @@
+"""Terminal formatting. Unknown is ``-``, never 0.
+
+Text may come from other users or nodes, so control characters are replaced before printing.
+"""
+
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+import click
+
+UNKNOWN = "-"
+COLUMN_GAP = 2
+
+
+def number(value: object, unit: str = "", digits: int = 0) -> str:
+    """Format a number with its unit."""
+    if not isinstance(value, int | float) or isinstance(value, bool):
+        return UNKNOWN
+    return f"{value:,.{digits}f}{unit}"
+
+
+def size(value: object) -> str:
+    """Format bytes with a binary prefix."""
+    if not isinstance(value, int | float) or isinstance(value, bool):
+        return UNKNOWN
+    amount = float(value)
+    for unit in ("B", "KiB", "MiB", "GiB", "TiB"):
+        if abs(amount) < 1024 or unit == "TiB":
+            break
+        amount /= 1024
+    return f"{amount:.0f} {unit}" if unit == "B" or amount >= 100 else f"{amount:.1f} {unit}"
+
+
+def duration(value: object) -> str:
+    """Format seconds with the two largest units."""
+    if not isinstance(value, int | float) or isinstance(value, bool):
+        return UNKNOWN
+    seconds = int(value)
+    days, rest = divmod(seconds, 86400)
+    hours, rest = divmod(rest, 3600)
+    minutes, seconds = divmod(rest, 60)
+    if days:
+        return f"{days} d {hours} h"
+    if hours:
+        return f"{hours} h {minutes} min"
+    return f"{minutes} min {seconds} s" if minutes else f"{seconds} s"
+
+
+def table(
+    header: Sequence[str],
+    rows: Sequence[Sequence[str]],
+    right: Sequence[int] = (),
+    widest: Mapping[int, int] | None = None,
+) -> str:
+    """Render aligned columns; those in `right` are right-aligned.
+
+    A cell longer than its column's entry in `widest` overflows instead of widening the column.
+    """
+    rows = [[one_line(cell) for cell in row] for row in rows]
+    widths = []
+    for i, name in enumerate(header):
+        most = (widest or {}).get(i, sys.maxsize)
+        widths.append(max(len(name), *(len(row[i]) for row in rows if len(row[i]) <= most), 0))
+    return "\n".join(table_row(row, widths, right) for row in (header, *rows))
+
+
+def table_row(cells: Sequence[str], widths: Sequence[int], right: Sequence[int] = ()) -> str:
+    """Pad and join the cells of one table row. Colour codes take no width."""
+    padded = []
+    for i, (cell, width) in enumerate(zip(cells, widths, strict=True)):
+        padding = " " * (width - len(click.unstyle(cell)))
+        padded.append(padding + cell if i in right else cell + padding)
+    return (" " * COLUMN_GAP).join(padded).rstrip()
+
+
+def labelled(rows: Sequence[tuple[str, str]]) -> str:
+    """Render pairs of label and value with the values aligned."""
+    width = max(len(label) for label, _ in rows)
+    return "\n".join(table_row(row, (width, 0)) for row in rows)
+
+
+def wrapped(text: str, width: int, indent: int = 4) -> str:
+    """Word-wrap text to `width`, not counting colour codes."""
+    return "\n".join(part for line in text.split("\n") for part in _broken(line, width, indent))
+
+
+def _broken(line: str, width: int, indent: int) -> Iterator[str]:
+    if len(click.unstyle(line)) <= width:
+        yield line
+        return
+    words = line.lstrip(" ").split(" ")
+    part = " " * (len(line) - len(line.lstrip(" "))) + words[0]
+    for word in words[1:]:
+        if len(click.unstyle(f"{part} {word}")) <= width:
+            part = f"{part} {word}"
+        else:
+            yield part.rstrip()
+            part = " " * indent + word
+    yield part
+
+
+def at_width(text: str, width: int | None, indent: int = 4) -> str:
+    """Wrap text to `width` (at least 40); None disables wrapping."""
+    return text if width is None else wrapped(text, max(40, width), indent)
+
+
+def printable(text: str) -> str:
+    """Replace control characters, except newlines, with ``?``."""
+    if text.isprintable():
+        return text
+    return "".join(one if one.isprintable() or one == "\n" else "?" for one in text)
+
+
+def one_line(text: str) -> str:
+    """Replace control characters, including newlines, with ``?``."""
+    return printable(text).replace("\n", "?")
+
+
+def sanitize_document(document: Any) -> Any:
+    """Apply `one_line` to every string of a JSON document."""
+    if isinstance(document, str):
+        return one_line(document)
+    if isinstance(document, Mapping):
+        return {
+            sanitize_document(name): sanitize_document(value) for name, value in document.items()
+        }
+    if isinstance(document, list | tuple):
+        return [sanitize_document(one) for one in document]
+    return document
