@@ -1,0 +1,163 @@
+#!/bin/sh
+# Installs, upgrades or uninstalls esnode from the tar.gz that build.sh makes.
+set -eu
+umask 022
+
+usage() {
+    cat << 'END'
+Usage: install.sh [OPTIONS] SOURCE
+       install.sh [OPTIONS] --uninstall
+
+SOURCE is an esnode tar.gz, or a directory of them, as a path or URL. The archive is verified
+against the SHA256SUMS beside it. An upgrade restarts the agent; jobs and power caps stay.
+
+  --version VERSION  Version to install; required if SOURCE offers several
+  --sha256 HASH      Expected checksum of the archive, instead of SHA256SUMS
+  --no-service       Install only the commands: no user, systemd units or restart
+  --dry-run          Download and verify, then print the changes without making them
+  --root DIR         Install into the system image at DIR, without enabling the service
+  --uninstall        Remove esnode, but keep its configuration and state
+END
+}
+
+die() { echo "install.sh: $1" >&2; exit "${2:-1}"; }
+run() { if $dry_run; then echo "would run: $*"; else "$@"; fi; }
+finish() { if $dry_run; then echo "Dry run: nothing was changed."; else echo "$1"; fi; }
+service() { [ -n "$root" ] || run "$bundle/service.sh" "$1"; }
+
+fetch() {
+    case $1 in
+        http://* | https://*)
+            if command -v curl > /dev/null; then
+                curl --fail --silent --show-error --location --connect-timeout 30 --output "$2" "$1"
+            else
+                wget --quiet --timeout 30 --output-document "$2" "$1"
+            fi ;;
+        *) cp -- "${1#file://}" "$2" 2> /dev/null ;;
+    esac
+}
+
+# Sets directory, name and sha256.
+select_archive() {
+    case $(uname -m) in
+        x86_64) arch=amd64 ;;
+        aarch64) arch=arm64 ;;
+        *) die "no package exists for $(uname -m); install the wheel instead" ;;
+    esac
+    case $source in
+        *.deb | *.rpm | *.whl) die "install $source with its package manager, or pass the tar.gz" 2 ;;
+        *.tar.gz) directory=$(dirname -- "$source") name=${source##*/} ;;
+        *) directory=${source%/} name=${version:+esnode-$version-linux-$arch.tar.gz} ;;
+    esac
+    if [ -n "$name" ] && [ -n "$sha256" ]; then return; fi
+    fetch "$directory/SHA256SUMS" "$work/sums" ||
+        die "cannot read $directory/SHA256SUMS; check SOURCE, or pass the archive with --sha256"
+    if [ -z "$name" ]; then
+        name=$(grep -o "esnode-[^ /]*-linux-$arch\.tar\.gz$" "$work/sums") ||
+            die "$directory/SHA256SUMS lists no archive for $arch"
+        [ "$(echo "$name" | wc -l)" = 1 ] || die "$directory has several versions; pass --version" 2
+    fi
+    : "${sha256:=$(awk -v name="$name" '$2 == name || $2 == "*" name { print $1 }' "$work/sums")}"
+    [ -n "$sha256" ] || die "$directory/SHA256SUMS does not list $name"
+}
+
+download() {
+    echo "Fetching $name"
+    fetch "$directory/$name" "$work/archive" || die "cannot read $directory/$name"
+    actual=$(sha256sum < "$work/archive" | cut -d' ' -f1)
+    [ "$actual" = "$sha256" ] ||
+        die "checksum mismatch for $name: expected $sha256, got $actual. Nothing was changed"
+}
+
+check_version() {
+    found=$("$1/bin/esnode" --version) ||
+        die "$name does not run here; it must be for $arch, and needs glibc 2.28. Nothing was changed"
+    found=${found##* }
+    [ "${version:-$found}" = "$found" ] || die "$name contains version $found, not $version"
+}
+
+# The installed version is replaced only after the new one has been unpacked and has run.
+replace_bundle() {
+    run rm -rf "$bundle.new" "$bundle.old"
+    run mkdir -p "$bundle.new"
+    run tar -xzf "$work/archive" -C "$bundle.new" --strip-components 1 --no-same-owner
+    $dry_run || check_version "$bundle.new"
+    run touch "$bundle.new/$MARKER"
+    if [ -d "$bundle" ]; then run mv "$bundle" "$bundle.old"; fi
+    run mv "$bundle.new" "$bundle"
+    run rm -rf "$bundle.old"
+}
+
+install_esnode() {
+    select_archive
+    action=install
+    if [ -e "$units/esnode.service" ]; then action=upgrade; fi
+    if [ "$(cat "$bundle/$MARKER" 2> /dev/null)" = "$sha256 service=$with_service" ]; then
+        check_version "$bundle"
+        echo "esnode $found is already installed."
+        return
+    fi
+    download
+    replace_bundle
+    run mkdir -p "$root/usr/local/bin" "$root/etc/esnode"
+    run ln -sfr "$bundle"/bin/* "$root/usr/local/bin/"
+    if $with_service; then
+        run mkdir -p "$units"
+        run cp "$bundle"/systemd/*.service "$bundle"/systemd/*.socket "$units/"
+        service $action
+    fi
+    # Written last, so that an interrupted installation is repeated.
+    $dry_run || echo "$sha256 service=$with_service" > "$bundle/$MARKER"
+    finish "Installed esnode ${found:-}. Check this node with: esnode diagnostics"
+}
+
+uninstall_esnode() {
+    if [ ! -d "$bundle" ]; then
+        echo "esnode is not installed."
+        return
+    fi
+    if [ -e "$units/esnode.service" ]; then
+        service remove
+        for unit in "$bundle"/systemd/*.service "$bundle"/systemd/*.socket; do run rm -f "$units/${unit##*/}"; done
+        if [ -z "$root" ] && [ -d /run/systemd/system ]; then run systemctl daemon-reload; fi
+    fi
+    for command in "$bundle"/bin/*; do run rm -f "$root/usr/local/bin/${command##*/}"; done
+    run rm -rf "$bundle"
+    finish "Uninstalled esnode. Kept /etc/esnode and /var/lib/esnode; power limits stay until a reboot."
+}
+
+MARKER=.installed-archive
+source='' version='' sha256='' root='' with_service=true dry_run=false uninstall=false
+while [ $# -gt 0 ]; do
+    option=$1
+    shift
+    case $option in
+        --version=* | --sha256=* | --root=*) set -- "${option%%=*}" "${option#*=}" "$@" ;;
+        --version | --sha256 | --root)
+            [ -n "${1:-}" ] || die "$option needs a value" 2
+            case $option in
+                --version) version=${1#v} ;;
+                --sha256) sha256=$(echo "$1" | tr A-F a-f) ;;
+                --root) root=${1%/} ;;
+            esac
+            shift ;;
+        --no-service) with_service=false ;;
+        --dry-run) dry_run=true ;;
+        --uninstall) uninstall=true ;;
+        -h | --help) usage; exit ;;
+        -*) die "unknown option $option; see --help" 2 ;;
+        *) [ -z "$source" ] || die "pass only one SOURCE" 2; source=$option ;;
+    esac
+done
+case $uninstall,$source in
+    false, | true,?*) die "pass either SOURCE (a tar.gz or its directory, as a path or URL) or --uninstall" 2 ;;
+esac
+bundle=$root/usr/lib/esnode units=$root/usr/local/lib/systemd/system
+$dry_run || [ -n "$root" ] || [ "$(id -u)" = 0 ] || die "run as root, or pass --dry-run" 4
+if [ -d "$bundle" ] && [ ! -e "$bundle/$MARKER" ]; then
+    die "$bundle was not installed by this script; use apt or dnf to upgrade or remove the package"
+fi
+work=$(mktemp -d)
+trap 'rm -rf "$work"; $dry_run || rm -rf "$bundle.new"' EXIT
+trap 'exit 130' HUP INT TERM
+if $uninstall; then uninstall_esnode; else install_esnode; fi

@@ -1,0 +1,40 @@
+# build.sh stages the files. The bundled Python must not be stripped, recompiled or scanned.
+%global __os_install_post %{nil}
+%global _build_id_links none
+%global debug_package %{nil}
+
+Name: esnode
+Version: %{esnode_version}
+Release: 1
+Summary: Power-aware agent for GPU racks
+License: Apache-2.0
+AutoReqProv: no
+Requires: glibc >= 2.28
+Suggests: ipmitool
+
+%description
+Telemetry, rack power capping and job migration without a controller.
+Includes its own Python.
+
+%install
+cp -al %{esnode_root}/. %{buildroot}
+
+%post
+if [ "$1" = 1 ]; then /usr/lib/esnode/service.sh install; fi
+
+%preun
+if [ "$1" = 0 ]; then /usr/lib/esnode/service.sh remove; fi
+
+%postun
+if [ "$1" != 0 ]; then
+    /usr/lib/esnode/service.sh upgrade
+elif [ -d /run/systemd/system ]; then
+    systemctl daemon-reload
+fi
+
+%files
+%defattr(-,root,root,-)
+%dir /etc/esnode
+/usr/bin/esnode*
+/usr/lib/esnode
+/usr/lib/systemd/system/esnode*

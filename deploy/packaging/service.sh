@@ -1,0 +1,32 @@
+#!/bin/sh
+# The systemd steps that the deb, the rpm and install.sh share: service.sh install|upgrade|remove
+set -eu
+command -v systemctl > /dev/null || exit 0
+
+# systemd does not run while an image is being built.
+if_running() { if [ -d /run/systemd/system ]; then systemctl "$@"; fi; }
+is_masked() { [ "$(systemctl is-enabled esnode.service 2> /dev/null)" = masked ]; }
+may_start() { [ ! -x /usr/sbin/policy-rc.d ] || /usr/sbin/policy-rc.d esnode start; }
+
+prepare() {
+    systemd-sysusers "$(dirname "$0")/systemd/esnode.sysusers"
+    if_running daemon-reload
+    if [ -f /etc/systemd/system/esnode.service ]; then
+        echo "warning: /etc/systemd/system/esnode.service overrides the installed unit; remove it" >&2
+    fi
+}
+
+case $1 in
+    install)
+        prepare
+        if is_masked; then exit 0; fi
+        systemctl --quiet enable esnode.service
+        if may_start; then if_running restart esnode.service; fi ;;
+    upgrade)
+        prepare
+        is_masked || if_running try-restart esnode.service ;;
+    remove)
+        # Disable the gate first: stopping it would also stop the services that require it.
+        systemctl --quiet disable esnode-gate.service esnode.service
+        if_running stop esnode-gate.service esnode.service esnode-power.socket esnode-power.service ;;
+esac
