@@ -48,6 +48,16 @@ class JobCounts:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class MetricsEndpoint:
+    """Where a node serves its metrics."""
+
+    port: int
+    is_tls: bool = False
+    host: str = ""
+    """Empty means the host of the node's gossip address."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class NodeState:
     """The state that a node sends to its rack peers every second."""
 
@@ -92,6 +102,7 @@ class NodeState:
     """Whether the agent understands changes to a rack's slots and margin."""
     acknowledged_changes: tuple[str, ...] = ()
     """IDs of the pending layout changes for which the node has lowered its cap."""
+    metrics_endpoint: MetricsEndpoint | None = None
 
     def gpu_mean(self, values: "tuple[float | None, ...]") -> float | None:
         """The mean of one value over the GPUs that have it."""

@@ -25,6 +25,7 @@ from cluster.rack.model import (
     TEXT_CHARACTERS_MAX,
     GpuDigest,
     JobCounts,
+    MetricsEndpoint,
     NodeState,
     RackBudgetSummary,
     RackState,
@@ -82,6 +83,7 @@ def encode_node_state(state: NodeState) -> bytes:
         _encode_waiting(state.jobs),
         state.supports_layout_changes,
         state.acknowledged_changes[:_CHANGES_MAX],
+        _encode_endpoint(state.metrics_endpoint),
     )
     return encode_document((*fields, *_trim_defaults(later)))
 
@@ -117,6 +119,7 @@ def decode_node_state(data: bytes) -> NodeState:
         is_power_unset=fields.truth(),
         supports_layout_changes=later.truth(),
         acknowledged_changes=later.array(_read_text, _CHANGES_MAX),
+        metrics_endpoint=_decode_endpoint(later.next()),
     )
 
 
@@ -268,6 +271,18 @@ def _trim_defaults(later: tuple[Value, ...]) -> tuple[Value, ...]:
     while end and (later[end - 1] in (None, (), "") or later[end - 1] is False):  # keep 0
         end -= 1
     return later[:end]
+
+
+def _encode_endpoint(endpoint: MetricsEndpoint | None) -> Value:
+    return None if endpoint is None else (endpoint.port, endpoint.is_tls, _cut(endpoint.host))
+
+
+def _decode_endpoint(value: Value) -> MetricsEndpoint | None:
+    match value:
+        case (int() as port, bool() as is_tls, str() as host, *_) if 0 < port <= 65_535:
+            return MetricsEndpoint(port=int(port), is_tls=is_tls, host=_read_text(host))
+        case _:
+            return None
 
 
 def _encode_waiting(jobs: JobCounts) -> Value:

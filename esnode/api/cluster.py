@@ -27,6 +27,10 @@ def add_cluster_routes(app: App, peering: ClusterService, view: ClusterView) -> 
         is_all = request.query_params.get("view") == "all"
         return json_response(await view.document(is_everybody_asked=is_all))
 
+    @app.get("/v1/sd/prometheus")
+    async def scrape_targets(request: Request) -> Response:
+        return json_response(await view.scrape_targets())
+
     @app.get("/v1/racks/{rack}")
     async def one_rack(request: Request) -> Response:
         rack = fold_name(request.path_params["rack"])

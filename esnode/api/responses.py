@@ -6,7 +6,7 @@ from esnode.api.web import Response
 from esnode.runtime.documents import Document
 
 
-def json_response(document: Document, code: int = 200) -> Response:
+def json_response(document: Document | list[Document], code: int = 200) -> Response:
     """Return a JSON response."""
     body = json.dumps(document, separators=(",", ":"), allow_nan=False) + "\n"
     return Response(body, code, media_type="application/json")

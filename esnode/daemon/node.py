@@ -32,6 +32,7 @@ from esnode.daemon.migration_factory import make_migration_service
 from esnode.daemon.power_factory import make_power_controller
 from esnode.daemon.workload_factory import make_local_controllers, make_workloads
 from esnode.drivers.release import GpuReleaseManager
+from esnode.federation.discovery import metrics_endpoint_of
 from esnode.federation.node_state import digest
 from esnode.federation.service import ClusterService
 from esnode.federation.stats import cluster_stats
@@ -328,6 +329,7 @@ class Node:
         conditions = dict.fromkeys(condition.flag for condition in self._conditions)
         return replace(
             state,
+            metrics_endpoint=metrics_endpoint_of(self.addresses[0]) if self.addresses else None,
             jobs=count_for_rack(self.work, self.moves),
             # Gossip truncates the list, so the flags that peers act on come first.
             flags=(*self.moves.flags(), *conditions, *state.flags),

@@ -24,6 +24,7 @@ from cluster.rack.model import NodeState, RackState
 from cluster.rack.report import RACK, VIEW, NodeReport, decode_report
 from cluster.rack.wire import decode_node_state, decode_rack_state
 from cluster.transport.connection import StreamFailed
+from esnode.federation.discovery import ScrapeTargets
 from esnode.federation.reports import address_line
 from esnode.federation.service import ClusterService
 from esnode.federation.status import (
@@ -74,6 +75,7 @@ class ClusterView:
         self._views: dict[NodeId, tuple[float, RemoteView]] = {}
         """(request time, response) by member."""
         self._views_seconds = -math.inf
+        self._targets = ScrapeTargets()
         self._asking = trio.Lock()
         self._places = trio.CapacityLimiter(CONCURRENT_REQUESTS_MAX)
 
@@ -82,6 +84,10 @@ class ClusterView:
         known = await self._know()
         views = await self._ask_everybody() if is_everybody_asked else None
         return describe_cluster(known, views)
+
+    async def scrape_targets(self) -> list[Document]:
+        """Return the members as Prometheus target groups, or raise `NotInCluster`."""
+        return self._targets.describe(await self._know())
 
     async def rack_document(self, rack: str) -> Document | None:
         """Return a rack's status; None if the rack is unknown. May raise `NotInCluster`."""

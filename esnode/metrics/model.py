@@ -123,6 +123,8 @@ class RackPowerStats:
     grades: tuple[Sample, ...] = ()
     """By power domain and grade; 1 for the current grade."""
     stranded_watts: tuple[Sample, ...] = ()
+    caps_watts: tuple[Sample, ...] = ()
+    draws_watts: tuple[Sample, ...] = ()
     epochs: tuple[Sample, ...] = ()
     slots: tuple[Sample, ...] = ()
     """By power domain and state."""

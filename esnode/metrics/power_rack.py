@@ -63,6 +63,8 @@ RACK_POWER = (
         ("power_share_watts", "gauge", "Power allocated to this node, including its floor.", _each(lambda p: p.shares_watts)),
         ("rack_power_budget_watts", "gauge", "Current operator-signed power budget.", _each(lambda p: p.budgets_watts)),
         ("rack_power_floors_watts", "gauge", "Minimum power always reserved for all slots combined.", _each(lambda p: p.floors_watts)),
+        ("rack_power_caps_watts", "gauge", "Sum of the rack's node caps and static loads; absent if a cap is unknown.", _each(lambda p: p.caps_watts)),
+        ("rack_power_draw_watts", "gauge", "Sum of the power draw of the rack's reporting nodes.", _each(lambda p: p.draws_watts)),
         ("rack_power_stranded_watts", "gauge", "Power allocated to unreachable nodes.", _each(lambda p: p.stranded_watts)),
         ("rack_power_epoch", "gauge", "Epoch of the power ledger on this node.", _each(lambda p: p.epochs)),
     ),

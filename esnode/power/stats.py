@@ -1,14 +1,16 @@
 """Rack power metrics, computed at scrape time."""
 
 from collections import Counter
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.units import PowerDomainId
 from esnode.metrics.model import RackPowerStats, Sample
 from esnode.power.controller import PowerController
 from esnode.power.status import PowerStatus
 from esnode.power.status_rack import describe_domain, grade, stranded_watts
 from esnode.power.view import power_status_of
+from esnode.runtime.documents import Document
 
 GRADES = ("A", "B", "C")
 
@@ -20,6 +22,7 @@ def count_power(powering: PowerController) -> RackPowerStats | None:
     known = power_status_of(powering)
     view = known.view
     actuator = None if view is None else view.actuator
+    domains = {currency: describe_domain(known, currency) for currency in sorted(known.charters)}
     return RackPowerStats(
         state=known.state,
         cap_wanted_watts=None if actuator is None else known.cap_watts(actuator.wanted_watts),
@@ -48,7 +51,9 @@ def count_power(powering: PowerController) -> RackPowerStats | None:
             for one in (() if view is None else view.ledgers)
             if one.epoch is not None
         ),
-        slots=_slots(known),
+        slots=_slots(domains),
+        caps_watts=_totals(domains, "caps_watts"),
+        draws_watts=_totals(domains, "draw_watts"),
     )
 
 
@@ -58,10 +63,18 @@ def _each(known: PowerStatus, read: Callable[[DomainConfig], int | None]) -> tup
     )
 
 
-def _slots(known: PowerStatus) -> tuple[Sample, ...]:
+def _totals(domains: Mapping[PowerDomainId, Document], key: str) -> tuple[Sample, ...]:
+    return tuple(
+        ((currency,), watts)
+        for currency, domain in domains.items()
+        if isinstance(watts := domain[key], int | float)
+    )
+
+
+def _slots(domains: Mapping[PowerDomainId, Document]) -> tuple[Sample, ...]:
     samples: list[Sample] = []
-    for currency in sorted(known.charters):
-        described = describe_domain(known, currency)["slots"]
+    for currency, domain in domains.items():
+        described = domain["slots"]
         assert isinstance(described, list)
         counts = Counter(str(slot["state"]) for slot in described)
         samples += [((currency, state), count) for state, count in sorted(counts.items())]

@@ -1,0 +1,82 @@
+"""Targets for Prometheus HTTP service discovery, built from the member list."""
+
+import ipaddress
+from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
+
+from cluster.base.errors import Malformed
+from cluster.gossip.effects import MemberStatus
+from cluster.rack.model import MetricsEndpoint
+from cluster.transport.addresses import join_address, split_address
+from esnode.federation.status import ClusterSnapshot
+from esnode.runtime.documents import Document
+
+if TYPE_CHECKING:
+    from cluster.base.ids import NodeId
+
+_DEFAULT = MetricsEndpoint(port=9100)
+
+
+def metrics_endpoint_of(url: str) -> MetricsEndpoint:
+    """Return the endpoint to advertise for a listen URL."""
+    parts = urlsplit(url)
+    return MetricsEndpoint(
+        port=parts.port or _DEFAULT.port,
+        is_tls=parts.scheme == "https",
+        host=_routable(parts.hostname or ""),
+    )
+
+
+class ScrapeTargets:
+    """Lists members as scrape targets, and remembers the endpoints of those that go silent."""
+
+    def __init__(self) -> None:
+        self._endpoints: dict[NodeId, MetricsEndpoint] = {}
+
+    def describe(self, known: ClusterSnapshot) -> list[Document]:
+        """Return one target group per member. Failed members stay, so that `up` becomes 0."""
+        own = known.own_state.metrics_endpoint or _DEFAULT
+        # For older agents, and for members that failed before this agent started.
+        assumed = MetricsEndpoint(port=own.port, is_tls=own.is_tls)
+        rows = [(known.own.rack, known.own.name, MemberStatus.ALIVE, known.address, own)]
+        previous, self._endpoints = self._endpoints, {}
+        for member in known.view.gossip.members:
+            if not member.address or not (member.is_here or member.status is MemberStatus.FAILED):
+                continue
+            report = known.told.get(member.node_id)
+            endpoint = None if report is None else report.state.metrics_endpoint
+            if (endpoint := endpoint or previous.get(member.node_id)) is not None:
+                self._endpoints[member.node_id] = endpoint
+            rows.append(
+                (member.rack, member.name, member.status, member.address, endpoint or assumed)
+            )
+        return [
+            {
+                "targets": _targets(address, endpoint),
+                "labels": {
+                    "instance": name,
+                    "rack": rack,
+                    "__scheme__": "https" if endpoint.is_tls else "http",
+                    "__meta_esnode_cluster": known.cluster_name,
+                    "__meta_esnode_state": str(status),
+                },
+            }
+            for rack, name, status, address, endpoint in sorted(rows, key=lambda row: row[:2])
+        ]
+
+
+def _targets(gossip_address: str, endpoint: MetricsEndpoint) -> list[str]:
+    try:
+        host = _routable(endpoint.host) or split_address(gossip_address)[0]
+    except Malformed:
+        return []
+    return [join_address(host, endpoint.port)]
+
+
+def _routable(host: str) -> str:
+    """Return `host` if it is an IP address that identifies the node to other machines, else ""."""
+    try:
+        address = ipaddress.ip_address(host)
+    except ValueError:
+        return ""
+    return "" if address.is_unspecified or address.is_loopback or address.is_link_local else host
