@@ -83,7 +83,7 @@ def check_energy_counters(sysfs: Path) -> Check:
     return Check(subject="energy counters", state="ok", detail=f"{len(counters)} RAPL zones")
 
 
-def check_nvidia_module(procfs: Path) -> Check:
+def check_nvidia_module(procfs: Path, dev: Path = Path("/dev")) -> Check:
     """Check the NVIDIA kernel module and its device files."""
     version = procfs / "driver/nvidia/version"
     try:
@@ -95,13 +95,20 @@ def check_nvidia_module(procfs: Path) -> Check:
             detail="the NVIDIA kernel module is not loaded",
             advice="install the driver, or in a container expose the GPUs",
         )
-    devices = [d for d in Path("/dev").glob("nvidia[0-9]*") if os.access(d, os.R_OK | os.W_OK)]
+    devices = [d for d in dev.glob("nvidia[0-9]*") if os.access(d, os.R_OK | os.W_OK)]
     if not devices:
         return Check(
             subject="nvidia module",
             state="broken",
             detail=f"loaded ({line}), but no /dev/nvidiaN can be opened",
             advice="check the permissions of /dev/nvidia*, or the container's device list",
+        )
+    if not (dev / "nvidia-uvm").exists():
+        return Check(
+            subject="nvidia module",
+            state="broken",
+            detail=f"loaded ({line}), but /dev/nvidia-uvm is missing, so jobs cannot use CUDA",
+            advice="run `nvidia-modprobe -u -c 0` as root, also at every boot",
         )
     return Check(subject="nvidia module", state="ok", detail=f"{line}; {len(devices)} devices")
 
@@ -153,9 +160,9 @@ def check_kernel_log(path: Path) -> Check:
 
 def check_ipmi_device() -> Check:
     """Check access to the BMC."""
-    device = next(
-        (d for d in ("/dev/ipmi0", "/dev/ipmi/0", "/dev/ipmidev/0") if Path(d).exists()), ""
-    )
+    from esnode.drivers.ipmi import find_device
+
+    device = find_device()
     if not device:
         return Check(
             subject="baseboard controller",
@@ -176,6 +183,14 @@ def check_ipmi_device() -> Check:
             state="broken",
             detail=f"{device} cannot be opened by uid {os.geteuid()}",
             advice="run as root, or give the agent's group access to it",
+        )
+    status = os.stat(device)
+    if status.st_uid == status.st_gid == 0:
+        return Check(
+            subject="baseboard controller",
+            state="note",
+            detail=f"{device} belongs to root, so an unprivileged agent cannot read the BMC",
+            advice="install 60-esnode-ipmi.rules, unless the agent runs as root",
         )
     return Check(subject="baseboard controller", state="ok", detail=f"{device} and ipmitool")
 

@@ -296,6 +296,12 @@ class Config(WorkKeys):
         "written until an operator signs a budget for the rack. With observe or off, no limit is "
         "ever written and the rack accounts for this node at its maximum draw.",
     )
+    power_helper_socket: str | None = key(
+        None,
+        PATH,
+        "Socket of the root helper that writes power limits, so that the agent needs no root. "
+        "The systemd unit sets it. If unset, the agent writes the limits itself.",
+    )
     power_settle: float = key(
         2.0,
         INTERVAL,

@@ -23,7 +23,7 @@ from esnode.power.devices import PowerDevices
 from esnode.power.gate import FOLDER, PowerGate
 from esnode.power.ledger_store import LedgerStore
 from esnode.power.mounts import ephemeral_reason
-from esnode.power.setter import Journal, PowerSetter
+from esnode.power.setter.remote import Setter
 from esnode.runtime.clock import boottime_seconds, unix_seconds
 from esnode.telemetry.registry import Hardware
 
@@ -64,24 +64,17 @@ def _static_reason(config: Config, hardware: Hardware, state_folder: Path) -> st
         return "enable_gpu is off: no device is opened"
     if hardware.is_simulated:
         return ""  # simulated hardware is lost together with its state directory
-    if os.geteuid() != 0:
-        return "this agent cannot set power limits: run it as root"
+    if os.geteuid() != 0 and config.power_helper_socket is None:
+        return "this agent cannot set power limits: run it as root, or set power_helper_socket"
     return ephemeral_reason(state_folder) or ""
 
 
 def _make_hardware(
     config: Config, hardware: Hardware, state_folder: Path, deps: PowerDependencies
 ) -> MachineHardware:
-    from esnode.drivers.limits.gpu import GpuLimits
-    from esnode.drivers.limits.rapl import RaplLimits
-
     if not config.enable_gpu:
         return NoPowerHardware("enable_gpu is off: no device is opened")
-    gpus = GpuLimits(hardware.another_driver())
-    setter = PowerSetter(
-        (gpus,) if hardware.is_simulated else (gpus, RaplLimits(config.sysfs_path)),
-        Journal(state_folder / FOLDER),
-    )
+    setter = _make_setter(config, hardware, state_folder)
     rest = config.power_rest_watts
     devices = PowerDevices(
         settle_seconds=config.power_settle, rest_watts=None if rest is None else int(rest)
@@ -94,6 +87,16 @@ def _make_hardware(
             deps.audit.add("device", line=told.line)
 
     return CapWriter(setter, devices, clock=boottime_seconds, tell=tell)
+
+
+def _make_setter(config: Config, hardware: Hardware, state_folder: Path) -> Setter:
+    if config.power_helper_socket is not None:
+        from esnode.power.setter.helper import HelperClient
+
+        return HelperClient(config.power_helper_socket, hardware.access)
+    from esnode.power.setter.local import make_local_setter
+
+    return make_local_setter(config, hardware, state_folder / FOLDER)
 
 
 def _boot_id_reader(hardware: Hardware) -> Callable[[], str]:

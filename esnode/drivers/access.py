@@ -8,6 +8,7 @@ callers treat GPU limits as unknown without special handling.
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from typing import Protocol
 
 from esnode.drivers.base import DriverUnavailable, GpuDriver, PowerLimitRefused
 from esnode.readings.events import GpuEvent
@@ -20,13 +21,20 @@ RELEASED = "the GPUs were released by an operator; run `esnode release --resume`
 OFF = "enable_gpu is off: no GPU is opened"
 
 
+class GpuSession(Protocol):
+    """Keeps GPUs open: a driver, or the connection to the power helper."""
+
+    def release(self) -> None:
+        """Close the GPUs."""
+
+
 class GpuAccess:
     """Thread-safe switch that allows or blocks GPU access."""
 
     def __init__(self, *, clock: Callable[[], float] = monotonic_seconds) -> None:
         self._clock = clock
         self._gate = threading.Lock()
-        self._open: dict[int, GpuDriver] = {}
+        self._open: dict[int, GpuSession] = {}
         self._until: float | None = None
         """End of the release; infinity if indefinite."""
         self.is_wanted = True
@@ -62,7 +70,7 @@ class GpuAccess:
             driver.release()
 
     @contextmanager
-    def admitted(self, driver: GpuDriver) -> Iterator[None]:
+    def admitted(self, driver: GpuSession) -> Iterator[None]:
         """Guard one driver call; close the driver if access was blocked during the call.
 
         Raises:

@@ -3,7 +3,6 @@
 Source for the formats: ipmitool, lib/ipmi_dcmi.c and lib/ipmi_sdr.c.
 """
 
-import fcntl
 import math
 import os
 import re
@@ -18,6 +17,10 @@ from cluster.base.structs import dataclass
 from esnode.drivers.hwmon import MAX_POWER_WATTS
 from esnode.readings.host import Absence
 from esnode.readings.power import BmcSensorReading, DcmiPowerReading, PowerSensorReading
+from esnode.runtime.syscalls import fixed_size_memfd
+
+DEVICES = ("/dev/ipmi0", "/dev/ipmi/0", "/dev/ipmidev/0")
+"""ipmitool tries these in order and reports only the last error (src/plugins/open/open.c)."""
 
 DCMI_COMMAND = ("dcmi", "power", "reading")
 SENSORS_COMMAND = ("sdr", "elist", "full")
@@ -68,10 +71,8 @@ class _BoundedOutput:
     """A fixed-size memfd for a child process's output."""
 
     def __init__(self, limit_bytes: int) -> None:
-        self.descriptor = os.memfd_create("output", os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
+        self.descriptor = fixed_size_memfd("output", limit_bytes)
         self._limit_bytes = limit_bytes
-        os.ftruncate(self.descriptor, limit_bytes)
-        fcntl.fcntl(self.descriptor, fcntl.F_ADD_SEALS, fcntl.F_SEAL_GROW | fcntl.F_SEAL_SHRINK)
 
     def text(self) -> str:
         """Return the output. The shared file offset marks its end."""
@@ -194,20 +195,28 @@ def explain_start(program: str, error: OSError) -> str:
     return f"{program} cannot be run: {error.strerror or type(error).__name__}"
 
 
-def has_no_device(outcome: ProcessOutcome) -> bool:
+def find_device(devices: Sequence[str] = DEVICES) -> str | None:
+    """Return the path of the IPMI device, if one exists."""
+    return next(filter(os.path.exists, devices), None)
+
+
+def has_no_device(outcome: ProcessOutcome, devices: Sequence[str] = DEVICES) -> bool:
     """Whether ipmitool found no BMC or no IPMI driver."""
     told = outcome.errors.lower()
-    return "could not open device" in told and "permission denied" not in told
+    is_reported_missing = "could not open device" in told and "permission denied" not in told
+    return is_reported_missing and find_device(devices) is None
 
 
-def explain_exit(outcome: ProcessOutcome) -> str:
+def explain_exit(outcome: ProcessOutcome, devices: Sequence[str] = DEVICES) -> str:
     """Explain a failed ipmitool run, with a remedy if known."""
     said = [line.strip() for line in outcome.errors.splitlines() if line.strip()]
     first = ascii(said[0][:160])[1:-1] if said else "no error output"
     told = outcome.errors.lower()
     if "could not open device" in told and "permission denied" in told:
         return "permission denied for /dev/ipmi0: run as root or give this user access to it"
-    if has_no_device(outcome):
+    if "could not open device" in told and (device := find_device(devices)):
+        return f"{device} exists, but this user cannot open it: install 60-esnode-ipmi.rules"
+    if has_no_device(outcome, devices):
         return "no /dev/ipmi0: load ipmi_si and ipmi_devintf, unless the host has no controller"
     return f"ipmitool ended with status {outcome.exit_status}: {first}"
 

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from cluster.base.structs import dataclass
+from esnode.runtime.syscalls import pidfd_open, pidfd_send_signal
 from esnode.workloads.ids import JobId, is_job_id
 from esnode.workloads.supervisor.processes import EnvironmentReader, epoch_of
 
@@ -60,13 +61,13 @@ def send(pid: int, ticks: int, number: signal.Signals) -> bool:
         PermissionError: the process belongs to another user.
     """
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = pidfd_open(pid)
     except (OSError, OverflowError):  # no process has such a number
         return False
     try:
         if start_ticks(pid) != ticks:
             return False
-        signal.pidfd_send_signal(descriptor, number)
+        pidfd_send_signal(descriptor, number)
     except PermissionError:
         raise
     except OSError:

@@ -1,5 +1,6 @@
 """`esnode power budget set`: create or change the power budget of a rack."""
 
+import json
 from typing import Any
 
 import click
@@ -39,6 +40,14 @@ def budget() -> None:
 @click.argument("rack")
 @click.argument("watts")
 @click.option("--dry-run", is_flag=True, help="Preview only; change nothing.")
+@click.option("--if-changed", is_flag=True, help="Sign nothing if the budget has this value.")
+@click.option(
+    "--min-nodes",
+    type=click.IntRange(0),
+    default=0,
+    metavar="N",
+    help="Refuse to create a first budget until N nodes of the rack are reporting.",
+)
 @with_signing_options
 @with_yes
 @with_wait
@@ -54,6 +63,8 @@ def set_(
     is_sure: bool,
     as_json: bool,
     wait: str,
+    if_changed: bool = False,
+    min_nodes: int = 0,
     **keys: str | None,
 ) -> None:
     """Set the power budget of RACK to WATTS, e.g. 52000 or 52kW.
@@ -77,11 +88,23 @@ def set_(
     look = fetch_power_context(speaks)
     name = rack.removeprefix("rack:")
     if name in look.racks and f"rack:{name}" not in look.charters:
+        reporting = sum(one.rack == name and one.is_heard for one in look.machines)
+        if reporting < min_nodes:
+            fail(
+                f"only {reporting} of {min_nodes} nodes of rack {name} are reporting; retry when "
+                "the others have joined",
+                code=EXIT_DEGRADED,
+            )
         _create(
             speaks, look, name, wanted, dry_run=dry_run, is_sure=is_sure, as_json=as_json, wait=wait
         )
         return
     charter = find_domain_config(rack, look.charters, look.racks)
+    if if_changed and charter.budget_watts == wanted and not look.other_ends:
+        line = f"the budget of {charter.currency} is already {wanted:,} W"
+        unchanged = {"schema": "esnode.operator_record/1", "accepted": False, "line": line}
+        echo(json.dumps(unchanged, indent=2) if as_json else line)
+        return
     plan = plan_budget(
         charter,
         wanted,

@@ -37,7 +37,7 @@ def gate(ctx: click.Context, timeout: str, as_json: bool, socket_path: str | Non
     read it back and let it settle. Run this command before anything that starts workloads.
 
     \b
-    systemd unit      ExecStartPre=/usr/bin/esnode power gate --timeout 60
+    systemd unit      ExecStartPre=+esnode power gate --timeout 60
     Slurm             Prolog=/etc/slurm/prolog.sh, which ends with: esnode power gate
     Kubernetes        a start-up taint, taken off once esnode power gate ends with 0
 

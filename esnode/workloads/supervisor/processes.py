@@ -12,6 +12,7 @@ from collections.abc import Callable, Container, Iterable
 from typing import Any
 
 from esnode.runtime.clock import monotonic_seconds
+from esnode.runtime.syscalls import pidfd_open, pidfd_send_signal
 
 HOLD_ROUNDS = 10
 """Rescans for newly forked processes per kill attempt."""
@@ -338,14 +339,14 @@ def signal_each(found: ProcessSet, number: int) -> None:
     """Signal these processes, guarding against pid reuse with pidfd_open(2)."""
     for pid, ticks in found.items():
         try:
-            descriptor = os.pidfd_open(pid)
+            descriptor = pidfd_open(pid)
         except OSError as error:
             if error.errno == errno.ENOSYS and start_ticks(pid) == ticks:
                 _signal_bare(pid, number)
             continue
         try:
             if start_ticks(pid) == ticks:
-                signal.pidfd_send_signal(descriptor, number)
+                pidfd_send_signal(descriptor, number)
         except OSError:
             continue  # the process exited or no longer belongs to the job
         finally:

@@ -1,0 +1,61 @@
+"""Linux calls that Python omits when built against an old C library, as the packaged one is.
+
+Job supervisors import this module, so keep its imports minimal.
+"""
+
+import ctypes
+import fcntl
+import os
+import signal
+
+# Sources: asm-generic/unistd.h (x86-64 uses the same numbers), linux/memfd.h, linux/fcntl.h.
+_SYS_PIDFD_SEND_SIGNAL, _SYS_PIDFD_OPEN = 424, 434
+_MFD_CLOEXEC, _MFD_ALLOW_SEALING = 1, 2
+_F_ADD_SEALS, _F_SEAL_SHRINK, _F_SEAL_GROW = 1033, 2, 4
+_PID_MAX = 2**31 - 1
+
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+def pidfd_open(pid: int) -> int:
+    """Like `os.pidfd_open`."""
+    if hasattr(os, "pidfd_open"):
+        return os.pidfd_open(pid)
+    if abs(pid) > _PID_MAX:  # the kernel would truncate it to another process's ID
+        raise OverflowError(f"process ID {pid} is out of range")
+    return _syscall(_SYS_PIDFD_OPEN, pid, 0)
+
+
+def pidfd_send_signal(descriptor: int, number: int) -> None:
+    """Like `signal.pidfd_send_signal`."""
+    if hasattr(signal, "pidfd_send_signal"):
+        signal.pidfd_send_signal(descriptor, number)
+    else:
+        _syscall(_SYS_PIDFD_SEND_SIGNAL, descriptor, number, 0, 0)
+
+
+def fixed_size_memfd(name: str, size_bytes: int) -> int:
+    """Create an in-memory file that cannot grow or shrink, and return its descriptor."""
+    flags = _MFD_CLOEXEC | _MFD_ALLOW_SEALING
+    if hasattr(os, "memfd_create"):
+        descriptor = os.memfd_create(name, flags)
+    else:
+        descriptor = _checked(_libc.memfd_create(name.encode(), flags))
+    try:
+        os.ftruncate(descriptor, size_bytes)
+        fcntl.fcntl(descriptor, _F_ADD_SEALS, _F_SEAL_GROW | _F_SEAL_SHRINK)
+    except OSError:
+        os.close(descriptor)
+        raise
+    return descriptor
+
+
+def _syscall(*arguments: int) -> int:
+    return _checked(_libc.syscall(*map(ctypes.c_long, arguments)))
+
+
+def _checked(result: int) -> int:
+    if result < 0:
+        code = ctypes.get_errno()
+        raise OSError(code, os.strerror(code))
+    return result
