@@ -1,0 +1,67 @@
+"""A real Kubernetes control plane on loopback. It has no kubelet, so no container runs."""
+
+import json
+import os
+import subprocess
+import tempfile
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+import yaml
+
+from tests.conftest import SHARED_FIXTURES
+
+SCRIPT = SHARED_FIXTURES.parent / "bench" / "kube_local.sh"
+PROGRAMS = Path(os.environ.get("KUBE_LOCAL_PREFIX", f"{tempfile.gettempdir()}/kube-local-programs"))
+
+
+class ControlPlane:
+    def __init__(self, folder):
+        self.folder = folder
+        self.ca_path = folder / "ca.crt"
+        self.environment = os.environ | {
+            "KUBE_LOCAL_DIR": str(folder),
+            "KUBECONFIG": str(folder / "kubeconfig"),
+            "KUBECACHEDIR": str(folder / "cache"),
+            "PATH": f"{PROGRAMS}/bin:{os.environ['PATH']}",
+        }
+
+    @property
+    def url(self):
+        config = yaml.safe_load((self.folder / "kubeconfig").read_text())
+        return config["clusters"][0]["cluster"]["server"]
+
+    def run(self, *command, stdin=None):
+        done = subprocess.run(
+            command, input=stdin, env=self.environment, capture_output=True, text=True, check=False
+        )
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def kubectl(self, *arguments, stdin=None):
+        return self.run("kubectl", *arguments, stdin=stdin)
+
+    def apply(self, manifest):
+        self.kubectl("apply", "-f", "-", stdin=json.dumps(manifest))
+
+    def get(self, *arguments):
+        return json.loads(self.kubectl("get", "-o", "json", *arguments))
+
+    def mark_ready(self, pod, namespace="default"):
+        self.run("bash", SCRIPT, "ready", pod, namespace)
+
+
+@contextmanager
+def control_plane(folder, nodes=2):
+    """Start a cluster with the nodes n1..nN, or skip the test."""
+    if not SCRIPT.is_file():
+        pytest.skip("kube_local.sh is not beside this checkout")
+    if not (PROGRAMS / "bin/kube-apiserver").exists():
+        pytest.skip("kube-apiserver is not installed; set KUBE_LOCAL_PREFIX")
+    cluster = ControlPlane(folder / "kubernetes")
+    try:
+        cluster.run("bash", SCRIPT, "up", str(nodes))
+        yield cluster
+    finally:
+        cluster.run("bash", SCRIPT, "down")
