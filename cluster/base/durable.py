@@ -88,6 +88,18 @@ class RecordLog:
                 damaged_bytes=found.damaged_bytes,
             )
 
+    def peek(self) -> tuple[bytes, ...]:
+        """Read the intact records without repairing the file, which another process may be writing.
+
+        Raises:
+            StorageError: the file is unreadable, or has another type or a newer format.
+        """
+        with _translate_os_errors(self.path):
+            if not self.path.exists():
+                return ()
+            content = self.path.read_bytes()
+            return salvage(content, self._find_begin(content, may_lose_records=True)).records
+
     def mend(self, kept: LoadedLog) -> None:
         """Rewrite the log without corrupt records, saving the original as `.damaged`.
 

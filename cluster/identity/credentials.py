@@ -112,7 +112,7 @@ def save_renewal(folder: Path, node: NodeKeys) -> None:
     kept = _load_key(folder / NODE_KEY)
     if kept.public_key != node.signer.public_key:
         raise CredentialsError(f"{folder / NODE_KEY}: is not the key of the renewed certificate")
-    if node.seeds != _load_seeds(folder):
+    if node.seeds != load_seeds(folder):
         replace_file(folder / SEEDS, _print_seeds(node.seeds))
     replace_file(folder / NODE_CHAIN, write_certificates_pem(*node.chain))
 
@@ -131,7 +131,7 @@ def load_node(folder: Path) -> NodeKeys:
         identity=identity,
         chain=chain,
         signer=signer,
-        seeds=_load_seeds(folder),
+        seeds=load_seeds(folder),
     )
 
 
@@ -213,7 +213,7 @@ def _check_pair(path: Path, signer: Ed25519Signer, certificate: ParsedCertificat
         raise CredentialsError(f"{path}: does not match its certificate")
 
 
-def _load_seeds(folder: Path) -> tuple[str, ...]:
+def load_seeds(folder: Path) -> tuple[str, ...]:
     """Load the optional seeds; without them a node still contacts previously known peers."""
     if read_optional_file(folder / SEEDS) is None:
         return ()

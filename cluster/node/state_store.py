@@ -108,6 +108,12 @@ class ClusterStateStore:
             record for log in logs for record in log.load(may_lose_records=True).records
         )
 
+    def peek_members(self) -> tuple[dict[NodeId, Address], tuple[MembershipRecord, ...]]:
+        """Return the addresses of members that have not left, and the roster. Writes nothing."""
+        heads, addresses = _read_heads(self._heads.peek())
+        present = {node: at for node, at in addresses.items() if not heads[node].has_left}
+        return present, decode_membership_records(self._roster.peek())
+
     def keep_epoch(self, epoch: int) -> None:
         """Persist an incarnation number, which must not be used unless this succeeds."""
         self._epoch.write(epoch)

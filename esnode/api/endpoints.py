@@ -1,8 +1,9 @@
 """Connects the routes to the agent's components, for the TCP server and the control socket."""
 
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 import structlog
 import trio
@@ -26,10 +27,12 @@ from esnode.api.listener import ListenError
 from esnode.api.metrics import with_metrics
 from esnode.api.migrations import add_migration_controls, add_migration_views
 from esnode.api.node import make_app
+from esnode.api.peer_reads import READ, add_peer_reads, answer_read
 from esnode.api.server import CONTROL_CONNECTIONS_MAX, Server
+from esnode.api.settings import add_settings_view
 from esnode.api.snapshot_cache import SnapshotCache
 from esnode.api.web import App
-from esnode.config import Config
+from esnode.config import Config, LoadedConfig
 from esnode.control.executor import ActionExecutor
 from esnode.drivers.release import GpuReleaseManager
 from esnode.federation.service import ClusterService
@@ -61,6 +64,7 @@ class Endpoints:
     moves: MigrationService
     events: EventWatch
     releasing: GpuReleaseManager
+    settings: Callable[[], LoadedConfig] | None = None
     _control_app: App = field(init=False)
     _forwarded: ForwardedRequests = field(init=False)
 
@@ -73,6 +77,9 @@ class Endpoints:
         add_gpu_controls(app, self.releasing)
         add_event_controls(app, self.events)
         add_forwarding_routes(app, self.moves, self.acting.folder)
+        add_peer_reads(app, self.moves.neighbours)
+        if self.settings is not None:
+            add_settings_view(app, self.settings, shows_file=True)
         self._control_app = app
         self._forwarded = serve_peers(app, self.moves, self.peering)
 
@@ -89,6 +96,9 @@ class Endpoints:
         add_guardrail_views(app, self.acting)
         add_migration_views(app, self.moves, self.work)
         add_event_views(app, self.events)
+        if self.settings is not None:
+            add_settings_view(app, self.settings, shows_file=False)
+        self.peering.more_answers[READ] = partial(answer_read, app)
         return Server(with_metrics(self.board, app), certificate=_certificate(config))
 
     async def serve_control(

@@ -38,6 +38,7 @@ INDEX = f"""esnode {__version__}
 /v1/cluster   every rack and node (?view=all queries every node)
 /v1/racks/ID  one rack (/v1/racks/ID/power: its budget and its slots)
 /v1/power     this node's cap, and the power of its rack
+/v1/settings  enabled collectors, and exposure of the control API
 /v1/jobs      the jobs of this node
 /v1/sd/prometheus  all members as Prometheus scrape targets
 /v1/cluster/jobs  jobs of all nodes (?all=1 includes ended jobs)

@@ -18,6 +18,7 @@ COMMANDS = {
     "agent": "esnode.cli.agent:agent",
     "daemon": "esnode.cli.agent:agent",
     "status": "esnode.cli.status:status",
+    "node": "esnode.cli.node:node",
     "events": "esnode.cli.events:events",
     "xid": "esnode.cli.xid:xid",
     "metrics": "esnode.cli.metrics:metrics",
@@ -47,6 +48,7 @@ SUMMARIES = {
     "agent": "Run the agent in the foreground.",
     "daemon": "Alias for agent.",
     "status": "Show the health and telemetry of this node.",
+    "node": "Inspect this machine, even while its agent is down.",
     "events": "List or follow GPU and kernel error events.",
     "xid": "Explain an NVIDIA Xid error code.",
     "metrics": "Print the metrics that the agent serves.",
@@ -74,7 +76,7 @@ SUMMARIES = {
 
 SECTIONS = {
     "Get started": ("demo", "agent", "diagnostics"),
-    "Monitor a node": ("status", "events", "xid", "metrics", "profiles"),
+    "Monitor a node": ("status", "node", "events", "xid", "metrics", "profiles"),
     "Manage the cluster": ("cluster", "power"),
     "Run jobs": ("job", "migrate", "migrations"),
     "Review automatic actions": ("control", "why", "audit"),

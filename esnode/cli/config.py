@@ -21,29 +21,10 @@ from esnode.config.load import (
     simulated_hardware_file,
     state_directory,
 )
+from esnode.config.metric_sets import SETS
 from esnode.config.schema import Key
 from esnode.config.values import MASK, Address, format_duration, without_credentials
 
-SETS = {
-    "host": (
-        "enable_cpu",
-        "enable_memory",
-        "enable_disk",
-        "enable_network",
-        "enable_numa",
-        "enable_hardware",
-        "enable_rdma",
-        "enable_clock",
-        "enable_system",
-        "enable_units",
-        "enable_work",
-    ),
-    "gpu": ("enable_gpu",),
-    "power": ("enable_power", "enable_ipmi"),
-    "app": ("enable_app",),
-    "mcp": ("enable_mcp",),
-}
-SETS["all"] = tuple(key for keys in SETS.values() for key in keys)
 VALUE_COLUMNS = 26
 """Enough for nearly all values; with the longest key and a source it makes 80 columns."""
 

@@ -86,6 +86,7 @@ class Node:
         self.config = loaded.config
         self.addresses: list[str] = []
         """The base URLs, once the sockets are bound."""
+        self._loaded = loaded
         self._reload = reload
         self._show = show
         self._state_path = state_directory(loaded.config, environment)
@@ -171,6 +172,7 @@ class Node:
             acting=self.acting,
             moves=self.moves,
             events=self.events,
+            settings=lambda: replace(self._loaded, config=self.config),
             releasing=GpuReleaseManager(
                 self._hardware.access, self._state_path, self.power.means.read_boot_id,
                 partial(self._emit, "gpu"),
@@ -385,6 +387,7 @@ class Node:
             for problem in error.problems:
                 log.error("reload_refused", problem=problem)
             return
+        self._loaded = loaded
         kept = self._keys_that_need_a_restart(loaded.config)
         for name in kept:
             log.warning("reload_needs_restart", key=name)

@@ -100,6 +100,11 @@ def _host(snapshot: Snapshot) -> Document:
             {"sensor": f"{t.chip} {t.label or t.sensor}", "celsius": t.temperature_celsius}
             for t in (cpu.temperatures if cpu else ())
         ],
+        "bmc_temperatures": [
+            {"sensor": sensor.sensor, "celsius": sensor.temperature_celsius}
+            for sensor in (snapshot.ipmi.sensors if snapshot.ipmi else ())
+            if sensor.kind == "temperature"
+        ],
         "mem_total_bytes": memory.total_bytes if memory else None,
         "mem_used_bytes": used_bytes(memory) if memory else None,
         "mem_free_bytes": memory.free_bytes if memory else None,

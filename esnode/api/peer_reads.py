@@ -1,0 +1,56 @@
+"""Reads another node's public documents over the cluster's TLS streams.
+
+The route is on the control socket only, so a node that listens on loopback is not exposed through
+the TCP port of a peer.
+"""
+
+import re
+from collections.abc import Iterable
+
+import msgspec
+
+from cluster.base.errors import PeerFault
+from cluster.base.ids import NodeId
+from cluster.identity.chains import NodeIdentity
+from cluster.transport.stream_frames import BODY_BYTES_MAX
+from esnode.api.responses import error_response
+from esnode.api.web import App, Request, Response
+from esnode.migration.forwarding_wire import Reply
+from esnode.migration.peers import MigrationPeers, PeerRequestFailed
+
+READ = "node-read/1"
+"""The RPC kind. The request is a path, and the response is a `Reply`."""
+_READABLE = re.compile(
+    rb"/status|/v1/(settings|power|jobs|migrations|events|control/rules|policy|efficiency)"
+    rb"|/v1/history\?[\w=&%.+-]{1,500}"
+)
+
+
+def add_peer_reads(app: App, peers: MigrationPeers) -> None:
+    """Add `GET /v1/control/nodes/ID?path=PATH`."""
+
+    @app.get("/v1/control/nodes/{node}")
+    async def read_node(request: Request) -> Response:
+        node = NodeId.parse(request.path_params["node"])
+        path = request.query_params.get("path", "/status").encode()
+        if not _READABLE.fullmatch(path):
+            return error_response("This path cannot be read from another node.", 403, "not-allowed")
+        try:
+            reply = msgspec.json.decode(await peers.ask(node, READ, path), type=Reply)
+        except (PeerRequestFailed, msgspec.DecodeError, RecursionError) as error:
+            is_refused = isinstance(error, PeerRequestFailed) and error.is_refused
+            why = "shares no details; upgrade its agent" if is_refused else "is unreachable"
+            return error_response(f"{peers.name_of(node)} {why} ({error})", 502, "node-unreachable")
+        return Response(reply.body, reply.status, media_type="application/json")
+
+
+async def answer_read(public_app: App, peer: NodeIdentity, path: bytes) -> Iterable[bytes]:
+    """Serve a peer's read as an unauthenticated request, or raise `PeerFault`."""
+    import httpx  # imported late: most agents never need it
+
+    if not _READABLE.fullmatch(path):
+        raise PeerFault("this path cannot be read from another node")
+    request = httpx.Request("GET", f"http://localhost{path.decode()}")
+    response = await httpx.ASGITransport(public_app).handle_async_request(request)
+    reply = msgspec.json.encode(Reply(status=response.status_code, body=await response.aread()))
+    return [reply[at : at + BODY_BYTES_MAX] for at in range(0, len(reply), BODY_BYTES_MAX)]

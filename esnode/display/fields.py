@@ -1,0 +1,105 @@
+"""Builds table columns from the fields of JSON documents."""
+
+from collections.abc import Callable
+from datetime import datetime
+from functools import partial
+from typing import Any
+
+from esnode.display import measures
+from esnode.display.cluster_text import cell_text, figure, find, short_duration
+from esnode.display.columns import Column, Row
+from esnode.display.text import UNKNOWN, number, size
+from esnode.runtime.clock import unix_seconds
+
+Field = str | Callable[[Row], Any]
+"""A dotted path into a row, or a function of the row."""
+
+
+def _reader(field: Field) -> Callable[[Row], Any]:
+    if not isinstance(field, str):
+        return field
+    path = field.split(".")
+    return lambda row: find(row, *path)
+
+
+def text(name: str, field: Field, **options: Any) -> Column:
+    """A text column."""
+    read = _reader(field)
+    return Column(
+        name=name,
+        write=lambda row, _: cell_text(read(row)),
+        read=lambda row: None if (value := read(row)) in (None, "") else str(value),
+        **options,
+    )
+
+
+def numeric(
+    name: str,
+    field: Field,
+    write: Callable[[float], str] = number,
+    *,
+    scale: float = 1.0,
+    measure: measures.Measure = measures.NUMBER,
+    **options: Any,
+) -> Column:
+    """A right-aligned column that sorts and filters by the field's value times `scale`."""
+    raw = _reader(field)
+
+    def read(row: Row) -> float | None:
+        value = figure(raw(row))
+        return None if value is None else value * scale
+
+    return Column(
+        name=name,
+        write=lambda row, _: UNKNOWN if (value := read(row)) is None else write(value),
+        read=read,
+        is_right=True,
+        measure=measure,
+        **options,
+    )
+
+
+def seconds_since(moment: object) -> float | None:
+    """Return the age of a Unix time or an ISO 8601 timestamp."""
+    at = datetime.fromisoformat(moment).timestamp() if isinstance(moment, str) else figure(moment)
+    return None if at is None else max(0.0, unix_seconds() - at)
+
+
+def age(name: str, field: Field, **options: Any) -> Column:
+    """A column of the time since a timestamp."""
+    read = _reader(field)
+    return seconds(name, lambda row: seconds_since(read(row)), **options)
+
+
+def byte_rate(value: float | None) -> str:
+    """Format bytes per second."""
+    return UNKNOWN if value is None else f"{size(value)}/s"
+
+
+def gpu_model(row: Row) -> str:
+    """Return a GPU's product name without the vendor."""
+    return str(row.get("name") or "").removeprefix("NVIDIA ")
+
+
+def gpu_memory(**options: Any) -> Column:
+    """The column of a GPU's used and total memory, in GiB."""
+    used = numeric("MEMORY", "memory_used_bytes", scale=2**-30)
+    total = numeric("MEMORY", "memory_total_bytes", scale=2**-30)
+    return Column(
+        name="MEMORY",
+        write=lambda row, _: f"{number(used.read(row), '', 1)}/{number(total.read(row), 'G')}",
+        read=used.read,
+        is_right=True,
+        measure=measures.NUMBER,
+        **options,
+    )
+
+
+prose = partial(text, is_flexible=True, characters_min=14)
+watts = partial(numeric, write=partial(number, unit=" W"), measure=measures.WATTS)
+percent = partial(numeric, write=partial(number, unit="%"), measure=measures.PERCENT)
+ratio = partial(percent, scale=100)
+celsius = partial(numeric, write=partial(number, unit="°C"), measure=measures.CELSIUS)
+seconds = partial(numeric, write=short_duration, measure=measures.SECONDS)
+milliseconds = partial(numeric, write=partial(number, unit=" ms", digits=1), scale=1000)
+byte_size = partial(numeric, write=size)

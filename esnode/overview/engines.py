@@ -1,0 +1,85 @@
+"""Lists model servers and other jobs from their supervisors' state files."""
+
+import json
+import os
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from esnode.drivers.simulated.clocks import read_host_boot_id
+from esnode.overview.command_lines import engine_of, model_of, option_of, weights_of
+from esnode.overview.gpus import simulated_driver
+from esnode.overview.model import Engine, Note, Section, Target
+from esnode.runtime.clock import boottime_seconds
+from esnode.workloads.launch import (
+    PARSE_ERRORS,
+    StateUnreadable,
+    SupervisorState,
+    launch_file,
+    read_state,
+)
+from esnode.workloads.processes import is_alive
+
+_UNREADABLE = (OSError, StateUnreadable, *PARSE_ERRORS)
+
+
+def read_engines(target: Target) -> Section[Engine]:
+    """List the jobs that have not ended, marking those whose process is gone."""
+    simulated = simulated_driver(target)
+    boot_ids = {read_host_boot_id(), *([simulated.boot_id()] if simulated else [])}
+    found: Section[Engine] = Section()
+    for folder in _job_folders(target):
+        try:
+            if active := _read_active(folder):
+                found.rows.append(_engine(*active, boot_ids))
+        except _UNREADABLE as error:
+            found.notes.append(Note(f"Cannot read job {folder.name}: {error}", level="warning"))
+    return found
+
+
+def job_paths(target: Target) -> Iterator[tuple[str, Path]]:
+    """Yield the use and path of active jobs' weights and working directories."""
+    for folder in _job_folders(target):
+        with suppress(*_UNREADABLE):  # `read_engines` reports the error
+            if active := _read_active(folder):
+                launch = active[1]
+                for path in (weights_of(launch["argv"]), launch["environment"].get("HF_HOME")):
+                    if path and os.path.isabs(path):
+                        yield "weights", Path(path)
+                if not Path(launch["workdir"]).is_relative_to(folder):
+                    yield "checkpoints", Path(launch["workdir"])
+
+
+def _job_folders(target: Target) -> list[Path]:
+    try:
+        return sorted(path for path in (target.state_dir / "jobs").iterdir() if path.is_dir())
+    except FileNotFoundError:
+        return []
+
+
+def _read_active(folder: Path) -> tuple[SupervisorState, dict[str, Any]] | None:
+    state = read_state(folder)
+    if state is None or state.phase == "ended":
+        return None
+    return state, json.loads((folder / launch_file(state.epoch)).read_bytes())
+
+
+def _engine(state: SupervisorState, launch: dict[str, Any], boot_ids: set[str]) -> Engine:
+    process = state.main if state.main and state.phase == "running" else state.supervisor
+    is_running = process.boot_id in boot_ids and is_alive(process.pid, process.start_ticks)
+    started = process.start_ticks / os.sysconf("SC_CLK_TCK")
+    argv, environment = launch["argv"], launch["environment"]
+    gpus = ",".join(environment.get(f"{api}_VISIBLE_DEVICES", "") for api in ("CUDA", "ROCR"))
+    return Engine(
+        job=launch["job"],
+        name=launch["name"],
+        engine=engine_of(argv),
+        model=model_of(argv),
+        port=option_of(argv, "--port"),
+        gpus=list(filter(None, gpus.split(","))),
+        pid=process.pid,
+        state=state.phase if is_running else "gone",
+        uptime_seconds=round(max(0, boottime_seconds() - started)) if is_running else None,
+        level="ok" if is_running else "critical",
+    )

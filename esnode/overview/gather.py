@@ -1,0 +1,80 @@
+"""Runs all probes concurrently and builds the overview document."""
+
+import socket
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from esnode.overview import disks, engines, gpus, logs, peers, service
+from esnode.overview.deadline import ProbeFailed, Probes
+from esnode.overview.model import SCHEMA, Engine, F, Gpu, Section, Target
+from esnode.runtime.clock import unix_seconds
+from esnode.runtime.times import utc_text
+
+
+def gather(target: Target, probes: Probes) -> dict[str, Any]:
+    """Read the machine. Pass the same `probes` to repeated calls."""
+    probes.begin_round()
+    checks = (
+        probes.start("systemctl", partial(service.read_unit, target)),
+        probes.start("agent", partial(service.read_process, target)),
+        probes.start("/healthz", partial(service.read_health, target)),
+        probes.start("host", service.read_host),
+    )
+    nvidia = probes.start("nvidia-smi", gpus.read_nvidia)
+    models = probes.start("nvidia-smi processes", gpus.read_nvidia_models)
+    warnings = probes.start("log", partial(logs.read_warnings, target))
+    dials = probes.start("peers", partial(peers.start_peers, target, probes))
+    space = probes.start("disks", partial(disks.start_disks, target, probes))
+    other_gpus = probes.start("GPU driver", partial(gpus.read_others, target))
+    jobs = probes.start("state files", partial(engines.read_engines, target))
+    sections: dict[str, Section[Any]] = {
+        "agent": _merged(*checks),
+        "peers": _merged(lambda: dials()()),
+        "gpus": _merged(lambda: _with_models(nvidia(), models), other_gpus),
+        "engines": _merged(jobs),
+        "disks": _merged(lambda: space()()),
+        "warnings": _merged(warnings),
+    }
+    _name_jobs(sections["gpus"].rows, sections["engines"].rows)
+    levels = {found.level for part in sections.values() for found in (*part.rows, *part.notes)}
+    return {
+        "schema": SCHEMA,
+        "hostname": socket.gethostname(),
+        "generated_at": utc_text(unix_seconds()),
+        "needs_attention": not levels <= {"ok", "info"},
+        **msgspec.to_builtins(sections, str_keys=True),
+    }
+
+
+def _merged(*results: Callable[[], Section[F]]) -> Section[F]:
+    merged: Section[F] = Section()
+    for result in results:
+        try:
+            section = result()
+        except ProbeFailed as failed:
+            section = Section(notes=[failed.note])
+        merged.rows += section.rows
+        merged.notes += section.notes
+    return merged
+
+
+def _with_models(
+    found: Section[Gpu], models: Callable[[], dict[str, dict[int, str]]]
+) -> Section[Gpu]:
+    try:
+        for gpu in found.rows:
+            gpu.models = models().get(gpu.uuid, {})
+    except ProbeFailed as failed:
+        found.notes.append(failed.note)
+    return found
+
+
+def _name_jobs(devices: list[Gpu], jobs: list[Engine]) -> None:
+    """Add the jobs that hold each GPU, including those that have not opened it yet."""
+    for gpu in devices:
+        for job in jobs:
+            if job.state != "gone" and gpu.uuid in job.gpus:
+                gpu.models = {**(gpu.models or {}), job.pid: job.model or job.name}
