@@ -7,6 +7,7 @@ from pathlib import Path
 
 import click
 
+from cluster.base.structs import replace
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, config_or_exit, fail
 from esnode.cli.shared.options import as_owner_of, state_folder
 
@@ -41,13 +42,15 @@ def power_helper(ctx: click.Context, journal_dir: Path) -> None:
             "the power helper needs socket activation; run `systemctl start esnode-power.socket`",
             code=EXIT_USAGE,
         )
-    config = config_or_exit(ctx).config
+    state = state_folder(ctx)
+    # The default directory depends on the user, who may change below.
+    config = replace(config_or_exit(ctx).config, state_dir=str(state))
     hardware = Hardware(config, os.environ)
     hardware.access.is_wanted = True  # the agent applies enable_gpu, which it can reload
     with contextlib.ExitStack() as stack:
         if hardware.is_simulated:  # its files are shared with the agent
-            stack.enter_context(as_owner_of(state_folder(ctx)))
-            journal_dir = state_folder(ctx) / "power-helper"
+            stack.enter_context(as_owner_of(state))
+            journal_dir = state / "power-helper"
         try:
             journal_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:

@@ -92,11 +92,20 @@ def evaluate_gate(document: dict[str, Any]) -> tuple[bool, str]:
             f"{document['node']} is not included in the rack's power budget; add it with `esnode "
             f"power join {document['node']} --slot SLOT`"
         )
-    if state in UNSURE_STATES:
+    if state in UNSURE_STATES or (state == "static" and _has_capped_slot(document)):
         return False, str(document.get("detail") or f"this node is {state}")
     if state not in FREE_STATES and document["cap"]["is_settled"] is not True:
         return False, "the cap is set and has not settled yet"
     return True, f"open: {state}"
+
+
+def _has_capped_slot(document: dict[str, Any]) -> bool:
+    """Whether a budget relies on this node to enforce a cap."""
+    return any(
+        slot["node"] == document["node"] and slot["state"] == "missing"
+        for domain in document["currencies"]
+        for slot in domain["slots"]
+    )
 
 
 def _say(is_open: bool, line: str, *, as_json: bool) -> None:
