@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from typing import Protocol
 
 from esnode.drivers.base import DriverUnavailable, GpuDriver, PowerLimitRefused
+from esnode.drivers.clocks import set_clock_limit
 from esnode.readings.events import GpuEvent
 from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
@@ -127,6 +128,11 @@ class GatedGpuDriver:
                 self._driver.set_power_limit(gpu, watts)
         except DriverUnavailable as error:
             raise PowerLimitRefused(str(error)) from error
+
+    def set_clock_limit(self, gpu: GpuIdentity, megahertz: int | None) -> None:
+        """Cap the SM clock; None removes the cap."""
+        with self._access.admitted(self._driver):
+            set_clock_limit(self._driver, gpu, megahertz)
 
     def wait_events(self, timeout_seconds: float) -> tuple[GpuEvent, ...]:
         """Wait for device events."""

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from cluster.base.structs import replace
 from esnode.drivers.base import DriverUnavailable, GpuDriver, PowerLimitRefused
+from esnode.drivers.clocks import set_clock_limit
 from esnode.readings.events import GpuEvent
 from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
@@ -103,6 +104,10 @@ class CompositeGpuDriver:
             driver.set_power_limit(own, watts)
         except DriverUnavailable as error:
             raise PowerLimitRefused(str(error)) from error
+
+    def set_clock_limit(self, gpu: GpuIdentity, megahertz: int | None) -> None:
+        """Cap the SM clock; None removes the cap."""
+        set_clock_limit(*self._own(gpu), megahertz)
 
     def wait_events(self, timeout_seconds: float) -> tuple[GpuEvent, ...]:
         """Wait on the first driver with event support (NVIDIA; others use the kernel log).

@@ -28,6 +28,8 @@ class AppReading:
     tokens: tuple[TokenCount, ...] = ()
     requests_running: float | None = None
     requests_waiting: float | None = None
+    progress_total: float | None = None
+    """Units of work done, such as training steps or samples."""
     of: str = ""
     """Owning workload from the URL fragment: a systemd unit, Slurm job ID or pod UID."""
     absent: tuple[Absence, ...] = ()

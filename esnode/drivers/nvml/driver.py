@@ -157,6 +157,11 @@ class NvmlDriver:
         except DriverUnavailable as error:
             raise PowerLimitRefused(str(error)) from error
 
+    def set_clock_limit(self, gpu: GpuIdentity, megahertz: int | None) -> None:
+        """Cap the SM clock; None removes the cap."""
+        with self._calling(gpu.uuid) as session:
+            session.set_clock_limit(gpu, megahertz)
+
     def wait_events(self, timeout_seconds: float) -> tuple[GpuEvent, ...]:
         """Wait for device events. The wait counts as a running call.
 

@@ -11,6 +11,7 @@ import pynvml
 from cluster.base.structs import dataclass, replace
 from esnode.drivers.base import DeviceFault, PowerLimitRefused
 from esnode.drivers.calls import DeviceCalls, DeviceCallTimeout
+from esnode.drivers.clocks import ClockLimitRefused
 from esnode.drivers.nvml.activity import (
     read_clocks,
     read_draw,
@@ -258,6 +259,19 @@ class Session:
                     f"this device does not support power limits [{said}]"
                 ) from error
             raise DeviceFault(f"the result of setting {watts} W is unknown [{said}]") from error
+
+    def set_clock_limit(self, gpu: GpuIdentity, megahertz: int | None) -> None:
+        """Cap the SM clock; None removes the cap."""
+        handle = self._recall(gpu).handle
+        try:
+            if megahertz is None:
+                pynvml.nvmlDeviceResetGpuLockedClocks(handle)
+            else:
+                pynvml.nvmlDeviceSetGpuLockedClocks(handle, 0, megahertz)
+        except pynvml.NVMLError as error:
+            function = f"nvmlDevice{'Reset' if megahertz is None else 'Set'}GpuLockedClocks"
+            raise_if_gone(function, error.value)
+            raise ClockLimitRefused(describe(function, error.value)) from error
 
     def wait_events(self, timeout_seconds: float) -> tuple[GpuEvent, ...]:
         """Wait for events from any device. Call from one thread at a time.

@@ -5,6 +5,8 @@ History is replayed through `follow`, so results must depend only on the state a
 
 import hashlib
 
+from msgspec import UNSET
+
 from cluster.base.structs import replace
 from esnode.drivers.simulated.machine import (
     CLEAR,
@@ -19,6 +21,7 @@ from esnode.drivers.simulated.machine import (
     XID,
     XIDS_KEPT,
     ChangeRefused,
+    ClockLimitSet,
     CoolingSet,
     Created,
     Event,
@@ -34,6 +37,7 @@ from esnode.drivers.simulated.machine import (
     Rebooted,
     Repaired,
     StuckSensors,
+    SweepSet,
     Xid,
 )
 from esnode.drivers.simulated.parts import CURVES, PARTS, GpuModel, board_variation, parse_spec
@@ -136,6 +140,12 @@ def _apply(machine: Machine, event: Event) -> Machine:
         case LimitSet():
             gpu = find_gpu(machine, event.gpu)
             return _with_gpu(machine, _set_limit(gpu, event.watts, machine.at_seconds))
+        case ClockLimitSet():
+            gpu = find_gpu(machine, event.gpu)
+            return _with_gpu(machine, replace(gpu, clock_limit_megahertz=event.megahertz or UNSET))
+        case SweepSet():
+            gpu = find_gpu(machine, event.gpu)
+            return _with_gpu(machine, replace(gpu, sweep=event.points or UNSET))
         case LoadSet():
             check_load(event.load)
             return _with_gpu(machine, replace(find_gpu(machine, event.gpu), load=event.load))

@@ -4,13 +4,17 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
+from msgspec import UNSET
+
 from esnode.drivers.base import DeviceFault, DriverUnavailable, PowerLimitRefused
+from esnode.drivers.clocks import ClockLimitRefused
 from esnode.drivers.simulated.changes import XID_FELL_OFF_BUS, as_of, boot_id, check_limit, find_gpu
 from esnode.drivers.simulated.clocks import Clocks
 from esnode.drivers.simulated.detail import read_detail
 from esnode.drivers.simulated.machine import (
     HANG,
     ChangeRefused,
+    ClockLimitSet,
     Event,
     Gpu,
     LimitSet,
@@ -208,6 +212,16 @@ class SimulatedGpus:
             self._store.change(plan, cause=f"power limit {watts} W")
         except (ChangeRefused, StoreFailed) as error:
             raise PowerLimitRefused(str(error)) from None
+
+    def set_clock_limit(self, gpu: GpuIdentity, megahertz: int | None) -> None:
+        """Cap the SM clock; None removes the cap."""
+        if self._answering(gpu)[0].clock_limit_megahertz == (megahertz or UNSET):
+            return
+        event = ClockLimitSet(gpu=gpu.uuid, megahertz=megahertz)
+        try:
+            self._store.change(lambda _: (event,), cause="clock limit")
+        except (ChangeRefused, StoreFailed) as error:
+            raise ClockLimitRefused(str(error)) from None
 
     def wait_events(self, timeout_seconds: float) -> tuple[GpuEvent, ...]:
         """Wait for injected faults and recoveries.

@@ -3,6 +3,8 @@
 Times are the host's CLOCK_BOOTTIME, which all processes share and which cannot be set back.
 """
 
+from msgspec import UNSET, UnsetType
+
 from cluster.base.structs import dataclass
 
 LOST = "lost"
@@ -42,6 +44,15 @@ class Load:
     owner_pid: int | None = None
     memory_bytes: int | None = None
     """``None`` lets memory follow the ratio."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SweepPoint:
+    """One step of a measured power sweep. Power is a fraction of the highest limit."""
+
+    limit_ratio: float
+    draw_ratio: float
+    speed_ratio: float
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -104,6 +115,10 @@ class Gpu:
     """Empty if MIG is disabled."""
     xids: tuple[Xid, ...] = ()
     """The last `XIDS_KEPT`, oldest first."""
+    # Unset fields are not stored, so files of earlier versions stay valid.
+    clock_limit_megahertz: int | UnsetType = UNSET
+    sweep: tuple[SweepPoint, ...] | UnsetType = UNSET
+    """Replaces the curve of the load's kind. Ordered by limit."""
 
     @property
     def is_lost(self) -> bool:
@@ -146,6 +161,22 @@ class LimitSet:
 
     gpu: str
     watts: int
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClockLimitSet:
+    """A GPU's SM clock was capped, or the cap was removed."""
+
+    gpu: str
+    megahertz: int | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SweepSet:
+    """A GPU replays a measured power sweep; without points, its built-in curves."""
+
+    gpu: str
+    points: tuple[SweepPoint, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -210,6 +241,8 @@ class Repaired:
 Event = (
     Created
     | LimitSet
+    | ClockLimitSet
+    | SweepSet
     | LoadSet
     | InletSet
     | CoolingSet
@@ -222,6 +255,8 @@ Event = (
 EVENT_NAMES: dict[str, type[Event]] = {
     "created": Created,
     "limit": LimitSet,
+    "clock": ClockLimitSet,
+    "sweep": SweepSet,
     "load": LoadSet,
     "inlet": InletSet,
     "cooling": CoolingSet,

@@ -14,17 +14,21 @@ lumped one, fitted per part in `parts`.
 
 import math
 
+from msgspec import UNSET
+
 from cluster.base.structs import dataclass, replace
 from esnode.drivers.simulated.machine import LOST, Gpu, Machine
 from esnode.drivers.simulated.parts import (
     COMPUTE,
     CURVES,
+    MEGAHERTZ,
     PARTS,
     SUPPLY_EFFICIENCY_RATIO,
     BoardVariation,
     GpuModel,
     board_variation,
 )
+from esnode.readings.interpolation import interpolate
 
 POWER_AVERAGE_SECONDS = 1.0
 """The lag of the averaged power field (Ampere and later, but for GA100)."""
@@ -54,6 +58,8 @@ def board(gpu: Gpu) -> tuple[GpuModel, BoardVariation]:
 def full_demand_watts(gpu: Gpu, kind: str) -> float:
     """Return the unthrottled draw of this workload type at full load."""
     part, own = board(gpu)
+    if gpu.sweep is not UNSET:
+        return max(own.idle_watts, part.limit_max_watts * gpu.sweep[-1].draw_ratio)
     return max(own.idle_watts, part.limit_max_watts * CURVES[kind].knee_ratio * own.demand_ratio)
 
 
@@ -68,12 +74,29 @@ def demanded_watts(gpu: Gpu) -> float:
     return own.idle_watts + gpu.load.ratio * (full - own.idle_watts)
 
 
+def _clock_ratio(gpu: Gpu) -> float:
+    if gpu.clock_limit_megahertz is UNSET:
+        return 1.0
+    return min(1.0, gpu.clock_limit_megahertz * MEGAHERTZ / PARTS[gpu.part].clock_max_hertz)
+
+
+def _limited_watts(gpu: Gpu, demanded: float) -> float:
+    """Return the draw under the power limit. A measured draw is usually well below the limit."""
+    part, own = board(gpu)
+    if gpu.sweep is not UNSET:
+        draws = [(point.limit_ratio, point.draw_ratio) for point in gpu.sweep]
+        draw_ratio = interpolate(draws, gpu.limit_in_force_watts / part.limit_max_watts)
+        demanded = min(demanded, max(own.idle_watts, draw_ratio * part.limit_max_watts))
+    return min(demanded, float(gpu.limit_in_force_watts))
+
+
 def operate(gpu: Gpu, inlet_celsius: float) -> OperatingPoint:
     """Compute the operating point from demand, cap and temperature."""
     part, own = board(gpu)
     resistance = own.thermal_resistance_celsius_per_watt / gpu.cooling_ratio
     demanded = demanded_watts(gpu)
-    capped = min(demanded, float(gpu.limit_in_force_watts))
+    clocked = demanded - (1 - _clock_ratio(gpu)) * max(0.0, demanded - own.idle_watts)
+    capped = _limited_watts(gpu, clocked)
     is_hot = gpu.temperature_celsius >= part.slowdown_celsius - HELD_CELSIUS
     settling = inlet_celsius + capped * resistance
     draw = capped
@@ -85,7 +108,7 @@ def operate(gpu: Gpu, inlet_celsius: float) -> OperatingPoint:
     return OperatingPoint(
         demanded_watts=demanded,
         draw_watts=draw,
-        is_power_capped=demanded > gpu.limit_in_force_watts,
+        is_power_capped=clocked > capped,
         is_thermally_held=is_held,
         settling_celsius=settling,
     )
@@ -201,6 +224,10 @@ def performance_ratio(gpu: Gpu, operation: OperatingPoint) -> float | None:
     """Return throughput relative to unthrottled; None if idle."""
     if utilization_ratio(gpu) == 0.0:
         return None
+    if gpu.sweep is not UNSET:
+        speeds = [(point.limit_ratio, point.speed_ratio) for point in gpu.sweep]
+        speed = interpolate(speeds, gpu.limit_in_force_watts / PARTS[gpu.part].limit_max_watts)
+        return speed * operation.draw_watts / _limited_watts(gpu, operation.demanded_watts)
     if operation.draw_watts >= operation.demanded_watts:
         return 1.0
     curve = CURVES[gpu.load.kind]
@@ -222,7 +249,7 @@ def clock_sm_hertz(gpu: Gpu, operation: OperatingPoint) -> float:
     unhindered = COMPUTE.throughput_ratio(full)
     present = COMPUTE.throughput_ratio(_busy_power_ratio(gpu, operation.draw_watts))
     share = min(1.0, present / unhindered) if unhindered else 1.0
-    return max(part.clock_idle_hertz, part.clock_max_hertz * share)
+    return max(part.clock_idle_hertz, part.clock_max_hertz * min(share, _clock_ratio(gpu)))
 
 
 def memory_used_bytes(gpu: Gpu) -> int:

@@ -19,6 +19,9 @@ UNKNOWN = "unknown"
 GENERIC_ENDING = "tokens_total"
 """Suffix of token counters in the generic dialect."""
 
+PROGRESS = "esnode_progress_total"
+"""A counter of work done, which any job may export for the power optimizer."""
+
 SERIES_MAX = 200
 """Cardinality limit for token counters per endpoint."""
 
@@ -129,7 +132,7 @@ KNOWN_NAMES = frozenset(name for dialect in DIALECTS for name in dialect.names()
 
 def is_of_interest(name: str) -> bool:
     """Whether any dialect may read this metric: the others need not be parsed."""
-    return name in KNOWN_NAMES or name.endswith(GENERIC_ENDING)
+    return name in KNOWN_NAMES or name == PROGRESS or name.endswith(GENERIC_ENDING)
 
 
 def read_samples(endpoint: str, samples: Iterable[ScrapedSample]) -> AppReading:
@@ -145,7 +148,8 @@ def read_samples(endpoint: str, samples: Iterable[ScrapedSample]) -> AppReading:
 def _apply_dialect(endpoint: str, dialect: Dialect, samples: list[ScrapedSample]) -> AppReading:
     absent: list[Absence] = []
     tokens = _count_tokens(dialect, samples, absent)
-    if not tokens and not absent:
+    progress = _sum_gauge("progress", (Gauge(name=PROGRESS),), samples, absent)
+    if not tokens and not absent and progress is None:
         absent.append(
             Absence(what="tokens", reason=f"no token counter of {dialect.engine} at this endpoint")
         )
@@ -153,6 +157,7 @@ def _apply_dialect(endpoint: str, dialect: Dialect, samples: list[ScrapedSample]
         endpoint=endpoint,
         engine=dialect.engine,
         tokens=tokens,
+        progress_total=progress,
         requests_running=_sum_gauge("requests_running", dialect.running, samples, absent),
         requests_waiting=_sum_gauge("requests_waiting", dialect.waiting, samples, absent),
         absent=tuple(absent),
@@ -164,7 +169,8 @@ def _generic_dialect(samples: Iterable[ScrapedSample]) -> Dialect:
     kinds = {
         sample.name: _guess_kind(sample.name)
         for sample in samples
-        if any(label in sample.labels for label in _MODEL_LABELS)
+        if sample.name != PROGRESS
+        and any(label in sample.labels for label in _MODEL_LABELS)
         and _PARTIAL_WORDS.isdisjoint(_words(sample.name))
     }
     if UNKNOWN in kinds.values() and len(set(kinds.values())) > 1:

@@ -170,6 +170,27 @@ EXPORT int nvmlDeviceSetPowerManagementLimit(Handle handle, unsigned milliwatts)
     return SUCCESS;
 }
 
+EXPORT int nvmlDeviceSetGpuLockedClocks(Handle handle, unsigned lowest, unsigned highest)
+{
+    struct device device;
+    int code = enter(__func__, handle, &device);
+    if (code)
+        return code;
+    if (lowest > highest)
+        return INVALID_ARGUMENT;
+    state_set(highest, "gpu.%u.locked_clock", device.gpu);
+    return SUCCESS;
+}
+
+EXPORT int nvmlDeviceResetGpuLockedClocks(Handle handle)
+{
+    struct device device;
+    int code = enter(__func__, handle, &device);
+    if (!code)
+        state_set(0, "gpu.%u.locked_clock", device.gpu);
+    return code;
+}
+
 EXPORT int nvmlSystemGetCudaDriverVersion_v2(int *version)
 {
     unsigned long long number;
