@@ -78,6 +78,7 @@ def make_migration_service(
     )
     seeker = ClusterScheduler(
         work=work,
+        curves=placer.curves,
         placer=placer,
         neighbours=neighbours,
         mover=mover,

@@ -34,6 +34,7 @@ from esnode.runtime.timer import next_aligned_time
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job, Owner, Phase
+from esnode.workloads.learned_curves import LearnedCurves
 from esnode.workloads.local_scheduler import LocalScheduler
 from esnode.workloads.machine import resource_request_of
 from esnode.workloads.manager import WorkloadManager
@@ -105,6 +106,7 @@ class ClusterScheduler:
 
     work: WorkloadManager
     placer: LocalScheduler
+    curves: LearnedCurves = field(default_factory=LearnedCurves)
     neighbours: MigrationPeers
     mover: OutboundManager
     clock: Callable[[], float]
@@ -168,7 +170,7 @@ class ClusterScheduler:
         if job.spec is None:  # declined jobs have no spec
             return []
         asked = await self._ask_about(job, are_full_asked=with_full, known=include)
-        return rank(resource_request_of(job), asked.own, asked.others, self.unix_clock())
+        return rank(self.curves.request_of(job), asked.own, asked.others, self.unix_clock())
 
     async def destinations(self, job: Job) -> tuple[NodeCapacity, ...]:
         """The current capacity of the other nodes that are candidates for a job."""
@@ -181,7 +183,7 @@ class ClusterScheduler:
         own = self.neighbours.own()
         if own is None:
             return _CapacityReports()
-        need = resource_request_of(job)
+        need = self.curves.request_of(job)
         others, turn = self.neighbours.others(), self.rng.randrange(256)
         chosen = candidates(need, own, others, turn, are_full_asked=are_full_asked, known=known)
         machines = await self._ask_all(chosen, job.owner)
@@ -246,7 +248,7 @@ class ClusterScheduler:
         assert job.spec is not None
         sought, now = self._sought.get(job.id), self.unix_clock()
         if (
-            not is_patient(resource_request_of(job), now)
+            not is_patient(self.curves.request_of(job), now)
             or job.spec.is_pinned
             or self._has_just_come(job)
         ):
@@ -275,9 +277,11 @@ class ClusterScheduler:
                     job, are_full_asked=sought.tries > 1, known=sought.pace.node
                 )
                 now = self.unix_clock()
-                sought.pace = self._pace(sought.pace, resource_request_of(job), asked.others, now)
+                sought.pace = self._pace(
+                    sought.pace, self.curves.request_of(job), asked.others, now
+                )
                 need = replace(
-                    resource_request_of(job),
+                    self.curves.request_of(job),
                     pace_elsewhere=sought.pace.work,
                     fastest_elsewhere=sought.pace.name,
                 )
@@ -322,7 +326,7 @@ class ClusterScheduler:
         job = self.work.book.get(job_id)
         if job is None or job.from_node:
             return
-        need = resource_request_of(job)
+        need = self.curves.request_of(job)
         if asked.own is not None and can_preempt_on(need, asked.own):
             return
         makers = preemption_nodes(need, asked.others)

@@ -17,7 +17,6 @@ from esnode.migration.node_selection import rank
 from esnode.migration.peers import PeerRequestFailed
 from esnode.migration.replicas import may_overlap, original_of
 from esnode.workloads.job import HELD, Job, Phase
-from esnode.workloads.machine import resource_request_of
 from esnode.workloads.scheduler.filters import apply_allocation, fit
 from esnode.workloads.scheduler.machine import NodeCapacity
 
@@ -103,7 +102,7 @@ async def _plan_job(
     """Choose a destination, and charge the job to it in `filled` so no GPU is counted twice."""
     if reason := seeker.mover.why_not(job):
         return DrainStep(job=job.id, name=job.name, detail=reason)
-    need, now = resource_request_of(job), seeker.unix_clock()
+    need, now = seeker.curves.request_of(job), seeker.unix_clock()
     machines = {  # the gate depends on the job's owner
         machine.node: replace(filled.get(machine.node, machine), gate_reason=machine.gate_reason)
         for machine in await seeker.destinations(job)

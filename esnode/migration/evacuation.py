@@ -154,7 +154,7 @@ class Evacuator:
     ) -> str:
         since = condition.short_since_seconds
         return why_not_worth(
-            speed_here=speed_of(job, self.work.snapshot),
+            speed_here=speed_of(job, self.work.snapshot, self.seeker.curves.curve_of(job)),
             speed_there=speed_there(there),
             job=candidate,
             short_seconds=0.0 if since is None else self.clock() - since,

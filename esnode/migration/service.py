@@ -135,8 +135,10 @@ class MigrationService:
             raise JobRefused(f"{found[0].name} is down or has left the cluster")
         return found[0]
 
-    async def send(self, job: Job, to: str | None, *, by: str) -> OutboundMigration:
-        """Start a manual migration to `to` or the best node; return once capacity is reserved.
+    async def send(
+        self, job: Job, to: str | None, *, by: str, cause: str = "operator"
+    ) -> OutboundMigration:
+        """Start a migration to `to` or the best node; return once capacity is reserved.
 
         Raises:
             MigrationRefused: the migration could not start.
@@ -148,7 +150,7 @@ class MigrationService:
         targets = [self.find_node(to).node_id] if to else await self._best(job)
         trip: OutboundMigration | None = None
         for target in targets[:3]:
-            trip = await self.mover.begin(job, target, cause="operator", reason=reason, by=by)
+            trip = await self.mover.begin(job, target, cause=cause, reason=reason, by=by)
             await trip.reserved.wait()
             if not trip.departure.is_over:
                 return trip

@@ -3,13 +3,15 @@
 from esnode.migration.node_selection import NodeOption
 from esnode.readings.snapshot import Snapshot
 from esnode.workloads.job import Job
-from esnode.workloads.scheduler.curves import CURVES, peak_work
+from esnode.workloads.scheduler.curves import PowerCurve, default_curve, peak_work
 
 SPEED = "speed"
 """The name of the scoring term."""
 
 
-def speed_of(job: Job, snapshot: Snapshot | None) -> float | None:
+def speed_of(
+    job: Job, snapshot: Snapshot | None, learned: PowerCurve | None = None
+) -> float | None:
     """Estimate speed at current power limits, bounded by the slowest GPU; None if unknown."""
     if snapshot is None or job.spec is None or not job.gpus:
         return None
@@ -23,7 +25,9 @@ def speed_of(job: Job, snapshot: Snapshot | None) -> float | None:
         peak = peak_work(reading.identity.name, job.spec.load)
         if peak is None or limit is None or not highest:
             return None
-        speed = peak * CURVES[job.spec.load].work_ratio(limit / highest)
+        expected = job.spec.expected_watts
+        curve = learned or default_curve(job.spec.load, expected and expected / highest)
+        speed = peak * curve.work_ratio(limit / highest)
         slowest = speed if slowest is None else min(slowest, speed)
     return None if slowest is None else slowest * len(job.gpus)
 

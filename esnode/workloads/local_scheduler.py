@@ -11,6 +11,7 @@ from esnode.workloads.adapters import JobAllocation
 from esnode.workloads.decisions import PreemptionRequest, ScheduledStart, SchedulingResult
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import LIVE, Job, Phase
+from esnode.workloads.learned_curves import LearnedCurves
 from esnode.workloads.machine import (
     NodeName,
     PowerHeadroom,
@@ -54,6 +55,7 @@ class LocalScheduler:
     """The best known speed on another node, for a job with patience."""
     saved_at: Callable[[JobId], float | None] = lambda _: None
     """Time of the job's last checkpoint; None if unknown."""
+    curves: LearnedCurves = field(default_factory=LearnedCurves)
     kept: dict[JobId, Job] = field(default_factory=dict)
     """Reservations for inbound jobs, counted as running."""
     policy: PreemptionPolicy = field(default_factory=PreemptionPolicy)
@@ -130,7 +132,7 @@ class LocalScheduler:
         """Build a queued job's request, including its reservation and best remote speed."""
         pace = self.pace_elsewhere(job.id)
         return replace(
-            resource_request_of(job),
+            self.curves.request_of(job),
             room_node=self._room_for.get(job.id, ""),
             pace_elsewhere=pace.work,
             fastest_elsewhere=pace.name,

@@ -3,13 +3,14 @@
 from functools import lru_cache
 
 from cluster.base.structs import dataclass
+from esnode.readings.interpolation import interpolate
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Curve:
     """``((p - floor) / (knee - floor)) ** exponent``, with p a fraction of the maximum limit.
 
-    Fitted to published power sweeps. A test checks that the simulated GPUs use the same curves.
+    Fitted to published power sweeps.
     """
 
     floor_ratio: float
@@ -27,11 +28,69 @@ class Curve:
         return float(above**self.exponent)
 
 
-CURVES = {
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TrainingCurve:
+    """``1 - ((saturation - p) / (saturation - floor)) ** exponent``, scaled to 1 at p = 1.
+
+    Source: fitted to the A40 and V100 sweeps of Zeus (ML.ENERGY, NSDI 2023).
+    """
+
+    knee_ratio: float = 1.0
+    """Uncapped draw as a fraction of the maximum limit."""
+    saturation_ratio: float = 1.0
+    """Limits above this cost no speed."""
+    floor_ratio: float = 0.25
+    exponent: float = 4.0
+
+    def work_ratio(self, power_ratio: float) -> float:
+        """Return throughput at this limit, relative to uncapped throughput."""
+        return min(1.0, self._unscaled(power_ratio) / self._unscaled(1.0))
+
+    def _unscaled(self, power_ratio: float) -> float:
+        if power_ratio >= self.saturation_ratio:
+            return 1.0
+        if power_ratio <= self.floor_ratio:
+            return 0.0
+        below = (self.saturation_ratio - power_ratio) / (self.saturation_ratio - self.floor_ratio)
+        return 1.0 - float(below**self.exponent)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MeasuredCurve:
+    """One job's throughput at the limits that the power optimizer tried."""
+
+    knee_ratio: float
+    """Uncapped draw as a fraction of the maximum limit."""
+    points: tuple[tuple[float, float], ...]
+    """(fraction of the maximum limit, relative throughput), ascending."""
+
+    def work_ratio(self, power_ratio: float) -> float:
+        """Interpolate. Below the measured range, follow the shape of the default curve."""
+        lowest, speed = self.points[0]
+        if power_ratio >= lowest:
+            return interpolate(self.points, power_ratio)
+        default = default_curve("mixed", self.knee_ratio)
+        return speed * default.work_ratio(power_ratio) / (default.work_ratio(lowest) or 1.0)
+
+
+PowerCurve = Curve | TrainingCurve | MeasuredCurve
+
+PEAK_TO_MEAN_DRAW = 1.4
+"""A limit clips a job's peaks, so it costs speed well above the mean draw. Fitted as above."""
+
+CURVES: dict[str, PowerCurve] = {
     "compute": Curve(floor_ratio=0.1, knee_ratio=1.0, exponent=0.9),
-    "mixed": Curve(floor_ratio=0.1, knee_ratio=1.0, exponent=0.3),
+    "mixed": TrainingCurve(),
     "decode": Curve(floor_ratio=0.05, knee_ratio=0.4, exponent=0.4),
 }
+
+
+def default_curve(load: str, draw_ratio: float | None = None) -> PowerCurve:
+    """Return a workload type's curve. The uncapped draw, if known, refines that of ``mixed``."""
+    if load != "mixed" or draw_ratio is None:
+        return CURVES[load]
+    draw_ratio = min(1.0, draw_ratio)
+    return TrainingCurve(knee_ratio=draw_ratio, saturation_ratio=PEAK_TO_MEAN_DRAW * draw_ratio)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

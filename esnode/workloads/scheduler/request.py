@@ -1,6 +1,7 @@
 """The scheduler's representation of a queued job."""
 
 from cluster.base.structs import dataclass, replace
+from esnode.workloads.scheduler.curves import PowerCurve
 
 PRIORITY_MAX = 9
 
@@ -25,6 +26,8 @@ class ResourceRequest:
     """Uncapped draw per GPU; None to estimate it."""
     load: str = "mixed"
     """``compute``, ``mixed`` or ``decode``; sets sensitivity to power capping."""
+    curve: PowerCurve | None = None
+    """Learned from the job; takes precedence over the curve of `load`."""
     latency: str = "medium"
     """``low``, ``medium`` or ``high``; high weights speed the most."""
     nodes: tuple[str, ...] = ()

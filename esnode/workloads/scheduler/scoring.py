@@ -7,7 +7,7 @@ lowest node id.
 from collections.abc import Sequence
 
 from cluster.base.structs import dataclass
-from esnode.workloads.scheduler.curves import CURVES, peak_work
+from esnode.workloads.scheduler.curves import CURVES, default_curve, peak_work
 from esnode.workloads.scheduler.filters import Fit
 from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity
 from esnode.workloads.scheduler.request import ResourceRequest
@@ -177,8 +177,11 @@ def _work_and_watts(
         wanted = _wanted_watts(need, gpu)
         if peak is None or not highest or wanted is None:
             return None, None
-        offered = min(wanted, fitted.minimum_watts[gpu.uuid] + extra)
-        ratio = CURVES[need.load].work_ratio(offered / highest)
+        limit = fitted.minimum_watts[gpu.uuid] + extra
+        offered = min(wanted, limit)
+        expected = need.expected_watts or gpu.expected_watts
+        curve = need.curve or default_curve(need.load, expected and expected / highest)
+        ratio = curve.work_ratio(limit / highest)
         slowest = peak * ratio if slowest is None else min(slowest, peak * ratio)
         rest = gpu.idle_watts if gpu.idle_watts is not None else gpu.draw_watts
         added += max(0.0, offered - (rest or 0.0))
@@ -210,7 +213,7 @@ def _extra_watts(machine: NodeCapacity, gpu_count: int, free_watts: float | None
 def _wanted_watts(need: ResourceRequest, gpu: GpuCapacity) -> float | None:
     """Estimate the job's uncapped draw on a GPU."""
     highest = gpu.highest_watts
-    knee = None if highest is None else CURVES[need.load].knee_ratio * highest
+    knee = None if highest is None else (need.curve or CURVES[need.load]).knee_ratio * highest
     told = need.expected_watts if need.expected_watts is not None else gpu.expected_watts
     wanted = knee if told is None else told
     if wanted is None or highest is None:

@@ -13,8 +13,8 @@ import random
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
-from esnode.drivers.simulated.parts import SUPPLY_EFFICIENCY_RATIO
-from esnode.workloads.scheduler.curves import CURVES, peak_work
+from esnode.drivers.simulated.parts import CURVES, SUPPLY_EFFICIENCY_RATIO
+from esnode.workloads.scheduler.curves import peak_work
 from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity, PowerCapacity, RunningJob
 from esnode.workloads.scheduler.request import ResourceRequest
 from tests.benchmarks.placement.trace import GPUS, Arrival, Node
@@ -45,7 +45,7 @@ class Work:
         self.watts = self.lowest_watts + part * (self.wanted_watts - self.lowest_watts)
         if self.gpus:
             curve = CURVES[self.need.load]
-            self.rate = self.speed * curve.work_ratio(self.watts / self.highest_watts)
+            self.rate = self.speed * curve.throughput_ratio(self.watts / self.highest_watts)
 
 
 @dataclass(slots=True, kw_only=True)

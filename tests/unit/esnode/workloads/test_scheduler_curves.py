@@ -7,7 +7,7 @@ from esnode.drivers.simulated.parts import PARTS
 from esnode.workloads.scheduler.curves import CURVES, peak_work
 
 
-@pytest.mark.parametrize("kind", sorted(SIMULATED))
+@pytest.mark.parametrize("kind", ["compute", "decode"])
 def test_a_curve_is_that_of_the_simulated_machine(kind: str) -> None:
     for percent in range(0, 121, 5):
         ratio = percent / 100

@@ -1,0 +1,68 @@
+"""What this node has measured about its jobs' response to power limits."""
+
+import hashlib
+from collections.abc import Iterable
+
+from cluster.base.structs import replace
+from esnode.readings.gpu import SW_POWER_CAP, GpuReading
+from esnode.readings.snapshot import Snapshot
+from esnode.workloads.job import Job
+from esnode.workloads.machine import resource_request_of
+from esnode.workloads.scheduler.curves import MeasuredCurve, PowerCurve, default_curve
+from esnode.workloads.scheduler.request import ResourceRequest
+
+CURVES_MAX = 200
+SMOOTHING_RATIO = 0.03
+"""Averages one-second samples over about half a minute."""
+BUSY_RATIO = 0.5
+
+
+class LearnedCurves:
+    """Curves from the power optimizer, and the uncapped draw of running jobs."""
+
+    def __init__(self) -> None:
+        self.measured: dict[str, MeasuredCurve] = {}
+        """By user, job name and command, so that later runs benefit. Oldest first."""
+        self._draw_ratios: dict[str, float] = {}
+
+    def learn(self, job: Job, curve: MeasuredCurve) -> None:
+        """Record a job's measured curve."""
+        key = _key(job)
+        others = [item for item in self.measured.items() if item[0] != key]
+        self.measured = dict([*others, (key, curve)][-CURVES_MAX:])
+
+    def observe(self, snapshot: Snapshot, running: Iterable[Job]) -> None:
+        """Track the uncapped draw of each job's first GPU."""
+        readings = {gpu.uuid: gpu.reading for gpu in snapshot.gpus}
+        before, self._draw_ratios = self._draw_ratios, {}
+        for job in running:
+            reading = readings.get(job.gpus[0]) if job.gpus else None
+            if reading is not None and (ratio := _draw_ratio(reading, before.get(job.id))):
+                self._draw_ratios[job.id] = ratio
+
+    def curve_of(self, job: Job) -> PowerCurve | None:
+        """Return the best measured knowledge of a job; None if there is none."""
+        if self.measured and (curve := self.measured.get(_key(job))):
+            return curve
+        ratio = self._draw_ratios.get(job.id)
+        return None if ratio is None or job.spec is None else default_curve(job.spec.load, ratio)
+
+    def request_of(self, job: Job) -> ResourceRequest:
+        """Build a job's scheduling request, with its learned curve."""
+        return replace(resource_request_of(job), curve=self.curve_of(job))
+
+
+def _key(job: Job) -> str:
+    identity = (job.owner.uid, job.name, job.spec and job.spec.command)
+    return hashlib.sha256(ascii(identity).encode()).hexdigest()[:24]
+
+
+def _draw_ratio(reading: GpuReading, known: float | None) -> float | None:
+    draw, limit = reading.power_watts, reading.power_limit_enforced_watts
+    highest, is_busy = reading.power_limit_max_watts, (reading.utilization_ratio or 0) >= BUSY_RATIO
+    if not (draw and limit and highest and is_busy) or reading.throttle_reasons is None:
+        return known
+    ratio = draw / highest
+    if SW_POWER_CAP in reading.throttle_reasons and limit < highest:
+        return known if known and known >= ratio else None  # the job outgrew the known draw
+    return ratio if known is None else known + SMOOTHING_RATIO * (ratio - known)
