@@ -4,6 +4,7 @@ Run `python docs/generate.py` after changing `esnode.config`, `esnode.metrics`,
 `docs/predecessor.toml` or `tests/reported_faults.toml`. A test fails if a page is out of date.
 """
 
+import json
 import re
 import tomllib
 from collections.abc import Iterable, Iterator, Sequence
@@ -14,6 +15,7 @@ from esnode.config import KEYS, Key
 from esnode.metrics import ALIASES, GROUPS, METRICS, PROFILES, Metric
 from esnode.metrics.aliases import KUBERNETES
 from esnode.metrics.aliases_system import NOT_SERVED
+from esnode.policy.schema import json_schema
 
 FOLDER = Path(__file__).resolve().parent
 
@@ -335,6 +337,7 @@ PAGES = {
     "configuration.md": render_configuration,
     "metrics.md": render_metrics,
     "reported-faults.md": render_faults,
+    "profile.schema.json": lambda: json.dumps(json_schema(), indent=2) + "\n",
 }
 
 

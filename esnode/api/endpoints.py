@@ -28,6 +28,7 @@ from esnode.api.metrics import with_metrics
 from esnode.api.migrations import add_migration_controls, add_migration_views
 from esnode.api.node import make_app
 from esnode.api.peer_reads import READ, add_peer_reads, answer_read
+from esnode.api.policy import add_policy_controls, add_policy_views
 from esnode.api.server import CONTROL_CONNECTIONS_MAX, Server
 from esnode.api.settings import add_settings_view
 from esnode.api.snapshot_cache import SnapshotCache
@@ -39,6 +40,7 @@ from esnode.federation.service import ClusterService
 from esnode.federation.view import ClusterView
 from esnode.migration.forwarding import ForwardedRequests
 from esnode.migration.service import MigrationService
+from esnode.policy.service import PolicyService
 from esnode.power.controller import PowerController
 from esnode.runtime.state_dir import StateDirectory, StateUnusable
 from esnode.telemetry.event_watch import EventWatch
@@ -65,6 +67,7 @@ class Endpoints:
     events: EventWatch
     releasing: GpuReleaseManager
     settings: Callable[[], LoadedConfig] | None = None
+    policies: PolicyService | None = None
     _control_app: App = field(init=False)
     _forwarded: ForwardedRequests = field(init=False)
 
@@ -80,6 +83,9 @@ class Endpoints:
         add_peer_reads(app, self.moves.neighbours)
         if self.settings is not None:
             add_settings_view(app, self.settings, shows_file=True)
+        if self.policies is not None:
+            add_policy_views(app, self.policies)
+            add_policy_controls(app, self.policies)
         self._control_app = app
         self._forwarded = serve_peers(app, self.moves, self.peering)
 
@@ -96,6 +102,8 @@ class Endpoints:
         add_guardrail_views(app, self.acting)
         add_migration_views(app, self.moves, self.work)
         add_event_views(app, self.events)
+        if self.policies is not None:
+            add_policy_views(app, self.policies)
         if self.settings is not None:
             add_settings_view(app, self.settings, shows_file=False)
         self.peering.more_answers[READ] = partial(answer_read, app)

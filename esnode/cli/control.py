@@ -18,7 +18,7 @@ from esnode.runtime.clock import unix_seconds
 
 PATH = "/v1/control/rules"
 SCHEMA = "esnode.control/"
-FEATURES = ("thermal", "preemption", "sharing", "migration")
+FEATURES = ("thermal", "preemption", "sharing", "migration", "policy")
 
 
 @click.group(cls=CommandGroup)
@@ -26,8 +26,8 @@ def control() -> None:
     """Inspect, pause and undo this node's automatic actions.
 
     Each controller is off, observes (reports what it would do) or enforces. control_mode sets all
-    of them; control_thermal, control_preemption, control_sharing and control_migration override
-    it. A pause survives restarts and never raises a power cap.
+    of them; control_thermal, control_preemption, control_sharing, control_migration and
+    enforcement_mode (policy) override it. A pause survives restarts and never raises a power cap.
 
     \b
       esnode control status

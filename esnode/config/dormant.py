@@ -8,11 +8,12 @@ from collections.abc import Mapping
 
 from cluster.base.structs import base_dataclass
 from esnode.config import values
-from esnode.config.schema import BOOLEAN, INTERVAL, OPTIONAL_TEXT, POSITIVE, key
+from esnode.config.policy_keys import PolicyKeys
+from esnode.config.schema import BOOLEAN, OPTIONAL_TEXT, POSITIVE, key
 
 
 @base_dataclass(frozen=True, slots=True, kw_only=True)
-class DormantKeys:
+class DormantKeys(PolicyKeys):
     """Settings for features that this version does not implement."""
 
     enable_ebpf: bool = key(False, BOOLEAN, "Collect through eBPF.", is_dormant=True)
@@ -29,21 +30,6 @@ class DormantKeys:
     )
     local_tsdb_max_disk_mb: float = key(
         2048.0, POSITIVE, "Size limit of the local database.", is_dormant=True
-    )
-    efficiency_profile_path: str | None = key(
-        None, ("PATH", values.parse_optional_text), "Efficiency profile file.", is_dormant=True
-    )
-    enforcement_mode: str = key(
-        "monitor",
-        ("monitor|enforce", values.one_of("monitor", "enforce")),
-        "Whether efficiency profiles are enforced.",
-        is_dormant=True,
-    )
-    enforcement_interval: float = key(
-        5.0, INTERVAL, "Profile evaluation interval.", is_dormant=True
-    )
-    dampening_interval: float = key(
-        60.0, INTERVAL, "Minimum time between actions of a rule.", is_dormant=True
     )
     drivers: tuple[Mapping[str, object], ...] = key(
         (),

@@ -178,6 +178,7 @@ CONTROLLER_MODES = (
     "control_preemption",
     "control_sharing",
     "control_migration",
+    "enforcement_mode",
     "power_control",
 )
 """The keys whose default is `control_mode`."""

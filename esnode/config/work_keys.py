@@ -42,7 +42,7 @@ class WorkKeys(HostKeys):
         None,
         MODE,
         "Default mode of all controllers: control_thermal, control_preemption, control_sharing, "
-        "control_migration and power_control. A mode that is set explicitly wins. Note that "
+        "control_migration, enforcement_mode and power_control. An explicit mode wins. Note that "
         "observe and off also stop enforcing the rack power budget. Unset: power_control "
         "enforces, the others observe.",
     )

@@ -20,6 +20,7 @@ class LocalControllers:
     ) -> None:
         self._acting, self._cooling, self._sharing = acting, cooling, sharing
         self._abilities = abilities
+        self.thermal_limits = cooling.limits
         acting.more |= {
             "held_limits": cooling.describe,
             "abilities": abilities.describe,

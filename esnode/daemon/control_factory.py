@@ -6,7 +6,7 @@ from pathlib import Path
 from cluster.base.structs import replace
 from esnode.config import Config
 from esnode.control.executor import ActionExecutor, Clocks
-from esnode.control.guardrails.types import MIGRATION, PREEMPTION, SHARING, THERMAL, Mode
+from esnode.control.guardrails.types import MIGRATION, POLICY, PREEMPTION, SHARING, THERMAL, Mode
 from esnode.runtime.clock import boottime_seconds, monotonic_seconds, unix_seconds
 
 
@@ -22,12 +22,18 @@ def make_executor(
             replace(PREEMPTION, per_hour_count=config.control_preemption_per_hour),
             replace(SHARING, per_hour_count=config.control_sharing_per_hour),
             replace(MIGRATION, per_hour_count=config.control_migration_per_hour),
+            replace(
+                POLICY,
+                per_hour_count=config.control_policy_per_hour,
+                cooldown_seconds=config.dampening_interval,
+            ),
         ),
         {
             THERMAL.name: Mode(config.control_thermal),
             PREEMPTION.name: Mode(config.control_preemption),
             SHARING.name: Mode(config.control_sharing),
             MIGRATION.name: Mode(config.control_migration),
+            POLICY.name: Mode(config.enforcement_mode.replace("monitor", "observe")),
         },
         state_folder,
         clocks=Clocks(boottime=boottime_seconds, monotonic=monotonic_seconds, unix=unix_seconds),

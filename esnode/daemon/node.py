@@ -37,6 +37,8 @@ from esnode.federation.node_state import digest
 from esnode.federation.service import ClusterService
 from esnode.federation.stats import cluster_stats
 from esnode.migration.stats import count_for_rack, count_jobs
+from esnode.policy.dependencies import PolicyDependencies
+from esnode.policy.service import PolicyService
 from esnode.power.stats import count_power
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime import log as log_setup
@@ -132,9 +134,27 @@ class Node:
         )  # fmt: skip
         self._conditions: tuple[NodeCondition, ...] = ()
         self.acting.more["conditions"] = lambda: [found.describe() for found in self._conditions]
+        self.policies = self._make_policies()
         self._controllers = self._make_controllers()
         self._endpoints = self._make_endpoints()
         self._publisher = self._make_publisher()
+
+    def _make_policies(self) -> PolicyService:
+        return PolicyService(
+            PolicyDependencies(
+                config=self.config,
+                state_folder=self._state_path,
+                executor=self.acting,
+                power=self.power,
+                thermal_limits=self.own_acts.thermal_limits,
+                jobs=self.work,
+                migration=self.moves,
+                cluster=self.peering,
+                make_driver=self._hardware.another_driver,
+                risk_scores=dict,
+                emit=partial(self._emit, "policy"),
+            )
+        )
 
     def _make_controllers(self) -> dict[str, Controller]:
         """Return all controllers, in the order in which they start and observe."""
@@ -142,8 +162,13 @@ class Node:
             "control": Controller(  # guardrails, cooling and priority throttling
                 run=self.own_acts.run,
                 observe=self._observe_conditions,
-                status=lambda: count_control(self.acting.rules, self.acting.now),
+                status=lambda: replace(
+                    count_control(self.acting.rules, self.acting.now), policy=self.policies.stats()
+                ),
                 reports_started=True,
+            ),
+            "policy": Controller(  # restores its limits before the power controller writes any
+                run=self.policies.run, observe=self.policies.observe, reports_started=True
             ),
             "power": Controller(
                 run=self.power.run,
@@ -173,6 +198,7 @@ class Node:
             moves=self.moves,
             events=self.events,
             settings=lambda: replace(self._loaded, config=self.config),
+            policies=self.policies,
             releasing=GpuReleaseManager(
                 self._hardware.access, self._state_path, self.power.means.read_boot_id,
                 partial(self._emit, "gpu"),

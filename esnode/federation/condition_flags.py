@@ -21,7 +21,8 @@ def controller_advice(flag: str) -> str:
             f"to observe mode. Run `esnode control resume {name}` on the node."
         )
     if cause == OBSERVE:
-        setting = "power_control" if name == "power" else f"control_{name}"
+        irregular = {"power": "power_control", "policy": "enforcement_mode"}
+        setting = irregular.get(name, f"control_{name}")
         return (
             f'The {name} controller would act, but is in observe mode. Set {setting} = "enforce" '
             '(or control_mode = "enforce" for all controllers) and restart the agent.'

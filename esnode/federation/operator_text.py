@@ -29,6 +29,7 @@ from cluster.rack.ledger.layout import change_text
 from cluster.rack.migration.commands import KINDS as WORK_KINDS
 from cluster.rack.migration.commands import Drain, Reclaim
 from cluster.rack.migration.commands import decode_workload_command as decode_work_decree
+from esnode.federation import profile_records
 
 NodeNameLookup = Callable[[NodeId], str]
 """Maps a node ID to its name, or to the short ID if the name is unknown."""
@@ -65,6 +66,8 @@ def _describe_statement(signed: SignedRecord, call: NodeNameLookup) -> str:
             return _describe_power_command(kind, body, call)
         case OpaqueCommand(kind=kind, body=body) if kind in WORK_KINDS:
             return _describe_job_command(kind, body, call)
+        case OpaqueCommand(kind=profile_records.KIND, body=body):
+            return profile_records.describe_profile_record(body)
         case OpaqueCommand(kind=kind):
             return f"{kind} (not supported by this version)"
 

@@ -24,6 +24,7 @@ from esnode.metrics.model import (
     MetricsView,
     RackPowerStats,
 )
+from esnode.metrics.policy import POLICY
 from esnode.metrics.power import APP, POWER
 from esnode.metrics.power_rack import RACK_POWER
 from esnode.metrics.render import (
@@ -60,6 +61,7 @@ METRICS: tuple[Metric, ...] = (
     *RACK_POWER,
     *JOBS,
     *CONTROL,
+    *POLICY,
     DROPPED,
 )
 """Every canonical family, in the order in which it is served and documented."""

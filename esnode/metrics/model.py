@@ -135,9 +135,23 @@ class RackPowerStats:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class PolicyStats:
+    """The samples of the families in `esnode.metrics.policy`."""
+
+    violations_total: tuple[Sample, ...] = ()
+    enforced_total: tuple[Sample, ...] = ()
+    gpus: tuple[Sample, ...] = ()
+    notifications_total: tuple[Sample, ...] = ()
+    errors: tuple[Sample, ...] = ()
+    saved_joules: tuple[Sample, ...] = ()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class ControlStats:
     """Controller statistics."""
 
+    policy: PolicyStats | None = None
+    """None while policies are unused."""
     modes: tuple[Sample, ...] = ()
     """By controller and mode; 1 for the current mode."""
     is_paused: tuple[Sample, ...] = ()

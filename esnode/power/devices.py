@@ -84,6 +84,10 @@ class PowerDevices:
         others = {key: claim for key, claim in self._claims.items() if key[0] is not source}
         self._claims = others | {(source, device): claim for device, claim in claims.items()}
 
+    def lowest_claim(self, device: str) -> LimitClaim | None:
+        """Return the lowest claim of this agent's controllers on a device."""
+        return arbitrate(claim for (_, claimed), claim in self._claims.items() if claimed == device)
+
     def found(self, ranges: Iterable[LimitRange], *, lost: Mapping[str, str] | None = None) -> None:
         """Record discovery results. Devices are never dropped: lost ones may still draw power."""
         self._lost = lost or {}

@@ -66,7 +66,14 @@ MIGRATION = Feature(
     dwell_seconds=0.0,  # the policy already waits for five times the migration cost
     cooldown_seconds=60.0,  # the policy has a much longer per-job cooldown
 )
-FEATURES = (THERMAL, PREEMPTION, SHARING, MIGRATION)
+POLICY = Feature(
+    name="policy",
+    summary="carries out the actions of efficiency profiles",
+    per_hour_count=600,
+    dwell_seconds=0.0,  # each policy has its own duration
+    cooldown_seconds=60.0,
+)
+FEATURES = (THERMAL, PREEMPTION, SHARING, MIGRATION, POLICY)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

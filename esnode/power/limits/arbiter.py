@@ -18,6 +18,8 @@ class ClaimSource(IntEnum):
     """An external writer; see `ExternalWriters`."""
     DEVICE = 2
     """The device rejects raises; see `RejectedRaises`."""
+    POLICY = 3
+    """An efficiency profile."""
 
     @property
     def text(self) -> str:

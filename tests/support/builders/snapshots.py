@@ -14,6 +14,7 @@ from esnode.metrics import (
     MetricsView,
     RackPowerStats,
 )
+from esnode.metrics.model import PolicyStats
 from esnode.readings.events import GpuFault
 from esnode.readings.sample import SourceStatus
 from esnode.readings.snapshot import (
@@ -237,6 +238,14 @@ JOB_STATS = JobStats(
     has_trouble=False,
 )
 CONTROL_STATS = ControlStats(
+    policy=PolicyStats(
+        violations_total=((("hot", "GPU-GPU-1", "violation"), 4),),
+        enforced_total=((("hot", "GPU-GPU-1", "success"), 1),),
+        gpus=((("thermal", "hot", "firing"), 1),),
+        notifications_total=((("delivered",), 2),),
+        errors=(((), 0),),
+        saved_joules=(((), 5e6),),
+    ),
     modes=((("thermal", "observe"), False), (("thermal", "enforce"), True)),
     is_paused=((("thermal",), False),),
     actions_total=((("thermal", "enforce", "done"), 3),),

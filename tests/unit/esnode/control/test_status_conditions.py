@@ -59,7 +59,8 @@ def test_an_observing_controller_names_its_setting_while_it_would_act(feature, m
     rules = Guardrails(FEATURES, {feature: mode}, now=0.0, settling_seconds=0.0)
     propose(rules, feature)
 
-    named = [f'control_{feature} = "enforce"' in c.text for c in controller_conditions(rules, 20)]
+    setting = "enforcement_mode" if feature == "policy" else f"control_{feature}"
+    named = [f'{setting} = "enforce"' in c.text for c in controller_conditions(rules, 20)]
     assert named == ([True] if mode is Mode.OBSERVE else [])
     assert list(controller_conditions(rules, 100.0)) == []
 

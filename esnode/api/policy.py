@@ -1,0 +1,88 @@
+"""Routes of efficiency profiles. Handlers import late, so that unused policies cost nothing."""
+
+import os
+
+from esnode.api.jobs import NotAllowed, request_caller
+from esnode.api.request_body import BadRequest, json_body, required_string
+from esnode.api.responses import error_response, json_response
+from esnode.api.web import App, Request, Response
+from esnode.inputs.errors import BadDocument
+from esnode.policy.dependencies import PolicyRefused
+from esnode.policy.service import PolicyService
+from esnode.runtime.user_directory import name_of
+
+
+def add_policy_views(app: App, policies: PolicyService) -> None:
+    """Add the public status routes."""
+    app.explain(PolicyRefused, lambda error: error_response(str(error), 409, "refused"))
+
+    @app.get("/v1/policy")
+    async def policy_status(request: Request) -> Response:
+        from esnode.policy.status import status_document
+
+        return json_response(status_document(await policies.engine()))
+
+    @app.get("/v1/efficiency")
+    async def efficiency(request: Request) -> Response:
+        engine = await policies.engine()
+        snapshot, workloads, _ = engine.survey()
+        return json_response(engine.efficiency.document(snapshot, workloads))
+
+
+def add_policy_controls(app: App, policies: PolicyService) -> None:
+    """Add the routes of the control socket."""
+
+    @app.get("/v1/policy/history")
+    async def policy_history(request: Request) -> Response:
+        from esnode.policy.status import history_document
+
+        engine = await policies.engine()
+        await engine.refresh()
+        return json_response(history_document(engine))
+
+    @app.get("/v1/policy/cluster")
+    async def policy_drift(request: Request) -> Response:
+        from esnode.policy.drift import drift_document
+
+        return json_response(await drift_document(await policies.engine()))
+
+    @app.post("/v1/control/policy/plan")
+    async def plan_profile(request: Request) -> Response:
+        from esnode.policy.parser import parse_profile
+        from esnode.policy.plan import plan_document
+        from esnode.policy.store import Source
+
+        body, engine = await json_body(request), await policies.engine()
+        try:
+            profile = parse_profile(required_string(body, "text"))
+        except BadDocument as error:
+            raise BadRequest(f"profile: {error}") from None
+        await engine.refresh()
+        source = Source.CLUSTER if body.get("cluster") else Source.LOCAL
+        return json_response(plan_document(engine, profile, source))
+
+    @app.post("/v1/control/policy/apply")
+    async def apply_profile(request: Request) -> Response:
+        return await _change(request, policies, is_deletion=False)
+
+    @app.post("/v1/control/policy/delete")
+    async def delete_profile(request: Request) -> Response:
+        return await _change(request, policies, is_deletion=True)
+
+
+async def _change(request: Request, policies: PolicyService, *, is_deletion: bool) -> Response:
+    from esnode.policy.status import describe_revision
+
+    uid = request_caller(request).uid
+    if uid not in (0, os.geteuid()):
+        raise NotAllowed("profiles affect every user's jobs; run this as root or the agent's user")
+    body, engine, user = await json_body(request), await policies.engine(), await name_of(uid)
+    try:
+        if is_deletion:
+            revision = await engine.store.delete(required_string(body, "name"), user)
+        else:
+            revision = await engine.store.apply(required_string(body, "text"), user)
+    except BadDocument as error:
+        raise BadRequest(f"profile: {error}") from None
+    await engine.evaluate_now()
+    return json_response({"schema": "esnode.policy_change/1"} | describe_revision(revision))

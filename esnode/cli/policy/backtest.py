@@ -1,0 +1,77 @@
+"""`esnode plan --since`: replays the agent's local history through a profile."""
+
+import sys
+from functools import cache, partial
+from typing import Any
+from urllib.parse import urlencode
+
+import click
+import msgspec
+
+from esnode.cli.policy.client import fetch
+from esnode.cli.shared.text import echo_progress
+from esnode.client import AgentEndpoint
+from esnode.policy.backtest import backtest
+from esnode.policy.conditions import Target
+from esnode.policy.facts import percent
+from esnode.policy.model import Profile
+from esnode.runtime.clock import unix_seconds
+
+DAY_MS = 86_400_000
+DAYS_MAX = 90
+METRICS = {
+    Target.TEMPERATURE: "gpu_temperature_celsius",
+    Target.UTILIZATION: "gpu_utilization_ratio",
+    Target.POWER: "gpu_power_watts",
+    Target.MEMORY: "gpu_memory_used_bytes",
+    Target.TOKENS_PER_WATT: "ai_tokens_per_joule",
+    Target.FAILURE_RISK: "gpu_failure_risk_score",
+}
+
+
+def backtest_rows(
+    endpoint: AgentEndpoint, profile: Profile, plan: dict[str, Any], since: float
+) -> list[dict[str, Any]]:
+    """Return a row for each conditional policy and selected GPU; `result` is None without data."""
+    days = range(int(1000 * since), int(1000 * unix_seconds()), DAY_MS)
+    if not 0 < len(days) <= DAYS_MAX + 1:
+        raise click.UsageError(f"--since must be within the last {DAYS_MAX} days.")
+    read = cache(partial(_readings, endpoint, days))
+    rules, rows = {rule.name: rule for rule in profile.rules}, []
+    for row in plan["rules"]:
+        if (rule := rules[row["policy"]]).condition is None:
+            continue
+        _progress(f"Backtesting {rule.name} on GPU {row['index']}")
+        readings = read(rule.condition.target, row["gpu"])
+        result = backtest(rule, readings, plan["dampening_seconds"]) if readings else None
+        identity = {key: row[key] for key in ("policy", "gpu", "index")}
+        rows.append(identity | {"result": msgspec.to_builtins(result)})
+    _progress("")
+    return rows
+
+
+def _readings(endpoint: AgentEndpoint, days: range, target: Target, gpu: str) -> dict[float, float]:
+    labels = "" if target is Target.TOKENS_PER_WATT else f'{{uuid="{gpu}"}}'
+    values = _series(endpoint, days, METRICS[target] + labels)
+    if target is Target.MEMORY:
+        totals = _series(endpoint, days, f"gpu_memory_total_bytes{labels}")
+    elif target is Target.UTILIZATION:
+        totals = dict.fromkeys(values, 1.0)
+    else:
+        return values
+    percentages = {at: percent(value, totals.get(at)) for at, value in values.items()}
+    return {at: value for at, value in percentages.items() if value is not None}
+
+
+def _series(endpoint: AgentEndpoint, days: range, selector: str) -> dict[float, float]:
+    values: dict[float, float] = {}
+    for start in days:  # a response has a limited number of points
+        query = urlencode({"metric": f"esnode_{selector}", "from": start, "to": start + DAY_MS})
+        for series in fetch(endpoint, f"/v1/history?{query}", "history")["series"]:
+            values |= {at_ms / 1000: value for at_ms, value in series["points"]}
+    return values
+
+
+def _progress(line: str) -> None:
+    if sys.stderr.isatty():
+        echo_progress(line)

@@ -1,0 +1,121 @@
+"""Reads profile files, and sends policy requests to the agent."""
+
+import functools
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from cluster.base.structs import dataclass
+from esnode.cli.shared.context import EXIT_USAGE, fail
+from esnode.cli.shared.options import control_endpoint, exits_on_error, with_socket
+from esnode.inputs.errors import BadDocument
+
+if TYPE_CHECKING:
+    from esnode.cli.cluster.admission import OperatorSession
+    from esnode.client import AgentEndpoint
+    from esnode.policy.model import Profile
+
+TIMEOUT_SECONDS = 30.0
+
+with_json = click.option("--json", "as_json", is_flag=True, help="As JSON.")
+with_yes = click.option("-y", "--yes", "is_sure", is_flag=True, help="Skip confirmation.")
+
+
+def read_profile(path: str) -> "tuple[str, Profile]":
+    """Return a file's text and profile. Raises `BadDocument`."""
+    from esnode.inputs.files import read_file
+    from esnode.policy.parser import PROFILE_BYTES_MAX, parse_profile
+
+    text = read_file(path, PROFILE_BYTES_MAX)
+    return text, parse_profile(text)
+
+
+def profile_or_exit(*paths: str | None) -> "tuple[str, Profile]":
+    """Read the one file that was named, or exit with a usage error."""
+    named = [path for path in paths if path is not None]
+    if len(named) != 1:
+        raise click.UsageError("Name one profile FILE.")
+    try:
+        return read_profile(named[0])
+    except BadDocument as error:
+        fail(f"{named[0]}: {error}", code=EXIT_USAGE)
+
+
+def fetch(
+    endpoint: "AgentEndpoint", path: str, schema: str, body: Mapping[str, object] | None = None
+) -> dict[str, Any]:
+    """Request a document."""
+    from esnode.client import AgentRefused, request_document
+
+    try:
+        return request_document(
+            endpoint, path, schema=f"esnode.{schema}/", order=body, timeout_seconds=TIMEOUT_SECONDS
+        )
+    except AgentRefused as error:
+        if error.status == 404 and not error.code:
+            fail("The agent does not support efficiency profiles; upgrade it.", code=EXIT_USAGE)
+        raise
+
+
+def fetch_revisions(endpoint: "AgentEndpoint", name: str | None) -> list[dict[str, Any]]:
+    """Return the revisions of one profile, or of all."""
+    revisions = fetch(endpoint, "/v1/policy/history", "policy_history")["revisions"]
+    return [revision for revision in revisions if name in (None, revision["name"])]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Scope:
+    """The target of a change: this node, or with an operator's key the whole cluster."""
+
+    endpoint: "AgentEndpoint"
+    operator: "OperatorSession | None"
+
+    def __str__(self) -> str:
+        return f"cluster {self.operator.folder.authority.name}" if self.operator else "this node"
+
+    def revisions(self, name: str) -> list[dict[str, Any]]:
+        """Return the profile's revisions in this scope, oldest first."""
+        source = "cluster" if self.operator else "local"
+        return [item for item in fetch_revisions(self.endpoint, name) if item["source"] == source]
+
+    def store(self, name: str, text: str) -> dict[str, Any]:
+        """Apply a profile, or delete it if the text is empty. Return the revision."""
+        from esnode.federation.profile_records import TEXT_BYTES_MAX, encode_profile_record
+
+        if self.operator is None:
+            verb, body = ("apply", {"text": text}) if text else ("delete", {"name": name})
+            return fetch(self.endpoint, f"/v1/control/policy/{verb}", "policy_change", body)
+        if len(text.encode()) > TEXT_BYTES_MAX:
+            limit = f"{TEXT_BYTES_MAX // 1024} KiB"
+            fail(f"A cluster profile is limited to {limit}; split the file.", code=EXIT_USAGE)
+        current = next((revision["text"] for revision in reversed(self.revisions(name))), "")
+        if not text and not current:
+            fail(f"No profile {name!r} in {self}; see `esnode policy status`.", code=EXIT_USAGE)
+        if text != current:
+            self.operator.say(encode_profile_record(name, text))
+        return {"schema": "esnode.policy_change/1"} | self.revisions(name)[-1]
+
+
+def with_scope(command: Callable[..., None]) -> Callable[..., None]:
+    """Add --cluster and its key options, and pass a `Scope` as the first argument."""
+
+    @click.option("--cluster", is_flag=True, help="On every node, signed with the operator key.")
+    @click.option("--operator-dir", metavar="DIR", help="Default: ~/.config/esnode/CLUSTER.")
+    @with_socket
+    @exits_on_error
+    @functools.wraps(command)
+    def run(cluster: bool, operator_dir: str | None, socket_path: str | None, **more: Any) -> None:
+        ctx, operator = click.get_current_context(), None
+        endpoint = control_endpoint(ctx, socket_path)
+        if cluster:
+            from esnode.cli.cluster.admission import operator_session
+
+            name = fetch(endpoint, "/v1/cluster", "cluster_status")["cluster"]["name"]
+            operator = operator_session(ctx, operator_dir, name, socket_path)
+            operator.status()
+        elif operator_dir is not None:
+            raise click.UsageError("--operator-dir needs --cluster.")
+        command(Scope(endpoint=endpoint, operator=operator), **more)
+
+    return run

@@ -1,0 +1,159 @@
+"""Text views of plans, policy status and efficiency."""
+
+import json
+from collections.abc import Callable, Iterator
+from itertools import groupby
+from typing import Any
+
+from esnode.cli.shared.text import echo
+from esnode.display.text import UNKNOWN, duration, labelled, number, sanitize_document, table
+
+Json = dict[str, Any]
+
+
+def show(document: Json, sections: Callable[[Json], Iterator[str]], *, as_json: bool) -> None:
+    """Print a document as JSON or as text."""
+    if as_json:
+        echo(json.dumps(document))
+    else:
+        echo("\n\n".join(filter(None, sections(sanitize_document(document)))))
+
+
+def plan_sections(plan: Json) -> Iterator[str]:
+    """Render a plan."""
+    gpus = f"{plan['selected_count']} of {plan['gpu_count']} GPUs"
+    yield f"Profile {plan['name']} selects {gpus} on this node."
+    changes = [_change(change) for change in plan["changes"]]
+    yield "\n".join(f"  {sign} {text}" for sign, text in changes)
+    rows = [
+        [row["policy"], number(row["index"]), _value(row["value"]), row["condition"],
+         row["verdict"], row["action"] or ""]
+        for row in plan["rules"]
+    ]  # fmt: skip
+    yield _table("POLICY GPU VALUE CONDITION VERDICT ACTION", rows, 1, 2)
+    if backtests := [_backtest(row) for row in plan.get("backtest", ())]:
+        yield "Backtest on recorded readings (the effects of actions are not simulated):"
+        yield _table("POLICY GPU HISTORY FIRED ACTIVE FLAPPING", backtests, 1, 2, 3, 4, 5)
+    yield "\n".join(f"Warning: {line}" for line in plan["warnings"])
+    added, changed, removed = (sum(sign == kind for sign, _ in changes) for kind in "+~-")
+    violations = sum(row["verdict"] == "violated" for row in plan["rules"])
+    yield (
+        f"Plan: {added} to add, {changed} to change, {removed} to remove. "
+        f"Current violations: {violations}.\n{_mode(plan)}"
+    )
+
+
+def status_sections(status: Json) -> Iterator[str]:
+    """Render the policy status. Neighbouring GPUs in the same state share a row."""
+    yield "\n".join((_mode(status), *(f"Error: {line}" for line in status["errors"])))
+    profiles = [
+        [item["name"], item["version"] or UNKNOWN, item["source"], str(item["revision"]),
+         str(len({row["gpu"] for row in status["rules"] if row["profile"] == item["name"]}))]
+        for item in status["profiles"]
+    ]  # fmt: skip
+    none = "No profile is in force. Add one with `esnode apply FILE`."
+    yield _table("PROFILE VERSION SOURCE REVISION GPUS", profiles, 3, 4) or none
+    rules = []
+    shared = ("profile", "policy", "condition", "state", "detail")
+    for (profile, policy, *cells), group in groupby(
+        status["rules"], lambda r: [*map(r.get, shared)]
+    ):
+        rows = list(group)
+        values = sorted(row["value"] for row in rows if row["value"] is not None) or [None]
+        spread = " to ".join(dict.fromkeys(map(_value, (values[0], values[-1]))))
+        gpus = ",".join(number(row["index"]) for row in rows)
+        rules.append([f"{profile}/{policy}", gpus, spread, *cells])
+    yield _table("POLICY GPUS VALUE CONDITION STATE DETAIL", rules)
+    limits = [
+        [number(row["index"]), number(row["power_watts"], " W"),
+         number(row["clock_megahertz"], " MHz")]
+        for row in status["limits"]
+    ]  # fmt: skip
+    yield _table("GPU POWER_LIMIT CLOCK_LIMIT", limits, 0, 1, 2)
+    nodes = [
+        [node["name"], node["state"], _mode_name(node["mode"]), node["detail"]]
+        for node in status["nodes"] or ()
+    ]
+    yield _table("NODE CLUSTER_PROFILES MODE DETAIL", nodes)
+
+
+def history_sections(history: Json) -> Iterator[str]:
+    """Render the revisions."""
+    rows = [
+        [item["name"], item["source"], str(item["revision"]), item["at"],
+         "in force" if item["is_in_force"] else "superseded" if item["text"] else "deleted",
+         item["by"]]
+        for item in history["revisions"]
+    ]  # fmt: skip
+    yield _table("PROFILE SOURCE REVISION TIME STATE BY", rows, 2) or "No revisions."
+
+
+def efficiency_sections(report: Json) -> Iterator[str]:
+    """Render the efficiency report."""
+    node, jobs = report["node"], report["jobs"]
+    yield labelled(
+        [
+            ("Node draw", _figure(node["power_watts"], " W", 0)),
+            ("Energy since agent start", _energy(node["energy_joules"])),
+            ("Saved by optimize_power", _energy(node["saved_joules"])),
+            ("Tokens per joule", _figure(node["tokens_per_joule"], "", 2)),
+        ]
+    )
+    rows = [
+        [job["name"] or job["id"], str(len(job["gpus"])), _figure(job["power_watts"], " W", 0),
+         _energy(job["energy_joules"]), _figure(job["tokens_per_joule"], "", 2),
+         _energy(job["saved_joules"]), _figure(job["saved_ratio"], "%", 1, 100),
+         _figure(job["slowdown_ratio"], "%", 1, 100),
+         (job["detail"] or job["optimizer"]) if job["is_running"] else "job ended"]
+        for job in jobs
+    ]  # fmt: skip
+    header = "JOB GPUS DRAW GPU_ENERGY TOKENS/J SAVED PER_UNIT SLOWDOWN OPTIMIZER"
+    yield _table(header, rows, *range(1, 8)) or "No jobs are using the GPUs."
+    yield "~ is estimated, - is unknown, and all else is measured. Savings include the host."
+
+
+def _table(header: str, rows: list[list[str]], *right: int) -> str:
+    return table([name.replace("_", " ") for name in header.split()], rows, right) if rows else ""
+
+
+def _mode(document: Json) -> str:
+    blocked = f" ({document['blocked']})" if document["blocked"] else ""
+    return f"Mode: {_mode_name(document['mode'])}{blocked}"
+
+
+def _mode_name(mode: str | None) -> str:
+    return "monitor" if mode == "observe" else mode or UNKNOWN
+
+
+def _change(change: Json) -> tuple[str, str]:
+    name, before, after = change["name"], change["before"], change["after"]
+    if before and after:
+        was = "see `esnode policy diff`" if before == after else f"was: {before}"
+        return "~", f"{name}: {after}\n      {was}"
+    return "+" if after else "-", f"{name}: {after or before}"
+
+
+def _backtest(row: Json) -> list[str]:
+    result = row["result"] or {}
+    covered, active, flapping = (
+        duration(result.get(f"{name}_seconds")) for name in ("covered", "active", "flapping")
+    )
+    fired = number(result.get("activations"))
+    return [row["policy"], number(row["index"]), covered, fired, active, flapping]
+
+
+def _value(value: float | None) -> str:
+    return UNKNOWN if value is None else f"{value:.4g}"
+
+
+def _figure(figure: Json | None, unit: str, digits: int, scale: float = 1.0) -> str:
+    if figure is None:
+        return UNKNOWN
+    mark = "~" if figure["basis"] == "estimated" else ""
+    return mark + number(figure["value"] * scale, unit, digits)
+
+
+def _energy(figure: Json | None) -> str:
+    if figure is not None and abs(figure["value"]) >= 3.6e6:
+        return _figure(figure, " kWh", 2, 1 / 3.6e6)
+    return _figure(figure, " Wh", 1, 1 / 3600)

@@ -1,0 +1,1 @@
+"""Efficiency profiles: declarative policies, and power limits tuned by measurement."""

@@ -1,0 +1,94 @@
+"""Tracks every rule on every GPU that its profile selects."""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import field
+
+from cluster.base.structs import dataclass
+from esnode.policy.alerts import Notification
+from esnode.policy.authorizer import fingerprint
+from esnode.policy.facts import GpuFacts
+from esnode.policy.model import KillProcess, Migrate, Profile, Rule
+from esnode.policy.trigger import Trigger
+
+Key = tuple[str, str, str]
+"""Profile, policy and GPU UUID."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Effect:
+    """What an active rule holds on a GPU. Persisted, so that a restart continues from it."""
+
+    fingerprint: str
+    action_type: str
+    watts: int | None = None
+    megahertz: int | None = None
+    alert: Notification | None = None
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class Binding:
+    """One rule on one GPU."""
+
+    key: Key
+    rule: Rule
+    trigger: Trigger
+    gpu: GpuFacts | None = None
+    """None while the GPU is missing from the snapshot."""
+    detail: str = ""
+    next_attempt_seconds: float = 0.0
+    occupants: set[object] = field(default_factory=set)
+
+    def update(self, gpu: GpuFacts | None, now: float) -> None:
+        """Evaluate the rule's condition."""
+        self.gpu = gpu
+        if gpu is not None and isinstance(self.rule.action, KillProcess | Migrate):
+            occupants: set[object] = {*gpu.pids, *(workload.key for workload in gpu.workloads)}
+            if occupants - self.occupants:  # earlier readings say nothing about new work
+                self.trigger.restart()
+            self.occupants = occupants
+        self.trigger.update(None if gpu is None else gpu.value_for(self.rule), now)
+
+
+class BindingTable:
+    """The bindings and their effects."""
+
+    def __init__(self, dampening_seconds: float) -> None:
+        self._dampening_seconds = dampening_seconds
+        self.bindings: dict[Key, Binding] = {}
+        self.effects: dict[Key, Effect] = {}
+
+    def update(
+        self, profiles: Iterable[Profile], gpus: Mapping[str, GpuFacts], now: float
+    ) -> list[Effect]:
+        """Evaluate all rules, and return the effects that ended."""
+        before, self.bindings = self.bindings, {}
+        uuids = dict.fromkeys((*gpus, *(uuid for _, _, uuid in self.effects)))
+        for profile in profiles:
+            selected = {uuid for uuid, gpu in gpus.items() if not gpu.mismatch(profile)}
+            for rule, uuid in ((rule, uuid) for rule in profile.rules for uuid in uuids):
+                key, gpu = (profile.name, rule.name, uuid), gpus.get(uuid)
+                is_unreadable = gpu is None or gpu.reading is None
+                if uuid in selected or (is_unreadable and key in self.effects):
+                    binding = before.get(key)
+                    if binding is None or binding.rule != rule:
+                        binding = self._bind(key, rule, gpu)
+                    self.bindings[key] = binding
+        ended = self._end_inactive()  # before an edited rule can become active again
+        for (_, _, uuid), binding in self.bindings.items():
+            binding.update(gpus.get(uuid), now)
+        return ended + self._end_inactive()
+
+    def _end_inactive(self) -> list[Effect]:
+        active = {key for key, binding in self.bindings.items() if binding.trigger.is_active}
+        return [self.effects.pop(key) for key in self.effects.keys() - active]
+
+    def _bind(self, key: Key, rule: Rule, gpu: GpuFacts | None) -> Binding:
+        """Continue an effect after a restart, and a limit after an edit that is still violated."""
+        effect, value = self.effects.get(key), None if gpu is None else gpu.value_for(rule)
+        is_met = rule.condition is not None and rule.condition.is_met(value)
+        continues = effect is not None and (
+            effect.fingerprint == fingerprint(rule)
+            or (is_met and not effect.alert and effect.action_type == type(rule.action).__name__)
+        )
+        trigger = Trigger(rule, self._dampening_seconds, is_active=continues)
+        return Binding(key=key, rule=rule, trigger=trigger)

@@ -1,0 +1,50 @@
+"""The agent components that policies use."""
+
+from collections.abc import Callable, Mapping
+from pathlib import Path
+
+from cluster.base.structs import dataclass
+from esnode.config import Config
+from esnode.control.claimed_limits import ClaimedLimits
+from esnode.control.executor import ActionExecutor
+from esnode.drivers.base import GpuDriver
+from esnode.federation.service import ClusterService
+from esnode.migration.service import MigrationService
+from esnode.power.controller import PowerController
+from esnode.workloads.learned_curves import LearnedCurves
+from esnode.workloads.manager import WorkloadManager
+
+STATUS_RPC = "policy"
+
+
+class PolicyRefused(Exception):
+    """A policy request was not carried out. The message says why."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PolicyDependencies:
+    """Everything outside this package that policies read or act through."""
+
+    config: Config
+    state_folder: Path
+    executor: ActionExecutor
+    power: PowerController
+    thermal_limits: ClaimedLimits
+    jobs: WorkloadManager
+    migration: MigrationService
+    cluster: ClusterService
+    make_driver: Callable[[], GpuDriver]
+    risk_scores: Callable[[], Mapping[str, float]]
+    """From 0 to 100, by GPU UUID."""
+    emit: Callable[[str], None]
+    """Publishes an event."""
+
+    @property
+    def folder(self) -> Path:
+        """The directory of stored profiles and limits."""
+        return self.state_folder / "policy"
+
+    @property
+    def curves(self) -> LearnedCurves:
+        """The curves that placement and migration use."""
+        return self.migration.seeker.curves

@@ -1,0 +1,206 @@
+"""Evaluates the rules and carries out the actions of those that are active."""
+
+import math
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+import structlog
+import trio
+
+from cluster.base.structs import replace
+from esnode.control.guardrails.types import Ticket
+from esnode.policy.alerts import RESEND_SECONDS, Notification, Receiver
+from esnode.policy.authorizer import (
+    READ_BACK_SECONDS,
+    NotDone,
+    PolicyAuthorizer,
+    fingerprint,
+    wait_for,
+)
+from esnode.policy.bindings import Binding, BindingTable, Effect, Key
+from esnode.policy.dependencies import PolicyDependencies
+from esnode.policy.facts import GpuFacts
+from esnode.policy.job_actions import JobActions
+from esnode.policy.limits import PolicyLimits
+from esnode.policy.model import Alert, KillProcess, LockClock, Migrate, Profile, ThrottlePower
+from esnode.policy.state_file import StateFile
+from esnode.policy.trigger import RuleState
+from esnode.runtime.clock import unix_seconds
+
+log = structlog.get_logger("esnode.policy")
+
+
+class Enforcer:
+    """Turns active rules into wanted limits, alerts and job actions."""
+
+    def __init__(
+        self,
+        deps: PolicyDependencies,
+        authorizer: PolicyAuthorizer,
+        limits: PolicyLimits,
+        nursery: trio.Nursery,
+    ) -> None:
+        self._deps = deps
+        self._authorizer = authorizer
+        self._limits = limits
+        self._nursery = nursery
+        self._job_actions = JobActions(deps, authorizer)
+        self._resend_at = 0.0
+        self.file = StateFile(deps.folder / "effects.json", list[tuple[Key, Effect]])
+        self.table = BindingTable(deps.config.dampening_interval)
+        self.violations: Counter[tuple[str, str]] = Counter()
+        """Evaluations that met the condition, by policy and GPU."""
+        self.receivers = [
+            *(Receiver(url, is_alertmanager=True) for url in deps.config.alertmanager_url),
+            *(Receiver(url, is_alertmanager=False) for url in deps.config.alert_webhook_url),
+        ]
+
+    async def start(self) -> None:
+        """Restore the effects of the previous run, and start alert delivery."""
+        self.table.effects = {
+            key: effect
+            for key, effect in await self.file.load()
+            if effect.alert or self._authorizer.is_enforcing
+        }
+        for receiver in self.receivers:
+            self._nursery.start_soon(receiver.run)
+
+    async def evaluate(
+        self, profiles: Iterable[Profile], gpus: Mapping[str, GpuFacts], now: float
+    ) -> None:
+        """Run one enforcement cycle."""
+        were_flapping = self._flapping()
+        for ended in self.table.update(profiles, gpus, now):
+            if ended.alert is not None:
+                self._notify(replace(ended.alert, ended_unix_seconds=unix_seconds()))
+        for profile, policy, uuid in self._flapping() - were_flapping:
+            line = f"{profile}/{policy} is flapping on {uuid}; add a duration or more hysteresis"
+            self._deps.emit(line)
+            await self._deps.executor.note(line, target=uuid)
+        for binding in self.table.bindings.values():
+            if not binding.trigger.is_active:
+                binding.detail = ""
+            if binding.gpu is None or not (binding.trigger.is_violated and binding.rule.condition):
+                continue
+            self.violations[binding.rule.name, binding.gpu.uuid] += 1
+            if binding.trigger.is_active and now >= binding.next_attempt_seconds:
+                try:
+                    await self._act(binding, binding.gpu, now)
+                except NotDone as reason:
+                    binding.detail = f"not done: {reason}"
+        await self.file.save(list(self.table.effects.items()))
+
+    def _flapping(self) -> set[Key]:
+        bindings = self.table.bindings.values()
+        return {binding.key for binding in bindings if binding.trigger.state is RuleState.FLAPPING}
+
+    async def _act(self, binding: Binding, gpu: GpuFacts, now: float) -> None:
+        effect = self.table.effects.get(binding.key)
+        match action := binding.rule.action:
+            case ThrottlePower():
+                await self._throttle(binding, gpu, action, None if effect is None else effect.watts)
+            case LockClock() if effect is None or effect.megahertz != action.megahertz:
+                ticket = await self._authorizer.authorize(binding.rule, gpu, str(action))
+                self._hold(binding, megahertz=action.megahertz)
+                self._nursery.start_soon(
+                    self._confirm_clock, ticket, binding, gpu, action.megahertz
+                )
+            case Alert() if effect is None:
+                binding.next_attempt_seconds = now + self._deps.config.dampening_interval
+                self._raise_alert(binding, gpu, action)
+            case KillProcess() | Migrate() if gpu.workloads:
+                binding.next_attempt_seconds = math.inf
+                self._nursery.start_soon(self._remove_work, binding, gpu)
+            case _:
+                pass
+
+    def _hold(self, binding: Binding, **held: Any) -> None:
+        rule, binding.detail = binding.rule, ""
+        self.table.effects[binding.key] = Effect(
+            fingerprint=fingerprint(rule), action_type=type(rule.action).__name__, **held
+        )
+
+    async def _throttle(
+        self, binding: Binding, gpu: GpuFacts, action: ThrottlePower, held_watts: int | None
+    ) -> None:
+        if self._authorizer.is_enforcing and (reason := self._limits.power.why_not(gpu.uuid)):
+            raise NotDone(reason)
+        current = None if gpu.reading is None else gpu.reading.power_limit_enforced_watts
+        if current is None:
+            raise NotDone("the current power limit is unknown")
+        watts = action.next_watts(held_watts or round(current), max(1, gpu.minimum_watts))
+        if watts != held_watts:
+            ticket = await self._authorizer.authorize(
+                binding.rule, gpu, f"limit power to {watts} W"
+            )
+            binding.next_attempt_seconds = ticket.at_seconds + self._deps.config.dampening_interval
+            self._hold(binding, watts=watts)
+            self._nursery.start_soon(self._confirm_power, ticket, binding, gpu, watts)
+
+    async def _confirm_power(
+        self, ticket: Ticket, binding: Binding, gpu: GpuFacts, watts: int
+    ) -> None:
+        is_done, outcome = await self._limits.read_back(gpu.uuid, watts)
+        await self._finish(ticket, binding, gpu, outcome, is_done=is_done)
+
+    async def _confirm_clock(
+        self, ticket: Ticket, binding: Binding, gpu: GpuFacts, megahertz: int
+    ) -> None:
+        accepted, errors = self._limits.megahertz, self._limits.clock_errors
+
+        def is_set() -> bool:
+            return accepted.get(gpu.uuid, math.inf) <= megahertz
+
+        await wait_for(lambda: is_set() or gpu.uuid in errors, READ_BACK_SECONDS)
+        outcome = f"clock limit {megahertz} MHz" if is_set() else errors.get(gpu.uuid, "timed out")
+        await self._finish(ticket, binding, gpu, outcome, is_done=is_set())
+
+    async def _finish(
+        self, ticket: Ticket, binding: Binding, gpu: GpuFacts, outcome: str, *, is_done: bool
+    ) -> None:
+        binding.detail = outcome if is_done else f"not done: {outcome}"
+        await self._authorizer.finish(ticket, binding.rule, gpu, outcome, is_done=is_done)
+
+    async def _remove_work(self, binding: Binding, gpu: GpuFacts) -> None:
+        outcomes = []
+        for workload in gpu.workloads:
+            try:
+                outcomes.append(await self._job_actions.act(binding.rule, gpu, workload))
+            except (NotDone, OSError) as reason:
+                outcomes.append(f"not done: {reason}")
+        binding.detail = "; ".join(outcomes)
+        delay = 0.0 if self._authorizer.blocked else self._deps.config.dampening_interval
+        binding.next_attempt_seconds = self._deps.executor.now + delay
+
+    def _raise_alert(self, binding: Binding, gpu: GpuFacts, action: Alert) -> None:
+        rule, node = binding.rule, gpu.tags["node"]
+        labels = {
+            "alertname": rule.name, "profile": rule.profile, "severity": rule.severity,
+            "node": node, "uuid": gpu.uuid, "channel": action.channel,
+        }  # fmt: skip
+        alert = Notification(
+            labels={name: value for name, value in labels.items() if value},
+            summary=" ".join(action.message.split()) or rule.id,
+            description=f"{node} GPU {gpu.index}: {rule.condition}, was {gpu.value_for(rule):.4g}",
+            started_unix_seconds=unix_seconds(),
+        )
+        self._hold(binding, alert=alert)
+        self._authorizer.results[rule.name, gpu.uuid, True] += 1
+        self._notify(alert)
+
+    def _notify(self, alert: Notification) -> None:
+        log.warning("policy_alert", policy=alert.labels["alertname"], detail=alert.line)
+        self._deps.emit(alert.line)
+        for receiver in self.receivers:
+            receiver.send(alert)
+
+    def repeat_alerts(self, now: float) -> None:
+        """Send the firing alerts to Alertmanager again when that is due."""
+        if now < self._resend_at:
+            return
+        self._resend_at = now + RESEND_SECONDS
+        for receiver in self.receivers:
+            for effect in self.table.effects.values():
+                if receiver.is_alertmanager and effect.alert is not None:
+                    receiver.send(effect.alert)

@@ -1,0 +1,133 @@
+"""Applies the power and clock limits of policies. A limit is persisted before it is written."""
+
+from collections.abc import Mapping
+from dataclasses import field
+from functools import partial
+
+from cluster.base.structs import dataclass
+from esnode.control.claimed_limits import ClaimedLimits
+from esnode.control.guardrails.types import POLICY
+from esnode.drivers.base import DeviceFault, DriverUnavailable
+from esnode.drivers.clocks import ClockLimitRefused, set_clock_limit
+from esnode.policy.authorizer import READ_BACK_SECONDS, wait_for
+from esnode.policy.dependencies import PolicyDependencies
+from esnode.policy.state_file import BlockingCalls, StateFile
+from esnode.power.limits.arbiter import ClaimSource
+
+CLOCK_REFRESH_SECONDS = 60.0
+"""A driver reload drops clock limits, and they cannot be read back."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SavedLimits:
+    """The limits that a restarted agent must keep or release, by GPU."""
+
+    watts: dict[str, int] = field(default_factory=dict)
+    original_watts: dict[str, int] = field(default_factory=dict)
+    megahertz: dict[str, int] = field(default_factory=dict)
+
+
+class PolicyLimits:
+    """Moves the devices towards the wanted limits, and releases all others."""
+
+    def __init__(self, deps: PolicyDependencies) -> None:
+        self._deps = deps
+        self.file = StateFile(deps.folder / "limits.json", SavedLimits)
+        self.power = ClaimedLimits(deps.power, ClaimSource.POLICY, "efficiency policy")
+        self.megahertz: dict[str, int] = {}
+        """Clock limits that the devices accepted."""
+        self.clock_errors: dict[str, str] = {}
+        self._to_release: dict[str, int] = {}
+        """Clock limits that may be in force, including those with an unknown result."""
+        self._attempts: dict[str, tuple[int | None, float]] = {}
+        self._driver_calls = BlockingCalls()
+
+    async def load(self) -> None:
+        """Restore the claims of the previous run."""
+        saved = await self.file.load()
+        self._to_release = dict(saved.megahertz)
+        for gpu, watts in saved.watts.items():
+            self.power.resume(gpu, watts, saved.original_watts.get(gpu))
+        await self.power.write()
+
+    async def sync(self, watts: Mapping[str, int], megahertz: Mapping[str, int]) -> None:
+        """Apply the limits. While policies are paused, nothing is lowered or raised."""
+        if self._deps.executor.rules.pause_of(POLICY.name) is None:
+            await self._claim_power(watts)
+            for gpu in {**self._to_release, **self._attempts, **megahertz}:
+                await self._sync_clock(gpu, megahertz.get(gpu))
+        else:
+            for gpu in list(self.power.holds):
+                self.power.freeze(gpu)
+        for gpu, outcome in await self.power.write():
+            await self._deps.executor.note(f"GPU {gpu} policy limit lifted: {outcome}", target=gpu)
+        await self._save()
+
+    async def read_back(self, gpu: str, watts: int) -> tuple[bool, str]:
+        """Wait for a power limit to take effect; return whether it did, and a description."""
+
+        def is_in_force() -> bool:
+            current = self.power.in_force_watts(gpu)
+            return current is not None and current <= watts
+
+        if await wait_for(is_in_force, READ_BACK_SECONDS):
+            return True, f"power limited to {watts} W"
+        return False, self.power.refusal(gpu) or self.file.error or "the limit did not change"
+
+    async def _claim_power(self, wanted: Mapping[str, int]) -> None:
+        new = wanted.keys() - self.power.holds.keys()
+        for gpu in self.power.holds.keys() - wanted.keys():
+            self.power.follow(gpu, None)
+        for gpu, watts in wanted.items():
+            if watts != self.power.watts(gpu) and (current := await self.power.look(gpu)):
+                self.power.hold(gpu, watts, self._deps.thermal_limits.befores.get(gpu, current))
+        if not await self._save():
+            for gpu in new:
+                self.power.forget(gpu)
+
+    async def _sync_clock(self, gpu: str, megahertz: int | None) -> None:
+        now, attempt = self._deps.executor.now, self._attempts.get(gpu)
+        if attempt and attempt[0] == megahertz and now - attempt[1] < CLOCK_REFRESH_SECONDS:
+            return
+        may_be_locked = gpu in self._to_release
+        if megahertz is not None:
+            self._to_release[gpu] = megahertz
+            if not await self._save():
+                return
+        self._attempts[gpu] = megahertz, now
+        try:
+            if gpu in self._to_release:
+                await self._driver_calls.run(partial(self._write_clock, gpu, megahertz))
+        except (ClockLimitRefused, DeviceFault, DriverUnavailable, TimeoutError) as error:
+            self.clock_errors[gpu] = f"cannot change the clock limit of {gpu}: {error}"
+            if isinstance(error, ClockLimitRefused) and not may_be_locked:
+                del self._to_release[gpu]
+            return
+        self.clock_errors.pop(gpu, None)
+        if megahertz is not None:
+            self.megahertz[gpu] = megahertz
+            return
+        del self._attempts[gpu]
+        self.megahertz.pop(gpu, None)
+        if self._to_release.pop(gpu, None):
+            await self._deps.executor.note(f"GPU {gpu} policy clock limit lifted", target=gpu)
+
+    def _write_clock(self, uuid: str, megahertz: int | None) -> None:
+        driver = self._deps.make_driver()
+        try:
+            gpu = next((gpu for gpu in driver.discover().gpus if gpu.uuid == uuid), None)
+            if gpu is None:
+                raise DeviceFault("the GPU is not responding")
+            set_clock_limit(driver, gpu, megahertz)
+        finally:
+            driver.release()
+
+    async def _save(self) -> bool:
+        holds = self.power.holds.items()
+        return await self.file.save(
+            SavedLimits(
+                watts={gpu: self.power.persisted_watts(gpu, hold) for gpu, hold in holds},
+                original_watts=dict(self.power.befores),
+                megahertz=dict(self._to_release),
+            )
+        )

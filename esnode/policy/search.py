@@ -1,0 +1,175 @@
+"""Searches for the power limit with the least energy per unit of work, within a slowdown.
+
+The search measures a baseline at the highest limit and steps down until the job is too slow or
+less efficient. A limit qualifies only if its slowdown plus a noise margin is within the allowance;
+close calls are measured again. A final baseline measurement confirms that the differences came
+from the limit and not from the workload.
+"""
+
+import math
+from collections.abc import Generator, Iterable
+from enum import StrEnum
+from statistics import fmean
+
+from cluster.base.structs import dataclass
+
+BASELINE_WINDOWS = 4
+STEP_WINDOWS = 2
+WINDOWS_MAX = 8
+"""Most measurements of one limit."""
+STANDARD_ERRORS = 1.65
+"""One-sided 95% confidence."""
+TOLERANCE_RATIO = 0.02
+"""Runs of the same job differ by about this much."""
+BINDING_RATIO = 0.8
+"""A limit is unlikely to explain a slowdown if the mean draw is below this fraction of it."""
+DEMAND_DROP_RATIO = 0.15
+DRAW_CHANGE_RATIO = 0.1
+CHANGED_WINDOWS = 3
+SETTLED_WINDOWS_MAX = 480
+"""Four hours of default windows. A capped job can change without a visible sign."""
+
+
+class Outdated(StrEnum):
+    """Why a search must start again."""
+
+    DEMAND = "demand fell"
+    WORKLOAD = "the workload changed"
+    AGE = "the measurements are old"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Measurement:
+    """Means over one window at one limit. Power is per GPU."""
+
+    work_per_second: float
+    gpu_watts: float
+    host_watts: float = 0.0
+    requests_running: float | None = None
+    utilization_ratio: float | None = None
+
+    @property
+    def speed(self) -> float:
+        """Work per second and request: below saturation, a slow server only adds latency."""
+        return self.work_per_second / (self.requests_running or 1.0)
+
+    @property
+    def demand(self) -> float:
+        """A measure of offered load that a lower limit does not reduce."""
+        return self.requests_running or self.utilization_ratio or 1.0
+
+    @property
+    def joules_per_unit(self) -> float:
+        """GPU and host energy for one unit of work."""
+        return (self.gpu_watts + self.host_watts) / self.work_per_second
+
+
+class PowerSearch:
+    """One search. Apply `limit_watts`, measure a window, call `observe`, and repeat."""
+
+    def __init__(self, limits_watts: Iterable[int], max_slowdown_ratio: float) -> None:
+        self._limits = sorted(limits_watts, reverse=True)
+        self._allowance = max_slowdown_ratio
+        self.top_watts = self._limits[0]
+        self.windows: dict[int, list[Measurement]] = {}
+        self.is_settled = False
+        self.outdated: Outdated | None = None
+        self._steps = self._run()
+        self.limit_watts = next(self._steps)
+
+    def observe(self, measurement: Measurement) -> None:
+        """Process a window at `limit_watts`. Once `outdated` is set, start a new search."""
+        if self.outdated is None and self._has_demand_fallen(measurement):
+            self.outdated = Outdated.DEMAND
+        if self.outdated is None:
+            try:
+                self.limit_watts = self._steps.send(measurement)
+            except StopIteration as end:
+                self.outdated = end.value
+        if self.outdated is not None:
+            self.limit_watts, self.is_settled = self.top_watts, False
+
+    def slowdown_ratio(self, watts: int) -> float:
+        """Return the added time at a measured limit."""
+        return self._speed(self.top_watts) / self._speed(watts) - 1
+
+    def joules_per_unit(self, watts: int) -> float:
+        """Return the energy per unit of work at a measured limit."""
+        return fmean(window.joules_per_unit for window in self.windows[watts])
+
+    def draw_watts(self, watts: int) -> float:
+        """Return the GPU's draw at a measured limit."""
+        return fmean(window.gpu_watts for window in self.windows[watts])
+
+    def _run(self) -> Generator[int, Measurement, Outdated]:
+        best = self.top_watts
+        yield from self._measure(best, BASELINE_WINDOWS)
+        for watts in self._limits[1:]:
+            yield from self._probe(watts)
+            energy_ratio = self.joules_per_unit(watts) / self.joules_per_unit(best)
+            excess = self.slowdown_ratio(watts) - self._allowance
+            if energy_ratio < 1 and excess + self._margin(watts) <= 0:
+                best = watts
+            is_binding = self.draw_watts(watts) >= BINDING_RATIO * watts
+            is_wasteful = energy_ratio > 1 + TOLERANCE_RATIO + self._margin(watts)
+            if excess > max(self._allowance, TOLERANCE_RATIO) or (
+                is_binding and (excess > 0 or is_wasteful)
+            ):
+                break
+        for _ in range(CHANGED_WINDOWS):
+            if not self._differs((yield self.top_watts), self.top_watts):
+                return (yield from self._monitor(best))
+        return Outdated.WORKLOAD
+
+    def _probe(self, watts: int) -> Generator[int, Measurement, None]:
+        """Measure a limit until it is clearly inside or outside the allowance."""
+        yield from self._measure(watts, 1)
+        if self.slowdown_ratio(watts) - 2 * self._margin(watts) > self._allowance:
+            return
+        count = STEP_WINDOWS
+        while count <= WINDOWS_MAX:
+            yield from self._measure(watts, count)
+            yield from self._measure(self.top_watts, count)
+            if abs(self.slowdown_ratio(watts) - self._allowance) >= self._margin(watts):
+                return
+            count *= 2
+
+    def _measure(self, watts: int, total: int) -> Generator[int, Measurement, None]:
+        while len(self.windows.get(watts, ())) < total:
+            measurement = yield watts
+            self.windows.setdefault(watts, []).append(measurement)
+
+    def _monitor(self, watts: int) -> Generator[int, Measurement, Outdated]:
+        self.is_settled = True
+        changed = 0
+        for _ in range(SETTLED_WINDOWS_MAX):
+            changed = changed + 1 if self._differs((yield watts), watts) else 0
+            if changed == CHANGED_WINDOWS:
+                return Outdated.WORKLOAD
+        return Outdated.AGE
+
+    def _has_demand_fallen(self, measurement: Measurement) -> bool:
+        demands = [window.demand for window in self.windows.get(self.top_watts, ())]
+        return bool(demands) and measurement.demand < (1 - DEMAND_DROP_RATIO) * min(demands)
+
+    def _differs(self, measurement: Measurement, watts: int) -> bool:
+        speed_change = abs(measurement.speed / self._speed(watts) - 1)
+        draw_change = abs(measurement.gpu_watts / self.draw_watts(watts) - 1)
+        tolerance = max(TOLERANCE_RATIO, 3 * self._noise_ratio())
+        return speed_change > tolerance or draw_change > DRAW_CHANGE_RATIO
+
+    def _speed(self, watts: int) -> float:
+        return fmean(window.speed for window in self.windows[watts])
+
+    def _noise_ratio(self) -> float:
+        """Return the relative standard deviation of a window's speed, pooled over all limits."""
+        squares = [
+            (window.speed / self._speed(watts) - 1) ** 2
+            for watts, windows in self.windows.items()
+            for window in windows
+        ]
+        return math.sqrt(sum(squares) / (len(squares) - len(self.windows)))
+
+    def _margin(self, watts: int) -> float:
+        weight = 1 / len(self.windows[watts]) + 1 / len(self.windows[self.top_watts])
+        return STANDARD_ERRORS * self._noise_ratio() * math.sqrt(weight)

@@ -1,0 +1,83 @@
+"""Loads the policy engine when the node first has a profile or receives a request."""
+
+import os
+from collections.abc import Iterable
+from typing import TYPE_CHECKING
+
+import trio
+
+from cluster.identity.chains import NodeIdentity
+from cluster.identity.operator_records import OpaqueCommand
+from esnode.federation.profile_records import KIND
+from esnode.metrics.model import PolicyStats
+from esnode.policy.dependencies import STATUS_RPC, PolicyDependencies, PolicyRefused
+from esnode.readings.snapshot import Snapshot
+from esnode.workloads.job import Phase
+
+if TYPE_CHECKING:
+    from esnode.policy.engine import PolicyEngine
+
+LOAD_SECONDS = 4.0
+
+
+class PolicyService:
+    """The policy controller of an agent."""
+
+    def __init__(self, deps: PolicyDependencies) -> None:
+        self._deps = deps
+        self._engine: PolicyEngine | None = None
+        self._needed = trio.Event()
+        self._loaded = trio.Event()
+        self._checked_log: object = None
+        deps.cluster.more_answers[STATUS_RPC] = self._answer_peer
+
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
+        """Run until cancelled. Reports started once persisted limits are claimed again."""
+        if not self._is_in_use():
+            task_status.started()
+            task_status = trio.TASK_STATUS_IGNORED
+            await self._needed.wait()
+        from esnode.policy.engine import PolicyEngine
+
+        async with trio.open_nursery() as nursery:
+            engine = PolicyEngine(self._deps, nursery)
+            await engine.load()
+            self._engine = engine
+            self._loaded.set()
+            task_status.started()
+            await engine.run()
+
+    def observe(self, snapshot: Snapshot) -> None:
+        """Learn the draw of running jobs, and watch the operator log for a first profile."""
+        self._deps.curves.observe(snapshot, self._deps.jobs.book.held(Phase.RUNNING))
+        host = self._deps.cluster.host
+        if host is not None and (records := host.peer.roster.log.records) is not self._checked_log:
+            self._checked_log = records
+            statements = (signed.record.statement for signed in records)
+            if any(isinstance(item, OpaqueCommand) and item.kind == KIND for item in statements):
+                self._needed.set()
+
+    async def engine(self) -> "PolicyEngine":
+        """Return the running engine, or raise `PolicyRefused`."""
+        self._needed.set()
+        with trio.move_on_after(LOAD_SECONDS):
+            await self._loaded.wait()
+        if self._engine is None:
+            raise PolicyRefused("Policies are not loaded; check the state directory, then retry.")
+        return self._engine
+
+    def stats(self) -> PolicyStats | None:
+        """Return the metric values; None while policies are unused."""
+        if self._engine is None:
+            return None
+        from esnode.policy.status import policy_stats
+
+        return policy_stats(self._engine)
+
+    def _is_in_use(self) -> bool:
+        return bool(self._deps.config.efficiency_profile_path) or os.path.isdir(self._deps.folder)
+
+    async def _answer_peer(self, peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
+        from esnode.policy.drift import encode_summary
+
+        return [await encode_summary(await self.engine())]

@@ -1,0 +1,89 @@
+"""Decides when a rule is active on one GPU: duration, hysteresis and flap detection."""
+
+from collections import deque
+from enum import StrEnum
+
+from esnode.policy.model import Rule
+
+UNKNOWN_SECONDS = 60.0
+"""An active rule outlasts a missing reading for this long, so that a restart lifts no limit."""
+FLAP_TOGGLES = 5
+FLAP_WINDOW_SECONDS_MIN = 600.0
+HOLD_SECONDS = 120.0
+HOLD_SECONDS_MAX = 3600.0
+
+
+class RuleState(StrEnum):
+    """The state shown for a rule on one GPU."""
+
+    OK = "ok"
+    PENDING = "pending"
+    FIRING = "firing"
+    FLAPPING = "flapping"
+    UNKNOWN = "unknown"
+
+
+class Trigger:
+    """The state machine of one rule on one GPU."""
+
+    def __init__(self, rule: Rule, dampening_seconds: float, *, is_active: bool = False) -> None:
+        self.rule = rule
+        self.is_active = is_active
+        self.is_violated = False
+        """Whether the latest reading meets the condition."""
+        self.state = RuleState.UNKNOWN
+        self.held_until = float("-inf")
+        cycle_seconds = rule.duration_seconds + dampening_seconds
+        self._window_seconds = max(FLAP_WINDOW_SECONDS_MIN, FLAP_TOGGLES * cycle_seconds)
+        self._violated_since: float | None = None
+        self._known_at: float | None = None
+        self._toggles: deque[float] = deque(maxlen=FLAP_TOGGLES)
+        self._hold_seconds = 0.0
+
+    def update(self, value: float | None, now: float) -> None:
+        """Process a reading; None is unknown."""
+        condition = self.rule.condition
+        self.is_violated = condition is None or condition.is_met(value)
+        if value is not None or self._known_at is None:
+            self._known_at = now
+        if not self.is_violated:
+            self._violated_since = None
+        elif self._violated_since is None:
+            self._violated_since = now
+
+        if not self.is_active:
+            since = self._violated_since
+            must_toggle = since is not None and now - since >= self.rule.duration_seconds
+        elif condition is None:
+            must_toggle = False
+        elif value is None:
+            must_toggle = now - self._known_at >= UNKNOWN_SECONDS
+        else:
+            must_toggle = condition.is_cleared(value)
+        if must_toggle and now >= self.held_until:
+            self._toggle(now)
+        self.state = self._state(value, now)
+
+    def restart(self) -> None:
+        """Require the whole duration again."""
+        self.is_active, self._violated_since = False, None
+
+    def _toggle(self, now: float) -> None:
+        self.is_active = not self.is_active
+        if now - self.held_until > self._window_seconds:
+            self._hold_seconds = 0.0
+        toggles = self._toggles
+        toggles.append(now)
+        is_frequent = len(toggles) == FLAP_TOGGLES and now - toggles[0] <= self._window_seconds
+        if (is_frequent or self._hold_seconds) and self.is_active == self.rule.is_safe_when_active:
+            self._hold_seconds = min(HOLD_SECONDS_MAX, 2 * self._hold_seconds or HOLD_SECONDS)
+            self.held_until = now + self._hold_seconds
+
+    def _state(self, value: float | None, now: float) -> RuleState:
+        if now < self.held_until:
+            return RuleState.FLAPPING
+        if value is None and self.rule.condition is not None:
+            return RuleState.UNKNOWN
+        if self.is_active:
+            return RuleState.FIRING
+        return RuleState.PENDING if self.is_violated else RuleState.OK

@@ -1,0 +1,122 @@
+"""Runs the power search for one workload on a stream of samples."""
+
+from esnode.policy.model import OptimizePower
+from esnode.policy.search import Measurement, PowerSearch
+from esnode.policy.throughput import Sample, measure
+from esnode.power.limits.split import DEADBAND_RATIO
+from esnode.workloads.scheduler.curves import MeasuredCurve
+
+STEP_RATIO = 0.05
+"""Of the GPU's maximum limit; larger than the arbiter's deadband."""
+SETTLE_SECONDS = 2.0
+"""The reported draw lags behind a new limit."""
+STALL_WINDOWS = 5
+STALL_SECONDS_MIN = 30.0
+
+
+class Tuner:
+    """Cuts samples into windows in which the requested limit was the one in effect."""
+
+    def __init__(self, action: OptimizePower) -> None:
+        self.action = action
+        self.search: PowerSearch | None = None
+        self.reason = "warming up"
+        """Why no search is running."""
+        self.latest: Measurement | None = None
+        self.saved_joules: float | None = None
+        """Per GPU with its share of the host, against the baseline, net of probing."""
+        self._previous: Sample | None = None
+        self._top: Sample | None = None
+        self._window: list[Sample] = []
+        self._steady_since: float | None = None
+        self._usable_at: float | None = None
+
+    @property
+    def limit_watts(self) -> int | None:
+        """The limit to apply to each of the workload's GPUs; None for no limit."""
+        search = self.search
+        if search is None or search.limit_watts == search.top_watts:
+            return None
+        return search.limit_watts
+
+    def reset(self, reason: str) -> None:
+        """Release the limit and discard the search."""
+        self.search, self.reason = None, reason
+        self._window, self._steady_since, self._usable_at = [], None, None
+
+    def observe(self, sample: Sample) -> None:
+        """Process the latest sample; repeats of one scrape are ignored."""
+        previous, now = self._previous, sample.at_seconds
+        self._previous = sample
+        if previous is None or now <= previous.at_seconds:
+            return
+        if sample.work_total < previous.work_total:
+            self.reset("the progress counter was reset")
+            return
+        has_progress = sample.work_total > previous.work_total
+        is_in_effect = self._is_in_effect(sample)
+        if self._usable_at is None or (has_progress and is_in_effect):
+            self._usable_at = now
+        patience = max(STALL_SECONDS_MIN, STALL_WINDOWS * self.action.window_seconds)
+        if now - self._usable_at > patience:
+            self.reset("no progress" if is_in_effect else "another power limit is in effect")
+        elif not is_in_effect:
+            self._window, self._steady_since = [], None
+        elif self._steady_since is None:
+            self._steady_since = now
+        elif now - self._steady_since >= SETTLE_SECONDS and (has_progress or self._window):
+            self._window.append(sample)  # a window starts and ends when the counter advances
+            if has_progress and (result := measure(self._window, self.action.window_seconds)):
+                self._end_window(result, sample)
+
+    def curve(self) -> MeasuredCurve | None:
+        """Return the curve of a settled search, unless another limit capped its baseline."""
+        search, top = self.search, self._top
+        if search is None or top is None or not search.is_settled:
+            return None
+        if top.is_throttled and top.limit_watts < (1 - STEP_RATIO) * top.maximum_watts:
+            return None
+        points, speed = [], 1.0
+        for watts in sorted(search.windows, reverse=True):
+            speed = min(speed, 1 / (1 + search.slowdown_ratio(watts)))
+            points.append((watts / top.maximum_watts, speed))
+        draw_ratio = search.draw_watts(search.top_watts) / top.maximum_watts
+        return MeasuredCurve(knee_ratio=draw_ratio, points=tuple(reversed(points)))
+
+    def _is_in_effect(self, sample: Sample) -> bool:
+        """Whether the requested limit applies, or one that makes no difference to the job."""
+        if self.search is None or self._top is None:
+            return True
+        excess = sample.limit_watts - self.search.limit_watts
+        if abs(excess) <= DEADBAND_RATIO * sample.maximum_watts:
+            return True
+        if excess < 0:
+            return not sample.is_throttled
+        return self.limit_watts is None and not self._top.is_throttled
+
+    def _end_window(self, measurement: Measurement, sample: Sample) -> None:
+        seconds = sample.at_seconds - self._window[0].at_seconds
+        self.latest, self._window, search = measurement, [sample], self.search
+        if search is None:  # the first window only shows which limit applies without the tuner
+            self._top = sample
+            self.search = PowerSearch(self._limits(sample), self.action.max_slowdown_ratio)
+            return
+        measured_watts = search.limit_watts
+        search.observe(measurement)
+        if search.outdated is not None:
+            self.reset(f"{search.outdated}; measuring again")
+            return
+        if measured_watts != search.top_watts:
+            # From the probe's ratio, so that a change of the workload does not count as a saving.
+            ratio = search.joules_per_unit(search.top_watts) / search.joules_per_unit(
+                measured_watts
+            )
+            joules = (measurement.gpu_watts + measurement.host_watts) * seconds
+            self.saved_joules = (self.saved_joules or 0.0) + (ratio - 1) * joules
+        if search.limit_watts != measured_watts:
+            self._window, self._steady_since = [], None
+
+    def _limits(self, sample: Sample) -> list[int]:
+        step = max(1, round(STEP_RATIO * sample.maximum_watts))
+        floor = max(self.action.floor_watts, sample.minimum_watts, step)
+        return list(range(sample.limit_watts, floor - 1, -step)) or [sample.limit_watts]
