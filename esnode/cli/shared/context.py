@@ -128,6 +128,13 @@ class AgentNotFound(Exception):
     """No reachable agent uses the given state directory."""
 
 
+def agent_folder(loaded: LoadedConfig) -> Path:
+    """Return the local agent's state directory. A user who has none gets the system service's."""
+    own, system = state_directory(loaded.config, os.environ), Path("/var/lib/esnode")
+    has_own = loaded.config.state_dir is not None or os.path.exists(own)
+    return system if not has_own and os.path.exists(system / "agent.sock") else own
+
+
 def agent_url(ctx: click.Context, *, known: str | None = None) -> str:
     """Return the result of `find_agent`, or exit if there is no agent."""
     try:
@@ -154,7 +161,7 @@ def find_agent(ctx: click.Context, *, known: str | None = None) -> str:
     if loaded.origins["state_dir"].source != "default" or config.listen_address.port == 0:
         from esnode.runtime.state_dir import announced_address, has_agent
 
-        announced = announced_address(state_directory(config, os.environ))
+        announced = announced_address(agent_folder(loaded))
         if announced is not None:
             return announced
         if known is not None:

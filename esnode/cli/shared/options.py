@@ -20,6 +20,7 @@ from esnode.cli.shared.context import (
     EXIT_NOT_ALLOWED,
     EXIT_UNREACHABLE,
     EXIT_USAGE,
+    agent_folder,
     agent_options,
     agent_url,
     client_config,
@@ -27,7 +28,7 @@ from esnode.cli.shared.context import (
     fail,
 )
 from esnode.cli.shared.text import echo
-from esnode.config.load import LoadedConfig, state_directory
+from esnode.config.load import state_directory
 from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
@@ -162,17 +163,20 @@ def control_endpoint(ctx: click.Context, socket_path: str | None = None) -> "Age
 
 def folder_of_agent(ctx: click.Context) -> Path:
     """Return the state directory for reading; configuration errors are only reported."""
-    return _state_folder(client_config(ctx))
+    with _needs_home():
+        return agent_folder(client_config(ctx))
 
 
 def state_folder(ctx: click.Context) -> Path:
     """Return the state directory for writing; configuration errors are fatal."""
-    return _state_folder(config_or_exit(ctx))
+    with _needs_home():
+        return state_directory(config_or_exit(ctx).config, os.environ)
 
 
-def _state_folder(loaded: LoadedConfig) -> Path:
+@contextlib.contextmanager
+def _needs_home() -> Iterator[None]:
     try:
-        return state_directory(loaded.config, os.environ)
+        yield
     except RuntimeError:
         fail("this user has no home directory; pass --state-dir", code=EXIT_USAGE)
 
