@@ -6,6 +6,11 @@ exclude_docs: |
   generate.py
 nav:
   - Quick start: quickstart.md
+  - Installing: operating/install.md
+  - Containers and Kubernetes: operating/kubernetes.md
+  - Upgrades and recovery: operating/maintenance.md
+  - Dashboards and alerts: operating/monitoring.md
+  - Platforms and support: platform-matrix.md
   - Running: operating/running.md
   - Configuration: configuration.md
   - Input formats and limits: input.md

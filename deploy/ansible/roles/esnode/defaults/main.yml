@@ -1,0 +1,24 @@
+# Required: esnode_cluster, and esnode_rack for each host.
+
+# Power budgets by rack, such as {r01: 20kW}. Budgets of other racks are left unchanged.
+esnode_budgets: {}
+# The output of deploy/build.sh: a directory on the control machine, or its URL.
+esnode_source: "{{ playbook_dir }}/../../dist"
+# Required if the source has several versions.
+esnode_version: ""
+# The content of /etc/esnode/esnode.toml, which every user can read.
+esnode_config: {}
+# Environment variables that only root can read, such as ESNODE_ORCHESTRATOR_TOKEN.
+esnode_secrets: {}
+# systemd drop-ins: control (run users' jobs), kubernetes (query the kubelet).
+esnode_drop_ins: []
+# Hold slurmd and kubelet at boot until the power cap is in force.
+esnode_gate: false
+esnode_node_name: "{{ inventory_hostname | lower }}"
+# The slot of a node that is added to an existing budget; created if missing.
+esnode_slot: "{{ esnode_node_name }}"
+# The node that creates the cluster and stores the operator keys. Back up that directory.
+esnode_operator_host: "{{ (groups['esnode'] | default(ansible_play_hosts_all))[0] }}"
+esnode_operator_dir: /root/.config/esnode/{{ esnode_cluster }}
+# Attempts of each health check, two seconds apart.
+esnode_retries: 60

@@ -1,0 +1,22 @@
+- name: Inspect the hosts
+  ansible.builtin.import_tasks: inspect.yml
+
+# Wave 0 holds the new hosts. Each later wave holds one installed host per rack.
+- name: Install or upgrade in waves
+  ansible.builtin.include_tasks: wave.yml
+  loop: "{{ ansible_play_hosts | map('extract', hostvars, 'esnode_own_wave') | unique | sort }}"
+  loop_control: {loop_var: esnode_wave}
+
+- name: Form the cluster
+  ansible.builtin.import_tasks: cluster.yml
+  when: not ansible_check_mode
+
+- name: Enforce the power budgets
+  ansible.builtin.import_tasks: budget.yml
+  when: not ansible_check_mode and esnode_rack in esnode_budgets
+
+- name: Enable or disable the boot gate
+  ansible.builtin.systemd_service:
+    name: esnode-gate
+    enabled: "{{ esnode_gate }}"
+  when: esnode_host.is_installed or not ansible_check_mode

@@ -1,0 +1,91 @@
+# promtool test rules alerts.test.yaml
+# Each case has a healthy series beside the faulty one, and lists every alert that fires.
+rule_files: [alerts.yaml]
+tests:
+  - name: rack alerts fire once per rack, and only in the affected cluster
+    interval: 1m
+    input_series:
+      - {series: 'esnode_cluster_info{instance="n1",cluster_id="a",cluster="lab"}', values: 1x40}
+      - {series: 'esnode_cluster_info{instance="n2",cluster_id="a",cluster="lab"}', values: 1x40}
+      - {series: 'esnode_cluster_info{instance="m1",cluster_id="b",cluster="prod"}', values: 1x40}
+      - {series: 'esnode_rack_power_budget_watts{instance="n1",currency="rack:r01"}', values: 5000x40}
+      - {series: 'esnode_rack_power_budget_watts{instance="n2",currency="rack:r01"}', values: 5000x40}
+      - {series: 'esnode_rack_power_budget_watts{instance="m1",currency="rack:r01"}', values: 5000x40}
+      - {series: 'esnode_rack_power_draw_watts{instance="n1",currency="rack:r01"}', values: 5200x40}
+      - {series: 'esnode_rack_power_draw_watts{instance="n2",currency="rack:r01"}', values: 5100x40}
+      - {series: 'esnode_rack_power_draw_watts{instance="m1",currency="rack:r01"}', values: 5000x40}
+      - {series: 'esnode_rack_power_grade{instance="n1",currency="rack:r01",grade="C"}', values: 1x40}
+      - {series: 'esnode_rack_power_grade{instance="n2",currency="rack:r01",grade="C"}', values: 0x40}
+      - {series: 'esnode_rack_power_grade{instance="m1",currency="rack:r01",grade="C"}', values: 0x40}
+      - {series: 'esnode_rack_power_stranded_watts{instance="n1",currency="rack:r01"}', values: 300x40}
+      - {series: 'esnode_rack_power_stranded_watts{instance="n2",currency="rack:r01"}', values: 900x40}
+      - {series: 'esnode_rack_power_stranded_watts{instance="m1",currency="rack:r01"}', values: 0x40}
+      - {series: 'esnode_cluster_members{instance="n1",state="failed"}', values: 1x40}
+      - {series: 'esnode_cluster_members{instance="n2",state="failed"}', values: 2x40}
+      - {series: 'esnode_cluster_members{instance="m1",state="failed"}', values: 0x40}
+    alert_rule_test:
+      - alertname: EsnodeRackOverBudget
+        eval_time: 1m
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster_id: a, currency: "rack:r01"}
+            exp_annotations:
+              summary: "rack:r01 draws 200 W more than its budget."
+              runbook: Run `esnode power status` in the rack. Drain or power off the node that draws more than its cap.
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 0m
+        exp_samples: []
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 31m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeRackOverBudget",severity="critical",cluster_id="a",currency="rack:r01"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeRackUnprotected",severity="critical",cluster_id="a",currency="rack:r01"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodePowerStranded",severity="warning",cluster_id="a",currency="rack:r01"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeNodeFailed",severity="critical",cluster_id="a",cluster="lab"}'}
+
+  - name: node alerts ignore a restart and a drain that makes progress
+    interval: 1m
+    input_series:
+      - {series: 'up{job="esnode",instance="n1"}', values: 0x40}
+      - {series: 'up{job="esnode",instance="n2"}', values: 1x28 0x2 1x9}
+      - {series: 'esnode_migrations_under_way{instance="n1"}', values: 1x40}
+      - {series: 'esnode_migrations_under_way{instance="n2"}', values: 1x40}
+      - {series: 'esnode_migrations_total{instance="n2",result="released"}', values: 0+1x40}
+      - {series: 'esnode_cluster_certificate_end_time_seconds{instance="n1"}', values: 2500000x40}
+      - {series: 'esnode_cluster_certificate_end_time_seconds{instance="n2"}', values: 2700000x40}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 4m
+        exp_samples: []
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 31m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeAgentDown",severity="warning",job="esnode",instance="n1"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeMigrationStuck",severity="warning",instance="n1"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeCertificateExpiring",severity="warning",instance="n1"}'}
+
+  - name: GPU alerts ignore power capping and a GPU that is within its margin
+    interval: 1m
+    input_series:
+      - {series: 'esnode_gpu_temperature_margin_celsius{uuid="hot"}', values: 3x15}
+      - {series: 'esnode_gpu_temperature_margin_celsius{uuid="fine"}', values: 9x15}
+      - {series: 'esnode_gpu_temperature_celsius{uuid="fine"}', values: 86x15}
+      - {series: 'esnode_gpu_temperature_celsius{uuid="no-margin"}', values: 86x15}
+      - {series: 'esnode_gpu_clocks_event_reason{uuid="slowed",reason="hw_thermal_slowdown"}', values: 1x15}
+      - {series: 'esnode_gpu_clocks_event_reason{uuid="fine",reason="sw_power_cap"}', values: 1x15}
+      - {series: 'esnode_gpu_failure_risk_score{uuid="worn"}', values: 80x15}
+      - {series: 'esnode_gpu_failure_risk_score{uuid="fine"}', values: 10x15}
+      - {series: 'esnode_degradation_flag{kind="gpu_throttle",subject="fine"}', values: 1x15}
+      - {series: 'esnode_degradation_flag{kind="gpu_fault",subject="lost"}', values: 1x3 stale}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 0m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuFatalXid",severity="critical",subject="lost"}'}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 11m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuOverheating",severity="warning",uuid="hot"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuOverheating",severity="warning",uuid="no-margin"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuOverheating",severity="warning",uuid="slowed"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuFailureRisk",severity="warning",uuid="worn"}'}

@@ -1,0 +1,112 @@
+# Prometheus alerting rules. Test changes with: promtool test rules alerts.test.yaml
+# Every node reports its rack, so rack alerts are aggregated by power domain (`currency`) and cluster.
+groups:
+  - name: esnode-power
+    rules:
+      - alert: EsnodeRackOverBudget
+        expr: |
+          max by (cluster_id, currency) (
+            (esnode_rack_power_draw_watts - esnode_rack_power_budget_watts)
+            * on (job, instance) group_left (cluster_id) esnode_cluster_info
+          ) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.currency }} draws {{ $value }} W more than its budget."
+          runbook: Run `esnode power status` in the rack. Drain or power off the node that draws more than its cap.
+
+      - alert: EsnodeRackUnprotected
+        expr: |
+          max by (cluster_id, currency) (
+            esnode_rack_power_grade{grade="C"} * on (job, instance) group_left (cluster_id) esnode_cluster_info
+          ) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The budget of {{ $labels.currency }} is not enforced."
+          runbook: Run `esnode power status` in the rack. Repair the node that it names, or add it with `esnode power join`.
+
+      - alert: EsnodePowerStranded
+        # An isolated node counts all others as stranded, so take the smallest figure.
+        expr: |
+          min by (cluster_id, currency) (
+            esnode_rack_power_stranded_watts * on (job, instance) group_left (cluster_id) esnode_cluster_info
+          ) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} W of {{ $labels.currency }} are allocated to unreachable nodes."
+          runbook: Bring the node back, or power it off and run `esnode power retire NODE --powered-off`.
+
+  - name: esnode-cluster
+    rules:
+      - alert: EsnodeNodeFailed
+        expr: |
+          min by (cluster_id, cluster) (
+            esnode_cluster_members{state="failed"}
+            * on (job, instance) group_left (cluster_id, cluster) esnode_cluster_info
+          ) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Failed nodes in cluster {{ $labels.cluster }}: {{ $value }}."
+          runbook: Find the node with `esnode cluster status`. Check its power, its agent and the cluster port.
+
+      - alert: EsnodeAgentDown
+        expr: up{job=~"esnode.*"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}."
+          runbook: Check `systemctl status esnode` or the pod, and that the metrics port is reachable.
+
+      - alert: EsnodeMigrationStuck
+        # A long drain is not stuck while its migrations keep finishing.
+        expr: |
+          esnode_migrations_under_way > 0
+          unless on (job, instance) increase(esnode_migrations_total[5m]) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "A migration from {{ $labels.instance }} has not finished in 30 minutes."
+          runbook: Run `esnode migrations` on the node to see the step. Check the destination and its disk space.
+
+      - alert: EsnodeCertificateExpiring
+        expr: esnode_cluster_certificate_end_time_seconds - time() < 30 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} expires within 30 days, or has expired."
+          runbook: Run `esnode cluster renew` on the node, with a new invite if the cluster has no issuer.
+
+  - name: esnode-gpu
+    rules:
+      - alert: EsnodeGpuOverheating
+        # The last term covers GPUs that report no thermal margin.
+        expr: |
+          group by (instance, uuid) (
+            esnode_gpu_temperature_margin_celsius <= 4
+            or esnode_gpu_clocks_event_reason{reason=~".w_thermal_slowdown"} == 1
+            or (esnode_gpu_temperature_celsius >= 85 unless esnode_gpu_temperature_margin_celsius)
+          )
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.uuid }} on {{ $labels.instance }} is overheating."
+          runbook: Check fans and inlet temperature with `esnode status`. Move jobs with `esnode cluster drain NODE`.
+
+      - alert: EsnodeGpuFatalXid
+        # The agent classifies Xids, and keeps this flag raised until the GPU recovers.
+        expr: max by (instance, subject) (esnode_degradation_flag{kind="gpu_fault"}) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.subject }} on {{ $labels.instance }} is lost or needs a reset."
+          runbook: Read the Xid and its remedy in `esnode events`. Drain the node, then reset the GPU or reboot.
+
+      - alert: EsnodeGpuFailureRisk
+        expr: max by (instance, uuid) (esnode_gpu_failure_risk_score) >= 70
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.uuid }} on {{ $labels.instance }} has a failure risk score of {{ $value }}."
+          runbook: Read the factors in `esnode aiops risk`. Checkpoint the GPU's jobs and schedule a diagnostic.

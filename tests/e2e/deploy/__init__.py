@@ -1,0 +1,1 @@
+"""Packages, playbook, manifests and monitoring against the real programs."""

@@ -1,0 +1,50 @@
+"""Packages for the slow tests. Set PACKAGES_DIR to test an earlier build."""
+
+import os
+import platform
+from pathlib import Path
+
+import pytest
+
+from esnode import __version__
+from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.peer_processes import find_program
+from tests.support.harness.systemd_hosts import run
+
+
+class Packages:
+    arch = "arm64" if platform.machine() == "aarch64" else "amd64"
+
+    def __init__(self, folder, version):
+        self.folder, self.version = folder, version
+        self.tar = folder / f"esnode-{version}-linux-{self.arch}.tar.gz"
+        self.deb = folder / f"esnode_{version}_{self.arch}.deb"
+        self.rpm = folder / f"esnode-{version}-1.{platform.machine()}.rpm"
+
+
+@pytest.fixture(scope="session")
+def packages(tmp_path_factory):
+    if built := os.environ.get("PACKAGES_DIR"):
+        return Packages(Path(built).resolve(), __version__)
+    for program in ("micromamba", "dpkg-deb", "rpmbuild"):
+        find_program(program)
+    folder = tmp_path_factory.mktemp("dist")
+    run(REPOSITORY / "deploy/build.sh", "--fast", "--out", folder)
+    return Packages(folder, __version__)
+
+
+@pytest.fixture(scope="session")
+def newer_packages(packages, tmp_path_factory):
+    """The same deb and tar.gz with a higher version number."""
+    newer = Packages(tmp_path_factory.mktemp("newer"), f"{__version__}.1")
+    script = f"""
+        dpkg-deb --raw-extract {packages.deb} root
+        sed -i 's/{packages.version}/{newer.version}/' root/DEBIAN/control \
+            root/usr/lib/esnode/python/lib/python*/site-packages/esnode/__init__.py
+        dpkg-deb -Znone --build root {newer.deb}
+        tar -C root/usr/lib -c esnode | gzip -1 > {newer.tar}
+        rm -r root
+        sha256sum esnode* > SHA256SUMS
+    """
+    run("sh", "-ec", script, cwd=newer.folder)
+    return newer

@@ -1,0 +1,161 @@
+"""The built packages, installed under a real systemd."""
+
+import sys
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from tests.support.fakes.nvml_library.library import NvmlLibrary, uuid_of
+from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.systemd_hosts import run, systemd_host
+
+pytestmark = [pytest.mark.slow, pytest.mark.process]
+
+CONFIG = """\
+hardware = "simulated:h100x2"
+listen_address = "127.0.0.1:0"
+cluster_bind = "127.0.0.1:0"
+"""
+SET_LIMIT = f"""
+from esnode.drivers.access import GpuAccess
+from esnode.power.setter import SetLimits, helper
+from esnode.readings.limits import Limit
+request = SetLimits(limits=(Limit(device="{uuid_of(0)}", watts=333),), reason="", source="rack")
+helper.HelperClient("/run/esnode-power.sock", GpuAccess()).ask(request)
+"""
+FIND_FILES = (
+    "find /etc /run /usr/bin /usr/lib /usr/local /var/lib -maxdepth 4 -name '*esnode*' -prune"
+)
+
+
+@pytest.fixture
+def host(tmp_path):
+    with systemd_host(tmp_path / "host") as host:
+        host.run("mkdir /etc/esnode; cat > /etc/esnode/esnode.toml", input=CONFIG)
+        yield host
+        print(host.run("journalctl -n 40 -u 'esnode*'"))
+
+
+def cap(host):
+    host.wait_for("esnode metrics | grep ^esnode_gpu_power_watts")
+    host.run("esnode cluster init lab --name n1; esnode power budget set r01 1.6kW --yes")
+    host.run("esnode power gate")
+
+
+def test_the_deb_caps_through_the_helper_and_leaves_only_state(host, packages):
+    host.run(f"dpkg -i {host.upload(packages.deb)}")
+    cap(host)
+
+    assert host.run(f"ps -o ruser= {host.unit('esnode', 'MainPID')}") == "esnode"
+    assert host.run(f"ps -o ruser= {host.unit('esnode-power', 'MainPID')}") == "root"
+    assert host.run("find /var/lib/esnode -name power-setter.log -printf %h").endswith("helper")
+    host.wait_for("esnode metrics | grep '^esnode_gpu_power_limit_watts.* [2-5][0-9][0-9]'")
+    host.wait_for("esnode metrics | grep ^esnode_systemd_")  # needs memfd
+    host.run("useradd -G esnode member; runuser -u member esnode power status")
+    assert not host.succeeds("runuser -u member -- test -w /run/esnode-power.sock")
+    assert host.run("systemd-analyze verify /usr/lib/systemd/system/esnode*") == ""
+    host.run("systemctl reload esnode")
+
+    host.run("systemctl kill -s KILL esnode-power; esnode power budget set r01 1.4kW --yes")
+    host.wait_for("esnode metrics | grep '^esnode_power_cap_watts 13'")
+
+    host.run("systemctl enable --now esnode-gate; dpkg --purge esnode")
+    assert not host.succeeds("pgrep -f 'scripts/[e]snode'")
+    assert sorted(host.run(FIND_FILES).split()) == [
+        "/etc/esnode", "/var/lib/esnode", "/var/lib/esnode-power",
+    ]  # fmt: skip
+
+
+def test_the_sandboxed_helper_writes_a_limit_that_the_agent_cannot(host, packages, tmp_path):
+    library = NvmlLibrary(tmp_path).environment
+    host.upload(Path(library["NVML_LIBRARY_STATE"]))
+    host.upload(Path(library["LD_LIBRARY_PATH"], "libnvidia-ml.so.1"))
+    state = "/var/lib/esnode-power/nvml"
+    host.run(f"""
+        dpkg -i {host.upload(packages.deb)}
+        systemctl stop esnode esnode-power
+        install -D -m 600 /tmp/nvml-state.txt {state}; cp /tmp/libnvidia-ml.so.1 /usr/lib
+        echo NVML_LIBRARY_STATE={state} > /etc/esnode/esnode.env; rm /etc/esnode/esnode.toml
+    """)
+
+    host.run("runuser -u esnode /usr/lib/esnode/python/bin/python3", input=SET_LIMIT)
+
+    assert "333000" in host.run(f"grep gpu.0.enforced_power_limit {state}")
+
+
+def test_the_gate_holds_slurmd_until_the_cap_is_in_force(host, packages):
+    host.run(f"dpkg -i {host.upload(packages.deb)}")
+    cap(host)
+    host.run("cat > /etc/systemd/system/slurmd.service", input="[Service]\nExecStart=sleep 1h\n")
+    host.run("systemctl stop esnode esnode-power.socket; systemctl mask esnode-power.socket")
+
+    host.run("systemctl enable esnode-gate; systemctl start --no-block slurmd")
+    host.wait_for("journalctl -u esnode-gate | grep 'cannot connect to the power helper'")
+    assert host.unit("slurmd", "MainPID") == "0"
+
+    host.run("systemctl unmask esnode-power.socket; systemctl start esnode-power.socket")
+    host.wait_for("systemctl is-active slurmd")
+    slurmd = host.unit("slurmd", "MainPID")
+    host.run("systemctl restart esnode; dpkg --remove esnode")
+    assert host.unit("slurmd", "MainPID") == slurmd
+
+
+def test_an_upgrade_and_a_rollback_leave_a_job_untouched(host, packages, newer_packages):
+    host.run(f"dpkg -i {host.upload(packages.deb)}")
+    cap(host)
+    host.run(
+        "install -Dm644 -t /etc/systemd/system/esnode.service.d "
+        "/usr/lib/esnode/systemd/control.conf; systemctl daemon-reload; systemctl restart esnode; "
+        "esnode power gate; useradd -G esnode member; "
+        "runuser -u member -- esnode job submit --name train --gpus 1 -- sleep 3600"
+    )
+    host.wait_for("pgrep -u member sleep")
+    job = host.run("pgrep -u member sleep")
+    assert host.unit("esnode", "LimitMEMLOCK") == "infinity"
+
+    for release in (newer_packages, packages):
+        host.run(f"dpkg -i {host.upload(release.deb)}; esnode power gate")
+        host.wait_for(f"esnode metrics | grep 'build_info.*\"{release.version}\"'")
+        assert host.run("pgrep -u member sleep") == job
+        assert [one["state"] for one in host.json("esnode job list")["jobs"]] == ["running"]
+
+    host.run("esnode job stop train")  # needs pidfd
+    host.wait_for("! pgrep -u member sleep")
+
+
+@pytest.mark.parametrize("kind", ["rpm", "tar"])
+def test_the_other_formats_install_cap_and_uninstall(host, packages, kind):
+    package = host.upload(getattr(packages, kind))
+    host.upload(packages.folder / "SHA256SUMS")
+    script = f"sh {host.upload(packages.folder / 'install.sh')}"
+
+    host.run(f"rpm -i --nodeps {package}" if kind == "rpm" else f"{script} {package}")
+    cap(host)
+    host.run("rpm -e esnode" if kind == "rpm" else f"{script} --uninstall")
+
+    assert not host.succeeds("pgrep -f 'scripts/[e]snode'")
+    assert sorted(host.run(FIND_FILES).split()) == [
+        "/etc/esnode", "/var/lib/esnode", "/var/lib/esnode-power",
+    ]  # fmt: skip
+
+
+def test_the_checksums_match_and_the_wheel_has_the_units(packages):
+    assert packages.deb.name in run("sha256sum", "-c", "SHA256SUMS", cwd=packages.folder)
+    with zipfile.ZipFile(next(packages.folder.glob("*.whl"))) as wheel:
+        units = {name.rpartition("share/esnode/systemd/")[2] for name in wheel.namelist()}
+    assert units >= {path.name for path in (REPOSITORY / "deploy/systemd").iterdir()}
+
+
+def test_process_and_ipmi_tests_pass_on_the_bundled_python(packages, tmp_path):
+    run("tar", "-xf", packages.tar, "-C", tmp_path)
+    python = tmp_path / "esnode/python/bin/python3"
+    run(python, "-I", "-c", "import gufo.snmp, paho.mqtt.client, pymodbus, sqlite3, ssl")
+    tools = ("pytest-trio", "pytest-xdist", "hypothesis")
+    run(sys.executable, "-m", "pip", "--python", python, "install", *tools)
+    tests = (
+        "tests/unit/esnode/drivers/test_driver_ipmi.py",
+        "tests/e2e/process/test_job_supervisor.py",
+        "tests/e2e/process/test_job_endings.py",
+    )
+    assert " passed" in run(python, "-m", "pytest", *tests, cwd=REPOSITORY)

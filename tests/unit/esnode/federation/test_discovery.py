@@ -1,0 +1,29 @@
+"""The metrics endpoint that a node advertises."""
+
+import pytest
+
+from cluster.rack.model import MetricsEndpoint, NodeState
+from cluster.rack.wire import decode_node_state, encode_node_state
+from esnode.federation.discovery import metrics_endpoint_of
+
+
+def received(endpoint):
+    state = NodeState(agent_version="1", metrics_endpoint=endpoint)
+    return decode_node_state(encode_node_state(state)).metrics_endpoint
+
+
+@pytest.mark.parametrize(
+    ("url", "endpoint"),
+    [
+        ("http://0.0.0.0:9100", MetricsEndpoint(port=9100)),
+        ("http://127.0.0.1:9101", MetricsEndpoint(port=9101)),
+        ("https://[::]:443", MetricsEndpoint(port=443, is_tls=True)),
+        ("http://[fd00::7]:9100", MetricsEndpoint(port=9100, host="fd00::7")),
+    ],
+)
+def test_peers_learn_the_port_the_scheme_and_a_routable_host(url, endpoint):
+    assert received(metrics_endpoint_of(url)) == endpoint
+
+
+def test_an_invalid_port_does_not_discard_the_state():
+    assert received(MetricsEndpoint(port=70_000)) is None
