@@ -169,9 +169,13 @@ class Enforcer:
                 outcomes.append(await self._job_actions.act(binding.rule, gpu, workload))
             except (NotDone, OSError) as reason:
                 outcomes.append(f"not done: {reason}")
+            except Exception as error:  # a distributed profile must not crash every agent
+                log.exception("policy_action_failed", policy=binding.rule.id)
+                outcomes.append(f"not done: internal error ({type(error).__name__})")
         binding.detail = "; ".join(outcomes)
-        delay = 0.0 if self._authorizer.blocked else self._deps.config.dampening_interval
-        binding.next_attempt_seconds = self._deps.executor.now + delay
+        binding.next_attempt_seconds = (
+            self._deps.executor.now + self._deps.config.dampening_interval
+        )
 
     def _raise_alert(self, binding: Binding, gpu: GpuFacts, action: Alert) -> None:
         rule, node = binding.rule, gpu.tags["node"]

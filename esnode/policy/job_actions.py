@@ -53,7 +53,8 @@ class JobActions:
 
     async def _act_on_external(self, rule: Rule, gpu: GpuFacts, workload: Workload) -> str:
         """Handle a workload that only its own scheduler may move or end."""
-        self._authorizer.results[rule.name, gpu.uuid, False] += 1
+        if not self._authorizer.blocked:
+            self._authorizer.results[rule.name, gpu.uuid, False] += 1
         raise NotDone(f"{workload.name} ({workload.kind}) is not an esnode job")
 
     async def _migrate(self, rule: Rule, gpu: GpuFacts, job: Job) -> str:

@@ -117,17 +117,18 @@ class ProfileStore:
 
     async def _follow_file(self, path: str | None) -> None:
         wanted: dict[str, str] = {}
+        previous, self._file_text = self._file_text, None
         try:
             if path is not None:
-                text = await self._reads.run(
+                self._file_text = text = await self._reads.run(
                     lambda: read_file(path, PROFILE_BYTES_MAX, streams=False)
                 )
-                if text == self._file_text:
+                if text == previous:
                     return
-                wanted[parse_profile(text).name] = self._file_text = text
+                wanted[parse_profile(text).name] = text
         except (BadDocument, TimeoutError) as error:
             kept = "; the last good profile stays in force" if self.latest(Source.FILE) else ""
-            self._file_text, self._source_errors[Source.FILE] = None, f"{path}: {error}{kept}"
+            self._source_errors[Source.FILE] = f"{path}: {error}{kept}"
             return
         self._source_errors.pop(Source.FILE, None)
         current = {name: revision.text for name, revision in self.latest(Source.FILE).items()}

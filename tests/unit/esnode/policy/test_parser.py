@@ -1,0 +1,121 @@
+"""Profile files: spellings, errors with their lines, and the JSON Schema."""
+
+import json
+import random
+
+import jsonschema
+import pytest
+import yaml
+
+from esnode.inputs.errors import BadDocument
+from esnode.policy.model import Alert, ThrottlePower
+from esnode.policy.parser import parse_profile
+from esnode.policy.schema import json_schema
+from tests.architecture.source_files import ROOT
+from tests.support.builders.profiles import rule
+
+TEXT = """\
+apiVersion: v1
+kind: EfficiencyProfile
+metadata: {name: night, version: 1.10}
+selectors: {match_tags: {env: no}}
+policies:
+  - name: hot
+    target: gpu_temp_celsius
+    condition: "> 80"
+    duration: 2m
+    action: {type: throttle_power, parameters: {limit_watts: 400}}
+  - name: slow
+    target: tokens_per_watt
+    condition: < 0.5
+    action: {type: alert, channel: ops}
+"""
+EXAMPLES = [path.read_text() for path in sorted((ROOT / "docs/examples/profiles").iterdir())]
+
+
+def test_values_keep_their_spelling():
+    profile = parse_profile(TEXT)
+    assert (profile.version, profile.match_tags) == ("1.10", {"env": "no"})
+    assert [(item.condition_text, item.action) for item in profile.rules] == [
+        ("gpu_temp_celsius > 80 for 120s", ThrottlePower(floor_watts=400)),
+        ("tokens_per_watt < 0.5", Alert(channel="ops")),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("match_tags", "matchTags"),
+        ("> 80", ">80"),
+        ("> 80", "> 80°C"),
+        ("> 80", " > 80.0 C"),
+        ("limit_watts: 400", "limit: 0.4kW"),
+        ("parameters: {limit_watts: 400}", "limit_watts: 400.0"),
+        ("2m", "120 seconds"),
+    ],
+)
+def test_equivalent_spellings(old, new):
+    text = TEXT.replace(old, new)
+    assert parse_profile(text) == parse_profile(TEXT)
+    jsonschema.validate(yaml.safe_load(text), json_schema())
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "error"),
+    [
+        ("> 80", "> hot", "line 8: .*not one number"),
+        ("> 80", "> 180F", "line 8: .*unit"),
+        ("> 80", "> nan", "line 8: "),
+        ("> 80", "> 80,5", "line 8: .*write 80.5"),
+        ("> 80", "=> 80", "line 8: .*not a condition"),
+        ('"> 80"', "> 80", "line 8: quote"),
+        ("2m", "2", "line 9: .*no unit"),
+        ("duration", "duraton", "line 9: .*did you mean duration"),
+        ("gpu_temp_celsius", "heat", "line 7: .*not one of gpu_temp_celsius"),
+        ("400", "-4", "line 10: .*negative"),
+        ("400", "[4]", "line 10: .*Expected"),
+        ("400", "400, limit: 300", "line 10: .*twice"),
+        ("limit_watts: 400", "", "line 10: .*needs the parameter `limit_watts`"),
+        ("name: slow", "name: hot", "line 11: .*twice"),
+        ("match_tags", "tags", "line 4: .*unknown field"),
+        ("selectors: {match_tags: {env: no}}", "match_tags: {a: b}", "line 4: .*indentation"),
+        ("alert,", "optimize_power, max_slowdown: 5,", "line 14: .*5%"),
+        ("ops", '"\\ud800"', "line 14: .*Unicode"),
+        ("kind: EfficiencyProfile", "", "line 1: .*kind"),
+    ],
+)
+def test_errors_name_line_and_cause(old, new, error):
+    with pytest.raises(BadDocument, match=error):
+        parse_profile(TEXT.replace(old, new))
+
+
+def test_unknown_keys_only_warn():
+    assert parse_profile(f"{TEXT}team: ml\n").warnings == ("line 15: team: unknown field, ignored",)
+
+
+@pytest.mark.parametrize("text", EXAMPLES, ids=range(3))
+def test_examples_are_valid_as_yaml_and_json(text):
+    document = yaml.safe_load(text)
+    jsonschema.validate(document, json_schema())
+    assert parse_profile(json.dumps(document, indent="\t")) == parse_profile(text)
+    assert parse_profile(text).warnings == ()
+
+
+@pytest.mark.parametrize("comparison", ["<", "<=", ">", ">=", "=", "==", "!="])
+def test_an_unknown_reading_meets_no_condition(comparison):
+    assert not rule(f"gpu_utilization {comparison} 5", "alert").condition.is_met(None)
+
+
+def test_mutated_profiles_parse_or_fail_cleanly():
+    rng, rejected = random.Random(1), 0
+    junk = ["null", "[]", "{}", "1e999", "-1", "''", "true", "{a: [b]}", "&a", "*a", "9" * 500]
+    for _ in range(300):
+        words = rng.choice([TEXT, *EXAMPLES]).replace("\n", " \n").replace("}", " }").split(" ")
+        words[rng.choice([at + 1 for at, w in enumerate(words) if w[-1:] == ":"])] = rng.choice(
+            junk
+        )
+        try:
+            assert parse_profile(" ".join(words)).name
+        except BadDocument:
+            rejected += 1
+    assert 0 < rejected < 300
