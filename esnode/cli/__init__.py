@@ -13,11 +13,14 @@ from esnode import __version__
 from esnode.cli.shared.context import EXIT_DEGRADED, add_config_options, remember_options
 from esnode.cli.shared.lazy import LazyCommands
 from esnode.cli.shared.text import echo
+from esnode.runtime.optional_imports import block_optional_imports
 
 COMMANDS = {
     "agent": "esnode.cli.agent:agent",
     "daemon": "esnode.cli.agent:agent",
     "status": "esnode.cli.status:status",
+    "console": "esnode.cli.console:console",
+    "cli": "esnode.cli.console:console",
     "node": "esnode.cli.node:node",
     "events": "esnode.cli.events:events",
     "xid": "esnode.cli.xid:xid",
@@ -53,6 +56,8 @@ SUMMARIES = {
     "agent": "Run the agent in the foreground.",
     "daemon": "Alias for agent.",
     "status": "Show the health and telemetry of this node.",
+    "console": "Open the dashboard of this node and its cluster.",
+    "cli": "Alias for console.",
     "node": "Inspect this machine, even while its agent is down.",
     "events": "List or follow GPU and kernel error events.",
     "xid": "Explain an NVIDIA Xid error code.",
@@ -85,7 +90,7 @@ SUMMARIES = {
 }
 
 SECTIONS = {
-    "Get started": ("demo", "agent", "diagnostics"),
+    "Get started": ("demo", "agent", "console", "diagnostics"),
     "Monitor a node": ("status", "node", "events", "xid", "metrics", "profiles"),
     "Manage the cluster": ("cluster", "power"),
     "Run jobs": ("job", "migrate", "migrations"),
@@ -104,6 +109,7 @@ esnode {version}: telemetry of this machine, its GPUs and its power.
 
   esnode agent                run the agent: metrics on http://0.0.0.0:9100/metrics
   esnode status               show the health of this node
+  esnode console              open the dashboard
   esnode demo                 try a cluster on simulated GPUs
   esnode diagnostics          check drivers, permissions and collectors
   esnode cluster              create, join and inspect a cluster
@@ -170,7 +176,7 @@ def _options_of(command: click.Command | None) -> dict[str, bool]:
     invoke_without_command=True,
     places=COMMANDS,
     summaries=SUMMARIES,
-    unlisted=("daemon",),
+    unlisted=("daemon", "cli"),
     sections=SECTIONS,
     hints=HINTS,
     context_settings={"help_option_names": ["-h", "--help"]},
@@ -218,6 +224,7 @@ def main() -> None:
     # Skip the garbage collection at exit, which takes a tenth of a short command's time.
     atexit.register(gc.freeze)
     _open_closed_streams()
+    block_optional_imports()
     output = sys.stdout
     try:
         cli.main(prog_name="esnode", standalone_mode=True)

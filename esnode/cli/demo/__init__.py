@@ -17,6 +17,7 @@ import click
 from click.core import ParameterSource
 
 from cluster.base.structs import dataclass
+from esnode.cli.demo.console import Caption, demo_console
 from esnode.cli.demo.load import SCENES, apply_load
 from esnode.cli.live import Screen
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail, wants_color
@@ -45,6 +46,7 @@ SCENE_SECONDS = 8
     "--budget", metavar="WATTS", help="Per rack, e.g. 9kW. Default: midway between idle and peak."
 )
 @click.option("--no-budget", is_flag=True, help="Run the cluster without a power budget.")
+@click.option("--no-console", is_flag=True, help="Print text instead of opening the console.")
 @click.pass_context
 def demo(
     ctx: click.Context,
@@ -58,12 +60,15 @@ def demo(
     budget: str | None,
     no_budget: bool,
     keep_running: bool = False,
+    no_console: bool = False,
 ) -> None:
     """Run a local cluster on simulated GPUs and watch a job migrate.
 
     Without options, three agents share a rack power budget and run two jobs. A GPU overheats, and
     its job migrates. The demo ends after about a minute, with exit code 0 only if the job resumed
     from its checkpoint and the budget held. It listens on 127.0.0.1 and leaves nothing behind.
+
+    On a terminal, the demo is shown in the console and runs until you press q.
 
     The other options start a live view of one agent, or of a cluster with --nodes, until Ctrl-C.
     A cluster exits with 1 if its power limits ever exceeded the budget less its margin.
@@ -133,7 +138,8 @@ def _show_one(ctx: click.Context, folder: Path, wish: SingleNodeOptions) -> None
             if wish.is_once:
                 _show_once(ctx, folder, url, as_json=wish.as_json)
             else:
-                _show_live(ctx, folder, url, wish.seconds)
+                with demo_console(folder, "gpu") as caption:
+                    _show_live(ctx, folder, url, wish.seconds, caption)
     except KeyboardInterrupt:
         pass
     finally:
@@ -216,7 +222,9 @@ def _show_once(ctx: click.Context, folder: Path, url: str, *, as_json: bool) -> 
         echo_colored(render(document, is_colored=wants_color(ctx)))
 
 
-def _show_live(ctx: click.Context, folder: Path, url: str, seconds: float | None) -> None:
+def _show_live(
+    ctx: click.Context, folder: Path, url: str, seconds: float | None, caption: Caption | None
+) -> None:
     from esnode.client import fetch_status
 
     screen = Screen(is_colored=wants_color(ctx))
@@ -232,5 +240,8 @@ def _show_live(ctx: click.Context, folder: Path, url: str, seconds: float | None
             apply_load(folder, SCENES[scene][1])
         text = render(fetch_status(url), is_colored=wants_color(ctx))
         head = f"esnode demo  {url}  {SCENES[scene][0]}  (Ctrl-C to exit)"
-        screen.draw(head, text)
+        if caption:
+            caption(f"Demo: {SCENES[scene][0]}. q exits.")
+        else:
+            screen.draw(head, text)
         time.sleep(1.0)

@@ -15,6 +15,7 @@ from esnode.cli.cluster.health import exit_code
 from esnode.cli.cluster.screen import StatusOptions, render
 from esnode.cli.demo.chaos import Chaos
 from esnode.cli.demo.cluster import DemoCluster, DemoFailed, running_demo
+from esnode.cli.demo.console import Caption, demo_console
 from esnode.cli.demo.job import MigrationScenario
 from esnode.cli.demo.power import DemoRacks, DemoRackState
 from esnode.cli.live import Screen
@@ -58,7 +59,10 @@ def show_cluster(ctx: click.Context, folder: Path, wish: ClusterDemoOptions) -> 
                 code = _show_once(demo, racks, look, wish)
             else:
                 screen = Screen(is_colored=is_colored)
-                code = _show_live(demo, racks, screen, look, wish, folder)
+                with demo_console(
+                    demo.machines[0].folder, "power", demo.operator_folder
+                ) as caption:
+                    code = _show_live(demo, racks, caption or screen, look, wish, folder)
     except DemoFailed as error:
         fail(f"demo failed: {error}", code=EXIT_DEGRADED)
     except KeyboardInterrupt:
@@ -102,7 +106,7 @@ def _show_once(
 def _show_live(
     demo: DemoCluster,
     racks: DemoRacks | None,
-    screen: Screen,
+    screen: Screen | Caption,
     look: TableStyle,
     wish: ClusterDemoOptions,
     folder: Path,
@@ -122,7 +126,14 @@ def _show_live(
             chaos.events.clear()
             traveller.events.clear()
             del events[:-EVENTS_SHOWN]
-            _draw(demo, racks, screen, look, events)
+            if isinstance(screen, Screen):
+                _draw(demo, racks, screen, look, events)
+            else:
+                checks = [] if racks is None else racks.look()
+                over = "".join(
+                    f"{one.rack} exceeded its budget. " for one in checks if one.verdict.over
+                )
+                screen(f"Demo: {over}{events[-1] if events else 'q exits.'}")
             time.sleep(1.0)
     except KeyboardInterrupt:
         pass

@@ -17,6 +17,7 @@ from typing import Any
 from cluster.rack.migration.policy import STEADY_SECONDS
 from esnode.cli.cluster.screen import warnings
 from esnode.cli.demo.cluster import DemoCluster, DemoFailed, DemoNode, running_demo, wait_for
+from esnode.cli.demo.console import Caption, demo_console
 from esnode.cli.demo.load import IDLE, apply_load
 from esnode.cli.demo.power import DemoRacks
 from esnode.cli.job.client import JOB_SCHEMA, JOBS_SCHEMA, PATH
@@ -67,11 +68,23 @@ def run_tour(folder: Path, *, keep_running: bool) -> None:
     has_passed = False
     try:
         with running_demo(folder, nodes=3, racks=1, hardware="h100x2", tell=lambda _: None) as demo:
-            _Tour(demo, folder, started).run()
-            has_passed = True
+            state_dir = demo.machines[0].folder
+            with demo_console(state_dir, "power", demo.operator_folder) as caption:
+                _Tour(demo, folder, started, caption).run()
+                has_passed = True
+                if caption:
+                    caption(
+                        "Demo passed: the job resumed from its checkpoint and the budget held. "
+                        + (
+                            f"Use --state-dir {state_dir} in commands."
+                            if keep_running
+                            else "Try j, t and 2; q exits."
+                        )
+                    )
+                    signal.pause()
             if keep_running:
                 echo("\nThe cluster runs until Ctrl-C. In another terminal, try:")
-                echo(f"  export ESNODE_STATE_DIR={shlex.quote(str(demo.machines[0].folder))}")
+                echo(f"  export ESNODE_STATE_DIR={shlex.quote(str(state_dir))}")
                 echo("  esnode cluster status\n  esnode power status\n  esnode cluster jobs")
                 signal.pause()
             else:
@@ -103,7 +116,10 @@ def resumed_step(progress: list[tuple[str, int]]) -> int:
 class _Tour:
     """The steps of the demo, on a cluster whose agents have started."""
 
-    def __init__(self, demo: DemoCluster, folder: Path, started: float) -> None:
+    def __init__(
+        self, demo: DemoCluster, folder: Path, started: float, caption: Caption | None = None
+    ) -> None:
+        self._caption = caption
         self._demo = demo
         self._folder = folder
         self._started = started
@@ -183,7 +199,7 @@ class _Tour:
             return next((entry for entry in found if entry["code"] == "gpu-overheating"), None)
 
         reported = self._wait(warning, "the GPU did not overheat")
-        self._say("`esnode cluster status` reports:")
+        self._say("`esnode cluster status` reports:", f"{machine.name}: {reported['text']}")
         echo(f"\n{warnings([reported], TableStyle(width=terminal_width()))}\n")
 
     def _show_nodes(self, title: str) -> None:
@@ -229,5 +245,7 @@ class _Tour:
 
         return wait_for(checked, STEP_TIMEOUT_SECONDS, failure)
 
-    def _say(self, text: str) -> None:
+    def _say(self, text: str, caption: str = "") -> None:
+        if self._caption:
+            self._caption(f"Demo: {(caption or text).rstrip(':.')}.")
         echo(fitted(f"[{monotonic_seconds() - self._started:3.0f}s] {text}", indent=7))

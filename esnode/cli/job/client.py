@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, EXIT_USAGE, fail
+from esnode.display.jobs import LIVE_STATES as LIVE_STATES
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -11,7 +12,6 @@ if TYPE_CHECKING:
 JOB_SCHEMA = "esnode.job/"
 JOBS_SCHEMA = "esnode.jobs/"
 PATH = "/v1/jobs"
-LIVE_STATES = ("starting", "running", "restarting", "draining", "saving", "stopping")
 
 ID_CHARACTERS_MIN = 3
 """Shortest accepted id prefix or suffix."""

@@ -1,7 +1,6 @@
 """`esnode cluster jobs`. Unresponsive nodes are reported, because their jobs are missing."""
 
 import json
-from collections.abc import Iterator
 from typing import Any
 
 import click
@@ -10,6 +9,7 @@ from esnode.cli.job.views import HEADER, RIGHT, job_row
 from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
 from esnode.cli.shared.text import echo, table, terminal_width
 from esnode.display.cluster_text import cut
+from esnode.display.jobs import missing_jobs
 
 PATH = "/v1/cluster/jobs"
 SCHEMA = "esnode.cluster_jobs/"
@@ -40,7 +40,7 @@ def jobs(ctx: click.Context, *, is_all: bool, as_json: bool) -> None:
     document = request_document(endpoint, path, schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS)
     with parsing_response(endpoint.shown):
         screen = _table(document["jobs"])
-        missing = list(_missing(document["nodes"]))
+        missing = list(missing_jobs(document["nodes"]))
     if as_json:
         echo(json.dumps(document, indent=2))
     else:
@@ -65,14 +65,3 @@ def _table(found: list[dict[str, Any]]) -> str:
 
 def _with(cells: tuple[str, ...], node: str) -> tuple[str, ...]:
     return (*cells[:NODE_COLUMN], node, *cells[NODE_COLUMN:])
-
-
-def _missing(nodes: list[dict[str, Any]]) -> Iterator[str]:
-    """Yield a note for each node whose jobs are missing or truncated."""
-    for one in nodes:
-        if one["trouble"]:
-            yield f"jobs of {one['name']} are not listed: {one['trouble']}"
-        elif one["more_count"]:
-            yield (
-                f"{one['name']} has {one['more_count']} more: run `esnode job list` on that node"
-            )

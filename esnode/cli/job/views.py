@@ -17,7 +17,6 @@ from esnode.cli.shared.interrupts import until_interrupted
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note, with_socket
 from esnode.cli.shared.text import (
     UNKNOWN,
-    duration,
     echo,
     echo_screen,
     number,
@@ -25,16 +24,16 @@ from esnode.cli.shared.text import (
     size,
     table,
 )
-from esnode.display.cluster_text import cut
+from esnode.display.cluster_text import Units, cut
+from esnode.display.jobs import JOB_COLUMNS, SHORT, job_reason
 from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
 
-HEADER = ("JOB", "NAME", "STATE", "USER", "PRIO", "GPUS", "AGE", "REASON")
+HEADER = tuple(column.name for column in JOB_COLUMNS)
 RIGHT = (4, 5)
 """Right-aligned columns."""
-SHORT = 8
 TOP_SECONDS = 2.0
 
 
@@ -65,7 +64,7 @@ def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_j
         echo(f"no jobs{hint}")
         return
     width = None if not sys.stdout.isatty() else shutil.get_terminal_size().columns
-    text = table(HEADER, [job_row(one, _why(one)) for one in jobs], right=RIGHT)
+    text = table(HEADER, [job_row(one, job_reason(one)) for one in jobs], right=RIGHT)
     for line in text.split("\n"):
         echo(line if width is None else cut(line, width))
     left = [one for one in document["jobs"] if one["phase"] == "gone"]
@@ -162,23 +161,9 @@ def _is_open(job: dict[str, Any]) -> bool:
     return job["phase"] in ("queued", "running", "stopping", "handed")
 
 
-def _why(job: dict[str, Any]) -> str:
-    return str(job["trouble"] or (job["waits"][0] if job["waits"] else "") or job["reason"])
-
-
 def job_row(job: dict[str, Any], why: str) -> tuple[str, ...]:
     """Build one row of a job table."""
-    gpus = job["gpu_count"]
-    return (
-        job["id"][-SHORT:],
-        job["name"] or UNKNOWN,
-        job["state"],
-        job["user"],
-        UNKNOWN if job["priority"] is None else str(job["priority"]),
-        UNKNOWN if gpus is None else str(gpus),
-        _age(job["started_at"] if job["state"] in LIVE_STATES else job["submitted_at"]),
-        why,
-    )
+    return (*(column.write(job, Units.AUTO) for column in JOB_COLUMNS[:-1]), why)
 
 
 def _top_row(
@@ -224,13 +209,6 @@ def _others_text(others: Sequence[dict[str, Any]]) -> str:
 
 def _kilojoules(joules: float | None) -> str:
     return UNKNOWN if joules is None else number(joules / 1000, " kJ", 1)
-
-
-def _age(text: str | None) -> str:
-    if text is None:
-        return UNKNOWN
-    at = datetime.datetime.fromisoformat(text).timestamp()
-    return duration(max(0.0, unix_seconds() - at))
 
 
 def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:

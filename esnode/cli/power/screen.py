@@ -18,15 +18,9 @@ from esnode.display.cluster_text import (
     watts,
 )
 from esnode.display.columns import ALWAYS, Column, Row
+from esnode.display.power import GRADE_WORDS, STATE_WORDS
 from esnode.display.table import TableStyle, lay_out, with_left_out
 
-GRADE_WORDS = {"A": "healthy", "B": "healthy", "C": "critical"}
-STATE_WORDS = {
-    "enforcing": "ok", "not enforcing": "critical", "static": "ok", "off": "ok", "empty": "ok",
-    "missing": "critical", "silent": "warning", "unread": "warning", "refusing": "critical",
-    "quarantined": "critical", "closing": "warning", "parked": "warning",
-}  # fmt: skip
-"""Colour class of each state."""
 UNSURE_STATES = ("starting", "unavailable")
 """States in which a node does not know whether its rack has a budget."""
 EMPTY_WORDS = {"static": "static load", "empty": "empty"}

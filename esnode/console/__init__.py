@@ -1,0 +1,1 @@
+"""The terminal dashboard. Screens are functions from agent documents to panels."""

@@ -1,0 +1,140 @@
+"""The panels that screens are made of, other than tables."""
+
+import textwrap
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from dataclasses import KW_ONLY, dataclass, field
+
+from rich.segment import Segment
+from rich.style import Style
+
+from esnode.console.graphics import Graphic, area, resampled
+from esnode.console.theme import ACCENT, LEVELS, MARKS, MUTED, Line, span
+from esnode.display.text import UNKNOWN
+
+
+@dataclass
+class PanelState:
+    """The user's position in a panel, which survives refreshes."""
+
+    cursor: int = 0
+    offset: int = 0
+    selected_id: object = None
+    filter: str = ""
+    sort: str = ""
+    is_descending: bool = False
+    widest: dict[str, str] = field(default_factory=dict)
+    """The longest cell seen in each column, so that columns keep still while scrolling."""
+
+
+@dataclass(eq=False)
+class Panel(ABC):
+    """A titled box. The title is unique within a screen."""
+
+    title: str
+    _: KW_ONLY
+    caption: str = ""
+    state: PanelState = field(default_factory=PanelState)
+
+    def attach(self, state: PanelState) -> None:
+        """Continue from the state of this panel's previous version."""
+        self.state = state
+
+    def move(self, lines: int) -> bool:
+        """Move the cursor; return False if it is already at that end."""
+        return False
+
+    @abstractmethod
+    def heights(self, width: int) -> tuple[int, int]:
+        """Return the minimum and preferred line counts. A minimum of 0 makes the panel optional."""
+
+    @abstractmethod
+    def draw(self, width: int, height: int, *, is_focused: bool) -> list[Line]:
+        """Return the content, in at most `height` lines."""
+
+
+Page = list[Sequence[Panel]]
+"""Rows of panels. The panels of a row stand side by side if there is room."""
+Fact = tuple[str, str | Segment | Graphic]
+
+
+def paragraph(text: str, width: int, level: str = "info") -> list[Line]:
+    """Wrap a message, and mark it if it is a problem."""
+    text = f"{MARKS[level]} {text}" if level in MARKS else text
+    return [[span(line, LEVELS.get(level, MUTED))] for line in textwrap.wrap(text, max(8, width))]
+
+
+@dataclass(eq=False)
+class Message(Panel):
+    """A paragraph, such as the reason for missing data."""
+
+    text: str
+    level: str = "info"
+
+    def heights(self, width: int) -> tuple[int, int]:
+        """All of the text."""
+        count = len(paragraph(self.text, width, self.level))
+        return count, count
+
+    def draw(self, width: int, height: int, *, is_focused: bool) -> list[Line]:
+        """Wrap the text."""
+        return paragraph(self.text, width, self.level)
+
+
+@dataclass(eq=False)
+class Facts(Panel):
+    """Labelled values."""
+
+    facts: Sequence[Fact]
+
+    def heights(self, width: int) -> tuple[int, int]:
+        """All of the facts."""
+        count = len(self.draw(width, 0, is_focused=False))
+        return count, count
+
+    def draw(self, width: int, height: int, *, is_focused: bool) -> list[Line]:
+        """Align the values, and wrap long ones."""
+        indent = max(len(label) for label, _ in self.facts) + 2
+        lines = []
+        for label, value in self.facts:
+            for number, line in enumerate(_value_lines(value, max(8, width - indent))):
+                lines.append([span(("" if number else label).ljust(indent), MUTED), *line])
+        return lines
+
+
+def _value_lines(value: str | Segment | Graphic, width: int) -> list[Line]:
+    if callable(value):
+        return [value(width)]
+    text, style, _ = span(value) if isinstance(value, str) else value
+    parts = [text] if len(text) <= width else textwrap.wrap(text, width, max_lines=4)
+    return [[Segment(part, style)] for part in parts]
+
+
+@dataclass(eq=False)
+class Chart(Panel):
+    """A time series, shown if the screen has room."""
+
+    values: Sequence[float | None]
+    write: Callable[[float], str]
+    top: float | None = None
+    style: Style = ACCENT
+    is_stretched: bool = False
+    """Fit the whole series to the width, instead of drawing one sample per column."""
+
+    def heights(self, width: int) -> tuple[int, int]:
+        """Optional."""
+        return 0, 12
+
+    def draw(self, width: int, height: int, *, is_focused: bool) -> list[Line]:
+        """Draw the series beside its axis."""
+        known = [value for value in self.values if value is not None]
+        if not known:
+            return [[span(f"{UNKNOWN} no data", MUTED)]]
+        top = max(self.top or 0, *known)
+        labels = [self.write(top), *[""] * (height - 2), "0"]
+        room = max(1, width - len(labels[0]) - 1)
+        values = resampled(self.values, room) if self.is_stretched else self.values
+        return [
+            [span(f"{label:>{len(labels[0])}} ", MUTED), span(row, self.style)]
+            for label, row in zip(labels, area(values, top, room, height), strict=False)
+        ]

@@ -1,0 +1,74 @@
+"""The Agent Status screen."""
+
+from esnode.console.panels import Fact, Facts, Page
+from esnode.console.screens.common import degradation, node_draw, state, with_gpu_indices
+from esnode.console.store import CLUSTER, STATUS, View
+from esnode.console.table import Table
+from esnode.console.theme import level_of, marked
+from esnode.display import fields
+from esnode.display.cluster_text import short_duration
+from esnode.display.columns import ALWAYS
+from esnode.display.text import duration
+from esnode.runtime.times import utc_text
+
+_ERRORS = (
+    fields.age("AGE", lambda row: row["unix_ms"] and row["unix_ms"] / 1000),
+    fields.prose("COLLECTOR", "collector"),
+    fields.prose("MESSAGE", "message"),
+)
+_COLLECTORS = (
+    fields.text("COLLECTOR", "collector", keeps=ALWAYS),
+    fields.text("TARGET", "target", keeps=8),
+    fields.text("STATE", "state", keeps=ALWAYS),
+    fields.seconds("AGE", "age_seconds"),
+    fields.seconds("EVERY", "interval_seconds", keeps=1),
+    fields.milliseconds("TOOK", "duration_seconds", keeps=2),
+    fields.numeric("ERRORS", "errors_total", keeps=3),
+    fields.prose("REASON", "reason"),
+)
+
+
+def page(view: View) -> Page:
+    """The agent, its cluster membership, its errors and its collectors."""
+    status = view.status
+    scraped = status["last_scrape_unix_ms"] / 1000
+    running = ("YES", "ok") if status["healthy"] else ("WARN: a collector or GPU fails", "warning")
+    if view.store.entries[view.of_node(STATUS)].error:
+        running = ("NO ANSWER", "critical")
+    facts: list[Fact] = [
+        ("Running", marked(*running)),
+        ("Version", f"{status['agent_version']}, up {duration(status['uptime_seconds'])}"),
+        (
+            "Last scrape",
+            f"{utc_text(scraped)}, {short_duration(fields.seconds_since(scraped))} ago",
+        ),
+        ("Degradation", degradation(status)),
+        ("Node draw", node_draw(status)),
+    ]
+    sources = [
+        row | {"target": with_gpu_indices(status, row["target"])} for row in status["sources"]
+    ]
+    sources.sort(key=lambda row: level_of(row["state"]) in ("ok", "info"))
+    return [
+        [Facts("Agent", facts), Facts("Membership", _membership(view))],
+        [Table("Recent errors", _ERRORS, status["last_errors"], level=lambda _: "critical")],
+        [Table("Collectors", _COLLECTORS, sources)],
+    ]
+
+
+def _membership(view: View) -> list[Fact]:
+    cluster = view.get(CLUSTER)
+    if not cluster:
+        is_alone = view.store.entries[CLUSTER].error_code == "no-cluster"
+        return [("Mode", "STANDALONE" if is_alone else "-"), ("Cluster", view.why_missing(CLUSTER))]
+    own = view.route.node.id if view.route.node else cluster["asked"]["id"]
+    node = {node["id"]: node for node in cluster["nodes"]}[own]
+    others = [node] if view.route.node else [row for row in cluster["nodes"] if row is not node]
+    heard = [row["last_heard_seconds"] for row in others if row["last_heard_seconds"] is not None]
+    return [
+        ("Mode", f"CLUSTER {cluster['cluster']['name']} ({cluster['cluster']['id'][:8]})"),
+        ("Node", f"{node['name']} ({own[:8]}) in rack {node['rack']}"),
+        ("Address", node["address"] or "-"),
+        ("State", state(node["state"])),
+        ("Last contact", f"{short_duration(min(heard))} ago" if heard else "-"),
+    ]

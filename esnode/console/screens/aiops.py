@@ -1,0 +1,97 @@
+"""The AIOps screen: root causes of slowdowns, and the failure risk of each GPU."""
+
+from esnode.console.graphics import bar
+from esnode.console.panels import Page
+from esnode.console.screens.common import few, with_gpu_indices
+from esnode.console.store import EVENTS, Document, View
+from esnode.console.table import Table
+from esnode.console.theme import GREEN, LEVELS, level_of
+from esnode.display import fields
+from esnode.display.cluster_text import cell_text
+from esnode.display.columns import ALWAYS, Row
+
+
+def _next_step(incident: Row) -> str:
+    return next((cause["next_step"] for cause in incident["causes"]), "")
+
+
+def _verdicts(risk: Row) -> str:
+    return ", ".join(verdict["action"] for verdict in risk["verdicts"])
+
+
+_INCIDENTS = (
+    fields.age("AGE", lambda row: row["timestamp_ms"] / 1000),
+    fields.text("GPUS", lambda row: ",".join(map(cell_text, row["gpu_indices"])), keeps=5),
+    fields.text("STATE", lambda row: "ended" if row["ended_ms"] else "open", keeps=2),
+    fields.text("CAUSE", "root_cause", keeps=ALWAYS),
+    fields.ratio("CONFIDENCE", "confidence"),
+    fields.prose("DETAIL", "details"),
+    fields.text("JOBS", lambda row: ", ".join(row["jobs"]), is_wide=True),
+    fields.text("NEXT", _next_step, is_wide=True),
+)
+_RISKS = (
+    fields.numeric("GPU", "index"),
+    fields.numeric("SCORE", "risk_score"),
+    fields.ratio("PROBABILITY", "failure_probability", keeps=1),
+    fields.text("STATE", lambda row: row["level"].upper(), keeps=ALWAYS),
+    fields.text("VERDICT", _verdicts),
+    fields.text("FACTORS", lambda row: "; ".join(row["factors"]), is_wide=True),
+    fields.text("UUID", "gpu_id", is_wide=True),
+)
+_FAULTS = (
+    fields.age("AGE", "last_at"),
+    fields.text("DEVICE", "gpu"),
+    fields.text("SEVERITY", "severity", keeps=3),
+    fields.numeric("COUNT", "count", keeps=2),
+    fields.prose("EVENT", "title", keeps=ALWAYS),
+    fields.text("ACTION", "action", keeps=4),
+    fields.text("ADVICE", "advice", is_wide=True),
+)
+
+
+def _why_off(status: Document) -> str:
+    if "rca_events" not in status:
+        return "This agent is too old to report this; upgrade it."
+    return "AIOps is off (enable_aiops = false)." if status["rca_events"] is None else ""
+
+
+def page(view: View) -> Page:
+    """Incidents, risk scores and hardware events."""
+    status, query = view.status, view.of_node(EVENTS)
+    incidents = status.get("rca_events") or []
+    steps = [f"Next step: {_next_step(row)}" for row in incidents[:1] if _next_step(row)]
+    causes = Table(
+        "Root-cause analysis",
+        _INCIDENTS,
+        incidents,
+        empty=_why_off(status) or "No RCA events: no sustained slowdown was detected.",
+        notes=few(steps, "info"),
+        level=lambda row: "info" if row["ended_ms"] else "warning",
+    )
+    events = view.get(query).get("events", [])[::-1]
+    faults = Table(
+        "GPU and kernel events",
+        _FAULTS,
+        [row | {"gpu": with_gpu_indices(status, row["gpu"] or "")} for row in events],
+        empty=view.why_missing(query) or "None.",
+        level=lambda row: level_of(row["severity"]),
+    )
+    return [[causes], [_risks(status)], [faults]]
+
+
+def _risks(status: Document) -> Table:
+    risks = sorted(status.get("risk_assessments") or (), key=lambda row: -(row["risk_score"] or 0))
+    factors = [f"GPU {row['index']}: {factor}" for row in risks[:1] for factor in row["factors"]]
+    return Table(
+        "Failure risk",
+        _RISKS,
+        risks,
+        caption="a score from 0 to 100, not a prediction",
+        empty=_why_off(status) or "No GPUs detected.",
+        notes=few(factors, "info"),
+        identity="gpu_id",
+        level=lambda row: level_of(row["level"]),
+        graphics={
+            "": lambda row: bar(row["risk_score"], None, 100, LEVELS.get(row["level"], GREEN))
+        },
+    )

@@ -1,0 +1,58 @@
+"""Values that several screens show."""
+
+from rich.segment import Segment
+
+from esnode.console.graphics import Graphic, gauge
+from esnode.console.store import Document
+from esnode.console.theme import MUTED, Line, level_of, marked, span
+from esnode.display.cluster_text import cell_text, find
+from esnode.display.gpu_names import named_gpus
+from esnode.display.text import UNKNOWN, number, size
+
+Notes = list[tuple[str, str]]
+_NOTES_MAX = 3
+
+
+def state(name: object) -> Segment:
+    """Show a state in its colour."""
+    return marked(cell_text(name), level_of(name))
+
+
+def health(status: Document) -> Graphic:
+    """Show whether disk, network and swap are degraded."""
+    line: Line = []
+    for part in ("disk", "network", "swap"):
+        word = {None: UNKNOWN, True: "DEGRADED", False: "OK"}[status[f"{part}_degraded"]]
+        line += [span(f"{part} ", MUTED), state(word), span("  ")]
+    return lambda _: line[:-1]
+
+
+def degradation(status: Document) -> Segment:
+    """Show the degradation score with its flags."""
+    flags = ", ".join(dict.fromkeys(flag["kind"] for flag in status["degradation_flags"]))
+    text = f"score {number(status['degradation_score'])}, {flags or 'no flags'}"
+    return marked(text, "warning" if flags else "ok")
+
+
+def usage(status: Document, name: str) -> Graphic:
+    """Show used of total bytes."""
+    used, total = status[f"{name}_used_bytes"], status[f"{name}_total_bytes"]
+    return gauge(used, total, "none" if total == 0 else f"{size(used)}/{size(total)}")
+
+
+def node_draw(status: Document) -> str:
+    """Format the node's draw, marking an estimate."""
+    mark = "~" if find(status, "node_power", "estimated") else ""
+    return mark + number(status["node_power_watts"], " W")
+
+
+def with_gpu_indices(status: Document, text: str) -> str:
+    """Replace GPU UUIDs in a message."""
+    return named_gpus(text, {gpu["uuid"]: gpu["gpu"] for gpu in status["gpus"]})
+
+
+def few(messages: list[str], level: str = "warning") -> Notes:
+    """Limit the messages below a table."""
+    more = len(messages) - _NOTES_MAX
+    shown = [*messages[:_NOTES_MAX], f"and {more} more"] if more > 1 else messages
+    return [(message, level) for message in shown if message]

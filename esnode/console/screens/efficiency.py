@@ -1,0 +1,98 @@
+"""The Efficiency & MCP screen: work per unit of energy, policies and savings."""
+
+from collections.abc import Callable
+from typing import Any
+
+from cluster.base.structs import replace
+from esnode.console.graphics import gauge
+from esnode.console.panels import Fact, Facts, Page
+from esnode.console.screens import charts
+from esnode.console.screens.common import few, node_draw
+from esnode.console.store import EFFICIENCY, POLICY, View
+from esnode.console.table import Table
+from esnode.display import fields
+from esnode.display.cluster_text import find, long_watts
+from esnode.display.columns import ALWAYS, Column
+from esnode.display.text import UNKNOWN, number
+
+
+def _energy(joules: float) -> str:
+    return f"{long_watts(joules / 3600)}h"
+
+
+def _figure(given: object, write: Callable[[float], str]) -> str:
+    value = find(given, "value")
+    return UNKNOWN if value is None else "~" * (find(given, "basis") == "estimated") + write(value)
+
+
+def _column(name: str, key: str, write: Callable[[float], str], **options: Any) -> Column:
+    column = fields.numeric(name, f"{key}.value", **options)
+    return replace(column, write=lambda row, _: _figure(row.get(key), write))
+
+
+_WORKLOADS = (
+    fields.text("WORKLOAD", "name", keeps=ALWAYS),
+    fields.text("KIND", "kind", keeps=2),
+    _column("DRAW", "power_watts", long_watts),
+    _column("ENERGY", "energy_joules", _energy),
+    _column("TOK/J", "tokens_per_joule", "{:.2f}".format),
+    _column("SAVED", "saved_joules", _energy),
+    _column("SLOWDOWN", "slowdown_ratio", "{:.1%}".format, scale=100, keeps=5),
+    fields.watts("CAP", "limit_watts", keeps=3),
+    fields.text("OPTIMIZER", "optimizer", keeps=4),
+    fields.prose("DETAIL", "detail", keeps=1),
+)
+_RULES = (
+    fields.text("POLICY", "policy", keeps=ALWAYS),
+    fields.text("PROFILE", "profile", keeps=2),
+    fields.numeric("GPU", "index"),
+    fields.text("STATE", "state", keeps=ALWAYS),
+    fields.numeric("VALUE", "value", "{:.4g}".format),
+    fields.prose("CONDITION", "condition"),
+    fields.prose("ACTION", "action", keeps=3),
+    fields.text("DETAIL", "detail", is_wide=True),
+)
+
+
+def page(view: View) -> Page:
+    """Efficiency, savings per workload and the state of each policy."""
+    status, query = view.status, view.of_node(EFFICIENCY)
+    savings = view.get(query)
+    rate, draw = status["app_tokens_per_sec"], status["node_power_watts"]
+    per_watt = rate / draw if rate is not None and draw else None
+    hint = "" if status["app"]["endpoints"] else " (no inference server is scraped)"
+    output: list[Fact] = [
+        ("Tokens/s", number(rate) + hint),
+        ("Tokens/J", number(status["app"]["tokens_per_joule"], " over the last minute", 3)),
+        ("Tokens/W", number(per_watt, " per second at the current draw", 3)),
+        ("Energy saved", _figure(find(savings, "node", "saved_joules"), _energy)),
+    ]
+    load: list[Fact] = [
+        ("Node draw", node_draw(status)),
+        ("Avg GPU draw", charts.GPU_DRAW.text(status)),
+        *(
+            (label, gauge(signal.read(status), 100, signal.text(status), warns=False))
+            for label, signal in (("Avg GPU util", charts.GPU_UTIL), ("CPU util", charts.CPU))
+        ),
+    ]
+    empty = view.why_missing(query) or "No GPU workloads."
+    return [
+        [Facts("Efficiency", output), Facts("Load", load)],
+        [Table("Savings", _WORKLOADS, savings.get("jobs", ()), empty=empty, caption="~ estimated")],
+        [_policies(view)],
+        charts.charts(view, charts.TOKENS, charts.NODE_DRAW),
+    ]
+
+
+def _policies(view: View) -> Table:
+    query = view.of_node(POLICY)
+    policy = view.get(query)
+    rules = sorted(policy.get("rules", ()), key=lambda rule: rule["state"] == "ok")
+    return Table(
+        "Policies",
+        _RULES,
+        rules,
+        caption=f"mode: {policy['mode']}" if policy else "",
+        empty=view.why_missing(query) or "No policy applies. Add one with `esnode apply`.",
+        notes=few(policy.get("errors", [])) + few([policy["blocked"]] if rules else [], "info"),
+    )

@@ -1,0 +1,136 @@
+"""The GPU & Power screen."""
+
+from esnode.console.graphics import Graphic, bar, gauge, sparkline
+from esnode.console.panels import Fact, Facts, Page
+from esnode.console.screens import charts
+from esnode.console.screens.common import few, node_draw
+from esnode.console.store import POWER, STATUS, View
+from esnode.console.table import Table
+from esnode.display import fields
+from esnode.display.cluster_text import cell_text, count, find
+from esnode.display.columns import ALWAYS, Row
+from esnode.display.text import number
+
+HOT_CELSIUS = 80
+
+
+def _ecc(gpu: Row, error: str) -> int | None:
+    """Return the number of errors since the driver was loaded."""
+    counters = find(gpu, "health", "ecc") or ()
+    counts = {(row["error"], row["scope"], row["location"]): row["count"] for row in counters}
+    return counts.get((error, "volatile", "total"))
+
+
+def throttling(gpu: Row) -> str | None:
+    """Return THERM, PWR, NO, or DOWN for a GPU that does not respond."""
+    if not gpu["up"]:
+        return "DOWN"
+    if gpu.get("thermal_throttle") is None:
+        return None
+    return "THERM" if gpu["thermal_throttle"] else "PWR" if gpu["power_throttle"] else "NO"
+
+
+def gpu_level(gpu: Row) -> str:
+    """Return the severity of a GPU's row."""
+    is_hot = (gpu.get("temperature_celsius") or 0) > HOT_CELSIUS
+    if is_hot or not gpu["up"] or _ecc(gpu, "uncorrected"):
+        return "critical"
+    return "warning" if _ecc(gpu, "corrected") or throttling(gpu) in ("THERM", "PWR") else "ok"
+
+
+INDEX = fields.numeric("GPU", lambda row: row["gpu"] and int(row["gpu"]), keeps=ALWAYS)
+LOAD = (
+    fields.percent("UTIL", "util_percent"),
+    fields.gpu_memory(),
+    fields.watts("DRAW", "power_watts"),
+)
+_GPUS = (
+    INDEX,
+    fields.text("MODEL", fields.gpu_model, keeps=3),
+    *LOAD,
+    fields.watts("CAP", "power_limit.enforced_watts"),
+    fields.celsius("TEMP", "temperature_celsius"),
+    fields.numeric("MHZ", "clock_sm_mhz", keeps=2),
+    fields.percent("FAN", "fan_percent", keeps=1),
+    fields.text(
+        "ECC", lambda row: "/".join(count(_ecc(row, e)) for e in ("corrected", "uncorrected"))
+    ),
+    fields.text("THROTTLE", throttling),
+    fields.text("UUID", "uuid", is_wide=True),
+    fields.text("PCI", "identity.pci_bus_id", is_wide=True),
+    fields.text("SERIAL", "identity.serial", is_wide=True),
+    fields.text("PSTATE", "health.pstate", is_wide=True),
+    fields.celsius("MEMTEMP", "memory_temperature_celsius", is_wide=True),
+    fields.seconds("AGE", "age_seconds", is_wide=True),
+)
+_PROCESSES = (
+    INDEX,
+    fields.numeric("PID", "pid", count),
+    fields.text("PROCESS", "name"),
+    fields.text("TYPE", "kind", keeps=1),
+    fields.byte_size("MEMORY", "memory_used_bytes"),
+    fields.prose("WORKLOAD", lambda row: " ".join((row["keeper"] or {}).values())),
+)
+
+
+def _draw_bar(gpu: Row) -> Graphic:
+    limit = gpu.get("power_limit", {})
+    return bar(gpu.get("power_watts"), limit.get("enforced_watts"), limit.get("max_watts"))
+
+
+def gpu_table(view: View) -> Table:
+    """One row for each GPU."""
+    status, query = view.status, view.of_node(STATUS)
+
+    def trend(gpu: Row) -> Graphic:
+        return sparkline(view.store.sample(query, gpu["uuid"], gpu.get("util_percent")), 100)
+
+    down = [f"GPU {gpu['gpu']}: {gpu['reason']}" for gpu in status["gpus"] if not gpu["up"]]
+    down += [f"{gpu['what']}: {gpu['reason']}" for gpu in find(status, "gpu_driver", "lost") or ()]
+    reasons = [row["reason"] for row in status["sources"] if row["collector"] == "gpu"]
+    version = find(status, "gpu_driver", "driver_version")
+    return Table(
+        "GPUs",
+        _GPUS,
+        status["gpus"],
+        caption=f"driver {version}, ECC corrected/uncorrected" if version else "",
+        empty=" ".join(["No GPUs detected.", *reasons[:1]]),
+        notes=few(down, "critical"),
+        identity="uuid",
+        level=gpu_level,
+        graphics={"■ DRAW □ CAP": _draw_bar, "UTIL TREND": trend},
+    )
+
+
+def node_power(view: View) -> list[Fact]:
+    """The node's draw against its cap."""
+    status, power = view.status, view.get(view.of_node(POWER))
+    cap, highest = (find(power, "cap", f"{name}_watts") for name in ("in_force", "highest"))
+    envelope = status["node_power_envelope_watts"]
+    limit = cap or envelope or highest
+    text = f"{node_draw(status)}/{limit:,.0f} W" if limit else node_draw(status)
+    limits = f"cap {number(cap, ' W')}, envelope {number(envelope, ' W')}"
+    source = cell_text(find(status, "node_power", "source"))
+    return [
+        ("Node draw", gauge(status["node_power_watts"], limit, text, warns=False)),
+        ("Limit", limits + " (EXCEEDED)" * bool(status["node_power_envelope_exceeded"])),
+        ("Control", f"{cell_text(power.get('state'))}, meter: {source}"),
+    ]
+
+
+def page(view: View) -> Page:
+    """The GPUs, their processes and the node's power."""
+    gpus = view.status["gpus"]
+    processes = [
+        process | {"gpu": gpu["gpu"], "id": (gpu["uuid"], process["pid"])}
+        for gpu in gpus
+        for process in gpu.get("processes") or ()
+    ]
+    is_known = all(gpu.get("processes") is not None for gpu in gpus)
+    empty = "No process uses a GPU." if is_known else "Not all GPUs report their processes."
+    return [
+        [Facts("Node power", node_power(view))],
+        [gpu_table(view)],
+        charts.charts(view, charts.GPU_UTIL, charts.GPU_DRAW, charts.GPU_HEAT),
+        [Table("Processes", _PROCESSES, processes, empty=empty)] if gpus else [],
+    ]

@@ -1,0 +1,167 @@
+"""The Overview and Network & Disk screens."""
+
+from itertools import groupby
+
+from esnode.console.graphics import bar, gauge
+from esnode.console.panels import Fact, Facts, Page
+from esnode.console.screens import charts, gpu
+from esnode.console.screens.common import degradation, health, usage
+from esnode.console.store import Document, View
+from esnode.console.table import Table
+from esnode.display import fields
+from esnode.display.cluster_text import cell_text
+from esnode.display.columns import ALWAYS, Row
+from esnode.display.text import UNKNOWN, duration, number, size
+
+SPIKE_RATIO = 1.2
+"""Without a power envelope, a spike exceeds the day's mean draw by this factor."""
+
+
+def overview(view: View) -> Page:
+    """The host, its power and its GPUs at a glance."""
+    status = view.status
+    region = cell_text(status["tags"].get("region"))
+    caption = (
+        f"{status['hostname']}, region {region}, agent up {duration(status['uptime_seconds'])}"
+    )
+    return [
+        [Facts("Host", _host(status), caption=caption), Facts("Power and GPUs", _power(view))],
+        charts.charts(view, charts.CPU, charts.NODE_DRAW),
+        charts.charts(view, charts.MEMORY, charts.GPU_UTIL),
+        [gpu.gpu_table(view)] if status["gpus"] else [],
+    ]
+
+
+def _host(status: Document) -> list[Fact]:
+    loads = " ".join(number(status[f"load_avg_{minutes}m"], "", 2) for minutes in (1, 5, 15))
+    cpu = f"{charts.CPU.text(status)} of {number(status['cpu_cores'])} cores"
+    return [
+        ("CPU", gauge(status["cpu_util_percent"], 100, cpu)),
+        ("Memory", usage(status, "mem")),
+        ("Disk /", usage(status, "disk_root")),
+        ("Swap", usage(status, "swap")),
+        ("Load 1/5/15", f"{loads}, memory free {size(status['mem_free_bytes'])}"),
+        ("Network", _traffic(status)),
+        ("I/O", _io(status)),
+        ("Health", health(status)),
+        ("Degradation", degradation(status)),
+    ]
+
+
+def _traffic(status: Document) -> str:
+    rx, tx = charts.RECEIVED.text(status), charts.SENT.text(status)
+    return f"{cell_text(status['primary_nic'])}  Rx {rx}  Tx {tx}"
+
+
+def _io(status: Document) -> str:
+    latencies = [disk["latency_seconds"] for disk in status["disks"]]
+    worst = max((1000 * seconds for seconds in latencies if seconds is not None), default=None)
+    drops = number(status["net_drops_per_sec"], "/s", 1)
+    return f"disk latency {number(worst, ' ms', 1)}, packet drops {drops}"
+
+
+def _power(view: View) -> list[Fact]:
+    status = view.status
+    used, total = (charts.over_gpus(status, f"memory_{n}_bytes", sum) for n in ("used", "total"))
+    up = sum(device["up"] for device in status["gpus"])
+    gpus = f"{up}/{len(status['gpus'])} up, avg draw {charts.GPU_DRAW.text(status)}"
+    busy = charts.GPU_UTIL
+    return [
+        *gpu.node_power(view),
+        ("Spikes 24 h", _spikes(view)),
+        ("Temperature", _temperatures(status)),
+        ("GPUs", gpus if status["gpus"] else "No GPUs detected."),
+        ("GPU util", gauge(busy.read(status), 100, f"{busy.text(status)} avg", warns=False)),
+        ("VRAM", gauge(used, total, f"{size(used)}/{size(total)}", warns=False)),
+        ("Tokens/W", number(status["app_tokens_per_watt"], " per second", 2)),
+    ]
+
+
+def _spikes(view: View) -> str:
+    minutes = charts.history(view, charts.NODE_DRAW, charts.DAY, points=1440)
+    known = [watts for watts in minutes if watts is not None]
+    if not known:
+        return f"{UNKNOWN} (needs history: enable_local_tsdb)"
+    limit = view.status["node_power_envelope_watts"] or SPIKE_RATIO * sum(known) / len(known)
+    count = sum(is_above for is_above, _ in groupby(watts > limit for watts in known))
+    return f"{count} above {limit:,.0f} W, peak {max(known):,.0f} W"
+
+
+def _temperatures(status: Document) -> str:
+    bmc = status.get("bmc_temperatures", [])
+
+    def hottest(sensors: list[Row], *words: str) -> str:
+        named = (row for row in sensors if any(word in row["sensor"].lower() for word in words))
+        known = (row["celsius"] for row in named if row["celsius"] is not None)
+        return charts.as_celsius(max(known, default=None))
+
+    gpus = {"sensor": "gpu", "celsius": charts.GPU_HEAT.read(status)}
+    return (
+        f"inlet {hottest(bmc, 'inlet', 'ambient')}, exhaust {hottest(bmc, 'exhaust', 'outlet')}, "
+        f"hotspot {hottest([*bmc, *status['cpu_temperatures'], gpus], '')}"
+    )
+
+
+def _used_ratio(filesystem: Row) -> float | None:
+    total = filesystem["size_bytes"]
+    return 1 - filesystem["available_bytes"] / total if total else None
+
+
+_INTERFACES = (
+    fields.text("INTERFACE", "interface"),
+    fields.numeric("RX", "receive_bytes_per_second", fields.byte_rate),
+    fields.numeric("TX", "transmit_bytes_per_second", fields.byte_rate),
+    fields.numeric("DROPS", "drops_per_second", lambda value: number(value, "/s", 1)),
+)
+_DISKS = (
+    fields.text("DEVICE", "device"),
+    fields.milliseconds("LATENCY", "latency_seconds"),
+    fields.ratio("BUSY", "busy_ratio"),
+)
+_FILESYSTEMS = (
+    fields.prose("MOUNT", "mountpoint", keeps=ALWAYS),
+    fields.text("DEVICE", "device", keeps=1),
+    fields.text("TYPE", "fstype", keeps=2),
+    fields.byte_size("SIZE", "size_bytes"),
+    fields.byte_size("FREE", "available_bytes"),
+    fields.ratio("USED", _used_ratio),
+)
+
+
+def network_and_disk(view: View) -> Page:
+    """Every interface, disk and filesystem."""
+    status = view.status
+    resent = status["tcp_retransmission_ratio"]
+    facts: list[Fact] = [
+        ("Health", health(status)),
+        ("Degradation", degradation(status)),
+        ("Swap used", usage(status, "swap")),
+        ("Retransmits", number(resent and 100 * resent, "% of TCP segments", 2)),
+    ]
+    empty = "No data; see Agent Status (7)."
+    interfaces = Table(
+        "Interfaces", _INTERFACES, status["network_interfaces"], identity="interface", empty=empty
+    )
+    disks = Table(
+        "Disks",
+        _DISKS,
+        status["disks"],
+        identity="device",
+        empty=empty,
+        graphics={"": lambda row: bar(row["busy_ratio"], None, 1)},
+    )
+    filesystems = Table(
+        "Filesystems",
+        _FILESYSTEMS,
+        status["filesystems"],
+        identity="mountpoint",
+        empty=empty,
+        level=lambda row: "warning" if (_used_ratio(row) or 0) > 0.9 else "ok",
+        graphics={"": lambda row: bar(_used_ratio(row), None, 1)},
+    )
+    return [
+        [Facts("Health", facts, caption=_traffic(status))],
+        [interfaces, disks],
+        [filesystems],
+        charts.charts(view, charts.RECEIVED, charts.SENT),
+    ]

@@ -1,0 +1,101 @@
+"""The Orchestrator screen: automatic control, and who can reach the control API."""
+
+from esnode.console.panels import Fact, Facts, Message, Page, Panel
+from esnode.console.screens import gpu
+from esnode.console.screens.common import degradation, few, with_gpu_indices
+from esnode.console.store import CONTROL, JOBS, SETTINGS, Document, View
+from esnode.console.table import Table
+from esnode.console.theme import marked
+from esnode.display import fields
+from esnode.display.columns import ALWAYS, Row
+from esnode.display.jobs import LIVE_STATES
+from esnode.display.text import UNKNOWN
+
+_DEVICES = (gpu.INDEX, *gpu.LOAD, fields.text("STATE", "state"), fields.prose("JOBS", "jobs"))
+_FEATURES = (
+    fields.text("FEATURE", "name"),
+    fields.text("MODE", "mode"),
+    fields.numeric("LEFT", "budget_remaining"),
+    fields.numeric("LIMIT", "budget_per_hour", "{:.0f}/h".format),
+    fields.prose("NOTE", lambda row: "paused" if row["pause"] else row["tripped"]),
+    fields.text("PURPOSE", "summary", is_wide=True),
+)
+_DECISIONS = (
+    fields.seconds("AGE", "age_seconds"),
+    fields.text("FEATURE", "feature"),
+    fields.text("RESULT", "word"),
+    fields.prose("ACTION", "line", keeps=ALWAYS),
+    fields.text("EVIDENCE", lambda row: "; ".join(row["evidence"]), is_wide=True),
+)
+
+
+def page(view: View) -> Page:
+    """Control modes, devices and recent automatic actions."""
+    status = view.status
+    jobs = view.get(view.of_node(JOBS)).get("jobs")
+    control = view.require(view.of_node(CONTROL))
+    running = [job for job in jobs or () if job["state"] in LIVE_STATES]
+    queued = sum(job["phase"] == "queued" for job in jobs or ())
+    facts: list[Fact] = [
+        ("Autonomy", _autonomy(control)),
+        ("Degradation", degradation(status)),
+        ("Devices", f"{len(status['gpus'])} GPUs managed"),
+        ("Tasks", UNKNOWN if jobs is None else f"{len(running)} running, {queued} pending"),
+    ]
+    devices = [_device(device, running, control) for device in status["gpus"]]
+    actions = [
+        row | {"line": with_gpu_indices(status, row["line"])} for row in control["decisions"]
+    ]
+    actions.sort(key=lambda row: row["age_seconds"])
+    return [
+        [Facts("Orchestrator", facts), _exposure(view)],
+        [
+            Table("Devices", _DEVICES, devices, empty="No GPUs detected.", level=gpu.gpu_level),
+            Table(
+                "Automatic control", _FEATURES, control["features"], notes=few([control["trouble"]])
+            ),
+        ],
+        [Table("Recent actions", _DECISIONS, actions)],
+    ]
+
+
+def _autonomy(control: Document) -> str:
+    if control["pause"]:
+        return "PAUSED by an operator"
+    for mode, label in (("enforce", "ACTIVE"), ("observe", "OBSERVE ONLY")):
+        if count := sum(feature["mode"] == mode for feature in control["features"]):
+            return f"{label}: {count} of {len(control['features'])} features {mode}"
+    return "OFF"
+
+
+def _device(device: Document, running: list[Row], control: Document) -> Row:
+    jobs = ", ".join(job["name"] for job in running if device["uuid"] in job["gpus"])
+    busy = device.get("util_percent")
+    state = "active" if jobs or busy else None if busy is None else "standby"
+    if any(limit["gpu"] == device["uuid"] for limit in control["held_limits"]):
+        state = "cooling"
+    limited = {"DOWN": "down", "THERM": "throttled", "PWR": "capped"}
+    return device | {"jobs": jobs, "state": limited.get(gpu.throttling(device) or "", state)}
+
+
+def _exposure(view: View) -> Panel:
+    query, title = view.of_node(SETTINGS), "Control API over TCP"
+    settings = view.get(query)
+    if not settings:
+        return Message(title, view.why_missing(query))
+    api = settings["orchestrator"]
+    if not (api["enabled"] and api["has_token"]):
+        exposure = marked("none: control socket only", "ok")
+    elif not api["allow_public"]:
+        exposure = marked("loopback only", "ok")
+    elif settings["has_tls"]:
+        exposure = marked("public", "warning")
+    else:
+        exposure = marked("public, token sent without TLS", "critical")
+    facts: list[Fact] = [
+        ("Enabled", "yes" if api["enabled"] else "no"),
+        ("Token", "set" if api["has_token"] else "not set"),
+        ("Exposure", exposure),
+        ("Binding", settings["listen_address"]),
+    ]
+    return Facts(title, facts)

@@ -1,0 +1,258 @@
+"""The Rack Power screen: budgets, caps and draw, from rack to node to GPU."""
+
+from collections.abc import Iterator
+from functools import partial
+from urllib.parse import quote
+
+from rich.style import Style
+
+from cluster.base.structs import replace
+from esnode.console import theme
+from esnode.console.graphics import Graphic, bar
+from esnode.console.intents import Expand, Intent, RowKey
+from esnode.console.panels import Chart, Fact, Facts, Page
+from esnode.console.screens.cluster import open_node, watts_of
+from esnode.console.screens.common import few
+from esnode.console.store import CLUSTER, CONTROL, POLICY, POWER, STATUS, Document, Query, View
+from esnode.console.table import Table
+from esnode.console.theme import Line, marked, span
+from esnode.display import fields
+from esnode.display.cluster_text import STALE_AFTER_SECONDS, find, long_watts, quantity
+from esnode.display.columns import ALWAYS, Column, Row
+from esnode.display.power import GRADE_WORDS, STATE_WORDS
+from esnode.display.text import number
+
+EXPANDED_NODES_MAX = 4
+"""In a rack of up to this size, the nodes' GPUs are shown from the start."""
+CHANGE_SECONDS = 10
+
+
+def _watts_column(name: str, key: str) -> Column:
+    """A column of quantities, which carry marks for estimated and stale values."""
+    write = partial(number, unit=" W")
+    column = fields.watts(name, f"{key}.value")
+    return replace(column, write=lambda row, _: quantity(row.get(key), write))
+
+
+_COLUMNS = (
+    fields.text("NAME", "name", keeps=ALWAYS),
+    _watts_column("DRAW", "draw"),
+    _watts_column("CAP", "cap"),
+    fields.watts(
+        "CHANGE",
+        "change",
+        write=lambda w: f"{'▲' if w > 0 else '▼'} {abs(w):,.0f} W" if w else "",
+        keeps=5,
+    ),
+    fields.watts("DEMAND", "demand", keeps=1),
+    fields.watts("MAX", "scale", keeps=2),
+    fields.text("SET BY", "set_by"),
+    fields.text("STATE", "state", keeps=3),
+    fields.text("REASON", "why", is_wide=True),
+)
+
+
+def _rack_query(rack: str) -> Query:
+    return Query(f"/v1/racks/{quote(rack)}/power", "esnode.power_rack/")
+
+
+def _budget(view: View, rack: str) -> Document:
+    domains = view.get(_rack_query(rack)).get("currencies", ())
+    return next((domain for domain in domains if domain["currency"] == f"rack:{rack}"), {})
+
+
+def _change(view: View, query: Query, key: str, cap: float | None) -> float | None:
+    caps = view.store.sample(query, f"cap {key}", cap)
+    before = caps[-1 - max(1, round(CHANGE_SECONDS / view.store.interval_seconds)) :][0]
+    return None if cap is None or before is None else cap - before
+
+
+def page(view: View) -> Page:
+    """The own rack's budget above the tree of all racks. A standalone node shows its devices."""
+    cluster, notes = view.get(CLUSTER), list[str]()
+    if not cluster:
+        rows = list(_devices(view, "", "", theme.ACCENT, notes))
+        return [[_table(rows, [view.why_missing(CLUSTER), *notes])]]
+    own = cluster["asked"]["rack"]
+    rows = []
+    for rack in sorted(cluster["racks"], key=lambda rack: rack["id"] != own):
+        is_open = (rack["id"] == own) != (rack["id"] in view.toggled)
+        rows.append(_rack(rack, is_open=is_open))
+        if is_open:
+            rows += _nodes(view, rack["id"], notes)
+    nodes = [row for row in rows if row.get("rack") == own]
+    draws = [_chart(view, row) for row in nodes] if len(nodes) <= EXPANDED_NODES_MAX else []
+    return [
+        [_summary(view, own)],
+        [_table(rows, notes)],
+        draws or [_chart(view, r) for r in rows[:1]],
+    ]
+
+
+def _table(rows: list[Document], notes: list[str]) -> Table:
+    def enter(row: Row) -> Intent | None:
+        return Expand(row["id"]) if row.get("has_children") else row.get("route")
+
+    def draw(row: Row) -> Graphic:
+        return bar(row["draw"]["value"], row["cap"]["value"], row["scale"], row["style"])
+
+    return Table(
+        "Caps",
+        _COLUMNS,
+        rows,
+        caption=f"▲▼ cap change in the last {CHANGE_SECONDS} s",
+        notes=few(list(dict.fromkeys(notes)), "info"),
+        level=lambda row: STATE_WORDS.get(row["state"]) or theme.level_of(row["state"]),
+        graphics={"■ DRAW □ CAP": draw},
+        needs_graphics=True,
+        keys=[RowKey("enter", "Expand", enter), RowKey("o", "Open node", lambda r: r.get("route"))],
+    )
+
+
+def _chart(view: View, row: Row) -> Chart:
+    age = row["draw"].get("age_seconds") or 0
+    draw = None if age > STALE_AFTER_SECONDS else row["draw"]["value"]
+    values = view.store.sample(CLUSTER, f"draw {row['id']}", draw)
+    title = f"{row['name'].lstrip(' ▾▸')} draw {number(draw, ' W')}"
+    return Chart(title, values, long_watts, row["scale"], row["style"], caption="live")
+
+
+def _rack(rack: Row, *, is_open: bool) -> Document:
+    budget = watts_of(rack, "budget")
+    return {
+        "id": rack["id"],
+        "name": f"{'▾' if is_open else '▸'} {rack['id']}",
+        "has_children": True,
+        "draw": rack["power"]["draw_watts"],
+        "cap": rack["power"]["cap_watts"],
+        "scale": budget or watts_of(rack, "cap"),
+        "set_by": "operator" if budget else None,
+        "state": "not enforcing" if rack["power"].get("grade") == "C" else rack["state"],
+        "style": theme.GREEN,
+    }
+
+
+def _nodes(view: View, rack: str, notes: list[str]) -> Iterator[Document]:
+    slots = {slot["node_id"]: slot for slot in _budget(view, rack).get("slots", ())}
+    colors = _colors(view, rack)
+    nodes = [node for node in view.get(CLUSTER)["nodes"] if node["rack"] == rack]
+    for node in nodes:
+        slot, style = slots.get(node["id"], {}), colors.get(node["id"], theme.ACCENT)
+        is_open = (len(nodes) <= EXPANDED_NODES_MAX) != (node["id"] in view.toggled)
+        yield {
+            "id": node["id"],
+            "name": f" {'▾' if is_open else '▸'} {node['name']}",
+            "rack": rack,
+            "route": open_node(node),
+            "has_children": True,
+            "draw": node["power"]["draw_watts"],
+            "cap": node["power"]["cap_watts"],
+            "change": _change(view, CLUSTER, node["id"], watts_of(node, "cap")),
+            "demand": slot.get("demand_watts"),
+            "scale": watts_of(node, "highest") or watts_of(node, "limit"),
+            "set_by": "rack share" if slot else None,
+            "state": slot["state"] if slot and node["state"] == "alive" else node["state"],
+            "why": slot.get("why"),
+            "style": style,
+        }
+        if is_open:
+            remote = "" if node["is_asked"] else node["id"]
+            devices = _devices(view, remote, f"    {node['name']} ", style, notes)
+            yield from (device | {"route": open_node(node)} for device in devices)
+
+
+def _devices(
+    view: View, node: str, prefix: str, style: Style, notes: list[str]
+) -> Iterator[Document]:
+    query = POWER._replace(node=node)
+    power = view.get(query)
+    if error := view.store.entries[query].error:
+        notes.append(error)
+    if not power or (error and node):
+        return
+    for device in power["devices"] or _uncapped(view.get(STATUS._replace(node=node))):
+        is_refusing = device.get("is_refusing") or device.get("is_given_up")
+        yield {
+            "id": (node, device["device"]),
+            "name": f"{prefix}{device['kind']}{device['index']}",
+            "draw": {"value": device["draw_watts"]},
+            "cap": {"value": device["limit_watts"]},
+            "change": _change(view, query, device["device"], device["limit_watts"]),
+            "scale": device["maximum_watts"],
+            "set_by": _set_by(view, node, device),
+            "state": "refusing" if is_refusing else None,
+            "why": device.get("refusal"),
+            "style": style,
+        }
+
+
+def _uncapped(status: Document) -> Iterator[Document]:
+    """Describe GPUs from telemetry, for a node whose power controller has not opened them."""
+    for gpu in status.get("gpus", ()):
+        limit = gpu.get("power_limit", {})
+        cap = limit.get("enforced_watts")
+        yield {
+            "device": gpu["uuid"],
+            "kind": "gpu",
+            "index": gpu["gpu"],
+            "draw_watts": gpu.get("power_watts"),
+            "limit_watts": cap,
+            "maximum_watts": limit.get("max_watts"),
+            "set_by": cap and ("default" if cap == limit["default_watts"] else "other"),
+        }
+
+
+def _set_by(view: View, node: str, device: Row) -> str | None:
+    """Name the lowest claim on the device's limit, as the agent's arbiter chooses it."""
+    if device["set_by"] != "esnode":
+        return {"other": "other tool", "default": "default"}.get(device["set_by"])
+    for name, query, rows, key in (
+        ("thermal", CONTROL, "held_limits", "watts"),
+        ("policy", POLICY, "limits", "power_watts"),
+    ):
+        for claim in view.get(query._replace(node=node)).get(rows, ()):
+            if claim["gpu"] == device["device"] and 0 < (claim[key] or 0) <= device["limit_watts"]:
+                return name
+    return "node cap" if find(view.get(POWER._replace(node=node)), "currencies") else "esnode"
+
+
+def _colors(view: View, rack: str) -> dict[str, Style]:
+    slots = enumerate(_budget(view, rack).get("slots", ()))
+    return {slot["node_id"]: theme.SERIES[at % len(theme.SERIES)] for at, slot in slots}
+
+
+def _summary(view: View, rack: str) -> Facts:
+    budget, title = _budget(view, rack), f"Rack {rack}"
+    if not budget:
+        advice = f"none; create one with `esnode power budget set {rack} WATTS`"
+        return Facts(title, [("Budget", view.why_missing(_rack_query(rack)) or advice)])
+    level = theme.level_of(GRADE_WORDS.get(budget["grade"]))
+    facts: list[Fact] = [
+        ("Budget", marked(f"{budget['budget_watts']:,} W, {budget['grade_reason']}", level)),
+        ("Caps", partial(_shares, budget, is_legend=False)),
+        ("", partial(_shares, budget, is_legend=True)),
+        *(("Alarm", marked(alarm, "critical")) for alarm in budget["alarms"][:2]),
+    ]
+    caption = f"caps {number(budget['caps_watts'], ' W')}, margin {budget['margin_ratio']:.0%}"
+    return Facts(title, facts, caption=caption)
+
+
+def _shares(budget: Document, width: int, *, is_legend: bool) -> Line:
+    """Draw the budget as one bar with a section per slot. The borders move as power does."""
+    caps = [s["cap_watts"] or s["share_watts"] or s["floor_watts"] for s in budget["slots"]]
+    scale = width / max(budget["budget_watts"], sum(caps))
+    line, start, total = [], 0, 0
+    for at, (slot, cap) in enumerate(zip(budget["slots"], caps, strict=True)):
+        total += cap
+        cells = round(total * scale) - start
+        start += cells
+        name = slot["node"] or slot["slot"]
+        if is_legend:
+            labels = (f"▏{name} {cap:,} W", f"▏{name}", "▏", "")
+            text = next(label for label in labels if len(label) <= cells).ljust(cells)
+        elif slot["draw_watts"] is None:
+            text = "?" * cells
+        else:
+            text = ("█" * round(slot["draw_watts"] * scale)).ljust(cells, "░")[:cells]
+        line.append(span(text, theme.SERIES[at % len(theme.SERIES)]))
+    return line if is_legend else [*line, span("·" * (width - start), theme.FAINT)]

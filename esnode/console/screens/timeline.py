@@ -1,0 +1,38 @@
+"""The Timeline screen."""
+
+from esnode.console.panels import Page
+from esnode.console.screens.common import few
+from esnode.console.store import Query, View
+from esnode.console.table import Table
+from esnode.console.theme import level_of
+from esnode.display import fields
+from esnode.display.columns import ALWAYS, Row
+from esnode.display.events import what_and_why
+from esnode.display.gpu_names import named_gpus
+
+TIMELINE = Query("/v1/cluster/timeline?limit=500", "esnode.cluster_events/", seconds=5)
+OWN_EVENTS = Query("/v1/cluster/events", "esnode.cluster_events/")
+_COLUMNS = (
+    fields.text("UTC", lambda row: row["at"][5:19].replace("T", " "), keeps=1),
+    fields.age("AGE", "at"),
+    fields.text("NODE", lambda row: row.get("node", row["subject"])),
+    fields.text("EVENT", lambda row: what_and_why(row)[0], keeps=ALWAYS),
+    fields.prose(
+        "DETAIL", lambda row: named_gpus(what_and_why(row)[1], {}), characters_min=28, keeps=ALWAYS
+    ),
+)
+
+
+def _level(event: Row) -> str:
+    return "warning" if event["kind"] in ("heat", "rca", "risk") else level_of(event.get("after"))
+
+
+def page(view: View) -> Page:
+    """The events of all nodes, newest first. An older agent has only its own."""
+    document, caption = view.get(TIMELINE), "all nodes, newest first"
+    if not document:
+        query = OWN_EVENTS if view.store.entries[TIMELINE].error else TIMELINE
+        document, caption = view.require(query), "as seen by this node, newest first"
+    rows = [row | {"id": (row.get("node"), row["id"])} for row in reversed(document["events"])]
+    silent = [f"No events from {n}: {why}" for n, why in document.get("unreachable", {}).items()]
+    return [[Table("Events", _COLUMNS, rows, caption=caption, notes=few(silent), level=_level)]]

@@ -1,0 +1,147 @@
+"""The latest response to each query, and the view of them that a screen gets. No I/O."""
+
+from collections import defaultdict, deque
+from dataclasses import dataclass, field
+from math import inf
+from typing import Any, NamedTuple
+
+from esnode.console.intents import Route
+from esnode.display.node_overview import REFRESH_SECONDS
+
+Document = dict[str, Any]
+SAMPLES_MAX = 300
+UNUSED_SECONDS = 600.0
+"""Responses and samples that no screen has used for this long are dropped."""
+
+
+class Query(NamedTuple):
+    """A document that the console polls while a screen uses it."""
+
+    path: str
+    schema: str
+    node: str = ""
+    """The id of another node; empty for the connected agent."""
+    seconds: float | None = None
+    """Polling interval; None is the console's."""
+    window_seconds: int = 0
+    """For history: how far back each request reaches."""
+
+
+STATUS = Query("/status", "esnode.status/")
+SETTINGS = Query("/v1/settings", "esnode.settings/", seconds=10)
+POWER = Query("/v1/power", "esnode.power/")
+CONTROL = Query("/v1/control/rules", "esnode.control/")
+JOBS = Query("/v1/jobs", "esnode.jobs/")
+MIGRATIONS = Query("/v1/migrations", "esnode.migrations/")
+POLICY = Query("/v1/policy", "esnode.policy_status/")
+EFFICIENCY = Query("/v1/efficiency", "esnode.efficiency/")
+EVENTS = Query("/v1/events", "esnode.events/")
+CLUSTER = Query("/v1/cluster", "esnode.cluster_status/")
+CLUSTER_JOBS = Query("/v1/cluster/jobs?all=1", "esnode.cluster_jobs/")
+MACHINE = Query("machine", "", seconds=REFRESH_SECONDS)
+"""The node overview, which is read without the agent."""
+JOB_LOG = "job-log"
+"""The schema of a query for a job's output; the path is the job's id."""
+
+
+@dataclass
+class Entry:
+    """The state of a query. After an error, the previous document remains."""
+
+    document: Document | None = None
+    error: str = ""
+    error_code: str = ""
+    received_at: float = -inf
+    requested_at: float = -inf
+    is_pending: bool = False
+
+
+@dataclass
+class Trend:
+    """One value per refresh; None where refreshes were missed."""
+
+    values: deque[float | None] = field(default_factory=lambda: deque(maxlen=SAMPLES_MAX))
+    sampled_at: float = -inf
+
+    def add(self, value: float | None, at: float, interval_seconds: float) -> None:
+        """Add a sample; one that follows within half an interval replaces the last."""
+        steps = round((at - self.sampled_at) / interval_seconds) if self.values else 1
+        if steps == 0:
+            self.values[-1] = value
+            return
+        missed = min(steps - 1, SAMPLES_MAX) if steps > 2 else 0  # a late response is no gap
+        self.values.extend([*[None] * missed, value])
+        self.sampled_at = at
+
+
+@dataclass
+class Store:
+    """Everything that the console has received."""
+
+    interval_seconds: float
+    entries: defaultdict[Query, Entry] = field(default_factory=lambda: defaultdict(Entry))
+    trends: defaultdict[tuple[Query, str], Trend] = field(
+        default_factory=lambda: defaultdict(Trend)
+    )
+
+    def sample(self, query: Query, name: str, value: float | None) -> list[float | None]:
+        """Record a value of a query's latest document, and return its recent values."""
+        trend = self.trends[query, name]
+        trend.add(value, self.entries[query].received_at, self.interval_seconds)
+        return list(trend.values)
+
+    def due_at(self, query: Query) -> float:
+        """Return when the query should be sent next."""
+        entry = self.entries[query]
+        interval = query.seconds or self.interval_seconds
+        return inf if entry.is_pending else entry.requested_at + interval
+
+    def prune(self, now: float, used: set[Query]) -> None:
+        """Bound the memory of a console that runs for weeks."""
+        for query, entry in list(self.entries.items()):
+            if query not in used and now - entry.requested_at > UNUSED_SECONDS:
+                del self.entries[query]
+        for key, trend in list(self.trends.items()):
+            if now - trend.sampled_at > UNUSED_SECONDS + self.interval_seconds:
+                del self.trends[key]
+
+
+class Unavailable(Exception):
+    """A screen lacks a document that it cannot do without."""
+
+
+@dataclass
+class View:
+    """The input of a screen. Reading a document subscribes to it."""
+
+    store: Store
+    route: Route
+    toggled: set[str]
+    """Tree rows that the user has expanded or collapsed."""
+    history_seconds: int
+    """The range of charts; 0 shows the samples of this session."""
+    used: set[Query] = field(default_factory=lambda: {STATUS})
+
+    def of_node(self, query: Query) -> Query:
+        """Direct a query to the node that the user has opened."""
+        return query._replace(node=self.route.node.id) if self.route.node else query
+
+    def get(self, query: Query) -> Document:
+        """Return the latest document; empty if there is none."""
+        self.used.add(query)
+        return self.store.entries[query].document or {}
+
+    def why_missing(self, query: Query) -> str:
+        """Return why there is no document; empty if there is one."""
+        return "" if self.get(query) else self.store.entries[query].error or "Loading…"
+
+    def require(self, query: Query) -> Document:
+        """Return the latest document, or raise `Unavailable`."""
+        if reason := self.why_missing(query):
+            raise Unavailable(reason)
+        return self.get(query)
+
+    @property
+    def status(self) -> Document:
+        """The status of the open node. May raise `Unavailable`."""
+        return self.require(self.of_node(STATUS))

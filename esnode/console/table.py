@@ -1,0 +1,193 @@
+"""The table panel. Only visible rows are formatted, so drawing costs the same at any length."""
+
+import re
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass, field
+
+from esnode.console import theme
+from esnode.console.graphics import Graphic
+from esnode.console.intents import RowKey
+from esnode.console.panels import Panel, PanelState, paragraph
+from esnode.console.theme import Line, fit, span
+from esnode.display.cluster_text import Units
+from esnode.display.columns import Column, Row
+from esnode.display.filter import BadExpression, Condition, SortOrder, parse_filter, sort_rows
+from esnode.display.table import fit_columns
+from esnode.display.text import COLUMN_GAP, UNKNOWN
+
+_GUTTER = 2
+_GRAPHIC_CELLS_MIN = 14
+_ROWS_MIN = 4
+_COMPARISON = re.compile(r"\s*(?:not\s+)?([A-Za-z%]+)\s*(?:!=|[=<>~])")
+
+
+@dataclass(eq=False)
+class Table(Panel):
+    """Rows that can be selected, filtered and sorted."""
+
+    columns: Sequence[Column]
+    rows: Sequence[Row]
+    _: KW_ONLY
+    empty: str = "None."
+    notes: Sequence[tuple[str, str]] = ()
+    """(text, level) of messages below the rows."""
+    identity: str = "id"
+    """The field that keeps a row selected when the order changes."""
+    level: Callable[[Row], str] = lambda row: theme.level_of(row.get("state"))
+    graphics: Mapping[str, Callable[[Row], Graphic]] = field(default_factory=dict)
+    """Columns that share the remaining width, by heading."""
+    needs_graphics: bool = False
+    """Hide columns to make room for a graphic."""
+    keys: Sequence[RowKey] = ()
+    follows: bool = False
+    """Keep the last row selected as rows are added, until the user moves up."""
+    _widths: dict[str, int] = field(init=False, default_factory=dict)
+
+    def attach(self, state: PanelState) -> None:
+        """Apply the filter and the order, and find the selected row again."""
+        self.state = state
+        if state.filter:
+            try:
+                self.rows = list(filter(self._condition(state.filter), self.rows))
+                self.empty = "No row matches the filter. Esc clears it."
+            except BadExpression as error:
+                self.notes = [(str(error).replace("--filter", "Invalid filter"), "warning")]
+        if column := next((each for each in self.columns if each.name == state.sort), None):
+            order = SortOrder(column=column, is_descending=state.is_descending)
+            self.rows = sort_rows(self.rows, order)
+        if state.selected_id is not None:
+            ids = [row.get(self.identity) for row in self.rows]
+            if state.selected_id in ids:
+                state.cursor = ids.index(state.selected_id)
+        elif self.follows:
+            state.cursor = len(self.rows)
+        state.cursor = max(0, min(state.cursor, len(self.rows) - 1))
+
+    def _condition(self, text: str) -> Condition:
+        """Compile an expression that begins with a column's name, or else a search for text."""
+        match = _COMPARISON.match(text)
+        if match and any(column.name == match[1].upper() for column in self.columns):
+            return parse_filter(text, self.columns)
+        wanted, is_inverted = text.removeprefix("!").lower(), text.startswith("!")
+        first, *others = self.columns
+        reads = [each.read for each in others if each.measure is None and not each.is_wide]
+
+        def matches(row: Row) -> bool:
+            cells = [first.write(row, Units.AUTO), *[str(read(row) or "") for read in reads]]
+            return (wanted in "\n".join(cells).lower()) != is_inverted
+
+        return matches
+
+    @property
+    def selected(self) -> Row | None:
+        """The row under the cursor."""
+        return self.rows[self.state.cursor] if self.rows else None
+
+    def move(self, lines: int) -> bool:
+        """Select another row."""
+        before, last = self.state.cursor, len(self.rows) - 1
+        self.state.cursor = max(0, min(before + lines, last))
+        row = None if self.follows and self.state.cursor == last else self.selected
+        self.state.selected_id = None if row is None else row.get(self.identity)
+        return self.state.cursor != before
+
+    def sort_by(self, name: str) -> None:
+        """Sort by a column, numbers highest first; the same column again reverses the order."""
+        state = self.state
+        is_number = any(column.name == name and column.is_right for column in self.columns)
+        state.is_descending = not state.is_descending if name == state.sort else is_number
+        state.sort, state.cursor, state.selected_id = name, 0, None
+
+    def sort_next(self) -> None:
+        """Sort by the next visible column; after the last, restore the original order."""
+        names = ["", *self._widths]
+        at = names.index(self.state.sort) if self.state.sort in names else 0
+        self.sort_by(names[(at + 1) % len(names)])
+
+    def click(self, x: int, y: int) -> None:
+        """Select the row, or sort by the heading, at a position in the content."""
+        if y > 0:
+            self.move(self.state.offset + y - 1 - self.state.cursor)
+        elif y == 0:
+            for name, width in self._widths.items():
+                x -= width + COLUMN_GAP
+                if x < _GUTTER:
+                    self.sort_by(name)
+                    break
+
+    def _note_lines(self, width: int) -> list[Line]:
+        notes = self.notes if self.rows or self.notes else [(self.empty, "info")]
+        return [line for text, level in notes for line in paragraph(text, width, level)]
+
+    def heights(self, width: int) -> tuple[int, int]:
+        """At least a few rows, and preferably all."""
+        fixed = len(self._note_lines(width)) + bool(self.rows)
+        return max(1, fixed + min(_ROWS_MIN, len(self.rows))), max(1, fixed + len(self.rows))
+
+    def draw(self, width: int, height: int, *, is_focused: bool) -> list[Line]:
+        """Draw the heading, the rows around the cursor, and the notes."""
+        notes, state = self._note_lines(width), self.state
+        if not self.rows:
+            return notes
+        room = max(1, height - 1 - len(notes))
+        state.offset = max(0, state.cursor - room + 1, min(state.offset, state.cursor))
+        state.offset = min(state.offset, max(0, len(self.rows) - room))
+        rows = self.rows[state.offset : state.offset + room]
+        cells = self._fit(rows, width - _GUTTER - _GRAPHIC_CELLS_MIN * self.needs_graphics)
+        spare = width - _GUTTER - sum(self._widths.values()) - COLUMN_GAP * (len(cells) - 1)
+        graphics = list(self.graphics)[: max(0, spare // _GRAPHIC_CELLS_MIN)]
+        size = max(1, spare // max(1, len(graphics)) - COLUMN_GAP)
+        lines = [self._heading(graphics, size)]
+        for at, row in enumerate(rows):
+            is_selected = is_focused and state.offset + at == state.cursor
+            line = self._row(row, {name: cells[name][at] for name in cells}, is_selected)
+            for name in graphics:
+                line += [span(" " * COLUMN_GAP), *fit(self.graphics[name](row)(size), size)]
+            lines.append(theme.highlighted(fit(line, width)) if is_selected else line)
+        return lines + notes
+
+    def _fit(self, rows: Sequence[Row], width: int) -> dict[str, list[str]]:
+        """Choose the column widths, and return the cells of the columns that fit."""
+        columns = [column for column in self.columns if not column.is_wide]
+        cells = {each.name: [each.write(row, Units.AUTO) for row in rows] for each in columns}
+        widest = self.state.widest
+        for name, texts in cells.items():
+            known = (text for text in (widest.get(name, UNKNOWN), *texts) if text != UNKNOWN)
+            widest[name] = max(known, key=len, default=UNKNOWN)
+        self._widths = fit_columns(columns, {name: [widest[name]] for name in cells}, width)
+        return {name: cells[name] for name in self._widths}
+
+    def _heading(self, graphics: Sequence[str], size: int) -> Line:
+        names = [
+            (column.name.rjust if column.is_right else column.name.ljust)(self._widths[column.name])
+            for column in self.columns
+            if column.name in self._widths
+        ]
+        names += [name[:size].ljust(size) for name in graphics]
+        return [
+            span(f"  {name}", theme.TITLE if name.strip() == self.state.sort else theme.MUTED)
+            for name in names
+        ]
+
+    def _row(self, row: Row, cells: dict[str, str], is_selected: bool) -> Line:
+        level = self.level(row)
+        color = theme.LEVELS.get(level, theme.TEXT)
+        line, gap = [span(("▶" if is_selected else " ") + theme.MARKS.get(level, " "), color)], ""
+        for column in self.columns:
+            if column.name in cells:
+                width = self._widths[column.name]
+                text = cells[column.name].rjust(width) if column.is_right else cells[column.name]
+                style = color if level in theme.MARKS or column.name == "STATE" else theme.TEXT
+                line += fit([span((gap + text).ljust(len(gap) + width), style)], len(gap) + width)
+                gap = " " * COLUMN_GAP
+        return line
+
+    def position(self, height: int) -> str:
+        """Describe the filter, the order and, if rows are hidden, the cursor's position."""
+        state = self.state
+        parts = (
+            state.filter and f"/{state.filter}",
+            state.sort and f"{state.sort} {'▼' if state.is_descending else '▲'}",
+            f"{state.cursor + 1}/{len(self.rows)}" if len(self.rows) >= height else "",
+        )
+        return "  ".join(filter(None, parts))

@@ -1,0 +1,68 @@
+"""The console's Textual widgets."""
+
+from collections.abc import Sequence
+from itertools import zip_longest
+from typing import ClassVar
+
+from rich.segment import Segment
+from textual.app import ComposeResult
+from textual.binding import BindingType
+from textual.containers import VerticalScroll
+from textual.geometry import Region
+from textual.screen import ModalScreen
+from textual.strip import Strip
+from textual.widget import Widget
+from textual.widgets import Static
+
+from esnode.console.theme import BAND, BLUE, INK, Line
+from esnode.display.text import printable
+
+
+class Canvas(Widget):
+    """Shows styled lines, and repaints only those that have changed."""
+
+    ALLOW_SELECT = False
+    lines: Sequence[Line] = ()
+
+    def show(self, lines: Sequence[Line]) -> None:
+        """Replace the content."""
+        pairs, width = enumerate(zip_longest(self.lines, lines)), self.size.width
+        changed = [Region(0, y, width, 1) for y, (old, new) in pairs if old != new]
+        self.lines = lines
+        if changed:
+            self.refresh(*changed)
+
+    def render_line(self, y: int) -> Strip:
+        """Return one line on the widget's background."""
+        line, style = self.lines[y] if y < len(self.lines) else [], self.rich_style
+        segments = Segment.apply_style(Segment.simplify(line), style)
+        return Strip(segments).adjust_cell_length(self.size.width, style)
+
+
+class Dialog(ModalScreen[bool]):
+    """A message or a question. Only `y` confirms, so a repeated key never starts an action."""
+
+    DEFAULT_CSS = f"""
+    Dialog {{ align: center middle; }}
+    Dialog > VerticalScroll {{
+        width: 76; max-width: 100%; height: auto; max-height: 100%; padding: 0 2;
+        background: {BAND}; color: {INK}; border: round {BLUE};
+    }}
+    Dialog .title {{ text-style: bold; color: {BLUE}; margin-bottom: 1; }}
+    """
+    BINDINGS: ClassVar[list[BindingType]] = [
+        ("y,Y", "dismiss(True)"),
+        ("n,N,q,escape,enter,question_mark", "dismiss(False)"),
+    ]
+
+    def __init__(self, heading: str, text: str, *, is_question: bool = False) -> None:
+        super().__init__()
+        self._heading, self._text = heading, text
+        self._keys = "y Confirm   n Cancel" if is_question else "Esc Close"
+
+    def compose(self) -> ComposeResult:
+        """Show the text literally."""
+        with VerticalScroll() as box:
+            box.border_subtitle = self._keys
+            yield Static(printable(self._heading), markup=False, classes="title")
+            yield Static(printable(self._text), markup=False)

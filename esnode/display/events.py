@@ -1,0 +1,21 @@
+"""Describes cluster events."""
+
+from collections.abc import Mapping
+from typing import Any
+
+from esnode.display.cluster_text import cell_text
+from esnode.display.text import UNKNOWN
+
+
+def what_and_why(event: Mapping[str, Any]) -> tuple[str, str]:
+    """Return an event's headline and its detail."""
+    kind, reason = cell_text(event.get("kind")), cell_text(event.get("reason"))
+    if kind == "job":
+        step, _, why = reason.partition(": ")
+        return f"job {cell_text(event.get('subject'))} {step}", why
+    why = "" if reason == UNKNOWN else reason
+    before, after = event.get("before"), event.get("after")
+    if after is None:
+        return kind, why
+    change = cell_text(after) if before is None else f"{cell_text(before)} -> {cell_text(after)}"
+    return change if kind in ("member", "self") else f"{kind} {change}", why
