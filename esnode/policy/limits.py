@@ -2,17 +2,16 @@
 
 from collections.abc import Mapping
 from dataclasses import field
-from functools import partial
 
 from cluster.base.structs import dataclass
 from esnode.control.claimed_limits import ClaimedLimits
 from esnode.control.guardrails.types import POLICY
-from esnode.drivers.base import DeviceFault, DriverUnavailable
-from esnode.drivers.clocks import ClockLimitRefused, set_clock_limit
 from esnode.policy.authorizer import READ_BACK_SECONDS, wait_for
 from esnode.policy.dependencies import PolicyDependencies
-from esnode.policy.state_file import BlockingCalls, StateFile
+from esnode.policy.state_file import StateFile
+from esnode.power.cap_writer import CapWriter
 from esnode.power.limits.arbiter import ClaimSource
+from esnode.power.setter.messages import ClockLimitResult
 
 CLOCK_REFRESH_SECONDS = 60.0
 """A driver reload drops clock limits, and they cannot be read back."""
@@ -40,7 +39,6 @@ class PolicyLimits:
         self._to_release: dict[str, int] = {}
         """Clock limits that may be in force, including those with an unknown result."""
         self._attempts: dict[str, tuple[int | None, float]] = {}
-        self._driver_calls = BlockingCalls()
 
     async def load(self) -> None:
         """Restore the claims of the previous run."""
@@ -95,12 +93,9 @@ class PolicyLimits:
             if not await self._save():
                 return
         self._attempts[gpu] = megahertz, now
-        try:
-            if gpu in self._to_release:
-                await self._driver_calls.run(partial(self._write_clock, gpu, megahertz))
-        except (ClockLimitRefused, DeviceFault, DriverUnavailable, TimeoutError) as error:
-            self.clock_errors[gpu] = f"cannot change the clock limit of {gpu}: {error}"
-            if isinstance(error, ClockLimitRefused) and not may_be_locked:
+        if gpu in self._to_release and (result := await self._write_clock(gpu, megahertz)).error:
+            self.clock_errors[gpu] = f"cannot change the clock limit of {gpu}: {result.error}"
+            if not (result.may_have_changed or may_be_locked):
                 del self._to_release[gpu]
             return
         self.clock_errors.pop(gpu, None)
@@ -112,15 +107,13 @@ class PolicyLimits:
         if self._to_release.pop(gpu, None):
             await self._deps.executor.note(f"GPU {gpu} policy clock limit lifted", target=gpu)
 
-    def _write_clock(self, uuid: str, megahertz: int | None) -> None:
-        driver = self._deps.make_driver()
-        try:
-            gpu = next((gpu for gpu in driver.discover().gpus if gpu.uuid == uuid), None)
-            if gpu is None:
-                raise DeviceFault("the GPU is not responding")
-            set_clock_limit(driver, gpu, megahertz)
-        finally:
-            driver.release()
+    async def _write_clock(self, gpu: str, megahertz: int | None) -> ClockLimitResult:
+        hardware, mode = self._deps.power.hardware, self._deps.config.power_control
+        if not isinstance(hardware, CapWriter):
+            return ClockLimitResult(error=hardware.reason, may_have_changed=False)
+        if mode != "enforce":
+            return ClockLimitResult(error=f"power_control is {mode}", may_have_changed=False)
+        return await hardware.set_clock_limit(gpu, megahertz)
 
     async def _save(self) -> bool:
         holds = self.power.holds.items()

@@ -19,7 +19,7 @@ TIMEOUT_SECONDS = 5.0
 
 
 class BlockingCalls:
-    """Runs calls one at a time in a thread, so that a hung disk or driver costs one thread."""
+    """Runs calls one at a time in a thread, so that a hung disk costs one thread."""
 
     def __init__(self) -> None:
         self._limiter = trio.CapacityLimiter(1)

@@ -31,6 +31,7 @@ from esnode.power.setter import (
     SetLimits,
     SetterUnavailable,
 )
+from esnode.power.setter.messages import ClockLimitResult, SetClockLimit
 from esnode.power.setter.remote import Setter
 
 log = structlog.get_logger("esnode.power")
@@ -142,6 +143,13 @@ class CapWriter:
     async def arrange(self, reason: str, source: str = "rack") -> None:
         """Rebalance device limits after a change in load or claims."""
         await self._order(reason, source)
+
+    async def set_clock_limit(self, device: str, megahertz: int | None) -> ClockLimitResult:
+        """Cap a GPU's SM clock; None removes the cap."""
+        reply = await self._ask(SetClockLimit(device=device, megahertz=megahertz))
+        if isinstance(reply, ClockLimitResult):
+            return reply
+        return ClockLimitResult(error=self.trouble or "unexpected reply from the power setter")
 
     def _is_obeyed(self, cap_watts: int) -> bool:
         in_force = self.devices.in_force_watts

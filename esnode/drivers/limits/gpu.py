@@ -14,6 +14,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver, PowerLimitRefused
+from esnode.drivers.clocks import set_clock_limit
 from esnode.drivers.limits.base import LOWEST_RATIO, FoundDevices
 from esnode.readings.gpu import GpuIdentity
 from esnode.readings.host import Absence
@@ -82,6 +83,10 @@ class GpuLimits:
             DeviceFault: the limit is now unknown.
         """
         self._ask(device, lambda gpu: self._driver.set_power_limit(gpu, watts))
+
+    def set_clock_limit(self, device: str, megahertz: int | None) -> None:
+        """Cap the SM clock; None removes the cap. Raises `ClockLimitRefused` or `DeviceFault`."""
+        self._ask(device, lambda gpu: set_clock_limit(self._driver, gpu, megahertz))
 
     def _ask(self, device: str, question: Callable[[GpuIdentity], _Answer]) -> _Answer:
         """Call the driver for one GPU, reopening the session if necessary."""

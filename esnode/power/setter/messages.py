@@ -1,6 +1,6 @@
 """Setter requests, replies and their wire format.
 
-These requests are the entire privileged interface; none restores defaults or resets a device. A
+These requests are the entire privileged interface; none resets a power limit or a device. A
 message holds a version, a tag and ordered fields. Fields may only be appended, and unknown ones are
 ignored. Invalid input raises only `Malformed`.
 """
@@ -58,6 +58,22 @@ class SetLimits:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class SetClockLimit:
+    """Request: cap a GPU's SM clock, or remove the cap. The power limit applies either way."""
+
+    device: str
+    megahertz: int | None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClockLimitResult:
+    """Reply to `SetClockLimit`."""
+
+    error: str = ""
+    may_have_changed: bool = True
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class RangesListed:
     """Reply to `ListRanges`, clamped to the setter's hard limits."""
 
@@ -91,11 +107,12 @@ class Refused:
     reason: str
 
 
-Request = ListRanges | ReadLimits | SetLimits
-Reply = RangesListed | LimitsRead | LimitsSet | Refused
+Request = ListRanges | ReadLimits | SetLimits | SetClockLimit
+Reply = RangesListed | LimitsRead | LimitsSet | ClockLimitResult | Refused
 
-_LIST, _READ, _SET = 1, 2, 3
-_LISTED, _LIMITS, _OUTCOMES, _REFUSED = 101, 102, 103, 104
+_LIST, _READ, _SET, _SET_CLOCK = 1, 2, 3, 4
+_LISTED, _LIMITS, _OUTCOMES, _REFUSED, _CLOCK_RESULT = 101, 102, 103, 104, 105
+_MEGAHERTZ_MAX = 100_000
 _WRITTEN, _NOT_WRITTEN = 1, 2
 
 
@@ -106,6 +123,8 @@ def encode_request(request: Request) -> bytes:
             return encode_document((VERSION, _LIST))
         case ReadLimits():
             return encode_document((VERSION, _READ))
+        case SetClockLimit():
+            return encode_document((VERSION, _SET_CLOCK, request.device, request.megahertz or 0))
         case SetLimits():
             limits = tuple((limit.device, limit.watts) for limit in request.limits)
             reason, source = _cut(request.reason), _cut(request.source, NAME_MAX)
@@ -119,6 +138,9 @@ def decode_request(data: bytes) -> Request:
         return ListRanges()
     if tag == _READ:
         return ReadLimits()
+    if tag == _SET_CLOCK:
+        megahertz = read_number(_field(fields, 1), _MEGAHERTZ_MAX)
+        return SetClockLimit(device=_text(fields, 0, NAME_MAX), megahertz=megahertz or None)
     if tag == _SET:
         return SetLimits(
             limits=tuple(
@@ -156,6 +178,10 @@ def encode_reply(reply: Reply) -> bytes:
             outcomes = tuple(_outcome(one) for one in reply.outcomes)
             fault = None if reply.journal_fault is None else _cut(reply.journal_fault)
             return encode_document((VERSION, _OUTCOMES, outcomes, fault))
+        case ClockLimitResult():
+            return encode_document(
+                (VERSION, _CLOCK_RESULT, _cut(reply.error), reply.may_have_changed)
+            )
         case Refused():
             return encode_document((VERSION, _REFUSED, _cut(reply.reason)))
 
@@ -182,6 +208,9 @@ def decode_reply(data: bytes) -> Reply:
         outcomes = tuple(_read_outcome(item) for item in _items(fields, 0))
         fault = None if _field(fields, 1) is None else _text(fields, 1, TEXT_MAX)
         return LimitsSet(outcomes=outcomes, journal_fault=fault)
+    if tag == _CLOCK_RESULT:
+        may_have_changed = _optional_truth(fields, 1) is not False
+        return ClockLimitResult(error=_text(fields, 0, TEXT_MAX), may_have_changed=may_have_changed)
     if tag == _REFUSED:
         return Refused(reason=_text(fields, 0, TEXT_MAX))
     raise Malformed(f"unknown reply tag {tag}")

@@ -21,12 +21,15 @@ from itertools import count
 from cluster.base.structs import dataclass, replace
 from esnode.drivers.base import DeviceFault, PowerLimitRefused
 from esnode.drivers.calls import DeviceCalls
+from esnode.drivers.clocks import ClockLimitRefused
 from esnode.drivers.limits.base import FoundDevices, LimitDevices
+from esnode.drivers.limits.gpu import GpuLimits
 from esnode.power.setter.journal import Journal
 from esnode.power.setter.messages import (
     DEVICES_MAX,
     NAME_MAX,
     TEXT_MAX,
+    ClockLimitResult,
     LimitsRead,
     LimitsSet,
     ListRanges,
@@ -35,6 +38,7 @@ from esnode.power.setter.messages import (
     Refused,
     Reply,
     Request,
+    SetClockLimit,
     SetLimits,
 )
 from esnode.readings.host import Absence
@@ -112,6 +116,24 @@ class PowerSetter:
                 return self._read_limits()
             case SetLimits():
                 return self._set_limits(request)
+            case SetClockLimit():
+                return self._set_clock_limit(request.device, request.megahertz)
+
+    def _set_clock_limit(self, device: str, megahertz: int | None) -> ClockLimitResult:
+        if device not in self._homes:
+            self._discover()
+        home = self._homes.get(device)
+        if not isinstance(home, GpuLimits):
+            return ClockLimitResult(error="the GPU was not found", may_have_changed=False)
+        at = round(self._wall_seconds(), 3)
+        with self._turn:
+            self._note({"at_unix_seconds": at, "device": device, "clock_megahertz": megahertz})
+            write = partial(home.set_clock_limit, device, megahertz)
+            error = self._device_calls.run({device: write})[device]
+        return ClockLimitResult(
+            error="" if error is None else _error_text(error),
+            may_have_changed=not isinstance(error, ClockLimitRefused),
+        )
 
     def _list_ranges(self) -> RangesListed:
         absent = self._discover()
