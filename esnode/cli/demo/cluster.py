@@ -29,6 +29,7 @@ from cluster.identity.enrolment import (
 from cluster.node.lifecycle import enrol_node
 from esnode.api.control_socket import NAME as SOCKET_NAME
 from esnode.cli.demo.load import MACHINE_FILE, SCENES, apply_load
+from esnode.cli.demo.profile import PROFILE
 from esnode.client import (
     AgentEndpoint,
     AgentRefused,
@@ -81,6 +82,9 @@ class DemoNode:
 
     def start(self) -> None:
         """Start the agent. Its identity persists across restarts."""
+        profile = self.folder / "profile.yaml"
+        if not profile.exists():
+            profile.write_text(PROFILE, encoding="utf-8")
         command = [
             sys.executable, "-m", "esnode", "agent", "--listen-address", "127.0.0.1:0",
             "--cluster-bind", "127.0.0.1:0", "--state-dir", str(self.folder),
@@ -89,6 +93,8 @@ class DemoNode:
             "--power-rest-watts", str(self.rest_watts), "--jobs-from-peers", "all",
             "--control-thermal", "enforce", "--control-migration", "enforce",
             "--control-settle", "5s", "--checkpoint-free-gib", "0",
+            "--efficiency-profile-path", str(profile), "--enforcement-mode", "enforce",
+            "--enforcement-interval", "1s",
         ]  # fmt: skip
         kept = {name: text for name, text in os.environ.items() if not name.startswith("ESNODE_")}
         with (self.folder / "agent.log").open("ab") as output:

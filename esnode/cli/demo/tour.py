@@ -158,6 +158,7 @@ class _Tour:
         target = self._wait(restarted, "job train did not migrate")["machine"]
         if target is source:
             raise DemoFailed(f"job train restarted on {source.name} instead of migrating")
+        self._show_alerts(source)
         self._say(f"Job train migrated from {source.name} to {target.name}.")
         self._show_nodes("Power follows the job:")
 
@@ -201,6 +202,11 @@ class _Tour:
         reported = self._wait(warning, "the GPU did not overheat")
         self._say("`esnode cluster status` reports:", f"{machine.name}: {reported['text']}")
         echo(f"\n{warnings([reported], TableStyle(width=terminal_width()))}\n")
+
+    def _show_alerts(self, machine: DemoNode) -> None:
+        for rule in (machine.ask("/v1/policy", "esnode.policy_status/") or {}).get("rules", ()):
+            if (rule["action"], rule["state"]) == ("alert", "firing"):
+                self._say(f"Policy {rule['policy']} raised an alert: {rule['condition']}.")
 
     def _show_nodes(self, title: str) -> None:
         time.sleep(REBALANCE_SECONDS)
