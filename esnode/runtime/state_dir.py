@@ -36,7 +36,9 @@ class StateDirectory:
         """
         self.path = path
         try:
-            path.mkdir(mode=0o711, parents=True, exist_ok=True)
+            if not path.is_dir():  # an existing directory keeps the mode that its owner chose
+                path.mkdir(mode=0o711, parents=True, exist_ok=True)
+                path.chmod(0o711)
             self._lock = os.open(path / LOCK_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:
             raise StateUnusable(f"{path}: {error.strerror}") from None
@@ -68,6 +70,7 @@ class StateDirectory:
         path = self.path / ADDRESS_NAME
         try:
             atomic_write(path, json.dumps(document).encode() + b"\n", mode=0o644, fsync=False)
+            path.chmod(0o644)  # the service's umask would hide it from other users
         except OSError as error:
             # A previous agent's file would direct clients to a stale address.
             with contextlib.suppress(OSError):

@@ -51,6 +51,8 @@ class JobJournal:
         """
         try:
             self.folder.mkdir(mode=0o711, exist_ok=True)
+            if self.folder.stat().st_mode & 0o777 == 0o700:  # created under the service's umask
+                self.folder.chmod(0o711)  # other users' jobs must reach their directories
             self._file = RecordLog(self.path, KIND, _ADVICE)
             # A lost record could be an ownership transfer.
             kept = self._file.load(may_lose_records=False)

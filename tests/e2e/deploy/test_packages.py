@@ -22,7 +22,7 @@ from esnode.drivers.access import GpuAccess
 from esnode.power.setter import SetLimits, helper
 from esnode.readings.limits import Limit
 request = SetLimits(limits=(Limit(device="{uuid_of(0)}", watts=333),), reason="", source="rack")
-helper.HelperClient("/run/esnode-power.sock", GpuAccess()).ask(request)
+print(helper.HelperClient("/run/esnode-power.sock", GpuAccess()).ask(request))
 """
 FIND_FILES = (
     "find /etc /run /usr/bin /usr/lib /usr/local /var/lib -maxdepth 4 -name '*esnode*' -prune"
@@ -34,7 +34,7 @@ def host(tmp_path):
     with systemd_host(tmp_path / "host") as host:
         host.run("mkdir /etc/esnode; cat > /etc/esnode/esnode.toml", input=CONFIG)
         yield host
-        print(host.run("journalctl -n 40 -u 'esnode*'"))
+        print(host.run("journalctl -n 40 -u 'esnode*'", code=None))
 
 
 def cap(host):
@@ -70,17 +70,19 @@ def test_the_deb_caps_through_the_helper_and_leaves_only_state(host, packages):
 def test_the_sandboxed_helper_writes_a_limit_that_the_agent_cannot(host, packages, tmp_path):
     library = NvmlLibrary(tmp_path).environment
     host.upload(Path(library["NVML_LIBRARY_STATE"]))
-    host.upload(Path(library["LD_LIBRARY_PATH"], "libnvidia-ml.so.1"))
+    for path in Path(library["LD_LIBRARY_PATH"]).iterdir():
+        host.upload(path)
     state = "/var/lib/esnode-power/nvml"
     host.run(f"""
         dpkg -i {host.upload(packages.deb)}
         systemctl stop esnode esnode-power
-        install -D -m 600 /tmp/nvml-state.txt {state}; cp /tmp/libnvidia-ml.so.1 /usr/lib
+        install -D -m 600 /tmp/nvml-state.txt {state}; cp /tmp/libnvidia-ml.so.1 /tmp/version /usr/lib
         echo NVML_LIBRARY_STATE={state} > /etc/esnode/esnode.env; rm /etc/esnode/esnode.toml
     """)
 
-    host.run("runuser -u esnode /usr/lib/esnode/python/bin/python3", input=SET_LIMIT)
+    reply = host.run("runuser -u esnode /usr/lib/esnode/python/bin/python3", input=SET_LIMIT)
 
+    assert "enforced_watts=333" in reply
     assert "333000" in host.run(f"grep gpu.0.enforced_power_limit {state}")
 
 
