@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli.node import local_state_dir, overview_reader, with_overview_options
+from esnode.cli.node import overview_reader, with_overview_options
 from esnode.cli.shared.context import (
     EXIT_UNREACHABLE,
     EXIT_USAGE,
@@ -19,6 +19,7 @@ from esnode.cli.shared.context import (
     find_agent,
     wants_color,
 )
+from esnode.cli.shared.options import folder_of_agent
 from esnode.cli.shared.params import SECONDS
 from esnode.cli.shared.text import echo, echo_document
 from esnode.runtime.optional_imports import allow_rich
@@ -123,7 +124,7 @@ def _backend(ctx: click.Context, *, operator_dir: str | None, **overview: Any) -
         except SystemExit:  # the file became unreadable after the console started
             raise AgentUnreachable("invalid configuration; run `esnode config show`") from None
 
-    state_dir, file = local_state_dir(ctx), client_config(ctx).file
+    state_dir, file = folder_of_agent(ctx), client_config(ctx).file
     is_remote = ctx.find_root().obj.get("agent_url") or os.environ.get("ESNODE_AGENT")
     options = {"--state-dir": state_dir, "--config": file, "--operator-dir": operator_dir}
     return Backend(

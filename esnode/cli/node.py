@@ -21,8 +21,6 @@ from esnode.display.node_overview import REFRESH_SECONDS, TABLES
 from esnode.display.table import TableStyle, lay_out
 from esnode.runtime.clock import monotonic_seconds
 
-SERVICE_STATE_DIR = Path("/var/lib/esnode")
-
 
 def with_overview_options(command: Command) -> Command:
     """Add the options that `overview_reader` takes."""
@@ -42,13 +40,6 @@ def with_overview_options(command: Command) -> Command:
     return command
 
 
-def local_state_dir(ctx: click.Context) -> Path:
-    """Return the state directory; the service's, for a user who has never run an agent."""
-    folder = folder_of_agent(ctx)
-    is_unused = client_config(ctx).config.state_dir is None and not os.path.exists(folder)
-    return SERVICE_STATE_DIR if is_unused and os.path.lexists(SERVICE_STATE_DIR) else folder
-
-
 def overview_reader(
     ctx: click.Context, *, unit: str, weights: tuple[str, ...], no_net: bool
 ) -> Callable[[], dict[str, Any]]:
@@ -59,7 +50,7 @@ def overview_reader(
 
     target = Target(
         config=client_config(ctx).config,
-        state_dir=local_state_dir(ctx),
+        state_dir=folder_of_agent(ctx),
         unit=unit,
         weights=tuple(Path(os.path.expanduser(path)) for path in weights),
         dials_peers=not no_net,

@@ -112,8 +112,9 @@ class Backend:
     def _start(self, arguments: Sequence[str]) -> "subprocess.Popen[str]":
         """The last argument is a name that came from another node, so it must not be an option."""
         *words, name = arguments
+        isolation = "-IB" if sys.flags.isolated else "-P"  # never import from the working directory
         return subprocess.Popen(
-            [sys.executable, "-P", "-m", "esnode", *words, *self.options, "--", name],
+            [sys.executable, isolation, "-m", "esnode", *words, *self.options, "--", name],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

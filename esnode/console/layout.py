@@ -32,8 +32,11 @@ def arrange(page: Page, width: int, height: int) -> list[Placement]:
     """Place the panels. The page is taller than `height` only if their minimum heights are."""
     rows = [part for row in page if row for part in _wrapped(row, width)]
     bounds = [_bounds(row, width // len(row) - _BORDER_CELLS) for row in rows]
+    heights = _share(bounds, height)
+    if tables := [at for at, row in enumerate(rows) if isinstance(row[0], Table)]:
+        heights[tables[-1]] += max(0, height - sum(heights))  # fill the screen
     placements, y = [], 0
-    for row, lines in zip(rows, _share(bounds, height), strict=True):
+    for row, lines in zip(rows, heights, strict=True):
         for at, panel in enumerate(row if lines else ()):
             left, right = at * width // len(row), (at + 1) * width // len(row)
             placements.append(Placement(panel, left, y, right - left, lines))

@@ -2,8 +2,9 @@
 
 import textwrap
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Hashable, Sequence
 from dataclasses import KW_ONLY, dataclass, field
+from typing import Any
 
 from rich.segment import Segment
 from rich.style import Style
@@ -25,6 +26,9 @@ class PanelState:
     is_descending: bool = False
     widest: dict[str, str] = field(default_factory=dict)
     """The longest cell seen in each column, so that columns keep still while scrolling."""
+    source: object = None
+    cache: dict[Hashable, Any] = field(default_factory=dict)
+    """Values derived from the rows in `source`, kept until a refresh replaces them."""
 
 
 @dataclass(eq=False)
@@ -123,14 +127,14 @@ class Chart(Panel):
 
     def heights(self, width: int) -> tuple[int, int]:
         """Optional."""
-        return 0, 12
+        return 0, 14
 
     def draw(self, width: int, height: int, *, is_focused: bool) -> list[Line]:
         """Draw the series beside its axis."""
         known = [value for value in self.values if value is not None]
         if not known:
             return [[span(f"{UNKNOWN} no data", MUTED)]]
-        top = max(self.top or 0, *known)
+        top = max(self.top or 1.25 * max(known), *known)
         labels = [self.write(top), *[""] * (height - 2), "0"]
         room = max(1, width - len(labels[0]) - 1)
         values = resampled(self.values, room) if self.is_stretched else self.values

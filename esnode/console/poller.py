@@ -30,6 +30,8 @@ class Poller:
         self._backend, self._store, self._on_change = backend, store, on_change
         self._used: set[Query] = set()
         self._wake = asyncio.Event()
+        self._is_drawn = False
+        """The poller was woken by a subscription, whose page is already on the screen."""
         self.is_loaded = False
         """Whether a document or an error has been drawn for every query."""
 
@@ -37,7 +39,7 @@ class Poller:
         """Set the queries to poll."""
         self._backend.release(used)
         if used != self._used:
-            self._used, self.is_loaded = used, False
+            self._used, self.is_loaded, self._is_drawn = used, False, True
             self._wake.set()
 
     def refresh(self) -> None:
@@ -59,7 +61,9 @@ class Poller:
                 if tasks := [requests.create_task(self._fetch(query, now)) for query in due]:
                     await asyncio.wait(tasks, timeout=BATCH_SECONDS)
                 self._wake.clear()
-                self._on_change()
+                if tasks or not self._is_drawn:
+                    self._on_change()
+                self._is_drawn = self._wake.is_set()
                 entries = (store.entries[query] for query in self._used)
                 self.is_loaded = all(entry.document or entry.error for entry in entries)
                 store.prune(now, self._used)
@@ -77,5 +81,5 @@ class Poller:
         except Exception as error:  # shown in place of the data, and retried
             entry.error = str(error) or repr(error)
             entry.error_code = error.code if isinstance(error, AgentRefused) else ""
-        entry.is_pending = False
+        entry.is_pending = self._is_drawn = False
         self._wake.set()

@@ -1,8 +1,11 @@
 """The table panel. Only visible rows are formatted, so drawing costs the same at any length."""
 
 import re
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
+from typing import TypeVar
+
+from rich.segment import Segment
 
 from esnode.console import theme
 from esnode.console.graphics import Graphic
@@ -15,7 +18,8 @@ from esnode.display.filter import BadExpression, Condition, SortOrder, parse_fil
 from esnode.display.table import fit_columns
 from esnode.display.text import COLUMN_GAP, UNKNOWN
 
-_GUTTER = 2
+T = TypeVar("T")
+_GUTTER = 3
 _GRAPHIC_CELLS_MIN = 14
 _ROWS_MIN = 4
 _COMPARISON = re.compile(r"\s*(?:not\s+)?([A-Za-z%]+)\s*(?:!=|[=<>~])")
@@ -46,6 +50,8 @@ class Table(Panel):
     def attach(self, state: PanelState) -> None:
         """Apply the filter and the order, and find the selected row again."""
         self.state = state
+        if state.source is not self.rows:
+            state.source, state.cache = self.rows, {}
         if state.filter:
             try:
                 self.rows = list(filter(self._condition(state.filter), self.rows))
@@ -63,6 +69,10 @@ class Table(Panel):
             state.cursor = len(self.rows)
         state.cursor = max(0, min(state.cursor, len(self.rows) - 1))
 
+    def _cached(self, key: Hashable, derive: Callable[[Row], T]) -> Callable[[Row], T]:
+        known: dict[int, T] = self.state.cache.setdefault(key, {})
+        return lambda row: known.get(id(row)) or known.setdefault(id(row), derive(row))
+
     def _condition(self, text: str) -> Condition:
         """Compile an expression that begins with a column's name, or else a search for text."""
         match = _COMPARISON.match(text)
@@ -72,11 +82,11 @@ class Table(Panel):
         first, *others = self.columns
         reads = [each.read for each in others if each.measure is None and not each.is_wide]
 
-        def matches(row: Row) -> bool:
-            cells = [first.write(row, Units.AUTO), *[str(read(row) or "") for read in reads]]
-            return (wanted in "\n".join(cells).lower()) != is_inverted
-
-        return matches
+        name = self._cached("name", lambda row: first.write(row, Units.AUTO).lower())
+        rest = self._cached(
+            "text", lambda row: "\n".join([str(r(row) or "") for r in reads]).lower()
+        )
+        return lambda row: (wanted in name(row) or wanted in rest(row)) != is_inverted
 
     @property
     def selected(self) -> Row | None:
@@ -137,19 +147,26 @@ class Table(Panel):
         spare = width - _GUTTER - sum(self._widths.values()) - COLUMN_GAP * (len(cells) - 1)
         graphics = list(self.graphics)[: max(0, spare // _GRAPHIC_CELLS_MIN)]
         size = max(1, spare // max(1, len(graphics)) - COLUMN_GAP)
-        lines = [self._heading(graphics, size)]
-        for at, row in enumerate(rows):
-            is_selected = is_focused and state.offset + at == state.cursor
-            line = self._row(row, {name: cells[name][at] for name in cells}, is_selected)
+        positions = {id(row): at for at, row in enumerate(rows)}
+
+        def draw_row(row: Row, is_selected: bool = False) -> Line:
+            line = self._row(row, {n: cells[n][positions[id(row)]] for n in cells}, is_selected)
             for name in graphics:
                 line += [span(" " * COLUMN_GAP), *fit(self.graphics[name](row)(size), size)]
-            lines.append(theme.highlighted(fit(line, width)) if is_selected else line)
-        return lines + notes
+            return list(Segment.simplify(fit(line, width)))
+
+        lines = list(map(self._cached((width, *self._widths.items()), draw_row), rows))
+        if is_focused:
+            at = state.cursor - state.offset
+            lines[at] = theme.highlighted(draw_row(rows[at], True))
+        return [self._heading(graphics, size), *lines, *notes]
 
     def _fit(self, rows: Sequence[Row], width: int) -> dict[str, list[str]]:
         """Choose the column widths, and return the cells of the columns that fit."""
         columns = [column for column in self.columns if not column.is_wide]
-        cells = {each.name: [each.write(row, Units.AUTO) for row in rows] for each in columns}
+        write = self._cached("cells", lambda row: [each.write(row, Units.AUTO) for each in columns])
+        written = list(map(write, rows))
+        cells = {each.name: [row[at] for row in written] for at, each in enumerate(columns)}
         widest = self.state.widest
         for name, texts in cells.items():
             known = (text for text in (widest.get(name, UNKNOWN), *texts) if text != UNKNOWN)
@@ -164,7 +181,7 @@ class Table(Panel):
             if column.name in self._widths
         ]
         names += [name[:size].ljust(size) for name in graphics]
-        return [
+        return [span(" ")] + [
             span(f"  {name}", theme.TITLE if name.strip() == self.state.sort else theme.MUTED)
             for name in names
         ]
@@ -172,7 +189,10 @@ class Table(Panel):
     def _row(self, row: Row, cells: dict[str, str], is_selected: bool) -> Line:
         level = self.level(row)
         color = theme.LEVELS.get(level, theme.TEXT)
-        line, gap = [span(("▶" if is_selected else " ") + theme.MARKS.get(level, " "), color)], ""
+        line, gap = (
+            [span(("▶" if is_selected else " ") + theme.MARKS.get(level, "").ljust(2), color)],
+            "",
+        )
         for column in self.columns:
             if column.name in cells:
                 width = self._widths[column.name]

@@ -48,7 +48,10 @@ def marked(text: str, level: str) -> Segment:
 
 def fit(line: Line, width: int) -> Line:
     """Pad a line to `width` cells, or truncate it with an ellipsis."""
-    if Segment.get_line_length(line) > width > 0:
+    length = Segment.get_line_length(line)
+    if length == width:
+        return line
+    if length > width > 0:
         return [*Segment.adjust_line_length(line, width - 1), span("…", MUTED)]
     return Segment.adjust_line_length(line, max(0, width), TEXT)
 

@@ -1,10 +1,12 @@
 """The console's Textual widgets."""
 
 from collections.abc import Sequence
+from functools import cached_property, lru_cache
 from itertools import zip_longest
 from typing import ClassVar
 
 from rich.segment import Segment
+from rich.style import Style
 from textual.app import ComposeResult
 from textual.binding import BindingType
 from textual.containers import VerticalScroll
@@ -24,6 +26,10 @@ class Canvas(Widget):
     ALLOW_SELECT = False
     lines: Sequence[Line] = ()
 
+    @cached_property
+    def _background(self) -> Style:
+        return self.rich_style
+
     def show(self, lines: Sequence[Line]) -> None:
         """Replace the content."""
         pairs, width = enumerate(zip_longest(self.lines, lines)), self.size.width
@@ -32,11 +38,23 @@ class Canvas(Widget):
         if changed:
             self.refresh(*changed)
 
+    def render_lines(self, crop: Region) -> list[Strip]:
+        """Skip Textual's pass for borders, padding and opacity, none of which a canvas has."""
+        strips = [self.render_line(y).crop(crop.x, crop.right) for y in crop.line_range]
+        for line_filter in self.get_line_filters():  # NO_COLOR
+            strips = [strip.apply_filter(line_filter, self.styles.background) for strip in strips]
+        return strips
+
     def render_line(self, y: int) -> Strip:
         """Return one line on the widget's background."""
-        line, style = self.lines[y] if y < len(self.lines) else [], self.rich_style
-        segments = Segment.apply_style(Segment.simplify(line), style)
-        return Strip(segments).adjust_cell_length(self.size.width, style)
+        line = tuple(self.lines[y]) if y < len(self.lines) else ()
+        return _strip(line, self._background, self.app.size.width)
+
+
+@lru_cache(maxsize=256)
+def _strip(line: tuple[Segment, ...], background: Style, width: int) -> Strip:
+    segments = Segment.apply_style(Segment.simplify(line), background)
+    return Strip(segments).adjust_cell_length(width, background)
 
 
 class Dialog(ModalScreen[bool]):

@@ -49,7 +49,7 @@ def cell_text(value: object) -> str:
 def find(document: object, *path: str) -> Any:
     """Return a nested value, or None if it is missing, as with older agents."""
     for name in path:
-        if not isinstance(document, Mapping):
+        if not isinstance(document, (dict, Mapping)):  # testing for dict is much faster
             return None
         document = document.get(name)
     return document

@@ -6,6 +6,7 @@ unknown number matches only ``COLUMN=-``.
 
 import re
 from collections.abc import Callable, Sequence
+from operator import itemgetter
 
 from cluster.base.structs import dataclass
 from esnode.display.cluster_text import Units
@@ -65,15 +66,10 @@ def sort_rows(rows: Sequence[Row], order: SortOrder | None) -> list[Row]:
     """Sort rows; unknown values come last in both directions."""
     if order is None:
         return list(rows)
-    read = order.column.read
-    known = [row for row in rows if read(row) is not None]
-    unknown = [row for row in rows if read(row) is None]
-
-    def key(row: Row) -> tuple[float, str]:
-        value = read(row)
-        return (0.0, value) if isinstance(value, str) else (value or 0.0, "")
-
-    return sorted(known, key=key, reverse=order.is_descending) + unknown
+    values = list(zip(map(order.column.read, rows), rows, strict=True))
+    known = [pair for pair in values if pair[0] is not None]
+    known.sort(key=itemgetter(0), reverse=order.is_descending)
+    return [row for _, row in known] + [row for value, row in values if value is None]
 
 
 def parse_filter(text: str, columns: Sequence[Column]) -> Condition:

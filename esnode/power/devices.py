@@ -41,6 +41,8 @@ class DeviceView:
     is_refusing: bool
     """The device rejects raises, so its unused power goes to other devices."""
     refusal: str
+    limited_by: str | None = None
+    """The source of the claim that determines the limit; None if no claim does."""
 
 
 class PowerDevices:
@@ -171,6 +173,7 @@ class PowerDevices:
                 enforced_watts=self._enforced(device),
                 draw_watts=None if (load := self.draws.newest(device)) is None else load.draw_watts,
                 set_by=self._set_by(device),
+                limited_by=self._limited_by(device),
                 is_given_up=self.foreign.is_given_up(device),
                 is_refusing=self._raises.is_refusing(device),
                 refusal=self._refusals[device].reason if device in self._refusals else "",
@@ -389,6 +392,10 @@ class PowerDevices:
         if shows is None:
             shows = self._ranges[device].maximum_watts
         return max([shows, *(watts for until, watts in self._peaks.get(device, []) if until > now)])
+
+    def _limited_by(self, device: str) -> str | None:
+        claim, enforced = arbitrate(self._claims_on(device)), self._enforced(device)
+        return claim.source.text if claim and enforced and claim.watts <= enforced else None
 
     def _set_by(self, device: str) -> str:
         limit, limits = self._limits.get(device), self._ranges[device]

@@ -33,6 +33,7 @@ class DeviceFact:
     is_refusing: bool = False
     """The device rejects raises."""
     refusal: str
+    limited_by: str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -190,6 +191,7 @@ def describe_devices(known: PowerStatus) -> list[Document]:
                 "limit_watts": fact.limit_watts,
                 "draw_watts": whole(fact.draw_watts),
                 "set_by": fact.set_by,
+                "limited_by": fact.limited_by,
                 "is_given_up": fact.is_given_up,
                 "is_refusing": fact.is_refusing,
                 "refusal": fact.refusal,

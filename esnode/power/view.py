@@ -142,6 +142,7 @@ def _device_facts(powering: PowerController) -> tuple[DeviceFact, ...]:
             limit_watts=one.enforced_watts,
             draw_watts=one.draw_watts,
             set_by=one.set_by,
+            limited_by=one.limited_by,
             is_given_up=one.is_given_up,
             is_refusing=one.is_refusing,
             refusal=one.refusal,

@@ -6,6 +6,7 @@ from itertools import groupby
 from typing import Any
 
 from esnode.cli.shared.text import echo
+from esnode.display.efficiency import energy_text, figure_text
 from esnode.display.text import UNKNOWN, duration, labelled, number, sanitize_document, table
 
 Json = dict[str, Any]
@@ -93,17 +94,17 @@ def efficiency_sections(report: Json) -> Iterator[str]:
     node, jobs = report["node"], report["jobs"]
     yield labelled(
         [
-            ("Node draw", _figure(node["power_watts"], " W", 0)),
-            ("Energy since agent start", _energy(node["energy_joules"])),
-            ("Saved by optimize_power", _energy(node["saved_joules"])),
-            ("Tokens per joule", _figure(node["tokens_per_joule"], "", 2)),
+            ("Node draw", figure_text(node["power_watts"], " W", 0)),
+            ("Energy since agent start", energy_text(node["energy_joules"])),
+            ("Saved by optimize_power", energy_text(node["saved_joules"])),
+            ("Tokens per joule", figure_text(node["tokens_per_joule"], "", 2)),
         ]
     )
     rows = [
-        [job["name"] or job["id"], str(len(job["gpus"])), _figure(job["power_watts"], " W", 0),
-         _energy(job["energy_joules"]), _figure(job["tokens_per_joule"], "", 2),
-         _energy(job["saved_joules"]), _figure(job["saved_ratio"], "%", 1, 100),
-         _figure(job["slowdown_ratio"], "%", 1, 100),
+        [job["name"] or job["id"], str(len(job["gpus"])), figure_text(job["power_watts"], " W", 0),
+         energy_text(job["energy_joules"]), figure_text(job["tokens_per_joule"], "", 2),
+         energy_text(job["saved_joules"]), figure_text(job["saved_ratio"], "%", 1, 100),
+         figure_text(job["slowdown_ratio"], "%", 1, 100),
          (job["detail"] or job["optimizer"]) if job["is_running"] else "job ended"]
         for job in jobs
     ]  # fmt: skip
@@ -144,16 +145,3 @@ def _backtest(row: Json) -> list[str]:
 
 def _value(value: float | None) -> str:
     return UNKNOWN if value is None else f"{value:.4g}"
-
-
-def _figure(figure: Json | None, unit: str, digits: int, scale: float = 1.0) -> str:
-    if figure is None:
-        return UNKNOWN
-    mark = "~" if figure["basis"] == "estimated" else ""
-    return mark + number(figure["value"] * scale, unit, digits)
-
-
-def _energy(figure: Json | None) -> str:
-    if figure is not None and abs(figure["value"]) >= 3.6e6:
-        return _figure(figure, " kWh", 2, 1 / 3.6e6)
-    return _figure(figure, " Wh", 1, 1 / 3600)

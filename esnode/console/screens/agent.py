@@ -18,7 +18,7 @@ _ERRORS = (
 )
 _COLLECTORS = (
     fields.text("COLLECTOR", "collector", keeps=ALWAYS),
-    fields.text("TARGET", "target", keeps=8),
+    fields.text("TARGET", "target", keeps=8, is_flexible=True),
     fields.text("STATE", "state", keeps=ALWAYS),
     fields.seconds("AGE", "age_seconds"),
     fields.seconds("EVERY", "interval_seconds", keeps=1),

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from esnode.console.panels import Chart
 from esnode.console.store import STATUS, Document, Query, Store, View
 from esnode.console.theme import SERIES
-from esnode.display.cluster_text import figure, long_watts
+from esnode.display.cluster_text import figure, find, long_watts
 from esnode.display.fields import byte_rate
 from esnode.display.text import UNKNOWN, number, size
 
@@ -87,6 +87,16 @@ def history(view: View, signal: Signal, seconds: int, points: int = 120) -> list
     return [combine(buckets[at]) if at in buckets else None for at in range(count)]
 
 
+def _top(signal: Signal, status: Document) -> float | None:
+    if signal is GPU_DRAW:
+        return max(
+            (find(gpu, "power_limit", "max_watts") or 0 for gpu in status["gpus"]), default=0
+        )
+    if signal is MEMORY:
+        return figure(status["mem_total_bytes"])
+    return 100 if signal.write in (as_percent, as_celsius) else None
+
+
 def charts(view: View, *signals: Signal) -> list[Chart]:
     """Return a chart for each signal that has data."""
     status, seconds = view.status, view.history_seconds
@@ -94,12 +104,11 @@ def charts(view: View, *signals: Signal) -> list[Chart]:
     for at, signal in enumerate(signals):
         live = view.store.sample(view.of_node(STATUS), signal.title, signal.read(status))
         stored = history(view, signal, seconds) if signal.metric and seconds else []
-        top = status["mem_total_bytes"] if signal is MEMORY else None
         chart = Chart(
             f"{signal.title} {signal.text(status)}",
             stored or live,
             signal.write,
-            top=100 if signal.write in (as_percent, as_celsius) else top,
+            top=_top(signal, status),
             style=SERIES[at % len(SERIES)],
             is_stretched=bool(stored),
             caption=f"last {seconds // HOUR} h" if stored else "live",

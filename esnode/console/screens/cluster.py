@@ -67,6 +67,7 @@ def page(view: View) -> Page:
     warnings = Table("Warnings", _WARNINGS, cluster["warnings"], level=lambda row: row["severity"])
     return [
         [_summary(cluster["cluster"])],
+        [warnings] if warnings.rows else [],
         [Table("Racks", RACK_COLUMNS, racks, graphics=bars, keys=rack_keys)],
         [
             Table(
@@ -78,7 +79,6 @@ def page(view: View) -> Page:
                 caption="~ estimated  ? stale",
             )
         ],
-        [warnings] if warnings.rows else [],
     ]
 
 

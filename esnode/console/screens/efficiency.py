@@ -1,6 +1,7 @@
 """The Efficiency & MCP screen: work per unit of energy, policies and savings."""
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from cluster.base.structs import replace
@@ -11,33 +12,31 @@ from esnode.console.screens.common import few, node_draw
 from esnode.console.store import EFFICIENCY, POLICY, View
 from esnode.console.table import Table
 from esnode.display import fields
-from esnode.display.cluster_text import find, long_watts
+from esnode.display.cluster_text import find
 from esnode.display.columns import ALWAYS, Column
-from esnode.display.text import UNKNOWN, number
+from esnode.display.efficiency import energy_text, figure_text
+from esnode.display.text import number
 
 
-def _energy(joules: float) -> str:
-    return f"{long_watts(joules / 3600)}h"
-
-
-def _figure(given: object, write: Callable[[float], str]) -> str:
-    value = find(given, "value")
-    return UNKNOWN if value is None else "~" * (find(given, "basis") == "estimated") + write(value)
-
-
-def _column(name: str, key: str, write: Callable[[float], str], **options: Any) -> Column:
+def _column(name: str, key: str, write: Callable[[Any], str], **options: Any) -> Column:
     column = fields.numeric(name, f"{key}.value", **options)
-    return replace(column, write=lambda row, _: _figure(row.get(key), write))
+    return replace(column, write=lambda row, _: write(row.get(key)))
 
 
 _WORKLOADS = (
     fields.text("WORKLOAD", "name", keeps=ALWAYS),
     fields.text("KIND", "kind", keeps=2),
-    _column("DRAW", "power_watts", long_watts),
-    _column("ENERGY", "energy_joules", _energy),
-    _column("TOK/J", "tokens_per_joule", "{:.2f}".format),
-    _column("SAVED", "saved_joules", _energy),
-    _column("SLOWDOWN", "slowdown_ratio", "{:.1%}".format, scale=100, keeps=5),
+    _column("DRAW", "power_watts", partial(figure_text, unit=" W", digits=0)),
+    _column("ENERGY", "energy_joules", energy_text),
+    _column("TOK/J", "tokens_per_joule", partial(figure_text, unit="", digits=2)),
+    _column("SAVED", "saved_joules", energy_text),
+    _column(
+        "SLOWDOWN",
+        "slowdown_ratio",
+        partial(figure_text, unit="%", digits=1, scale=100),
+        scale=100,
+        keeps=5,
+    ),
     fields.watts("CAP", "limit_watts", keeps=3),
     fields.text("OPTIMIZER", "optimizer", keeps=4),
     fields.prose("DETAIL", "detail", keeps=1),
@@ -65,7 +64,7 @@ def page(view: View) -> Page:
         ("Tokens/s", number(rate) + hint),
         ("Tokens/J", number(status["app"]["tokens_per_joule"], " over the last minute", 3)),
         ("Tokens/W", number(per_watt, " per second at the current draw", 3)),
-        ("Energy saved", _figure(find(savings, "node", "saved_joules"), _energy)),
+        ("Energy saved", energy_text(find(savings, "node", "saved_joules"))),
     ]
     load: list[Fact] = [
         ("Node draw", node_draw(status)),

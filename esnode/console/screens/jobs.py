@@ -97,7 +97,7 @@ def _migrations(view: View) -> Table:
         _MIGRATIONS,
         rows,
         caption=f"from {answered} of {len(cluster['nodes'])} nodes" if cluster else "",
-        empty=view.why_missing(CLUSTER) or "No recent migrations.",
+        empty=view.why_missing(CLUSTER) or view.why_missing(MIGRATIONS) or "No recent migrations.",
         keys=[_LOGS],
     )
 

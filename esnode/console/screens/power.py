@@ -13,11 +13,11 @@ from esnode.console.intents import Expand, Intent, RowKey
 from esnode.console.panels import Chart, Fact, Facts, Page
 from esnode.console.screens.cluster import open_node, watts_of
 from esnode.console.screens.common import few
-from esnode.console.store import CLUSTER, CONTROL, POLICY, POWER, STATUS, Document, Query, View
+from esnode.console.store import CLUSTER, POWER, STATUS, Document, Query, View
 from esnode.console.table import Table
 from esnode.console.theme import Line, marked, span
 from esnode.display import fields
-from esnode.display.cluster_text import STALE_AFTER_SECONDS, find, long_watts, quantity
+from esnode.display.cluster_text import STALE_AFTER_SECONDS, long_watts, quantity
 from esnode.display.columns import ALWAYS, Column, Row
 from esnode.display.power import GRADE_WORDS, STATE_WORDS
 from esnode.display.text import number
@@ -179,7 +179,7 @@ def _devices(
             "cap": {"value": device["limit_watts"]},
             "change": _change(view, query, device["device"], device["limit_watts"]),
             "scale": device["maximum_watts"],
-            "set_by": _set_by(view, node, device),
+            "set_by": _set_by(device, has_budget=bool(power["currencies"])),
             "state": "refusing" if is_refusing else None,
             "why": device.get("refusal"),
             "style": style,
@@ -202,18 +202,11 @@ def _uncapped(status: Document) -> Iterator[Document]:
         }
 
 
-def _set_by(view: View, node: str, device: Row) -> str | None:
-    """Name the lowest claim on the device's limit, as the agent's arbiter chooses it."""
+def _set_by(device: Row, *, has_budget: bool) -> str | None:
+    """Name the source of a device's limit. An older agent reports only that it wrote the limit."""
     if device["set_by"] != "esnode":
         return {"other": "other tool", "default": "default"}.get(device["set_by"])
-    for name, query, rows, key in (
-        ("thermal", CONTROL, "held_limits", "watts"),
-        ("policy", POLICY, "limits", "power_watts"),
-    ):
-        for claim in view.get(query._replace(node=node)).get(rows, ()):
-            if claim["gpu"] == device["device"] and 0 < (claim[key] or 0) <= device["limit_watts"]:
-                return name
-    return "node cap" if find(view.get(POWER._replace(node=node)), "currencies") else "esnode"
+    return device.get("limited_by", "esnode") or ("node cap" if has_budget else "esnode")
 
 
 def _colors(view: View, rack: str) -> dict[str, Style]:

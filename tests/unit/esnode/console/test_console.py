@@ -1,0 +1,221 @@
+"""Keys and content of the console, through Textual's pilot."""
+
+import copy
+
+import pytest
+from rich.cells import cell_len
+
+from esnode.cli.console import SCREEN_NAMES
+from esnode.client import AgentUnreachable
+from esnode.console.graphics import area, bar, resampled
+from esnode.console.navigation import Navigation
+from esnode.console.screens import MENU
+from esnode.console.store import Store, Trend
+from tests.support.harness.agents import running_agent, wait_until
+from tests.support.harness.consoles import CannedBackend, cluster_of, on_asyncio, piloted
+
+HOSTILE = "[red]x[/]\x1b[2J\x07[/b]"
+AS_TEXT = "[red]x[/]?[2J?[/b]"
+JOB = {
+    "id": "job1", "name": HOSTILE, "node": "id1", "node_name": "n0001", "state": "running",
+    "phase": "running", "user": "ada", "priority": 4, "gpu_count": 1, "why": "", "started_at": None,
+}  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def recorded(tmp_path_factory):
+    with running_agent(tmp_path_factory.mktemp("agent"), "--hardware=simulated:h100x2") as agent:
+        wait_until(
+            lambda: [gpu["up"] for gpu in agent.status()["gpus"]] == [True, True],
+            seconds=60,
+            why="GPUs",
+        )
+        paths = ("/status", "/v1/settings", "/v1/control/rules", "/v1/jobs", "/v1/power")
+        return {path: agent.get(path).json() for path in paths}
+
+
+@pytest.fixture
+def backend(recorded):
+    more = {"/v1/cluster": cluster_of(30), "/v1/cluster/jobs": {"jobs": [JOB], "nodes": []}}
+    return CannedBackend(copy.deepcopy(recorded) | more)
+
+
+def drawn(backend, screen, width=136, height=48):
+    """Draw a screen without Textual."""
+    store = Store(2.0)
+    navigation = Navigation(store, screen, is_readonly=False)
+    for _ in range(5):
+        navigation.build()
+        for query in navigation.used:
+            entry = store.entries[query]
+            entry.document = backend.documents.get(query.node + query.path.partition("?")[0])
+            entry.received_at = 0
+    return ["".join(part.text for part in line) for line in navigation.draw(width, height)]
+
+
+def line_of(lines, text):
+    return " ".join(next(line for line in lines if text in line).split())
+
+
+@on_asyncio
+async def test_arrows_digits_help_mouse_and_quit(backend):
+    async with piloted(backend, (80, 24)) as console:
+        await console.sees("● ONLINE", "▶1 Overview", "F5 Refresh", "Q/F3 Quit")
+        await console.press("up")
+        await console.sees("▶n Machine")
+        await console.press("down", "down")
+        await console.sees("/ GPU & Power", "THROTTLE")
+        await console.press("right", "enter")
+        await console.sees(backend.documents["/status"]["gpus"][0]["uuid"])
+        await console.press("escape", "8")
+        await console.sees("Root-cause analysis")
+        await console.pilot.click(offset=(5, 12))
+        await console.sees("Cluster prod-a")
+        await console.press("?")
+        await console.sees("Keys: Racks & Nodes", "Undrain")
+        await console.press("escape")
+        await console.pilot.press("Q")
+    assert console.app.return_code == 0
+
+
+@on_asyncio
+async def test_filter_sort_and_drill_down(backend):
+    backend.documents["id29/status"] = backend.documents["/status"] | {"hostname": "far-away"}
+    async with piloted(backend, screen="cluster") as console:
+        await console.press(*"/r03", "enter")
+        assert "n0020" in console.text
+        assert "n0019" not in console.text
+        await console.press("escape", *"/draw>x")
+        await console.sees("Invalid filter")
+        await console.press("backspace", *"1k", "enter", "s", "r")
+        assert "n0029" in console.line("┃ ▶")
+        assert len(console.app.navigation.table.rows) == 29
+        await console.press("enter", "1")
+        await console.sees("n0029 (via n0000)", "far-away")
+        await console.press("escape")
+        await console.sees("/draw>1k", "NODE ▼")
+
+
+@on_asyncio
+async def test_an_action_needs_y_and_keeps_its_target_when_rows_move(backend):
+    async with piloted(backend, screen="cluster", interval_seconds=300) as console:
+        await console.press("down")
+        changed = backend.documents["/v1/cluster"] = cluster_of(30)
+        changed["nodes"].reverse()
+        changed["cluster"]["name"] = "reversed"
+        await console.press("f5")
+        await console.sees("Cluster reversed")
+        await console.press("d", "d", "enter", "d")
+        await console.sees("Drain node n0001?", "$ esnode cluster drain")
+        assert backend.commands == []
+        await console.press("y")
+        await console.until(lambda: backend.commands)
+        assert backend.commands == [("cluster", "drain", "--wait=0s", "id1")]
+
+
+@on_asyncio
+async def test_readonly_hides_and_ignores_actions(backend):
+    async with piloted(backend, is_readonly=True) as console:
+        for keys in ("cd", "jm", "x", ("6", "right", "space")):
+            await console.press(*keys)
+            assert not {"Drain", "Migrate", "Stop", "Toggle", "Confirm"} & set(console.text.split())
+            assert len(console.app.screen_stack) == 1
+
+
+@on_asyncio
+async def test_markup_and_escape_codes_stay_text(backend):
+    backend.documents["job1"] = {"is_following": True, "lines": [{"id": 0, "text": f"> {HOSTILE}"}]}
+    async with piloted(backend, screen="jobs") as console:
+        await console.sees(AS_TEXT)
+        await console.press("x")
+        await console.sees(f"Stop job {AS_TEXT} of ada?")
+        await console.press("y", "enter")
+        await console.sees(f"> {AS_TEXT}", f"Logs / {AS_TEXT}")
+
+
+@on_asyncio
+async def test_losing_the_agent_keeps_aged_data_and_reconnects(backend, recorded):
+    async with piloted(backend, screen="gpu", interval_seconds=0.2) as console:
+        backend.documents["/status"] = AgentUnreachable("refused")
+        await console.sees("✗ OFFLINE", "Agent unreachable", " s old", "H100")
+        backend.documents["/status"] = recorded["/status"]
+        await console.sees("● ONLINE")
+        assert "unreachable" not in console.text
+
+
+@pytest.mark.parametrize("size", [(26, 3), (66, 22), (136, 48)])
+def test_every_screen_fits(backend, size):
+    assert SCREEN_NAMES == MENU
+    backend.documents["/v1/cluster/jobs"] = {"jobs": [JOB | {"name": "訓練" * 40}], "nodes": []}
+    for screen in MENU:
+        lines = drawn(backend, screen, *size)
+        assert {cell_len(line) for line in lines} == {size[0]}
+        assert len(lines) <= size[1]
+        assert "Unexpected" not in lines[0]
+
+
+def test_a_malformed_document_is_a_message(backend):
+    backend.documents["/status"]["gpus"] = [7]
+    assert "Unexpected response" in drawn(backend, "gpu")[0]
+
+
+def test_problems_are_marked_and_unknown_is_not_zero(backend):
+    status = backend.documents["/status"]
+    status["gpus"][0] |= {"temperature_celsius": 91, "thermal_throttle": True}
+    status["gpus"][1] = {"uuid": "GPU-x", "gpu": "1", "up": False, "reason": "fell off the bus"}
+    status |= {
+        "cpu_util_percent": 85,
+        "bmc_temperatures": [{"sensor": "Inlet Temp", "celsius": 24}],
+    }
+    lines = drawn(backend, "overview")
+    assert "✗ 85%" in line_of(lines, "cores")
+    assert "inlet 24°C, exhaust -" in line_of(lines, "inlet")
+    assert "✗" in line_of(lines, "THERM")
+    assert "0" not in line_of(lines, "DOWN")
+    assert "GPU 1" in line_of(lines, "fell off the bus")
+
+
+@pytest.mark.parametrize(
+    ("has_token", "is_public", "expected"),
+    [(False, True, "none"), (True, False, "loopback only"), (True, True, "✗ public")],
+)
+def test_exposure(backend, has_token, is_public, expected):
+    api = {"enabled": True, "has_token": has_token, "allow_public": is_public}
+    backend.documents["/v1/settings"]["orchestrator"] = api
+    assert f"Exposure {expected}" in line_of(drawn(backend, "orchestrator"), "Exposure")
+
+
+@pytest.mark.parametrize(
+    ("reported", "expected"),
+    [
+        ({"limited_by": "thermal"}, "thermal"),
+        ({"limited_by": None}, "node cap"),
+        ({"set_by": "other"}, "other tool"),
+        ({}, "esnode"),
+    ],
+)
+def test_the_source_of_a_cap_is_named(backend, reported, expected):
+    device = {"device": "g", "kind": "gpu", "index": 0, "set_by": "esnode"}
+    device |= {"draw_watts": 390, "limit_watts": 400, "maximum_watts": 700}
+    backend.documents |= {
+        "/v1/cluster": cluster_of(1),
+        "/v1/power": {"devices": [device | reported], "currencies": [{}]},
+    }
+    assert expected in line_of(drawn(backend, "power"), "gpu0")
+
+
+def test_spikes_are_counted_from_history(backend):
+    points = list(enumerate([100, 900, 950, 100, 800]))
+    history = {"from_ms": 0, "to_ms": 4, "step_ms": 1, "series": [{"points": points}]}
+    backend.documents["/v1/history"] = history
+    backend.documents["/status"]["node_power_envelope_watts"] = 500
+    assert "2 above 500 W, peak 950 W" in line_of(drawn(backend, "overview"), "Spikes")
+
+
+def test_gaps_stay_gaps():
+    trend = Trend()
+    for at, value in ((0, 0), (2, 8), (2, 8), (10, 4)):
+        trend.add(value, at, 2)
+    assert area(list(trend.values), 8, 6, 1) == ["▁█   ▄"]
+    assert resampled(list(trend.values), 3) == [8, None, 4]
+    assert [part.text for part in bar(None, 5, 10)(10)] == ["-"]
