@@ -86,6 +86,7 @@ def run_tour(folder: Path, *, keep_running: bool) -> None:
                 echo("\nThe cluster runs until Ctrl-C. In another terminal, try:")
                 echo(f"  export ESNODE_STATE_DIR={shlex.quote(str(state_dir))}")
                 echo("  esnode cluster status\n  esnode power status\n  esnode cluster jobs")
+                echo("  esnode policy status\n  esnode efficiency")
                 signal.pause()
             else:
                 echo("\nTo try commands on such a cluster, run `esnode demo --keep-running`.")

@@ -70,6 +70,7 @@ def apply(scope: Scope, file: str | None, named_file: str | None, **options: boo
     \b
       esnode apply thermal.yaml
       esnode apply thermal.yaml --cluster -y
+      esnode enforce -f thermal.yaml         the spelling of esnode-core
     """
     _apply(scope, profile_or_exit(file, named_file)[0], **options)
 

@@ -14,6 +14,7 @@ import click
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.text import echo, fitted, terminal_width
 from esnode.cli.simulated.render import history_document, history_rows, show_document, show_text
+from esnode.cli.simulated.replay import replay_command
 from esnode.cli.simulated.selection import (
     ALL,
     change,
@@ -155,6 +156,9 @@ def simulated() -> None:
     The machine's state is a file, so limits and load persist when the agent stops. GPU is an index,
     a UUID prefix, or "all". Only the agent sets power limits.
     """
+
+
+simulated.add_command(replay_command)
 
 
 @simulated.command("load", epilog=LOAD_EXAMPLES)

@@ -271,5 +271,6 @@ APP = AppReading(
     ),
     requests_running=3.0,
     requests_waiting=1.0,
+    progress_total=4096.0,
     absent=ABSENT,
 )

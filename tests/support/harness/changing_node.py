@@ -14,6 +14,7 @@ import pytest
 
 from esnode.drivers.nvml import NvmlDriver, slow_fields
 from esnode.metrics import AgentStats, MetricsView
+from esnode.metrics.model import ControlStats, PolicyStats
 from esnode.readings.app import AppReading, TokenCount
 from esnode.readings.events import XID
 from esnode.readings.sample import Reading, Sample, SourceStatus
@@ -180,6 +181,12 @@ class ChangingNode:
             agent=AgentStats(version="0.1.0", start_time_seconds=50.0, config_reloads_total=step),
             events=self._events(step, now),
             is_per_core=True,
+            control=ControlStats(
+                policy=PolicyStats(
+                    violations_total=((("hot", "GPU-GPU-1", "violation"), 2 * step),),
+                    enforced_total=((("hot", "GPU-GPU-1", "success"), step),),
+                )
+            ),
         )
 
     def _events(self, step: int, now: float) -> EventStats:

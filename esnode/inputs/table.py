@@ -1,0 +1,60 @@
+"""Reads typed rows from a CSV file, plain or gzip."""
+
+import csv
+import gzip
+import io
+import zlib
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TypeVar
+
+import msgspec
+
+from esnode.inputs.documents import decode_text
+from esnode.inputs.errors import BadDocument
+from esnode.inputs.limits import check_size
+
+Row = TypeVar("Row", bound=msgspec.Struct)
+
+TABLE_BYTES_MAX = 64 << 20
+
+
+def read_table(path: Path, kind: type[Row]) -> list[Row]:
+    """Return at least one row, ignoring columns that `kind` lacks. Raises `BadDocument`."""
+    text = _read_text(path)
+    delimiter = max(",;\t", key=text.lstrip().partition("\n")[0].count)
+    reader = csv.reader(io.StringIO(text), delimiter=delimiter, skipinitialspace=True)
+    lines = ([cell.strip() for cell in line] for line in reader)
+    try:
+        return _convert(filter(any, lines), kind)
+    except (csv.Error, msgspec.ValidationError, BadDocument) as error:
+        cause = str(error).replace(" - at `$.", " in column `")
+        raise BadDocument(f"line {reader.line_num or 1}: {cause}") from None
+
+
+def _convert(lines: Iterator[list[str]], kind: type[Row]) -> list[Row]:
+    header = [name.lower().replace(" ", "_") for name in next(lines, [])]
+    for field in msgspec.structs.fields(kind):
+        if not field.required <= header.count(field.encode_name) <= 1:
+            raise BadDocument(f"the header needs one column named {field.encode_name}")
+    rows = []
+    for cells in lines:
+        if len(cells) < len(header) or any(cells[len(header) :]):
+            raise BadDocument(f"has {len(cells)} columns; the header has {len(header)}")
+        rows.append(msgspec.convert(dict(zip(header, cells, strict=False)), kind, strict=False))
+    if not rows:
+        raise BadDocument("no rows follow the header")
+    return rows
+
+
+def _read_text(path: Path) -> str:
+    try:
+        with open(path, "rb") as file:
+            is_compressed = file.peek(2).startswith(b"\x1f\x8b")
+            data = (gzip.GzipFile(fileobj=file) if is_compressed else file).read(
+                TABLE_BYTES_MAX + 1
+            )
+    except (OSError, EOFError, zlib.error) as error:
+        raise BadDocument(getattr(error, "strerror", None) or f"is damaged: {error}") from None
+    check_size(len(data), TABLE_BYTES_MAX)
+    return decode_text(data)
