@@ -4,6 +4,7 @@ theme: readthedocs
 strict: true
 exclude_docs: |
   generate.py
+  screenshot.py
 nav:
   - Quick start: quickstart.md
   - Installing: operating/install.md
@@ -12,6 +13,7 @@ nav:
   - Dashboards and alerts: operating/monitoring.md
   - Platforms and support: platform-matrix.md
   - Running: operating/running.md
+  - Console: operating/console.md
   - Configuration: configuration.md
   - Input formats and limits: input.md
   - Metrics: metrics.md

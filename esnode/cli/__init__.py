@@ -176,7 +176,7 @@ def _options_of(command: click.Command | None) -> dict[str, bool]:
     invoke_without_command=True,
     places=COMMANDS,
     summaries=SUMMARIES,
-    unlisted=("daemon", "cli"),
+    unlisted=("daemon",),
     sections=SECTIONS,
     hints=HINTS,
     context_settings={"help_option_names": ["-h", "--help"]},

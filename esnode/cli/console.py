@@ -70,7 +70,7 @@ def console(
 
     \b
     esnode console
-    esnode console --screen power --readonly
+    esnode cli --screen power --readonly
     esnode console --agent http://node7:9100 --screen gpu --once
     """
     if not 0.2 <= refresh <= 300:
