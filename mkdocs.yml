@@ -23,6 +23,8 @@ nav:
   - Jobs: operating/jobs.md
   - Checkpoints: operating/checkpoints.md
   - Job migration: operating/moving.md
+  - Efficiency profiles: operating/policies.md
+  - Saving energy: operating/efficiency.md
   - Automatic control: operating/control.md
   - Simulated machines: operating/simulated.md
   - Replacing other exporters: operating/migrating.md

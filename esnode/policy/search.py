@@ -111,7 +111,9 @@ class PowerSearch:
             if energy_ratio < 1 and excess + self._margin(watts) <= 0:
                 best = watts
             is_binding = self.draw_watts(watts) >= BINDING_RATIO * watts
-            is_wasteful = energy_ratio > 1 + TOLERANCE_RATIO + self._margin(watts)
+            # A limit wastes energy only by slowing the job; draw also rises as a GPU warms up.
+            time_ratio = self._speed(best) / self._speed(watts)
+            is_wasteful = min(energy_ratio, time_ratio) > 1 + TOLERANCE_RATIO + self._margin(watts)
             if excess > max(self._allowance, TOLERANCE_RATIO) or (
                 is_binding and (excess > 0 or is_wasteful)
             ):
