@@ -38,6 +38,7 @@ Run the real cluster code in virtual time with seeded fault injection.
   python -m simulations run pauses --seeds 20 --json
   python -m simulations run power/chaos --seeds 60 --jobs 2
   python -m simulations run migration/storm --seeds 60
+  python -m simulations replay power-curves sweeps.csv --max-slowdown 10%
 
 For the options of power and migration scenarios, see `run power --help` and `run migration --help`.
 
@@ -51,6 +52,10 @@ def main(
 ) -> int:
     """Run the command and return its exit code."""
     words = list(sys.argv[1:] if arguments is None else arguments)
+    if words[:1] == ["replay"]:
+        from simulations import replay
+
+        return replay.main(words[1:])
     for word in words[1:] if words[:1] == ["run"] else ():
         prefix, _, name = word.partition("/")
         if prefix in _SIMULATORS and word not in scenarios:
@@ -69,8 +74,9 @@ def _parser() -> argparse.ArgumentParser:
         description=DESCRIPTION,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    commands = parser.add_subparsers(dest="command", required=True, metavar="list | run")
+    commands = parser.add_subparsers(dest="command", required=True, metavar="list | run | replay")
     commands.add_parser("list", help="list the scenarios")
+    commands.add_parser("replay", help="run the product on recorded data")
     run = commands.add_parser("run", help="run a scenario and print a report")
     run.add_argument("scenario", metavar="SCENARIO", help="a scenario name from `list`")
     run.add_argument("--nodes", metavar="N", default=str(_NODES), help=f"node count ({_NODES})")

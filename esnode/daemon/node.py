@@ -150,7 +150,6 @@ class Node:
                 jobs=self.work,
                 migration=self.moves,
                 cluster=self.peering,
-                make_driver=self._hardware.another_driver,
                 risk_scores=dict,
                 emit=partial(self._emit, "policy"),
             )

@@ -7,7 +7,6 @@ from cluster.base.structs import dataclass
 from esnode.config import Config
 from esnode.control.claimed_limits import ClaimedLimits
 from esnode.control.executor import ActionExecutor
-from esnode.drivers.base import GpuDriver
 from esnode.federation.service import ClusterService
 from esnode.migration.service import MigrationService
 from esnode.power.controller import PowerController
@@ -33,7 +32,6 @@ class PolicyDependencies:
     jobs: WorkloadManager
     migration: MigrationService
     cluster: ClusterService
-    make_driver: Callable[[], GpuDriver]
     risk_scores: Callable[[], Mapping[str, float]]
     """From 0 to 100, by GPU UUID."""
     emit: Callable[[str], None]

@@ -1,0 +1,38 @@
+"""`python -m simulations replay NAME FILE`: runs the product's decision code on recorded data."""
+
+import json
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+
+from esnode.inputs.errors import BadDocument
+from simulations.driver import OK, USAGE, Parser, emit
+from simulations.replay import power_curves
+
+REPLAYS = {"power-curves": power_curves}
+"""Each module has `add_arguments(parser)` and `replay(options)`."""
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run one replay and return the exit code."""
+    parser = Parser(prog="python -m simulations replay")
+    commands = parser.add_subparsers(dest="name", required=True)
+    for name, module in REPLAYS.items():
+        command = commands.add_parser(name, help=(module.__doc__ or "").partition("\n")[0])
+        command.add_argument("file", type=Path, metavar="FILE", help="CSV, plain or gzip")
+        command.add_argument("--json", action="store_true", help="print the result as JSON")
+        module.add_arguments(command)
+    options = parser.parse_args(arguments)
+    try:
+        result = REPLAYS[options.name].replay(options)
+    except BadDocument as error:
+        sys.stderr.write(f"simulations: {options.file}: {error}\n")
+        return USAGE
+    if options.json:
+        emit(json.dumps({"schema": f"esnode.replay_{options.name.replace('-', '_')}/1"} | result))
+        return OK
+    width = max(map(len, result))
+    for key, value in result.items():
+        shown = f"{value:.4g}" if isinstance(value, float) else "-" if value is None else value
+        emit(f"{key:<{width}}  {shown}")
+    return OK
