@@ -44,7 +44,7 @@ class Signal(NamedTuple):
 
 CPU = Signal("CPU", "cpu_util_percent", as_percent, "cpu_utilization_ratio")
 MEMORY = Signal("Memory", "mem_used_bytes", size, "memory_used_bytes")
-NODE_DRAW = Signal("Node draw", "node_power_watts", long_watts, "node_power_watts")
+NODE_DRAW = Signal("Draw", "node_power_watts", long_watts, "node_power_watts")
 GPU_UTIL = Signal("GPU util", "util_percent", as_percent, "gpu_utilization_ratio", fmean)
 GPU_DRAW = Signal("GPU avg", "power_watts", long_watts, "gpu_power_watts", fmean)
 GPU_HEAT = Signal("GPU max", "temperature_celsius", as_celsius, "gpu_temperature_celsius", max)

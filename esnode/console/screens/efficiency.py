@@ -11,6 +11,7 @@ from esnode.console.screens import charts
 from esnode.console.screens.common import few, node_draw
 from esnode.console.store import EFFICIENCY, POLICY, View
 from esnode.console.table import Table
+from esnode.console.theme import level_of
 from esnode.display import fields
 from esnode.display.cluster_text import find
 from esnode.display.columns import ALWAYS, Column
@@ -91,6 +92,7 @@ def _policies(view: View) -> Table:
         "Policies",
         _RULES,
         rules,
+        level=lambda rule: "ok" if rule["condition"] == "always" else level_of(rule["state"]),
         caption=f"mode: {policy['mode']}" if policy else "",
         empty=view.why_missing(query) or "No policy applies. Add one with `esnode apply`.",
         notes=few(policy.get("errors", [])) + few([policy["blocked"]] if rules else [], "info"),

@@ -14,11 +14,11 @@ TIMELINE = Query("/v1/cluster/timeline?limit=500", "esnode.cluster_events/", sec
 OWN_EVENTS = Query("/v1/cluster/events", "esnode.cluster_events/")
 _COLUMNS = (
     fields.text("UTC", lambda row: row["at"][5:19].replace("T", " "), keeps=1),
-    fields.age("AGE", "at"),
-    fields.text("NODE", lambda row: row.get("node", row["subject"])),
+    fields.age("AGE", "at", keeps=ALWAYS),
+    fields.text("NODE", lambda row: row.get("node", row["subject"]), keeps=ALWAYS),
     fields.text("EVENT", lambda row: what_and_why(row)[0], keeps=ALWAYS),
     fields.prose(
-        "DETAIL", lambda row: named_gpus(what_and_why(row)[1], {}), characters_min=28, keeps=ALWAYS
+        "DETAIL", lambda row: named_gpus(what_and_why(row)[1], {}), characters_min=16, keeps=ALWAYS
     ),
 )
 

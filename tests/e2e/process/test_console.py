@@ -182,3 +182,46 @@ def test_the_demo_opens_the_console(tmp_path_factory, flags, texts):
         terminal.press("q")
         terminal.sees("exit status 0")
     assert not list(folder.glob("esnode-demo-*"))
+
+
+PROFILE = """
+apiVersion: v1
+kind: EfficiencyProfile
+metadata: {name: busy, version: "1"}
+policies:
+  - name: hold-back
+    target: gpu_temp_celsius
+    condition: "> 10"
+    action: {type: throttle_power, parameters: {limit_watts: 300}}
+"""
+
+
+@pytest.fixture
+def loaded_node(tmp_path_factory):
+    """An agent with busy GPUs, its console, and a function that runs commands against it."""
+    folder = tmp_path_factory.mktemp("c")
+    (folder / "busy.yaml").write_text(PROFILE)
+    flags = "--hardware=simulated:h100x4 --scrape-interval=1s --enable-local-tsdb=true"
+    with (
+        running_agent(
+            folder, *flags.split(), "--enforcement-mode=enforce", "--control-settle=1s"
+        ) as agent,
+        console(folder, agent.state_dir) as terminal,
+    ):
+
+        def run(command):
+            done = run_esnode(folder, *command.split(), f"--state-dir={agent.state_dir}")
+            assert done.returncode == 0, done.stderr
+
+        terminal.sees("H100")
+        run(f"simulated load all 1.0 --pid {terminal.value('pane_pid')}")
+        yield agent, terminal, run
+
+
+def test_a_policy_and_its_cap_are_shown(loaded_node):
+    _, terminal, run = loaded_node
+    run("apply busy.yaml -y")
+    terminal.press("4")
+    terminal.sees("hold-back", "firing", "WORKLOAD")
+    terminal.press("p")
+    terminal.sees("SET BY", "300 W", "policy")

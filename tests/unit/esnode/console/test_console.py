@@ -219,3 +219,21 @@ def test_gaps_stay_gaps():
     assert area(list(trend.values), 8, 6, 1) == ["▁█   ▄"]
     assert resampled(list(trend.values), 3) == [8, None, 4]
     assert [part.text for part in bar(None, 5, 10)(10)] == ["-"]
+
+
+def test_incidents_and_the_factors_of_the_riskiest_gpu(backend):
+    incident = {
+        "timestamp_ms": 1, "ended_ms": None, "root_cause": "power_cap", "confidence": 0.9,
+        "details": "clocks fell", "gpu_indices": [0], "causes": [{"next_step": "Raise the cap."}],
+    }  # fmt: skip
+    risks = [
+        {"index": 0, "risk_score": None, "level": "unknown", "factors": [], "verdicts": []},
+        {"index": 1, "risk_score": 75, "level": "critical", "factors": ["ECC"], "verdicts": []},
+    ]
+    backend.documents["/status"] |= {"rca_events": [incident], "risk_assessments": risks}
+    lines = drawn(backend, "aiops", 66, 22)
+    assert "power_cap 90% clocks fell" in line_of(lines, "power_cap")
+    assert "Raise the cap." in line_of(lines, "Next step")
+    assert "✗ 1 75" in line_of(lines, "CRITICAL")
+    assert "0 - " in line_of(lines, "UNKNOWN")
+    assert "GPU 1" in line_of(lines, "ECC")
