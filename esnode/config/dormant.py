@@ -19,18 +19,6 @@ class DormantKeys(PolicyKeys):
     enable_ebpf: bool = key(False, BOOLEAN, "Collect through eBPF.", is_dormant=True)
     enable_rack_thermals: bool = key(False, BOOLEAN, "Collect rack sensors.", is_dormant=True)
     enable_mcp: bool = key(False, BOOLEAN, "Console toggle of esnode-core.", is_dormant=True)
-    enable_local_tsdb: bool = key(
-        False, BOOLEAN, "Store metrics in a local database.", is_dormant=True
-    )
-    local_tsdb_path: str | None = key(
-        None, ("PATH", values.parse_optional_text), "Path of the local database.", is_dormant=True
-    )
-    local_tsdb_retention_hours: float = key(
-        48.0, POSITIVE, "Retention period of the local database.", is_dormant=True
-    )
-    local_tsdb_max_disk_mb: float = key(
-        2048.0, POSITIVE, "Size limit of the local database.", is_dormant=True
-    )
     drivers: tuple[Mapping[str, object], ...] = key(
         (),
         ("TABLES", values.parse_tables),

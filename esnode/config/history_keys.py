@@ -1,0 +1,53 @@
+"""Keys of local history, AIOps and the Kubernetes API. Imported by `esnode --help`."""
+
+from cluster.base.structs import base_dataclass
+from esnode.config import values
+from esnode.config.schema import BOOLEAN, OPTIONAL_TEXT, PATH, POSITIVE, key
+
+_SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
+
+
+def _parse_api_url(value: object) -> str:
+    text = values.parse_text(value)
+    if text.lower() in ("auto", "none"):
+        return text.lower()
+    if not text.startswith("https://") or "@" in text:
+        raise values.BadValue("must be auto, none, or a URL such as https://HOST:6443")
+    return values.parse_url(text)
+
+
+@base_dataclass(frozen=True, slots=True, kw_only=True)
+class HistoryKeys:
+    """Settings for recording and analysing telemetry."""
+
+    enable_local_tsdb: bool = key(
+        False, BOOLEAN, "Record all metrics locally, for `esnode history` and /tsdb/export."
+    )
+    local_tsdb_path: str | None = key(
+        None,
+        ("PATH", values.parse_optional_text),
+        "Directory of the metrics history. Default: $XDG_DATA_HOME/esnode/tsdb, or "
+        "~/.local/share/esnode/tsdb.",
+    )
+    local_tsdb_retention_hours: float = key(48.0, POSITIVE, "Hours of metrics history to keep.")
+    local_tsdb_max_disk_mb: float = key(
+        2048.0, POSITIVE, "Size limit of the metrics history in MiB; the oldest data is deleted."
+    )
+    enable_aiops: bool = key(
+        True, BOOLEAN, "Find the causes of GPU slowdowns, and score each GPU's failure risk."
+    )
+    kubernetes_api_url: str = key(
+        "auto",
+        ("URL|auto|none", _parse_api_url),
+        "Kubernetes API server. auto uses the in-cluster address when the agent runs in a pod "
+        "with a service account token.",
+    )
+    kubernetes_token_path: str = key(
+        f"{_SERVICE_ACCOUNT}/token", PATH, "Bearer token file; read again for every request."
+    )
+    kubernetes_ca_path: str = key(
+        f"{_SERVICE_ACCOUNT}/ca.crt", PATH, "CA certificate of the Kubernetes API server."
+    )
+    kubernetes_node_name: str | None = key(
+        None, OPTIONAL_TEXT, "This node's name in Kubernetes. Default: $NODE_NAME or the hostname."
+    )

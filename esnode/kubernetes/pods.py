@@ -1,0 +1,127 @@
+"""Tracks this node's pods, and the events that disrupt them."""
+
+from collections import deque
+from collections.abc import Callable
+from datetime import datetime
+
+import trio
+
+from esnode.kubernetes.client import KubernetesClient, Object
+from esnode.kubernetes.reflector import Reflector
+from esnode.readings.pods import PodEvent
+
+RECENT_SECONDS = 30.0
+"""Listed events older than this cannot explain a new slowdown."""
+PENDING_MAX = 100
+_ROUTINE = ("Scheduled", "FailedScheduling", "Pulling", "Pulled", "Created", "Started")
+_DISRUPTIVE = ("Preempted", "Preempting", "Evicted", "TaintManagerEviction")
+"""Reasons that matter even in events of type Normal."""
+_GPU_RESOURCES = ("nvidia.com/", "amd.com/gpu", "gpu.intel.com/")
+
+
+class PodWatch:
+    """The pods bound to this node."""
+
+    def __init__(self, client: KubernetesClient, unix_clock: Callable[[], float]) -> None:
+        self.pods: dict[str, Object] = {}
+        """By UID."""
+        self._unix_clock = unix_clock
+        self._pending: deque[PodEvent] = deque(maxlen=PENDING_MAX)
+        on_node = f"spec.nodeName={client.settings.node_name}"
+        # The API cannot select events by node, so at least leave out the frequent ones.
+        notable = ",".join(["involvedObject.kind=Pod", *(f"reason!={name}" for name in _ROUTINE)])
+        self._reflectors = (
+            Reflector(client, "/api/v1/pods", on_node, self._on_pod, self._on_pods_listed),
+            Reflector(client, "/api/v1/events", notable, self._on_event),
+        )
+
+    @property
+    def error(self) -> str:
+        """Why pods or events are not being watched; otherwise empty."""
+        return next((reflector.error for reflector in self._reflectors if reflector.error), "")
+
+    async def run(self) -> None:
+        """Watch until cancelled."""
+        async with trio.open_nursery() as nursery:
+            for reflector in self._reflectors:
+                nursery.start_soon(reflector.run)
+
+    def drain_events(self) -> list[PodEvent]:
+        """Return the events since the previous call."""
+        events = list(self._pending)
+        self._pending.clear()
+        return events
+
+    def _on_pod(self, change: str, pod: Object) -> None:
+        uid = pod["metadata"]["uid"]
+        pod["metadata"].pop("managedFields", None)
+        previous = self.pods.pop(uid, pod)
+        for reason, _ in sorted(_disruptions(pod) - _disruptions(previous)):
+            self._report(pod, reason)
+        if change != "DELETED":
+            self.pods[uid] = pod
+
+    def _on_pods_listed(self, uids: set[str]) -> None:
+        self.pods = {uid: pod for uid, pod in self.pods.items() if uid in uids}
+
+    def _on_event(self, change: str, event: Object) -> None:
+        reason = event.get("reason", "Unknown")
+        if change == "DELETED" or not (event.get("type") == "Warning" or reason in _DISRUPTIVE):
+            return
+        if change == "LISTED" and self._unix_clock() - _last_seen(event) > RECENT_SECONDS:
+            return
+        target = event["involvedObject"]
+        for uid, pod in self.pods.items():
+            if _name(pod["metadata"]) == _name(target) and target.get("uid", uid) == uid:
+                self._report(pod, reason)
+
+    def _report(self, pod: Object, reason: str) -> None:
+        metadata = pod["metadata"]
+        self._pending.append(
+            PodEvent(
+                pod=_name(metadata),
+                uid=metadata["uid"],
+                reason=reason[:64],
+                uses_gpus=uses_gpus(pod),
+            )
+        )
+
+
+def uses_gpus(pod: Object) -> bool:
+    """Whether a pod requests a GPU from a device plugin."""
+    return any(
+        resource.startswith(_GPU_RESOURCES)
+        for container in pod["spec"]["containers"]
+        for resource in container.get("resources", {}).get("limits", {})
+    )
+
+
+def _name(reference: Object) -> str:
+    return f"{reference.get('namespace', 'default')}/{reference.get('name')}"
+
+
+def _last_seen(event: Object) -> float:
+    text = (
+        (event.get("series") or {}).get("lastObservedTime")
+        or event.get("lastTimestamp")
+        or event["metadata"]["creationTimestamp"]
+    )
+    return datetime.fromisoformat(text).timestamp()
+
+
+def _disruptions(pod: Object) -> set[tuple[str, str]]:
+    """Return (reason, occurrence) of evictions and crashes, which need not produce an Event."""
+    status = pod.get("status", {})
+    found = {
+        (condition.get("reason", "Evicted"), "")
+        for condition in status.get("conditions", ())
+        if (condition["type"], condition["status"]) == ("DisruptionTarget", "True")
+    }
+    if "deletionTimestamp" in pod["metadata"]:  # its containers are expected to be killed
+        return found
+    for container in status.get("containerStatuses", ()):
+        for state in ("state", "lastState"):
+            ended = container.get(state, {}).get("terminated", {})
+            if ended.get("exitCode"):
+                found.add((ended.get("reason", "Error"), str(ended.get("finishedAt"))))
+    return found
