@@ -122,6 +122,8 @@ SOURCES = {
     "rack_power": "this node's power ledger and caps",
     "jobs": "the jobs of this node",
     "control": "the automatic controllers",
+    "aiops": "root-cause analysis and risk scoring",
+    "history": "the local metrics history",
     "hardware": "EDAC, hwmon, NVMe drives, and kernel information",
     "rdma": "`/sys/class/infiniband`",
     "system": "`/etc/os-release`, `/proc/mdstat`, `/proc/schedstat`, sysfs (CPUs, DMI, watchdogs)",

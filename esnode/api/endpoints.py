@@ -68,6 +68,8 @@ class Endpoints:
     releasing: GpuReleaseManager
     settings: Callable[[], LoadedConfig] | None = None
     policies: PolicyService | None = None
+    add_views: Callable[[App], None] = lambda app: None
+    """Adds further read-only routes to both endpoints."""
     _control_app: App = field(init=False)
     _forwarded: ForwardedRequests = field(init=False)
 
@@ -86,6 +88,7 @@ class Endpoints:
         if self.policies is not None:
             add_policy_views(app, self.policies)
             add_policy_controls(app, self.policies)
+        self.add_views(app)
         self._control_app = app
         self._forwarded = serve_peers(app, self.moves, self.peering)
 
@@ -102,6 +105,7 @@ class Endpoints:
         add_guardrail_views(app, self.acting)
         add_migration_views(app, self.moves, self.work)
         add_event_views(app, self.events)
+        self.add_views(app)
         if self.policies is not None:
             add_policy_views(app, self.policies)
         if self.settings is not None:

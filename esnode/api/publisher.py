@@ -23,8 +23,10 @@ from esnode.metrics import (
     Renderer,
     served_metrics,
 )
+from esnode.metrics.model import AiopsStats, HistoryStats
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds
+from esnode.runtime.documents import Document
 from esnode.telemetry.events.counters import EventStats
 
 PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
@@ -54,6 +56,10 @@ class SnapshotPublisher:
         count_jobs: Callable[[], JobStats | None] = lambda: None,
         count_control: Callable[[], ControlStats | None] = lambda: None,
         count_events: Callable[[], EventStats | None] = lambda: None,
+        *,
+        count_aiops: Callable[[], AiopsStats | None] = lambda: None,
+        count_history: Callable[[], HistoryStats | None] = lambda: None,
+        more_status: Callable[[], Document] = dict,
     ) -> None:
         """The `count_*` callbacks are called during a scrape."""
         self._count_power = count_power
@@ -61,6 +67,9 @@ class SnapshotPublisher:
         self._count_control = count_control
         self._count_events = count_events
         self._count_cluster = count_cluster
+        self._count_aiops = count_aiops
+        self._count_history = count_history
+        self._more_status = more_status
         self._config = config
         self._counts = counts
         self._board = board
@@ -94,6 +103,7 @@ class SnapshotPublisher:
                         dropped_series=self._dropped.now,
                     )
                     | {"conditions": [condition.describe() for condition in conditions]}
+                    | self._more_status()
                 ),
             )
         )
@@ -108,6 +118,8 @@ class SnapshotPublisher:
                 jobs=self._count_jobs(),
                 control=self._count_control(),
                 events=self._count_events(),
+                aiops=self._count_aiops(),
+                history=self._count_history(),
                 dropped=self._dropped,
                 hostname=self._hostname,
                 is_per_core=self._config.metrics_per_core,

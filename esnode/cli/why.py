@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from cluster.base.structs import dataclass, replace
+from esnode.cli.aiops import fetch_results, format_incident
 from esnode.cli.audit import audit_folder, exit_if_unreadable, format_entry
 from esnode.cli.control import PATH, SCHEMA, evidence_text, verdict_line
 from esnode.cli.job.client import fetch_jobs
@@ -17,8 +18,10 @@ from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note
 from esnode.cli.shared.text import echo, fitted
 from esnode.display.gpu_names import named_gpus
+from esnode.workloads.references import refers_to
 
 if TYPE_CHECKING:
+    from esnode.client import AgentEndpoint
     from esnode.control.audit import AuditEntry
 
 
@@ -34,6 +37,7 @@ class _CurrentDecisions:
     is_job: bool = False
     gpu_indices: Mapping[str, int | None] = field(default_factory=dict)
     power_cap: dict[str, int] | None = None
+    slowdowns: tuple[dict[str, Any], ...] = ()
     remote_entries: "tuple[AuditEntry, ...]" = ()
     """The job's audit entries on other nodes; `file` is the node's name."""
 
@@ -50,7 +54,9 @@ class _CurrentDecisions:
 def why(
     ctx: click.Context, what: str, count: int, socket_path: str | None, *, as_json: bool
 ) -> None:
-    """Show the automatic decisions about WHAT: a job on any node, or a local GPU, pid or unit.
+    """Show the slowdowns of WHAT, with their causes, and the automatic decisions about it.
+
+    WHAT is a job on any node, or a local GPU, pid, pod or unit.
 
     \b
       esnode why GPU-1a2b
@@ -68,6 +74,9 @@ def why(
         note(f"{now.trouble}; showing the audit log only")
     else:
         now = _with_job(ctx, socket_path, what, now)
+        local = _slowdowns(control_endpoint(ctx, socket_path), now.meanings)
+        ordered = sorted((*now.slowdowns, *local), key=lambda incident: incident["timestamp_ms"])
+        now = replace(now, slowdowns=tuple(ordered[-count:]))
     folder = audit_folder(ctx)
     with exit_if_unreadable(folder):
         before = entries_about(folder, now.meanings, count)
@@ -78,6 +87,8 @@ def why(
     else:
         if now.power_cap:
             echo(power_cap_line(now.power_cap))
+        for incident in now.slowdowns:
+            echo(format_incident(incident))
         past = (
             f"{entry.file}: {format_entry(entry)}"
             if entry in now.remote_entries
@@ -86,7 +97,7 @@ def why(
         )
         for line in (*map(_line, now.decisions), *past):
             echo(fitted(named_gpus(line, now.gpu_indices)))
-    if not now.decisions and not before and not now.power_cap:
+    if not (now.decisions or before or now.power_cap or now.slowdowns):
         hint = f"; `esnode job explain {what}` explains its placement" if now.is_job else ""
         note(f"no decisions about {what} are active or recorded in {folder}{hint}")
         ctx.exit(EXIT_DEGRADED)
@@ -101,8 +112,25 @@ def _document(what: str, now: _CurrentDecisions, before: "list[AuditEntry]") -> 
         "trouble": now.trouble,
         "now": None if now.trouble else list(now.decisions),
         "power_cap": now.power_cap,
+        "rca_events": None if now.trouble else list(now.slowdowns),
         "before": [dict(one.fields) for one in before],
     }
+
+
+def _slowdowns(endpoint: "AgentEndpoint", names: tuple[str, ...]) -> list[dict[str, Any]]:
+    """Return a node's incidents that affect one of the named jobs or GPUs."""
+    from esnode.client import AgentRefused
+
+    try:
+        incidents = fetch_results(endpoint)["rca_events"]
+    except AgentRefused:  # AIOps is off, or the agent predates it
+        return []
+    return [
+        incident
+        for incident in incidents
+        if any(refers_to(name, incident["jobs"]) for name in names)
+        or any(uuid.startswith(names) for uuid in incident["gpus"])
+    ]
 
 
 def _line(one: dict[str, Any]) -> str:
@@ -150,6 +178,7 @@ def _with_job(
                     now,
                     decisions=(*now.decisions, *current),
                     remote_entries=(*now.remote_entries, *past),
+                    slowdowns=(*now.slowdowns, *_slowdowns(node.door, (job.id,))),
                     gpu_indices={**rules.get("gpu_indices", {}), **now.gpu_indices},
                 )
     return now

@@ -28,6 +28,7 @@ from esnode.control.status_conditions import NodeCondition, controller_condition
 from esnode.daemon.control_factory import make_executor
 from esnode.daemon.controller import Controller
 from esnode.daemon.event_factory import make_events
+from esnode.daemon.insights import Insights
 from esnode.daemon.migration_factory import make_migration_service
 from esnode.daemon.power_factory import make_power_controller
 from esnode.daemon.workload_factory import make_local_controllers, make_workloads
@@ -134,6 +135,11 @@ class Node:
         )  # fmt: skip
         self._conditions: tuple[NodeCondition, ...] = ()
         self.acting.more["conditions"] = lambda: [found.describe() for found in self._conditions]
+        self.insights = Insights(
+            loaded.config, environment, state_folder=self._state_path, cache=self._cache,
+            cluster=self.peering, power=self.power, work=self.work, hardware_events=self.events,
+        )  # fmt: skip
+        self.moves.seeker.placer.risk_scores = self.insights.risk_scores
         self.policies = self._make_policies()
         self._controllers = self._make_controllers()
         self._endpoints = self._make_endpoints()
@@ -150,7 +156,7 @@ class Node:
                 jobs=self.work,
                 migration=self.moves,
                 cluster=self.peering,
-                risk_scores=dict,
+                risk_scores=self.insights.risk_scores,
                 emit=partial(self._emit, "policy"),
             )
         )
@@ -185,6 +191,7 @@ class Node:
                 observe=lambda snapshot: self.peering.publish(partial(self._own_state, snapshot)),
                 status=lambda: cluster_stats(self.peering),
             ),
+            **self.insights.controllers(),
         }
 
     def _make_endpoints(self) -> Endpoints:
@@ -198,6 +205,7 @@ class Node:
             events=self.events,
             settings=lambda: replace(self._loaded, config=self.config),
             policies=self.policies,
+            add_views=self.insights.add_routes,
             releasing=GpuReleaseManager(
                 self._hardware.access, self._state_path, self.power.means.read_boot_id,
                 partial(self._emit, "gpu"),
@@ -214,6 +222,9 @@ class Node:
             self._controllers["jobs"].status,
             self._controllers["control"].status,
             self.events.stats,
+            count_aiops=self.insights.aiops_stats,
+            count_history=self.insights.history_stats,
+            more_status=self.insights.status,
         )
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -376,13 +387,15 @@ class Node:
         self.peering.events.add(kind, kind, reason=line)
 
     def _emit_job_event(self, kind: str, job: Job, line: str) -> None:
-        self.peering.events.add("job", job.name, reason=f"{kind}: {line}")
+        self.peering.events.add("job", job.name, reason=f"{kind}: {line}", jobs=(job.name, job.id))
+        if self.insights.aiops:
+            self.insights.aiops.job_changed(job)
         self.moves.hear(kind)
 
     def _emit_migration_event(self, kind: str, job_id: JobId, line: str) -> None:
         job = self.work.book.get(job_id)
         name = job_id if job is None else job.name or job_id
-        self.peering.events.add("job", name, reason=f"{kind}: {line}")
+        self.peering.events.add("job", name, reason=f"{kind}: {line}", jobs=(name, job_id))
         self.moves.hear(kind)
 
     def _show_latest(self) -> None:

@@ -77,12 +77,15 @@ class ClusterEvents:
         before: str | None = None,
         after: str | None = None,
         reason: str = "",
+        jobs: Sequence[str] = (),
     ) -> Document:
         """Append an event and wake subscribers."""
         self._number += 1
+        now = self._unix_clock()
         event: Document = {
             "id": self._number,
-            "at": utc_text(self._unix_clock()),
+            "at": utc_text(now),
+            "unix_seconds": round(now, 3),
             "kind": kind,
             "subject": subject,
             "subject_id": None if subject_id is None else subject_id.hex(),
@@ -90,6 +93,7 @@ class ClusterEvents:
             "before": before,
             "after": after,
             "reason": reason,
+            "jobs": list(jobs),
         }
         self._events.append(event)
         changed, self._changed = self._changed, trio.Event()

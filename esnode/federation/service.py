@@ -228,7 +228,11 @@ class ClusterService:
         self.counts[kind] = self.counts.get(kind, 0) + 1
         if event["reason"] == "refuted":
             self.counts["refuted"] = self.counts.get("refuted", 0) + 1
-        shown = {name: value for name, value in event.items() if value and name not in ("id", "at")}
+        shown = {
+            name: value
+            for name, value in event.items()
+            if value and name not in ("id", "at", "unix_seconds")
+        }
         log.info("cluster_event", **{f"event_{name}": value for name, value in shown.items()})
 
     def name_of(self, node_id: NodeId) -> str:

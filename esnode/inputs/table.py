@@ -37,11 +37,14 @@ def _convert(lines: Iterator[list[str]], kind: type[Row]) -> list[Row]:
     for field in msgspec.structs.fields(kind):
         if not field.required <= header.count(field.encode_name) <= 1:
             raise BadDocument(f"the header needs one column named {field.encode_name}")
+    # An empty cell is empty text, or an unknown number.
+    blanks = {field.encode_name: "" for field in msgspec.structs.fields(kind) if field.type is str}
     rows = []
     for cells in lines:
         if len(cells) < len(header) or any(cells[len(header) :]):
             raise BadDocument(f"has {len(cells)} columns; the header has {len(header)}")
-        rows.append(msgspec.convert(dict(zip(header, cells, strict=False)), kind, strict=False))
+        row = {name: cell or blanks.get(name) for name, cell in zip(header, cells, strict=False)}
+        rows.append(msgspec.convert(row, kind, strict=False))
     if not rows:
         raise BadDocument("no rows follow the header")
     return rows

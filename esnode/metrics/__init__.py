@@ -12,6 +12,7 @@ from esnode.metrics.events import EVENTS
 from esnode.metrics.gpu import GPU
 from esnode.metrics.gpu_detail import GPU_DETAIL
 from esnode.metrics.host import HOST
+from esnode.metrics.insights import INSIGHTS
 from esnode.metrics.jobs import JOBS
 from esnode.metrics.machine import MACHINE
 from esnode.metrics.model import (
@@ -62,6 +63,7 @@ METRICS: tuple[Metric, ...] = (
     *JOBS,
     *CONTROL,
     *POLICY,
+    *INSIGHTS,
     DROPPED,
 )
 """Every canonical family, in the order in which it is served and documented."""

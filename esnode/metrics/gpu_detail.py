@@ -138,6 +138,7 @@ GPU_DETAIL = (
         ("gpu_nvlinks", "gauge", "Number of NVLinks.", detail(lambda d: len(d.links) or None)),
         ("gpu_nvlinks_active", "gauge", "Number of active NVLinks.", detail(_active_links)),
         ("gpu_fabric_problems", "gauge", "Number of fault types reported by the fabric manager.", detail(_fabric_problems)),
+        ("gpu_sram_threshold_exceeded", "gauge", "1 if uncorrectable SRAM errors exceed the vendor's threshold for returning the GPU.", detail(lambda d: d.is_sram_threshold_exceeded)),
         ("gpu_page_retirement_pending", "gauge", "1 if memory pages will be retired at the next reset.", detail(lambda d: d.is_retirement_pending)),
     ),
     *_family(("uuid", "severity"), ("gpu_pcie_errors_total", "counter", "Errors that the GPU's PCIe port reported: correctable, nonfatal, fatal.", detail_each(lambda d: [((one.severity,), one.errors_total) for one in d.pcie_errors]))),

@@ -164,6 +164,25 @@ class ControlStats:
     """By controller."""
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AiopsStats:
+    """Results of root-cause analysis and risk scoring."""
+
+    detections_total: tuple[Sample, ...] = ()
+    """By cause and confidence."""
+    risk_scores: tuple[Sample, ...] = ()
+    """By GPU UUID."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HistoryStats:
+    """The outcome of the last write to the local history."""
+
+    error: str = ""
+    size_bytes: int | None = None
+    dropped_count: int | None = None
+
+
 @dataclass(slots=True, kw_only=True)
 class DroppedSeries:
     """Counts of series dropped by the cardinality limit, by family name.
@@ -208,6 +227,8 @@ class MetricsView:
     """None if no controllers are running."""
     events: EventStats | None = None
     """None if events are not watched."""
+    aiops: AiopsStats | None = None
+    history: HistoryStats | None = None
     dropped: DroppedSeries = field(default_factory=DroppedSeries)
     """Counted by the renderer."""
     hostname: str = ""

@@ -1,5 +1,6 @@
 """Implements the migration peer interface on top of gossip, certificates and streams."""
 
+import socket
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -52,6 +53,15 @@ class ClusterPeers:
 
     def others(self) -> tuple[PeerNode, ...]:
         """Return all known peers that may run jobs, sorted by id."""
+        return tuple(peer for peer in self.members() if WORK in self._roles_of(peer.node_id))
+
+    def own_name(self) -> str:
+        """Return this node's name, or the hostname outside a cluster."""
+        own = self.own()
+        return socket.gethostname().lower() if own is None else own.name
+
+    def members(self) -> tuple[PeerNode, ...]:
+        """Return all known peers, sorted by id."""
         host = self._host()
         if host is None:
             return ()
@@ -61,7 +71,6 @@ class ClusterPeers:
         return tuple(
             _neighbour(member, is_mate=member.rack == rack, free=free)
             for member in sorted(view.gossip.members, key=lambda one: one.node_id)
-            if WORK in self._roles_of(member.node_id)
         )
 
     def has_others(self) -> bool:

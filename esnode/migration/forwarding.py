@@ -38,7 +38,7 @@ _JOB_PATH = re.compile(
     r"/v1/jobs/([0-9a-z]+)(/(stop|resume|move|logs|explain|options|trace|audit))?(\?[\w=&%]*)?",
     re.ASCII,
 )
-_PUBLIC_PATH = re.compile(r"/v1/(migrations|control/rules|jobs/[0-9a-z]+/whereabouts)")
+_PUBLIC_PATH = re.compile(r"/v1/(aiops|migrations|control/rules|jobs/[0-9a-z]+/whereabouts)")
 
 
 @dataclass(slots=True, eq=False)

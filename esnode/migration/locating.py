@@ -7,10 +7,9 @@ from collections.abc import Iterable
 from typing import Annotated, Any
 
 import msgspec
-import trio
 
-from esnode.migration.listing import AT_ONCE
-from esnode.migration.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.migration.fanout import ask_all
+from esnode.migration.peers import MigrationPeers, PeerNode
 from esnode.runtime.times import utc_text
 from esnode.workloads.job import Job, Phase
 
@@ -18,8 +17,6 @@ LOCATE = "job-locate"
 """The RPC kind. The request is the search text, the response a JSON list of `JobRecord`."""
 SCHEMA = "esnode.job_locations/1"
 MATCHES_MAX = 50
-NODE_SECONDS = 4.0
-ALL_SECONDS = 15.0
 
 
 class JobRecord(msgspec.Struct, frozen=True, kw_only=True):
@@ -65,31 +62,10 @@ async def locate(
 ) -> dict[str, Any]:
     """Search every node; the document also names the nodes that did not respond."""
     found = [(own, record) for record in matching(jobs, text)]
-    peers = neighbours.others()
-    errors = {peer.node_id: "timed out" if peer.is_here else "down" for peer in peers}
-    limiter = trio.CapacityLimiter(AT_ONCE)
-
-    async def search(peer: PeerNode) -> None:
-        async with limiter:
-            with trio.move_on_after(NODE_SECONDS):
-                try:
-                    reply = await neighbours.ask(
-                        peer.node_id, LOCATE, text.encode(errors="replace")
-                    )
-                    records = msgspec.json.decode(reply, type=list[JobRecord])
-                except PeerRequestFailed as failed:
-                    errors[peer.node_id] = "needs an upgrade" if failed.is_refused else str(failed)
-                except (msgspec.DecodeError, ValueError, RecursionError):
-                    errors[peer.node_id] = "invalid reply"
-                else:
-                    del errors[peer.node_id]
-                    found.extend((peer, record) for record in records[:MATCHES_MAX])
-
-    with trio.move_on_after(ALL_SECONDS):
-        async with trio.open_nursery() as nursery:
-            for peer in peers:
-                if peer.is_here:
-                    nursery.start_soon(search, peer)
+    replies, unreachable = await ask_all(
+        neighbours, neighbours.others(), LOCATE, text.encode(errors="replace"), list[JobRecord]
+    )
+    found += [(peer, record) for peer, records in replies for record in records[:MATCHES_MAX]]
     return {
         "schema": SCHEMA,
         "node": own.node_id.hex(),
@@ -97,5 +73,5 @@ async def locate(
             {**msgspec.to_builtins(record), "node": node.node_id.hex(), "node_name": node.name}
             for node, record in found
         ],
-        "unreachable": {neighbours.name_of(node): error for node, error in errors.items()},
+        "unreachable": unreachable,
     }

@@ -393,6 +393,15 @@ class PowerDevices:
             shows = self._ranges[device].maximum_watts
         return max([shows, *(watts for until, watts in self._peaks.get(device, []) if until > now)])
 
+    def limit_source(self, device: str) -> str:
+        """Return what determines a limit: ``rack``, ``thermal``, ``policy`` or ``other``."""
+        if device not in self._ranges or self._set_by(device) != "esnode":
+            return "other"
+        claim = self.lowest_claim(device)
+        if claim and self.cap_watts is None:
+            return claim.source.text
+        return self._limited_by(device) or "rack"
+
     def _limited_by(self, device: str) -> str | None:
         claim, enforced = arbitrate(self._claims_on(device)), self._enforced(device)
         return claim.source.text if claim and enforced and claim.watts <= enforced else None

@@ -135,6 +135,8 @@ class GpuDetail:
     """(scope, watts); the scope is ``module`` (a superchip's GPU and CPU) or ``memory``."""
     is_retirement_pending: bool | None = None
     """Whether pages will be retired at the next reset."""
+    is_sram_threshold_exceeded: bool | None = None
+    """Whether uncorrectable SRAM errors qualify the GPU for return."""
     remap_banks: tuple[tuple[str, int], ...] = ()
     """(spare rows left: ``max``, ``high``, ``partial``, ``low``, ``none``; banks of memory)."""
     neighbours: tuple[GpuNeighbour, ...] = ()

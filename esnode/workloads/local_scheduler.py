@@ -29,7 +29,7 @@ from esnode.workloads.preemption import (
 from esnode.workloads.scheduler.decide import Decision, Placed, Preempt, decide, explain_places
 from esnode.workloads.scheduler.decide import Waiting as NoPlace
 from esnode.workloads.scheduler.filters import fit, gpu_refusal, reserve_free_resources
-from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity, release
+from esnode.workloads.scheduler.machine import RISKY_SCORE, GpuCapacity, NodeCapacity, release
 from esnode.workloads.scheduler.packing import level_of
 from esnode.workloads.scheduler.patience import NodeSpeed
 from esnode.workloads.scheduler.preemption import Preemption, PreemptionHistory, PreemptionPolicy
@@ -49,6 +49,8 @@ class LocalScheduler:
     boot_id: Callable[[], str]
     refusals: Callable[[], Mapping[str, str]] = dict
     """GPUs that accept no new jobs, with reasons."""
+    risk_scores: Callable[[], Mapping[str, int]] = dict
+    """Failure risk by GPU UUID."""
     why_held_back: Callable[[], Mapping[JobId, str]] = dict
     """Jobs that must not start locally, such as migrating jobs, with reasons."""
     pace_elsewhere: Callable[[JobId], NodeSpeed] = lambda _: NodeSpeed()
@@ -164,6 +166,8 @@ class LocalScheduler:
         # Ignore future timestamps, which predate a backward clock step.
         freed = {uuid: at for uuid, at in self._freed.items() if at <= now}
         ages = {gpu.uuid: gpu.age_seconds or 0.0 for gpu in snapshot.gpus}
+        risky = {uuid for uuid, score in self.risk_scores().items() if score >= RISKY_SCORE}
+        gpus = [replace(gpu, is_risky=True) if gpu.uuid in risky else gpu for gpu in machine.gpus]
         return replace(
             machine,
             # Reservations cannot be preempted.
@@ -177,7 +181,7 @@ class LocalScheduler:
             ),
             gpus=tuple(
                 _as_idle(gpu) if now - ages[gpu.uuid] < freed.get(gpu.uuid, 0.0) else gpu
-                for gpu in machine.gpus
+                for gpu in gpus
             ),
         )
 

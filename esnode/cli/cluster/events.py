@@ -4,19 +4,23 @@ import json
 import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
+from urllib.parse import urlencode
 
 import click
 
-from esnode.cli.shared.context import wants_color
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail, wants_color
 from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
 from esnode.cli.shared.since import is_since, parse_since
-from esnode.cli.shared.text import UNKNOWN, echo, echo_colored, table_row, terminal_width
+from esnode.cli.shared.text import echo, echo_colored, table_row, terminal_width
 from esnode.display.cluster_text import Painter, cell_text, colored, cut, figure, plain
+from esnode.display.events import what_and_why
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint, ServerSentEvent
 
 PATH = "/v1/cluster/events"
+TIMELINE_PATH = "/v1/cluster/timeline"
+TIMELINE_SECONDS = 30.0
 SCHEMA = "esnode.cluster_events/"
 RECONNECT_SECONDS = (0.5, 1.0, 2.0, 5.0)
 """Reconnect delays; the last one repeats."""
@@ -31,18 +35,32 @@ RECONNECT_SECONDS = (0.5, 1.0, 2.0, 5.0)
 )
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_events/1); with "
               "--follow one event a line.")  # fmt: skip
+@click.option("--node", metavar="NODE", help="Only events about this node.")
+@click.option("--job", metavar="JOB", help="Only events about this job, by name or id.")
 @click.pass_context
 @exits_on_error
-def events(ctx: click.Context, follow: bool, since: str | None, as_json: bool) -> None:
+def events(
+    ctx: click.Context,
+    follow: bool,
+    since: str | None,
+    as_json: bool,
+    node: str | None = None,
+    job: str | None = None,
+) -> None:
     """List or follow cluster events.
 
-    --follow reconnects when the agent restarts. Ctrl-C exits.
+    With --since TIME, --node or --job, the stored events of all nodes are merged; the exit code is
+    1 if a node did not answer. Otherwise, and with --follow, the events are those that this agent
+    has seen since it started. --follow reconnects when the agent restarts.
 
     \b
     esnode cluster events --since 1h
+    esnode cluster events --job train
     esnode cluster events --follow
     esnode cluster events --follow --json --since 41
     """
+    from esnode.client import request_document
+
     after, start = None, None
     if since is not None:
         try:
@@ -51,6 +69,8 @@ def events(ctx: click.Context, follow: bool, since: str | None, as_json: bool) -
             start = parse_since(since)
     if after is not None and after < 0:
         raise click.BadParameter("an event id cannot be negative", param_hint="'--since'")
+    if (node or job) and (follow or after is not None):
+        raise click.UsageError("--node and --job cannot be combined with --follow or an event id")
     endpoint = query_endpoint(ctx)
     rows = EventLines(colored if wants_color(ctx) else plain, terminal_width())
     if follow:
@@ -61,7 +81,12 @@ def events(ctx: click.Context, follow: bool, since: str | None, as_json: bool) -
         except KeyboardInterrupt:
             return
     else:
-        _list(endpoint, after, start, rows, as_json=as_json)
+        if start is not None or node or job:
+            document = _fetch_timeline(endpoint, start, node, job)
+        else:
+            document = request_document(endpoint, PATH, schema=SCHEMA)
+        _list(endpoint, document, after, start, rows, as_json=as_json)
+        _report_missing(ctx, document, node)
 
 
 class EventLines:
@@ -98,34 +123,50 @@ class EventLines:
 def _cells(event: Mapping[str, Any]) -> tuple[str, str, str, str]:
     at = cell_text(event.get("at"))
     when = f"{at[:10]} {at[11:19]}" if len(at) >= 19 else at
-    what, why = _what_and_why(event)
+    what, why = what_and_why(event)
     return when, cell_text(event.get("node", event.get("subject"))), what, why
 
 
-def _what_and_why(event: Mapping[str, Any]) -> tuple[str, str]:
-    kind, reason = cell_text(event.get("kind")), cell_text(event.get("reason"))
-    if kind == "job":
-        step, _, why = reason.partition(": ")
-        return f"job {cell_text(event.get('subject'))} {step}", why
-    why = "" if reason == UNKNOWN else reason
-    before, after = event.get("before"), event.get("after")
-    if after is None:
-        return kind, why
-    change = cell_text(after) if before is None else f"{cell_text(before)} -> {cell_text(after)}"
-    return change if kind in ("member", "self") else f"{kind} {change}", why
+def _fetch_timeline(
+    endpoint: "AgentEndpoint", start: float | None, node: str | None, job: str | None
+) -> dict[str, Any]:
+    """Fetch the stored events of all nodes."""
+    from esnode.client import AgentRefused, request_document
+
+    query = urlencode({"since": start or 0, "node": node or "", "job": job or ""}, errors="replace")
+    try:
+        return request_document(
+            endpoint, f"{TIMELINE_PATH}?{query}", schema=SCHEMA, timeout_seconds=TIMELINE_SECONDS
+        )
+    except AgentRefused as error:
+        if error.status != 404 or node or job:
+            raise
+    note("warning: the agent is too old to query other nodes; showing its own events")
+    return request_document(endpoint, PATH, schema=SCHEMA)
+
+
+def _report_missing(ctx: click.Context, document: Mapping[str, Any], node: str | None) -> None:
+    """Name the nodes whose events are incomplete."""
+    unreachable = document.get("unreachable", {})
+    if node and not document["events"] and node not in (*document["nodes"], *unreachable):
+        fail(f"unknown node {node!r}; `esnode cluster ls` lists the nodes", code=EXIT_USAGE)
+    if truncated := document.get("truncated"):
+        note(f"warning: older events of {', '.join(truncated)} are omitted; use --node or --job")
+    for name, reason in unreachable.items():
+        note(f"warning: {name} did not answer ({reason}); its events are missing")
+    if unreachable:
+        ctx.exit(EXIT_DEGRADED)
 
 
 def _list(
     endpoint: "AgentEndpoint",
+    document: dict[str, Any],
     after: int | None,
     start: float | None,
     rows: EventLines,
     *,
     as_json: bool,
 ) -> None:
-    from esnode.client import request_document
-
-    document = request_document(endpoint, PATH, schema=SCHEMA)
     with parsing_response(endpoint.shown):
         shown = [
             one

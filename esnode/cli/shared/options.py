@@ -99,7 +99,7 @@ def exits_on_error(command: Callable[P, R]) -> Callable[P, R]:
 
 def _explained(error: "AgentRefused") -> str:
     if error.status == 404 and not error.code:
-        return f"{error}; the agent is too old to support clusters: update it"
+        return f"{error}; the agent is too old for this command: update it"
     return str(error)
 
 

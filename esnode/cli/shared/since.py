@@ -10,7 +10,7 @@ from esnode.inputs.quantities import parse_seconds
 from esnode.runtime.clock import unix_seconds
 
 
-def parse_since(text: str) -> float:
+def parse_since(text: str, option: str = "--since") -> float:
     """Parse an age (``1h``) or an ISO 8601 time (UTC by default) into a Unix time."""
     try:
         if re.match(r"\d{4}-\d\d-", text):
@@ -22,7 +22,7 @@ def parse_since(text: str) -> float:
         problem = str(error)
     except ValueError:
         problem = "is not a valid time; write e.g. 2026-11-30T12:00:00Z"
-    raise click.BadParameter(f"{shortened(text)!r} {problem}", param_hint="'--since'")
+    raise click.BadParameter(f"{shortened(text)!r} {problem}", param_hint=repr(option))
 
 
 def is_since(at: object, start: float | None) -> bool:

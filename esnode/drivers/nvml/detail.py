@@ -119,6 +119,7 @@ def read_detail(
             if values.get(what)  # parts without this scope may answer with success and 0
         ),
         is_retirement_pending=_read_retirement(fields),
+        is_sram_threshold_exceeded=_read_sram_threshold(fields),
         remap_banks=_read_remap_banks(fields),
         neighbours=_read_neighbours(fields, memory, others),
         instances=instances,
@@ -182,6 +183,14 @@ def _read_retirement(fields: NvmlFieldReader) -> bool | None:
         "is_retirement_pending", pynvml.nvmlDeviceGetRetiredPagesPendingStatus, fields.handle
     )
     return None if pending is None else bool(pending)
+
+
+def _read_sram_threshold(fields: NvmlFieldReader) -> bool | None:
+    status = pynvml.c_nvmlEccSramErrorStatus_v1_t()
+    function = pynvml.nvmlDeviceGetSramEccErrorStatus
+    if fields.take("is_sram_threshold_exceeded", function, fields.handle, byref(status)) is None:
+        return None
+    return bool(status.bThresholdExceeded)
 
 
 def _read_remap_banks(fields: NvmlFieldReader) -> tuple[tuple[str, int], ...]:

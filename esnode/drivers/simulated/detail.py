@@ -71,6 +71,7 @@ def read_detail(gpu: Gpu, machine: Machine, *, has_instances: bool) -> GpuDetail
         if is_joined
         else None,
         is_retirement_pending=False,
+        is_sram_threshold_exceeded=False,
         remap_banks=(("max", BANKS), ("high", 0), ("partial", 0), ("low", 0), ("none", 0)),
         neighbours=tuple(_neighbours(gpu, machine)),
         instances=_instances(gpu, part, done_ratio) if has_instances and gpu.mig_profiles else None,

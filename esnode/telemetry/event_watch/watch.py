@@ -87,6 +87,8 @@ class EventWatch:
         self._changed = trio.Event()
         self._kept = StoredEventState()
         self._is_closed = False
+        self.restored = trio.Event()
+        """Set once the persisted events and faults are loaded."""
         self.trouble = ""
         """The current persistence error, or empty."""
         clocks = means.clocks
@@ -102,6 +104,7 @@ class EventWatch:
         if not has_state:
             self._folder = None
         await trio.to_thread.run_sync(self._remember)
+        self.restored.set()
         try:
             async with trio.open_nursery() as nursery:
                 for source in self._sources:

@@ -4,6 +4,9 @@ from collections.abc import Collection, Mapping
 
 from cluster.base.structs import dataclass, replace
 
+RISKY_SCORE = 40
+"""Placement avoids GPUs from this failure risk score on."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuCapacity:
@@ -38,6 +41,8 @@ class GpuCapacity:
     """Jobs above this priority can preempt the holder; None if not preemptible or unknown."""
     foreign: str = ""
     """External users of the GPU, such as ``python3 (pid 812, alice)``."""
+    is_risky: bool = False
+    """Flagged by its failure risk score; used only if the other GPUs do not suffice."""
     margin_celsius: float | None = None
     """Headroom to the thermal slowdown threshold."""
     draw_watts: float | None = None

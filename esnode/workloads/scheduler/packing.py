@@ -2,10 +2,11 @@
 
 Prefers one NVLink island, then one PCIe switch, one NUMA node, one model, and finally any GPUs.
 Ties go to the choice that leaves the largest whole islands, then the coolest GPUs, then the lowest
-indexes.
+indexes. GPUs with a high failure risk come last.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
+from itertools import product
 
 from cluster.base.structs import dataclass
 from esnode.workloads.scheduler.machine import GpuCapacity
@@ -84,10 +85,12 @@ def packings(
         return
     before = stranded_count(free, every)
     seen: dict[tuple[str, ...], None] = {}
-    for level, key in LEVELS.items():
+    safe = [gpu for gpu in free if not gpu.is_risky]
+    pools = (safe, free) if len(safe) < len(free) else (free,)
+    for pool, (level, key) in product(pools, LEVELS.items()):
         found = [
             tuple(_pick(group, count, _FINER[level]))
-            for group in _groups(free, key)
+            for group in _groups(pool, key)
             if len(group) >= count
         ]
         if len(found) > 1:

@@ -35,6 +35,7 @@ TERMS: dict[str, Term] = {
     "stranded": Term(unit="GPUs", weight=0.3, least_span=4.0, is_less_better=True),
     "to be moved": Term(unit="GiB", weight=0.5, least_span=1.0, is_less_better=True),
     "flaps": Term(unit="", weight=0.5, least_span=1.0, is_less_better=True),
+    "failure risk": Term(unit="GPUs", weight=1.0, least_span=1.0, is_less_better=True),
 }
 """Tuned with the placement benchmark so that work per watt decides between similar nodes."""
 
@@ -53,6 +54,10 @@ class Candidate:
     machine: NodeCapacity
     fitted: Fit
     raw: Raw
+
+    def value(self, term: int) -> float | None:
+        """Return a term's raw value; unknown if the caller gave fewer values than `TERMS` has."""
+        return self.raw[term] if term < len(self.raw) else None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -97,6 +102,7 @@ def candidate(need: ResourceRequest, machine: NodeCapacity, fitted: Fit) -> Cand
             float(fitted.packing.stranded_change_count),
             _moved_gib(need, machine),
             machine.flap_score,
+            float(sum(gpu.is_risky for gpu in gpus)),
         ),
     )
 
@@ -106,7 +112,7 @@ def scores(need: ResourceRequest, candidates: Sequence[Candidate]) -> list[float
     totals = [0.0] * len(candidates)
     for number, (name, term) in enumerate(TERMS.items()):
         weight = _weight(need, name, term)
-        for place, ratio in enumerate(_normalised([one.raw[number] for one in candidates], term)):
+        for place, ratio in enumerate(_normalised([one.value(number) for one in candidates], term)):
             totals[place] += weight * ratio
     return totals
 
@@ -122,7 +128,7 @@ def explain(need: ResourceRequest, candidates: Sequence[Candidate]) -> tuple[Ter
     """Every term of every candidate, the best candidate first."""
     totals = scores(need, candidates)
     columns = [
-        _normalised([one.raw[number] for one in candidates], term)
+        _normalised([one.value(number) for one in candidates], term)
         for number, term in enumerate(TERMS.values())
     ]
     order = sorted(
@@ -132,7 +138,7 @@ def explain(need: ResourceRequest, candidates: Sequence[Candidate]) -> tuple[Ter
         TermRow(
             node=candidates[place].machine.node,
             term=name,
-            raw=candidates[place].raw[number],
+            raw=candidates[place].value(number),
             unit=term.unit,
             normalised_ratio=columns[number][place],
             weight=_weight(need, name, term),

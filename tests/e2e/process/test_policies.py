@@ -137,7 +137,6 @@ def test_clock_limits_through_nvml(folder):
 
 
 def test_failure_risk_and_backtest(folder):
-    pytest.importorskip("esnode.aiops", reason="needs local history and failure risk scores")
     with policy_agent(
         folder, "--enable-local-tsdb=true", f"--local-tsdb-path={folder}/db"
     ) as agent:

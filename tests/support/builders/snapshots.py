@@ -14,7 +14,7 @@ from esnode.metrics import (
     MetricsView,
     RackPowerStats,
 )
-from esnode.metrics.model import PolicyStats
+from esnode.metrics.model import AiopsStats, HistoryStats, PolicyStats
 from esnode.readings.events import GpuFault
 from esnode.readings.sample import SourceStatus
 from esnode.readings.snapshot import (
@@ -323,6 +323,10 @@ def rich_view(snapshot: Snapshot | None = None) -> MetricsView:
         jobs=JOB_STATS,
         control=CONTROL_STATS,
         events=EVENT_STATS,
+        aiops=AiopsStats(
+            detections_total=((("NetworkLatency", "0.8"), 2),), risk_scores=((("GPU-0",), 15),)
+        ),
+        history=HistoryStats(size_bytes=4096, dropped_count=0),
         dropped=DroppedSeries(total={"esnode_filesystem_size_bytes": 3}),
         hostname="node-07",
         is_per_core=True,

@@ -57,6 +57,7 @@ class StandInNvml:
         """Handles that are registered in an event set."""
         self.gpm_samples: dict[int, dict[int, float]] = {}
         """What was measured, by the number of the sample: those that are not freed yet."""
+        self.is_sram_threshold_exceeded = False
         self._symbols: dict[str, _Symbol] = {}
 
     def __getattr__(self, name: str) -> "_Symbol":

@@ -133,6 +133,11 @@ def _histogram(library: Any, handle: object, reference: Any) -> int:
     return SUCCESS
 
 
+def _sram_status(library: Any, handle: object, reference: Any) -> int:
+    reference._obj.bThresholdExceeded = library.is_sram_threshold_exceeded
+    return SUCCESS
+
+
 LIBRARY_CALLS: dict[str, Callable[..., int]] = {
     "nvmlGpmSampleAlloc": _alloc,
     "nvmlGpmSampleFree": _free,
@@ -152,6 +157,7 @@ LIBRARY_CALLS: dict[str, Callable[..., int]] = {
     ),
     "nvmlDeviceGetGpuFabricInfoV": _fabric,
     "nvmlDeviceGetRowRemapperHistogram": _histogram,
+    "nvmlDeviceGetSramEccErrorStatus": _sram_status,
 }
 """Functions whose first argument is no device, or that need to know other devices."""
 

@@ -160,7 +160,7 @@ def test_an_older_agent_is_exit_code_3_and_to_be_updated(
     result = machine.run(*words)
 
     assert result.exit_code == 3
-    assert "the agent is too old to support clusters: update it" in result.output
+    assert "the agent is too old for this command: update it" in result.output
     assert len(result.output.splitlines()) == 1
 
 

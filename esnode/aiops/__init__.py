@@ -1,0 +1,1 @@
+"""Root-cause analysis of GPU slowdowns, and GPU failure risk."""

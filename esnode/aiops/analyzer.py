@@ -1,0 +1,169 @@
+"""Turns a stream of observations into incidents. No I/O; replays drive this same code."""
+
+import math
+from bisect import insort
+from collections import deque
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from esnode.aiops import dips
+from esnode.aiops.dips import Symptom
+from esnode.aiops.model import Cause, Finding, GpuSample, Incident, Observation
+from esnode.aiops.ranking import Dip, rank
+from esnode.aiops.throttling import is_at_limit
+
+HISTORY_SECONDS = 300.0
+BASELINE_SECONDS_MIN = 20.0
+SUSTAIN_SECONDS = 14.5
+"""15 s, less timer jitter."""
+SAMPLES_MIN = 3
+EVIDENCE_SECONDS = 45.0
+"""An unexplained dip waits this long for slowly polled counters, or for its job to end."""
+REPEAT_SECONDS = 600.0
+"""Unexplained dips that recur within this time are phases of the workload."""
+INCIDENTS_MAX = 100
+
+
+@dataclass(slots=True)
+class _Track:
+    """The state of one GPU."""
+
+    since_seconds: float
+    """Earlier samples belong to another workload or performance level."""
+    pending: Dip | None = None
+    reported: list[tuple[Dip, Incident]] = field(default_factory=list)
+    unexplained_at_seconds: float = -math.inf
+
+
+class Analyzer:
+    """Detects dips, explains them, and tracks them until they end."""
+
+    def __init__(self, incidents: Iterable[Incident] = ()) -> None:
+        self.incidents = deque(incidents, maxlen=INCIDENTS_MAX)
+        """Oldest first."""
+        self._history: list[Observation] = []
+        self._tracks: dict[str, _Track] = {}
+        self._new: list[Incident] = []
+
+    def observe(self, now: Observation) -> list[Incident]:
+        """Process the next observation and return the incidents that it starts."""
+        history = self._history
+        if history and now.at_seconds - history[-1].at_seconds > HISTORY_SECONDS:
+            history.clear()
+        history.append(now)
+        while len(history) > 4 * SAMPLES_MIN and self._age(history[0]) > HISTORY_SECONDS:
+            del history[0]
+        self._new = []
+        self._tracks = {uuid: self._tracks.get(uuid) or _Track(now.at_seconds) for uuid in now.gpus}
+        older = sum(self._age(past) >= SUSTAIN_SECONDS for past in history)
+        split = max(0, min(older - 1, len(history) - SAMPLES_MIN))
+        for uuid, track in self._tracks.items():
+            if all(uuid in past.gpus for past in history[split:]):
+                self._update(uuid, track, split)
+        ongoing = [incident for track in self._tracks.values() for _, incident in track.reported]
+        for incident in self.incidents:
+            if incident.ended_ms is None and incident not in ongoing:
+                incident.ended_ms = max(
+                    incident.timestamp_ms, int(history[split].unix_seconds * 1000)
+                )
+        return self._new
+
+    def _age(self, past: Observation) -> float:
+        return self._history[-1].at_seconds - past.at_seconds
+
+    def _update(self, uuid: str, track: _Track, split: int) -> None:
+        """Compare the observations from `split` on with those before."""
+        start = self._history[split]
+        recent = [past.gpus[uuid] for past in self._history[split:]]
+        ongoing = [pair for pair in track.reported if not _is_over(pair[0], recent)]
+        if len(ongoing) < len(track.reported):
+            track.reported, track.since_seconds = ongoing, start.at_seconds
+        if track.pending is None:
+            track.pending = self._detect(uuid, track, split, recent)
+        if track.pending is not None and self._resolve(track, track.pending, recent):
+            track.pending, track.since_seconds = None, start.at_seconds
+
+    def _detect(self, uuid: str, track: _Track, split: int, recent: list[GpuSample]) -> Dip | None:
+        start = self._history[split]
+        earlier = [past for past in self._history[:split] if past.at_seconds >= track.since_seconds]
+        if not earlier:
+            return None
+        previous, dip = earlier[-1].gpus[uuid], None
+        is_long = start.at_seconds - earlier[0].at_seconds >= BASELINE_SECONDS_MIN
+        if is_long and len(earlier) >= SAMPLES_MIN:
+            baseline = dips.typical([past.gpus[uuid] for past in earlier])
+            if found := dips.sustained(baseline, recent):
+                level = dips.typical(recent)
+                dip = Dip(uuid=uuid, start=start, baseline=baseline, level=level, symptoms=found)
+        was_idle = all(dips.is_idle(past.gpus[uuid]) for past in earlier[-SAMPLES_MIN:])
+        if was_idle or not dips.is_same_work(previous, recent[0]):
+            track.since_seconds = start.at_seconds
+        return dip
+
+    def _resolve(self, track: _Track, dip: Dip, recent: list[GpuSample]) -> bool:
+        """Report or dismiss a dip; return False to wait for more evidence."""
+        has_ended = _has_ended(dip, recent[-1])
+        causes = rank(dip, self._history, events_only=has_ended)
+        if causes[0].cause is Cause.UNKNOWN:
+            if has_ended or _is_load_change(dip):
+                return True
+            if self._age(dip.start) < EVIDENCE_SECONDS and not _is_over(dip, recent):
+                return False
+            previous, track.unexplained_at_seconds = (
+                track.unexplained_at_seconds,
+                dip.start.at_seconds,
+            )
+            if dip.start.at_seconds - previous < REPEAT_SECONDS:
+                return True
+        track.reported.append((dip, self._report(dip, causes)))
+        return True
+
+    def _report(self, dip: Dip, causes: list[Finding]) -> Incident:
+        """Start an incident, or add the GPU to that of its workload's other GPUs."""
+        at_ms = int(dip.start.unix_seconds * 1000)
+        for incident in self.incidents:
+            if (
+                incident.ended_ms is None
+                and (incident.jobs, incident.causes[0].cause)
+                == (dip.baseline.jobs, causes[0].cause)
+                and abs(incident.timestamp_ms - at_ms) <= EVIDENCE_SECONDS * 1000
+            ):
+                break
+        else:
+            incident = Incident(
+                timestamp_ms=at_ms,
+                gpus=[],
+                gpu_indices=[],
+                jobs=dip.baseline.jobs,
+                causes=causes,
+                symptom=dips.describe(dip.symptoms, dip.baseline, dip.level),
+            )
+            self.incidents.append(incident)
+            self._new.append(incident)
+        if dip.uuid not in incident.gpus:
+            incident.gpus.append(dip.uuid)
+            if dip.baseline.index is not None:
+                insort(incident.gpu_indices, dip.baseline.index)
+        return incident
+
+
+def _has_ended(dip: Dip, now: GpuSample) -> bool:
+    """Whether the workload is gone, or is idle without a sign that it has work to do."""
+    if now.is_lost:
+        return False
+    has_work = now.is_batch or bool(now.requests)
+    return not dips.is_same_work(dip.baseline, now) or (dips.is_idle(now) and not has_work)
+
+
+def _is_load_change(dip: Dip) -> bool:
+    """Whether an unexplained dip is what heavier kernels or unreported demand look like."""
+    if dip.symptoms == {Symptom.CLOCK}:
+        return is_at_limit(dip.level)
+    return Symptom.TOKENS in dip.symptoms and dip.level.requests is None
+
+
+def _is_over(dip: Dip, recent: list[GpuSample]) -> bool:
+    return all(
+        _has_ended(dip, sample) or not dip.symptoms & dips.symptoms(dip.baseline, sample, 0.5)
+        for sample in recent
+    )

@@ -1,0 +1,107 @@
+"""Compares a GPU's recent samples with its own baseline."""
+
+from collections.abc import Sequence
+from enum import Enum
+from statistics import median
+from typing import Any
+
+from cluster.base.structs import replace
+from esnode.aiops.model import GpuSample
+from esnode.readings.gpu import HARMFUL_THROTTLE_REASONS
+
+BUSY_RATIO = 0.5
+IDLE_RATIO = 0.1
+UTILIZATION_DROP = 0.2
+"""Absolute: 20 percentage points."""
+SPEED_DROP = 0.15
+"""Relative, for clocks and tokens per second."""
+DEMAND_DROP = 0.1
+_MEASURES = (
+    "utilization_ratio", "clock_hertz", "tokens_per_second", "requests", "draw_watts", "limit_watts"
+)  # fmt: skip
+
+
+class Symptom(Enum):
+    """What dropped."""
+
+    UTILIZATION = "utilization"
+    CLOCK = "clock"
+    TOKENS = "tokens"
+    LOST = "lost"
+
+
+def typical(samples: Sequence[GpuSample]) -> GpuSample:
+    """Return the last sample, with each measure replaced by its median."""
+    medians: dict[str, Any] = {}
+    for name in _MEASURES:
+        known = [value for sample in samples if (value := getattr(sample, name)) is not None]
+        medians[name] = median(known) if 2 * len(known) > len(samples) else None
+    return replace(samples[-1], **medians)
+
+
+def fell(before: float | None, now: float | None, ratio: float) -> bool:
+    """Whether both values are known, and the second is lower by more than the ratio."""
+    return before is not None and now is not None and now < before * (1 - ratio)
+
+
+def is_idle(sample: GpuSample) -> bool:
+    """Whether the GPU is known to do no work."""
+    return sample.utilization_ratio is not None and sample.utilization_ratio < IDLE_RATIO
+
+
+def is_same_work(before: GpuSample, now: GpuSample) -> bool:
+    """Whether one of the earlier workloads or processes is still there, as far as is known."""
+    return (not before.jobs or not set(before.jobs).isdisjoint(now.jobs)) and (
+        not before.pids or not before.pids.isdisjoint(now.pids)
+    )
+
+
+def symptoms(baseline: GpuSample, sample: GpuSample, scale: float = 1.0) -> set[Symptom]:
+    """Return the measures that are below the baseline by `scale` times their threshold."""
+    if is_idle(baseline) or baseline.is_lost:
+        return set()
+    if sample.is_lost:
+        return {Symptom.LOST}
+    found = set()
+    before, now = baseline.utilization_ratio, sample.utilization_ratio
+    if before is not None and now is not None and before >= BUSY_RATIO:
+        if before - now > UTILIZATION_DROP * scale:
+            found.add(Symptom.UTILIZATION)
+        # A lightly loaded GPU lowers its clock by design.
+        is_loaded = now >= BUSY_RATIO or not HARMFUL_THROTTLE_REASONS.isdisjoint(
+            sample.throttle_reasons or ()
+        )
+        if is_loaded and fell(baseline.clock_hertz, sample.clock_hertz, SPEED_DROP * scale):
+            found.add(Symptom.CLOCK)
+    if fell(baseline.tokens_per_second, sample.tokens_per_second, SPEED_DROP * scale):
+        found.add(Symptom.TOKENS)
+    return found
+
+
+def sustained(baseline: GpuSample, samples: Sequence[GpuSample]) -> set[Symptom]:
+    """Return the symptoms that every sample shows and that fewer requests do not explain."""
+    found = set.intersection(*(symptoms(baseline, sample) for sample in samples))
+    if found and has_less_demand(baseline, typical(samples)):
+        found -= {Symptom.UTILIZATION, Symptom.TOKENS}
+    return found
+
+
+def has_less_demand(baseline: GpuSample, now: GpuSample) -> bool:
+    """Whether an inference server has fewer requests than before."""
+    return fell(baseline.requests, now.requests, DEMAND_DROP)
+
+
+def describe(found: set[Symptom], before: GpuSample, now: GpuSample) -> str:
+    """Describe the symptoms with their values."""
+    measures = (
+        (Symptom.TOKENS, "throughput", "tokens_per_second", 1, " tokens/s"),
+        (Symptom.UTILIZATION, "utilization", "utilization_ratio", 100, "%"),
+        (Symptom.CLOCK, "clock", "clock_hertz", 1e-6, " MHz"),
+    )
+    parts = [
+        f"{name} fell from {getattr(before, field) * scale:,.0f} to "
+        f"{getattr(now, field) * scale:,.0f}{unit}"
+        for symptom, name, field, scale, unit in measures
+        if symptom in found
+    ]
+    return ", ".join(parts) or "stopped responding"

@@ -1,0 +1,80 @@
+"""Feeds snapshots and events to root-cause analysis and risk scoring. No I/O."""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping, Sequence
+
+from cluster.base.structs import dataclass
+from esnode.aiops import signals
+from esnode.aiops.analyzer import Analyzer
+from esnode.aiops.model import Cause, GpuSample, Incident, Observation, Signal, Temperature
+from esnode.aiops.ranking import LEAD_SECONDS
+from esnode.aiops.rates import CounterRates
+from esnode.aiops.risk import GpuRecord
+from esnode.aiops.risk_tracker import Assessment, RiskTracker
+from esnode.aiops.sampling import sample_gpus
+from esnode.readings.pods import PodEvent
+from esnode.readings.snapshot import Snapshot
+from esnode.telemetry.events.state import HardwareEvent
+from esnode.workloads.job import Job
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Context:
+    """What the agent knows beyond telemetry."""
+
+    unix_seconds: float
+    jobs: Sequence[Job] = ()
+    """Those with processes on this node."""
+    stopped_jobs: Sequence[Job] = ()
+    """Asked to stop since the previous update."""
+    hardware_events: Sequence[HardwareEvent] = ()
+    """All that are retained."""
+    pod_events: Sequence[PodEvent] = ()
+    rack: Mapping[str, Temperature] | None = None
+    limit_source: Callable[[str], str]
+
+
+class Engine:
+    """The analysis state of one node."""
+
+    def __init__(self, records: dict[str, GpuRecord], incidents: Iterable[Incident] = ()) -> None:
+        self.analyzer = Analyzer(incidents)
+        self.risk = RiskTracker(records)
+        self.assessments: list[Assessment] = []
+        self.detections: Counter[Cause] = Counter()
+        self._rates = CounterRates()
+        self._event_counts: dict[int, int] = {}
+        self._previous: Mapping[str, GpuSample] = {}
+
+    def update(self, snapshot: Snapshot, context: Context) -> list[Incident]:
+        """Analyse a snapshot and return the new incidents."""
+        self._rates.next_round()
+        gpus = sample_gpus(snapshot, context.jobs, context.limit_source, self._rates)
+        incidents = self.analyzer.observe(
+            Observation(
+                at_seconds=snapshot.taken_at_seconds,
+                unix_seconds=context.unix_seconds,
+                gpus=gpus,
+                signals=(
+                    *signals.telemetry_signals(snapshot, self._rates),
+                    *self._event_signals(context),
+                ),
+                rack=context.rack,
+            )
+        )
+        self._previous = gpus
+        self.detections.update(incident.causes[0].cause for incident in incidents)
+        self.assessments = self.risk.update(snapshot, context.hardware_events, context.unix_seconds)
+        return incidents
+
+    def _event_signals(self, context: Context) -> list[Signal]:
+        """Attribute new events by the previous samples: an evicted pod has left its GPUs by now."""
+        found = [signal for job in context.stopped_jobs for signal in signals.stop_signals(job)]
+        for pod_event in context.pod_events:
+            found += signals.pod_signals(pod_event, self._previous)
+        for event in context.hardware_events:
+            is_recent = context.unix_seconds - event.last_at_unix_seconds < 2 * LEAD_SECONDS
+            if is_recent and self._event_counts.get(event.id) != event.events_total:
+                found += signals.hardware_signals(event, self._previous)
+        self._event_counts = {event.id: event.events_total for event in context.hardware_events}
+        return found

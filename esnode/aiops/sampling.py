@@ -1,0 +1,86 @@
+"""Joins GPU readings with the workloads and inference servers that use each GPU."""
+
+from collections.abc import Callable, Iterable, Sequence
+
+from esnode.aiops.model import GpuSample
+from esnode.aiops.rates import CounterRates
+from esnode.readings.app import AppReading, display_url
+from esnode.readings.snapshot import Snapshot
+from esnode.workloads.job import Job
+from esnode.workloads.metering import metrics_urls_of
+
+
+def sample_gpus(
+    snapshot: Snapshot, jobs: Sequence[Job], limit_source: Callable[[str], str], rates: CounterRates
+) -> dict[str, GpuSample]:
+    """Return a sample for each GPU that has been read or is lost. `jobs` are the running ones."""
+    endpoints = snapshot.app.endpoints
+    speeds = {server.endpoint: _token_rate(server, snapshot, rates) for server in endpoints}
+    claimed = _endpoints(jobs)
+    unowned = [server for server in endpoints if not server.of and server.endpoint not in claimed]
+    samples = {}
+    for gpu in snapshot.gpus:
+        if (reading := gpu.reading) is None:
+            if gpu.is_up is False:
+                samples[gpu.uuid] = GpuSample(index=gpu.index, is_lost=True)
+            continue
+        own = [job for job in jobs if gpu.uuid in job.gpus]
+        external = [] if own else [job for job in snapshot.gpu_jobs.jobs if job.uuid == gpu.uuid]
+        names = [name for job in own for name in (job.name, job.id)]
+        names += [
+            name
+            for job in external
+            for name in (job.pod and f"{job.namespace}/{job.pod}", job.job_id)
+            if name
+        ]
+        urls = _endpoints(own)
+        servers = [server for server in endpoints if server.endpoint in urls or server.of in names]
+        servers = servers if servers or own else unowned
+        is_scheduled = bool(own) or any(job.kind in ("slurm", "hpc") for job in external)
+        samples[gpu.uuid] = GpuSample(
+            index=gpu.index,
+            utilization_ratio=reading.utilization_ratio,
+            clock_hertz=reading.clock_sm_hertz or reading.clock_graphics_hertz,
+            tokens_per_second=_total(speeds[server.endpoint] for server in servers),
+            requests=_total(map(_requests, servers)),
+            temperature_celsius=reading.temperature_celsius,
+            throttle_reasons=reading.throttle_reasons,
+            draw_watts=reading.power_watts,
+            limit_watts=reading.power_limit_enforced_watts,
+            limit_source=limit_source(gpu.uuid),
+            # Names from cgroups and mapping files need not be valid UTF-8.
+            jobs=tuple(name.encode(errors="replace").decode() for name in dict.fromkeys(names)),
+            pids=frozenset(process.pid for process in reading.processes or ()),
+            is_batch=is_scheduled and all(_requests(server) is None for server in servers),
+        )
+    return samples
+
+
+def _endpoints(jobs: Iterable[Job]) -> set[str]:
+    return set(map(display_url, metrics_urls_of(jobs)))
+
+
+def _token_rate(server: AppReading, snapshot: Snapshot, rates: CounterRates) -> float | None:
+    """Return generated tokens per second; prompt tokens arrive in bursts."""
+    total = _total(count.tokens_total for count in server.tokens if count.kind != "prompt")
+    if total is None:
+        return None
+    read_at = (
+        source.last_success_at_seconds
+        for source in snapshot.sources
+        if source.target == server.endpoint
+    )
+    return rates.update(
+        server.endpoint, server, total, next(read_at, None) or snapshot.taken_at_seconds
+    )
+
+
+def _requests(server: AppReading) -> float | None:
+    running = server.requests_running
+    return None if running is None else running + (server.requests_waiting or 0.0)
+
+
+def _total(values: Iterable[float | None]) -> float | None:
+    """Return the sum; None if there are no values or one is unknown."""
+    listed = list(values)
+    return sum(filter(None, listed)) if listed and None not in listed else None

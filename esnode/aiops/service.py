@@ -1,0 +1,196 @@
+"""Runs the analysis in the agent: gathers its context, announces results and persists them."""
+
+import math
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import msgspec
+import structlog
+import trio
+
+from cluster.base.structs import dataclass
+from esnode.aiops.engine import Context, Engine
+from esnode.aiops.model import CONFIDENCE, Incident, Temperature
+from esnode.aiops.reports import Report
+from esnode.aiops.risk_tracker import Assessment
+from esnode.aiops.state_file import State, StateFile
+from esnode.federation.condition_flags import OVERHEATING, THERMAL_SLOWDOWN
+from esnode.federation.events import ClusterEvents
+from esnode.metrics.model import AiopsStats
+from esnode.migration.cluster_peers import ClusterPeers
+from esnode.power.controller import PowerController
+from esnode.power.dependencies import NoPowerHardware
+from esnode.readings.snapshot import Snapshot
+from esnode.runtime.clock import unix_seconds
+from esnode.runtime.documents import Document
+from esnode.telemetry.event_watch import EventWatch
+from esnode.workloads.job import LIVE, Job
+from esnode.workloads.manager import WorkloadManager
+
+if TYPE_CHECKING:
+    from esnode.kubernetes.pods import PodWatch
+
+log = structlog.get_logger("esnode.aiops")
+
+INTERVAL_SECONDS_MIN = 2.0
+SAVE_SECONDS = 300.0
+"""New incidents and changed scores are saved at once."""
+SUMMARY_INCIDENTS = 20
+"""Incidents in `/status` and in replies to peers."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AiopsDependencies:
+    """The parts of the agent that the analysis reads."""
+
+    state_folder: Path
+    interval_seconds: float
+    work: WorkloadManager
+    power: PowerController
+    hardware_events: EventWatch
+    timeline: ClusterEvents
+    peers: ClusterPeers
+    pods: "PodWatch | None"
+
+
+class AiopsService:
+    """The AIOps controller."""
+
+    def __init__(self, deps: AiopsDependencies) -> None:
+        self._deps = deps
+        self._file = StateFile(deps.state_folder)
+        self._engine = Engine({})
+        self._due_seconds = math.inf
+        self._stopped_jobs: dict[str, Job] = {}
+        self._changed = trio.Event()
+
+    async def run(self) -> None:
+        """Restore the state, start the analysis, and save the state when it changes."""
+        state = await trio.to_thread.run_sync(self._file.load, abandon_on_cancel=True)
+        engine = self._engine = Engine(state.gpus, state.incidents)
+        await self._deps.hardware_events.restored.wait()  # else open faults would look repaired
+        self._due_seconds = -math.inf
+        while True:
+            with trio.move_on_after(SAVE_SECONDS):
+                await self._changed.wait()
+            self._changed = trio.Event()
+            state = State(gpus=engine.risk.records, incidents=list(engine.analyzer.incidents))
+            await trio.to_thread.run_sync(
+                self._file.save, msgspec.json.encode(state), abandon_on_cancel=True
+            )
+
+    def observe(self, snapshot: Snapshot) -> None:
+        """Analyse a snapshot if one is due."""
+        engine = self._engine
+        if snapshot.taken_at_seconds < self._due_seconds or not (
+            snapshot.gpus or engine.assessments
+        ):
+            return
+        interval = max(INTERVAL_SECONDS_MIN, self._deps.interval_seconds)
+        self._due_seconds = snapshot.taken_at_seconds + interval - 0.5
+        assessments, ongoing = engine.assessments, self._ongoing_count()
+        try:
+            incidents = engine.update(snapshot, self._context())
+        except Exception:  # the analysis is advisory, and must never stop power control
+            log.exception("aiops_failed")
+            self._due_seconds += SAVE_SECONDS
+            return
+        self._announce(incidents, assessments)
+        if incidents or assessments != engine.assessments or ongoing != self._ongoing_count():
+            self._changed.set()
+
+    def job_changed(self, job: Job) -> None:
+        """Note a stop request, which may be over before the next analysis."""
+        if job.stop is not None and job.is_live:
+            self._stopped_jobs |= dict.fromkeys(job.gpus, job)
+
+    def risk_scores(self) -> dict[str, int]:
+        """Return the known scores by GPU UUID."""
+        return {
+            gpu.gpu_id: gpu.risk_score
+            for gpu in self._engine.assessments
+            if gpu.risk_score is not None
+        }
+
+    def stats(self) -> AiopsStats:
+        """Return the figures for `/metrics`."""
+        detections = self._engine.detections
+        return AiopsStats(
+            detections_total=tuple(
+                ((str(cause), f"{confidence:.1f}"), detections[cause])
+                for cause, confidence in CONFIDENCE.items()
+            ),
+            risk_scores=tuple(((uuid,), score) for uuid, score in self.risk_scores().items()),
+        )
+
+    def report(self, *, is_summary: bool = False) -> Report:
+        """Return this node's results, newest incident first."""
+        pods = self._deps.pods
+        problems = {
+            "Kubernetes pod events are unavailable": pods.error if pods else "",
+            "Risk history is not persisted": self._file.error,
+        }
+        incidents = list(reversed(self._engine.analyzer.incidents))
+        return Report(
+            incidents=incidents[:SUMMARY_INCIDENTS] if is_summary else incidents,
+            assessments=self._engine.assessments,
+            warnings=[f"{what}: {why}" for what, why in problems.items() if why],
+        )
+
+    def status(self) -> Document:
+        """Return the fields of `/status`."""
+        report = self.report(is_summary=True)
+        return {
+            "rca_events": [incident.describe() for incident in report.incidents],
+            "risk_assessments": msgspec.to_builtins(report.assessments),
+        }
+
+    def _ongoing_count(self) -> int:
+        return sum(incident.ended_ms is None for incident in self._engine.analyzer.incidents)
+
+    def _context(self) -> Context:
+        deps = self._deps
+        jobs = deps.work.book.held(*LIVE)
+        stopped, self._stopped_jobs = self._stopped_jobs, {}
+        return Context(
+            unix_seconds=unix_seconds(),
+            jobs=jobs,
+            stopped_jobs=(*stopped.values(), *(job for job in jobs if job.stop is not None)),
+            hardware_events=deps.hardware_events.after(0),
+            pod_events=deps.pods.drain_events() if deps.pods else (),
+            rack=self._rack_temperatures(),
+            limit_source=self._limit_source,
+        )
+
+    def _limit_source(self, uuid: str) -> str:
+        hardware = self._deps.power.hardware
+        return (
+            "other"
+            if isinstance(hardware, NoPowerHardware)
+            else hardware.devices.limit_source(uuid)
+        )
+
+    def _rack_temperatures(self) -> dict[str, Temperature]:
+        return {
+            peer.name: Temperature(
+                celsius=state.temperature_max_celsius,
+                draw_watts=state.gpu_draw_watts,
+                is_overheating=OVERHEATING in state.flags or THERMAL_SLOWDOWN in state.flags,
+            )
+            for peer in self._deps.peers.members()
+            if peer.is_here and (state := peer.state) and state.temperature_max_celsius is not None
+        }
+
+    def _announce(self, incidents: list[Incident], previous: list[Assessment]) -> None:
+        timeline = self._deps.timeline
+        for incident in incidents:
+            gpus, top = ",".join(map(str, incident.gpu_indices)), incident.causes[0]
+            text = f"GPU {gpus} {incident.symptom}: {top.evidence}"
+            log.warning("gpu_slowdown", cause=str(top.cause), detail=text)
+            timeline.add("rca", "rca", after=str(top.cause), reason=text, jobs=incident.jobs)
+        levels = {gpu.gpu_id: gpu.level for gpu in previous}
+        for gpu in self._engine.assessments:
+            before = levels.get(gpu.gpu_id, "unknown")
+            if before != gpu.level and "unknown" not in (before, gpu.level):
+                text = "; ".join([f"GPU {gpu.index} scores {gpu.risk_score}", *gpu.factors])
+                timeline.add("risk", gpu.gpu_id, before=before, after=gpu.level, reason=text)

@@ -1,0 +1,117 @@
+"""Explains a low GPU clock: heat, and how far it extends, or a power limit, and who set it."""
+
+from collections.abc import Iterator, Mapping, Sequence
+
+from esnode.aiops.dips import fell
+from esnode.aiops.model import Cause, Finding, GpuSample, Observation, Temperature
+from esnode.readings.gpu import SW_POWER_CAP
+from esnode.readings.thermal_severity import FIXED, SLOWDOWN_BITS
+
+WARMING_CELSIUS = 8.0
+"""A rise of this much without more power draw means worse cooling."""
+_LIMIT_SOURCES = {
+    "rack": (
+        "the rack's power budget",
+        "Run `esnode power explain`; raise the budget or power priority, or migrate the job.",
+    ),
+    "policy": ("an efficiency policy", "Run `esnode policy status`."),
+    "other": ("a program other than esnode", "Look for `nvidia-smi -pl`, DCGM or a BMC power cap."),
+}
+_UNKNOWN_SOURCE = ("an unknown source", "Run `esnode power status` and `nvidia-smi -q -d POWER`.")
+
+
+def is_thermally_throttled(sample: GpuSample) -> bool:
+    """Whether heat limits the clock; judged by temperature if the driver gives no reasons."""
+    if sample.throttle_reasons is None:
+        return (sample.temperature_celsius or 0.0) >= FIXED.warm_celsius
+    return any(reason in sample.throttle_reasons for reason in SLOWDOWN_BITS)
+
+
+def is_at_limit(sample: GpuSample) -> bool:
+    """Whether the power limit holds the GPU back."""
+    if SW_POWER_CAP in (sample.throttle_reasons or ()):
+        return True
+    draw, limit = sample.draw_watts, sample.limit_watts
+    return draw is not None and limit is not None and draw >= 0.95 * limit
+
+
+def clock_findings(
+    uuid: str, before: GpuSample, history: Sequence[Observation]
+) -> Iterator[Finding]:
+    """Yield the reasons why a GPU's clock is now lower than `before`."""
+    now = history[-1].gpus[uuid]
+    gpu = f"GPU {uuid if now.index is None else now.index}"
+    reasons = now.throttle_reasons or ()
+    is_lowered = fell(before.limit_watts, now.limit_watts, 0.02) and is_at_limit(now)
+    is_cooled = is_lowered and now.limit_source == "thermal"
+    if is_cooled or is_thermally_throttled(now):
+        how = (
+            f"is capped to {now.limit_watts:.0f} W by thermal management"
+            if is_cooled
+            else "is throttled by heat"
+        )
+        at = "" if now.temperature_celsius is None else f" at {now.temperature_celsius:.0f} °C"
+        extent, next_step = _extent_of_heat(uuid, history)
+        is_reported = is_cooled or now.throttle_reasons is not None
+        yield Finding(
+            cause=Cause.THERMAL,
+            confidence=1.0 if is_reported else 0.7,
+            evidence=f"{gpu} {how}{at}; {extent}",
+            next_step=next_step,
+        )
+    if is_lowered and not is_cooled:
+        who, next_step = _LIMIT_SOURCES.get(now.limit_source, _UNKNOWN_SOURCE)
+        change = f"from {before.limit_watts:.0f} to {now.limit_watts:.0f} W"
+        yield _power(f"the power limit of {gpu} was lowered {change} by {who}", next_step)
+    if "hw_power_brake_slowdown" in reasons:
+        yield _power(
+            f"the chassis asserts the power brake of {gpu}",
+            "Check the power supplies and the BMC's event log.",
+        )
+    if "applications_clocks_setting" in reasons:
+        yield _power(
+            f"the clock of {gpu} is locked",
+            "Run `esnode policy status`; `nvidia-smi -rgc` removes a manual lock.",
+            0.8,
+        )
+
+
+def _power(evidence: str, next_step: str, confidence: float = 1.0) -> Finding:
+    return Finding(cause=Cause.POWER, confidence=confidence, evidence=evidence, next_step=next_step)
+
+
+def _extent_of_heat(uuid: str, history: Sequence[Observation]) -> tuple[str, str]:
+    """Return evidence and a next step that tell a hot rack from a hot node or one bad fan."""
+    hot_peers, peers = _count_warming([observation.rack or {} for observation in history])
+    hot_gpus, gpus = _count_warming([_other_gpus(uuid, observation) for observation in history])
+    rack = f"{hot_peers} of {peers} rack peers" if peers else "no rack peers to compare"
+    evidence = f"also heating up: {hot_gpus} of {gpus} other GPUs, {rack}"
+    if 2 * hot_gpus < gpus:
+        return evidence, "Check this GPU's fan, heat sink or cold plate."
+    if peers and 2 * hot_peers >= peers:
+        return evidence, "Check the rack's cooling and inlet temperature."
+    return evidence, f"Check this node's fans and {'airflow' if peers else 'inlet temperature'}."
+
+
+def _other_gpus(uuid: str, observation: Observation) -> dict[str, Temperature]:
+    return {
+        other: Temperature(
+            celsius=sample.temperature_celsius,
+            draw_watts=sample.draw_watts,
+            is_overheating=is_thermally_throttled(sample) or sample.limit_source == "thermal",
+        )
+        for other, sample in observation.gpus.items()
+        if other != uuid and sample.temperature_celsius is not None
+    }
+
+
+def _count_warming(history: Sequence[Mapping[str, Temperature]]) -> tuple[int, int]:
+    """Return how many are overheating or warmer than their load explains, and the total."""
+    count = 0
+    for name, now in history[-1].items():
+        first = next(earlier[name] for earlier in history if name in earlier)
+        is_busier = fell(now.draw_watts, first.draw_watts, 0.2)
+        count += now.is_overheating or (
+            now.celsius - first.celsius >= WARMING_CELSIUS and not is_busier
+        )
+    return count, len(history[-1])

@@ -1,0 +1,136 @@
+"""Public routes that read the metrics history.
+
+Queries share one thread and advance in small steps, so a huge one cannot starve the agent.
+"""
+
+import difflib
+import math
+from collections.abc import AsyncGenerator, Callable
+from functools import partial
+from typing import Annotated, Literal, TypeVar
+
+import msgspec
+import trio
+
+from esnode.api.query_string import BadQuery, parse_query
+from esnode.api.responses import error_response
+from esnode.api.web import App, Request, Response
+from esnode.history import formats
+from esnode.history.database import STORAGE_ERRORS, HistoryError
+from esnode.history.query import Query
+from esnode.history.recorder import Recorder
+from esnode.history.series import parse_selectors
+from esnode.inputs.errors import BadValue, shortened
+from esnode.metrics import OPENMETRICS
+from esnode.runtime.clock import unix_seconds
+
+T = TypeVar("T")
+
+SCHEMA = "esnode.history/1"
+QUERIES_MAX = 4
+"""Of each route; further requests wait."""
+_MS_MAX = 2**63 - 1
+_Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=_MS_MAX)]
+
+
+class _ExportOptions(msgspec.Struct):
+    metrics: str = ""
+    from_ms: _Milliseconds = msgspec.field(name="from", default=0)
+    to_ms: _Milliseconds = msgspec.field(name="to", default=_MS_MAX)
+    format: Literal["text", "openmetrics"] = "text"
+
+
+class _SeriesOptions(msgspec.Struct):
+    metric: str
+    from_ms: _Milliseconds | None = msgspec.field(name="from", default=None)
+    to_ms: _Milliseconds | None = msgspec.field(name="to", default=None)
+    step: _Milliseconds = 0
+    points: Annotated[int, msgspec.Meta(ge=0, le=formats.POINTS_MAX)] = 0
+    rate: bool = False
+
+
+class HistoryApi:
+    """Serves a recorder's history."""
+
+    def __init__(self, recorder: Recorder) -> None:
+        self._recorder = recorder
+        self._thread = trio.CapacityLimiter(1)
+        self._exports = trio.Semaphore(QUERIES_MAX)
+        self._queries = trio.Semaphore(QUERIES_MAX)
+
+    def add_routes(self, app: App) -> None:
+        """Add the routes and their error responses."""
+        app.get("/tsdb/export")(self._export)
+        app.get("/v1/history")(self._series)
+        app.explain(HistoryError, lambda error: error_response(str(error), 503, "history-failed"))
+
+    async def _export(self, request: Request) -> Response:
+        options = parse_query(request, _ExportOptions)
+        open_query = self._plan(options.metrics, options.from_ms, options.to_ms)
+        await self._run(open_query)  # report an unusable store while the status can still change
+        is_openmetrics = options.format == "openmetrics"
+
+        async def stream() -> AsyncGenerator[bytes, None]:
+            async with self._exports:
+                pieces = formats.export(await self._run(open_query), is_openmetrics=is_openmetrics)
+                while piece := await self._run(lambda: next(pieces, b"")):
+                    yield piece
+
+        content_type = OPENMETRICS if is_openmetrics else "text/plain; charset=utf-8"
+        return Response(stream(), headers={"Content-Type": content_type})
+
+    async def _series(self, request: Request) -> Response:
+        options = parse_query(request, _SeriesOptions)
+        to_ms = int(unix_seconds() * 1000) if options.to_ms is None else options.to_ms
+        from_ms = to_ms - 3_600_000 if options.from_ms is None else options.from_ms
+        step_ms = options.step
+        if options.points:  # a step close to the sample interval would show jitter as gaps
+            shortest_ms = max(step_ms, 1250 * self._recorder.interval_seconds)
+            step_ms = math.ceil(max((to_ms - from_ms + 1) / options.points, shortest_ms))
+        series = []
+        async with self._queries:
+            query = await self._run(self._plan(options.metric, from_ms, to_ms))
+            summaries = formats.summarize(query, step_ms=step_ms, is_rate=options.rate)
+            while summary := await self._run(lambda: next(summaries, None)):
+                series.append(msgspec.Raw(msgspec.json.encode(summary)))
+        document = {
+            "schema": SCHEMA,
+            "from_ms": from_ms,
+            "to_ms": to_ms,
+            "step_ms": step_ms or None,
+            "series": series,
+            "similar": [] if series else await self._run(partial(_similar, options.metric, query)),
+            "recording_error": self._recorder.stats().error or None,
+        }
+        return Response(msgspec.json.encode(document), media_type="application/json")
+
+    def _plan(self, metrics: str, from_ms: int, to_ms: int) -> Callable[[], Query]:
+        if from_ms > to_ms:
+            raise BadQuery("The start of the period is after its end.")
+        if self._recorder.is_foreign:
+            raise HistoryError(self._recorder.stats().error)
+        try:
+            return partial(Query, self._recorder.folder, parse_selectors(metrics), from_ms, to_ms)
+        except BadValue as error:
+            raise BadQuery(f"{shortened(metrics)!r} {error}") from None
+
+    async def _run(self, work: Callable[[], T]) -> T:
+        try:
+            return await trio.to_thread.run_sync(work, abandon_on_cancel=True, limiter=self._thread)
+        except STORAGE_ERRORS as error:
+            reason = self._recorder.stats().error or f"{self._recorder.folder}: {error}"
+            raise HistoryError(f"Cannot read the history: {reason}") from None
+        except formats.TooManyPoints:
+            raise BadQuery(
+                f"The result exceeds {formats.POINTS_MAX:,} points. Select fewer series, a shorter "
+                "period or a longer step, or use /tsdb/export."
+            ) from None
+
+
+def _similar(selector: str, query: Query) -> list[str]:
+    """Suggest recorded metrics for a name that is not recorded."""
+    name = selector.partition("{")[0].removeprefix("esnode_")[:100]
+    known = sorted(known.removeprefix("esnode_") for known in query.known_names)
+    if name in known:
+        return []
+    return [other for other in known if name in other][:5] or difflib.get_close_matches(name, known)

@@ -1,0 +1,156 @@
+"""`esnode aiops`: GPU slowdowns with their causes, and GPU failure risk."""
+
+import json
+from collections import Counter
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from esnode.cli.shared.context import EXIT_DEGRADED
+from esnode.cli.shared.groups import CommandGroup
+from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
+from esnode.cli.shared.since import with_since
+from esnode.cli.shared.text import UNKNOWN, duration, echo, fitted, number, sanitize_document, table
+from esnode.runtime.times import utc_text
+from esnode.workloads.references import refers_to
+
+if TYPE_CHECKING:
+    from esnode.client import AgentEndpoint
+
+TIMEOUT_SECONDS = 30.0
+
+_with_cluster = click.option("--cluster", "is_cluster", is_flag=True, help="Query every node.")
+_with_json = click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.aiops/1).")
+
+
+@click.group(cls=CommandGroup)
+def aiops() -> None:
+    """Explain GPU slowdowns, and show GPU failure risk.
+
+    \b
+      esnode aiops rca --since 1h
+      esnode aiops risk --cluster
+
+    Exit codes: 0 success, 1 some nodes did not answer, 2 usage error, 3 agent unreachable.
+    """
+
+
+@aiops.command()
+@with_since
+@click.option("--job", help="Only slowdowns of this job, pod or systemd unit.")
+@_with_cluster
+@_with_json
+@click.pass_context
+@exits_on_error
+def rca(
+    ctx: click.Context, since: float | None, job: str | None, *, is_cluster: bool, as_json: bool
+) -> None:
+    """List sustained slowdowns, with their likely causes and a next step.
+
+    \b
+      esnode aiops rca
+      esnode aiops rca --cluster --job train
+    """
+    endpoint = query_endpoint(ctx)
+    with parsing_response(endpoint.shown):
+        document = fetch_results(endpoint, is_cluster=is_cluster)
+        del document["risk_assessments"]
+        incidents = document["rca_events"] = [
+            incident
+            for incident in document["rca_events"]
+            if (
+                since is None
+                or incident["ended_ms"] is None
+                or incident["ended_ms"] >= since * 1000
+            )
+            and (not job or refers_to(job, incident["jobs"]))
+        ]
+        text = "\n\n".join(map(format_incident, reversed(incidents))) or "No slowdowns detected."
+        _finish(ctx, document, text, as_json=as_json)
+
+
+@aiops.command()
+@_with_cluster
+@_with_json
+@click.pass_context
+@exits_on_error
+def risk(ctx: click.Context, *, is_cluster: bool, as_json: bool) -> None:
+    """Score each GPU's recent hardware problems from 0 to 100.
+
+    The score is not a prediction: most flagged GPUs do not fail. VERDICT is separate, and shows
+    what the vendor's rules require.
+
+    \b
+      esnode aiops risk --cluster
+    """
+    endpoint = query_endpoint(ctx)
+    with parsing_response(endpoint.shown):
+        document = fetch_results(endpoint, is_cluster=is_cluster)
+        del document["rca_events"]
+        gpus = sanitize_document(document["risk_assessments"])
+        _finish(ctx, document, _format_risk(gpus) if gpus else "No GPUs found.", as_json=as_json)
+
+
+def fetch_results(endpoint: "AgentEndpoint", *, is_cluster: bool = False) -> dict[str, Any]:
+    """Fetch the incidents and risk scores of a node or its cluster."""
+    from esnode.client import request_document
+
+    path = "/v1/aiops?scope=cluster" if is_cluster else "/v1/aiops"
+    return request_document(endpoint, path, schema="esnode.aiops/", timeout_seconds=TIMEOUT_SECONDS)
+
+
+def format_incident(incident: Mapping[str, Any]) -> str:
+    """Format an incident with its ranked causes."""
+    incident = sanitize_document(incident)
+    start_ms, end_ms = incident["timestamp_ms"], incident["ended_ms"]
+    state = "ongoing" if end_ms is None else f"lasted {duration((end_ms - start_ms) / 1000)}"
+    gpus = ",".join(map(str, incident["gpu_indices"] or incident["gpus"]))
+    job = f"  {incident['jobs'][0]}" if incident["jobs"] else ""
+    lines = [
+        f"{utc_text(start_ms / 1000)}  {incident['node']}  GPU {gpus}{job}  ({state})",
+        f"  Symptom: {incident['symptom']}",
+    ]
+    for place, cause in enumerate(incident["causes"], 1):
+        lines.append(
+            f"  {place}. {cause['cause']} ({cause['confidence']:.2f}): {cause['evidence']}"
+        )
+        lines.append(f"     Next: {cause['next_step']}")
+    return fitted("\n".join(lines), indent=5)
+
+
+def _format_risk(gpus: list[dict[str, Any]]) -> str:
+    rows, details = [], []
+    for gpu in gpus:
+        index, verdicts = number(gpu["index"]), gpu["verdicts"]
+        actions = ", ".join(dict.fromkeys(verdict["action"] for verdict in verdicts)) or UNKNOWN
+        factors = ", ".join(gpu["factors"]) or UNKNOWN
+        rows.append(
+            (
+                gpu["node"],
+                index,
+                gpu["gpu_id"][:12],
+                number(gpu["risk_score"]),
+                gpu["level"],
+                actions,
+                factors,
+            )
+        )
+        details += [
+            f"{gpu['node']} GPU {index} needs {verdict['action']}: {verdict['reason']}"
+            for verdict in verdicts
+        ]
+    missing = Counter(name for gpu in gpus for name in gpu["unavailable"])
+    details += [f"{count} of {len(gpus)} GPUs report no {name}." for name, count in missing.items()]
+    header = ("NODE", "GPU", "UUID", "SCORE", "LEVEL", "VERDICT", "FACTORS")
+    return "\n".join([table(header, rows, right=(1, 3)), "", *map(fitted, details)]).rstrip()
+
+
+def _finish(ctx: click.Context, document: Mapping[str, Any], text: str, *, as_json: bool) -> None:
+    echo(json.dumps(document, indent=2) if as_json else text)
+    for warning in document["warnings"]:
+        note(f"warning: {warning}")
+    for node, reason in document["unreachable"].items():
+        note(f"warning: {node} did not answer ({reason})")
+    if document["unreachable"]:
+        ctx.exit(EXIT_DEGRADED)

@@ -1,0 +1,68 @@
+"""Draws series as bar charts. A step without samples stays blank; the lowest value does not."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from esnode.cli.shared.text import duration, one_line
+from esnode.runtime.times import utc_text
+
+AXIS_WIDTH = 10
+CHARTS_MAX = 16
+_BARS = " ▁▂▃▄▅▆▇█"
+
+
+def render_charts(document: Mapping[str, Any], *, is_rate: bool = False) -> str:
+    """Return one chart per series over a common time axis. A metric's series share a scale."""
+    from esnode.history.series import series_key
+
+    shown, step_ms, from_ms = (
+        document["series"][:CHARTS_MAX],
+        document["step_ms"],
+        document["from_ms"],
+    )
+    steps = range(from_ms, document["to_ms"] + 1, step_ms)
+    lines = []
+    for series in shown:
+        family = [other for other in shown if other["name"] == series["name"]]
+        low, high = (
+            min(0, *(other["min"] for other in family)),
+            max(other["max"] for other in family),
+        )
+        values = dict(series["points"])
+        lines += [
+            one_line(series_key(series["name"], series["labels"]))
+            + (" per second" if is_rate else ""),
+            " " * AXIS_WIDTH
+            + "  ".join(
+                f"{name} {_short(series[name])}" for name in ("min", "mean", "max", "last")
+            ),
+            *_bars([values.get(at_ms) for at_ms in steps], low, high, max(2, 10 // len(shown))),
+        ]
+    start, end = utc_text(from_ms / 1000), utc_text(document["to_ms"] / 1000)
+    lines += [
+        "└".rjust(AXIS_WIDTH) + "─" * len(steps),
+        " " * AXIS_WIDTH + f"{start} {end.rjust(len(steps) - len(start) - 1)}",
+        " " * AXIS_WIDTH
+        + f"Each column is the mean of {duration(step_ms / 1000)}; blank means no data.",
+    ]
+    if hidden := len(document["series"]) - len(shown):
+        lines.append(f'{hidden} more series; select some with NAME{{label="value"}}, or use --csv.')
+    return "\n".join(lines)
+
+
+def _bars(values: Sequence[float | None], low: float, high: float, height: int) -> Iterator[str]:
+    eighths = [
+        0 if value is None else 1 + round((value - low) / (high - low or 1) * (8 * height - 1))
+        for value in values
+    ]
+    labels = {height - 1: _short(high) if high > low else "", 0: _short(low)}
+    for row in reversed(range(height)):
+        cells = "".join(_BARS[min(8, max(0, filled - 8 * row))] for filled in eighths)
+        yield f"{labels.get(row, ''):>{AXIS_WIDTH - 2}} │{cells}".rstrip()
+
+
+def _short(value: float) -> str:
+    for scale, prefix in ((1e12, "T"), (1e9, "G"), (1e6, "M")):
+        if abs(value) >= scale:
+            return f"{value / scale:.4g}{prefix}"
+    return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"

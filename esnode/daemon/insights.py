@@ -1,0 +1,152 @@
+"""Builds and connects history, the timeline and AIOps. Disabled parts are never imported."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from esnode.api import aiops as aiops_api
+from esnode.api.cluster import EVENTS_SCHEMA
+from esnode.api.query_string import BadQuery, parse_query
+from esnode.api.responses import error_response, json_response
+from esnode.api.snapshot_cache import SnapshotCache
+from esnode.api.web import App, Request, Response
+from esnode.config import Config
+from esnode.daemon.controller import Controller
+from esnode.federation.service import ClusterService
+from esnode.history import timeline_log
+from esnode.history.timeline import EventFilter
+from esnode.kubernetes.settings import kubernetes_settings
+from esnode.metrics.model import AiopsStats, HistoryStats
+from esnode.migration.cluster_peers import ClusterPeers
+from esnode.power.controller import PowerController
+from esnode.runtime.clock import unix_seconds
+from esnode.runtime.documents import Document
+from esnode.telemetry.event_watch import EventWatch
+from esnode.workloads.manager import WorkloadManager
+
+if TYPE_CHECKING:
+    from esnode.aiops.service import AiopsService
+    from esnode.history.recorder import Recorder
+    from esnode.kubernetes.pods import PodWatch
+
+
+class Insights:
+    """The components that record and explain what happens on the node."""
+
+    def __init__(
+        self,
+        config: Config,
+        environment: Mapping[str, str],
+        *,
+        state_folder: Path,
+        cache: SnapshotCache,
+        cluster: ClusterService,
+        power: PowerController,
+        work: WorkloadManager,
+        hardware_events: EventWatch,
+    ) -> None:
+        peers = ClusterPeers(cluster, state_folder)
+        self.timeline = timeline_log.TimelineLog(state_folder, cluster.events, peers)
+        self.recorder = _make_recorder(config, environment, cache)
+        self.pods = _make_pod_watch(config, environment)
+        self.aiops: AiopsService | None = None
+        if config.enable_aiops:
+            from esnode.aiops import service
+
+            self.aiops = service.AiopsService(
+                service.AiopsDependencies(
+                    state_folder=state_folder,
+                    interval_seconds=config.scrape_interval,
+                    work=work,
+                    power=power,
+                    hardware_events=hardware_events,
+                    timeline=cluster.events,
+                    peers=peers,
+                    pods=self.pods,
+                )
+            )
+        self._aiops_api = aiops_api.AiopsApi(self.aiops, peers)
+        cluster.more_answers[timeline_log.RPC] = self.timeline.answer
+        cluster.more_answers[aiops_api.RPC] = self._aiops_api.answer
+
+    def controllers(self) -> dict[str, Controller]:
+        """Return the loops of the enabled components."""
+        found = {"timeline": Controller(run=self.timeline.run)}
+        if self.pods:
+            found["pods"] = Controller(run=self.pods.run)
+        if self.aiops:
+            found["aiops"] = Controller(run=self.aiops.run, observe=self.aiops.observe)
+        if self.recorder:
+            found["history"] = Controller(run=self.recorder.run, observe=self.recorder.observe)
+        return found
+
+    def add_routes(self, app: App) -> None:
+        """Add the read-only routes."""
+        app.explain(BadQuery, lambda error: error_response(str(error), 400, "bad-order"))
+        app.get("/v1/aiops")(self._aiops_api.get)
+        app.get("/v1/cluster/timeline")(self._get_timeline)
+        if self.recorder:
+            from esnode.api.history import HistoryApi
+
+            HistoryApi(self.recorder).add_routes(app)
+        else:
+            app.get("/tsdb/export")(_history_is_off)
+            app.get("/v1/history")(_history_is_off)
+
+    def risk_scores(self) -> Mapping[str, int]:
+        """Return the known failure risk scores by GPU UUID."""
+        return self.aiops.risk_scores() if self.aiops else {}
+
+    def aiops_stats(self) -> AiopsStats | None:
+        """Return the figures for `/metrics`."""
+        return self.aiops.stats() if self.aiops else None
+
+    def history_stats(self) -> HistoryStats | None:
+        """Return the figures for `/metrics`."""
+        return self.recorder.stats() if self.recorder else None
+
+    def status(self) -> Document:
+        """Return the fields of `/status`; those of a disabled component are null."""
+        stats = self.history_stats()
+        return {
+            "history": stats and {"size_bytes": stats.size_bytes, "error": stats.error or None},
+            **(
+                self.aiops.status()
+                if self.aiops
+                else {"rca_events": None, "risk_assessments": None}
+            ),
+        }
+
+    async def _get_timeline(self, request: Request) -> Response:
+        merged = await self.timeline.cluster(parse_query(request, EventFilter))
+        return json_response({"schema": EVENTS_SCHEMA, **merged})
+
+
+async def _history_is_off(request: Request) -> Response:
+    advice = "History is off. Set enable_local_tsdb = true and restart the agent."
+    return error_response(advice, 404, "history-off")
+
+
+def _make_recorder(
+    config: Config, environment: Mapping[str, str], cache: SnapshotCache
+) -> "Recorder | None":
+    if not config.enable_local_tsdb:
+        return None
+    from esnode.history.database import history_directory
+    from esnode.history.recorder import Recorder
+
+    def latest() -> tuple[float, bytes]:
+        assert cache.latest is not None  # the recorder wakes after a tick
+        return cache.latest.unix_seconds, cache.latest.exposition.body()
+
+    return Recorder(history_directory(config, environment), config, latest)
+
+
+def _make_pod_watch(config: Config, environment: Mapping[str, str]) -> "PodWatch | None":
+    settings = kubernetes_settings(config, environment)
+    if settings is None or not config.enable_aiops:
+        return None
+    from esnode.kubernetes.client import KubernetesClient
+    from esnode.kubernetes.pods import PodWatch
+
+    return PodWatch(KubernetesClient(settings), unix_seconds)

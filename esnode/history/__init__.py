@@ -1,0 +1,1 @@
+"""Local metrics history, and the persistent event timeline."""

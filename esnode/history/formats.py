@@ -1,0 +1,87 @@
+"""Renders query results as an export stream or as JSON series."""
+
+import math
+from collections.abc import Iterable, Iterator
+from itertools import groupby, islice, pairwise
+
+from esnode.history.query import Point, Query
+from esnode.history.series import split_key
+from esnode.runtime.documents import Document
+
+POINTS_MAX = 200_000
+_LINES_PER_PIECE = 1000
+
+
+class TooManyPoints(Exception):
+    """A JSON result would exceed `POINTS_MAX`."""
+
+
+def export(query: Query, *, is_openmetrics: bool) -> Iterator[bytes]:
+    """Yield the export in pieces: OpenMetrics, or esnode-core's `series milliseconds value`."""
+    lines = _openmetrics_lines(query) if is_openmetrics else _legacy_lines(query)
+    while piece := "".join(islice(lines, _LINES_PER_PIECE)):
+        yield piece.encode()
+
+
+def _openmetrics_lines(query: Query) -> Iterator[str]:
+    for key, points in query.series():
+        for at_ms, value in points:
+            yield f"{key} {value!r} {at_ms // 1000}.{at_ms % 1000:03}\n"
+    yield "# EOF\n"
+
+
+def _legacy_lines(query: Query) -> Iterator[str]:
+    separator = ""  # this format has no final newline
+    for key, points in query.series():
+        for at_ms, value in points:
+            yield f"{separator}{key} {at_ms} {value:.6f}"
+            separator = "\n"
+
+
+def summarize(query: Query, *, step_ms: int, is_rate: bool) -> Iterator[Document]:
+    """Yield each series that has data, averaged per step unless `step_ms` is 0."""
+    remaining = POINTS_MAX
+    for key, samples in query.series():
+        summary = _Summary()
+        values = map(summary.add, rates(samples) if is_rate else samples)
+        reduced = _averages(values, query.from_ms, step_ms) if step_ms else values
+        points = list(islice(reduced, remaining + 1))
+        remaining -= len(points)
+        if remaining < 0:
+            raise TooManyPoints
+        if points:
+            name, labels = split_key(key)
+            yield {"name": name, "labels": labels, **summary.describe(), "points": points}
+
+
+def rates(points: Iterable[Point]) -> Iterator[Point]:
+    """Yield a counter's increase per second. The rate across a counter reset is unknown."""
+    for (before_ms, before), (at_ms, value) in pairwise(points):
+        if value >= before:
+            yield at_ms, (value - before) * 1000 / (at_ms - before_ms)
+
+
+def _averages(points: Iterable[Point], from_ms: int, step_ms: int) -> Iterator[Point]:
+    for step, group in groupby(points, lambda point: (point[0] - from_ms) // step_ms):
+        values = [value for _, value in group]
+        yield from_ms + step * step_ms, sum(values) / len(values)
+
+
+class _Summary:
+    """Statistics of the raw samples, so that averaging hides no spike."""
+
+    def __init__(self) -> None:
+        self._low, self._high = math.inf, -math.inf
+        self._sum = self._last = 0.0
+        self._count = 0
+
+    def add(self, point: Point) -> Point:
+        value = self._last = point[1]
+        self._low, self._high = min(self._low, value), max(self._high, value)
+        self._sum += value
+        self._count += 1
+        return point
+
+    def describe(self) -> Document:
+        mean = self._sum / self._count
+        return {"min": self._low, "mean": mean, "max": self._high, "last": self._last}

@@ -1,0 +1,136 @@
+"""Records what `/metrics` serves. All disk work runs in a thread, and ticks never wait for it."""
+
+import fcntl
+import math
+import sqlite3
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+
+import structlog
+import trio
+
+from esnode.config import Config
+from esnode.history.database import FILE_NAME, HistoryError
+from esnode.history.store import MIB, HistoryStore
+from esnode.metrics.model import HistoryStats
+from esnode.readings.snapshot import Snapshot
+
+log = structlog.get_logger("esnode.history")
+
+CLOCK_STEP_SECONDS = 60.0
+CLOCK_TRUST_SECONDS = 3600.0
+"""After a clock step, nothing expires for this long: a wrong clock must not erase the history."""
+STALL_SECONDS = 30.0
+
+
+class Recorder:
+    """Appends the latest metrics to the store once per `scrape_interval`."""
+
+    def __init__(
+        self, folder: Path, config: Config, latest: Callable[[], tuple[float, bytes]]
+    ) -> None:
+        """`latest` returns the Unix time and exposition text of the newest tick."""
+        self.folder = folder
+        self.interval_seconds = max(1.0, config.scrape_interval)
+        self._retention_seconds = config.local_tsdb_retention_hours * 3600
+        self._bytes_max = int(config.local_tsdb_max_disk_mb * MIB)
+        self.is_foreign = False
+        """The directory holds the history of another running agent."""
+        self._latest = latest
+        self._due = trio.Event()
+        self._tick_seconds = -math.inf
+        self._writing_since = math.inf
+        self._clock_offset: float | None = None
+        self._expire_from = -math.inf
+        self._store: HistoryStore | None = None
+        self._resources = ExitStack()
+        self._stats = HistoryStats()
+
+    def stats(self) -> HistoryStats:
+        """Return the outcome of the last write."""
+        if self._tick_seconds - self._writing_since > STALL_SECONDS:
+            return HistoryStats(error=f"{self.folder}: a write is stalled; check the disk")
+        return self._stats
+
+    def observe(self, snapshot: Snapshot) -> None:
+        """Wake the writer if a sample is due. Ticks during a slow write become a gap."""
+        if snapshot.taken_at_seconds - self._tick_seconds > self.interval_seconds - 0.5:
+            self._tick_seconds = snapshot.taken_at_seconds
+            self._due.set()
+
+    async def run(self) -> None:
+        """Record until cancelled. Each tick is committed, so there is nothing to flush."""
+        limiter = trio.CapacityLimiter(1)
+        while True:
+            await self._due.wait()
+            self._due, self._writing_since = trio.Event(), self._tick_seconds
+            await trio.to_thread.run_sync(
+                self.record, self._tick_seconds, *self._latest(),
+                abandon_on_cancel=True, limiter=limiter,
+            )  # fmt: skip
+            self._writing_since = math.inf
+
+    def record(self, monotonic_seconds: float, unix_seconds: float, exposition: bytes) -> None:
+        """Write one tick. Blocks. A failure is reported in `stats`, and the next tick retries."""
+        try:
+            store = self._store = self._store or self._open()
+            store.prune(self._cutoff_ms(monotonic_seconds, unix_seconds))
+            store.append(round(unix_seconds * 1000), parse_exposition(exposition))
+            stats = HistoryStats(size_bytes=store.size_bytes(), dropped_count=store.dropped_series)
+        except Exception as error:  # a damaged file can yield any value; the agent must survive
+            stats = HistoryStats(error=f"{self.folder}: {error}")
+            self.close()
+            if _is_damage(error):
+                self._set_aside()
+        if stats.error and stats.error != self._stats.error:
+            log.warning("history_paused", detail=stats.error)
+        elif self._stats.error and not stats.error:
+            log.info("history_resumed")
+        self._stats = stats
+
+    def close(self) -> None:
+        """Close the store and release its lock."""
+        self._store = None
+        self._resources.close()
+
+    def _open(self) -> HistoryStore:
+        self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        lock = self._resources.enter_context((self.folder / "lock").open("ab"))
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            self.is_foreign = True
+            raise HistoryError("in use by another agent; change local_tsdb_path") from None
+        self.is_foreign = False
+        return self._resources.enter_context(closing(HistoryStore(self.folder, self._bytes_max)))
+
+    def _cutoff_ms(self, monotonic_seconds: float, unix_seconds: float) -> int:
+        previous, self._clock_offset = self._clock_offset, unix_seconds - monotonic_seconds
+        if previous is not None and abs(self._clock_offset - previous) > CLOCK_STEP_SECONDS:
+            self._expire_from = monotonic_seconds + CLOCK_TRUST_SECONDS
+        if monotonic_seconds < self._expire_from:
+            return 0
+        return int((unix_seconds - self._retention_seconds) * 1000)
+
+    def _set_aside(self) -> None:
+        """Keep the latest damaged database for recovery; the next tick starts a new one."""
+        for suffix in ("-shm", "-wal", ""):
+            with suppress(OSError):
+                (self.folder / f"{FILE_NAME}{suffix}").replace(
+                    self.folder / f"damaged.sqlite3{suffix}"
+                )
+        log.warning("history_damaged", moved_to=str(self.folder / "damaged.sqlite3"))
+
+
+def parse_exposition(body: bytes) -> Iterator[tuple[str, float]]:
+    """Yield the series and value of each line of the agent's own exposition."""
+    for line in body.decode().split("\n"):
+        if line and line[0] != "#":
+            series, _, value = line.rpartition(" ")
+            yield series, float(value)
+
+
+def _is_damage(error: Exception) -> bool:
+    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+    return code in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB)

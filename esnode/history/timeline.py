@@ -1,0 +1,88 @@
+"""Timeline events, their filter, and the merge of several nodes' timelines."""
+
+from collections.abc import Mapping, Sequence
+from typing import Annotated
+
+import msgspec
+
+from esnode.runtime.documents import Document
+from esnode.workloads.references import refers_to
+
+EVENTS_MAX = 2000
+SAME_CHANGE_SECONDS = 30.0
+_ABOUT_PEERS = ("member", "equivocation")
+
+
+class Event(msgspec.Struct, frozen=True, kw_only=True):
+    """An event of `ClusterEvents`, as stored and sent to peers."""
+
+    version: int = 1
+    id: int
+    at: str
+    unix_seconds: float
+    kind: str
+    subject: str
+    subject_id: str | None = None
+    node: str | None = None
+    before: str | None = None
+    after: str | None = None
+    reason: str = ""
+    jobs: tuple[str, ...] = ()
+    """IDs and names of the affected jobs."""
+
+    @property
+    def is_first_contact(self) -> bool:
+        """Whether the event only says that a peer was seen, as all are after every start."""
+        return (self.kind, self.before, self.after) == ("member", None, "alive")
+
+
+class EventFilter(msgspec.Struct, frozen=True, kw_only=True):
+    """A timeline query."""
+
+    since: Annotated[float, msgspec.Meta(ge=-1e12, le=1e12)] = 0.0
+    node: Annotated[str, msgspec.Meta(max_length=256)] = ""
+    job: Annotated[str, msgspec.Meta(max_length=256)] = ""
+    limit: Annotated[int, msgspec.Meta(ge=1, le=EVENTS_MAX)] = EVENTS_MAX
+
+    def matches(self, event: Event) -> bool:
+        """Whether the event is selected."""
+        return (
+            event.unix_seconds >= self.since
+            and self.node in ("", event.node)
+            and (not self.job or refers_to(self.job, event.jobs))
+        )
+
+
+class NodeTimeline(msgspec.Struct, frozen=True, kw_only=True):
+    """One node's newest matching events."""
+
+    events: Annotated[list[Event], msgspec.Meta(max_length=EVENTS_MAX)]
+    is_truncated: bool = False
+
+
+def attributed(event: Event, reporter: str) -> Event:
+    """Attribute an event to its reporter, which cannot report another node's local events."""
+    if event.kind in _ABOUT_PEERS or event.kind == "operator":
+        return event
+    return msgspec.structs.replace(event, node=reporter)
+
+
+def merge(timelines: Mapping[str, Sequence[Event]]) -> list[Document]:
+    """Order events by time. A change that several nodes saw appears once, with `seen_by`."""
+    reports = [(attributed(event, node), node) for node in timelines for event in timelines[node]]
+    merged: list[tuple[Event, list[str]]] = []
+    latest: dict[tuple[str | None, ...], tuple[Event, list[str]]] = {}
+    for event, reporter in sorted(reports, key=lambda pair: (pair[0].unix_seconds, pair[0].id)):
+        key = (event.kind, event.node, event.subject, event.after or event.reason)
+        first, seen_by = latest.get(key, (event, [reporter]))
+        # Operator commands reach a node that was down arbitrarily late.
+        is_same = (
+            event.kind == "operator"
+            or event.unix_seconds - first.unix_seconds <= SAME_CHANGE_SECONDS
+        )
+        if is_same and reporter not in seen_by:
+            seen_by.append(reporter)
+        else:
+            latest[key] = (event, [reporter])
+            merged.append(latest[key])
+    return [msgspec.structs.asdict(event) | {"seen_by": sorted(nodes)} for event, nodes in merged]
