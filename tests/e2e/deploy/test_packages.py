@@ -76,7 +76,8 @@ def test_the_sandboxed_helper_writes_a_limit_that_the_agent_cannot(host, package
     host.run(f"""
         dpkg -i {host.upload(packages.deb)}
         systemctl stop esnode esnode-power
-        install -D -m 600 /tmp/nvml-state.txt {state}; cp /tmp/libnvidia-ml.so.1 /tmp/version /usr/lib
+        install -D -m 600 /tmp/nvml-state.txt {state}
+        cp /tmp/libnvidia-ml.so.1 /tmp/version /usr/lib
         echo NVML_LIBRARY_STATE={state} > /etc/esnode/esnode.env; rm /etc/esnode/esnode.toml
     """)
 

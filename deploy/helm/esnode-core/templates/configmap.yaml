@@ -1,0 +1,24 @@
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "esnode.metadata" . | nindent 2 }}
+data:
+  esnode.toml: |
+    listen_address = "0.0.0.0:{{ .Values.ports.metrics }}"
+    cluster_bind = "0.0.0.0:{{ .Values.ports.cluster }}"
+    rootfs_path = "/host"
+    log_format = "json"
+    # The image has no systemctl.
+    enable_units = false
+    # A job would run inside this privileged pod and end with it.
+    jobs_from_peers = "none"
+    {{- if .Values.tsdb.hostPath }}
+    enable_local_tsdb = true
+    local_tsdb_path = "/var/lib/esnode/tsdb"
+    {{- end }}
+    orchestrator.enabled = {{ not (empty .Values.config.orchestrator.token) }}
+    orchestrator.allow_public = {{ .Values.config.orchestrator.allowPublic }}
+    orchestrator.user = "nobody"
+    {{- with .Values.config.extra }}
+    {{- . | nindent 4 }}
+    {{- end }}

@@ -1,0 +1,180 @@
+"""The manifests and the chart on a real API server, with their containers run as processes."""
+
+import json
+import subprocess
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+import yaml
+
+from esnode import __version__
+from esnode.runtime.state_dir import announced_address
+from tests.support.harness.agents import REPOSITORY, ask, needs_root, run_esnode, wait_until
+from tests.support.harness.kubernetes import PROGRAMS, control_plane
+from tests.support.harness.pods import container_command
+from tests.support.harness.systemd_hosts import run
+
+pytestmark = [
+    pytest.mark.peers,
+    pytest.mark.skipif(not (PROGRAMS / "bin/helm").exists(), reason="helm is not installed"),
+]
+
+CHART = REPOSITORY / "deploy/helm/esnode-core"
+MANIFESTS = REPOSITORY / "deploy/k8s"
+HELM = PROGRAMS / "bin/helm"
+ONE_MACHINE = {
+    "ESNODE_LISTEN_ADDRESS": "127.0.0.1:0",
+    "ESNODE_CLUSTER_BIND": "127.0.0.1:0",
+    "ESNODE_HARDWARE": "simulated:h100x2",
+}
+PREDECESSOR_VALUES = (
+    "--set=image.repository=myregistry/esnode-core",
+    "--set=image.tag=0.1.0",
+    "--set=tsdb.hostPath=/var/lib/esnode/tsdb",
+    "--set=config.orchestrator.allowPublic=false",
+    "--set=config.orchestrator.token=",
+)
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    with control_plane(tmp_path_factory.mktemp("deploy"), nodes=3) as cluster:
+        yield cluster
+
+
+def scheduled_pods(cluster, count, *selection):
+    def pods():
+        found = cluster.get("pods", "--field-selector=spec.nodeName!=", *selection)["items"]
+        return {pod["spec"]["nodeName"]: pod for pod in found}
+
+    wait_until(lambda: len(pods()) == count, seconds=60, why=f"{count} scheduled pods")
+    return pods()
+
+
+def test_the_manifests_apply_with_read_only_rbac(cluster):
+    cluster.kubectl("apply", "--warnings-as-errors", "-f", MANIFESTS)
+
+    def permissions(account):
+        user = f"--as=system:serviceaccount:esnode:{account}"
+        lines = cluster.kubectl("auth", "can-i", "--list", user).splitlines()
+        return {" ".join(line.replace("[]", "").split()) for line in lines}
+
+    assert set(scheduled_pods(cluster, 3, "-n", "esnode")) == {"n1", "n2", "n3"}
+    granted = permissions("esnode") - permissions("default")
+    assert granted == {"nodes [get]", "pods [list watch]", "events [list watch]"}
+    cluster.kubectl("delete", "daemonset", "esnode", "-n", "esnode")  # frees the host ports
+    cluster.kubectl("delete", "pods", "--all", "--force", "-n", "esnode")
+
+
+class Rack:
+    """The chart's three pods."""
+
+    def __init__(self, cluster, stack):
+        self.cluster, self.stack = cluster, stack
+        self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
+        self.pods = scheduled_pods(cluster, 3)
+
+    def operator(self, *words):
+        done = run_esnode(self.folder, "cluster", *words, f"--operator-dir={self.folder}/keys")
+        assert done.returncode == 0, done.stderr
+        return done.stdout
+
+    def store_invite(self, key, *flags):
+        data = {key: self.operator("invite", "--rack=r01", *flags)}
+        secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "esnode-invites"}}
+        self.cluster.apply(secret | {"stringData": data})
+
+    def join(self, node, code=0):
+        return run(
+            *container_command(self.cluster, self.pods[node], "join", self.folder), code=code
+        )
+
+    def spawn(self, command, **options):
+        process = self.stack.enter_context(subprocess.Popen(command, **options))
+        self.stack.callback(process.kill)
+        return process
+
+    def start(self, node):
+        self.join(node)
+        pod = self.pods[node]
+        agent = self.spawn(
+            container_command(self.cluster, pod, "agent", self.folder, **ONE_MACHINE)
+        )
+        wait_until(lambda: self.address(node), seconds=60, why=f"{node} starts")
+        probes = (pod["spec"]["containers"][0][f"{one}Probe"] for one in ("liveness", "readiness"))
+        for path in (*(probe["httpGet"]["path"] for probe in probes), "/v1/cluster"):
+            wait_until(lambda path=path: self.get(node, path).status == 200, seconds=30, why=path)
+        return agent
+
+    def address(self, node):
+        return announced_address(self.folder / node / "var/lib/esnode")
+
+    def get(self, node, path):
+        return ask(int(self.address(node).rpartition(":")[2]), path)
+
+    def wait_for(self, node, line):
+        wait_until(lambda: line in self.get(node, "/metrics").text, seconds=60, why=line)
+
+
+@needs_root
+def test_the_pods_of_the_chart_form_a_capped_rack(cluster):
+    install = (HELM, "upgrade", "--install", "esnode-core", CHART, *PREDECESSOR_VALUES)
+    cluster.run(*install)
+    with ExitStack() as stack:
+        rack = Rack(cluster, stack)
+        assert "only telemetry" in rack.join("n1")
+        rack.operator("init", "lab", "--keys-only")
+        rack.store_invite("node.n1", "--founding")
+        assert "kubectl label node n1" in rack.join("n1", code=2)
+        cluster.kubectl("label", "nodes", "--all", "esnode/rack=r02")
+        assert "but n1 is labelled r02" in rack.join("n1", code=2)
+        assert "add rack.r02" in rack.join("n2", code=2)
+        cluster.kubectl("label", "nodes", "--all", "--overwrite", "esnode/rack=R01")
+        rack.start("n1")
+        seed = rack.get("n1", "/v1/cluster").json()["nodes"][0]["address"]
+        rack.store_invite("rack.r01", f"--seed={seed}")
+        rack.start("n2")
+        n3 = rack.start("n3")
+        for node in rack.pods:
+            rack.wait_for(node, 'esnode_cluster_members{state="alive"} 3')
+
+        keys = ("authority.crt", "operator.crt", "operator.key")
+        files = (f"--from-file={rack.folder}/keys/{name}" for name in keys)
+        cluster.kubectl("create", "secret", "generic", "esnode-operator", *files)
+        budget = "--set=budgets.R01.power=5kW,budgets.R01.nodes=3"
+        helm = rack.spawn([*install, budget], env=cluster.environment)
+        (job,) = scheduled_pods(cluster, 1, "-l", "job-name").values()
+        run(*container_command(cluster, job, "budget", rack.folder))
+        done = json.dumps({"status": {"phase": "Succeeded"}})
+        cluster.kubectl("patch", "pod", job["metadata"]["name"], "--subresource=status", "-p", done)
+        assert helm.wait(60) == 0
+        rack.wait_for("n3", 'grade="A"} 1')
+
+        identity = rack.get("n3", "/v1/cluster").json()["asked"]
+        cluster.kubectl("delete", "secret", "esnode-invites")
+        n3.kill()
+        wait_until(lambda: not rack.address("n3"), seconds=30, why="the pod ends")
+        rack.start("n3")
+        assert rack.get("n3", "/v1/cluster").json()["asked"] == identity
+        rack.wait_for("n3", 'grade="A"} 1')
+    cluster.run(*install, "--set=config.orchestrator.token=s3cret")
+    assert "s3cret" not in cluster.kubectl("get", "configmap,daemonset", "-o", "yaml")
+    cluster.run(HELM, "uninstall", "esnode-core")
+
+
+def test_the_manifests_and_the_version_match_the_chart(tmp_path):
+    script = CHART.parent / "render-manifests.sh"
+    run(script, tmp_path, env={"PATH": f"{HELM.parent}:/usr/bin:/bin"})
+
+    assert run("diff", "-r", tmp_path, MANIFESTS) == ""
+    assert yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"] == __version__
+
+
+def test_the_pod_monitor_selects_the_pods_and_a_misspelt_value_is_refused():
+    rendered = run(HELM, "template", "e", CHART, "--set=podMonitor.enabled=true")
+    specs = {one["kind"]: one.get("spec") for one in yaml.safe_load_all(rendered)}
+
+    assert specs["PodMonitor"]["selector"] == specs["DaemonSet"]["selector"]
+    assert "racklabel" in run(HELM, "template", "e", CHART, "--set=cluster.racklabel=x", code=1)

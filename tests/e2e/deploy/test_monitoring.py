@@ -1,0 +1,148 @@
+"""Service discovery, alerts and dashboards against a real Prometheus and three agents."""
+
+import json
+import re
+import runpy
+import subprocess
+import sys
+from contextlib import ExitStack, contextmanager
+from string import Template
+
+import psutil
+import pytest
+import yaml
+
+from tests.support.harness.agents import (
+    REPOSITORY,
+    ask,
+    clean_environment,
+    run_esnode,
+    running_agent,
+    wait_until,
+)
+from tests.support.harness.peer_processes import Prometheus, find_program
+from tests.support.harness.programs import write_program
+from tests.support.harness.systemd_hosts import run
+
+pytestmark = pytest.mark.peers
+
+DASHBOARDS = REPOSITORY / "docs/dashboards"
+DOCKER = REPOSITORY / "deploy/docker"
+VARIABLES = {"instance": "n2", "cluster": "lab", "rack": "r01", "__rate_interval": "1m"}
+RULES = {
+    rule["alert"]: rule
+    for group in yaml.safe_load((DASHBOARDS / "alerts.yaml").read_text())["groups"]
+    for rule in group["rules"]
+}
+
+
+def agent(folder, name):
+    flags = ("--hardware=simulated:h100x2", "--cluster-bind=127.0.0.1:0", "--scrape-interval=1s")
+    return running_agent(folder, *flags, name=name, state_dir=folder / name)
+
+
+@contextmanager
+def discovering_prometheus(folder, url):
+    """Prometheus with the configuration of the compose file."""
+    config = (DOCKER / "prometheus.yml").read_text().replace("http://n1:9100", url)
+    (folder / "prometheus.yml").write_text(config.replace("5s", "1s"))
+    (folder / "alerts.yaml").symlink_to(DASHBOARDS / "alerts.yaml")
+    flags = ("--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", "--log.level=warn")
+    command = [find_program("prometheus"), "--web.listen-address=127.0.0.1:0", *flags]
+    with subprocess.Popen(command, cwd=folder) as process:
+
+        def ports():
+            sockets = psutil.net_connections("tcp")
+            return [s.laddr.port for s in sockets if (s.pid, s.status) == (process.pid, "LISTEN")]
+
+        try:
+            wait_until(ports, seconds=30, why="Prometheus listens")
+            (port,) = ports()
+            wait_until(lambda: ask(port, "/-/ready").status == 200, seconds=30, why="Prometheus")
+            yield Prometheus(port)
+        finally:
+            process.kill()
+
+
+def dashboard_queries():
+    for path in DASHBOARDS.glob("*.json"):
+        dashboard = json.loads(path.read_text())
+        for panel in dashboard["panels"]:
+            yield from (target["expr"] for target in panel["targets"])
+        for variable in dashboard["templating"]["list"][1:]:
+            series, label = re.fullmatch(r"label_values\((.*), (\w+)\)", variable["query"]).groups()
+            yield f'{series} and on ({label}) {{{label}="${label}"}}'
+
+
+def test_one_url_finds_the_rack_and_every_dashboard_query_returns_data(tmp_path):
+    with ExitStack() as stack:
+        n1, _, n3 = (stack.enter_context(agent(tmp_path, name)) for name in ("n1", "n2", "n3"))
+        assert n1.get("/v1/sd/prometheus").status == 409
+        server = stack.enter_context(discovering_prometheus(tmp_path, n1.address))
+        write_program(tmp_path, f'exec {sys.executable} -m esnode "$@"', "esnode")
+        environment = clean_environment(tmp_path, PATH=f"{tmp_path}:/usr/bin:/bin")
+        run("sh", DOCKER / "create-rack.sh", tmp_path, env=environment)
+
+        def alerts():
+            return {name for name, rule in RULES.items() if server.query(rule["expr"])}
+
+        wait_until(lambda: server.one('sum(up{rack="r01"})') == 3, seconds=60, why="three targets")
+        queries = [Template(query).substitute(VARIABLES) for query in dashboard_queries()]
+        assert len(queries) > 50
+        for query in queries:
+            wait_until(lambda query=query: server.query(query), seconds=30, why=query)
+        wait_until(lambda: not alerts(), seconds=30, why="a healthy rack raises no alert")
+
+        n3.process.kill()
+        run(
+            "esnode",
+            f"--state-dir={tmp_path}/n2",
+            "simulated",
+            "fault",
+            "0",
+            "xid",
+            "79",
+            env=environment,
+        )
+        expected = {"EsnodeNodeFailed", "EsnodeAgentDown", "EsnodeGpuFatalXid"}
+        wait_until(lambda: alerts() >= expected, seconds=60, why=str(expected))
+        failed = n1.get("/v1/sd/prometheus").text
+        assert f"127.0.0.1:{n3.port}" in failed
+
+
+def test_a_failed_node_of_another_rack_stays_listed_until_it_is_removed(tmp_path):
+    def esnode(node, *words):
+        done = run_esnode(tmp_path, f"--state-dir={tmp_path / node}", "cluster", *words)
+        assert done.returncode == 0, done.stderr
+        return done.stdout.strip()
+
+    def others():
+        return [
+            (*group["targets"], group["labels"]["rack"], group["labels"]["__meta_esnode_state"])
+            for group in json.loads(n1.get("/v1/sd/prometheus").body)[1:]
+        ]
+
+    with agent(tmp_path, "n1") as n1:
+        esnode("n1", "init", "lab", "--name=n1")
+        with agent(tmp_path, "n2") as n2:
+            esnode("n2", "join", "--name=n2", esnode("n1", "invite", "--rack=r02"))
+            target = f"127.0.0.1:{n2.port}"
+            wait_until(lambda: others() == [(target, "r02", "alive")], seconds=30, why="listed")
+        wait_until(lambda: others() == [(target, "r02", "failed")], seconds=60, why="failed")
+        esnode("n1", "remove", "n2", "--yes")
+        wait_until(lambda: others() == [], seconds=30, why="removed")
+
+
+def test_every_alert_is_tested_has_a_runbook_and_uses_known_metrics():
+    run(find_program("promtool"), "test", "rules", DASHBOARDS / "alerts.test.yaml")
+    metrics = (REPOSITORY / "docs/metrics.md").read_text()
+    for name, rule in RULES.items():
+        assert name in (DASHBOARDS / "alerts.test.yaml").read_text()
+        assert rule["annotations"]["runbook"]
+        assert [m for m in re.findall(r"esnode_\w+", rule["expr"]) if f"`{m}`" not in metrics] == []
+
+
+def test_the_dashboards_match_their_generator():
+    rendered = runpy.run_path(str(DASHBOARDS / "generate.py"))["render"]()
+
+    assert rendered == {path.name: path.read_text() for path in DASHBOARDS.glob("*.json")}
