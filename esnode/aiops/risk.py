@@ -26,7 +26,7 @@ FACTORS = {
     "earlier": Factor("memory errors from before monitoring began", 2, 15, 30),
     "xid": Factor("Xid bursts", 15, 75, 3),
     "thermal": Factor("thermal throttling", 10 / 3600, 30, 7),  # counted in seconds
-    "repair": Factor("recent repairs or resets", 75, 65, 7),
+    "repair": Factor("recent repairs or resets", 65, 60, 7),
 }
 
 

@@ -98,7 +98,7 @@ class HistoryStore:
         while oldest := db.execute("SELECT id, last_ms FROM block ORDER BY 2 LIMIT 1").fetchone():
             block, last_ms = oldest
             if last_ms >= cutoff_ms and self.size_bytes() <= self._data_bytes_max:
-                return
+                break
             with transaction(db):
                 db.execute("DELETE FROM chunk WHERE block = ?", (block,))
                 db.execute("DELETE FROM block WHERE id = ?", (block,))
@@ -107,7 +107,8 @@ class HistoryStore:
                     "(SELECT 1 FROM block WHERE block.last_ms <= series.last_ms)"
                 )
             self._release_pages()
-        if self._times and self.size_bytes() > self._data_bytes_max:
+        if self._times and (self._times[0] < cutoff_ms or self.size_bytes() > self._data_bytes_max):
+            self._check_disk()
             self.seal()  # the next call can then delete the head's data too
 
     def size_bytes(self) -> int:
@@ -168,7 +169,7 @@ class HistoryStore:
     def _release_pages(self) -> None:
         self._db.executescript("PRAGMA incremental_vacuum; PRAGMA wal_checkpoint(TRUNCATE)")
 
-    def _check_space(self, added_bytes: int = 0) -> None:
+    def _check_disk(self, added_bytes: int = 0) -> None:
         disk = shutil.disk_usage(self._folder)
         reserve_bytes = min(RESERVE_BYTES, disk.total // 4)
         if disk.free - 2 * (self._head_bytes + added_bytes) < reserve_bytes:
@@ -176,5 +177,8 @@ class HistoryStore:
                 f"the disk is nearly full, and its last {reserve_bytes / MIB:.0f} MiB are left "
                 "for the agent's state; free some space"
             )
+
+    def _check_space(self, added_bytes: int = 0) -> None:
+        self._check_disk(added_bytes)
         if self.size_bytes() + added_bytes > self._data_bytes_max:
             raise HistoryError("the size limit is reached; raise local_tsdb_max_disk_mb")

@@ -30,7 +30,7 @@ class Row(msgspec.Struct, kw_only=True):
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """This replay has no options of its own."""
+    """Add nothing: FILE is the only input."""
 
 
 def replay(options: argparse.Namespace) -> dict[str, object]:

@@ -84,6 +84,11 @@ def test_a_torn_end_of_a_ledger_is_cut_and_told_and_nothing_is_lost(rack: PowerR
         seconds=30,
         why="the caps add up to the same total as before",
     )
+    wait_until(
+        lambda: abs(rack.cap(FIRST) - rack.cap(OTHER)) <= 50,
+        seconds=60,
+        why="the restarted node has as much as the other idle node",
+    )
     assert rack.grade(OTHER) in ("A", "B")
     assert rack.verdict().over == 0
 

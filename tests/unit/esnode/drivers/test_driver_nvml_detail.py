@@ -320,3 +320,11 @@ def test_a_quick_reading_goes_on_while_a_slow_one_hangs(
     gpu.resume()
     slow.join(10)
     assert not slow.is_alive()
+
+
+def test_the_sram_threshold_flag_is_unknown_on_an_older_driver(library: StandInNvml) -> None:
+    assert read(NvmlDriver()).is_sram_threshold_exceeded is False
+    library.is_sram_threshold_exceeded = True
+    assert read(NvmlDriver()).is_sram_threshold_exceeded is True
+    library.remove_symbols("nvmlDeviceGetSramEccErrorStatus")
+    assert read(NvmlDriver()).is_sram_threshold_exceeded is None

@@ -1,0 +1,109 @@
+"""The risk score, its persistence, and its effect on placement."""
+
+import msgspec
+import pytest
+
+from esnode.aiops.risk import DAY_SECONDS
+from esnode.aiops.risk_tracker import RiskTracker
+from esnode.aiops.state_file import State, StateFile
+from esnode.readings.events import GpuFault
+from esnode.readings.gpu import EccCount, GpuIdentity, GpuReading
+from esnode.readings.gpu_detail import GpuDetail
+from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.telemetry.events.state import HardwareEvent
+from esnode.workloads.scheduler.machine import GpuCapacity
+from esnode.workloads.scheduler.packing import packings
+
+NOW = 1.8e9
+
+
+def gpu(errors=0, *, sram=None, throttled=0.0, **fields):
+    ecc = EccCount(error="uncorrected", scope="aggregate", location="total", errors_total=errors)
+    identity = GpuIdentity(uuid="a", index=0, name="H100", vendor="nvidia")
+    return GpuState(
+        uuid="a",
+        is_up=True,
+        reading=GpuReading(identity=identity, ecc=(ecc,), **fields),
+        detail=GpuDetail(uuid="a", is_sram_threshold_exceeded=sram),
+        throttle_seconds_total=(("sw_thermal_slowdown", throttled),),
+    )
+
+
+def assess(tracker, state, day=0, events=(), faults=()):
+    snapshot = Snapshot(taken_at_seconds=0, sequence=0, gpus=(state,), troubles=faults)
+    return tracker.update(snapshot, events, NOW + day * DAY_SECONDS)[0]
+
+
+def test_old_errors_count_little_and_new_ones_fade_across_a_restart(tmp_path):
+    tracker = RiskTracker({})
+    assert assess(tracker, gpu(1)).risk_score == 2
+    assert assess(tracker, gpu(2)).risk_score == 52
+    StateFile(tmp_path).save(msgspec.json.encode(State(gpus=tracker.records)))
+    tracker = RiskTracker(StateFile(tmp_path).load().gpus)
+    assert assess(tracker, gpu(2), day=7).factors[0] == "uncorrected ECC errors (+25)"
+    assert assess(tracker, gpu(0), day=90).risk_score == 0
+
+
+def test_thermal_stress_and_remapped_rows_count_once():
+    tracker = RiskTracker({})
+    assess(tracker, gpu(remapped_rows=(("corrected", 0),)))
+    worn = gpu(throttled=3600, remapped_rows=(("corrected", 2),))
+    assert [assess(tracker, worn).risk_score for _ in range(2)] == [30, 30]
+
+
+@pytest.mark.parametrize(
+    ("code", "gap", "expected"), [(48, 100, 15), (48, 600, 45), (79, 600, 15), (13, 600, 0)]
+)
+def test_hardware_xids_count_in_bursts(code, gap, expected):
+    events = [
+        HardwareEvent(
+            id=0, kind="xid", code=code, device="a", at_unix_seconds=at, last_at_unix_seconds=at
+        )
+        for at in (NOW - 2 * gap, NOW - gap, NOW)
+    ]
+    tracker = RiskTracker({})
+    assert [assess(tracker, gpu(), events=events).risk_score for _ in range(2)] == [expected] * 2
+
+
+def test_a_repaired_gpu_is_flagged_for_some_days():
+    tracker = RiskTracker({})
+    assert assess(tracker, gpu(), faults=(GpuFault(gpu="a", line="Xid 48"),)).level == "critical"
+    assert [assess(tracker, gpu(), day).level for day in (0, 4, 8)] == [
+        "warning",
+        "warning",
+        "normal",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("fields", "action", "score"),
+    [
+        ({"sram": True}, "rma", 70),
+        ({"is_remap_failed": True}, "rma", 70),
+        ({"retired_pages": (("double_bit", 63),)}, "rma", 85),
+        ({"is_remap_pending": True}, "reset", 0),
+    ],
+)
+def test_vendor_verdicts(fields, action, score):
+    found = assess(RiskTracker({}), gpu(**fields))
+    assert ([verdict.action for verdict in found.verdicts], found.risk_score) == ([action], score)
+
+
+def test_an_unreadable_gpu_has_no_score():
+    assert assess(RiskTracker({}), GpuState(uuid="a", is_up=False)).risk_score is None
+
+
+@pytest.mark.parametrize(
+    ("content", "kept"), [(b'{"version":2}', "aiops.json"), (b"\0\0", "aiops.damaged")]
+)
+def test_an_unusable_state_file_is_preserved(tmp_path, content, kept):
+    (tmp_path / "aiops.json").write_bytes(content)
+    file = StateFile(tmp_path)
+    file.save(msgspec.json.encode(file.load()))
+    assert (tmp_path / kept).read_bytes() == content
+
+
+def test_a_risky_gpu_is_used_last():
+    gpus = [GpuCapacity(uuid=str(i), index=i, model="H100", is_risky=i == 0) for i in range(3)]
+    chosen = [[gpu.index for gpu in next(packings(count, gpus, gpus)).gpus] for count in (2, 3)]
+    assert chosen == [[1, 2], [0, 1, 2]]

@@ -1,0 +1,18 @@
+"""Merging the timelines of several nodes."""
+
+from esnode.history.timeline import Event, merge
+
+
+def event(at, kind, **fields):
+    return Event(id=at, at="", unix_seconds=at, kind=kind, subject="n3", node="n3", **fields)
+
+
+def test_one_failure_seen_by_two_nodes_appears_once():
+    first, second, later = (event(at, "member", after="failed") for at in (1, 2, 500))
+    merged = merge({"n1": [second, later], "n2": [first]})
+    assert [(row["id"], row["seen_by"]) for row in merged] == [(1, ["n1", "n2"]), (500, ["n1"])]
+
+
+def test_a_node_cannot_report_the_local_events_of_another():
+    merged = merge({"n1": [event(1, "job")], "n3": [event(2, "job")]})
+    assert [row["node"] for row in merged] == ["n1", "n3"]
