@@ -18,6 +18,8 @@ nav:
   - Input formats and limits: input.md
   - Metrics: metrics.md
   - Faults and events: operating/events.md
+  - History: operating/history.md
+  - Slowdowns and failure risk: operating/aiops.md
   - Clusters: operating/cluster.md
   - Rack power: operating/power.md
   - Jobs: operating/jobs.md
