@@ -41,7 +41,11 @@ class KubernetesClient:
             return _parse(await response.aread())
 
     async def watch(
-        self, path: str, params: Mapping[str, str], handle: Callable[[str, Object], None]
+        self,
+        path: str,
+        params: Mapping[str, str],
+        handle: Callable[[str, Object], None],
+        on_accepted: Callable[[], None] = lambda: None,
     ) -> None:
         """Pass the type and object of each watch event to `handle`, until the server stops."""
         query = {"watch": 1, "allowWatchBookmarks": 1, "timeoutSeconds": WATCH_SECONDS, **params}
@@ -49,6 +53,7 @@ class KubernetesClient:
         async with self._open(
             "GET", path, WATCH_SECONDS + REQUEST_SECONDS, params=query
         ) as response:
+            on_accepted()
             pending = b""
             # aiter_lines would also split at Unicode line separators inside JSON strings.
             async for data in response.aiter_bytes():

@@ -11,7 +11,7 @@ from esnode.kubernetes.reflector import Reflector
 from esnode.readings.pods import PodEvent
 
 RECENT_SECONDS = 30.0
-"""Listed events older than this cannot explain a new slowdown."""
+"""Listed events and crashes older than this cannot explain a new slowdown."""
 PENDING_MAX = 100
 _ROUTINE = ("Scheduled", "FailedScheduling", "Pulling", "Pulled", "Created", "Started")
 _DISRUPTIVE = ("Preempted", "Preempting", "Evicted", "TaintManagerEviction")
@@ -27,6 +27,10 @@ class PodWatch:
         """By UID."""
         self._unix_clock = unix_clock
         self._pending: deque[PodEvent] = deque(maxlen=PENDING_MAX)
+        self._unmatched: deque[Object] = deque(maxlen=PENDING_MAX)
+        """Events of unknown pods. The watches are independent, so an event can precede its pod."""
+        self._reported: deque[tuple[str, str]] = deque(maxlen=PENDING_MAX)
+        """UID and version of the latest reported events, which a new list delivers again."""
         on_node = f"spec.nodeName={client.settings.node_name}"
         # The API cannot select events by node, so at least leave out the frequent ones.
         notable = ",".join(["involvedObject.kind=Pod", *(f"reason!={name}" for name in _ROUTINE)])
@@ -56,8 +60,12 @@ class PodWatch:
         uid = pod["metadata"]["uid"]
         pod["metadata"].pop("managedFields", None)
         previous = self.pods.pop(uid, pod)
-        for reason, _ in sorted(_disruptions(pod) - _disruptions(previous)):
-            self._report(pod, reason)
+        for reason, timestamp in sorted(_disruptions(pod) - _disruptions(previous)):
+            if change != "LISTED" or self._is_recent(timestamp):
+                self._report(pod, reason)
+        for event in self._unmatched:
+            if _concerns(event, pod) and self._is_recent(_last_seen(event)):
+                self._report_event(pod, event)
         if change != "DELETED":
             self.pods[uid] = pod
 
@@ -68,12 +76,23 @@ class PodWatch:
         reason = event.get("reason", "Unknown")
         if change == "DELETED" or not (event.get("type") == "Warning" or reason in _DISRUPTIVE):
             return
-        if change == "LISTED" and self._unix_clock() - _last_seen(event) > RECENT_SECONDS:
+        if change == "LISTED" and not self._is_recent(_last_seen(event)):
             return
-        target = event["involvedObject"]
-        for uid, pod in self.pods.items():
-            if _name(pod["metadata"]) == _name(target) and target.get("uid", uid) == uid:
-                self._report(pod, reason)
+        pod = next((pod for pod in self.pods.values() if _concerns(event, pod)), None)
+        if pod is None:
+            self._unmatched.append(event)
+        else:
+            self._report_event(pod, event)
+
+    def _is_recent(self, timestamp: str) -> bool:
+        oldest = self._unix_clock() - RECENT_SECONDS
+        return bool(timestamp) and datetime.fromisoformat(timestamp).timestamp() >= oldest
+
+    def _report_event(self, pod: Object, event: Object) -> None:
+        occurrence = event["metadata"]["uid"], event["metadata"]["resourceVersion"]
+        if occurrence not in self._reported:
+            self._reported.append(occurrence)
+            self._report(pod, event.get("reason", "Unknown"))
 
     def _report(self, pod: Object, reason: str) -> None:
         metadata = pod["metadata"]
@@ -100,20 +119,24 @@ def _name(reference: Object) -> str:
     return f"{reference.get('namespace', 'default')}/{reference.get('name')}"
 
 
-def _last_seen(event: Object) -> float:
-    text = (
+def _concerns(event: Object, pod: Object) -> bool:
+    target, metadata = event["involvedObject"], pod["metadata"]
+    return _name(target) == _name(metadata) and target.get("uid") in (None, metadata["uid"])
+
+
+def _last_seen(event: Object) -> str:
+    return str(
         (event.get("series") or {}).get("lastObservedTime")
         or event.get("lastTimestamp")
         or event["metadata"]["creationTimestamp"]
     )
-    return datetime.fromisoformat(text).timestamp()
 
 
 def _disruptions(pod: Object) -> set[tuple[str, str]]:
-    """Return (reason, occurrence) of evictions and crashes, which need not produce an Event."""
+    """Return (reason, timestamp) of evictions and crashes, which need not produce an Event."""
     status = pod.get("status", {})
     found = {
-        (condition.get("reason", "Evicted"), "")
+        (condition.get("reason", "Evicted"), condition.get("lastTransitionTime") or "")
         for condition in status.get("conditions", ())
         if (condition["type"], condition["status"]) == ("DisruptionTarget", "True")
     }
@@ -123,5 +146,5 @@ def _disruptions(pod: Object) -> set[tuple[str, str]]:
         for state in ("state", "lastState"):
             ended = container.get(state, {}).get("terminated", {})
             if ended.get("exitCode"):
-                found.add((ended.get("reason", "Error"), str(ended.get("finishedAt"))))
+                found.add((ended.get("reason", "Error"), ended.get("finishedAt") or ""))
     return found

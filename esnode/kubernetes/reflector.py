@@ -55,9 +55,11 @@ class Reflector:
 
     async def _sync(self) -> None:
         self._version = self._version or await self._list()
-        self.error = ""
         params = self._params | {"resourceVersion": self._version}
-        await self._client.watch(self._path, params, self._handle)
+        await self._client.watch(self._path, params, self._handle, self._on_accepted)
+
+    def _on_accepted(self) -> None:
+        self.error = ""
 
     async def _list(self) -> str:
         uids = set()
