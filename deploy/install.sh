@@ -61,6 +61,15 @@ select_archive() {
     [ -n "$sha256" ] || die "$directory/SHA256SUMS does not list $name"
 }
 
+# A dry run does not start the archive's program, so it relies on the file name.
+check_name() {
+    case $name in
+        esnode-"$version"-linux-"$arch".tar.gz) ;;
+        esnode-*-linux-"$arch".tar.gz) [ -z "$version" ] || die "$name is not version $version" ;;
+        esnode-*-linux-a??64.tar.gz) die "$name is for another architecture; this host needs $arch" ;;
+    esac
+}
+
 download() {
     echo "Fetching $name"
     fetch "$directory/$name" "$work/archive" || die "cannot read $directory/$name"
@@ -90,6 +99,7 @@ replace_bundle() {
 
 install_esnode() {
     select_archive
+    if $dry_run; then check_name; fi
     action=install
     if [ -e "$units/esnode.service" ]; then action=upgrade; fi
     if [ "$(cat "$bundle/$MARKER" 2> /dev/null)" = "$sha256 service=$with_service" ]; then

@@ -13,6 +13,7 @@ from tests.support.harness.programs import write_program
 from tests.support.harness.systemd_hosts import run
 
 DEPLOY = REPOSITORY / "deploy"
+OTHER_ARCH = "arm64" if Packages.arch == "amd64" else "amd64"
 
 
 @pytest.fixture
@@ -81,6 +82,8 @@ def test_install_from_a_url_without_the_service(root, dist):
         (". --version 2.0 --sha256 abc", 1, "checksum mismatch"),
         (". --version 9", 1, "does not list"),
         (f"esnode-2.0-linux-{Packages.arch}.tar.gz --version 2.1", 1, "contains version 2.0"),
+        (f"esnode-2.0-linux-{Packages.arch}.tar.gz --version 2.1 --dry-run", 1, "not version 2.1"),
+        (f"esnode-2.0-linux-{OTHER_ARCH}.tar.gz --sha256 abc --dry-run", 1, "another architecture"),
         ("missing", 1, "cannot read missing/SHA256SUMS"),
         (".", 2, "several versions"),
         ("", 2, "pass either SOURCE"),

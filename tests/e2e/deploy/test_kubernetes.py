@@ -178,3 +178,18 @@ def test_the_pod_monitor_selects_the_pods_and_a_misspelt_value_is_refused():
 
     assert specs["PodMonitor"]["selector"] == specs["DaemonSet"]["selector"]
     assert "racklabel" in run(HELM, "template", "e", CHART, "--set=cluster.racklabel=x", code=1)
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ("image: {tag: 20240131}", "image.tag was read as a number"),
+        ("config: {orchestrator: {token: 123456789}}", "token was read as a number"),
+        ("ports: {metrics: 7947}", "must differ"),
+        ("tsdb: {hostPath: history}", "hostPath"),
+        ("nodeSelector: {gpu: true}", "nodeSelector"),
+        ("budgets: {r01: {power: lots, nodes: 3}}", "power"),
+    ],
+)
+def test_a_value_that_cannot_work_is_refused_before_installing(values, message):
+    assert message in run(HELM, "template", "e", CHART, "-f", "-", input=values, code=1)

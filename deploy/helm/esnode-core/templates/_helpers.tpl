@@ -10,6 +10,18 @@ labels:
   {{- include "esnode.labels" . | nindent 2 }}
 {{- end }}
 
+{{/* Checks that values.schema.json cannot express. */}}
+{{- define "esnode.validate" -}}
+{{- range $name, $value := dict "image.tag" .Values.image.tag "config.orchestrator.token" .Values.config.orchestrator.token }}
+{{- if kindIs "float64" $value }}
+{{- fail (printf "%s was read as a number, which can change its digits; put it in quotes" $name) }}
+{{- end }}
+{{- end }}
+{{- if eq (int .Values.ports.metrics) (int .Values.ports.cluster) }}
+{{- fail "ports.metrics and ports.cluster must differ" }}
+{{- end }}
+{{- end }}
+
 {{- define "esnode.image" -}}
 image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
 imagePullPolicy: {{ .Values.image.pullPolicy }}

@@ -1,3 +1,4 @@
+{{- include "esnode.validate" . -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
