@@ -58,8 +58,12 @@ class PolicyLimits:
             for gpu in list(self.power.holds):
                 self.power.freeze(gpu)
         for gpu, outcome in await self.power.write():
-            await self._deps.executor.note(f"GPU {gpu} policy limit lifted: {outcome}", target=gpu)
+            await self._announce(gpu, f"policy limit lifted: {outcome}")
         await self._save()
+
+    async def _announce(self, gpu: str, change: str) -> None:
+        self._deps.emit(f"{gpu} {change}")
+        await self._deps.executor.note(f"GPU {gpu} {change}", target=gpu)
 
     async def read_back(self, gpu: str, watts: int) -> tuple[bool, str]:
         """Wait for a power limit to take effect; return whether it did, and a description."""
@@ -105,7 +109,7 @@ class PolicyLimits:
         del self._attempts[gpu]
         self.megahertz.pop(gpu, None)
         if self._to_release.pop(gpu, None):
-            await self._deps.executor.note(f"GPU {gpu} policy clock limit lifted", target=gpu)
+            await self._announce(gpu, "policy clock limit lifted")
 
     async def _write_clock(self, gpu: str, megahertz: int | None) -> ClockLimitResult:
         hardware, mode = self._deps.power.hardware, self._deps.config.power_control

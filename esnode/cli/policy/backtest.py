@@ -64,12 +64,19 @@ def _readings(endpoint: AgentEndpoint, days: range, target: Target, gpu: str) ->
 
 
 def _series(endpoint: AgentEndpoint, days: range, selector: str) -> dict[float, float]:
-    values: dict[float, float] = {}
-    for start in days:  # a response has a limited number of points
-        query = urlencode({"metric": f"esnode_{selector}", "from": start, "to": start + DAY_MS})
-        for series in fetch(endpoint, f"/v1/history?{query}", "history")["series"]:
-            values |= {at_ms / 1000: value for at_ms, value in series["points"]}
-    return values
+    """Read each recorded day separately, because a response has a limited number of points."""
+
+    def points(start: int, end: int, **options: int) -> dict[int, float]:
+        query = urlencode({"metric": f"esnode_{selector}", "from": start, "to": end, **options})
+        found = fetch(endpoint, f"/v1/history?{query}", "history")["series"]
+        return {at_ms: value for series in found for at_ms, value in series["points"]}
+
+    starts = days if len(days) <= 2 else points(days.start, days.stop, step=DAY_MS)
+    return {
+        at_ms / 1000: value
+        for start in starts
+        for at_ms, value in points(start, start + DAY_MS).items()
+    }
 
 
 def _progress(line: str) -> None:

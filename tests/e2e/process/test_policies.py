@@ -212,3 +212,21 @@ def test_a_job_is_tuned_on_a_replayed_sweep(folder):
         assert "points" in (agent.state_dir / "policy" / "curves.json").read_text()
         esnode(agent, "job", "stop", job)
         wait_for_limits(agent, 700)
+
+
+def test_released_limits_are_in_the_timeline(folder):
+    with policy_agent(folder) as agent:
+        esnode(agent, "simulated", "load", 0, 1)
+        apply(
+            agent,
+            policy(BUSY, "throttle_power", limit_watts=400),
+            policy(BUSY, "lock_clock", name="clock", frequency_mhz=900),
+        )
+        wait_for_limits(agent, 400, 700)
+        wait_for_status(agent, "clock limit 900 MHz")
+        esnode(agent, "simulated", "load", 0, 0)
+        wait_until(
+            lambda: agent.get("/v1/cluster/timeline").text.count("limit lifted") == 2,
+            seconds=60,
+            why="both releases",
+        )
