@@ -99,12 +99,25 @@ def overview(ctx: click.Context, /, *, as_json: bool, watch: bool, **options: An
             if as_json:
                 echo(json.dumps(document, indent=None if watch else 2))
             elif watch and sys.stdout.isatty():
-                screen.draw(head, body)
+                screen.draw(head + _attention(document), body)
             else:
                 echo_colored(f"{head}\n\n{body}")
             if not watch:
                 sys.exit(EXIT_DEGRADED if document["needs_attention"] else 0)
             time.sleep(max(0.0, due - monotonic_seconds()))
+
+
+def _attention(document: dict[str, Any]) -> str:
+    """Name the sections with problems, which a short terminal may cut off."""
+    titles = [
+        table.title
+        for key, table in TABLES.items()
+        if any(
+            line["level"] not in ("ok", "info")
+            for line in (*document[key]["rows"], *document[key]["notes"])
+        )
+    ]
+    return f"\n! Needs attention: {', '.join(titles)}" if titles else ""
 
 
 def _lines(document: dict[str, Any], *, is_colored: bool) -> Iterator[str]:

@@ -6,6 +6,7 @@ The agent logs to stderr, so all of its lines have one journal priority; the lev
 import json
 import os
 import re
+import stat
 from collections.abc import Iterable
 from contextlib import suppress
 from datetime import datetime
@@ -27,7 +28,10 @@ _SYSLOG_WARNING = 4
 
 def read_warnings(target: Target) -> Section[LogWarning]:
     """Return the warnings grouped by message, newest first."""
-    path = _log_file(target)
+    try:
+        path = _log_file(target)
+    except PermissionError:
+        return _read_journal(target.unit, may_log_elsewhere=True)
     if path is None:
         return _read_journal(target.unit)
     with path.open("rb") as file:
@@ -43,10 +47,13 @@ def _log_file(target: Target) -> Path | None:
     with suppress(OSError, *PARSE_ERRORS):
         if agent := running_agent(target):
             path = Path(f"/proc/{int(agent['pid'])}/fd/2")
-    return path if os.path.isfile(path) else None
+    try:
+        return path if stat.S_ISREG(path.stat().st_mode) else None
+    except (FileNotFoundError, NotADirectoryError):
+        return None
 
 
-def _read_journal(unit: str) -> Section[LogWarning]:
+def _read_journal(unit: str, *, may_log_elsewhere: bool = False) -> Section[LogWarning]:
     output, errors = run_tool(
         "journalctl", f"--unit={unit}", "--since=-1h", f"--lines={JOURNAL_LINES_MAX}", "--reverse",
         "--output=json", "--output-fields=MESSAGE,PRIORITY", "--no-pager",
@@ -64,6 +71,8 @@ def _read_journal(unit: str) -> Section[LogWarning]:
         found.notes.append(Note(f"Searched the last {JOURNAL_LINES_MAX} journal entries."))
     elif not lines:
         found.notes.append(Note(f"The journal has no entries of {unit} in the last hour."))
+        if may_log_elsewhere:
+            found.notes.append(Note("If the agent logs to a file, use sudo to read its warnings."))
     return found
 
 

@@ -72,7 +72,7 @@ def sample_status(store: Store) -> None:
 def history(view: View, signal: Signal, seconds: int, points: int = 120) -> list[float | None]:
     """Return evenly spaced values from the node's history; empty if there are none."""
     path = f"/v1/history?metric=esnode_{signal.metric}&points={points}"
-    query = Query(path, "esnode.history/", seconds=seconds / 120, window_seconds=seconds)
+    query = Query(path, "esnode.history/", seconds=seconds / points, window_seconds=seconds)
     document = view.get(view.of_node(query))
     if not document.get("series"):
         return []

@@ -24,7 +24,7 @@ _COLUMNS = (
 
 
 def _level(event: Row) -> str:
-    return "warning" if event["kind"] in ("heat", "rca", "risk") else level_of(event.get("after"))
+    return "warning" if event["kind"] in ("heat", "rca") else level_of(event.get("after"))
 
 
 def page(view: View) -> Page:

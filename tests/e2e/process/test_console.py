@@ -11,6 +11,8 @@ import pytest
 from esnode.cli.demo.cluster import running_demo
 from esnode.cli.demo.power import DemoRacks
 from esnode.client import AgentForbids, request_document
+from esnode.runtime.clock import unix_seconds
+from esnode.runtime.times import utc_text
 from esnode.workloads.processes import start_ticks
 from tests.support.harness.agents import esnode_command, run_esnode, running_agent, wait_until
 from tests.support.harness.consoles import in_terminal
@@ -225,3 +227,26 @@ def test_a_policy_and_its_cap_are_shown(loaded_node):
     terminal.sees("hold-back", "firing", "WORKLOAD")
     terminal.press("p")
     terminal.sees("SET BY", "300 W", "policy")
+
+
+@pytest.mark.slow
+def test_history_an_incident_and_risk_are_shown(loaded_node):
+    agent, terminal, run = loaded_node
+    until = agent.status()["uptime_seconds"] + 30
+    wait_until(lambda: agent.status()["uptime_seconds"] > until, seconds=90, why="a baseline")
+    terminal.press("F5")
+    terminal.sees("last 1 h", "peak")
+    run("apply busy.yaml -y")
+    terminal.press("8")
+    terminal.sees("CONFIDENCE", "Next step", "NORMAL")
+    run("simulated fault 1 ecc uncorrected 2")
+    terminal.sees("GPU 1: ")
+    terminal.press("t")
+    terminal.sees("all nodes", "rca")
+
+
+def test_watching_the_overview_names_problems_that_do_not_fit(tmp_path):
+    (tmp_path / "agent.log").write_text(f"{utc_text(unix_seconds())} [warning  ] hot\n")
+    command = esnode_command("node", "overview", "--watch", f"--state-dir={tmp_path}")
+    with in_terminal(tmp_path, command, size=(120, 10)) as terminal:
+        terminal.sees("lines more", "! Needs attention: Agent", "Warnings of the last hour")

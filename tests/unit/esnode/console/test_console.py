@@ -9,8 +9,8 @@ from esnode.cli.console import SCREEN_NAMES
 from esnode.client import AgentUnreachable
 from esnode.console.graphics import area, bar, resampled
 from esnode.console.navigation import Navigation
-from esnode.console.screens import MENU
-from esnode.console.store import Store, Trend
+from esnode.console.screens import MENU, charts
+from esnode.console.store import STATUS, Store, Trend
 from tests.support.harness.agents import running_agent, wait_until
 from tests.support.harness.consoles import CannedBackend, cluster_of, on_asyncio, piloted
 
@@ -237,3 +237,23 @@ def test_incidents_and_the_factors_of_the_riskiest_gpu(backend):
     assert "✗ 1 75" in line_of(lines, "CRITICAL")
     assert "0 - " in line_of(lines, "UNKNOWN")
     assert "GPU 1" in line_of(lines, "ECC")
+
+
+@pytest.mark.parametrize(
+    ("after", "marks"), [("critical", {"✗"}), ("warning", {"!"}), ("normal", set())]
+)
+def test_the_timeline_marks_a_risk_by_its_new_level(backend, after, marks):
+    event = {
+        "id": 1, "at": "2026-01-01T00:00:00Z", "kind": "risk", "subject": "GPU-a", "node": "n1",
+        "before": "unknown", "after": after, "reason": "GPU 1 scores",
+    }  # fmt: skip
+    backend.documents["/v1/cluster/timeline"] = {"events": [event]}
+    assert set(line_of(drawn(backend, "timeline"), "scores")) & set("!✗") == marks
+
+
+def test_spikes_are_refreshed_every_minute(backend):
+    store = Store(2.0)
+    store.entries[STATUS].document, store.entries[STATUS].received_at = backend.fetch(STATUS), 0
+    navigation = Navigation(store, "overview", is_readonly=False)
+    navigation.build()
+    assert [each.seconds for each in navigation.used if each.window_seconds == charts.DAY] == [60]

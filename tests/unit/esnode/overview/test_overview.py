@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from cluster.base.durable import RecordLog
 from esnode.config import Config
 from esnode.drivers.simulated.clocks import read_host_boot_id
-from esnode.overview import deadline
+from esnode.overview import deadline, logs
 from esnode.overview.command_lines import engine_of, model_of
 from esnode.overview.deadline import ProbeFailed, Probes
 from esnode.overview.gather import gather
@@ -157,3 +157,15 @@ def test_parsers_accept_any_text(cells):
     assert parse_line(", ".join(cells)) is None
     with suppress(ProbeFailed):
         json.dumps([gpu.draw_watts for gpu in parse_nvidia(", ".join(cells))], allow_nan=False)
+
+
+def test_a_log_of_another_user_is_not_reported_as_empty(tmp_path, install, monkeypatch):
+    def denied(target):
+        raise PermissionError
+
+    install("journalctl", "")
+    monkeypatch.setattr(logs, "_log_file", denied)
+    assert "use sudo" in read(tmp_path)["warnings"]["notes"][-1]["text"]
+    entry = {"MESSAGE": f"{utc_text(unix_seconds())} [info     ] fine"}
+    install("journalctl", f"echo '{json.dumps(entry)}'")
+    assert read(tmp_path)["warnings"] == {"rows": [], "notes": []}
