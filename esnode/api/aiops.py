@@ -27,13 +27,15 @@ class AiopsApi:
 
     async def get(self, request: Request) -> Response:
         """Serve this node's results, or every node's with `?scope=cluster`."""
-        if self._service is None:
+        is_cluster = request.query_params.get("scope") == "cluster"
+        if self._service is None and not is_cluster:
             return error_response(_OFF, 404, "aiops-off")
         from esnode.aiops.reports import Report, describe_reports
 
-        reports = {self._peers.own_name(): self._service.report()}
+        own = self._service.report() if self._service else Report(warnings=[_OFF])
+        reports = {self._peers.own_name(): own}
         unreachable: dict[str, str] = {}
-        if request.query_params.get("scope") == "cluster":
+        if is_cluster:
             async with self._querying:
                 replies, unreachable = await ask_all(
                     self._peers, self._peers.members(), RPC, b"", Report

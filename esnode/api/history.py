@@ -5,7 +5,7 @@ Queries share one thread and advance in small steps, so a huge one cannot starve
 
 import difflib
 import math
-from collections.abc import AsyncGenerator, Callable
+from collections.abc import AsyncGenerator, Callable, Iterator
 from functools import partial
 from typing import Annotated, Literal, TypeVar
 
@@ -29,6 +29,8 @@ T = TypeVar("T")
 SCHEMA = "esnode.history/1"
 QUERIES_MAX = 4
 """Of each route; further requests wait."""
+STALL_SECONDS = 15.0
+"""An export that is not read for this long loses its slot to a waiting one."""
 _MS_MAX = 2**63 - 1
 _Milliseconds = Annotated[int, msgspec.Meta(ge=0, le=_MS_MAX)]
 
@@ -49,13 +51,21 @@ class _SeriesOptions(msgspec.Struct):
     rate: bool = False
 
 
+class _Export:
+    """An export in progress."""
+
+    pieces: Iterator[bytes] = iter(())
+    stalled_at_seconds = math.inf
+
+
 class HistoryApi:
     """Serves a recorder's history."""
 
     def __init__(self, recorder: Recorder) -> None:
         self._recorder = recorder
         self._thread = trio.CapacityLimiter(1)
-        self._exports = trio.Semaphore(QUERIES_MAX)
+        self._exports: set[_Export] = set()
+        self._export_queue = trio.Lock()
         self._queries = trio.Semaphore(QUERIES_MAX)
 
     def add_routes(self, app: App) -> None:
@@ -71,13 +81,35 @@ class HistoryApi:
         is_openmetrics = options.format == "openmetrics"
 
         async def stream() -> AsyncGenerator[bytes, None]:
-            async with self._exports:
-                pieces = formats.export(await self._run(open_query), is_openmetrics=is_openmetrics)
-                while piece := await self._run(lambda: next(pieces, b"")):
+            export = await self._admit_export()
+            try:
+                export.pieces = formats.export(
+                    await self._run(open_query), is_openmetrics=is_openmetrics
+                )
+                while piece := await self._run(lambda: next(export.pieces, b"")):
+                    export.stalled_at_seconds = trio.current_time() + STALL_SECONDS
                     yield piece
+                    export.stalled_at_seconds = math.inf
+                    if export not in self._exports:  # a partial export must not look complete
+                        raise HistoryError("The client stopped reading the export.")
+            finally:
+                self._exports.discard(export)
 
         content_type = OPENMETRICS if is_openmetrics else "text/plain; charset=utf-8"
         return Response(stream(), headers={"Content-Type": content_type})
+
+    async def _admit_export(self) -> _Export:
+        """Wait for a free slot, or take that of a stalled export."""
+        async with self._export_queue:
+            while len(self._exports) >= QUERIES_MAX:
+                slowest = min(self._exports, key=lambda export: export.stalled_at_seconds)
+                if slowest.stalled_at_seconds < trio.current_time():
+                    slowest.pieces = iter(())  # frees its query
+                    self._exports.remove(slowest)
+                else:
+                    await trio.sleep(0.2)
+            self._exports.add(admitted := _Export())
+            return admitted
 
     async def _series(self, request: Request) -> Response:
         options = parse_query(request, _SeriesOptions)

@@ -66,7 +66,8 @@ def rca(
             )
             and (not job or refers_to(job, incident["jobs"]))
         ]
-        text = "\n\n".join(map(format_incident, reversed(incidents))) or "No slowdowns detected."
+        nothing = "No matching slowdowns." if job or since else "No slowdowns detected."
+        text = "\n\n".join(map(format_incident, reversed(incidents))) or nothing
         _finish(ctx, document, text, as_json=as_json)
 
 
@@ -89,7 +90,9 @@ def risk(ctx: click.Context, *, is_cluster: bool, as_json: bool) -> None:
         document = fetch_results(endpoint, is_cluster=is_cluster)
         del document["rca_events"]
         gpus = sanitize_document(document["risk_assessments"])
-        _finish(ctx, document, _format_risk(gpus) if gpus else "No GPUs found.", as_json=as_json)
+        _finish(
+            ctx, document, _format_risk(gpus) if gpus else "No GPUs are reporting.", as_json=as_json
+        )
 
 
 def fetch_results(endpoint: "AgentEndpoint", *, is_cluster: bool = False) -> dict[str, Any]:
@@ -140,8 +143,10 @@ def _format_risk(gpus: list[dict[str, Any]]) -> str:
             f"{gpu['node']} GPU {index} needs {verdict['action']}: {verdict['reason']}"
             for verdict in verdicts
         ]
-    missing = Counter(name for gpu in gpus for name in gpu["unavailable"])
-    details += [f"{count} of {len(gpus)} GPUs report no {name}." for name, count in missing.items()]
+    missing = Counter(", ".join(gpu["unavailable"]) for gpu in gpus if gpu["unavailable"])
+    details += [
+        f"Not reported by {count} of {len(gpus)} GPUs: {names}." for names, count in missing.items()
+    ]
     header = ("NODE", "GPU", "UUID", "SCORE", "LEVEL", "VERDICT", "FACTORS")
     return "\n".join([table(header, rows, right=(1, 3)), "", *map(fitted, details)]).rstrip()
 

@@ -69,6 +69,8 @@ def why(
     """
     from esnode.control.audit.reader import entries_about
 
+    if not what.strip():
+        raise click.UsageError("WHAT is empty; name a job, GPU, pid, pod or unit")
     now = _fetch_current(ctx, what, socket_path)
     if now.trouble:
         note(f"{now.trouble}; showing the audit log only")

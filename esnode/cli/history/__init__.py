@@ -86,10 +86,11 @@ def history(
 
         return import_blocks(ctx, source)
     times = {"from": since, "to": until, "step": step}
+    plot_width = max(20, (terminal_width() or 100) - AXIS_WIDTH)
     query = {
         "metric": metric,
         "rate": int(is_rate),
-        "points": 0 if as_json or as_csv else max(20, (terminal_width() or 100) - AXIS_WIDTH),
+        "points": 0 if as_json or as_csv else plot_width,
         **{name: max(0, round(value * 1000)) for name, value in times.items() if value is not None},
     }
     endpoint, path = query_endpoint(ctx), f"/v1/history?{urlencode(query, errors='replace')}"
@@ -104,10 +105,12 @@ def history(
         elif as_csv:
             echo_document(_csv(document))
         elif document["series"]:
-            echo(render_charts(document, is_rate=is_rate))
+            echo(render_charts(document, is_rate=is_rate, plot_width=plot_width))
         if not document["series"]:
             similar = ", ".join(document["similar"])
             advice = f"did you mean {similar}?" if similar else "`esnode metrics` lists the series"
+            if not similar and "{" in str(metric):
+                advice = "omit the labels to see the recorded series"
             fail(f"no samples of {metric} in that period; {advice}", code=EXIT_DEGRADED)
     return None
 

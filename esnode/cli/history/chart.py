@@ -11,7 +11,9 @@ CHARTS_MAX = 16
 _BARS = " ▁▂▃▄▅▆▇█"
 
 
-def render_charts(document: Mapping[str, Any], *, is_rate: bool = False) -> str:
+def render_charts(
+    document: Mapping[str, Any], *, is_rate: bool = False, plot_width: int = 0
+) -> str:
     """Return one chart per series over a common time axis. A metric's series share a scale."""
     from esnode.history.series import series_key
 
@@ -21,6 +23,8 @@ def render_charts(document: Mapping[str, Any], *, is_rate: bool = False) -> str:
         document["from_ms"],
     )
     steps = range(from_ms, document["to_ms"] + 1, step_ms)
+    repeat = max(1, plot_width // len(steps))
+    columns = [at_ms for at_ms in steps for _ in range(repeat)]
     lines = []
     for series in shown:
         family = [other for other in shown if other["name"] == series["name"]]
@@ -36,14 +40,14 @@ def render_charts(document: Mapping[str, Any], *, is_rate: bool = False) -> str:
             + "  ".join(
                 f"{name} {_short(series[name])}" for name in ("min", "mean", "max", "last")
             ),
-            *_bars([values.get(at_ms) for at_ms in steps], low, high, max(2, 10 // len(shown))),
+            *_bars([values.get(at_ms) for at_ms in columns], low, high, max(2, 10 // len(shown))),
         ]
     start, end = utc_text(from_ms / 1000), utc_text(document["to_ms"] / 1000)
     lines += [
-        "└".rjust(AXIS_WIDTH) + "─" * len(steps),
-        " " * AXIS_WIDTH + f"{start} {end.rjust(len(steps) - len(start) - 1)}",
+        "└".rjust(AXIS_WIDTH) + "─" * len(columns),
+        " " * AXIS_WIDTH + f"{start} {end.rjust(len(columns) - len(start) - 1)}",
         " " * AXIS_WIDTH
-        + f"Each column is the mean of {duration(step_ms / 1000)}; blank means no data.",
+        + f"Each bar is the mean of {duration(step_ms / 1000)}; blank means no data.",
     ]
     if hidden := len(document["series"]) - len(shown):
         lines.append(f'{hidden} more series; select some with NAME{{label="value"}}, or use --csv.')
