@@ -3,25 +3,23 @@
 import json
 import re
 import runpy
-import subprocess
 import sys
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from string import Template
 
-import psutil
 import pytest
 import yaml
 
 from tests.support.harness.agents import (
     REPOSITORY,
-    ask,
     clean_environment,
     run_esnode,
     running_agent,
     wait_until,
 )
-from tests.support.harness.peer_processes import Prometheus, find_program
+from tests.support.harness.peer_processes import find_program
 from tests.support.harness.programs import write_program
+from tests.support.harness.prometheus_server import prometheus_in
 from tests.support.harness.systemd_hosts import run
 
 pytestmark = pytest.mark.peers
@@ -41,27 +39,12 @@ def agent(folder, name):
     return running_agent(folder, *flags, name=name, state_dir=folder / name)
 
 
-@contextmanager
 def discovering_prometheus(folder, url):
     """Prometheus with the configuration of the compose file."""
     config = (DOCKER / "prometheus.yml").read_text().replace("http://n1:9100", url)
     (folder / "prometheus.yml").write_text(config.replace("5s", "1s"))
     (folder / "alerts.yaml").symlink_to(DASHBOARDS / "alerts.yaml")
-    flags = ("--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", "--log.level=warn")
-    command = [find_program("prometheus"), "--web.listen-address=127.0.0.1:0", *flags]
-    with subprocess.Popen(command, cwd=folder) as process:
-
-        def ports():
-            sockets = psutil.net_connections("tcp")
-            return [s.laddr.port for s in sockets if (s.pid, s.status) == (process.pid, "LISTEN")]
-
-        try:
-            wait_until(ports, seconds=30, why="Prometheus listens")
-            (port,) = ports()
-            wait_until(lambda: ask(port, "/-/ready").status == 200, seconds=30, why="Prometheus")
-            yield Prometheus(port)
-        finally:
-            process.kill()
+    return prometheus_in(folder)
 
 
 def dashboard_queries():
