@@ -6,6 +6,8 @@ from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+import msgspec
+
 from esnode.aiops import dips
 from esnode.aiops.dips import Symptom
 from esnode.aiops.model import Cause, Finding, GpuSample, Incident, Observation
@@ -24,6 +26,15 @@ REPEAT_SECONDS = 600.0
 INCIDENTS_MAX = 100
 
 
+class OpenDip(msgspec.Struct, frozen=True):
+    """What tells when one GPU's part in an incident is over. Field names are stored."""
+
+    uuid: str
+    baseline: GpuSample
+    symptoms: set[Symptom]
+    incident_ms: int
+
+
 @dataclass(slots=True)
 class _Track:
     """The state of one GPU."""
@@ -31,19 +42,28 @@ class _Track:
     since_seconds: float
     """Earlier samples belong to another workload or performance level."""
     pending: Dip | None = None
-    reported: list[tuple[Dip, Incident]] = field(default_factory=list)
+    reported: list[OpenDip] = field(default_factory=list)
     unexplained_at_seconds: float = -math.inf
 
 
 class Analyzer:
     """Detects dips, explains them, and tracks them until they end."""
 
-    def __init__(self, incidents: Iterable[Incident] = ()) -> None:
+    def __init__(
+        self, incidents: Iterable[Incident] = (), open_dips: Iterable[OpenDip] = ()
+    ) -> None:
         self.incidents = deque(incidents, maxlen=INCIDENTS_MAX)
         """Oldest first."""
         self._history: list[Observation] = []
         self._tracks: dict[str, _Track] = {}
         self._new: list[Incident] = []
+        for dip in open_dips:
+            self._tracks.setdefault(dip.uuid, _Track(-math.inf)).reported.append(dip)
+
+    @property
+    def open_dips(self) -> list[OpenDip]:
+        """The state that lets ongoing incidents outlast a restart."""
+        return [dip for track in self._tracks.values() for dip in track.reported]
 
     def observe(self, now: Observation) -> list[Incident]:
         """Process the next observation and return the incidents that it starts."""
@@ -54,15 +74,18 @@ class Analyzer:
         while len(history) > 4 * SAMPLES_MIN and self._age(history[0]) > HISTORY_SECONDS:
             del history[0]
         self._new = []
-        self._tracks = {uuid: self._tracks.get(uuid) or _Track(now.at_seconds) for uuid in now.gpus}
         older = sum(self._age(past) >= SUSTAIN_SECONDS for past in history)
+        if not older:
+            return []
+        self._tracks = {uuid: self._tracks.get(uuid) or _Track(-math.inf) for uuid in now.gpus}
         split = max(0, min(older - 1, len(history) - SAMPLES_MIN))
         for uuid, track in self._tracks.items():
             if all(uuid in past.gpus for past in history[split:]):
                 self._update(uuid, track, split)
-        ongoing = [incident for track in self._tracks.values() for _, incident in track.reported]
+        ongoing = {(dip.uuid, dip.incident_ms) for dip in self.open_dips}
         for incident in self.incidents:
-            if incident.ended_ms is None and incident not in ongoing:
+            parts = ((uuid, incident.timestamp_ms) for uuid in incident.gpus)
+            if incident.ended_ms is None and ongoing.isdisjoint(parts):
                 incident.ended_ms = max(
                     incident.timestamp_ms, int(history[split].unix_seconds * 1000)
                 )
@@ -75,7 +98,7 @@ class Analyzer:
         """Compare the observations from `split` on with those before."""
         start = self._history[split]
         recent = [past.gpus[uuid] for past in self._history[split:]]
-        ongoing = [pair for pair in track.reported if not _is_over(pair[0], recent)]
+        ongoing = [dip for dip in track.reported if not _is_over(dip, recent)]
         if len(ongoing) < len(track.reported):
             track.reported, track.since_seconds = ongoing, start.at_seconds
         if track.pending is None:
@@ -85,7 +108,11 @@ class Analyzer:
 
     def _detect(self, uuid: str, track: _Track, split: int, recent: list[GpuSample]) -> Dip | None:
         start = self._history[split]
-        earlier = [past for past in self._history[:split] if past.at_seconds >= track.since_seconds]
+        earlier = [
+            past
+            for past in self._history[:split]
+            if past.at_seconds >= track.since_seconds and uuid in past.gpus
+        ]
         if not earlier:
             return None
         previous, dip = earlier[-1].gpus[uuid], None
@@ -115,7 +142,8 @@ class Analyzer:
             )
             if dip.start.at_seconds - previous < REPEAT_SECONDS:
                 return True
-        track.reported.append((dip, self._report(dip, causes)))
+        incident = self._report(dip, causes)
+        track.reported.append(OpenDip(dip.uuid, dip.baseline, dip.symptoms, incident.timestamp_ms))
         return True
 
     def _report(self, dip: Dip, causes: list[Finding]) -> Incident:
@@ -147,7 +175,7 @@ class Analyzer:
         return incident
 
 
-def _has_ended(dip: Dip, now: GpuSample) -> bool:
+def _has_ended(dip: Dip | OpenDip, now: GpuSample) -> bool:
     """Whether the workload is gone, or is idle without a sign that it has work to do."""
     if now.is_lost:
         return False
@@ -162,7 +190,7 @@ def _is_load_change(dip: Dip) -> bool:
     return Symptom.TOKENS in dip.symptoms and dip.level.requests is None
 
 
-def _is_over(dip: Dip, recent: list[GpuSample]) -> bool:
+def _is_over(dip: Dip | OpenDip, recent: list[GpuSample]) -> bool:
     return all(
         _has_ended(dip, sample) or not dip.symptoms & dips.symptoms(dip.baseline, sample, 0.5)
         for sample in recent

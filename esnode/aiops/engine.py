@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from cluster.base.structs import dataclass
 from esnode.aiops import signals
-from esnode.aiops.analyzer import Analyzer
+from esnode.aiops.analyzer import Analyzer, OpenDip
 from esnode.aiops.model import Cause, GpuSample, Incident, Observation, Signal, Temperature
 from esnode.aiops.ranking import LEAD_SECONDS
 from esnode.aiops.rates import CounterRates
@@ -37,8 +37,13 @@ class Context:
 class Engine:
     """The analysis state of one node."""
 
-    def __init__(self, records: dict[str, GpuRecord], incidents: Iterable[Incident] = ()) -> None:
-        self.analyzer = Analyzer(incidents)
+    def __init__(
+        self,
+        records: dict[str, GpuRecord],
+        incidents: Iterable[Incident] = (),
+        open_dips: Iterable[OpenDip] = (),
+    ) -> None:
+        self.analyzer = Analyzer(incidents, open_dips)
         self.risk = RiskTracker(records)
         self.assessments: list[Assessment] = []
         self.detections: Counter[Cause] = Counter()

@@ -44,7 +44,7 @@ CONFIDENCE = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuSample:
-    """One GPU's performance, and the state that explains its clock."""
+    """One GPU's performance, and the state that explains its clock. Field names are stored."""
 
     index: int | None = None
     is_lost: bool = False

@@ -56,7 +56,8 @@ def rank(dip: Dip, history: Sequence[Observation], *, events_only: bool = False)
     )
     best: dict[Cause, Finding] = {}
     for finding in sorted(findings, key=lambda finding: -finding.confidence):
-        if finding.confidence >= CONFIDENCE_MIN:
+        is_possible = Symptom.LOST not in dip.symptoms or finding.cause is Cause.GPU_FAULT
+        if is_possible and finding.confidence >= CONFIDENCE_MIN:
             best.setdefault(finding.cause, finding)
     ranked = list(best.values())
     return ranked if ranked and ranked[0].confidence > UNKNOWN.confidence else [UNKNOWN, *ranked]

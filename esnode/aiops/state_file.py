@@ -7,6 +7,7 @@ import msgspec
 import structlog
 
 from cluster.base.files import atomic_write
+from esnode.aiops.analyzer import OpenDip
 from esnode.aiops.model import Incident
 from esnode.aiops.risk import GpuRecord
 
@@ -24,6 +25,7 @@ class State(_Versioned):
 
     gpus: dict[str, GpuRecord] = msgspec.field(default_factory=dict)
     incidents: list[Incident] = msgspec.field(default_factory=list)
+    open_dips: list[OpenDip] = msgspec.field(default_factory=list)
 
 
 class StateFile:

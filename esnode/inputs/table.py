@@ -17,6 +17,8 @@ from esnode.inputs.limits import check_size
 Row = TypeVar("Row", bound=msgspec.Struct)
 
 TABLE_BYTES_MAX = 64 << 20
+_UNKNOWN = ("", "nan", "na", "n/a", "[n/a]", "[not supported]")
+"""How spreadsheets, pandas, R and nvidia-smi write a missing number."""
 
 
 def read_table(path: Path, kind: type[Row]) -> list[Row]:
@@ -37,13 +39,15 @@ def _convert(lines: Iterator[list[str]], kind: type[Row]) -> list[Row]:
     for field in msgspec.structs.fields(kind):
         if not field.required <= header.count(field.encode_name) <= 1:
             raise BadDocument(f"the header needs one column named {field.encode_name}")
-    # An empty cell is empty text, or an unknown number.
-    blanks = {field.encode_name: "" for field in msgspec.structs.fields(kind) if field.type is str}
+    texts = {field.encode_name for field in msgspec.structs.fields(kind) if field.type is str}
     rows = []
     for cells in lines:
         if len(cells) < len(header) or any(cells[len(header) :]):
             raise BadDocument(f"has {len(cells)} columns; the header has {len(header)}")
-        row = {name: cell or blanks.get(name) for name, cell in zip(header, cells, strict=False)}
+        row = {
+            name: cell if name in texts or cell.lower() not in _UNKNOWN else None
+            for name, cell in zip(header, cells, strict=False)
+        }
         rows.append(msgspec.convert(row, kind, strict=False))
     if not rows:
         raise BadDocument("no rows follow the header")

@@ -1,12 +1,14 @@
 """Which slowdowns are incidents, and what they are blamed on."""
 
+import msgspec
 import pytest
 
 from cluster.base.structs import replace
 from esnode.aiops.analyzer import Analyzer
-from esnode.aiops.model import Cause, GpuSample, Observation, Temperature
+from esnode.aiops.model import Cause, GpuSample, Observation, Signal, Temperature
 from esnode.aiops.rates import CounterRates
 from esnode.aiops.sampling import sample_gpus
+from esnode.aiops.state_file import State
 from esnode.readings.app import AppReading, TokenCount
 from esnode.readings.snapshot import AppState
 from tests.support.harness.slowdowns import FAULTS, FaultyNode, run_scenario
@@ -93,6 +95,37 @@ def test_a_cap_costs_tokens_at_full_utilization(source, cause, text, step):
     assert incident.causes[0].cause is cause
     assert text in incident.causes[0].evidence
     assert (incident.timestamp_ms, incident.ended_ms) == (120_000, 1_020_000)
+
+
+def feed(analyzer, start, sample, signals=()):
+    for at in range(start, start + 60, 5):
+        analyzer.observe(
+            Observation(at_seconds=at, unix_seconds=at, gpus={"a": sample}, signals=signals)
+        )
+
+
+def test_an_ongoing_incident_outlasts_a_restart():
+    analyzer = Analyzer()
+    feed(analyzer, 0, BUSY)
+    feed(analyzer, 60, HOT)
+    stored = State(incidents=list(analyzer.incidents), open_dips=analyzer.open_dips)
+    state = msgspec.json.decode(msgspec.json.encode(stored), type=State)
+    analyzer = Analyzer(state.incidents, state.open_dips)
+    analyzer.observe(Observation(at_seconds=195, unix_seconds=195, gpus={}))
+    feed(analyzer, 200, HOT)
+    feed(analyzer, 260, BUSY)
+    assert [incident.ended_ms for incident in analyzer.incidents] == [260_000]
+
+
+def test_host_pressure_does_not_explain_a_lost_gpu():
+    analyzer = Analyzer()
+    signals = [
+        Signal(cause=cause, key=cause, evidence="", next_step="", level=4)
+        for cause in (Cause.CPU, Cause.GPU_FAULT)
+    ]
+    feed(analyzer, 0, BUSY)
+    feed(analyzer, 60, GpuSample(is_lost=True), signals)
+    assert [finding.cause for finding in analyzer.incidents[0].causes] == [Cause.GPU_FAULT]
 
 
 def test_a_periodic_unexplained_dip_is_reported_once():

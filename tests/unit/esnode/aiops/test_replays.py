@@ -27,7 +27,7 @@ def test_the_score_beats_the_base_rate_of_a_real_fleet(capsys):
     assert result["flagged_ratio"] <= 0.03
 
 
-@pytest.mark.parametrize(("value", "incidents"), [("30", 1), ("", 0)])
+@pytest.mark.parametrize(("value", "incidents"), [("30", 1), ("", 0), ("NaN", 0), ("[N/A]", 0)])
 def test_an_empty_cell_is_no_dip(capsys, tmp_path, value, incidents):
     rows = (f"{at},{95 if at < 100 else value}" for at in range(200))
     (tmp_path / "trace.csv").write_text("\n".join(["unix_seconds,utilization_percent", *rows]))
