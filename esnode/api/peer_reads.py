@@ -12,9 +12,9 @@ import msgspec
 from cluster.base.errors import PeerFault
 from cluster.base.ids import NodeId
 from cluster.identity.chains import NodeIdentity
-from cluster.transport.stream_frames import BODY_BYTES_MAX
 from esnode.api.responses import error_response
 from esnode.api.web import App, Request, Response
+from esnode.migration.fanout import json_parts
 from esnode.migration.forwarding_wire import Reply
 from esnode.migration.peers import MigrationPeers, PeerRequestFailed
 
@@ -52,5 +52,4 @@ async def answer_read(public_app: App, peer: NodeIdentity, path: bytes) -> Itera
         raise PeerFault("this path cannot be read from another node")
     request = httpx.Request("GET", f"http://localhost{path.decode()}")
     response = await httpx.ASGITransport(public_app).handle_async_request(request)
-    reply = msgspec.json.encode(Reply(status=response.status_code, body=await response.aread()))
-    return [reply[at : at + BODY_BYTES_MAX] for at in range(0, len(reply), BODY_BYTES_MAX)]
+    return json_parts(Reply(status=response.status_code, body=await response.aread()))

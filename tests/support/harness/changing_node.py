@@ -14,7 +14,7 @@ import pytest
 
 from esnode.drivers.nvml import NvmlDriver, slow_fields
 from esnode.metrics import AgentStats, MetricsView
-from esnode.metrics.model import ControlStats, PolicyStats
+from esnode.metrics.model import AiopsStats, ControlStats, PolicyStats
 from esnode.readings.app import AppReading, TokenCount
 from esnode.readings.events import XID
 from esnode.readings.sample import Reading, Sample, SourceStatus
@@ -181,6 +181,10 @@ class ChangingNode:
             agent=AgentStats(version="0.1.0", start_time_seconds=50.0, config_reloads_total=step),
             events=self._events(step, now),
             is_per_core=True,
+            aiops=AiopsStats(
+                detections_total=((("NetworkLatency", "0.8"), step),),
+                risk_scores=((("GPU-1",), 15 * step),),
+            ),
             control=ControlStats(
                 policy=PolicyStats(
                     violations_total=((("hot", "GPU-GPU-1", "violation"), 2 * step),),

@@ -282,7 +282,7 @@ def test_help_teaches_with_an_example(command: str | None) -> None:
 
 
 def test_there_is_no_command_for_power_limits() -> None:
-    commands = ["fault", "heat", "history", "load", "mig", "reboot", "show"]
+    commands = ["fault", "heat", "history", "load", "mig", "reboot", "replay", "show"]
     assert sorted(simulated.commands) == commands
     assert isinstance(simulated, click.Group)
 

@@ -7,11 +7,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from esnode.cli.cluster import measures
 from esnode.cli.cluster.status import seconds_of
 from esnode.cli.shared import params
 from esnode.config import ConfigError, load
 from esnode.config.values import format_duration
+from esnode.display import measures
 from esnode.inputs import quantities
 from esnode.inputs.errors import BadValue
 from esnode.power.admin.quantities import BadQuantity, read_watts

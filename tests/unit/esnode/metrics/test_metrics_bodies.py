@@ -108,6 +108,8 @@ def test_what_is_unknown_is_absent_and_never_zero() -> None:
         rack_power=None,
         jobs=None,
         control=None,
+        aiops=None,
+        history=None,
         events=None,
         dropped=DroppedSeries(),
     )

@@ -30,6 +30,8 @@ LIVE: dict[str, Row] = {
     "cpu_usage_percent": row(None, 20, 50, core="cpu0"),
     "policy_violations_total": row(0, 2, 4, policy="hot", severity="violation"),
     "policy_enforced_total": row(0, 1, 2, target="GPU-GPU-1", action="success"),
+    "rca_detections_total": row(0, 1, 2, cause="NetworkLatency", confidence="0.8"),
+    "gpu_failure_risk_score": row(0, 15, 30, uuid="GPU-1"),
     "cpu_load_avg_5m": row(0.25, 0.5, 0.75),
     "cpu_load_avg_15m": row(0.125, 0.25, 0.375),
     "cpu_time_seconds_total": row(0, 6, 20, state="user"),
