@@ -67,14 +67,18 @@ class AiopsService:
     async def run(self) -> None:
         """Restore the state, start the analysis, and save the state when it changes."""
         state = await trio.to_thread.run_sync(self._file.load, abandon_on_cancel=True)
-        engine = self._engine = Engine(state.gpus, state.incidents)
+        engine = self._engine = Engine(state.gpus, state.incidents, state.open_dips)
         await self._deps.hardware_events.restored.wait()  # else open faults would look repaired
         self._due_seconds = -math.inf
         while True:
             with trio.move_on_after(SAVE_SECONDS):
                 await self._changed.wait()
             self._changed = trio.Event()
-            state = State(gpus=engine.risk.records, incidents=list(engine.analyzer.incidents))
+            state = State(
+                gpus=engine.risk.records,
+                incidents=list(engine.analyzer.incidents),
+                open_dips=engine.analyzer.open_dips,
+            )
             await trio.to_thread.run_sync(
                 self._file.save, msgspec.json.encode(state), abandon_on_cancel=True
             )
@@ -146,7 +150,7 @@ class AiopsService:
         }
 
     def _ongoing_count(self) -> int:
-        return sum(incident.ended_ms is None for incident in self._engine.analyzer.incidents)
+        return len(self._engine.analyzer.open_dips)
 
     def _context(self) -> Context:
         deps = self._deps
