@@ -1,14 +1,13 @@
 """SECURITY.md lists exactly the routes that answer without a token."""
 
 import re
-from dataclasses import fields
-from types import SimpleNamespace
 
 import httpx
 import pytest
 
 from esnode.api import endpoints
-from esnode.config import Config
+from esnode.config import Config, LoadedConfig
+from esnode.daemon.node import Node
 from tests.architecture.source_files import ROOT
 from tests.support.harness.agents import running_agent
 
@@ -19,8 +18,8 @@ def tcp_routes(monkeypatch, config):
     """Every (method, path) that the agent registers on its TCP port."""
     apps = []
     monkeypatch.setattr(endpoints, "with_metrics", lambda board, app: apps.append(app))
-    components = SimpleNamespace(**{field.name: object() for field in fields(endpoints.Endpoints)})
-    endpoints.Endpoints.make_server(components, config)
+    loaded = LoadedConfig(config=config, origins={}, file=None)
+    Node(loaded, reload=None, environment={})._endpoints.make_server(config)
     routes = {
         (method, rule.rule.replace("<", "{").replace(">", "}"))
         for rule in apps[0].quart.url_map.iter_rules()
