@@ -79,7 +79,13 @@ def test_a_rack_obeys_a_lower_budget_and_a_machine_that_starts_anew_waits(
     rack.found(shared_ratio=0.8)
     for name in NAMES:
         rack.load(name, 1.0)
-    before = {name: rack.cap(name) for name in NAMES}
+    before = {}
+
+    def is_balanced() -> bool:  # the node that was loaded last has lent its watts to the others
+        before.update({name: rack.cap(name) for name in NAMES})
+        return max(before.values()) - min(before.values()) <= 100
+
+    wait_until(is_balanced, seconds=60, why="equally loaded nodes have equal caps")
 
     lower = rack.budget_watts - 600
     rack.run("power", "budget", "set", "r01", f"{lower}W", "--yes")
