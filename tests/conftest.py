@@ -6,11 +6,16 @@ import tarfile
 from pathlib import Path
 
 import pytest
+from hypothesis import HealthCheck, settings
 
-from tests.compat.release import Release, install
+from tests.compat.release import COMMITS, Release, install
 
 SHARED_FIXTURES = Path(__file__).resolve().parents[2] / "shared" / "fixtures"
 """Recorded `/proc`, `/sys` and GPU captures. They lie beside the checkout, not in it."""
+
+settings.register_profile("explore", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.register_profile("seeded", settings.get_profile("explore"), derandomize=True)
+settings.load_profile("seeded")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -89,5 +94,13 @@ def power_meters_tree(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="session")
 def release(tmp_path_factory: pytest.TempPathFactory) -> Release:
-    """The released version, installed from git history."""
+    """The oldest release, installed from git history."""
     return install(tmp_path_factory.mktemp("release"))
+
+
+@pytest.fixture(scope="session", params=COMMITS)
+def each_release(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Release:
+    """Runs a test once for every release."""
+    return install(tmp_path_factory.mktemp("release"), request.param)

@@ -67,7 +67,7 @@ spec:
       - operator: Exists
       initContainers:
         - name: join
-          image: "localhost/esnode:0.1.0"
+          image: "localhost/esnode:0.3.0"
           imagePullPolicy: IfNotPresent
           command: [esnode, cluster, auto-join]
           args: [--invites, /etc/esnode-invites, --rack-label, "esnode/rack"]
@@ -85,7 +85,7 @@ spec:
             - {name: invites, mountPath: /etc/esnode-invites, readOnly: true}
       containers:
         - name: agent
-          image: "localhost/esnode:0.1.0"
+          image: "localhost/esnode:0.3.0"
           imagePullPolicy: IfNotPresent
           command: [esnode, agent]
           env:

@@ -1,14 +1,15 @@
-"""Generate `interfaces.txt`, the public interfaces of the released version.
+"""Generate `frozen/VERSION.txt`, the public interfaces of a release.
 
-    python -m tests.compat.interfaces > tests/compat/interfaces.txt
+    python -m tests.compat.interfaces 0.2.0
 
 The list always comes from the released commit, never from the working tree. It has one
 `[section]` per command, Python module or other kind of interface, and one entry per line.
-In a signature, `name=` is a parameter with a default.
+In a signature, `name=` is a parameter with a default. `Class.name attribute` is set on instances.
 """
 
 import ast
 import enum
+import functools
 import importlib
 import inspect
 import pkgutil
@@ -18,13 +19,13 @@ from pathlib import Path
 
 import click
 
-FROZEN = Path(__file__).with_suffix(".txt")
+FROZEN = Path(__file__).with_name("frozen")
 PACKAGES = ("cluster", "esnode", "simulations")
 
 
-def read_frozen():
+def read_frozen(name):
     sections = {}
-    for line in FROZEN.read_text().splitlines():
+    for line in (FROZEN / f"{name}.txt").read_text().splitlines():
         if line.startswith("["):
             entries = sections[line[1:-1]] = []
         else:
@@ -61,7 +62,36 @@ def config_entries():
 def metric_entries():
     from esnode.metrics import ALIASES, served_metrics
 
-    return [metric.name for metric in served_metrics(tuple(ALIASES), is_kubernetes=True)]
+    for metric in served_metrics(tuple(ALIASES), is_kubernetes=True):
+        yield metric.name
+        yield from (f"{metric.name}{{{label}}}" for label in metric.labels)
+
+
+@functools.cache
+def _assigned_attributes(module_name):
+    """The public attributes that each class of a module assigns to `self`."""
+    tree = ast.parse(inspect.getsource(sys.modules[module_name]))
+    return {
+        definition.name: {
+            node.attr
+            for node in ast.walk(definition)
+            if isinstance(node, ast.Attribute)
+            and isinstance(node.ctx, ast.Store)
+            and getattr(node.value, "id", "") == "self"
+        }
+        for definition in ast.walk(tree)
+        if isinstance(definition, ast.ClassDef)
+    }
+
+
+def instance_attributes(cls):
+    """Public fields and attributes of instances, including inherited ones."""
+    names = set()
+    for base in cls.__mro__:
+        if base.__module__.startswith(PACKAGES):
+            names |= _assigned_attributes(base.__module__).get(base.__name__, set())
+            names |= inspect.get_annotations(base).keys()
+    return {name for name in names if not name.startswith("_")}
 
 
 def signature_of(value):
@@ -119,7 +149,7 @@ def _defined_names(node):
 
 def _python_entries(module):
     defined = _defined_names(ast.parse(inspect.getsource(module)))
-    for name in {*defined, *getattr(module, "__all__", ())} & vars(module).keys():
+    for name in {*defined, *vars(module).get("__all__", ())} & vars(module).keys():
         if name.startswith("_"):
             continue
         value = getattr(module, name)
@@ -129,6 +159,7 @@ def _python_entries(module):
         yield describe(name, value)
         if inspect.isclass(value) and value.__module__ == module.__name__:
             signature = signature_of(value)
+            yield from (f"{name}.{member} attribute" for member in instance_attributes(value))
             for member, stored in vars(value).items():
                 is_field = signature is not None and member in signature.parameters
                 if member.startswith("_") or (is_field and inspect.ismemberdescriptor(stored)):
@@ -145,6 +176,30 @@ def _commands(command, path):
 
 def _routes():
     """Build both HTTP applications and record the routes that they register."""
+    from types import SimpleNamespace
+
+    from esnode.api.web import App
+    from esnode.config import Config
+    from esnode.daemon.node import Node
+
+    routes = []
+    App.add_route = lambda app, path, route, methods: routes.append(f"{methods[0]} {path}")
+    with tempfile.TemporaryDirectory() as folder:
+        config = Config(
+            state_dir=folder,
+            orchestrator_enabled=True,
+            orchestrator_token="x" * 32,
+            scheduler="slurm",
+            enable_local_tsdb=True,
+        )
+        node = Node(SimpleNamespace(config=config), reload=None, environment={})
+        yield "routes socket", routes.copy()
+        routes[:] = ["GET /metrics"]  # served in front of the router
+        node._endpoints.make_server(config)
+        yield "routes tcp", routes
+
+
+def _routes_of_0_1_0():
     from types import SimpleNamespace
 
     import trio
@@ -167,7 +222,7 @@ def _routes():
         yield "routes socket", routes
 
 
-def _print_list():
+def _print_list(version):
     from esnode.cli import cli
 
     sections = {"config": config_entries(), "metrics": metric_entries()}
@@ -176,20 +231,21 @@ def _print_list():
         found = pkgutil.walk_packages(importlib.import_module(package).__path__, f"{package}.")
         for name in (package, *(module.name for module in found)):
             sections[f"python {name}"] = list(_python_entries(importlib.import_module(name)))
-    sections.update(_routes())
+    sections.update(_routes_of_0_1_0() if version == "0.1.0" else _routes())
     for title, entries in sorted(sections.items()):
         print(f"[{title}]", *sorted(set(entries)), sep="\n")
 
 
 def generate(release):
-    return release.python("-P", __file__, "--in-release")
+    return release.python("-P", __file__, "--in-release", release.version)
 
 
 if __name__ == "__main__":
     if "--in-release" in sys.argv:
-        _print_list()
+        _print_list(sys.argv[-1])
     else:
         from tests.compat.release import install
 
         with tempfile.TemporaryDirectory() as scratch:
-            print(generate(install(Path(scratch))), end="")
+            text = generate(install(Path(scratch), sys.argv[1]))
+        (FROZEN / f"{sys.argv[1]}.txt").write_text(text)

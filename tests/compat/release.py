@@ -1,4 +1,4 @@
-"""Install the released version from git history, and run agents and commands with it.
+"""Install a released version from git history, and run agents and commands with it.
 
 Tests get an installation from the session fixture `release`:
 
@@ -18,9 +18,7 @@ import pytest
 
 from tests.support.harness.agents import REPOSITORY, clean_environment
 
-COMMIT = "40c4344"
-MARKER = f"+g{COMMIT}"
-"""Appended to the installed copy's version, so that an agent reports which code it runs."""
+COMMITS = {"0.1.0": "40c4344", "0.2.0": "4fc012e6"}
 
 
 @dataclass(frozen=True)
@@ -28,6 +26,12 @@ class Release:
     """The released source tree. It uses the dependencies of the current environment."""
 
     path: Path
+    version: str
+
+    @property
+    def marker(self):
+        """Appended to the installed copy's version, so that an agent reports which code it runs."""
+        return f"+g{COMMITS[self.version]}"
 
     @property
     def environment(self):
@@ -35,7 +39,7 @@ class Release:
 
     def is_running(self, agent):
         """Whether this agent process runs the released code."""
-        return agent.events("agent_started")[0]["version"].endswith(MARKER)
+        return agent.events("agent_started")[0]["version"].endswith(self.marker)
 
     def python(self, *arguments):
         """Run Python with the released packages and return its output."""
@@ -44,18 +48,19 @@ class Release:
         return subprocess.check_output(command, cwd=self.path, env=environment, text=True)
 
 
-def install(folder):
+def install(folder, version="0.1.0"):
     """Unpack the release into `folder`; skip the test if git history does not contain it."""
+    release, commit = Release(folder, version), COMMITS[version]
     if shutil.which("git") is None:
-        pytest.skip(f"git is needed to install commit {COMMIT}")
+        pytest.skip(f"git is needed to install commit {commit}")
     git = ("git", "-C", str(REPOSITORY))
-    if subprocess.run([*git, "cat-file", "-e", COMMIT], capture_output=True).returncode:
-        pytest.skip(f"commit {COMMIT} is not in this checkout; run `git fetch --unshallow`")
+    if subprocess.run([*git, "cat-file", "-e", commit], capture_output=True).returncode:
+        pytest.skip(f"commit {commit} is not in this checkout; run `git fetch --unshallow`")
     archive = folder / "release.zip"
-    subprocess.run([*git, "archive", "-0", "-o", str(archive), COMMIT], check=True)
+    subprocess.run([*git, "archive", "-0", "-o", str(archive), commit], check=True)
     with zipfile.ZipFile(archive) as files:
         files.extractall(folder)
     archive.unlink()
     with (folder / "esnode" / "__init__.py").open("a") as file:
-        file.write(f'__version__ += "{MARKER}"\n')
-    return Release(folder)
+        file.write(f'__version__ += "{release.marker}"\n')
+    return release

@@ -1,4 +1,4 @@
-"""Every interface of the released version still works. Additions are allowed."""
+"""Every interface of every release still works. Additions are allowed."""
 
 import importlib
 import inspect
@@ -11,13 +11,17 @@ import pytest
 
 from esnode.cli import cli
 from tests.compat import interfaces
+from tests.compat.release import COMMITS
 from tests.support.harness.agents import running_agent, wait_until
 
-FROZEN = interfaces.read_frozen()
+
+@pytest.fixture(scope="module", params=COMMITS)
+def frozen(request):
+    return interfaces.read_frozen(request.param)
 
 
-def sections(kind):
-    found = {t.partition(" ")[2]: lines for t, lines in FROZEN.items() if t.startswith(f"{kind} ")}
+def sections(frozen, kind):
+    found = {t.partition(" ")[2]: lines for t, lines in frozen.items() if t.startswith(f"{kind} ")}
     assert found
     return found.items()
 
@@ -58,13 +62,17 @@ def signature_break(entry, value):
     return ""
 
 
-def test_python_names_and_signatures():
+def test_python_names_and_signatures(frozen):
     broken = []
-    for module_name, entries in sections("python"):
+    for module_name, entries in sections(frozen, "python"):
         module = importlib.import_module(module_name)
         for entry in entries:
+            *owners, name = re.split("[( ]", entry)[0].split(".")
             try:
-                value = reduce(getattr, entry.partition("(")[0].split("."), module)
+                owner = reduce(getattr, owners, module)
+                if entry.endswith(" attribute") and name in interfaces.instance_attributes(owner):
+                    continue
+                value = getattr(owner, name)
             except AttributeError:
                 broken.append(f"{module_name}.{entry}: missing")
                 continue
@@ -96,9 +104,9 @@ def test_signature_check_separates_additions_from_breaks(new, is_break):
     assert bool(signature_break("f(a,b=,*,c)", new)) == is_break
 
 
-def test_commands_and_flags():
+def test_commands_and_flags(frozen):
     broken = []
-    for path, old in sections("command"):
+    for path, old in sections(frozen, "command"):
         command = cli
         for word in path.split()[1:]:
             command = command.get_command(click.Context(command), word)
@@ -109,12 +117,12 @@ def test_commands_and_flags():
     assert not broken, "\n".join(broken)
 
 
-def test_config_keys_and_environment_variables():
-    assert set(FROZEN["config"]) - set(interfaces.config_entries()) == set()
+def test_config_keys_and_environment_variables(frozen):
+    assert set(frozen["config"]) - set(interfaces.config_entries()) == set()
 
 
-def test_metric_names():
-    assert set(FROZEN["metrics"]) - set(interfaces.metric_entries()) == set()
+def test_metric_names_and_labels(frozen):
+    assert set(frozen["metrics"]) - set(interfaces.metric_entries()) == set()
 
 
 def is_routed(client, route):
@@ -126,13 +134,15 @@ def is_routed(client, route):
 
 
 @pytest.mark.process
-def test_routes(tmp_path):
+def test_routes(tmp_path, frozen):
     token = "0123456789abcdef" * 2
     settings = {"ESNODE_ORCHESTRATOR_ENABLED": "true", "ESNODE_ORCHESTRATOR_TOKEN": token}
-    with running_agent(tmp_path, "--hardware=simulated:h100x2", **settings) as agent:
+    flags = ("--hardware=simulated:h100x2", "--scheduler=slurm", "--enable-local-tsdb=true")
+    settings["PATH"] = str(tmp_path)  # no Slurm commands
+    with running_agent(tmp_path, *flags, **settings) as agent:
         socket_path = agent.state_dir / "agent.sock"
         wait_until(socket_path.exists, seconds=30, why="the control socket")
-        for listener, routes in sections("routes"):
+        for listener, routes in sections(frozen, "routes"):
             with httpx.Client(
                 base_url=agent.address,
                 transport=httpx.HTTPTransport(
@@ -145,8 +155,9 @@ def test_routes(tmp_path):
                 assert [route for route in routes if not is_routed(client, route)] == []
 
 
-def test_the_list_is_that_of_the_release(release):
-    assert interfaces.generate(release).splitlines() == interfaces.FROZEN.read_text().splitlines()
+def test_the_list_is_that_of_the_release(each_release):
+    text = (interfaces.FROZEN / f"{each_release.version}.txt").read_text()
+    assert interfaces.generate(each_release).splitlines() == text.splitlines()
 
 
 @pytest.mark.process

@@ -19,6 +19,14 @@ SAFE_TO_SUGGEST = frozenset({
 """Commands that cannot disrupt running work. A new command is not suggested until listed here."""
 
 
+def _accept_short_help(command: click.Command) -> None:
+    """Declare `-h` on the command itself, instead of inheriting it from the root's context.
+
+    Click caches the help option of a command's first context, which may have no parent.
+    """
+    command.context_settings.setdefault("help_option_names", ["-h", "--help"])
+
+
 class CommandGroup(click.Group):
     """A group with `help`, unlisted aliases, and `hints` for commands known from other tools."""
 
@@ -30,14 +38,17 @@ class CommandGroup(click.Group):
         **options: Any,
     ) -> None:
         super().__init__(*arguments, **options)
+        _accept_short_help(self)
         self._aliases = {"ls": "list", **(aliases or {})}
         self._hints = hints or {}
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         """Look up a command by name or alias."""
-        if cmd_name == "help":
-            return help_command
-        return self._load(ctx, self._aliases.get(cmd_name, cmd_name))
+        name = self._aliases.get(cmd_name, cmd_name)
+        command = help_command if name == "help" else self._load(ctx, name)
+        if command is not None:
+            _accept_short_help(command)
+        return command
 
     def _load(self, ctx: click.Context, name: str) -> click.Command | None:
         return self.commands.get(name)

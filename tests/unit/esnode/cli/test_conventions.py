@@ -67,6 +67,14 @@ def test_every_command_has_three_spellings_of_help():
     assert run("job help stop train").output == run("job stop -h").output
 
 
+def test_short_help_survives_a_first_use_without_the_root_context():
+    group = CommandGroup("group", commands=[click.Command("leaf")])
+    root = CommandGroup("root", commands=[group], context_settings=cli.context_settings)
+    assert CliRunner().invoke(group, ["leaf"]).exit_code == 0
+    assert CliRunner().invoke(root, ["group", "-h"]).exit_code == 0
+    assert CliRunner().invoke(root, ["group", "leaf", "-h"]).exit_code == 0
+
+
 def test_top_level_help_is_grouped_by_task():
     output = run("help").output
     for title, names in SECTIONS.items():
