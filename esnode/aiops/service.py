@@ -93,12 +93,7 @@ class AiopsService:
         interval = max(INTERVAL_SECONDS_MIN, self._deps.interval_seconds)
         self._due_seconds = snapshot.taken_at_seconds + interval - 0.5
         assessments, ongoing = engine.assessments, self._ongoing_count()
-        try:
-            incidents = engine.update(snapshot, self._context())
-        except Exception:  # the analysis is advisory, and must never stop power control
-            log.exception("aiops_failed")
-            self._due_seconds += SAVE_SECONDS
-            return
+        incidents = engine.update(snapshot, self._context())
         self._announce(incidents, assessments)
         if incidents or assessments != engine.assessments or ongoing != self._ongoing_count():
             self._changed.set()

@@ -3,7 +3,8 @@
 import os
 import platform
 import socket
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import field
 
 from cluster.base.structs import dataclass
 from esnode import __version__
@@ -34,13 +35,15 @@ PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 @dataclass(slots=True)
 class AgentCounters:
-    """Tick and reload counters of the agent."""
+    """Tick, reload and failure counters of the agent."""
 
     tick_lateness_seconds: float = 0.0
     ticks_skipped_total: int = 0
     reloads_total: int = 0
     reload_failures_total: int = 0
     is_last_reload_successful: bool | None = None
+    controller_failures_total: Mapping[str, int] = field(default_factory=dict)
+    failing_controllers: Collection[str] = ()
 
 
 class SnapshotPublisher:
@@ -145,6 +148,7 @@ class SnapshotPublisher:
     def _stats(self) -> AgentStats:
         times = os.times()
         counts = self._counts
+        failures = sorted(counts.controller_failures_total.items())
         return AgentStats(
             version=__version__,
             python_version=platform.python_version(),
@@ -157,6 +161,10 @@ class SnapshotPublisher:
             config_reload_failures_total=counts.reload_failures_total,
             config_last_reload_successful=counts.is_last_reload_successful,
             event_clients=self._board.event_clients,
+            controller_failures_total=tuple(((name,), count) for name, count in failures),
+            controllers_failing=tuple(
+                ((name,), name in counts.failing_controllers) for name, _ in failures
+            ),
         )
 
 

@@ -18,8 +18,8 @@ class LocalControllers:
         sharing: PriorityThrottler,
         abilities: CapabilityProber,
     ) -> None:
-        self._acting, self._cooling, self._sharing = acting, cooling, sharing
-        self._abilities = abilities
+        self._acting = acting
+        self.cooling, self.throttler, self.prober = cooling, sharing, abilities
         self.thermal_limits = cooling.limits
         acting.more |= {
             "held_limits": cooling.describe,
@@ -28,10 +28,10 @@ class LocalControllers:
         }
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Restore persisted state, then run until cancelled."""
+        """Run all four without supervision. The agent starts each one separately."""
         async with trio.open_nursery() as nursery:
             await nursery.start(self._acting.run)  # installs the SIGUSR2 handler
-            await nursery.start(self._cooling.run)
-            nursery.start_soon(self._sharing.run)
-            nursery.start_soon(self._abilities.run)
+            await nursery.start(self.cooling.run)
+            nursery.start_soon(self.throttler.run)
+            nursery.start_soon(self.prober.run)
             task_status.started()

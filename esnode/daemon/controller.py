@@ -21,6 +21,8 @@ class Controller:
     """Returns the controller's figures for `/metrics`, during a scrape."""
     reports_started: bool = False
     """`run` takes trio's `task_status`, and later controllers wait for it."""
+    is_advisory: bool = False
+    """A failure restarts `run` instead of ending the agent; see `esnode.daemon.supervisor`."""
 
     async def start(self, nursery: trio.Nursery) -> None:
         """Start the control loop."""

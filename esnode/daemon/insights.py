@@ -1,6 +1,7 @@
 """Builds and connects history, the timeline and AIOps. Disabled parts are never imported."""
 
 from collections.abc import Mapping
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -71,13 +72,14 @@ class Insights:
 
     def controllers(self) -> dict[str, Controller]:
         """Return the loops of the enabled components."""
-        found = {"timeline": Controller(run=self.timeline.run)}
+        advisory = partial(Controller, is_advisory=True)
+        found = {"timeline": advisory(run=self.timeline.run)}
         if self.pods:
-            found["pods"] = Controller(run=self.pods.run)
+            found["pods"] = advisory(run=self.pods.run)
         if self.aiops:
-            found["aiops"] = Controller(run=self.aiops.run, observe=self.aiops.observe)
+            found["aiops"] = advisory(run=self.aiops.run, observe=self.aiops.observe)
         if self.recorder:
-            found["history"] = Controller(run=self.recorder.run, observe=self.recorder.observe)
+            found["history"] = advisory(run=self.recorder.run, observe=self.recorder.observe)
         return found
 
     def add_routes(self, app: App) -> None:

@@ -33,6 +33,7 @@ from esnode.daemon.event_factory import make_events
 from esnode.daemon.insights import Insights
 from esnode.daemon.migration_factory import make_migration_service
 from esnode.daemon.power_factory import make_power_controller
+from esnode.daemon.supervisor import Supervisor
 from esnode.daemon.workload_factory import make_local_controllers, make_workloads
 from esnode.drivers.release import GpuReleaseManager
 from esnode.federation.discovery import metrics_endpoint_of
@@ -105,7 +106,8 @@ class Node:
         )
         self._clock = clock
         self._hardware = Hardware(loaded.config, environment)
-        self._counts = AgentCounters()
+        self._supervisor = Supervisor(clock)
+        self._counts = AgentCounters(controller_failures_total=self._supervisor.failures_total)
         self._event_number = 0
         self._last_read_at = -1.0
         self._stop = trio.Event()
@@ -113,8 +115,9 @@ class Node:
         self._asked: tuple[bool, tuple[str, ...]] = (False, ())
         self._quick_until = 0.0
         self.power = make_power_controller(
-            loaded.config, self._hardware, self._state_path, partial(self._emit, "power")
-        )
+            loaded.config, self._hardware, self._state_path, partial(self._emit, "power"),
+            guard=self._supervisor.guard,
+        )  # fmt: skip
         self._meters = self.power.means.meters
         self._meters.configure(loaded.config.drivers)
         self.events = make_events(
@@ -130,7 +133,7 @@ class Node:
         self.heat = ThermalMonitor(self.acting.rules_line, partial(self._emit, "heat"))
         self.work = make_workloads(
             loaded.config, self._hardware, self._state_path, self.power,
-            self.acting, self.heat, self._emit_job_event,
+            self.acting, self.heat, self._emit_job_event, risk_scores=self._risk_scores,
         )  # fmt: skip
         self.own_acts = make_local_controllers(
             loaded.config, self.acting, self.heat, self.power, self.work,
@@ -146,7 +149,6 @@ class Node:
             loaded.config, environment, state_folder=self._state_path, cache=self._cache,
             cluster=self.peering, power=self.power, work=self.work, hardware_events=self.events,
         )  # fmt: skip
-        self.moves.seeker.placer.risk_scores = self.insights.risk_scores
         self.scheduler = self._make_scheduler(environment)
         self.policies = self._make_policies()
         self._calibrator = Calibrator(
@@ -155,6 +157,9 @@ class Node:
         self._controllers = self._make_controllers()
         self._endpoints = self._make_endpoints()
         self._publisher = self._make_publisher()
+
+    def _risk_scores(self) -> Mapping[str, int]:
+        return self.insights.risk_scores()
 
     def _make_scheduler(self, environment: Mapping[str, str]) -> "SchedulerService | None":
         if self.config.scheduler == "none":
@@ -178,7 +183,7 @@ class Node:
                 jobs=self.work,
                 migration=self.moves,
                 cluster=self.peering,
-                risk_scores=self.insights.risk_scores,
+                risk_scores=self._risk_scores,
                 emit=partial(self._emit, "policy"),
                 scheduler=self.scheduler,
             )
@@ -186,21 +191,30 @@ class Node:
 
     def _make_controllers(self) -> dict[str, Controller]:
         """Return all controllers, in the order in which they start and observe."""
+        advisory = partial(Controller, is_advisory=True)
         optional = self.insights.controllers()
         if scheduler := self.scheduler:
-            optional["scheduler"] = Controller(run=scheduler.run, observe=scheduler.observe)
+            optional["scheduler"] = advisory(run=scheduler.run, observe=scheduler.observe)
         return {
-            "control": Controller(  # guardrails, cooling and priority throttling
-                run=self.own_acts.run,
-                observe=self._observe_conditions,
+            "control": Controller(  # guardrails and the kill switch
+                run=self.acting.run,
                 status=lambda: replace(
                     count_control(self.acting.rules, self.acting.now), policy=self.policies.stats()
                 ),
                 reports_started=True,
             ),
-            "policy": Controller(  # restores its limits before the power controller writes any
+            # These two restore their limits before the power controller writes any.
+            "thermal": advisory(
+                run=self.own_acts.cooling.run,
+                observe=lambda snapshot: self.heat.tick(snapshot, self._clock()),
+                reports_started=True,
+            ),
+            "policy": advisory(
                 run=self.policies.run, observe=self.policies.observe, reports_started=True
             ),
+            "sharing": advisory(run=self.own_acts.throttler.run),
+            "capabilities": advisory(run=self.own_acts.prober.run),
+            "conditions": advisory(run=trio.sleep_forever, observe=self._observe_conditions),
             "power": Controller(
                 run=self.power.run,
                 observe=self.power.tick,
@@ -211,7 +225,7 @@ class Node:
                 observe=self.work.tick,
                 status=lambda: count_jobs(self.work, self.moves),
             ),
-            "calibration": Controller(run=self._calibrator.run),
+            "calibration": advisory(run=self._calibrator.run),
             "migration": Controller(run=self.moves.run),
             "cluster": Controller(
                 run=self.peering.run,
@@ -292,7 +306,8 @@ class Node:
         async with trio.open_nursery() as nursery:
             await nursery.start(self._watch_signals)
             nursery.start_soon(self._collect)
-            nursery.start_soon(self._meters.run)
+            meters = Controller(run=self._meters.run, is_advisory=True)
+            await self._supervisor.start(nursery, "meters", meters)
             nursery.start_soon(self._tick_for_ever)
             nursery.start_soon(self.events.run, state is not None)
             signal.signal(signal.SIGUSR2, signal.SIG_IGN)
@@ -303,8 +318,8 @@ class Node:
                 await nursery.start(announce, state, self.addresses)
             await nursery.start(server.run, sockets)
             if state is not None:
-                for controller in self._controllers.values():
-                    await controller.start(nursery)
+                for name, controller in self._controllers.items():
+                    await self._supervisor.start(nursery, name, controller)
             ready.set()
             log.info("agent_started", version=__version__, addresses=self.addresses)
             task_status.started()
@@ -367,7 +382,8 @@ class Node:
 
     def _tick(self, now: float) -> None:
         reading = self.events.dress(self._collection.reading())
-        reading = self._meters.add_node_meter(reading, now)
+        with self._supervisor.guard("meters"):
+            reading = self._meters.add_node_meter(reading, now)
         tick = self._pipeline.tick(reading, now=now)
         for change in tick.changes:
             log_state_change(change)
@@ -375,20 +391,24 @@ class Node:
         if newest > self._last_read_at or tick.changes:
             self._last_read_at = newest
             self._event_number += 1
-        for controller in self._controllers.values():
-            controller.observe(tick.snapshot)
+        for name, controller in self._controllers.items():
+            self._supervisor.observe(name, controller, tick.snapshot)
+        self._counts.failing_controllers = self._supervisor.failing()
         self._publisher.post(tick.snapshot, number=self._event_number, conditions=self._conditions)
-        self.events.tick(tick.snapshot)
+        with self._supervisor.guard("events"):
+            self.events.tick(tick.snapshot)
         self._adjust_polling()
 
     def _observe_conditions(self, snapshot: Snapshot) -> None:
-        self.heat.tick(snapshot, self._clock())
+        failures = tuple(self._supervisor.conditions())
+        self._conditions = failures  # reported even if the other conditions raise an exception
         is_observed = (
             self.config.power_control == "observe"
             and self.peering.rack_power.budget_watts is not None
         )
         rules, now = self.acting.rules, self.acting.now
         self._conditions = (
+            *failures,
             *gpu_conditions(snapshot, self.heat.cares, self.moves.seeker.placer.refusals()),
             *controller_conditions(rules, now, is_budget_observed=is_observed),
             *(self.scheduler.conditions() if self.scheduler else ()),

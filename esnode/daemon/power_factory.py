@@ -31,7 +31,12 @@ BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 
 def make_power_controller(
-    config: Config, hardware: Hardware, state_folder: Path, tell: Callable[[str], None]
+    config: Config,
+    hardware: Hardware,
+    state_folder: Path,
+    tell: Callable[[str], None],
+    *,
+    guard: Callable[[str], contextlib.AbstractContextManager[object]] = contextlib.nullcontext,
 ) -> PowerController:
     """Build the power controller, without I/O."""
     audit = PowerAudit(state_folder / FOLDER, unix_seconds)
@@ -50,6 +55,7 @@ def make_power_controller(
         rng=random.Random(secrets.randbits(64)),
         read_boot_id=_boot_id_reader(hardware),
         tell=tell,
+        guard=guard,
         is_let_go=lambda: hardware.access.refusal is not None,
         wishes=NodeDemandEstimator(priority=config.power_priority),
     )

@@ -43,6 +43,8 @@ def make_workloads(
     acting: ActionExecutor,
     heat: ThermalMonitor,
     tell: Callable[[str, Job, str], None],
+    *,
+    risk_scores: Callable[[], Mapping[str, int]] = dict,
 ) -> WorkloadManager:
     """Build the workload manager, without I/O."""
     journal = JobJournal(state_folder, unix_seconds)
@@ -52,6 +54,7 @@ def make_workloads(
         boot_id=power.means.read_boot_id,
         why_no_preemption=partial(acting.rules_line, "preemption"),
         refusals=heat.refusals,
+        risk_scores=risk_scores,
     )
     deps = WorkloadDependencies(
         journal=journal,

@@ -89,6 +89,11 @@ AGENT = (
         ("agent_collector_stalls_total", "counter", "Collector reads that exceeded their deadline.", outcome(lambda one: one.stalls_total)),
     ),
     *_family(("collector",), ("agent_collector_disabled", "gauge", "1 when the configuration turns the collector off.", _disabled)),
+    *_family(
+        ("controller",),
+        ("agent_controller_failing", "gauge", "1 if the advisory controller raised an exception and has not recovered; /status gives the error.", lambda view: view.agent.controllers_failing),
+        ("agent_controller_failures_total", "counter", "Exceptions in the advisory controller.", lambda view: view.agent.controller_failures_total),
+    ),
     *_family(("version", "python"), ("agent_build_info", "info", "Version of the agent.", _build)),
     *_family(("tag", "value"), ("agent_tag_info", "info", "Configured tags.", each(_tags))),
     *_family(

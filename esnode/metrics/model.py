@@ -53,6 +53,8 @@ class AgentStats:
     config_reload_failures_total: int = 0
     config_last_reload_successful: bool | None = None
     event_clients: int = 0
+    controller_failures_total: tuple[Sample, ...] = ()
+    controllers_failing: tuple[Sample, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

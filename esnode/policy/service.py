@@ -50,13 +50,16 @@ class PolicyService:
             task_status.started()
             return
 
-        async with trio.open_nursery() as nursery:
-            engine = PolicyEngine(self._deps, nursery)
-            await engine.load()
-            self._engine = engine
-            self._loaded.set()
-            task_status.started()
-            await engine.run()
+        try:
+            async with trio.open_nursery() as nursery:
+                engine = PolicyEngine(self._deps, nursery)
+                await engine.load()
+                self._engine = engine
+                self._loaded.set()
+                task_status.started()
+                await engine.run()
+        finally:
+            self._engine, self._advice = None, "see `esnode status`"
 
     def observe(self, snapshot: Snapshot) -> None:
         """Learn the draw of running jobs, and watch the operator log for a first profile."""

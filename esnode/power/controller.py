@@ -120,7 +120,8 @@ class PowerController:
         """Process a telemetry snapshot and refresh ongoing alarms."""
         host, now = self.host, self.means.clock()
         rows = [] if host is None else self.means.heard.hear_states(host, now)
-        self.means.meters.tick(snapshot, host, self.means.heard, now)
+        with self.means.guard("meters"):
+            self.means.meters.tick(snapshot, host, self.means.heard, now)
         if not isinstance(self.hardware, NoPowerHardware):
             self._look_after(self.hardware.devices, snapshot)
         if self.governed is not None:

@@ -3,6 +3,7 @@
 import random
 from collections import Counter
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import field
 
 import structlog
@@ -53,6 +54,8 @@ class PowerDependencies:
     """Receives alarms."""
     is_let_go: Callable[[], bool] = lambda: False
     """Whether an operator released the GPUs. A driver reload may then reset their limits."""
+    guard: Callable[[str], AbstractContextManager[object]] = nullcontext
+    """Contains an exception in the named advisory component."""
     wishes: NodeDemandEstimator = field(default_factory=NodeDemandEstimator)
     heard: RackStateCache = field(default_factory=RackStateCache)
     meters: MeterService = field(default_factory=MeterService)

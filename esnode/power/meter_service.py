@@ -87,7 +87,21 @@ class MeterService:
     def tick(
         self, snapshot: Snapshot, host: ClusterHost | None, heard: RackStateCache, now: float
     ) -> None:
-        """Update the rack total and PUE."""
+        """Update the rack total and PUE. After an exception they are unknown, never outdated."""
+        try:
+            self._update(snapshot, host, heard, now)
+        except Exception:
+            stale, self.pue = MeterState.STALE, None
+            self.reports = tuple(replace(one, state=stale, watts=None) for one in self.reports)
+            self.rack = self.rack and replace(
+                self.rack, state=stale, reason="internal error; see the agent's log",
+                watts=None, unaccounted_watts=None, lower_bound_watts=None,
+            )  # fmt: skip
+            raise
+
+    def _update(
+        self, snapshot: Snapshot, host: ClusterHost | None, heard: RackStateCache, now: float
+    ) -> None:
         identity = None if host is None else host.keys.identity
         if identity is not None and self._place != (identity.name, identity.rack):
             self._place = identity.name, identity.rack

@@ -71,6 +71,8 @@ class Calibrator:
 
     async def run(self) -> None:
         """Undo a calibration that a crash interrupted, then serve requests."""
+        if self._run is not None and self._run.result is None:  # restarted after an exception
+            self._run.error = self._run.error or "internal error; see `esnode status`"
         for gpu, original_watts in (await self._file.load()).items():
             self._limits.hold(gpu, original_watts, original_watts)
             self.is_active = True

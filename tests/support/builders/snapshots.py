@@ -223,6 +223,8 @@ AGENT_STATS = AgentStats(
     config_reload_failures_total=3,
     config_last_reload_successful=False,
     event_clients=4,
+    controller_failures_total=((("timeline",), 3),),
+    controllers_failing=((("timeline",), True),),
 )
 
 
