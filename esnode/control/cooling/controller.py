@@ -164,9 +164,12 @@ class CoolingController:
         jobs = self._jobs_on(care.gpu)
         if not care.must_drain:
             opened.rules.pop(orders.DRAIN, None)
-        elif jobs and orders.DRAIN not in opened.rules:
-            drained = tuple(map(self._hot_job, jobs))
-            await self._ask(opened, orders.drain(care, facts, drained), partial(self._drain, jobs))
+        elif orders.DRAIN not in opened.rules:
+            # Many jobs exit after a checkpoint, so signal only those that may be stopped.
+            stoppable = tuple([job for job in jobs if not await self._stop_refusal(job)])
+            if stoppable:
+                proposal = orders.drain(care, facts, tuple(map(self._hot_job, stoppable)))
+                await self._ask(opened, proposal, partial(self._drain, stoppable))
         if care.must_leave:
             for job in jobs:
                 await self._send_away(care, opened, facts, job)
@@ -278,6 +281,11 @@ class CoolingController:
             why_it_stays=why,
         )
 
+    async def _stop_refusal(self, job: Job) -> str:
+        return self._hot_job(job).why_it_stays or await trio.to_thread.run_sync(
+            why_protected, self._work.pids_of(job.id), job.owner.uid
+        )
+
     async def _drain(self, jobs: tuple[Job, ...], ticket: Ticket) -> None:
         self._nursery_of().start_soon(self._have_saved, jobs, ticket)
 
@@ -304,9 +312,7 @@ class CoolingController:
         self, care: ThermalDecision, opened: _Episode, facts: tuple[Evidence, ...], job: Job
     ) -> None:
         hot = self._hot_job(job)
-        pids = self._work.pids_of(job.id)
-        why = hot.why_it_stays or await trio.to_thread.run_sync(why_protected, pids, job.owner.uid)
-        if why:
+        if why := await self._stop_refusal(job):
             line = (
                 f"GPU {care.gpu} is {care.word} but {hot.shown} cannot be evicted: {why}; "
                 "check the GPU"

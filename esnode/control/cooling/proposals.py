@@ -101,7 +101,7 @@ def lower_power_limit(
 
 
 def drain(care: ThermalDecision, facts: tuple[Evidence, ...], jobs: tuple[HotJob, ...]) -> Proposal:
-    """Propose checkpointing the GPU's jobs without stopping them."""
+    """Propose checkpointing the GPU's jobs. A job may exit after saving, and is then requeued."""
     who = ", ".join(job.shown for job in jobs)
     return Proposal(
         feature=THERMAL.name,

@@ -173,6 +173,20 @@ async def test_a_job_that_may_not_go_stays_and_people_are_told_once(hall, mock_c
     assert "not preemptible" in told[0]
 
 
+@pytest.mark.parametrize(("is_preemptible", "pids"), [(False, ()), (True, (1,))])
+async def test_job_that_may_not_be_stopped_gets_no_checkpoint_signal(hall, is_preemptible, pids):
+    hall.jobs.exits_after_saving, hall.jobs.pids = True, pids
+    async with hall.life():
+        job = await hall.submit(replace(MOVABLE, is_preemptible=is_preemptible))
+        hall.cool(hall.on(job), 0.1)
+        await hall.run_until(lambda: any("cannot be evicted" in line for line in hall.told), 120)
+        await hall.run(3)
+
+        assert len(hall.jobs.starts) == 1
+        assert job in hall.jobs.running()
+        assert hall.rules_done() == ["no-new-work", "less-power"]
+
+
 async def test_a_job_that_holds_a_process_which_the_machine_needs_is_left_alone(hall, mock_clock):
     hall.jobs.pids = (1,)
     async with hall.life():

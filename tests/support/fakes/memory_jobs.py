@@ -25,6 +25,7 @@ class MemoryJobs:
     starts: list[tuple[JobId, tuple[str, ...]]] = field(default_factory=list)
     pids: Sequence[int] = ()
     saves: bool = True
+    exits_after_saving: bool = False
     saved_at: float | None = None
     folder: Path | None = None
 
@@ -64,6 +65,8 @@ class MemoryJobs:
 
     def checkpoint(self, job: Job) -> None:
         self.runs[job.id].saves_count += 1
+        if self.exits_after_saving:
+            self.stop(job)
 
     def is_saved(self, job: Job) -> bool:
         return self.saves
