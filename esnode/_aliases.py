@@ -1042,6 +1042,9 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.migration.verified_checkpoints": {
         "Proved": "VerifiedCheckpoints",
     },
+    "esnode.policy.job_actions": {
+        "MIGRATION_COOLDOWN_SECONDS": "cluster.rack.migration.policy:COOL_DOWN_SECONDS",
+    },
     "esnode.power.admin.budgets": {
         "find_charter": "find_domain_config",
     },

@@ -2,12 +2,13 @@
 
 import trio
 
+from cluster.rack.migration.policy import Cause
 from esnode.api.jobs import authorize
 from esnode.api.request_body import BadRequest, json_body, optional_string, required_string
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
 from esnode.schedulers import status
-from esnode.schedulers.model import Cause, Reason, SchedulerError
+from esnode.schedulers.model import Reason, SchedulerError
 from esnode.schedulers.service import SchedulerService
 from esnode.workloads.job import Owner
 

@@ -66,6 +66,7 @@ def make_scheduler(
             ),
             peers=peers,
             emit=emit,
+            evictions=migration.evacuator.evictions,
         )
     )
     power.means.wishes.power_class = service.power_class

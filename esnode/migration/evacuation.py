@@ -1,30 +1,31 @@
-"""Migrates jobs off a node that is draining, failing, overheating or short of power.
+"""The migration back end for esnode's own jobs, and the loop that requests their evacuation.
 
-Applies `cluster.rack.migration.policy`. Every cause except an operator's drain needs a permit from
-the guardrails.
+Every cause except an operator's drain needs a permit from the guardrails.
 """
 
 from collections.abc import Callable
-from dataclasses import field
+from dataclasses import dataclass, field
+from functools import partial
 from typing import Protocol
 
 import structlog
 import trio
 
 from cluster.base.ids import NodeId
-from cluster.base.structs import dataclass
+from cluster.rack.migration.effects import MigrationStep
 from cluster.rack.migration.policy import (
     BlockedMigration,
-    MigrationCause,
+    Cause,
+    MigrationCandidate,
     MigrationProposal,
     NodeConditions,
-    decide,
+    propose,
     why_not_worth,
 )
-from cluster.rack.migration.policy import MigrationCandidate as Candidate
 from esnode.migration.cluster_scheduler import ClusterScheduler
+from esnode.migration.evictions import Authorize, BackendLoad, EvictionRefused, Evictions, Outcome
 from esnode.migration.node_selection import NodeOption
-from esnode.migration.outbound import OutboundMigration
+from esnode.migration.outbound import BY, OutboundMigration
 from esnode.migration.outbound_manager import OutboundManager
 from esnode.migration.replicas import original_of
 from esnode.migration.speeds import speed_of, speed_there
@@ -40,9 +41,9 @@ log = structlog.get_logger("esnode.jobs")
 POLL_SECONDS = 2.0
 RETRY_SECONDS = 15.0
 """Retry delay after finding no destination."""
-AUTOMATIC_CAUSES = tuple(
-    cause.word for cause in MigrationCause if cause is not MigrationCause.DRAIN
-)
+_SEARCHES_PER_RETRY = 4
+"""With more waiting jobs than this, the delay grows, which bounds the requests to peers."""
+AUTOMATIC_CAUSES = tuple(c.word for c in (Cause.FAULT, Cause.HEAT, Cause.SHORTAGE, Cause.POLICY))
 """Causes of automatic migrations, which are rate limited per hour."""
 MOVE_SECONDS = 30.0
 """Assumed migration duration until one has been measured."""
@@ -75,90 +76,90 @@ class Evacuator:
     unix_clock: Callable[[], float]
     held: tuple[BlockedMigration, ...] = ()
     """Blocked evacuations, with reasons."""
-    _next_at: dict[JobId, float] = field(default_factory=dict)
-    _waits: dict[JobId, str] = field(default_factory=dict)
+    evictions: Evictions = field(init=False)
+    """Shared with the scheduler integration and policies."""
+    _nursery: trio.Nursery | None = field(default=None, init=False)
+
+    def __post_init__(self) -> None:
+        self.evictions = Evictions(
+            self.condition, lambda: self.mover.neighbours.has_others(), self.clock, self.unix_clock
+        )
+        self.evictions.backends.append(self)
 
     async def run(self) -> None:
         """Evacuate jobs as needed until cancelled."""
         await self.work.begun.wait()
-        async with trio.open_nursery() as nursery:
+        async with trio.open_nursery() as self._nursery:
             while True:
-                await self._look(nursery)
+                proposals = propose(self.condition(), [self._describe(j) for j in self._jobs()])
+                self.held = await self.evictions.request_all(self, proposals)
                 await sleep_aligned(POLL_SECONDS)
 
-    async def _look(self, nursery: trio.Nursery) -> None:
-        now, jobs = self.clock(), self._jobs()
-        candidates = [self._candidate(job) for job in jobs]
-        past = [trip for trip in self.mover.past if trip.cause in AUTOMATIC_CAUSES]
-        moves_at = [
-            now - (self.unix_clock() - trip.began_unix_seconds)
-            for trip in past
-            if trip.departure.outcome == "released"
+    def load(self) -> BackendLoad:
+        """Count the jobs and migrations."""
+        moved = [
+            move.began_unix_seconds
+            for move in (*self.mover.past, *self.mover.trips.values())
+            if move.cause in AUTOMATIC_CAUSES
+            and not move.departure.may_be_given_up
+            and move.departure.outcome in (None, MigrationStep.RELEASED)
         ]
-        outgoing = self.mover.leaving_count
-        condition = self.condition()
-        proposals, held = decide(condition, candidates, moves_at, outgoing, now)
-        by_id = {one.job: one for one in candidates}
-        waits: list[BlockedMigration] = []
-        for proposal in proposals:
-            job = self.work.book.get(JobId(proposal.job))
-            if job is None or self._next_at.get(job.id, 0.0) > now:
-                line = self._waits.get(JobId(proposal.job), "searching for a destination")
-                waits.append(BlockedMigration(job=proposal.job, cause=proposal.cause, reason=line))
-                continue
-            line = await self._send(nursery, proposal, job, by_id[proposal.job], condition)
-            if line:
-                self._next_at[job.id] = now + RETRY_SECONDS
-                self._waits[job.id] = line
-                waits.append(BlockedMigration(job=proposal.job, cause=proposal.cause, reason=line))
-        self.held = (*waits, *held)
-        self._forget(jobs)
+        return BackendLoad(len(self._jobs()), self.mover.leaving_count, moved)
 
-    async def _send(
-        self,
-        nursery: trio.Nursery,
-        proposal: MigrationProposal,
-        job: Job,
-        candidate: Candidate,
-        condition: NodeConditions,
-    ) -> str:
-        """Start a migration to the best peer; return the failure reason, or an empty string."""
-        options = [one for one in await self.seeker.look(job) if not one.is_own]
-        fine = [one for one in options if one.score is not None]
-        if not fine:
-            told = "; ".join(f"{one.name}: {one.reason}" for one in options[:3])
-            return f"no other node can run the job{': ' + told if told else ''}"
-        if proposal.cause is MigrationCause.SHORT:
-            why_not = self._why_not_worth(job, fine[0], candidate, condition)
-            if why_not:
-                return why_not
-        leave = await self.rules.ask(proposal, job, fine[0].name)
-        if leave.why_not:
-            return leave.why_not
+    def candidate(self, proposal: MigrationProposal) -> MigrationCandidate:
+        """Describe the job, with any reason that it cannot move."""
+        job = self.work.book.get(JobId(proposal.job))
+        if job is None or job.spec is None:
+            return MigrationCandidate(job=proposal.job, why_fixed="the job has left this node")
+        return self._describe(job)
+
+    def retry_seconds(self) -> float:
+        """Return the delay after a failed `start`."""
+        return RETRY_SECONDS * max(1.0, len(self.held) / _SEARCHES_PER_RETRY)
+
+    async def start(self, proposal: MigrationProposal, authorize: Authorize | None) -> Outcome:
+        """Start a migration to the best peer, or raise `EvictionRefused`."""
+        job, cause = self.work.book.get(JobId(proposal.job)), proposal.cause
+        assert job is not None
+        assert self._nursery is not None
+        destination, permit = await self._destination(job, cause), JobActionPermit()
+        if authorize:
+            await authorize()
+        elif (permit := await self.rules.ask(proposal, job, destination.name)).why_not:
+            raise EvictionRefused(permit.why_not)
         try:
-            trip = await self.mover.begin(
+            move = await self.mover.begin(
                 job,
-                NodeId(bytes.fromhex(fine[0].node)),
-                cause=proposal.cause.word,
-                reason=f"{proposal.cause.word}: {proposal.evidence}",
+                NodeId(bytes.fromhex(destination.node)),
+                cause=cause.word,
+                reason=f"{cause.word}: {proposal.evidence}",
+                by=f"policy {proposal.evidence}" if cause is Cause.POLICY else BY,
             )
         except (JobRefused, ValueError) as refused:
-            await self.rules.follow(leave, None, str(refused))
-            return str(refused)
-        nursery.start_soon(self.rules.follow, leave, trip, "")
-        await trip.reserved.wait()
-        return trip.departure.reason if trip.departure.is_over else ""
+            await self.rules.follow(permit, None, str(refused))
+            raise EvictionRefused(str(refused)) from None
+        self._nursery.start_soon(self.rules.follow, permit, move, "")
+        await move.reserved.wait()
+        if move.departure.is_over and move.departure.outcome is not MigrationStep.RELEASED:
+            raise EvictionRefused(move.departure.reason)
+        return partial(_outcome, move, f"job {job.name} migrated to {destination.name}")
 
-    def _why_not_worth(
-        self, job: Job, there: NodeOption, candidate: Candidate, condition: NodeConditions
-    ) -> str:
-        since = condition.short_since_seconds
-        return why_not_worth(
-            speed_here=speed_of(job, self.work.snapshot, self.seeker.curves.curve_of(job)),
-            speed_there=speed_there(there),
-            job=candidate,
-            short_seconds=0.0 if since is None else self.clock() - since,
-        )
+    async def _destination(self, job: Job, cause: Cause) -> NodeOption:
+        options = [option for option in await self.seeker.look(job) if not option.is_own]
+        best = next((option for option in options if option.score is not None), None)
+        if best is None:
+            reasons = "; ".join(f"{option.name}: {option.reason}" for option in options[:3])
+            raise EvictionRefused(f"no other node can run the job{reasons and ': '}{reasons}")
+        if cause is Cause.SHORTAGE:
+            since = self.condition().short_since_seconds
+            if reason := why_not_worth(
+                speed_here=speed_of(job, self.work.snapshot, self.seeker.curves.curve_of(job)),
+                speed_there=speed_there(best),
+                job=self._describe(job),
+                short_seconds=0.0 if since is None else self.clock() - since,
+            ):
+                raise EvictionRefused(reason)
+        return best
 
     def _jobs(self) -> list[Job]:
         return [
@@ -167,13 +168,13 @@ class Evacuator:
             if job.spec is not None and original_of(job, self.work.book) is None
         ]
 
-    def _candidate(self, job: Job) -> Candidate:
+    def _describe(self, job: Job) -> MigrationCandidate:
         assert job.spec is not None
         now, unix_now = self.clock(), self.unix_clock()
         lost = 0.0
         if job.is_live and job.spec.checkpoint != "app" and job.started_unix_seconds:
             lost = max(0.0, unix_now - job.started_unix_seconds)
-        return Candidate(
+        return MigrationCandidate(
             job=job.id,
             gpus=job.gpus,
             priority=job.spec.priority,
@@ -193,7 +194,8 @@ class Evacuator:
         ]
         return max(MOVE_SECONDS / 3, sum(took[-5:]) / len(took[-5:])) if took else MOVE_SECONDS
 
-    def _forget(self, jobs: list[Job]) -> None:
-        known = {job.id for job in jobs}
-        self._next_at = {job: at for job, at in self._next_at.items() if job in known}
-        self._waits = {job: line for job, line in self._waits.items() if job in known}
+
+async def _outcome(move: OutboundMigration, success: str) -> tuple[bool, str]:
+    await move.decided.wait()
+    has_moved = move.departure.outcome is MigrationStep.RELEASED
+    return has_moved, success if has_moved else move.departure.reason

@@ -101,7 +101,7 @@ class MigrationService:
 
     def flags(self) -> tuple[str, ...]:
         """Return the status flags gossiped to the rack."""
-        moving = (MOVING,) if self.mover.leaving_count else ()
+        moving = (MOVING,) if self.evacuator.evictions.active_count else ()
         if not why_closed(self.neighbours):
             return moving
         has_jobs = self.mover.work.book.held(*HELD, Phase.HANDED) or self.is_used_by_scheduler()

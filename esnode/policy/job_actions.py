@@ -3,18 +3,17 @@
 import os
 import signal
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 import trio
 
-from cluster.rack.migration.effects import MigrationStep
-from esnode.migration.service import MigrationRefused
+from cluster.rack.migration.policy import Cause, MigrationProposal
+from esnode.migration.evictions import EvictionRefused, MigrationBackend
 from esnode.policy.authorizer import READ_BACK_SECONDS, NotDone, PolicyAuthorizer, wait_for
 from esnode.policy.dependencies import PolicyDependencies
 from esnode.policy.facts import GpuFacts
 from esnode.policy.model import KillProcess, Rule
 from esnode.policy.workloads import SCHEDULED_KINDS, Workload
-from esnode.runtime.clock import boottime_seconds, unix_seconds
+from esnode.runtime.clock import boottime_seconds
 from esnode.workloads import processes
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.job import Job
@@ -22,12 +21,7 @@ from esnode.workloads.process_checks import describe_process, why_protected
 from esnode.workloads.protected_processes import protection_reason
 from esnode.workloads.records import StopPurpose
 
-if TYPE_CHECKING:
-    from esnode.schedulers.model import SchedulerJob
-
 KILL_DISABLED = "kill_process needs policy_allow_kill = true in the agent's configuration"
-MIGRATION_COOLDOWN_SECONDS = 600.0
-"""Keeps a cluster-wide rule from passing a job from node to node."""
 _HOST_PID_NAMESPACE = 0xEFFFFFFC
 """Source: linux/proc_ns.h, PROC_PID_INIT_INO."""
 
@@ -42,11 +36,13 @@ class JobActions:
     async def act(self, rule: Rule, gpu: GpuFacts, workload: Workload) -> str:
         """Carry out the rule's action and describe the outcome, or raise `NotDone`."""
         if not isinstance(rule.action, KillProcess):
-            if workload.tracked is not None:
-                return await self._migrate_scheduled(rule, gpu, workload.tracked.job)
+            if workload.tracked is not None and (scheduler := self._deps.scheduler):
+                job_id = workload.tracked.job.id
+                return await self._migrate(rule, gpu, scheduler.evacuator, job_id, job_id)
             if workload.job is None:
                 return await self._act_on_external(rule, gpu, workload)
-            return await self._migrate(rule, gpu, workload.job)
+            backend = self._deps.migration.evacuator
+            return await self._migrate(rule, gpu, backend, workload.job.id, workload.job.name)
         if not self._deps.config.policy_allow_kill:
             raise NotDone(KILL_DISABLED)
         if workload.job is not None:
@@ -63,49 +59,29 @@ class JobActions:
             self._authorizer.results[rule.name, gpu.uuid, False] += 1
         raise NotDone(f"{workload.name} ({workload.kind}) is not an esnode job")
 
-    async def _migrate_scheduled(self, rule: Rule, gpu: GpuFacts, job: "SchedulerJob") -> str:
-        from esnode.schedulers.model import Cause, Reason, SchedulerError, Step
+    async def _migrate(
+        self, rule: Rule, gpu: GpuFacts, backend: MigrationBackend, job_id: str, name: str
+    ) -> str:
+        evictions = self._deps.migration.evacuator.evictions
+        proposal = MigrationProposal(job=job_id, cause=Cause.POLICY, evidence=rule.id)
+        ticket = None
 
-        scheduler = self._deps.scheduler
-        assert scheduler is not None
-        try:
-            scheduler.migrator.check(job, Cause.POLICY)
-            if not self._authorizer.blocked:  # a dry run does not load the scheduler
-                await scheduler.check_policy_migration(job)
-        except SchedulerError as error:
-            raise NotDone(f"job {job.id} cannot migrate: {error}") from None
-        ticket = await self._authorizer.authorize(
-            rule, gpu, str(rule.action), target=f"job {job.id}"
-        )
-        try:
-            await scheduler.migrator.start(job, Reason(Cause.POLICY, rule.id))
-            migration = await scheduler.migrator.outcome(job.id)
-            is_done, outcome = migration.step is Step.DONE, f"job {job.id}: {migration.detail}"
-        except SchedulerError as error:
-            is_done, outcome = False, str(error)
-        await self._authorizer.finish(ticket, rule, gpu, outcome, is_done=is_done)
-        return outcome
+        async def authorize() -> None:
+            nonlocal ticket
+            if ticket is None:
+                action, target = str(rule.action), f"job {job_id}"
+                ticket = await self._authorizer.authorize(rule, gpu, action, target=target)
 
-    async def _migrate(self, rule: Rule, gpu: GpuFacts, job: Job) -> str:
-        migration = self._deps.migration
-        if reason := migration.neighbours.why_not_now() or migration.mover.why_not(job):
-            raise NotDone(f"job {job.name} cannot migrate: {reason}")
-        if unix_seconds() - max(job.moved_unix_seconds, default=0) < MIGRATION_COOLDOWN_SECONDS:
-            raise NotDone(f"job {job.name} migrated less than 10 minutes ago")
-        if all(option.is_own or option.score is None for option in await migration.look(job)):
-            raise NotDone(f"no other node can run job {job.name}")
-        ticket = await self._authorizer.authorize(
-            rule, gpu, str(rule.action), target=f"job {job.id}"
-        )
         try:
-            move = await migration.send(job, None, by=f"policy {rule.id}", cause="policy")
-        except (MigrationRefused, JobRefused) as error:
-            is_done, outcome = False, str(error)
-        else:
-            await move.decided.wait()
-            is_done = move.departure.outcome is MigrationStep.RELEASED
-            node = migration.neighbours.name_of(move.departure.plan.to)
-            outcome = f"job {job.name} migrated to {node}" if is_done else move.departure.reason
+            if self._authorizer.blocked:  # audit a dry run without searching for a destination
+                evictions.check(backend, proposal)
+                await authorize()
+            wait_for_outcome = await evictions.request(backend, proposal, authorize)
+            is_done, outcome = await wait_for_outcome()
+        except EvictionRefused as refusal:
+            is_done, outcome = False, f"job {name} cannot migrate: {refusal}"
+        if ticket is None:
+            raise NotDone(outcome)
         await self._authorizer.finish(ticket, rule, gpu, outcome, is_done=is_done)
         return outcome
 

@@ -5,7 +5,8 @@ from collections.abc import Collection, Mapping, Sequence
 
 from msgspec import Struct, field
 
-from esnode.schedulers.model import Cause, Headroom, Reason, SchedulerJob
+from cluster.rack.migration.policy import Cause, MigrationCandidate, NodeConditions, cause_of
+from esnode.schedulers.model import Headroom, Reason, SchedulerJob
 
 HEADROOM_LOW_RATIO, HEADROOM_HIGH_RATIO = 0.02, 0.15
 
@@ -68,17 +69,23 @@ def migration_reason(
     job: SchedulerJob, gpus: Collection[str], conditions: Conditions
 ) -> Reason | None:
     """Return why a job should leave. `gpus` is empty if it has none or they are unknown."""
-    if conditions.operator_drain:
-        return Reason(Cause.DRAIN, conditions.operator_drain)
-    for cause, affected in ((Cause.FAULT, conditions.failing), (Cause.HEAT, conditions.hot)):
-        healthy_count = max(0, conditions.gpu_count - len(affected))
-        must_overlap = not gpus and (job.gpu_count or 0) > healthy_count
-        for gpu, detail in affected.items():
-            if gpu in gpus or must_overlap:
-                return Reason(cause, detail)
-    if conditions.shortage and (gpus or job.gpu_count):
-        return Reason(Cause.SHORTAGE, conditions.shortage)
-    return None
+    if not gpus and job.gpu_count:
+        # Assume an affected GPU only if the job is too large to avoid all of them.
+        gpus = ["unknown"] + [
+            gpu
+            for affected in (conditions.failing, conditions.hot)
+            if job.gpu_count > conditions.gpu_count - len(affected)
+            for gpu in affected
+        ]
+    node = NodeConditions(
+        drain_reason=conditions.operator_drain,
+        failing=conditions.failing,
+        hot=conditions.hot,
+        short_since_seconds=0.0 if conditions.shortage else None,
+        short_line=conditions.shortage,
+    )
+    found = cause_of(node, MigrationCandidate(job=job.id, gpus=tuple(gpus)))
+    return None if found is None else Reason(*found)
 
 
 def is_opted_in(job: SchedulerJob, classes: Collection[str]) -> bool:

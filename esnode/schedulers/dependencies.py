@@ -16,6 +16,7 @@ from esnode.control.guardrails.types import (
     Skip,
     Ticket,
 )
+from esnode.migration.evictions import Evictions
 from esnode.migration.peers import MigrationPeers
 from esnode.schedulers.model import Backend, SchedulerError
 
@@ -32,6 +33,8 @@ class SchedulerDependencies:
     peers: MigrationPeers
     emit: Callable[[str], None]
     """Publishes an event."""
+    evictions: Evictions | None = None
+    """The node's migration limits, if they are shared with esnode's own jobs."""
 
     def blocked(self, feature: str = SCHEDULER.name) -> str:
         """Return why a controller may not change anything; empty if it may."""

@@ -1,15 +1,18 @@
-"""Starts the migrations that the node's conditions call for."""
+"""The migration back end for Slurm jobs and pods. Requests their evacuation on each poll."""
 
 from collections.abc import Iterable
 from contextlib import nullcontext
+from functools import partial
 
+from cluster.rack.migration.policy import Cause, MigrationCandidate, MigrationProposal
 from esnode.control.guardrails.types import MIGRATION
+from esnode.migration.evictions import Authorize, BackendLoad, EvictionRefused, Evictions, Outcome
 from esnode.runtime.clock import unix_seconds
 from esnode.schedulers.decisions import Conditions, migration_reason
 from esnode.schedulers.dependencies import SchedulerDependencies
 from esnode.schedulers.jobs import TrackedJob
-from esnode.schedulers.migrator import Migrator
-from esnode.schedulers.model import Cause, Reason, SchedulerError, SchedulerJob, SchedulerNode, Step
+from esnode.schedulers.migrator import CONTROLLERS, Migrator
+from esnode.schedulers.model import Reason, SchedulerError, SchedulerJob, SchedulerNode, Step
 from esnode.schedulers.rack import RackCoordinator
 
 RETRY_POLLS = 2
@@ -25,7 +28,12 @@ class Evacuator:
         self._deps, self._migrator, self._rack = deps, migrator, rack
         self.blocked: dict[str, str] = {}
         """Why each job that should leave is still here."""
-        self._retry_at: dict[str, float] = {}
+        self._jobs: dict[str, SchedulerJob] = {}
+        self._is_drained = False
+        self._evictions = deps.evictions or Evictions(
+            deps.monitor.look, deps.peers.has_others, lambda: deps.executor.now
+        )
+        self._evictions.backends.append(self)
 
     @property
     def is_shedding_load(self) -> bool:
@@ -40,52 +48,78 @@ class Evacuator:
         self, jobs: Iterable[TrackedJob], conditions: Conditions, node: SchedulerNode
     ) -> None:
         """Try the jobs in order."""
-        blocked, now = {}, self._deps.executor.now
-        self._retry_at = {job: at for job, at in self._retry_at.items() if at > now}
+        entries = list(jobs)
+        self._jobs = {entry.job.id: entry.job for entry in entries}
+        self._is_drained = node.is_drained
         leaving = {
             (one.job, one.attempt)
             for one in self._migrator.migrations.values()
             if one.step is not Step.FAILED
         }
-        for entry in jobs:
-            job, reason = entry.job, migration_reason(entry.job, entry.gpus, conditions)
-            if reason is None or (job.id, job.attempt) in leaving:
-                continue
-            try:
-                self._check(job, reason, node)
-                if job.id not in self._retry_at:
-                    self._retry_at[job.id] = (
-                        now + RETRY_POLLS * self._deps.config.scheduler_interval
-                    )
-                    await self._start(job, reason)
-                elif job.id in self.blocked:
-                    blocked[job.id] = self.blocked[job.id]
-            except SchedulerError as error:
-                blocked[job.id] = f"not migrated ({reason.cause}): {error}"
-        self.blocked = blocked
+        proposals = [
+            MigrationProposal(job=entry.job.id, cause=reason.cause, evidence=reason.detail)
+            for entry in entries
+            if (entry.job.id, entry.job.attempt) not in leaving
+            and (reason := migration_reason(entry.job, entry.gpus, conditions))
+        ]
+        blocked = await self._evictions.request_all(self, proposals)
+        self.blocked = {one.job: f"not migrated ({one.cause}): {one.reason}" for one in blocked}
 
-    def _check(self, job: SchedulerJob, reason: Reason, node: SchedulerNode) -> None:
-        self._migrator.check(job, reason.cause)
-        if reason.cause is not Cause.SHORTAGE and not node.is_drained:
+    def load(self) -> BackendLoad:
+        """Count the jobs and migrations."""
+        moved = [
+            one.began_unix_seconds
+            for one in self._migrator.migrations.values()
+            if one.reason.cause in CONTROLLERS and one.step is Step.DONE
+        ]
+        return BackendLoad(len(self._jobs), len(self._migrator.active), moved)
+
+    def candidate(self, proposal: MigrationProposal) -> MigrationCandidate:
+        """Describe the job. Its earlier migrations are unknown, so `Migrator` has a cooldown."""
+        try:
+            self._check(proposal)
+        except SchedulerError as error:
+            return MigrationCandidate(job=proposal.job, why_fixed=str(error))
+        return MigrationCandidate(job=proposal.job)
+
+    def _check(self, proposal: MigrationProposal) -> None:
+        if proposal.job not in self._jobs:
+            raise SchedulerError(self._deps.blocked() or "the scheduler has not listed the job")
+        self._migrator.check(self._jobs[proposal.job], proposal.cause)
+        if proposal.cause not in (Cause.SHORTAGE, Cause.POLICY) and not self._is_drained:
             raise SchedulerError("the node is not drained, so another job would take its place")
-        if reason.cause is Cause.SHORTAGE and self.is_shedding_load:
+        if proposal.cause is Cause.SHORTAGE and self.is_shedding_load:
             raise SchedulerError("waiting for the effect of the previous migration")
-        if self._migrator.active:  # else two jobs would count on the same free GPUs
-            raise SchedulerError(f"waiting for the migration of {self._migrator.active[0].job}")
 
-    async def _start(self, job: SchedulerJob, reason: Reason) -> None:
-        deps, ticket = self._deps, None
+    def retry_seconds(self) -> float:
+        """Return the delay after a failed `start`."""
+        return RETRY_POLLS * self._deps.config.scheduler_interval
+
+    async def start(self, proposal: MigrationProposal, authorize: Authorize | None) -> Outcome:
+        """Start a migration if another node has room, or raise `EvictionRefused`."""
+        deps, job, ticket = self._deps, self._jobs[proposal.job], None
+        reason = Reason(proposal.cause, proposal.evidence)
         needs_power = reason.cause is Cause.SHORTAGE
-        async with self._rack.claim() if needs_power else nullcontext():
-            among = await self._rack.nodes_with_spare_power() if needs_power else None
-            destination = await deps.backend.check_migration(job, among)
-            if reason.cause is not Cause.DRAIN:
-                ticket = await deps.authorize(
-                    MIGRATION.name,
-                    rule=reason.cause,
-                    target=f"job {job.id}",
-                    action=f"migrate through {deps.config.scheduler.title()}",
-                    evidence=reason.detail,
-                )
-            is_steered = needs_power and deps.backend.can_choose_destination
-            await self._migrator.start(job, reason, destination if is_steered else "", ticket)
+        try:
+            async with self._rack.claim() if needs_power else nullcontext():
+                among = await self._rack.nodes_with_spare_power() if needs_power else None
+                destination = await deps.backend.check_migration(job, among)
+                if authorize:
+                    await authorize()
+                elif reason.cause is not Cause.DRAIN:
+                    ticket = await deps.authorize(
+                        MIGRATION.name,
+                        rule=reason.cause,
+                        target=f"job {job.id}",
+                        action=f"migrate through {deps.config.scheduler.title()}",
+                        evidence=reason.detail,
+                    )
+                is_steered = needs_power and deps.backend.can_choose_destination
+                await self._migrator.start(job, reason, destination if is_steered else "", ticket)
+        except SchedulerError as error:
+            raise EvictionRefused(str(error)) from None
+        return partial(self._outcome, job.id)
+
+    async def _outcome(self, job_id: str) -> tuple[bool, str]:
+        migration = await self._migrator.outcome(job_id)
+        return migration.step is Step.DONE, f"job {job_id}: {migration.detail}"

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 
+from cluster.rack.migration.policy import Cause
 from cluster.rack.units import watts_of
 from esnode.migration.service import DRAINING_PREFIX
 from esnode.power.admin.gate_check import evaluate_gate
@@ -11,7 +12,7 @@ from esnode.power.view import power_status_of
 from esnode.readings.snapshot import Snapshot
 from esnode.schedulers.decisions import Conditions, headroom_of
 from esnode.schedulers.dependencies import SchedulerDependencies
-from esnode.schedulers.model import Cause, Headroom
+from esnode.schedulers.model import Headroom
 
 GATE_SECONDS = 10.0
 """The gate also closes briefly while a new cap settles."""

@@ -2,12 +2,13 @@
 
 import trio
 
+from cluster.rack.migration.policy import Cause
 from esnode.control.guardrails.types import MIGRATION, POLICY, SCHEDULER, ActionResult, Ticket
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.state_file import StateFile
 from esnode.schedulers.decisions import cooldown_left_seconds, is_opted_in
 from esnode.schedulers.dependencies import SchedulerDependencies
-from esnode.schedulers.model import Cause, Migration, Reason, SchedulerError, SchedulerJob, Step
+from esnode.schedulers.model import Migration, Reason, SchedulerError, SchedulerJob, Step
 
 FINISHED_MAX = 50
 CONTROLLERS = {

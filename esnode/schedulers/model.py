@@ -6,21 +6,11 @@ from typing import Protocol
 
 from msgspec import Struct, field, structs
 
+from cluster.rack.migration.policy import Cause
+
 
 class SchedulerError(Exception):
     """The scheduler is unreachable or refused a request, or a job may not migrate."""
-
-
-class Cause(StrEnum):
-    """Why a node is drained or a job migrates."""
-
-    DRAIN = "cluster-drain"
-    FAULT = "gpu-fault"
-    HEAT = "overheating"
-    GATE = "power-gate"
-    SHORTAGE = "power-shortage"
-    POLICY = "policy"
-    OPERATOR = "operator"
 
 
 class Headroom(StrEnum):

@@ -4,10 +4,11 @@ from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
 from functools import partial
 
+from cluster.rack.migration.policy import Cause
 from esnode.control.guardrails.types import SCHEDULER, ActionResult, Mode
 from esnode.schedulers.decisions import Conditions, drain_reason
 from esnode.schedulers.dependencies import SchedulerDependencies
-from esnode.schedulers.model import Cause, Headroom, Reason, SchedulerError, SchedulerNode
+from esnode.schedulers.model import Headroom, Reason, SchedulerError, SchedulerNode
 from esnode.schedulers.rack import RackCoordinator
 
 

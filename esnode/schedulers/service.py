@@ -9,6 +9,7 @@ import trio
 
 from cluster.identity.chains import NodeIdentity
 from cluster.rack.migration.messages import printable
+from cluster.rack.migration.policy import Cause
 from esnode.control.guardrails.types import Mode
 from esnode.control.status_conditions import NodeCondition
 from esnode.migration.fanout import json_parts
@@ -21,7 +22,7 @@ from esnode.schedulers.evacuation import Evacuator
 from esnode.schedulers.health import NodeHealth
 from esnode.schedulers.jobs import JobTable, gpus_by_job
 from esnode.schedulers.migrator import Migrator
-from esnode.schedulers.model import Cause, Headroom, SchedulerError, SchedulerJob
+from esnode.schedulers.model import Headroom, SchedulerError, SchedulerJob
 from esnode.schedulers.node_state import NodeStatePublisher
 from esnode.schedulers.rack import NodeReport, RackCoordinator
 
@@ -48,8 +49,6 @@ class SchedulerService:
         self._file = StateFile(deps.folder / "jobs.json", JobTable)
         self._priorities = {name: int(number) for name, number in deps.config.scheduler_priorities}
         self._snapshot = Snapshot(taken_at_seconds=0.0, sequence=0)
-        self._policy_lock = trio.Lock()
-        self._policy_refusals: dict[str, str] = {}
         self._is_off = deps.config.control_scheduler == Mode.OFF
 
     def observe(self, snapshot: Snapshot) -> None:
@@ -125,15 +124,8 @@ class SchedulerService:
         return await self.deps.backend.check_migration(job, {to} if to else None)
 
     async def check_policy_migration(self, job: SchedulerJob) -> None:
-        """Check like `check_migration`. A policy fires per GPU, so a refusal lasts for one poll."""
-        async with self._policy_lock:
-            if job.id in self._policy_refusals:
-                raise SchedulerError(self._policy_refusals[job.id])
-            try:
-                await self.check_migration(job, Cause.POLICY)
-            except SchedulerError as error:
-                self._policy_refusals[job.id] = str(error)
-                raise
+        """Check like `check_migration`, for a policy."""
+        await self.check_migration(job, Cause.POLICY)
 
     async def run(self) -> None:
         """Run until cancelled. Jitter keeps the agents of a cluster out of step."""
@@ -178,7 +170,6 @@ class SchedulerService:
         self.jobs.locate(self._snapshot)
 
     async def _poll(self, *, is_urgent: bool) -> None:
-        self._policy_refusals.clear()
         await self.publisher.refresh()
         self.health.observe(self._snapshot, self.publisher.node.drain)
         await self.publisher.publish(self.health.conditions, self.health.headroom)

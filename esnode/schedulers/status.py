@@ -1,12 +1,13 @@
 """Reports of the scheduler integration: its status document, job rows and node conditions."""
 
 from cluster.rack.migration.messages import printable
+from cluster.rack.migration.policy import Cause
 from esnode.migration.drain_plan import DrainStep
 from esnode.migration.listing_wire import ListedJob, describe_listed
 from esnode.runtime.documents import Document
 from esnode.runtime.times import optional_utc_text
 from esnode.schedulers.jobs import TrackedJob
-from esnode.schedulers.model import Cause, Migration, SchedulerError, Step
+from esnode.schedulers.model import Migration, SchedulerError, Step
 from esnode.schedulers.service import SchedulerService
 
 

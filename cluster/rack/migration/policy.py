@@ -1,12 +1,15 @@
 """Decides which jobs should migrate off a node, subject to rate limits.
 
+`cause_of` says whether a node condition moves a job, and `why_blocked` whether the job may go now.
+Both apply to esnode jobs, Slurm jobs and pods. A policy supplies its own cause.
+
 Only a job's owner decides. Rebalancing power is cheaper than migrating, so a power shortfall counts
 only after lasting much longer than a migration would.
 """
 
 from collections.abc import Mapping, Sequence
 from dataclasses import field
-from enum import IntEnum
+from enum import StrEnum
 
 from cluster.base.structs import dataclass
 
@@ -32,18 +35,40 @@ HORIZON_SECONDS = 1800.0
 """Assumed remaining duration of a shortfall; an estimate."""
 
 
-class MigrationCause(IntEnum):
-    """Reasons to migrate, most urgent first."""
+class Cause(StrEnum):
+    """Why a job migrates or a node is drained. Sorts most urgent first.
 
-    DRAIN = 1
-    FAILING = 2
-    HOT = 3
-    SHORT = 4
+    The values are stored, and appear in Slurm's drain reasons and in Kubernetes taints.
+    """
+
+    DRAIN = "cluster-drain"
+    FAULT = "gpu-fault"
+    HEAT = "overheating"
+    GATE = "power-gate"
+    SHORTAGE = "power-shortage"
+    POLICY = "policy"
+    OPERATOR = "operator"
+    FAILING, HOT, SHORT = FAULT, HEAT, SHORTAGE  # the names in `MigrationCause`, an `IntEnum`
 
     @property
     def word(self) -> str:
-        """The label used in metrics and audit logs."""
-        return {1: "drain", 2: "failing", 3: "thermal", 4: "power"}[int(self)]
+        """The label used in the metrics and audit logs of esnode jobs."""
+        return _WORDS.get(self, self.value)
+
+    def __int__(self) -> int:
+        return [*_WORDS, *Cause].index(self) + 1
+
+    @classmethod
+    def _missing_(cls, value: object) -> "Cause | None":
+        return next((cause for cause in _WORDS if int(cause) == value), None)
+
+
+_WORDS = {
+    Cause.DRAIN: "drain",
+    Cause.FAULT: "failing",
+    Cause.HEAT: "thermal",
+    Cause.SHORTAGE: "power",
+}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,7 +115,7 @@ class MigrationProposal:
     """A job to migrate now."""
 
     job: str
-    cause: MigrationCause
+    cause: Cause
     evidence: str
 
 
@@ -99,7 +124,7 @@ class BlockedMigration:
     """A job that should migrate but is blocked."""
 
     job: str
-    cause: MigrationCause
+    cause: Cause
     reason: str
 
 
@@ -113,25 +138,69 @@ def decide(
     """Return the migrations to start and those that are blocked.
 
     `moves_at_seconds` has the times of past automatic migrations; `outgoing_count` counts active
-    ones. For each cause, running jobs go first, starting with the one that loses least progress.
+    ones.
     """
-    wanted = [(cause, evidence, job) for job in jobs for cause, evidence in _causes(condition, job)]
-    wanted.sort(key=lambda one: (one[0], not one[2].is_running, _lost(one[2]), one[2].job))
+    by_id = {job.job: job for job in jobs}
     proposals: list[MigrationProposal] = []
-    held: list[BlockedMigration] = []
-    room = OUTGOING_MAX - outgoing_count
-    for cause, evidence, job in _first_of_each(wanted):
-        reason = (
-            job.why_fixed
-            or _why_not_now(condition, cause)
-            or _why_damped(job, cause, moves_at_seconds, len(jobs), now)
-            or ("" if room > len(proposals) else "another job is migrating from this node")
-        )
-        if reason:
-            held.append(BlockedMigration(job=job.job, cause=cause, reason=reason))
+    blocked: list[BlockedMigration] = []
+    for proposal in propose(condition, jobs):
+        if reason := why_blocked(
+            condition,
+            by_id[proposal.job],
+            proposal.cause,
+            moves_at_seconds=moves_at_seconds,
+            outgoing_count=outgoing_count + len(proposals),
+            job_count=len(jobs),
+            now=now,
+        ):
+            blocked.append(BlockedMigration(job=proposal.job, cause=proposal.cause, reason=reason))
         else:
-            proposals.append(MigrationProposal(job=job.job, cause=cause, evidence=evidence))
-    return tuple(proposals), tuple(held)
+            proposals.append(proposal)
+    return tuple(proposals), tuple(blocked)
+
+
+def propose(
+    conditions: NodeConditions, jobs: Sequence[MigrationCandidate]
+) -> list[MigrationProposal]:
+    """Return the jobs that should leave: by cause, then running jobs, then least progress lost."""
+    proposals = [
+        MigrationProposal(job=job.job, cause=found[0], evidence=found[1])
+        for job in sorted(jobs, key=lambda job: (not job.is_running, _lost(job), job.job))
+        if (found := cause_of(conditions, job))
+    ]
+    return sorted(proposals, key=lambda proposal: proposal.cause)
+
+
+def cause_of(conditions: NodeConditions, job: MigrationCandidate) -> tuple[Cause, str] | None:
+    """Return the most urgent reason for a job to leave, with its evidence."""
+    if conditions.drain_reason:
+        return Cause.DRAIN, conditions.drain_reason
+    for cause, affected in ((Cause.FAULT, conditions.failing), (Cause.HEAT, conditions.hot)):
+        for gpu in job.gpus:
+            if gpu in affected:
+                return cause, affected[gpu]
+    if conditions.short_since_seconds is not None and job.is_running and job.gpus:
+        return Cause.SHORTAGE, conditions.short_line
+    return None
+
+
+def why_blocked(
+    conditions: NodeConditions,
+    job: MigrationCandidate,
+    cause: Cause,
+    *,
+    moves_at_seconds: Sequence[float],
+    outgoing_count: int,
+    job_count: int,
+    now: float,
+) -> str:
+    """Return the obstacle or limit that holds a migration back; empty if none does."""
+    return (
+        job.why_fixed
+        or _why_not_now(conditions, cause)
+        or _why_damped(job, cause, moves_at_seconds, job_count, now)
+        or ("another job is migrating from this node" if outgoing_count >= OUTGOING_MAX else "")
+    )
 
 
 def why_not_worth(
@@ -160,39 +229,14 @@ def why_not_worth(
     return ""
 
 
-def _causes(condition: NodeConditions, job: MigrationCandidate) -> list[tuple[MigrationCause, str]]:
-    found: list[tuple[MigrationCause, str]] = []
-    if condition.drain_reason:
-        found.append((MigrationCause.DRAIN, condition.drain_reason))
-    found += [
-        (MigrationCause.FAILING, condition.failing[gpu])
-        for gpu in job.gpus
-        if gpu in condition.failing
-    ]
-    found += [(MigrationCause.HOT, condition.hot[gpu]) for gpu in job.gpus if gpu in condition.hot]
-    if condition.short_since_seconds is not None and job.is_running and job.gpus:
-        found.append((MigrationCause.SHORT, condition.short_line))
-    return found
-
-
-def _first_of_each(
-    wanted: Sequence[tuple[MigrationCause, str, MigrationCandidate]],
-) -> list[tuple[MigrationCause, str, MigrationCandidate]]:
-    """Keep only the most urgent cause of each job."""
-    seen: dict[str, tuple[MigrationCause, str, MigrationCandidate]] = {}
-    for one in wanted:
-        seen.setdefault(one[2].job, one)
-    return list(seen.values())
-
-
 def _lost(job: MigrationCandidate) -> tuple[float, int]:
     return job.work_seconds_lost * max(1, len(job.gpus)), job.priority
 
 
-def _why_not_now(condition: NodeConditions, cause: MigrationCause) -> str:
+def _why_not_now(condition: NodeConditions, cause: Cause) -> str:
     if condition.why_alone:
         return condition.why_alone
-    if condition.steady_seconds < STEADY_SECONDS and cause is not MigrationCause.DRAIN:
+    if condition.steady_seconds < STEADY_SECONDS and cause is not Cause.DRAIN:
         return f"cluster membership changed {condition.steady_seconds:.0f} s ago"
     if condition.mates_moving_count >= RACK_OUTGOING_MAX:
         return f"{condition.mates_moving_count} other nodes of the rack are moving jobs"
@@ -201,7 +245,7 @@ def _why_not_now(condition: NodeConditions, cause: MigrationCause) -> str:
 
 def _why_damped(
     job: MigrationCandidate,
-    cause: MigrationCause,
+    cause: Cause,
     moves_at_seconds: Sequence[float],
     jobs_count: int,
     now: float,
@@ -211,12 +255,12 @@ def _why_damped(
     A drain has no limit. Leaving a hot or failing GPU has only the daily limit, which stops a job
     that overheats every GPU from touring the cluster.
     """
-    if cause is MigrationCause.DRAIN:
+    if cause is Cause.DRAIN:
         return ""
     today = sum(1 for at in job.moved_at_seconds if now - at < DAY_SECONDS)
     if today >= DAY_MAX:
         return f"the job was moved {today} times within a day, which is the limit"
-    if cause in (MigrationCause.HOT, MigrationCause.FAILING):
+    if cause in (Cause.HEAT, Cause.FAULT):
         return ""
     last = max(job.moved_at_seconds, default=None)
     if last is not None and now - last < COOL_DOWN_SECONDS:

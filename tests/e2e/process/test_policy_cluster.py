@@ -82,16 +82,20 @@ def test_freed_watts_go_to_the_rack_and_a_release_stays_within_the_share(tmp_pat
     assert not rack.verdict().over
 
 
-def test_migrate_moves_a_job_once(tmp_path, stack):
+def test_policy_migration_obeys_the_cooldown_and_the_hourly_limit(tmp_path, stack):
     flags = (*FLAGS, "--jobs-to-peers=false", "--jobs-from-peers=all")
     rack = PowerRack(tmp_path, stack, NAMES[:2], flags)
     for name in rack.names:
         stack.callback(end_all, rack.state_dir(name))
     rack.form()
     source, target = rack.agents.values()
-    job = submit(source, "sleep 600", "devices: {gpu: 2}\nidempotent: true\n")
-    wait_for(source, job, "running")
+    jobs = [submit(source, "sleep 600", "devices: {gpu: 1}\nidempotent: true\n") for _ in "ab"]
+    for job in jobs:
+        wait_for(source, job, "running")
     esnode(source, "apply", write_profile(tmp_path, policy(BUSY, "migrate_pod")), "--cluster", "-y")
-    wait_for_status(target, "migrated less than 10 minutes ago")
-    assert state(source, job) != state(target, job) == "running"
+    wait_until(lambda: "migrated to" in esnode(source, "audit", "tail"), seconds=90, why="a move")
+    wait_for_status(source, "1 jobs have left this node within an hour")
+    wait_for_status(target, "the cooldown is 900 s")
+    (moved,) = [job for job in jobs if state(source, job) != "running"]
+    assert state(target, moved) == "running"
     assert f"migrated to {TWO}" in esnode(source, "audit", "tail")

@@ -174,7 +174,7 @@ async def test_a_job_that_may_not_go_stays_and_people_are_told_once(hall, mock_c
 
 
 @pytest.mark.parametrize(("is_preemptible", "pids"), [(False, ()), (True, (1,))])
-async def test_job_that_may_not_be_stopped_gets_no_checkpoint_signal(hall, is_preemptible, pids):
+async def test_unstoppable_job_gets_no_checkpoint_signal(hall, mock_clock, is_preemptible, pids):
     hall.jobs.exits_after_saving, hall.jobs.pids = True, pids
     async with hall.life():
         job = await hall.submit(replace(MOVABLE, is_preemptible=is_preemptible))
