@@ -4,6 +4,7 @@ from dataclasses import field
 
 from cluster.base.ids import RackId
 from cluster.base.structs import dataclass
+from cluster.rack.conditions import Condition
 from cluster.rack.meter import MeterReport
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId
@@ -106,6 +107,9 @@ class NodeState:
     metrics_endpoint: MetricsEndpoint | None = None
     meters: tuple[MeterReport, ...] = ()
     """The rack meters that this node is configured to read."""
+    conditions: tuple[Condition, ...] = ()
+    """As many as fit. Agents before 0.3.0 send only `flags`."""
+    omitted_condition_count: int = 0
 
     def gpu_mean(self, values: "tuple[float | None, ...]") -> float | None:
         """The mean of one value over the GPUs that have it."""

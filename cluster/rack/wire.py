@@ -17,6 +17,7 @@ from cluster.base.fields import (
 )
 from cluster.base.ids import parse_rack
 from cluster.base.structs import replace
+from cluster.rack.condition_wire import decode_conditions, encode_conditions
 from cluster.rack.ledger.commands import read_domain_id
 from cluster.rack.ledger.row_wire import decode_row, encode_row
 from cluster.rack.meter import RACK_METERS_MAX, MeterReport, MeterState
@@ -35,6 +36,8 @@ from cluster.rack.model import (
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId
 
+STATE_BYTES_MAX = 980
+"""Leaves room for names and a signature in a 1100-byte statement."""
 _FORMAT = 1
 _TENTHS = 10
 _THOUSANDTHS = 1000
@@ -87,6 +90,9 @@ def encode_node_state(state: NodeState) -> bytes:
         _encode_endpoint(state.metrics_endpoint),
         tuple(map(_encode_meter, state.meters[:RACK_METERS_MAX])),
     )
+    if state.conditions or state.omitted_condition_count:
+        room = STATE_BYTES_MAX - len(encode_document((*fields, *later)))
+        later += (encode_conditions(state.conditions, state.omitted_condition_count, room),)
     return encode_document((*fields, *_trim_defaults(later)))
 
 
@@ -94,7 +100,7 @@ def decode_node_state(data: bytes) -> NodeState:
     """Decode a node state, or raise `Malformed`."""
     document = _document(data)
     fields, later = _Fields(document, start=1), _Fields(document, start=_WAITING_AT + 1)
-    return NodeState(
+    state = NodeState(
         agent_version=fields.text(),
         power_draw_watts=fields.scaled(_TENTHS),
         power_draw_source=fields.text(),
@@ -124,6 +130,8 @@ def decode_node_state(data: bytes) -> NodeState:
         metrics_endpoint=_decode_endpoint(later.next()),
         meters=_decode_meters(later.next()),
     )
+    conditions, omitted_count = decode_conditions(later.next())
+    return replace(state, conditions=conditions, omitted_condition_count=omitted_count)
 
 
 def encode_rack_state(state: RackState) -> bytes:

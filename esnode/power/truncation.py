@@ -16,10 +16,8 @@ from cluster.rack.ledger.messages import (
 from cluster.rack.model import NodeState
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId
-from cluster.rack.wire import encode_node_state
+from cluster.rack.wire import STATE_BYTES_MAX, encode_node_state
 
-STATE_BYTES_MAX = 980
-"""Leaves room for names and a signature in a 1100-byte statement."""
 _LINES = (24, 12, 6, 3, 1, 0)
 """Successive limits on the number of promises and credits."""
 

@@ -1,0 +1,77 @@
+"""Encoding of the conditions in a node state: `[omitted count, condition, ...]`.
+
+Conditions use only the room that the rest of the state leaves, so they never displace power data.
+"""
+
+from collections.abc import Sequence
+
+from cluster.base.codec import Value, encode_document
+from cluster.base.structs import replace
+from cluster.rack.conditions import Condition, Severity
+from cluster.rack.migration.messages import printable
+
+_BYTES_MAX = 400
+_COUNT_MAX = 15
+_NAME_CHARACTERS_MAX = 48
+_MESSAGE_CHARACTERS_MAX = 160
+_SINCE_MAX = 2**33
+
+
+def encode_conditions(conditions: Sequence[Condition], omitted_count: int, room: int) -> Value:
+    """Fit the conditions, most severe first, and then their messages into `room` bytes.
+
+    Notices are frequent and lasting, so their messages are never sent.
+    """
+    ordered = sorted(conditions, key=lambda condition: condition.rank)
+    total, room = len(ordered) + omitted_count, min(room, _BYTES_MAX)
+    entries = [_entry(condition, "") for condition in ordered[:_COUNT_MAX]]
+
+    def fits() -> bool:
+        return len(encode_document((total - len(entries), *entries))) <= room
+
+    while entries and not fits():
+        entries.pop()
+    for index, condition in enumerate(ordered[: len(entries)]):
+        if condition.severity is not Severity.INFO:
+            entries[index] = _entry(condition, condition.message)
+            if not fits():
+                entries[index] = _entry(condition, "")
+    return (total - len(entries), *entries) if fits() else None
+
+
+def _entry(condition: Condition, message: str) -> Value:
+    if len(message) > _MESSAGE_CHARACTERS_MAX:
+        message = message[: _MESSAGE_CHARACTERS_MAX - 3] + "..."
+    return (
+        printable(condition.kind[:_NAME_CHARACTERS_MAX]),
+        condition.rank,
+        condition.since_unix_seconds,
+        printable(condition.subject[:_NAME_CHARACTERS_MAX]),
+        printable(message),
+    )
+
+
+def decode_conditions(value: Value) -> tuple[tuple[Condition, ...], int]:
+    """Return the conditions and the number omitted. Invalid entries count as omitted."""
+    match value:
+        case (int() as omitted_count, *entries) if 0 <= omitted_count < 2**31:
+            conditions = tuple(filter(None, map(_decode_entry, entries[:_COUNT_MAX])))
+            return conditions, omitted_count + len(entries) - len(conditions)
+        case _:
+            return (), 0
+
+
+def _decode_entry(entry: Value) -> Condition | None:
+    match entry:
+        case (str() as kind, int() as rank, since, str() as subject, str() as message, *_) if kind:
+            condition = Condition(
+                kind=printable(kind[:_NAME_CHARACTERS_MAX]),
+                severity=dict(enumerate(Severity)).get(rank, Severity.WARNING),
+                subject=printable(subject[:_NAME_CHARACTERS_MAX]),
+                message=printable(message[:_MESSAGE_CHARACTERS_MAX]),
+            )
+            if type(since) is int and 0 < since < _SINCE_MAX:
+                return replace(condition, since_unix_seconds=since)
+            return condition
+        case _:
+            return None

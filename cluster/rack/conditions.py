@@ -1,0 +1,154 @@
+"""Node conditions: what is wrong with a node, or worth knowing about it.
+
+To add a condition, add its kind and traits here, and report it from `esnode.control.conditions`.
+Status, gossip, cluster warnings, metrics and the console need no change.
+"""
+
+from enum import StrEnum
+from typing import NamedTuple, TypedDict
+
+from cluster.base.structs import dataclass
+
+
+class Severity(StrEnum):
+    """Most severe first. Anything above `INFO` makes the node degraded."""
+
+    CRITICAL = "critical"
+    WARNING = "warning"
+    INFO = "info"
+
+
+class ConditionKind(StrEnum):
+    """The values are a stable interface: they are gossiped, and are metric labels."""
+
+    GPU_FAULT = "gpu_fault"
+    OVERHEATING = "overheating"
+    THERMAL_SLOWDOWN = "thermal_slowdown"
+    POWER_GATE_CLOSED = "power_gate_closed"
+    CONTROLLER_FAILING = "controller_failing"
+    SCHEDULER_UNAVAILABLE = "scheduler_unavailable"
+    GPU_THROTTLE = "gpu_throttle"
+    GPU_ECC = "gpu_ecc"
+    DISK_BUSY = "disk_busy"
+    DISK_LATENCY = "disk_latency"
+    NETWORK_DROPS = "network_drops"
+    TCP_RETRANSMISSIONS = "tcp_retransmissions"
+    SWAP = "swap"
+    FAILED_SOURCE = "failed_source"
+    STALLED_SOURCE = "stalled_source"
+    GPU_EXCLUDED = "gpu_excluded"
+    OBSERVE = "observe"
+    RATE_LIMITED = "rate_limited"
+    GPU_TOO_HOT = "gpu_too_hot"
+    POWER_CAPPED = "power_capped"
+    POWER_SHORTAGE = "power_shortage"
+    OVER_ENVELOPE = "over_envelope"
+    DRAINING = "draining"
+    DRAINED = "drained"
+    MOVING = "moving"
+    SCHEDULER_DRAINED = "scheduler_drained"
+    SCHEDULER_BLOCKED = "scheduler_blocked"
+
+
+class KindTraits(NamedTuple):
+    """What all conditions of one kind have in common."""
+
+    severity: Severity
+    summary: str
+    """Shown in place of a message that was not gossiped."""
+    is_cluster_warning: bool = False
+    """Whether `esnode cluster status` lists it among the warnings."""
+    has_flag: bool = True
+
+
+_K, (_CRITICAL, _WARNING, _INFO) = ConditionKind, Severity
+KIND_TRAITS: dict[str, KindTraits] = {
+    _K.GPU_FAULT: KindTraits(_CRITICAL, "A GPU needs a reset, reboot or repair", True),
+    _K.OVERHEATING: KindTraits(_WARNING, "A GPU is overheating", True),
+    _K.THERMAL_SLOWDOWN: KindTraits(_WARNING, "A GPU is in thermal slowdown", True),
+    _K.POWER_GATE_CLOSED: KindTraits(_WARNING, "The node's power cap is not in force", True),
+    _K.CONTROLLER_FAILING: KindTraits(_WARNING, "A controller is failing", True),
+    _K.SCHEDULER_UNAVAILABLE: KindTraits(_WARNING, "Slurm or Kubernetes is unavailable", True),
+    _K.GPU_THROTTLE: KindTraits(_WARNING, "A GPU has reduced its clocks"),
+    _K.GPU_ECC: KindTraits(_WARNING, "A GPU has memory errors"),
+    _K.DISK_BUSY: KindTraits(_WARNING, "A disk is saturated"),
+    _K.DISK_LATENCY: KindTraits(_WARNING, "A disk is slow"),
+    _K.NETWORK_DROPS: KindTraits(_WARNING, "A network interface drops packets"),
+    _K.TCP_RETRANSMISSIONS: KindTraits(_WARNING, "TCP retransmits many segments"),
+    _K.SWAP: KindTraits(_WARNING, "The node is swapping"),
+    _K.FAILED_SOURCE: KindTraits(_WARNING, "A collector is failing"),
+    _K.STALLED_SOURCE: KindTraits(_WARNING, "A collector is not responding"),
+    _K.GPU_EXCLUDED: KindTraits(_INFO, "A hot or failing GPU gets no new jobs", True),
+    _K.OBSERVE: KindTraits(_INFO, "A controller would act, but is in observe mode", True),
+    _K.RATE_LIMITED: KindTraits(_INFO, "A controller exceeded its hourly limit", True),
+    _K.GPU_TOO_HOT: KindTraits(_INFO, "A GPU is hot enough to evacuate", has_flag=False),
+    _K.POWER_CAPPED: KindTraits(_INFO, "A GPU runs at its power cap, as intended"),
+    _K.POWER_SHORTAGE: KindTraits(_INFO, "Power demand exceeds the node's cap", has_flag=False),
+    _K.OVER_ENVELOPE: KindTraits(_INFO, "The node draws more than its power envelope"),
+    _K.DRAINING: KindTraits(_INFO, "The node is being drained"),
+    _K.DRAINED: KindTraits(_INFO, "The node is drained"),
+    _K.MOVING: KindTraits(_INFO, "A job is migrating from the node"),
+    _K.SCHEDULER_DRAINED: KindTraits(_INFO, "The node is drained in Slurm or Kubernetes"),
+    _K.SCHEDULER_BLOCKED: KindTraits(_INFO, "A drain or migration in the scheduler is held back"),
+}
+_CONTROLLER_KINDS = (_K.CONTROLLER_FAILING, _K.OBSERVE, _K.RATE_LIMITED)
+
+
+class ConditionDocument(TypedDict):
+    """A condition as JSON. `flag` and `text` are the keys of 0.2.0."""
+
+    kind: str
+    severity: str
+    since_unix_seconds: int | None
+    subject: str
+    message: str
+    flag: str
+    text: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Condition:
+    """One condition of a node, identified by its kind and subject."""
+
+    kind: str
+    """A `ConditionKind`, unless a newer agent sent it."""
+    severity: Severity
+    since_unix_seconds: int | None = None
+    """On the node's own clock; None if unknown. Restarts with the agent."""
+    subject: str = ""
+    """A GPU's UUID, a controller, a device or a job; empty for the whole node."""
+    message: str = ""
+
+    @classmethod
+    def of(cls, kind: str, message: str = "", subject: str = "") -> "Condition":
+        """Build a condition of a known kind, with that kind's severity."""
+        severity, summary, *_ = KIND_TRAITS[kind]
+        return cls(kind=str(kind), severity=severity, subject=subject, message=message or summary)
+
+    @property
+    def flag(self) -> str:
+        """The short form, which is all that agents before 0.3.0 send and read."""
+        return f"{self.kind}:{self.subject}" if self.kind in _CONTROLLER_KINDS else self.kind
+
+    @property
+    def text(self) -> str:
+        """The message, or else a description of the kind."""
+        traits = KIND_TRAITS.get(self.kind)
+        return self.message or (self.kind if traits is None else traits.summary)
+
+    @property
+    def rank(self) -> int:
+        """Sorts the most severe first."""
+        return list(Severity).index(self.severity)
+
+    def describe(self) -> ConditionDocument:
+        """Return the condition as JSON."""
+        return {
+            "kind": self.kind,
+            "severity": self.severity.value,
+            "since_unix_seconds": self.since_unix_seconds,
+            "subject": self.subject,
+            "message": self.text,
+            "flag": self.flag,
+            "text": self.text,
+        }

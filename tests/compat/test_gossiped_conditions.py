@@ -1,0 +1,23 @@
+"""Released agents read a node state that carries conditions."""
+
+from cluster.rack.conditions import Condition, ConditionKind
+from cluster.rack.model import NodeState
+from cluster.rack.wire import encode_node_state
+
+DECODE = """
+import sys
+from cluster.rack.wire import decode_node_state
+first, second = (decode_node_state(bytes.fromhex(data)) for data in sys.argv[1:])
+print(first == second, *first.flags)
+"""
+
+
+def test_release_ignores_conditions_and_reads_the_flags(release):
+    hot = Condition.of(ConditionKind.OVERHEATING, "GPU 0 is overheating", "GPU-0")
+    states = [
+        encode_node_state(NodeState(agent_version="0.3.0", flags=(hot.flag,), conditions=found))
+        for found in ((hot,), ())
+    ]
+    assert states[0] != states[1]
+    output = release.python("-c", DECODE, *(state.hex() for state in states))
+    assert output.split() == ["True", "overheating"]
