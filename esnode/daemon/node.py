@@ -179,7 +179,6 @@ class Node:
                 state_folder=self._state_path,
                 executor=self.acting,
                 power=self.power,
-                thermal_limits=self.own_acts.thermal_limits,
                 jobs=self.work,
                 migration=self.moves,
                 cluster=self.peering,
@@ -203,7 +202,7 @@ class Node:
                 ),
                 reports_started=True,
             ),
-            # These two restore their limits before the power controller writes any.
+            # These three restore their limits before the power controller writes any.
             "thermal": advisory(
                 run=self.own_acts.cooling.run,
                 observe=lambda snapshot: self.heat.tick(snapshot, self._clock()),
@@ -212,6 +211,7 @@ class Node:
             "policy": advisory(
                 run=self.policies.run, observe=self.policies.observe, reports_started=True
             ),
+            "calibration": advisory(run=self._calibrator.run, reports_started=True),
             "sharing": advisory(run=self.own_acts.throttler.run),
             "capabilities": advisory(run=self.own_acts.prober.run),
             "conditions": advisory(run=trio.sleep_forever, observe=self._observe_conditions),
@@ -225,7 +225,6 @@ class Node:
                 observe=self.work.tick,
                 status=lambda: count_jobs(self.work, self.moves),
             ),
-            "calibration": advisory(run=self._calibrator.run),
             "migration": Controller(run=self.moves.run),
             "cluster": Controller(
                 run=self.peering.run,

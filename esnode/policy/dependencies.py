@@ -32,7 +32,8 @@ class PolicyDependencies:
     state_folder: Path
     executor: ActionExecutor
     power: PowerController
-    thermal_limits: ClaimedLimits
+    thermal_limits: ClaimedLimits | None = None
+    """Unused: original limits are shared through `power.limits`."""
     jobs: WorkloadManager
     migration: MigrationService
     cluster: ClusterService

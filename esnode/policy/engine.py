@@ -19,6 +19,7 @@ from esnode.policy.limits import PolicyLimits
 from esnode.policy.optimizer import PowerOptimizer
 from esnode.policy.store import ProfileStore, Revision
 from esnode.policy.workloads import Workload, list_workloads, scheduled_workloads
+from esnode.power.limits.arbiter import ClaimSource
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.state_file import StateFile
 from esnode.workloads.job import LIVE
@@ -63,7 +64,8 @@ class PolicyEngine:
         files = (self.limits.file.error, self.enforcer.file.error, self._curves.error)
         deliveries = (receiver.error for receiver in self.enforcer.receivers)
         errors = (*files, *deliveries, *self.limits.clock_errors.values(), self._fault)
-        return [*self.store.errors, *filter(None, errors)]
+        lost_originals = self.deps.power.limits.errors(ClaimSource.POLICY)
+        return [*self.store.errors, *lost_originals, *filter(None, errors)]
 
     async def load(self) -> None:
         """Restore the profiles, limits and curves of the previous run."""

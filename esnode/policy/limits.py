@@ -43,6 +43,7 @@ class PolicyLimits:
     async def load(self) -> None:
         """Restore the claims of the previous run."""
         saved = await self.file.load()
+        self.power.report_damaged_file(self.file.damaged_copy)
         self._to_release = dict(saved.megahertz)
         for gpu, watts in saved.watts.items():
             self.power.resume(gpu, watts, saved.original_watts.get(gpu))
@@ -82,7 +83,7 @@ class PolicyLimits:
             self.power.follow(gpu, None)
         for gpu, watts in wanted.items():
             if watts != self.power.watts(gpu) and (current := await self.power.look(gpu)):
-                self.power.hold(gpu, watts, self._deps.thermal_limits.befores.get(gpu, current))
+                self.power.hold(gpu, watts, current)
         if not await self._save():
             for gpu in new:
                 self.power.forget(gpu)

@@ -32,6 +32,8 @@ def status_document(engine: PolicyEngine) -> Document:
                 "index": gpu.index,
                 "power_watts": limits.power.watts(uuid),
                 "clock_megahertz": limits.megahertz.get(uuid),
+                "enforced_watts": limits.power.in_force_watts(uuid),
+                "limited_by": limits.power.limited_by(uuid),
             }
             for uuid, gpu in gpus.items()
             if limits.power.watts(uuid) or uuid in limits.megahertz

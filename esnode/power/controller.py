@@ -22,6 +22,7 @@ from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDep
 from esnode.power.devices import PowerDevices
 from esnode.power.governor import POWER_CHANNEL, PowerGovernor
 from esnode.power.ledger_store import LedgerUnusable
+from esnode.power.limit_manager import LimitManager
 from esnode.power.loads import gpus_without_persistence
 from esnode.power.offline import OfflineHost, open_offline_host
 from esnode.power.rack_state import floor_of
@@ -64,6 +65,7 @@ class PowerController:
     def __init__(self, means: PowerDependencies, hardware: MachineHardware) -> None:
         self.means = means
         self.hardware = hardware
+        self.limits = LimitManager(self)
         self._unsettable = ""
         """Why no device supports limits; otherwise empty."""
         self.trouble = ""
@@ -143,6 +145,7 @@ class PowerController:
         if isinstance(self.hardware, NoPowerHardware):
             return
         yield from self.hardware.standing
+        yield from self.limits.errors()
         if self.governed is not None:
             for line in self.hardware.devices.unbounded:
                 yield f"{line}; the node's draw is unbounded, so job starts are blocked"

@@ -52,6 +52,8 @@ class StateFile(Generic[T]):
         self._calls = BlockingCalls()
         self.error = ""
         """Why the last load or write failed; empty if it succeeded."""
+        self.damaged_copy: Path | None = None
+        """The file that this or an earlier `load` set aside, if it still existed then."""
 
     async def load(self) -> T:
         """Read the value. After a failure, return `kind()` and set `error`."""
@@ -86,6 +88,8 @@ class StateFile(Generic[T]):
         return {self.version_key: FORMAT_VERSION, **fields}
 
     def _read(self) -> T:
+        aside = self._path.with_suffix(self.damaged_suffix)
+        self.damaged_copy = aside if aside.exists() else None
         try:
             document = parse_object(self._path.read_bytes(), ValueError)
             if convert(document.get(self.version_key), int, ValueError) > FORMAT_VERSION:
@@ -93,7 +97,7 @@ class StateFile(Generic[T]):
             data = document if self.data_key is None else document.get(self.data_key)
             return convert(data, self._kind, ValueError)
         except ValueError as error:
-            aside = self._path.replace(self._path.with_suffix(self.damaged_suffix))
+            self.damaged_copy = self._path.replace(aside)
             self.error = f"{self._path} is damaged ({error}); moved to {aside.name} and not applied"
             return self._kind()
 

@@ -67,10 +67,11 @@ def status_sections(status: Json) -> Iterator[str]:
     yield _table("POLICY GPUS VALUE CONDITION STATE DETAIL", rules)
     limits = [
         [number(row["index"]), number(row["power_watts"], " W"),
-         number(row["clock_megahertz"], " MHz")]
+         number(row["clock_megahertz"], " MHz"), number(row.get("enforced_watts"), " W"),
+         row.get("limited_by") or "-"]
         for row in status["limits"]
     ]  # fmt: skip
-    yield _table("GPU POWER_LIMIT CLOCK_LIMIT", limits, 0, 1, 2)
+    yield _table("GPU POWER_LIMIT CLOCK_LIMIT IN_FORCE SET_BY", limits, 0, 1, 2, 3)
     nodes = [
         [node["name"], node["state"], _mode_name(node["mode"]), node["detail"]]
         for node in status["nodes"] or ()

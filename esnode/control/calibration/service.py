@@ -69,13 +69,15 @@ class Calibrator:
         self.restore_blocker = ""
         """Why the limits cannot be restored now."""
 
-    async def run(self) -> None:
+    async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Undo a calibration that a crash interrupted, then serve requests."""
         if self._run is not None and self._run.result is None:  # restarted after an exception
             self._run.error = self._run.error or "internal error; see `esnode status`"
         for gpu, original_watts in (await self._file.load()).items():
-            self._limits.hold(gpu, original_watts, original_watts)
+            self._limits.resume(gpu, original_watts, original_watts)
             self.is_active = True
+        self._limits.report_damaged_file(self._file.damaged_copy)
+        task_status.started()
         while True:
             await self._restore()
             await self._requested.wait()
@@ -151,15 +153,17 @@ class Calibrator:
             run.error = "internal error; see the agent's log, and report this as a bug"
 
     async def _save_originals(self, gpus: Mapping[str, int]) -> None:
-        originals = {}
-        for gpu in gpus:
-            if (watts := await self._limits.look(gpu)) is None:
-                raise CalibrationError(f"cannot read the power limit of {gpu}")
-            originals[gpu] = watts
-        if not await self._file.save(originals):
-            raise CalibrationError(self._file.error)
-        for gpu, watts in originals.items():
-            self._limits.hold(gpu, watts, watts)
+        try:
+            for gpu in gpus:
+                if (watts := await self._limits.look(gpu)) is None:
+                    raise CalibrationError(f"cannot read the power limit of {gpu}")
+                self._limits.hold(gpu, watts, watts)
+            if not await self._file.save(dict(self._limits.befores)):
+                raise CalibrationError(self._file.error)
+        except BaseException:
+            for gpu in gpus:
+                self._limits.forget(gpu)
+            raise
 
     async def _set_limits(self, limits: Mapping[str, int]) -> None:
         for gpu, watts in limits.items():
@@ -173,6 +177,8 @@ class Calibrator:
             self._forget_removed_gpus()
             if self._executor.rules.pause_of(EVERYTHING):
                 self.restore_blocker = PAUSED
+                for gpu in self._limits.holds:
+                    self._limits.freeze(gpu)
             else:
                 for gpu in self._limits.holds:
                     self._limits.follow(gpu, None)

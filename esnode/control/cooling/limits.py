@@ -21,5 +21,5 @@ class ThermalLimits(ClaimedLimits):
 
     def dress(self, kept: Iterable[SavedGpuThermalState]) -> tuple[SavedGpuThermalState, ...]:
         """Return the state to persist, with applied limits in place of the policy's targets."""
-        watts = {gpu: self.persisted_watts(gpu, hold) for gpu, hold in self._holds.items()}
+        watts = {gpu: self.persisted_watts(gpu, hold) for gpu, hold in self.holds.items()}
         return tuple(replace(one, ceiling_watts=watts.get(one.gpu)) for one in kept)

@@ -224,6 +224,10 @@ class ExternalWriters:
         watch = self._watches.get(device)
         return watch is not None and watch.is_given_up and watch.is_to_lower
 
+    def forget(self, device: str) -> None:
+        """Stop watching a device that this agent no longer limits."""
+        self._watches.pop(device, None)
+
     def release(self, device: str) -> None:
         """Forget external writes because an operator released the device."""
         watch = self._watches.get(device)

@@ -8,6 +8,7 @@ from esnode.control.claimed_limits import ClaimedLimits
 from esnode.drivers.limits.base import FoundDevices
 from esnode.power.cap_writer import CapWriter
 from esnode.power.devices import PowerDevices
+from esnode.power.limit_manager import LimitManager
 from esnode.power.limits.arbiter import ClaimSource
 from esnode.power.setter.journal import Journal
 from esnode.power.setter.setter import PowerSetter
@@ -49,6 +50,7 @@ async def limits(gpu, tmp_path):
     await writer.discover()
     means = SimpleNamespace(gate=SimpleNamespace(is_open=True))
     power = SimpleNamespace(hardware=writer, governed=None, static_reason="", means=means)
+    power.limits = LimitManager(power)
     return ClaimedLimits(power, ClaimSource.THERMAL, "test")
 
 

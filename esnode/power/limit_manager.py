@@ -1,0 +1,146 @@
+"""The only writer of the limits that thermal control, policies and calibration claim.
+
+`esnode.power.limits.table` has the rules. Under a rack budget the governor applies the claims
+within a second; without one, `sync` writes them. Nothing is written after startup until it is known
+which case applies.
+"""
+
+from typing import TYPE_CHECKING, Protocol
+
+import trio
+
+from esnode.power.cap_writer import CapWriter
+from esnode.power.dependencies import MachineHardware, PowerDependencies
+from esnode.power.limits.arbiter import ClaimSource, LimitClaim
+from esnode.power.limits.table import DeviceState, LimitTable
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+
+class _RackPower(Protocol):
+    hardware: MachineHardware
+    means: PowerDependencies
+
+    @property
+    def governed(self) -> object: ...
+    @property
+    def static_reason(self) -> str: ...
+
+
+class LimitManager:
+    """Owns the limit table of one node."""
+
+    def __init__(self, power: _RackPower) -> None:
+        self._power = power
+        self._lock = trio.Lock()
+        self.table = LimitTable()
+        self.damaged_files: dict[ClaimSource, Path] = {}
+        """State files that were set aside. The original limits in them are lost."""
+
+    @property
+    def writer(self) -> CapWriter | None:
+        """The node's cap writer; None without controllable hardware."""
+        hardware = self._power.hardware
+        return hardware if isinstance(hardware, CapWriter) else None
+
+    @property
+    def has_budget(self) -> bool:
+        """Whether the rack power governor writes this node's limits."""
+        return self._power.governed is not None
+
+    @property
+    def is_uncapped(self) -> bool:
+        """Whether it is known that no node cap applies. Until then a share may be in force."""
+        if self.writer is None or self.has_budget or self._power.static_reason:
+            return False
+        return self._power.means.gate.is_open and self.writer.devices.cap_watts is None
+
+    def device(self, gpu: str) -> DeviceState | None:
+        """Return a GPU's limit at the last poll; None if unknown."""
+        if self.writer is None:
+            return None
+        devices = self.writer.devices
+        enforced = next((v.enforced_watts for v in devices.views() if v.range.device == gpu), None)
+        if enforced is None:
+            return None
+        return DeviceState(
+            enforced_watts=enforced,
+            upper_watts=devices.may_show(gpu) or enforced,
+            is_lowering=devices.pending_lower_watts(gpu) is not None,
+            ceiling_watts=devices.foreign.ceiling_watts(gpu),
+            is_ceiling_out_of_band=devices.foreign.is_ceiling_out_of_band(gpu),
+        )
+
+    def errors(self, source: ClaimSource | None = None) -> list[str]:
+        """Name the GPUs that a damaged state file, of one source or any, may have left too low."""
+        gpus = ", ".join(self._unknown_originals())
+        return [
+            f"the original power limit is unknown for {gpus}, because a state file was damaged. "
+            "Once no policy or thermal limit is active, reset the limit with `nvidia-smi -pl`. "
+            f"To keep the lower limit, delete {path} and restart the agent"
+            for owner, path in self.damaged_files.items()
+            if gpus and source in (None, owner)
+        ]
+
+    async def sync(self, source: ClaimSource, reason: str) -> dict[str, str]:
+        """Commit a source's claims and apply the table; describe each claim that ended, by GPU."""
+        writer, table = self.writer, self.table
+        if writer is None or not (
+            table.claims_of(source) or source in writer.devices.claim_sources
+        ):
+            return {}
+        table.commit(source)
+        async with self._lock:
+            if self._is_writing(writer):
+                await writer.look()
+            for gpu in table.gpus if self.is_uncapped else ():
+                if device := self.device(gpu):
+                    table.observe(gpu, device)
+            self._submit(writer)
+            if self._is_writing(writer):
+                await writer.arrange(reason, source.text)
+            table.unknown_originals = self._unknown_originals()
+            outcomes = {
+                gpu: table.finish(source, gpu, self.device(gpu), has_budget=self.has_budget)
+                for gpu in table.claims_of(source)
+            }
+            self._submit(writer)
+            for gpu in outcomes.keys() - table.gpus.keys() if self.is_uncapped else ():
+                writer.devices.foreign.forget(gpu)  # the limit is the administrator's again
+        return {gpu: outcome for gpu, outcome in outcomes.items() if outcome}
+
+    def _is_writing(self, writer: CapWriter) -> bool:
+        """Whether no governor writes. A node with an unusable ledger has a cap but no governor."""
+        if self.has_budget or self._power.static_reason:
+            return False
+        return self.is_uncapped or writer.devices.cap_watts is not None
+
+    def _submit(self, writer: CapWriter) -> None:
+        claims: dict[ClaimSource, dict[str, LimitClaim]] = {
+            source: {} for source in writer.devices.claim_sources
+        }
+        lowest = {view.range.device: view.range.minimum_watts for view in writer.devices.views()}
+        for gpu in self.table.gpus:
+            if self.is_uncapped and self.table.is_unverified(gpu):
+                continue  # the current limit is unknown, so any write might raise it
+            for bound in self.table.bounds(gpu, has_budget=self.has_budget):
+                watts = max(bound.watts, lowest.get(gpu, 0))
+                claims.setdefault(bound.source, {})[gpu] = LimitClaim(
+                    source=bound.source, watts=watts
+                )
+        for source, by_gpu in claims.items():
+            writer.devices.claim(source, by_gpu)
+
+    def _unknown_originals(self) -> list[str]:
+        """After a file was lost, an original below the default may be this agent's own limit."""
+        if not (self.damaged_files and self.writer and self.is_uncapped):
+            return []
+        unknown = []
+        for view in self.writer.devices.views():
+            limits, row = view.range, self.table.gpus.get(view.range.device)
+            watts = row.original_watts if row else view.enforced_watts
+            default_watts = limits.default_watts or limits.maximum_watts
+            if limits.kind == "gpu" and watts is not None and watts < default_watts:
+                unknown.append(limits.device)
+        return unknown
