@@ -5,7 +5,6 @@ second and again before each action.
 """
 
 import contextlib
-import json
 import signal
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from functools import partial
@@ -15,7 +14,7 @@ from typing import TypeVar
 import structlog
 import trio
 
-from cluster.base.files import CredentialsError, replace_file
+from cluster.base.files import CredentialsError
 from cluster.base.structs import dataclass
 from esnode.control.audit import AuditFailed, AuditJournal
 from esnode.control.audit.entries import entry_after, entry_before, entry_dry_run, entry_note
@@ -29,6 +28,7 @@ from esnode.control.guardrails.rules import (
     Pause,
 )
 from esnode.control.guardrails.state_store import (
+    SCHEMA,
     InvalidGuardrailState,
     decode_guardrail_state,
     encode_guardrail_state,
@@ -45,6 +45,12 @@ from esnode.control.guardrails.types import (
     Verdict,
 )
 from esnode.control.kill_switch import end_pause, make_pause, pause_unread, read_pauses
+from esnode.runtime.state_file import (
+    NewerStateFile,
+    read_document,
+    set_aside_damaged,
+    write_document,
+)
 from esnode.runtime.timer import sleep_aligned
 
 log = structlog.get_logger("esnode.acting")
@@ -97,6 +103,7 @@ class ActionExecutor:
         self.leases = Leases()
         self.trouble = "the control state has not been loaded yet"
         """An error that blocks all actions; otherwise empty."""
+        self._is_file_newer = False
         self._audit = AuditJournal(self.folder, clocks.unix)
         self._notify = tell
         self.restores = dict(restores or {})
@@ -148,6 +155,14 @@ class ActionExecutor:
             try:
                 memory, leases, bad = await self._in_thread(self._read_memory)
                 break
+            except NewerStateFile:
+                self._is_file_newer = True
+                self.trouble = (
+                    f"{self.folder / STATE_FILE} needs a newer esnode; upgrade, or move the file "
+                    "and restart the agent"
+                )
+                self._alarm(f"no automatic actions: {self.trouble}")
+                return
             except TimeoutError:  # retry: starting without the file would lose active leases
                 await trio.lowlevel.checkpoint()
         self.rules = self._rules(memory)
@@ -170,17 +185,16 @@ class ActionExecutor:
         path = self.folder / STATE_FILE
         now, unix = self.now, self._clocks.unix()
         try:
-            document = json.loads(path.read_bytes())
-            if not isinstance(document, dict):
-                raise InvalidGuardrailState("expected a JSON object")
+            document = read_document(path, SCHEMA, InvalidGuardrailState)
+            if document is None:
+                return GuardrailState(), (), ""
             saved = document.get("saved_at_unix_seconds")
             elapsed = unix - saved if isinstance(saved, int | float) else 0.0
             return *decode_guardrail_state(document, now=now, elapsed_seconds=elapsed), ""
-        except FileNotFoundError:
-            return GuardrailState(), (), ""
+        except NewerStateFile:
+            raise
         except (OSError, ValueError, ArithmeticError, RecursionError) as error:
-            with contextlib.suppress(OSError):
-                path.replace(path.with_name(f"{STATE_FILE}.unreadable"))
+            set_aside_damaged(path)
             # Continue from a number above every earlier ticket ID.
             return GuardrailState(last_number=int(unix)), (), str(error)
 
@@ -353,20 +367,17 @@ class ActionExecutor:
         await self._keep()
 
     async def _keep(self) -> bool:
+        if self._is_file_newer:
+            return False
         document = encode_guardrail_state(self.rules.memory, self.leases.all, self.now)
         document["pauses"] = {}  # stored as separate files
         document["saved_at_unix_seconds"] = self._clocks.unix()
-        content = json.dumps(document).encode()
         try:
-            await self._in_thread(self._replace_memory, content)
+            await self._in_thread(write_document, self.folder / STATE_FILE, document)
         except (CredentialsError, OSError) as error:
             log.warning("control_memory_not_written", detail=str(error))
             return False
         return True
-
-    def _replace_memory(self, content: bytes) -> None:
-        self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        replace_file(self.folder / STATE_FILE, content)
 
     async def note(self, line: str, **fields: object) -> None:
         """Audit an event that is not an action."""

@@ -1,9 +1,14 @@
-"""A typed, versioned JSON file whose I/O has a deadline."""
+"""Versioned JSON state files. A damaged file is renamed; a newer one is never changed.
 
+`StateFile` stores a typed value, with a deadline on its I/O. The blocking functions serve the
+files whose layout has a `schema` key.
+"""
+
+import contextlib
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 import msgspec
 import trio
@@ -15,6 +20,48 @@ T = TypeVar("T")
 
 FORMAT_VERSION = 1
 TIMEOUT_SECONDS = 5.0
+
+
+class NewerStateFile(ValueError):
+    """A newer version of esnode wrote the file."""
+
+
+def read_document(
+    path: Path,
+    schema: str,
+    error: type[Exception],
+    newer: type[Exception] = NewerStateFile,
+    *,
+    bytes_max: int = -1,
+) -> dict[str, Any] | None:
+    """Return the file's JSON object, or None if there is no file.
+
+    Raises:
+        newer: the file has another version of the schema.
+        error: the file is damaged.
+        OSError: the file cannot be read.
+    """
+    try:
+        with path.open("rb") as file:
+            document = parse_object(file.read(bytes_max), error)
+    except FileNotFoundError:
+        return None
+    if (found := document.get("schema")) == schema:
+        return document
+    is_newer = isinstance(found, str) and found.startswith(schema.partition("/")[0])
+    raise (newer if is_newer else error)(f"schema: expected {schema}")
+
+
+def write_document(path: Path, document: Mapping[str, object]) -> None:
+    """Replace the file atomically, with mode 0600. Raises `CredentialsError` or `OSError`."""
+    path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+    replace_file(path, json.dumps(document, separators=(",", ":")).encode() + b"\n")
+
+
+def set_aside_damaged(path: Path) -> None:
+    """Rename a damaged file to `NAME.unreadable`, for later inspection."""
+    with contextlib.suppress(OSError):
+        path.replace(path.with_name(f"{path.name}.unreadable"))
 
 
 class BlockingCalls:

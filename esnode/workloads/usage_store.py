@@ -9,6 +9,7 @@ from typing import Any
 import trio
 
 from cluster.base.files import CredentialsError, replace_file
+from esnode.runtime.decoding import parse_object
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job
 from esnode.workloads.metering import JobMeter
@@ -43,7 +44,6 @@ def _write(path: Path, kept: dict[str, Any]) -> None:
 
 def _read(path: Path) -> dict[str, Any] | None:
     try:
-        document = json.loads(path.read_bytes())
-    except (OSError, ValueError, RecursionError):
+        return parse_object(path.read_bytes(), ValueError)
+    except (OSError, ValueError):
         return None
-    return document if isinstance(document, dict) else None

@@ -5,6 +5,7 @@ from the first reduction until the original limit is restored. While the control
 rate-limited or settling, limits are neither lowered nor raised.
 """
 
+import os
 from collections.abc import Awaitable, Callable
 from dataclasses import field
 from functools import partial
@@ -20,6 +21,7 @@ from esnode.control.cooling.monitor import ThermalMonitor
 from esnode.control.cooling.policy import ThermalDecision
 from esnode.control.cooling.proposals import HotJob
 from esnode.control.cooling.state_store import (
+    FILE,
     InvalidThermalState,
     load_thermal_state,
     save_thermal_state,
@@ -27,6 +29,7 @@ from esnode.control.cooling.state_store import (
 )
 from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.types import ActionResult, Evidence, Execute, Proposal, Ticket
+from esnode.runtime.state_file import NewerStateFile
 from esnode.runtime.timer import sleep_aligned
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.job import Job, Phase
@@ -79,6 +82,7 @@ class CoolingController:
         self._notify = tell
         self._folder = acting.folder
         self._open: dict[str, _Episode] = {}
+        self._is_file_newer = False
         self._kept_at = 0.0
         self._kept: object = None
         self._nursery: trio.Nursery | None = None
@@ -99,6 +103,7 @@ class CoolingController:
                 "watts": hold.watts,
                 "before_watts": hold.before_watts,
                 "in_force_watts": self.limits.in_force_watts(gpu),
+                "limited_by": self.limits.limited_by(gpu),
                 "is_returning": hold.is_returning,
                 "lines": list(words[gpu].lines) if gpu in words else [],
             }
@@ -113,6 +118,9 @@ class CoolingController:
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Restore state and run until cancelled. Limits stay in place on exit."""
         await self._begin()
+        damaged = self._folder / f"{FILE}.unreadable"
+        if await trio.to_thread.run_sync(os.path.exists, damaged):
+            self.limits.report_damaged_file(damaged)
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             task_status.started()
@@ -132,6 +140,15 @@ class CoolingController:
             memory = await trio.to_thread.run_sync(
                 load_thermal_state, self._folder, self._unix_clock()
             )
+        except NewerStateFile:
+            self._is_file_newer = True
+            self.trouble = (
+                f"{self._folder / FILE} needs a newer esnode; upgrade, or move the file and "
+                "restart the agent"
+            )
+            self._heat.begin(None)
+            self._say(f"thermal control sets no power limits: {self.trouble}")
+            return
         except (InvalidThermalState, OSError) as error:
             line = (
                 f"cannot read the saved thermal state ({error}): GPUs get no new jobs until they "
@@ -365,6 +382,8 @@ class CoolingController:
 
     async def _keep(self, *, is_urgent: bool = False) -> bool:
         """Persist the thermal state if needed; return False on failure."""
+        if self._is_file_newer:
+            return False
         kept, befores = self._heat.keep(), self.limits.befores
         kept = self.limits.dress(kept)
         said = [(one.gpu, one.level, one.ceiling_watts, one.flap_count) for one in kept]

@@ -3,18 +3,21 @@
 Original power limits are stored too, so that a restarted agent can restore them.
 """
 
-import contextlib
-import json
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Annotated
 
 import msgspec
 
-from cluster.base.files import replace_file
 from cluster.base.structs import dataclass
 from esnode.control.cooling.policy import SavedGpuThermalState
-from esnode.runtime.decoding import convert, parse_object
+from esnode.runtime.decoding import convert
+from esnode.runtime.state_file import (
+    NewerStateFile,
+    read_document,
+    set_aside_damaged,
+    write_document,
+)
 
 FILE = "heat.json"
 """In the state directory's `control` folder."""
@@ -23,6 +26,10 @@ SCHEMA = "esnode.heat/1"
 
 class InvalidThermalState(ValueError):
     """The thermal state file is invalid."""
+
+
+class _NewerThermalState(InvalidThermalState, NewerStateFile):
+    pass
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,16 +45,12 @@ def load_thermal_state(folder: Path, unix_seconds: float) -> SavedThermalState:
     """Load the thermal state; empty if there is no file.
 
     Raises:
-        InvalidThermalState: the file is corrupt or from a later version.
+        InvalidThermalState: the file is corrupt, or newer (then also a `NewerStateFile`).
         OSError: the read failed.
     """
-    try:
-        text = (folder / FILE).read_bytes()
-    except FileNotFoundError:
+    document = read_document(folder / FILE, SCHEMA, InvalidThermalState, _NewerThermalState)
+    if document is None:
         return SavedThermalState()
-    document = parse_object(text, InvalidThermalState)
-    if document.get("schema") != SCHEMA:
-        raise InvalidThermalState(f"schema: expected {SCHEMA}")
     stored = convert(document, _StoredState, InvalidThermalState)
     elapsed = max(0.0, unix_seconds - stored.saved_at_unix_seconds)
     return SavedThermalState(
@@ -60,8 +63,7 @@ def load_thermal_state(folder: Path, unix_seconds: float) -> SavedThermalState:
 
 def set_aside(folder: Path) -> None:
     """Rename an unreadable state file for later inspection."""
-    with contextlib.suppress(OSError):
-        (folder / FILE).replace(folder / f"{FILE}.unreadable")
+    set_aside_damaged(folder / FILE)
 
 
 def save_thermal_state(
@@ -92,8 +94,7 @@ def save_thermal_state(
             for one in kept
         ],
     }
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    replace_file(folder / FILE, json.dumps(document).encode() + b"\n")
+    write_document(folder / FILE, document)
 
 
 _Name = Annotated[str, msgspec.Meta(min_length=1)]

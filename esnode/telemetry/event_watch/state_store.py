@@ -4,14 +4,12 @@ Counters must neither decrease nor count an event twice after a restart. A corru
 aside; a file from a newer version is never overwritten.
 """
 
-import contextlib
-import json
 from dataclasses import asdict, field
 from pathlib import Path
 
-from cluster.base.files import replace_file
 from cluster.base.structs import dataclass, replace
-from esnode.runtime.decoding import convert, parse_object
+from esnode.runtime.decoding import convert
+from esnode.runtime.state_file import read_document, set_aside_damaged, write_document
 from esnode.telemetry.event_watch.kernel_log import KernelLogPosition
 from esnode.telemetry.events.state import EventTrackerState
 
@@ -49,16 +47,11 @@ def load_event_state(folder: Path) -> StoredEventState:
         InvalidEventState: the file is corrupt.
         OSError: the file cannot be read.
     """
-    try:
-        with (folder / FILE).open("rb") as file:
-            text = file.read(FILE_BYTES_MAX + 1)
-    except FileNotFoundError:
+    document = read_document(
+        folder / FILE, SCHEMA, InvalidEventState, NewerEventState, bytes_max=FILE_BYTES_MAX
+    )
+    if document is None:
         return StoredEventState()
-    document = parse_object(text, InvalidEventState)
-    schema = document.get("schema")
-    if schema != SCHEMA:
-        is_later = isinstance(schema, str) and schema.startswith(SCHEMA.partition("/")[0])
-        raise (NewerEventState if is_later else InvalidEventState)(f"schema: expected {SCHEMA}")
     if missing := _document(StoredEventState()).keys() - document.keys() - {"position"}:
         raise InvalidEventState(f"missing fields: {', '.join(sorted(missing))}")
     book = convert(document, EventTrackerState, InvalidEventState)
@@ -68,8 +61,7 @@ def load_event_state(folder: Path) -> StoredEventState:
 
 def set_aside(folder: Path) -> None:
     """Rename a corrupt state file, preserving it for inspection."""
-    with contextlib.suppress(OSError):
-        (folder / FILE).replace(folder / f"{FILE}.unreadable")
+    set_aside_damaged(folder / FILE)
 
 
 def save_event_state(folder: Path, memory: StoredEventState) -> None:
@@ -79,9 +71,7 @@ def save_event_state(folder: Path, memory: StoredEventState) -> None:
         CredentialsError: the write failed; the old file is unchanged.
         OSError: the directory cannot be created.
     """
-    document = _document(memory)
-    folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-    replace_file(folder / FILE, json.dumps(document, separators=(",", ":")).encode() + b"\n")
+    write_document(folder / FILE, _document(memory))
 
 
 def _document(memory: StoredEventState) -> dict[str, object]:

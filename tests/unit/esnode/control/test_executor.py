@@ -272,3 +272,14 @@ async def test_a_lease_is_put_back_when_it_ends_and_tried_again_where_that_fails
     assert tried == ["gpu GPU-a open"]
     assert left == ()
     assert "reverted" in bench.entries("note")[-1].text("line")
+
+
+async def test_newer_state_file_is_preserved_and_blocks_actions(bench: Bench) -> None:
+    bench.control.mkdir()
+    (bench.control / "memory.json").write_text(newer := '{"schema": "esnode.control_memory/2"}')
+    async with bench.life() as acting:
+        await acting.resume(EVERYTHING, by="root")
+        verdict = await acting.judge(proposal())
+
+    assert "needs a newer esnode" in verdict.line
+    assert (bench.control / "memory.json").read_text() == newer
