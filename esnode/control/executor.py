@@ -6,7 +6,8 @@ second and again before each action.
 
 import contextlib
 import signal
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from contextvars import ContextVar
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -67,6 +68,9 @@ RETRY_SECONDS = 10.0
 DISK_SECONDS = 3.0
 """Timeout per file operation, so that a hung disk blocks neither cooling nor shutdown."""
 
+_scopes: ContextVar[tuple[object, ...]] = ContextVar("ticket_scopes", default=())
+"""The `closing_tickets` blocks around the current task."""
+
 Restore = Callable[[Lease], Awaitable[bool]]
 """Reverts a leased change and returns whether it succeeded."""
 
@@ -104,6 +108,7 @@ class ActionExecutor:
         self.trouble = "the control state has not been loaded yet"
         """An error that blocks all actions; otherwise empty."""
         self._is_file_newer = False
+        self._open_tickets: dict[str, tuple[Ticket, tuple[object, ...]]] = {}
         self._audit = AuditJournal(self.folder, clocks.unix)
         self._notify = tell
         self.restores = dict(restores or {})
@@ -308,7 +313,26 @@ class ActionExecutor:
             return Skip(
                 reason="no-audit", line=f"action skipped: cannot write {self.folder / STATE_FILE}"
             )
+        self._open_tickets[ticket.id] = ticket, _scopes.get()
         return verdict
+
+    @contextlib.asynccontextmanager
+    async def closing_tickets(self) -> AsyncIterator[None]:
+        """After an exception, close the tickets that this block and its tasks left open.
+
+        An open ticket blocks further actions on its target. Cancellation closes none: the next
+        agent reports those actions as interrupted.
+        """
+        token = _scopes.set((*_scopes.get(), scope := object()))
+        try:
+            yield
+        except Exception:
+            for ticket, scopes in list(self._open_tickets.values()):
+                if scope in scopes:
+                    await self.done(ticket, ActionResult.UNKNOWN, read_back="the controller failed")
+            raise
+        finally:
+            _scopes.reset(token)
 
     async def done(
         self,
@@ -321,6 +345,7 @@ class ActionExecutor:
     ) -> None:
         """Record an action's result. Call once, when the effect is observed or times out."""
         now = self.now
+        self._open_tickets.pop(ticket.id, None)
         alarm = self.rules.done(ticket, result, has_effect=has_effect, now=now)
         fields = entry_after(
             ticket,

@@ -106,7 +106,8 @@ class Node:
         )
         self._clock = clock
         self._hardware = Hardware(loaded.config, environment)
-        self._supervisor = Supervisor(clock)
+        self.acting = make_executor(loaded.config, self._state_path, partial(self._emit, "control"))
+        self._supervisor = Supervisor(clock, self.acting.closing_tickets)
         self._counts = AgentCounters(controller_failures_total=self._supervisor.failures_total)
         self._event_number = 0
         self._last_read_at = -1.0
@@ -129,7 +130,6 @@ class Node:
             agent_version=__version__,
             power=self.power,
         )
-        self.acting = make_executor(loaded.config, self._state_path, partial(self._emit, "control"))
         self.heat = ThermalMonitor(self.acting.rules_line, partial(self._emit, "heat"))
         self.work = make_workloads(
             loaded.config, self._hardware, self._state_path, self.power,

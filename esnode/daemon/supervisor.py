@@ -7,7 +7,7 @@ failing, while all others continue.
 
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, nullcontext
+from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
 
 import structlog
 import trio
@@ -35,8 +35,14 @@ class _Failure:
 class Supervisor:
     """Runs the controllers of one agent and records their failures."""
 
-    def __init__(self, clock: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        clock: Callable[[], float],
+        cleanup: Callable[[], AbstractAsyncContextManager[None]] = nullcontext,
+    ) -> None:
+        """`cleanup` encloses each run of an advisory controller."""
         self._clock = clock
+        self._cleanup = cleanup
         self._failures: dict[str, _Failure] = {}
         self.failures_total: Counter[str] = Counter()
         """Exceptions by controller; has a key for every advisory controller."""
@@ -85,7 +91,7 @@ class Supervisor:
     ) -> None:
         while True:
             with self.guard(name):
-                async with trio.open_nursery() as nursery:
+                async with self._cleanup(), trio.open_nursery() as nursery:
                     await controller.start(nursery)
                     task_status.started()
                     task_status = trio.TASK_STATUS_IGNORED

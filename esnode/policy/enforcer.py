@@ -166,7 +166,8 @@ class Enforcer:
         outcomes = []
         for workload in gpu.workloads:
             try:
-                outcomes.append(await self._job_actions.act(binding.rule, gpu, workload))
+                async with self._deps.executor.closing_tickets():
+                    outcomes.append(await self._job_actions.act(binding.rule, gpu, workload))
             except (NotDone, OSError) as reason:
                 outcomes.append(f"not done: {reason}")
             except Exception as error:  # a distributed profile must not crash every agent

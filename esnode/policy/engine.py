@@ -84,7 +84,8 @@ class PolicyEngine:
         while True:
             self._wake = trio.Event()
             try:
-                await self._cycle()
+                async with self.deps.executor.closing_tickets():
+                    await self._cycle()
                 self._fault = ""
             except Exception as error:  # a distributed profile must not crash every agent
                 if not self._fault:

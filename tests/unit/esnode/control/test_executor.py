@@ -283,3 +283,21 @@ async def test_newer_state_file_is_preserved_and_blocks_actions(bench: Bench) ->
 
     assert "needs a newer esnode" in verdict.line
     assert (bench.control / "memory.json").read_text() == newer
+
+
+async def test_exception_closes_only_the_tickets_of_its_block(bench: Bench) -> None:
+    async def fail_after_authorization() -> None:
+        async with acting.closing_tickets(), trio.open_nursery() as nursery:
+            nursery.start_soon(authorize_and_fail)
+
+    async def authorize_and_fail() -> None:
+        ticket_of(await acting.judge(proposal(target="gpu b")))
+        raise KeyError("gpu")
+
+    async with bench.life() as acting:
+        ticket_of(await acting.judge(proposal(target="gpu a")))
+        with pytest.raises(ExceptionGroup):
+            await fail_after_authorization()
+
+        assert why(await acting.judge(proposal(target="gpu a"))) == "in-progress"
+    assert [entry.text("result") for entry in bench.entries("after")] == ["unknown"]
