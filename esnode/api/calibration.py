@@ -1,11 +1,10 @@
 """Control routes of `esnode power calibrate`."""
 
-import os
 from typing import Annotated
 
 import msgspec
 
-from esnode.api.jobs import NotAllowed, request_caller
+from esnode.api.jobs import privileged_uid
 from esnode.api.request_body import BadRequest, json_body, required_string
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
@@ -74,7 +73,4 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
 
 
 def _authorize(request: Request) -> int:
-    uid = request_caller(request).uid
-    if uid not in (0, os.geteuid()):
-        raise NotAllowed("calibration changes power limits; run this as root or the agent's user")
-    return uid
+    return privileged_uid(request, "calibration changes power limits")

@@ -76,6 +76,11 @@ class Caller:
     uid: int
     gid: int
 
+    @property
+    def is_privileged(self) -> bool:
+        """Whether the caller is root or the agent's own user."""
+        return self.uid in (0, os.geteuid())
+
 
 def caller_of(connection: socket.socket) -> Caller:
     """Return the peer credentials of a connection."""
@@ -87,7 +92,7 @@ def caller_of(connection: socket.socket) -> Caller:
 async def is_allowed(connection: socket.socket) -> bool:
     """Return whether the caller may use the socket; a failed group look-up denies access."""
     caller = caller_of(connection)
-    if caller.uid in (0, os.geteuid()):
+    if caller.is_privileged:
         return True
     try:
         return await run_user_lookup(partial(_is_in_group, caller.uid, caller.gid))

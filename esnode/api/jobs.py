@@ -248,6 +248,14 @@ async def owner_of(caller: Caller) -> Owner:
     return Owner(uid=caller.uid, gid=caller.gid, groups=groups, user=name)
 
 
+def privileged_uid(request: Request, reason: str) -> int:
+    """Return the caller's user ID if it is root or the agent's user; else raise `NotAllowed`."""
+    caller = request_caller(request)
+    if not caller.is_privileged:
+        raise NotAllowed(f"{reason}; run this as root or the agent's user")
+    return caller.uid
+
+
 async def authorize(request: Request, owner: Owner) -> str:
     """Authorize the job's user, root or the agent's user, and return the caller's name.
 
@@ -257,6 +265,6 @@ async def authorize(request: Request, owner: Owner) -> str:
     if authorized := request.scope.get(AUTHORIZED_AS):
         return str(authorized)
     caller = request_caller(request)
-    if caller.uid in (0, os.geteuid(), owner.uid):
+    if caller.is_privileged or caller.uid == owner.uid:
         return await name_of(caller.uid)
     raise NotAllowed(f"permission denied: the job belongs to {owner.user or owner.uid}")

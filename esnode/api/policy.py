@@ -1,8 +1,6 @@
 """Routes of efficiency profiles. Handlers import late, so that unused policies cost nothing."""
 
-import os
-
-from esnode.api.jobs import NotAllowed, request_caller
+from esnode.api.jobs import privileged_uid
 from esnode.api.request_body import BadRequest, json_body, required_string
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
@@ -73,9 +71,7 @@ def add_policy_controls(app: App, policies: PolicyService) -> None:
 async def _change(request: Request, policies: PolicyService, *, is_deletion: bool) -> Response:
     from esnode.policy.status import describe_revision
 
-    uid = request_caller(request).uid
-    if uid not in (0, os.geteuid()):
-        raise NotAllowed("profiles affect every user's jobs; run this as root or the agent's user")
+    uid = privileged_uid(request, "profiles affect every user's jobs")
     body, engine, user = await json_body(request), await policies.engine(), await name_of(uid)
     try:
         if is_deletion:

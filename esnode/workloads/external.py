@@ -9,6 +9,7 @@ from dataclasses import field
 from cluster.base.structs import dataclass
 from esnode.readings.gpu import GpuProcess, ProcessOwner
 from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.readings.totals import sum_if_complete
 from esnode.workloads.job import Job
 from esnode.workloads.metering import UsageAccumulator
 
@@ -93,14 +94,13 @@ class ExternalWorkloads:
             counted.take_energy(gpu)
         counted.take_tokens(one for one in snapshot.app.endpoints if one.of == keeper.name)
         draws = [gpu.reading.power_watts for gpu in own if gpu.reading is not None]
-        known = [watts for watts in draws if watts is not None]
         sizes = [process.memory_used_bytes for _, process in seen.processes]
         return ExternalWorkload(
             keeper=keeper,
             pids=tuple(sorted({process.pid for _, process in seen.processes})),
             gpus=tuple(gpus),
-            memory_bytes=None if None in sizes else sum(size for size in sizes if size is not None),
-            power_watts=sum(known) if len(known) == len(gpus) else None,
+            memory_bytes=sum_if_complete(sizes),
+            power_watts=sum_if_complete(draws) if len(draws) == len(gpus) else None,
             energy_joules=counted.joules,
             tokens=counted.tokens,
         )

@@ -21,7 +21,8 @@ from simulations.world import World
 BUDGET_RATIO = 0.55
 """Budget as a fraction of the maximum draw above floors."""
 LATENCY_SECONDS = (0.0005, 0.005)
-LATE_SECONDS = (0.05, 1.5)
+LATE_SECONDS = (0.0, 1.5)
+"""The range of a late datagram's extra delay. A `Link` always draws it from 0 upwards."""
 LATE_RATIO = 0.05
 DOUBLE_RATIO = 0.02
 REPLAYED_RATIO = 0.5
