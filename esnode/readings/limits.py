@@ -11,7 +11,7 @@ from cluster.base.structs import dataclass
 Kind = Literal["gpu", "cpu"]
 
 RESULT_UNKNOWN = "write result unknown"
-"""Starts the reason of such a write. The setter's messages have no field for it."""
+"""Starts the reason of such a write. Agents and setters before 0.3.0 rely on this prefix."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,11 +82,15 @@ class LimitRefused:
     """Operator-facing cause and remedy."""
     is_postponed: bool = False
     """The write was not attempted because another step must complete first."""
+    may_have_applied: bool | None = None
+    """The call failed without a rejection. None in the reply of an older setter."""
 
     @property
     def is_result_unknown(self) -> bool:
         """Whether the device may have accepted the write although the call failed."""
-        return self.reason.startswith(RESULT_UNKNOWN)
+        if self.may_have_applied is None:
+            return self.reason.startswith(RESULT_UNKNOWN)
+        return self.may_have_applied
 
 
 LimitOutcome = LimitWritten | LimitRefused

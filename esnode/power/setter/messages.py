@@ -238,6 +238,7 @@ def _outcome(outcome: LimitOutcome) -> Document:
                 outcome.enforced_watts,
                 _cut(outcome.reason),
                 outcome.is_postponed,
+                outcome.may_have_applied,
             )
 
 
@@ -257,6 +258,7 @@ def _read_outcome(item: Document) -> LimitOutcome:
             enforced_watts=_optional_watts(item, 3),
             reason=_text(item, 4, TEXT_MAX),
             is_postponed=_optional_truth(item, 5) or False,
+            may_have_applied=_optional_truth(item, 6),
         )
     raise Malformed("unknown outcome kind")
 

@@ -82,6 +82,7 @@ class _Change:
 
     refusal: str | None
     enforced_watts: int | None
+    may_have_applied: bool
 
 
 class PowerSetter:
@@ -298,9 +299,14 @@ class PowerSetter:
         for device, answer in answers.items():
             limit = by_device[device]
             if isinstance(answer, Exception):
-                outcomes[device] = _refused(limit, None, _error_text(answer))
+                outcomes[device] = _refused(limit, None, _error_text(answer), may_have_applied=True)
             elif answer.refusal is not None:
-                outcomes[device] = _refused(limit, answer.enforced_watts, answer.refusal)
+                outcomes[device] = _refused(
+                    limit,
+                    answer.enforced_watts,
+                    answer.refusal,
+                    may_have_applied=answer.may_have_applied,
+                )
             else:
                 outcomes[device] = _written(limit, befores[device], answer.enforced_watts)
 
@@ -312,18 +318,18 @@ class PowerSetter:
 
 
 def _set_and_read(home: LimitDevices, limit: Limit) -> _Change:
-    refusal = None
+    refusal, may_have_applied = None, False
     try:
         home.set_limit(limit.device, limit.watts)
     except PowerLimitRefused as error:
         refusal = str(error)
     except DeviceFault as error:
-        refusal = f"{RESULT_UNKNOWN}: {error.reason}"
+        refusal, may_have_applied = f"{RESULT_UNKNOWN}: {error.reason}", True
     try:
         enforced = home.enforced(limit.device).enforced_watts
     except DeviceFault:
         enforced = None
-    return _Change(refusal=refusal, enforced_watts=enforced)
+    return _Change(refusal=refusal, enforced_watts=enforced, may_have_applied=may_have_applied)
 
 
 def _is_raise(limit: Limit, before: EnforcedLimit) -> bool:
@@ -354,9 +360,15 @@ def _written(limit: Limit, before: EnforcedLimit, enforced_watts: int | None) ->
     )
 
 
-def _refused(limit: Limit, enforced_watts: int | None, reason: str) -> LimitRefused:
+def _refused(
+    limit: Limit, enforced_watts: int | None, reason: str, *, may_have_applied: bool = False
+) -> LimitRefused:
     return LimitRefused(
-        device=limit.device, asked_watts=limit.watts, enforced_watts=enforced_watts, reason=reason
+        device=limit.device,
+        asked_watts=limit.watts,
+        enforced_watts=enforced_watts,
+        reason=reason,
+        may_have_applied=may_have_applied,
     )
 
 

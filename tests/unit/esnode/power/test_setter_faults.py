@@ -4,6 +4,7 @@ import threading
 from pathlib import Path
 
 from esnode.power.setter import Journal, LimitsSet, PowerSetter, SetLimits
+from esnode.power.setter.messages import decode_reply, encode_reply
 from esnode.readings.limits import EnforcedLimit, Limit, LimitWritten
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 from tests.support.harness.setter_bench import DEADLINE_SECONDS, SetterBench, at, refusal
@@ -21,6 +22,7 @@ def test_a_lost_device_is_unknown_and_never_nought(tmp_path: Path) -> None:
     assert [(entry.what, entry.reason) for entry in read.absent] == [("limit:a", "a is lost")]
     assert refusal(reply).enforced_watts is None
     assert "write result unknown: a is lost" in refusal(reply).reason
+    assert refusal(decode_reply(encode_reply(reply))).may_have_applied is True
     assert isinstance(reply.outcomes[1], LimitWritten)
 
 
