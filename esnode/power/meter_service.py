@@ -47,7 +47,7 @@ class MeterService:
         """This node's name and rack, which select its tables."""
         self._poller: MeterPoller | None = None
         self._scope = trio.CancelScope()
-        self._tracker = RackTotalTracker()
+        self._tracker = RackTotalTracker(is_continuous=True)
         self._lower_peers: list[RackNode] = []
 
     def configure(self, tables: Sequence[Mapping[str, object]]) -> None:

@@ -1,5 +1,6 @@
 """Combines the gossiped readings of a rack's meters, and checks the total against the nodes."""
 
+import math
 from collections import deque
 from collections.abc import Iterable, Mapping
 
@@ -138,7 +139,9 @@ def _best(reports: Mapping[str, MeterReport], own_name: str) -> RackMeter:
 class RackTotalTracker:
     """Computes the total, with the history that tells a slow meter from a wrong or frozen one."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_continuous: bool = False) -> None:
+        """A continuous tracker is updated every tick, so it can wait for a lagging meter."""
+        self._first_update_seconds = math.inf if is_continuous else -math.inf
         self._minimums: deque[tuple[float, float]] = deque()
         """The time and the lowest believable total of each recent update."""
         self._baseline: tuple[float, MeterReading] | None = None
@@ -184,6 +187,7 @@ class RackTotalTracker:
         failed = [meter for meter in total.meters if meter.watts is None]
         watts = sum(meter.watts or 0.0 for meter in total.meters)
         age = max(meter.age_seconds or 0.0 for meter in total.meters)
+        self._first_update_seconds = min(self._first_update_seconds, now)
         minimum = self._minimum(summed, now, LAG_SECONDS + age)
         if most_watts is not None and watts > HIGH_RATIO * most_watts:
             reason = "the total is over twice the rack's maximum draw; check the scale and role"
@@ -196,6 +200,9 @@ class RackTotalTracker:
         if self._check_frozen(watts, summed, now, age):
             reason = "the total stayed the same while the nodes' draw changed; restart the meter"
             return replace(total, state=MeterState.FROZEN, reason=reason, lower_bound_watts=None)
+        if watts < minimum and now - self._first_update_seconds < LAG_SECONDS + age:
+            reason = "waiting for the meter to catch up with the nodes' draw"
+            return replace(total, state=MeterState.PENDING, reason=reason)
         if watts < minimum:
             reason = "the total is below the nodes' sum; check for a missing feed or a wrong scale"
             return replace(total, state=MeterState.IMPLAUSIBLE, reason=reason)

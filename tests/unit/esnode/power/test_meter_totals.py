@@ -165,3 +165,11 @@ def test_the_clusters_draw_needs_every_node_of_every_rack(third, age, watts):
     host = SimpleNamespace(keys=keys, view=lambda: SimpleNamespace(gossip=gossip))
 
     assert cluster_watts(host, [node()], None) == watts
+
+
+def test_low_first_reading_is_a_fault_only_after_the_lag():
+    tracker, lagging = RackTotalTracker(is_continuous=True), node(report("a", 400))
+    results = [total(lagging, tracker=tracker, now=now) for now in (100, 114, 118)]
+
+    assert [result.state.is_fault for result in results] == [False, False, True]
+    assert [result.watts for result in results] == [None] * 3
