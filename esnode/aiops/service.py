@@ -9,6 +9,7 @@ import structlog
 import trio
 
 from cluster.base.structs import dataclass
+from cluster.node.member_state import state_of
 from esnode.aiops.engine import Context, Engine
 from esnode.aiops.model import CONFIDENCE, Incident, Temperature
 from esnode.aiops.reports import Report
@@ -170,14 +171,17 @@ class AiopsService:
         )
 
     def _rack_temperatures(self) -> dict[str, Temperature]:
+        host = self._deps.power.host
         return {
             peer.name: Temperature(
                 celsius=state.temperature_max_celsius,
                 draw_watts=state.gpu_draw_watts,
                 is_overheating=OVERHEATING in state.flags or THERMAL_SLOWDOWN in state.flags,
             )
-            for peer in self._deps.peers.members()
-            if peer.is_here and (state := peer.state) and state.temperature_max_celsius is not None
+            for peer in (host.mates() if host else ())
+            if peer.is_here
+            and (state := state_of(peer))
+            and state.temperature_max_celsius is not None
         }
 
     def _announce(self, incidents: list[Incident], previous: list[Assessment]) -> None:

@@ -8,8 +8,7 @@ from esnode.api.jobs import privileged_uid
 from esnode.api.request_body import BadRequest, json_body, required_string
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
-from esnode.control.calibration.analysis import lowest_limits
-from esnode.control.calibration.experiment import STEPS, CalibrationError
+from esnode.control.calibration import CalibrationError
 from esnode.control.calibration.service import Calibrator, Run
 from esnode.runtime.decoding import convert, parse_object
 from esnode.runtime.user_directory import name_of
@@ -44,6 +43,9 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
 
     @app.get(PATH)
     async def plan_calibration(request: Request) -> Response:
+        from esnode.control.calibration.analysis import lowest_limits
+        from esnode.control.calibration.experiment import STEPS
+
         _authorize(request)
         devices = calibrator.check().devices
         return json_response(

@@ -16,7 +16,7 @@ from esnode.api.query_string import BadQuery, parse_query
 from esnode.api.responses import error_response
 from esnode.api.web import App, Request, Response
 from esnode.history import formats
-from esnode.history.database import STORAGE_ERRORS, HistoryError
+from esnode.history.database import STORAGE_ERRORS, HistoryError, connect
 from esnode.history.query import Query
 from esnode.history.recorder import Recorder
 from esnode.history.series import parse_selectors
@@ -77,7 +77,8 @@ class HistoryApi:
     async def _export(self, request: Request) -> Response:
         options = parse_query(request, _ExportOptions)
         open_query = self._plan(options.metrics, options.from_ms, options.to_ms)
-        await self._run(open_query)  # report an unusable store while the status can still change
+        # Report an unusable store while the status can still change.
+        await self._run(lambda: connect(self._recorder.folder).close())
         is_openmetrics = options.format == "openmetrics"
 
         async def stream() -> AsyncGenerator[bytes, None]:

@@ -1,10 +1,10 @@
 """Steps loaded GPUs between their highest allowed and lowest limits, and records their draw."""
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
-from statistics import fmean
 
 import trio
 
+from esnode.control.calibration import CalibrationError
 from esnode.control.calibration.analysis import Sample, Step, lowest_limits
 from esnode.power.cap_writer import CapWriter
 from esnode.readings.limits import EnforcedLimit
@@ -25,10 +25,6 @@ HOLDS_MAX = 3
 """A step is extended to at most this many hold times while the limits change."""
 LOADED_RATIO = 1.2
 """A GPU must draw this multiple of its lowest limit, or that limit proves nothing."""
-
-
-class CalibrationError(Exception):
-    """The calibration cannot start or continue."""
 
 
 class Experiment:
@@ -57,6 +53,8 @@ class Experiment:
             if part.range.device in self._lowest
         }
         self._total_limit_watts, self._changed_seconds = 0, 0.0
+        self._steady: dict[str, tuple[float, int]] = {}
+        """The sum and count of each GPU's steady readings since the limits last changed."""
         self.progress = "waiting for the load to reach every GPU"
         self.is_waiting_for_load = True
 
@@ -111,6 +109,7 @@ class Experiment:
                 await self._sample(step)
         step.steady_from_seconds = self._clock() + self._hold_seconds / 2
         self._changed_seconds, previous = self._clock(), self._snapshot()
+        self._steady = {}
         deadline = self._clock() + HOLDS_MAX * self._hold_seconds
         while self._clock() < min(self._changed_seconds + self._hold_seconds, deadline):
             await self._sample(step)
@@ -134,6 +133,9 @@ class Experiment:
             if draw is not None:
                 sample = Sample(at_seconds=now, draw_watts=draw, limit_watts=limit.shows_watts)
                 step.samples.setdefault(gpu, []).append(sample)
+                if now >= self._changed_seconds + self._hold_seconds / 2:
+                    total_watts, count = self._steady.get(gpu, (0.0, 0))
+                    self._steady[gpu] = total_watts + draw, count + 1
         await trio.sleep(SAMPLE_SECONDS)
 
     def _watch_limits(self, limits: list[EnforcedLimit], now: float) -> None:
@@ -141,17 +143,18 @@ class Experiment:
         total = sum(limit.shows_watts or 0 for limit in limits)
         if abs(total - self._total_limit_watts) > CHANGE_RATIO * total:
             self._total_limit_watts, self._changed_seconds = total, now
+            self._steady = {}
 
     def _sample_meter(self, step: Step, snapshot: Snapshot) -> None:
         meter, devices = snapshot.power.node, self._writer.devices
         if meter is None or meter.is_estimated:
             return
         since = self._changed_seconds + self._hold_seconds / 2
-        gpus = [step.steady_watts(gpu, since) for gpu in self._lowest]
         cpus = [part.range.device for part in self.parts if part.range.kind == "cpu"]
-        if all(gpus) and self._clock() - meter.age_seconds >= since:
+        if len(self._steady) == len(self._lowest) and self._clock() - meter.age_seconds >= since:
             # An unknown CPU draw is not subtracted, which errs on the safe side.
-            limited = sum(map(fmean, gpus)) + (devices.draws.told_watts(cpus) or 0.0)
+            gpus_watts = sum(total / count for total, count in self._steady.values())
+            limited = gpus_watts + (devices.draws.told_watts(cpus) or 0.0)
             step.rest_watts.append(devices.efficiency.load_watts(meter.power_watts) - limited)
 
     async def _read(self) -> list[EnforcedLimit]:

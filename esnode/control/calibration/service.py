@@ -7,13 +7,13 @@ the node's cap or the limits found at the start. Those are persisted before the 
 import secrets
 from collections.abc import Iterator, Mapping
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import structlog
 import trio
 
 from cluster.base.structs import dataclass
-from esnode.control.calibration.analysis import Result, analyze, lowest_limits
-from esnode.control.calibration.experiment import LOADED_RATIO, CalibrationError, Experiment
+from esnode.control.calibration import CalibrationError
 from esnode.control.claimed_limits import ClaimedLimits
 from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.rules import EVERYTHING
@@ -25,6 +25,10 @@ from esnode.power.limits.arbiter import ClaimSource
 from esnode.runtime.state_file import StateFile
 from esnode.workloads.job import LIVE
 from esnode.workloads.manager import WorkloadManager
+
+if TYPE_CHECKING:  # imported on first use, because most agents never calibrate
+    from esnode.control.calibration.analysis import Result
+    from esnode.control.calibration.experiment import Experiment
 
 log = structlog.get_logger("esnode.control")
 
@@ -40,10 +44,10 @@ class Run:
 
     id: str
     user: str
-    experiment: Experiment
+    experiment: "Experiment"
     margin_ratio: float
     renewed_seconds: float
-    result: Result | None = None
+    result: "Result | None" = None
     error: str = ""
 
 
@@ -98,6 +102,8 @@ class Calibrator:
 
     def start(self, user: str, *, hold_seconds: float, margin_ratio: float) -> Run:
         """Start a calibration, or raise `CalibrationError`."""
+        from esnode.control.calibration.experiment import Experiment
+
         experiment = Experiment(
             self.check(),
             set_limits=self._set_limits,
@@ -139,6 +145,8 @@ class Calibrator:
         await self._executor.note(f"power calibration ended: {run.error or 'complete'}")
 
     async def _measure(self, run: Run) -> None:
+        from esnode.control.calibration.analysis import analyze, lowest_limits
+
         experiment = run.experiment
         try:
             await self._save_originals(lowest_limits(experiment.parts))
@@ -194,7 +202,7 @@ class Calibrator:
         """Give up on GPUs that were replaced while the agent was down."""
         writer = self._power.hardware
         if isinstance(writer, CapWriter) and not (self._limits.why_none() or writer.is_any_missing):
-            for gpu in self._limits.holds.keys() - lowest_limits(writer.devices.parts()).keys():
+            for gpu in filter(self._limits.why_not, self._limits.holds):
                 self._limits.forget(gpu)
 
     def _restore_failures(self) -> Iterator[str]:
@@ -237,6 +245,9 @@ class Calibrator:
 
     def _limited_gpus(self) -> Iterator[str]:
         """Yield the GPUs with no room to step down. Only under a cap do limits rise with load."""
+        from esnode.control.calibration.analysis import lowest_limits
+        from esnode.control.calibration.experiment import LOADED_RATIO
+
         writer, snapshot = self._power.hardware, self._work.snapshot
         if not (snapshot and isinstance(writer, CapWriter)) or writer.devices.cap_watts is not None:
             return
