@@ -1,93 +1,33 @@
-"""A rack that was built and used with the released version is upgraded node by node."""
+"""A rack that was built and used with a released version is upgraded node by node."""
 
-import json
 from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import run_esnode, wait_until
-from tests.support.harness.migration_racks import MovingRack
+from tests.compat.racks import ONE, THREE, TWO, UpgradingRack, eventually
+from tests.compat.release import install
+from tests.support.harness.agents import running_agent, wait_until
 from tests.support.harness.power_racks import NAMES
 
 pytestmark = pytest.mark.process
-ONE, TWO, THREE = NAMES
-FLAGS = ("--control-thermal=enforce", "--control-settle=1s", "--jobs-to-peers=false")
-JOB_FIELDS = ("name", "epoch", "state", "result", "exit_code", "main_pid", "gpus", "submitted_at")
 
 
-class UpgradingRack(MovingRack):
-    """Each node runs the released agent and CLI until it is upgraded."""
-
-    def __init__(self, folder, stack, release):
-        super().__init__(folder, stack, FLAGS)
-        self.environments = dict.fromkeys(NAMES, release.environment)
-
-    def start(self, name):
-        return super().start(name, within=(), **self.environments[name])
-
-    def run(self, *words, on=ONE):
-        words = (f"--state-dir={self.state_dir(on)}", *words)
-        done = run_esnode(self.folder, *words, timeout_seconds=90, **self.environments[on])
-        assert done.returncode == 0, (words, done.stdout, done.stderr)
-        return done.stdout
-
-    def upgrade(self, name):
-        self.agents[name].end()
-        self.environments[name] = {}
-        self.start(name)
-
-    def script(self, name, script, state, *flags):
-        words = ("job", "submit", "--json", *flags, "--", "sh", "-c", script)
-        job = json.loads(self.run(*words, on=name))["id"]
-        wait_until(lambda: self.job(name, job)["state"] == state, seconds=60, why=state)
-        return job
-
-    def migrate(self, job, source, target):
-        runs = len(self.judge())
-        eventually(lambda: self.run("migrate", job, "--to", target, "--dry-run", on=source))
-        self.run("migrate", job, "--to", target, on=source)
-        self.wait_for(job, target)
-        self.wait_for_runs(runs + 1)
-
-    def state(self, name):
-        """Everything that an upgrade of this node must preserve."""
-
-        def get(path):
-            answer = self.agents[name].get(path)
-            assert answer.status == 200, answer.text
-            return answer.json()
-
-        control = get("/v1/control/rules")
-        return {
-            "node": get("/v1/cluster")["asked"],
-            "records": [record["payload"] for record in get("/v1/cluster/operator-log")["records"]],
-            "budget": [(c["budget_watts"], c["epoch"]) for c in get("/v1/power")["currencies"]],
-            "jobs": {job["id"]: [job[f] for f in JOB_FIELDS] for job in get("/v1/jobs")["jobs"]},
-            "events": {event["id"] for event in get("/v1/events")["events"]},
-            "pauses": [feature["pause"] for feature in control["features"] if feature["pause"]],
-            "thermal": [(held["gpu"], held["before_watts"]) for held in control["held_limits"]],
-        }
-
-
-def eventually(check):
-    """Repeat `check` until its assertions hold; after a minute, let it fail."""
-
-    def passes():
-        try:
-            check()
-        except AssertionError:
-            return False
-        return True
-
-    try:
-        wait_until(passes, seconds=60, why="the check passes")
-    except AssertionError:
-        check()
+def recorded(rack, name):
+    """The samples and timeline events of a node. An upgrade may only add to them."""
+    if not rack.has_policies:
+        return set()
+    agent = rack.agents[name]
+    samples = agent.get("/tsdb/export?metrics=esnode_gpu_power_limit_watts").text.splitlines()
+    events = agent.get("/v1/cluster/timeline?since=0").json()["events"]
+    events = [(e["kind"], e["subject"], e["after"]) for e in events if name in e["seen_by"]]
+    assert samples[0].startswith("esnode_gpu_power_limit_watts")
+    assert events
+    return {*samples, *events}
 
 
 def upgrade_and_compare(rack, name, release):
     assert release.is_running(rack.agents[name])
-    before = rack.state(name)
+    before, history = rack.state(name), recorded(rack, name)
     audits = {path: path.read_bytes() for path in rack.state_dir(name).glob("*/audit*.jsonl")}
     assert len(audits) == 2  # power and control
 
@@ -95,6 +35,7 @@ def upgrade_and_compare(rack, name, release):
 
     def is_restored():
         assert rack.state(name) == before
+        assert history <= recorded(rack, name)
         assert all(rack.sees_all(node) and rack.grade(node) in ("A", "B") for node in NAMES)
 
     assert not release.is_running(rack.agents[name])
@@ -103,23 +44,12 @@ def upgrade_and_compare(rack, name, release):
     rack.run("audit", "verify", on=name)
 
 
-def test_a_rolling_upgrade_loses_nothing(tmp_path, release):
+def test_a_rolling_upgrade_loses_nothing(tmp_path, each_release):
+    release = each_release
     with ExitStack() as stack:
         rack = UpgradingRack(tmp_path, stack, release)
-        rack.form()
-        rack.found()
-        for name in NAMES:
-            rack.run("control", "pause", "sharing", "--reason", "upgrade", on=name)
-        finished = rack.script(ONE, "echo all done", "succeeded")
-        rack.script(TWO, "exit 3", "failed")
-        running = rack.script(THREE, "sleep 3600", "running", "--gpus=2")
-        queued = rack.script(THREE, "true", "queued", "--gpus=1")
-        rack.run("simulated", "heat", "0", "--cooling-ratio", "0.1", on=THREE)
-        rack.run("simulated", "fault", "0", "xid", "13", on=THREE)
-        counter = rack.submit(TWO)
-        rack.wait_for_runs(1)
-        rack.migrate(counter, TWO, ONE)
-        wait_until(lambda: all(rack.state(THREE).values()), seconds=90, why="events and a hot GPU")
+        jobs = rack.populate()
+        counter, queued = jobs["counter"], jobs["queued"]
 
         upgrade_and_compare(rack, ONE, release)
         rack.migrate(counter, ONE, TWO)  # new agent with an old supervisor, to an old agent
@@ -127,10 +57,50 @@ def test_a_rolling_upgrade_loses_nothing(tmp_path, release):
         upgrade_and_compare(rack, TWO, release)
         upgrade_and_compare(rack, THREE, release)
 
-        assert "all done" in rack.run("job", "logs", finished)
-        rack.run("job", "stop", running, on=THREE)
+        assert "all done" in rack.run("job", "logs", jobs["finished"])
+        rack.run("job", "stop", jobs["running"], on=THREE)
         wait_until(lambda: rack.job(THREE, queued)["state"] == "succeeded", seconds=60, why="queue")
         assert [epoch for epoch, _ in rack.judge()] == [1, 2, 3, 4]
         steps = [line.split()[1] for line in rack.output.read_text().splitlines()]
         assert steps.count("1") == 1, "the counter restarted from the beginning"
         assert rack.verdict().over == 0
+
+
+WRITE_SCHEDULER_STORES = """
+import pathlib, sys, time, trio
+from esnode.runtime.state_file import StateFile
+from esnode.schedulers.jobs import JobTable, TrackedJob
+from esnode.schedulers.model import Cause, Migration, Reason, SchedulerJob, Step
+
+job = SchedulerJob(id="7", attempt="0", cgroup_id="7", name="train", user="u", gang="g")
+table = JobTable(running={"7": TrackedJob(job=job, energy_joules=5e6, capped_seconds=90.0)})
+migration = Migration(
+    job="7", attempt="0", reason=Reason(Cause.HEAT, "GPU 0"), step=Step.FAILED, detail="no room",
+    began_unix_seconds=time.time(), expires_unix_seconds=time.time() + 600,
+)
+folder = pathlib.Path(sys.argv[1])
+trio.run(StateFile(folder / "jobs.json", JobTable).save, table)
+trio.run(StateFile(folder / "migrations.json", dict).save, {"7": migration})
+"""
+
+
+def test_scheduler_stores_survive_an_upgrade_and_a_rollback(tmp_path, tmp_path_factory):
+    """Slurm is unreachable, so the agent knows only what it has stored."""
+    release = install(tmp_path_factory.mktemp("release"), "0.2.0")
+    (tmp_path / "agent-state").mkdir(mode=0o700)
+    release.python("-c", WRITE_SCHEDULER_STORES, str(tmp_path / "agent-state" / "scheduler"))
+
+    def scheduler():
+        return agent.get("/v1/scheduler").json()
+
+    for environment in (release.environment, {}, release.environment):
+        with running_agent(
+            tmp_path, "--scheduler=slurm", PATH=str(tmp_path), **environment
+        ) as agent:
+            wait_until(lambda: scheduler()["error"], seconds=60, why="a poll")
+            status = scheduler()
+            agent.end()
+        (job,), (migration,) = status["jobs"], status["migrations"]
+        assert (job["name"], job["energy_joules"], job["capped_seconds"]) == ("train", 5e6, 90)
+        assert (migration["reason"], migration["detail"]) == ("overheating: GPU 0", "no room")
+        assert status["gang"]

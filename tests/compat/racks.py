@@ -1,0 +1,115 @@
+"""A rack of real agents, each of a release or of the working tree."""
+
+import json
+
+from tests.support.builders.profiles import ALWAYS, policy
+from tests.support.harness.agents import run_esnode, wait_until
+from tests.support.harness.migration_racks import MovingRack
+from tests.support.harness.policy_agents import write_profile
+from tests.support.harness.power_racks import NAMES
+
+ONE, TWO, THREE = NAMES
+FLAGS = ("--control-thermal=enforce", "--control-settle=1s", "--jobs-to-peers=false")
+JOB_FIELDS = ("name", "epoch", "state", "result", "exit_code", "main_pid", "gpus", "submitted_at")
+
+
+class UpgradingRack(MovingRack):
+    """Each node runs the released agent and CLI until it is upgraded."""
+
+    def __init__(self, folder, stack, release):
+        self.has_policies = release is None or release.version != "0.1.0"
+        """Policies, history and the timeline came with 0.2.0."""
+        super().__init__(folder, stack, (*FLAGS, f"--enable-local-tsdb={self.has_policies}"))
+        self.environments = dict.fromkeys(NAMES, release.environment if release else {})
+
+    def flags_of(self, name):
+        return (*super().flags_of(name), f"--local-tsdb-path={self.folder / name}-history")
+
+    def start(self, name):
+        return super().start(name, within=(), **self.environments[name])
+
+    def run(self, *words, on=ONE):
+        words = (f"--state-dir={self.state_dir(on)}", *words)
+        done = run_esnode(self.folder, *words, timeout_seconds=90, **self.environments[on])
+        assert done.returncode == 0, (words, done.stdout, done.stderr)
+        return done.stdout
+
+    def populate(self):
+        """Use every feature that stores data; return the IDs of the jobs."""
+        self.form()
+        self.found()
+        for name in NAMES:
+            self.run("control", "pause", "sharing", "--reason", "upgrade", on=name)
+        if self.has_policies:
+            profile = write_profile(self.folder, policy(ALWAYS, "alert"))
+            self.run("apply", "-y", str(profile), "--cluster")
+            for name in NAMES:
+                self.run("apply", "-y", str(profile), on=name)
+        finished = self.script(ONE, "echo all done", "succeeded")
+        self.script(TWO, "exit 3", "failed")
+        running = self.script(THREE, "sleep 3600", "running", "--gpus=2")
+        queued = self.script(THREE, "true", "queued", "--gpus=1")
+        self.run("simulated", "heat", "0", "--cooling-ratio", "0.1", on=THREE)
+        self.run("simulated", "fault", "0", "xid", "13", on=THREE)
+        counter = self.submit(TWO)
+        self.wait_for_runs(1)
+        self.migrate(counter, TWO, ONE)
+        wait_until(lambda: all(self.state(THREE).values()), seconds=90, why="events and a hot GPU")
+        return {"finished": finished, "running": running, "queued": queued, "counter": counter}
+
+    def upgrade(self, name):
+        self.agents[name].end()
+        self.environments[name] = {}
+        self.start(name)
+
+    def script(self, name, script, state, *flags):
+        words = ("job", "submit", "--json", *flags, "--", "sh", "-c", script)
+        job = json.loads(self.run(*words, on=name))["id"]
+        wait_until(lambda: self.job(name, job)["state"] == state, seconds=60, why=state)
+        return job
+
+    def migrate(self, job, source, target):
+        runs = len(self.judge())
+        eventually(lambda: self.run("migrate", job, "--to", target, "--dry-run", on=source))
+        self.run("migrate", job, "--to", target, on=source)
+        self.wait_for(job, target)
+        self.wait_for_runs(runs + 1)
+
+    def state(self, name):
+        """Everything that an upgrade of this node must preserve."""
+
+        def get(path):
+            answer = self.agents[name].get(path)
+            assert answer.status == 200, answer.text
+            return answer.json()
+
+        control = get("/v1/control/rules")
+        stores = {}
+        if self.has_policies:
+            history = json.loads(self.run("policy", "history", "--json", on=name))
+            stores["profiles"] = history["revisions"]
+        return stores | {
+            "node": get("/v1/cluster")["asked"],
+            "records": [record["payload"] for record in get("/v1/cluster/operator-log")["records"]],
+            "budget": [(c["budget_watts"], c["epoch"]) for c in get("/v1/power")["currencies"]],
+            "jobs": {job["id"]: [job[f] for f in JOB_FIELDS] for job in get("/v1/jobs")["jobs"]},
+            "events": {event["id"] for event in get("/v1/events")["events"]},
+            "pauses": [feature["pause"] for feature in control["features"] if feature["pause"]],
+            "thermal": [(held["gpu"], held["before_watts"]) for held in control["held_limits"]],
+        }
+
+
+def eventually(check):
+    """Repeat `check` until its assertions hold; after a minute, let it fail."""
+
+    def passes():
+        try:
+            check()
+        except AssertionError:
+            return False
+        return True
+
+    try:
+        wait_until(passes, seconds=60, why="the check passes")
+    except AssertionError:
+        check()
