@@ -270,7 +270,8 @@ RACK_COLUMNS: tuple[Column, ...] = (
         measure=PERCENT,
         keeps=6,
     ),
-    _watts("HEADROOM", "power", "headroom_watts", keeps=7),
+    _watts("USABLE", "power", "usable_watts", keeps=8),
+    _watts("RESERVED", "power", "reserved_watts", keeps=7),
     _text("STATE", "state", keeps=ALWAYS),
     Column(
         name="GPUS",
@@ -288,6 +289,7 @@ RACK_COLUMNS: tuple[Column, ...] = (
         keeps=5,
         is_flexible=True,
     ),
+    _watts("HEADROOM", "power", "headroom_watts", is_wide=True, keeps=2),
     _watts("BUDGET", "power", "budget_watts", is_wide=True, keeps=4),
     _watts("STRANDED", "power", "stranded_watts", is_wide=True, keeps=3),
     _text("SPEAKER", "speaker", is_wide=True, keeps=2),

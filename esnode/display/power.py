@@ -1,5 +1,8 @@
 """Severities of rack power states."""
 
+from collections.abc import Mapping
+from typing import Any
+
 GRADE_WORDS = {"A": "healthy", "B": "healthy", "C": "critical"}
 STATE_WORDS = {
     "enforcing": "ok", "not enforcing": "critical", "static": "ok", "off": "ok", "empty": "ok",
@@ -7,3 +10,21 @@ STATE_WORDS = {
     "quarantined": "critical", "closing": "warning", "parked": "warning",
 }  # fmt: skip
 """Colour class of each state."""
+
+_HEADROOM_PARTS = (
+    ("usable", "usable_watts", "available to new load without slowing running jobs"),
+    ("floors", "floors_watts", "reserved: slots that draw less than their floor"),
+    ("busy nodes", "busy_reserve_watts", "reserved: peaks of their GPUs, fans and CPUs"),
+    ("unreachable", "stranded_watts", "reserved: held by unreachable nodes"),
+    ("margin", "margin_watts", "reserved: meter error"),
+)
+
+
+def headroom_parts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:
+    """Return (name, watts, purpose) of the usable headroom, then of each reserve that exists."""
+    parts = domain.get("headroom")  # older agents do not report it
+    return [
+        (name, parts[key], purpose)
+        for name, key, purpose in _HEADROOM_PARTS
+        if parts and (parts[key] or name == "usable")
+    ]

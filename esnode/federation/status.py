@@ -14,6 +14,7 @@ from cluster.rack.summary import add_jobs
 from esnode.federation.status_rows import (
     DEPARTED_STATES,
     LIVE_STATES,
+    STALE_SECONDS,
     NodeRow,
     RackRow,
     build_rack_row,
@@ -26,6 +27,7 @@ from esnode.federation.status_rows import (
     member_row,
 )
 from esnode.federation.status_warnings import ClusterFaults, find_warnings
+from esnode.power.headroom import unclaimed_watts
 from esnode.power.status import BudgetConsumers
 from esnode.readings.totals import sum_if_complete
 from esnode.runtime.documents import Document
@@ -128,6 +130,7 @@ def describe_cluster(known: ClusterSnapshot, views: Sequence[RemoteView] | None 
                 counts,
                 away_count=sum(rack.away_count for rack in racks),
                 unmetered_watts=sum(rack.unmetered_watts for rack in racks),
+                unclaimed_watts=sum_if_complete([rack.unclaimed_watts for rack in racks]),
             ),
             "gpus": describe_gpus(
                 _sum_counts([rack.state.gpu_count for rack in racks]),
@@ -257,18 +260,30 @@ def rack_rows(known: ClusterSnapshot, rows: Sequence[NodeRow]) -> list[RackRow]:
             )
             known_rack = replace(known_rack, state=replace(known_rack.state, power_cap_watts=caps))
         slots = known.slots.get(rack, BudgetConsumers())
-        away = [
-            one for one in inside if one.status in DEPARTED_STATES and one.node_id in slots.holders
-        ]
+        # Includes forgotten nodes, which have no row.
+        away = slots.holders - {row.node_id for row in rows if row.status not in DEPARTED_STATES}
         racks.append(
             replace(
                 known_rack,
                 away_count=len(away),
                 unmetered_watts=slots.unmetered_watts,
+                unclaimed_watts=_unclaimed_watts(rack, here),
                 is_overheating=any(row.is_overheating for row in here),
             )
         )
     return racks
+
+
+def _unclaimed_watts(rack: RackId, rows: Sequence[NodeRow]) -> int | None:
+    """Unknown unless every reachable node's state is recent."""
+    states = [
+        row.state for row in rows if row.state and (row.state_age_seconds or 0) <= STALE_SECONDS
+    ]
+    if len(states) < len(rows):
+        return None
+    return unclaimed_watts(
+        report for one in states for domain, report in one.power_rows if domain == f"rack:{rack}"
+    )
 
 
 def _describe_view(known: ClusterSnapshot, views: Sequence[RemoteView] | None) -> Document:

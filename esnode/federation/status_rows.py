@@ -77,6 +77,8 @@ class RackRow:
     """Nodes that left the cluster but may still draw power from the rack's budget."""
     unmetered_watts: int = 0
     is_overheating: bool = False
+    unclaimed_watts: int | None = None
+    """Shared power that no reachable node needs."""
 
 
 def quantity(
@@ -259,6 +261,7 @@ def describe_rack(row: RackRow) -> Document:
             state.counts,
             away_count=row.away_count,
             unmetered_watts=row.unmetered_watts,
+            unclaimed_watts=row.unclaimed_watts,
         ),
         "gpus": describe_gpus(state.gpu_count, state.gpu_busy_count, state.gpu_healthy_count),
         "temperature_max_celsius": quantity(
@@ -294,17 +297,24 @@ def describe_power(
     *,
     away_count: int = 0,
     unmetered_watts: int = 0,
+    unclaimed_watts: float | None = None,
 ) -> Document:
     """Serialize rack or cluster power totals. Partial sums are marked as estimated."""
     nodes_count = sum(count_of(counts, name) for name in (*LIVE_STATES, "failed")) + away_count
     headroom, budget_watts = None, power.budget_watts
     if budget_watts is not None and draw.value is not None and draw.known_count >= nodes_count:
         headroom = budget_watts - draw.value - unmetered_watts
+    usable, reserved = unclaimed_watts, None
+    if usable is not None and headroom is not None:
+        usable = min(usable, max(0.0, headroom))
+        reserved = max(0.0, headroom) - usable
     return {
         "budget_watts": quantity(budget_watts, source="operator"),
         "cap_watts": _describe_total(cap, nodes_count),
         "draw_watts": _describe_total(draw, nodes_count),
         "headroom_watts": quantity(headroom, age_seconds=draw.age_seconds, source="nodes"),
+        "usable_watts": quantity(usable, age_seconds=draw.age_seconds, source="ledger"),
+        "reserved_watts": quantity(reserved, age_seconds=draw.age_seconds, source="ledger"),
         "stranded_watts": quantity(power.stranded_watts, source="ledger"),
         "grade": power.grade or None,
     }

@@ -18,6 +18,7 @@ from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.ledger.state import NO_VERSION
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
+from esnode.power.headroom import describe_headroom, live_reports, unclaimed_watts
 from esnode.power.status import (
     SCHEMA,
     BudgetConsumers,
@@ -78,7 +79,7 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> Document:
         *(() if ledger is None else ledger.alarms),
         *(_pending_line(currency, change) for change in pending),
     )
-    return {
+    document: Document = {
         "currency": currency,
         "grade": graded.grade,
         "grade_reason": grade_reason(graded),
@@ -106,6 +107,8 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> Document:
             if _is_fresh(mate)
         },
     }
+    unclaimed = unclaimed_watts(live_reports(known, currency))
+    return document | {"headroom": describe_headroom(document, unclaimed)}
 
 
 def _pending_changes(known: PowerStatus, charter: DomainConfig) -> list[dict[str, Any]]:
@@ -193,11 +196,7 @@ def stranded_watts(known: PowerStatus, charter: DomainConfig) -> int | None:
 
     Rows add up only within one epoch, so a live member in another epoch makes it unknown.
     """
-    live = {
-        fact.row.node_id: fact.row
-        for (currency, _), fact in known.rows.items()
-        if currency == charter.currency and fact.age_seconds <= ROW_ALIVE_SECONDS
-    }
+    live = {row.node_id: row for row in live_reports(known, charter.currency)}
     if not live:
         return None
     ledger = known.ledger(charter.currency)

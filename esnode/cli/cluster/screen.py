@@ -145,6 +145,9 @@ def _power(document: dict[str, Any], look: TableStyle) -> str:
         )
     if is_known("budget_watts"):
         left = f" ({shown('headroom_watts')} left)" if is_known("headroom_watts") else ""
+        if is_known("usable_watts"):
+            reserved = f", {shown('reserved_watts')} reserved" if is_known("reserved_watts") else ""
+            left = f" ({shown('usable_watts')} usable{reserved})"
         parts.append(f"budget {shown('budget_watts')}{left}")
     if figure(find(power, "stranded_watts", "value")):  # omit zero
         parts.append(f"stranded {shown('stranded_watts')}")

@@ -19,7 +19,7 @@ from esnode.display.cluster_text import (
     watts,
 )
 from esnode.display.columns import ALWAYS, Column, Row
-from esnode.display.power import GRADE_WORDS, STATE_WORDS
+from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts
 from esnode.display.table import TableStyle, lay_out, with_left_out
 
 UNSURE_STATES = ("starting", "unavailable")
@@ -119,6 +119,7 @@ def _summary(one: Mapping[str, Any], look: TableStyle, meter: Mapping[str, Any] 
             f"{count(one.get('draw_known_count'))}/{len(telling)} nodes reporting",
         ),
         ("headroom", headroom, basis),
+        *((f"  {name}", _watts(part, look), why) for name, part, why in headroom_parts(one)),
         (
             "stranded",
             _watts(one.get("stranded_watts"), look),

@@ -19,7 +19,7 @@ from esnode.console.theme import Line, marked, span
 from esnode.display import fields
 from esnode.display.cluster_text import STALE_AFTER_SECONDS, long_watts, quantity
 from esnode.display.columns import ALWAYS, Column, Row
-from esnode.display.power import GRADE_WORDS, STATE_WORDS
+from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts
 from esnode.display.text import number
 
 EXPANDED_NODES_MAX = 4
@@ -225,11 +225,18 @@ def _summary(view: View, rack: str) -> Facts:
         ("Budget", marked(f"{budget['budget_watts']:,} W, {budget['grade_reason']}", level)),
         ("Caps", partial(_shares, budget, is_legend=False)),
         ("", partial(_shares, budget, is_legend=True)),
+        *_headroom_facts(budget),
         *_meter_facts(view),
         *(("Alarm", marked(alarm, "critical")) for alarm in budget["alarms"][:2]),
     ]
     caption = f"caps {number(budget['caps_watts'], ' W')}, margin {budget['margin_ratio']:.0%}"
     return Facts(title, facts, caption=caption)
+
+
+def _headroom_facts(budget: Document) -> Iterator[Fact]:
+    if parts := headroom_parts(budget):
+        usable, *reserves = (f"{name} {watts:,} W" for name, watts, _ in parts)
+        yield "Headroom", usable + (f"; reserved: {', '.join(reserves)}" if reserves else "")
 
 
 def _meter_facts(view: View) -> Iterator[Fact]:

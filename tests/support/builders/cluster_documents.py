@@ -112,6 +112,8 @@ def rack(rack_id: str, *states: str, **more: Any) -> dict[str, Any]:
             "cap_watts": quantity(14_000.0),
             "draw_watts": quantity(12_900.0),
             "headroom_watts": quantity(1100.0),
+            "usable_watts": quantity(400.0),
+            "reserved_watts": quantity(700.0),
             "stranded_watts": quantity(None),
         },
         "gpus": {"total": 32, "busy": 30, "idle": 2, "unhealthy": 0},

@@ -179,10 +179,10 @@ def test_being_cut_off_stands_in_capitals() -> None:
 def test_racks_count_those_that_work_of_those_that_should() -> None:
     row = rack("r02", "alive", "degraded", "failed", "left", "removed")
 
-    table = lay_out([row], RACK_COLUMNS[:10], TableStyle(has_header=False))
+    table = lay_out([row], RACK_COLUMNS[:11], TableStyle(has_header=False))
 
     assert table.text.split() == [
-        "r02", "2/3", "12.9k", "14.0k", "92", "1.10k", "ok", "32/32", "84", "detail", "2s",
+        "r02", "2/3", "12.9k", "14.0k", "92", "400", "700", "ok", "32/32", "84", "detail", "2s",
     ]  # fmt: skip
 
 

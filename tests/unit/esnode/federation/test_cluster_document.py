@@ -201,6 +201,19 @@ def test_who_left_may_draw_on_the_budget_until_it_is_retired(
         assert power["draw_watts"]["estimated"] == (headroom is None)
 
 
+def test_forgotten_node_that_holds_a_slot_makes_headroom_unknown() -> None:
+    seen = replace(
+        known(),
+        power=RackBudgetSummary(budget_watts=9000.0),
+        slots={R01: BudgetConsumers(holders=frozenset({node_id(3)}))},
+    )
+
+    power = describe_cluster(seen)["racks"][0]["power"]
+
+    assert power["headroom_watts"]["value"] is None
+    assert power["draw_watts"]["source"] == "nodes 1/2"
+
+
 def test_a_rack_whose_budget_is_not_held_is_degraded() -> None:
     seen = replace(known(member(2)), power=RackBudgetSummary(budget_watts=9000.0, grade="C"))
 
